@@ -33,7 +33,9 @@ pub(super) fn ordered(text: &str, order: Option<Order>) -> Result<Cow<'_, str>, 
         Some(Order::DayFirst) => (one, other),
         Some(Order::MonthFirst) => (other, one),
         None => {
-            return Err(format!("'{text}': --dates says what comes first in such dates, for example --dates day-first"));
+            return Err(format!(
+                "'{text}': --dates says what comes first in such dates, for example --dates day-first"
+            ));
         }
     };
     let date = format!("{year}-{month:0>2}-{day:0>2}");
