@@ -94,7 +94,7 @@ impl Group {
         let (lease, voting) = (Lease::new(&options), Voting::new(&options, last_at_start.is_some()));
         let raft = Raft::new(options.node.get(), Arc::new(config), factory, store.clone(), state).await;
         let raft = raft.map_err(|error| StartError::Refused { group, reason: error.to_string() })?;
-        let (sender, pulse) = watch::channel(pulse(&raft, *applied.borrow()));
+        let (sender, pulse) = watch::channel(pulse(&raft));
         let mut tasks = JoinSet::new();
         let watched = Watched {
             options: options.clone(),
@@ -187,13 +187,13 @@ impl Group {
     pub async fn settled(&self) -> Result<u64, ProposeError> {
         let last = self.inner.raft.metrics().borrow_watched().last_log_index;
         let settling = async {
-            let mut changes = self.inner.pulse.clone();
-            while self.applied() < last {
-                if !self.is_leader() || changes.changed().await.is_err() {
-                    return Err(ProposeError::NotLeader { leader: self.leader() });
-                }
+            let (mut applied, mut changes) = (self.inner.applied.clone(), self.changes());
+            tokio::select! {
+                biased;
+                Ok(applied) = applied.wait_for(|applied| *applied >= last) => return Ok(applied.unwrap_or(0)),
+                _ = changes.wait_for(|pulse| pulse.role != Role::Leader) => {}
             }
-            Ok(self.applied().unwrap_or(0))
+            Err(ProposeError::NotLeader { leader: self.leader() })
         };
         let patience = Duration::from_millis(self.inner.options.timing.propose_ms);
         tokio::time::timeout(patience, settling).await.unwrap_or(Err(ProposeError::NotLeader { leader: None }))
@@ -251,9 +251,9 @@ impl Group {
     /// has since truncated. Until then the state may be older than what this node has acknowledged. Has no timeout:
     /// without a quorum no entry is known to be committed.
     pub async fn recovered(&self) -> Result<(), ProposeError> {
-        let mut changes = self.changes();
+        let mut changes = self.inner.raft.metrics();
         loop {
-            let last_now = self.inner.raft.metrics().borrow_watched().last_log_index;
+            let last_now = changes.borrow_watched().last_log_index;
             if self.applied() >= self.inner.last_at_start.min(last_now) {
                 return Ok(());
             }
@@ -261,7 +261,7 @@ impl Group {
         }
     }
 
-    /// Returns a receiver that is notified of later changes of role, term, leader or applied index.
+    /// Returns a receiver that is notified of later changes of role, term or leader.
     pub fn changes(&self) -> watch::Receiver<Pulse> {
         let mut pulse = self.inner.pulse.clone();
         // A clone inherits the last version seen by the original. The original never reads, so without this every clone
@@ -409,10 +409,10 @@ fn role(metrics: &RaftMetrics<Types>) -> Role {
     }
 }
 
-pub(crate) fn pulse(raft: &Raft, applied: Option<u64>) -> Pulse {
+pub(crate) fn pulse(raft: &Raft) -> Pulse {
     let metrics = raft.metrics();
     let metrics = metrics.borrow_watched();
-    Pulse { role: role(&metrics), term: metrics.current_term, leader: metrics.current_leader.map(NodeId::new), applied }
+    Pulse { role: role(&metrics), term: metrics.current_term, leader: metrics.current_leader.map(NodeId::new) }
 }
 
 /// Returns the time since the leader sent the last message that a quorum has answered.

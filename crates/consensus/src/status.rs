@@ -21,7 +21,7 @@ pub enum Role {
     Stopped,
 }
 
-/// The frequently changing part of the status, cheap to copy.
+/// The leadership of a group. The applied index is left out, so that watchers are not woken by every entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Pulse {
     /// This node's role.
@@ -30,8 +30,6 @@ pub struct Pulse {
     pub term: u64,
     /// The leader as far as this node knows.
     pub leader: Option<NodeId>,
-    /// The last index applied on this node.
-    pub applied: Option<u64>,
 }
 
 /// The status of a group on this node.

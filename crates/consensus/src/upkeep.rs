@@ -72,7 +72,7 @@ pub(crate) async fn watch_over(
             changed = metrics.changed() => changed.is_ok(),
             _ = ticks.tick() => true,
         };
-        let now = pulse(raft, *applied.borrow());
+        let (now, last_applied) = (pulse(raft), *applied.borrow());
         sender.send_if_modified(|pulse| std::mem::replace(pulse, now) != now);
         if now.role == Role::Stopped || !alive {
             break;
@@ -100,13 +100,13 @@ pub(crate) async fn watch_over(
             purged_at = Some(snapshot);
             watched.purge(snapshot).await;
         }
-        let next = now.applied.map_or(0, |applied| applied + 1);
+        let next = last_applied.map_or(0, |applied| applied + 1);
         let base = snapshot.max(asked_at).map_or(0, |held| held + 1);
         let is_due = next.saturating_sub(base) > options.checkpoint_entries
             || (next > base && store.appended_bytes() > options.checkpoint_bytes);
         if is_due {
             checkpoints.spawn(watched.checkpoint());
-            asked_at = now.applied;
+            asked_at = last_applied;
             store.reset_appended_bytes();
         }
         while checkpoints.try_join_next().is_some() {}

@@ -88,6 +88,7 @@ pub struct DataMachine {
     pub(super) observer: Arc<dyn Observer>,
     pub(super) changed: watch::Sender<u64>,
     pub(super) assigned: watch::Sender<u64>,
+    platform_changed: watch::Sender<()>,
     defect: Option<Defect>,
 }
 
@@ -143,6 +144,7 @@ impl DataMachine {
             observer,
             changed,
             assigned,
+            platform_changed: watch::Sender::new(()),
             defect: None,
         })
     }
@@ -184,6 +186,10 @@ impl DataMachine {
     pub fn changes(&self) -> watch::Receiver<u64> {
         self.changed.subscribe()
     }
+    /// Notifies after records of the platform's own tenant may have changed.
+    pub fn platform_changes(&self) -> watch::Receiver<()> {
+        self.platform_changed.subscribe()
+    }
     /// Notifies after a leased task was assigned.
     pub fn assignments(&self) -> watch::Receiver<u64> {
         self.assigned.subscribe()
@@ -213,6 +219,7 @@ impl DataMachine {
         let mut applied = self.applied.lock();
         *applied = Applied::load(&*self.space)?;
         *self.vectors.lock() = applied.values.vectors();
+        self.platform_changed.send_replace(());
         Ok(())
     }
 
@@ -222,10 +229,14 @@ impl DataMachine {
         let mut applied = self.applied.lock();
         let taken = applied.take_all(&batch)?;
         self.space.write(batch)?;
-        if taken.has_changes {
-            *self.vectors.lock() = applied.values.vectors();
+        if !taken.partitions.is_empty() {
+            let changed = taken.partitions.iter().map(|partition| (*partition, applied.values.vector(*partition)));
+            Arc::make_mut(&mut self.vectors.lock()).extend(changed);
         }
         drop(applied);
+        if taken.has_platform_records {
+            self.platform_changed.send_replace(());
+        }
         if taken.is_assignment {
             self.assigned.send_modify(|count| *count += 1);
         }

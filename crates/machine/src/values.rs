@@ -5,7 +5,7 @@ use crate::command::Lease;
 use crate::data::stored;
 use crate::keys;
 use audit::Frontier;
-use model::{Hlc, Origin, PartitionId, RegionId, VersionVector};
+use model::{Hlc, Origin, PartitionId, RegionId, TenantId, VersionVector};
 use replication::Position;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -81,7 +81,13 @@ impl Applied {
         for write in batch.writes() {
             self.take(write)?;
             taken.is_assignment |= assigns(write);
-            taken.has_changes |= write.0 == keys::META && keys::parse_chain(write.1).is_some();
+            match write {
+                (keys::META, key, _) => taken.partitions.extend(keys::parse_chain(key).map(|(partition, _)| partition)),
+                (keys::DATA, key, _) => {
+                    taken.has_platform_records |= key.starts_with(&TenantId::PLATFORM.get().to_be_bytes());
+                }
+                _ => {}
+            }
         }
         Ok(taken)
     }
@@ -104,12 +110,14 @@ impl Applied {
 }
 
 /// The parts of a batch that others wait for.
-#[derive(Clone, Copy, Default)]
+#[derive(Default)]
 pub(super) struct Taken {
     /// A leased task is given to a node.
     pub(super) is_assignment: bool,
-    /// Records were changed.
-    pub(super) has_changes: bool,
+    /// The partitions that have new changes.
+    pub(super) partitions: Vec<PartitionId>,
+    /// Records of the platform's own tenant were changed.
+    pub(super) has_platform_records: bool,
 }
 
 /// Decodes the stored state of an audit log writer: the tree, and the time of the last entry.

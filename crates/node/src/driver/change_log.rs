@@ -97,7 +97,6 @@ pub fn after(node: &Node, place: u64) -> io::Result<(Vec<ChangeLogEntry>, u64)> 
 
 /// Waits until there may be new entries, at most for `until`.
 pub async fn more(node: &Node, until: std::time::Duration) {
-    let mut changes = node.home().machine.changes();
-    changes.mark_unchanged();
+    let mut changes = node.home().machine.platform_changes();
     let _ = tokio::time::timeout(until, changes.changed()).await;
 }

@@ -4,7 +4,6 @@
 //! task's state. It advances after the pipeline has stored the preceding entries durably, so that the next leaseholder
 //! continues there. Entries that were sent but not stored are sent again with the same ids; none is omitted.
 
-use crate::driver::change_log;
 use crate::driver::detection::streams;
 use crate::driver::leases::{LeaseHandle, LeaseLost, LeasedTask};
 use async_trait::async_trait;
@@ -86,7 +85,7 @@ impl LeasedTask for AuditReader {
                 has_told |= self.tell(&lease, &way, log, &mut places).await;
             }
             if !has_told {
-                change_log::more(&lease.node, LOOK_EVERY).await;
+                let _ = tokio::time::timeout(LOOK_EVERY, lease.node.changed()).await;
             } else if lease.report(vec![(PLACES.to_vec(), Some(encode(&places)))], Vec::new()).await.is_err() {
                 return LeaseLost;
             }
