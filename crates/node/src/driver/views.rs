@@ -17,7 +17,7 @@ use journal::Journal;
 use machine::command::{Command, Views as Batch};
 use machine::draft::AuditDraft;
 use machine::entry::Edition;
-use model::codec::{decode, encode};
+use model::codec::{decode, encode_sized};
 use model::entropy::Entropy;
 use model::{GroupId, NodeId, SessionId, TableId, TenantId};
 use parking_lot::Mutex;
@@ -33,6 +33,8 @@ const GATHER: Duration = Duration::from_millis(100);
 const BATCH_MAX: usize = 1_024;
 /// The size in bytes at which a batch takes no more reads.
 const BATCH_BYTES: usize = 256 * 1024;
+/// The usual size of a read in the journal, in bytes.
+const USUAL_BYTES: usize = 320;
 /// The maximum number of answered reads whose entries are not written yet. At the bound, further reads wait.
 const UNWRITTEN_MAX: usize = 8_192;
 /// The age of the oldest unwritten entry from which on further reads wait.
@@ -109,17 +111,21 @@ impl Views {
         open.insert(reader, now);
     }
 
-    fn add(&self, view: &View, now: Duration) -> io::Result<()> {
+    /// Adds a read, or gives it back if the journal cannot be written.
+    fn add(&self, view: View, now: Duration) -> Option<View> {
         let mut unwritten = self.unwritten.lock();
-        let record = encode(&(self.boot_id, unwritten.count, view));
-        unwritten.journal.append(record)?;
+        let record = encode_sized(&(self.boot_id, unwritten.count, &view), USUAL_BYTES);
+        if let Err(error) = unwritten.journal.append(record) {
+            tracing::warn!(%error, "the journal of reads cannot be written, so this read waits for the audit log");
+            return Some(view);
+        }
         if unwritten.views.is_empty() {
             unwritten.since = now;
             self.arrived.notify_one();
         }
-        unwritten.views.push_back(view.clone());
+        unwritten.views.push_back(view);
         unwritten.count += 1;
-        Ok(())
+        None
     }
 
     /// Whether so many reads are unwritten, or for so long, that further ones must wait.
@@ -127,6 +133,11 @@ impl Views {
         let unwritten = self.unwritten.lock();
         let is_old = !unwritten.views.is_empty() && now > unwritten.since + UNWRITTEN_FOR;
         is_old || unwritten.views.len() >= UNWRITTEN_MAX
+    }
+
+    /// Whether the audit log lacks reads of an earlier process, or some of the first `count` reads of this one.
+    fn lacks(&self, count: u64) -> bool {
+        !self.unwritten.lock().left.is_empty() || *self.written.borrow() < count
     }
 
     /// Returns the next reads for the audit log, and their number in the journal.
@@ -206,26 +217,22 @@ impl Node {
             let detail = "the audit log cannot be written, so nothing is shown";
             return Err(Problem::unavailable(Unavailable::NoQuorum, detail, RETRY_AFTER));
         }
-        let view = (clock.wall_ms(), draft);
-        match views.add(&view, clock.monotonic()) {
-            Ok(()) => Ok(()),
-            Err(error) => {
-                tracing::warn!(%error, "the journal of reads cannot be written, so this read waits for the audit log");
-                self.record(tenant, view.1).await
-            }
+        match views.add((clock.wall_ms(), draft), clock.monotonic()) {
+            None => Ok(()),
+            Some((_, draft)) => self.record(tenant, draft).await,
         }
     }
 
-    /// Writes the next reads of a group to the audit log. Returns `false` if there are none.
-    async fn write_views(&self, group: GroupId) -> Answer<bool> {
+    /// Writes the next reads of a group to the audit log.
+    async fn write_views(&self, group: GroupId) -> Answer<()> {
         let views = &self.data[&group].views;
-        let Some(batch) = views.batch(self.place.id) else { return Ok(false) };
+        let Some(batch) = views.batch(self.place.id) else { return Ok(()) };
         let command = Command::Views(batch);
         self.propose(group, &command).await.map_err(failed)?;
         if let Command::Views(batch) = &command {
             views.forget(batch, self.world.clock.monotonic());
         }
-        Ok(true)
+        Ok(())
     }
 }
 
@@ -236,15 +243,18 @@ fn table_of(resource: &str) -> String {
 
 /// Writes the reads of a group to the audit log until the node stops.
 pub async fn run(node: Arc<Node>, group: GroupId) {
+    let views = &node.data[&group].views;
     loop {
-        loop {
-            match node.write_views(group).await {
-                Ok(true) => {}
-                Ok(false) => break,
-                Err(_) => tokio::time::sleep(RETRY_PAUSE).await,
+        // Reads that arrive meanwhile wait for the next round. Otherwise a steady reader would cause commit after commit.
+        let due = views.unwritten.lock().count;
+        while views.lacks(due) {
+            if node.write_views(group).await.is_err() {
+                tokio::time::sleep(RETRY_PAUSE).await;
             }
         }
-        node.data[&group].views.arrived.notified().await;
+        while views.unwritten.lock().views.is_empty() {
+            views.arrived.notified().await;
+        }
         tokio::time::sleep(GATHER).await;
     }
 }

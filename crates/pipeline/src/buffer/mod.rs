@@ -417,8 +417,9 @@ fn read_cursor(folder: &Path) -> io::Result<u64> {
 fn write_cursor(folder: &Path, confirmed: u64) -> io::Result<()> {
     let number = confirmed.to_string();
     let text = format!("{number} {:08x}\n", crc32c::crc32c(number.as_bytes()));
-    let fresh = folder.join("cursor.new");
-    std::fs::write(&fresh, text)?;
-    // Not synced: after a power failure an older cursor only causes confirmed records to be read again.
-    std::fs::rename(fresh, folder.join(CURSOR))
+    // Not synced, and not replaced by renaming, for which ext4 starts a write to the disk: after a power failure an older
+    // or torn cursor only causes confirmed records to be read again.
+    let mut file = std::fs::File::options().write(true).create(true).truncate(false).open(folder.join(CURSOR))?;
+    file.write_all(text.as_bytes())?;
+    if file.metadata()?.len() > text.len() as u64 { file.set_len(text.len() as u64) } else { Ok(()) }
 }
