@@ -10,7 +10,7 @@ use crate::file::Access;
 pub use crate::file::FileEntry;
 use crate::layout::{self, FileName, Partition, Span};
 use crate::open::{Open, sorted};
-use crate::row::{self, Entry};
+use crate::row::{self, Entry, Row};
 use crate::write::{self, Effort};
 use arrow_array::RecordBatch;
 use encryption::Files;
@@ -175,6 +175,7 @@ impl Archive {
     /// Adds the event at a position of a stream, or records that the position holds none. Ignores positions that were
     /// already read.
     pub fn take(&self, stream: &str, sequence: u64, entry: Option<Entry>, now_ms: u64) {
+        let entry = entry.as_ref().map(Row::of);
         let mut state = self.state.write();
         let open = &mut state.open;
         match open.next.get_mut(stream) {
@@ -212,7 +213,7 @@ impl Archive {
         let epoch = commit.epoch + 1;
         let mut made = Vec::new();
         let done = sorted(&entries).into_iter().try_for_each(|((partition, stray), entries)| {
-            let rows = entries.chunks(BATCH_ROWS).map(|entries| row::batch(entries.iter().map(Arc::as_ref)));
+            let rows = entries.chunks(BATCH_ROWS).map(|entries| row::columns(entries.iter().map(Arc::as_ref)));
             let bytes = write::file(&partition.tenant, Effort::Quick, rows)?;
             self.write(partition, epoch, stray, entries.len() as u64, bytes, &mut made)
         });
@@ -331,10 +332,11 @@ impl Archive {
             let files =
                 wanted.flat_map(|(_, files)| files.iter().filter(|file| file.may_hold(span)).cloned()).collect();
             let open = state.open.entries.iter();
-            let wanted = |entry: &&Arc<Entry>| tenants.has(&entry.tenant) && span.contains(entry.time_ms());
+            let wanted = |entry: &&Arc<Row>| tenants.has(&entry.tenant) && span.contains(entry.time_ms);
             (files, open.filter(wanted).cloned().collect::<Vec<_>>())
         };
-        let open = sorted(&entries).into_values().map(|entries| row::batch(entries.iter().map(Arc::as_ref))).collect();
+        let open =
+            sorted(&entries).into_values().map(|entries| row::columns(entries.iter().map(Arc::as_ref))).collect();
         Snapshot { files, open }
     }
 
@@ -343,7 +345,7 @@ impl Archive {
         let state = self.state.read();
         let holds = |files: &Vec<Arc<FileEntry>>| files.iter().any(|file| file.may_hold(span));
         let files = state.files.iter().filter(|(_, files)| holds(files)).map(|(partition, _)| &partition.tenant);
-        let open = state.open.entries.iter().filter(|entry| span.contains(entry.time_ms()));
+        let open = state.open.entries.iter().filter(|entry| span.contains(entry.time_ms));
         files.chain(open.map(|entry| &entry.tenant)).cloned().collect()
     }
 

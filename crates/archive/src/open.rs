@@ -1,17 +1,14 @@
 //! Events that are not in a file yet, and the read position of each stream.
 
 use crate::layout::Partition;
-use crate::row::Entry;
+use crate::row::Row;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-
-/// The memory of an event on top of its raw bytes. Its fields take about twice the raw bytes, and have names.
-const OVERHEAD_BYTES: usize = 1024;
 
 /// The open events and the position in each stream after them.
 #[derive(Debug, Default)]
 pub(crate) struct Open {
-    pub(crate) entries: Vec<Arc<Entry>>,
+    pub(crate) entries: Vec<Arc<Row>>,
     pub(crate) size_bytes: usize,
     /// The time at which the oldest open event arrived.
     pub(crate) since_ms: Option<u64>,
@@ -20,11 +17,11 @@ pub(crate) struct Open {
 }
 
 /// The events of future files in order, by partition, with strays apart.
-pub(crate) type Sorted = BTreeMap<(Partition, bool), Vec<Arc<Entry>>>;
+pub(crate) type Sorted = BTreeMap<(Partition, bool), Vec<Arc<Row>>>;
 
 impl Open {
-    pub(crate) fn push(&mut self, entry: Entry, now_ms: u64) {
-        self.size_bytes += size_of(&entry);
+    pub(crate) fn push(&mut self, entry: Row, now_ms: u64) {
+        self.size_bytes += entry.size_bytes();
         self.since_ms.get_or_insert(now_ms);
         self.entries.push(Arc::new(entry));
     }
@@ -32,25 +29,21 @@ impl Open {
     /// Drops the first `count` events, which are in files now.
     pub(crate) fn committed(&mut self, count: usize, now_ms: u64) {
         let gone = self.entries.drain(..count.min(self.entries.len()));
-        self.size_bytes -= gone.map(|entry| size_of(&entry)).sum::<usize>().min(self.size_bytes);
+        self.size_bytes -= gone.map(|entry| entry.size_bytes()).sum::<usize>().min(self.size_bytes);
         self.since_ms = (!self.entries.is_empty()).then_some(now_ms);
     }
 }
 
-fn size_of(entry: &Entry) -> usize {
-    entry.event.raw.len() * 3 + OVERHEAD_BYTES
-}
-
 /// Sorts events by partition and order. An event that was read twice is kept once.
-pub(crate) fn sorted(entries: &[Arc<Entry>]) -> Sorted {
+pub(crate) fn sorted(entries: &[Arc<Row>]) -> Sorted {
     let mut sorted = Sorted::new();
     for entry in entries {
-        let place = Partition::of(&entry.tenant, entry.time_ms(), entry.event.received_ms);
+        let place = Partition::of(&entry.tenant, entry.time_ms, entry.received_ms);
         sorted.entry(place).or_default().push(Arc::clone(entry));
     }
     for entries in sorted.values_mut() {
         entries.sort_by(|one, other| one.order().cmp(&other.order()));
-        entries.dedup_by(|one, other| one.event.position.is_some() && one.order() == other.order());
+        entries.dedup_by(|one, other| one.position.is_some() && one.order() == other.order());
     }
     sorted
 }

@@ -11,6 +11,7 @@ use arrow_schema::{DataType, Field, Schema, SchemaRef, TimeUnit};
 use detection::alert::fields_of;
 use detection::source::text;
 use detection::{EntityKind, Event, Owner, Position, RawEvent, SourceKind};
+use std::borrow::{Borrow, Cow};
 use std::sync::{Arc, LazyLock};
 
 /// An event to be archived.
@@ -36,8 +37,7 @@ impl Entry {
     }
     /// Returns the key that files are sorted by. It is a total order for events with positions.
     pub fn order(&self) -> (u64, &str, u64) {
-        let position = self.event.position.as_ref();
-        (self.time_ms(), position.map_or("", |at| at.stream.as_ref()), position.map_or(0, |at| at.sequence))
+        order(self.time_ms(), self.event.position.as_ref())
     }
 }
 
@@ -47,25 +47,25 @@ pub const BLOOM: [&str; 3] = ["user_name", "src_address", "host"];
 pub(crate) const LARGE: [&str; 3] = ["fields", "raw", "message"];
 
 /// Text columns, each with the function that fills it.
-const TEXTS: [(&str, fn(&Entry) -> Option<Text>); 14] = [
-    ("tenant", |entry| Some(Text::Kept(Arc::clone(&entry.tenant)))),
-    ("stream", |entry| entry.event.position.as_ref().map(|at| Text::Kept(Arc::clone(&at.stream)))),
-    ("source", |entry| Some(Text::Made(source_name(entry.source).to_owned()))),
+const TEXTS: [(&str, for<'a> fn(&'a Entry) -> Option<Cow<'a, str>>); 14] = [
+    ("tenant", |entry| Some(Cow::Borrowed(&entry.tenant))),
+    ("stream", |entry| entry.event.position.as_ref().map(|at| Cow::Borrowed(&*at.stream))),
+    ("source", |entry| Some(source_name(entry.source).into())),
     ("status", |entry| first(entry, "status")),
     ("user_name", |entry| named(entry, EntityKind::User)),
     ("src_address", |entry| named(entry, EntityKind::Address)),
     ("host", |entry| named(entry, EntityKind::Host)),
     ("operation", |entry| first(entry, "api.operation")),
     ("resource", |entry| first(entry, "resources.name")),
-    ("product", |entry| entry.event.logsource.product.clone().map(Text::Kept)),
+    ("product", |entry| entry.event.logsource.product.as_deref().map(Cow::Borrowed)),
     ("service", |entry| {
         let services = &entry.event.logsource.services;
-        (!services.is_empty()).then(|| Text::Made(services.join(",")))
+        (!services.is_empty()).then(|| services.join(",").into())
     }),
     ("message", |entry| first(entry, "message")),
-    ("fields", |entry| serde_json::to_string(&entry.event.fields).ok().map(Text::Made)),
+    ("fields", |entry| serde_json::to_string(&entry.event.fields).ok().map(Cow::Owned)),
     // The line is stored as the parsers decode it, so that reading it back gives the same event.
-    ("raw", |entry| Some(Text::Made(text::line(&entry.event.raw).into_owned()))),
+    ("raw", |entry| Some(text::line(&entry.event.raw))),
 ];
 /// Number columns, each with the function that fills it.
 const NUMBERS: [(&str, fn(&Entry) -> i32); 3] = [
@@ -74,32 +74,71 @@ const NUMBERS: [(&str, fn(&Entry) -> i32); 3] = [
     ("severity_id", |entry| number(entry.event.severity_id)),
 ];
 
-enum Text {
-    Kept(Arc<str>),
-    Made(String),
+/// An event as the values of its columns. Its memory is one piece, and that of an [`Entry`]
+/// dozens, which counts while tens of thousands wait for their file.
+#[derive(Debug)]
+pub(crate) struct Row {
+    pub(crate) tenant: Arc<str>,
+    pub(crate) time_ms: u64,
+    pub(crate) received_ms: u64,
+    pub(crate) position: Option<Position>,
+    numbers: [i32; NUMBERS.len()],
+    /// The texts, one after the other.
+    texts: String,
+    /// The length of each text in bytes, if the column has one.
+    lengths: [Option<usize>; TEXTS.len()],
 }
 
-impl AsRef<str> for Text {
-    fn as_ref(&self) -> &str {
-        match self {
-            Self::Kept(text) => text,
-            Self::Made(text) => text,
+impl Row {
+    pub(crate) fn of(entry: &Entry) -> Self {
+        let texts = TEXTS.map(|(_, text)| text(entry));
+        Self {
+            tenant: Arc::clone(&entry.tenant),
+            time_ms: entry.time_ms(),
+            received_ms: entry.event.received_ms,
+            position: entry.event.position.clone(),
+            numbers: NUMBERS.map(|(_, number)| number(entry)),
+            texts: texts.each_ref().map(|text| text.as_deref().unwrap_or_default()).concat(),
+            lengths: texts.map(|text| text.as_deref().map(str::len)),
         }
     }
+
+    /// Returns the sort key, as [`Entry::order`] does.
+    pub(crate) fn order(&self) -> (u64, &str, u64) {
+        order(self.time_ms, self.position.as_ref())
+    }
+
+    /// Returns its memory, in bytes.
+    pub(crate) fn size_bytes(&self) -> usize {
+        size_of::<Self>() + self.texts.len()
+    }
+
+    fn texts(&self) -> impl Iterator<Item = Option<&str>> {
+        let mut rest = self.texts.as_str();
+        self.lengths.iter().map(move |length| {
+            let text;
+            (text, rest) = rest.split_at((*length)?);
+            Some(text)
+        })
+    }
+}
+
+fn order(time_ms: u64, position: Option<&Position>) -> (u64, &str, u64) {
+    position.map_or((time_ms, "", 0), |at| (time_ms, &at.stream, at.sequence))
 }
 
 fn number(number: u32) -> i32 {
     i32::try_from(number).unwrap_or(i32::MAX)
 }
 
-fn first(entry: &Entry, field: &str) -> Option<Text> {
-    entry.event.text(field).filter(|text| !text.is_empty()).map(|text| Text::Made(text.to_owned()))
+fn first<'a>(entry: &'a Entry, field: &str) -> Option<Cow<'a, str>> {
+    entry.event.text(field).filter(|text| !text.is_empty()).map(Cow::Borrowed)
 }
 
 /// Returns the user, address or host of an event in lower case, whichever product's field names it.
-fn named(entry: &Entry, kind: EntityKind) -> Option<Text> {
+fn named(entry: &Entry, kind: EntityKind) -> Option<Cow<'_, str>> {
     let says_who = |field| entry.event.text(field).filter(|name| !matches!(*name, "" | "-"));
-    fields_of(kind).find_map(says_who).map(|name| Text::Made(name.to_lowercase()))
+    fields_of(kind).find_map(says_who).map(|name| name.to_lowercase().into())
 }
 
 /// The `class_uid` of operations on records.
@@ -154,18 +193,23 @@ fn milliseconds(time_ms: u64) -> i64 {
 
 /// Converts entries into columns, in their order.
 pub fn batch<'a>(entries: impl Iterator<Item = &'a Entry>) -> RecordBatch {
+    columns(entries.map(Row::of))
+}
+
+/// Converts rows into columns, in their order.
+pub(crate) fn columns(rows: impl Iterator<Item = impl Borrow<Row>>) -> RecordBatch {
     let mut time = TimestampMillisecondBuilder::new().with_timezone("UTC");
     let mut received = TimestampMillisecondBuilder::new().with_timezone("UTC");
     let mut sequence = Int64Builder::new();
     let mut numbers = NUMBERS.map(|_| Int32Builder::new());
     let mut texts = TEXTS.map(|_| StringBuilder::new());
-    // Row by row, because the fields of an event are scattered in memory.
-    for entry in entries {
-        time.append_value(milliseconds(entry.time_ms()));
-        received.append_value(milliseconds(entry.event.received_ms));
-        sequence.append_option(entry.event.position.as_ref().map(|at| milliseconds(at.sequence)));
-        numbers.iter_mut().zip(NUMBERS).for_each(|(column, (_, value))| column.append_value(value(entry)));
-        texts.iter_mut().zip(TEXTS).for_each(|(column, (_, value))| column.append_option(value(entry)));
+    for row in rows {
+        let row = row.borrow();
+        time.append_value(milliseconds(row.time_ms));
+        received.append_value(milliseconds(row.received_ms));
+        sequence.append_option(row.position.as_ref().map(|at| milliseconds(at.sequence)));
+        numbers.iter_mut().zip(row.numbers).for_each(|(column, number)| column.append_value(number));
+        texts.iter_mut().zip(row.texts()).for_each(|(column, text)| column.append_option(text));
     }
     let mut columns: Vec<ArrayRef> =
         vec![Arc::new(time.finish()), Arc::new(received.finish()), Arc::new(sequence.finish())];
@@ -202,8 +246,7 @@ impl Arrived {
     }
     /// Returns the sort key, as [`Entry::order`] does.
     pub fn order(&self) -> (u64, &str, u64) {
-        let position = self.raw.position.as_ref();
-        (self.time_ms, position.map_or("", |at| at.stream.as_ref()), position.map_or(0, |at| at.sequence))
+        order(self.time_ms, self.raw.position.as_ref())
     }
 }
 
