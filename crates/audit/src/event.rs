@@ -16,6 +16,8 @@ use serde::{Deserialize, Serialize};
 
 /// The size of the largest leaf in bytes: one less than a bundle's length prefix can express.
 pub const LEAF_SIZE_BYTES_MAX: usize = 65_534;
+/// The memory reserved for a leaf, in bytes.
+const LEAF_SIZE_BYTES_USUAL: usize = 512;
 /// The size of a resource in a leaf, in bytes. Longer ones are truncated and marked.
 pub const RESOURCE_SIZE_BYTES_MAX: usize = 2_048;
 /// The size of every other text in a leaf, in bytes. Longer ones are truncated and marked.
@@ -146,7 +148,8 @@ impl AuditEvent {
     /// Encodes the leaf as compact JSON of at most [`LEAF_SIZE_BYTES_MAX`] bytes, whatever the event holds.
     pub fn encode(&self) -> Vec<u8> {
         let bounded = if self.is_bounded() { Cow::Borrowed(self) } else { Cow::Owned(self.bounded()) };
-        let leaf = serde_json::to_vec(&*bounded).expect("an event has text keys only, and memory does not fail");
+        let mut leaf = Vec::with_capacity(LEAF_SIZE_BYTES_USUAL);
+        serde_json::to_writer(&mut leaf, &*bounded).expect("an event has text keys only, and memory does not fail");
         assert!(leaf.len() <= LEAF_SIZE_BYTES_MAX, "the bounds of texts add up to less than a leaf");
         leaf
     }

@@ -209,8 +209,11 @@ impl EventSummary {
     /// Returns the summary of an event.
     pub fn of(event: &Event, lately: &mut Lately) -> Self {
         let said = event.text("message").map(str::to_owned).or_else(|| action(event));
-        let text = said.unwrap_or_else(|| String::from_utf8_lossy(&event.raw).trim().to_owned());
-        Self { text: text.chars().take(SUMMARY_TEXT_CHARACTERS_MAX).collect(), ..Self::tuple(event, lately) }
+        let mut text = said.unwrap_or_else(|| String::from_utf8_lossy(&event.raw).trim().to_owned());
+        if text.len() > SUMMARY_TEXT_CHARACTERS_MAX {
+            text = text.chars().take(SUMMARY_TEXT_CHARACTERS_MAX).collect();
+        }
+        Self { text, ..Self::tuple(event, lately) }
     }
 }
 

@@ -11,6 +11,8 @@ use std::str::FromStr;
 #[error("not an identifier in hexadecimal")]
 pub struct NotAnId;
 
+const DIGITS: &[u8; 16] = b"0123456789abcdef";
+
 macro_rules! hashed_id {
     ($(#[$doc:meta])* $name:ident, $size:literal) => {
         $(#[$doc])*
@@ -35,7 +37,8 @@ macro_rules! hashed_id {
         }
         impl fmt::Display for $name {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+                let digits = self.0.map(|byte| [byte >> 4, byte & 15].map(|half| DIGITS[usize::from(half)]));
+                f.write_str(str::from_utf8(digits.as_flattened()).expect("digits are ASCII"))
             }
         }
         impl fmt::Debug for $name {

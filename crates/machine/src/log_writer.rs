@@ -6,7 +6,7 @@ use crate::entry::Edition;
 use crate::keys;
 use crate::values::frontier;
 use crate::view::View;
-use audit::event::Salt;
+use audit::event::{DetailDigest, Salt};
 use audit::merkle::leaf_hash;
 use audit::{Action, AuditEvent, Detail, Frontier, Outcome};
 use model::cluster::Cluster;
@@ -88,6 +88,7 @@ impl AuditLogWriter {
     pub fn record(&mut self, view: &mut View, draft: &AuditDraft, hlc: Hlc) {
         let index = self.frontier.size();
         let detail = draft.values.as_ref().map(|(old, new)| self.detail(index, old.as_deref(), new.as_deref()));
+        let encoded = detail.as_ref().map(Detail::encode);
         let outcome = match &draft.refused {
             None => Outcome::Success,
             Some(_) if draft.action == Action::Denied => Outcome::Denied,
@@ -104,7 +105,7 @@ impl AuditLogWriter {
             resource: draft.resource.clone(),
             fields: draft.fields.clone(),
             request_id: draft.request_id.clone(),
-            detail_digest: detail.as_ref().map(Detail::digest),
+            detail_digest: encoded.as_deref().map(DetailDigest::of),
             count: detail.as_ref().filter(|_| action == Action::RecordQuery).and_then(seen),
             ..AuditEvent::new(hlc.wall_ms(), self.region.as_str(), node, self.group.get(), action, outcome)
         };
@@ -112,8 +113,8 @@ impl AuditLogWriter {
         self.frontier.append(leaf_hash(&leaf), |node, hash| {
             view.put(keys::AUDIT_NODE, node.to_key(), *hash.as_bytes());
         });
-        if let Some(detail) = detail {
-            view.put(keys::AUDIT_DETAIL, keys::number(index), detail.encode());
+        if let Some(encoded) = encoded {
+            view.put(keys::AUDIT_DETAIL, keys::number(index), encoded);
         }
         view.put(keys::AUDIT_LEAF, keys::number(index), leaf);
     }

@@ -83,7 +83,9 @@ macro_rules! serde_as_hex {
         impl Serialize for $name {
             fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
                 if serializer.is_human_readable() {
-                    serializer.serialize_str(&hex::encode(self.0))
+                    let mut digits = [0; 2 * $size];
+                    hex::encode_to_slice(self.0, &mut digits).expect("there are two digits for each byte");
+                    serializer.serialize_str(str::from_utf8(&digits).expect("digits are ASCII"))
                 } else {
                     self.0.serialize(serializer)
                 }
