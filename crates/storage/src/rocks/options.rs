@@ -79,6 +79,10 @@ const BLOCK_BYTES: usize = 16 << 10;
 /// The keyspace whose rows are read one by one, in any order. Each read unpacks a whole block, which LZ4 does several
 /// times faster than Zstandard.
 const READ_AT_RANDOM: &str = "data";
+/// Size of a block in that keyspace.
+const SMALL_BLOCK_BYTES: usize = 4 << 10;
+/// The size of a memtable's bloom filter, as a share of the memtable.
+const MEMTABLE_FILTER_SHARE: f64 = 0.01;
 /// The number of the cache's shards, each with its own lock, as a power of two.
 const CACHE_SHARD_BITS: i32 = 2;
 /// Small, so that a rarely used keyspace does not allocate a megabyte.
@@ -131,6 +135,8 @@ impl Shared {
         options.set_paranoid_checks(true);
         options.set_max_open_files(self.options.open_files_max);
         options.set_max_background_jobs(2);
+        // Each database has one writer.
+        options.set_allow_concurrent_memtable_write(false);
         options.set_bytes_per_sync(1 << 20);
         options.set_arena_block_size(ARENA_BLOCK_BYTES);
         options.set_keep_log_file_num(2);
@@ -141,19 +147,23 @@ impl Shared {
         options.set_stats_persist_period_sec(0);
         options.set_level_compaction_dynamic_level_bytes(true);
         options.set_compression_type(DBCompressionType::Lz4);
+        options.set_block_based_table_factory(&self.table(BLOCK_BYTES));
+        options
+    }
+
+    fn table(&self, block_bytes: usize) -> BlockBasedOptions {
         let mut table = BlockBasedOptions::default();
         table.set_block_cache(&self.cache);
-        table.set_block_size(BLOCK_BYTES);
+        table.set_block_size(block_bytes);
         table.set_cache_index_and_filter_blocks(true);
         table.set_pin_l0_filter_and_index_blocks_in_cache(true);
         table.set_bloom_filter(10.0, false);
         // The filter of a large file would be larger than a shard of the cache, and be read again for each row.
         table.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
         table.set_partition_filters(true);
-        table.set_metadata_block_size(BLOCK_BYTES);
+        table.set_metadata_block_size(block_bytes);
         table.set_pin_top_level_index_and_filter(true);
-        options.set_block_based_table_factory(&table);
-        options
+        table
     }
 
     /// Returns the options of the shared log: acknowledged writes are on disk, and damage is never repaired silently.
@@ -186,6 +196,10 @@ impl Shared {
         let mut options = space.clone();
         if name == READ_AT_RANDOM {
             options.set_bottommost_compression_type(DBCompressionType::Lz4);
+            options.set_block_based_table_factory(&self.table(SMALL_BLOCK_BYTES));
+            // Every request looks for a row that is not there: its session's revocation.
+            options.set_memtable_whole_key_filtering(true);
+            options.set_memtable_prefix_bloom_ratio(MEMTABLE_FILTER_SHARE);
         }
         options
     }

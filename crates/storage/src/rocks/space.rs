@@ -19,6 +19,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// Maximum number of keyspaces in a state store.
 pub const KEYSPACES_MAX: usize = 64;
 
+/// The memory that RocksDB's form of a batch needs beyond ours, in bytes: an estimate.
+const BATCH_HEAD_BYTES: usize = 1024;
+
 /// A handle of an open state store.
 #[derive(Clone)]
 pub(super) struct RocksSpace(Arc<Core>);
@@ -178,7 +181,7 @@ impl StateStore for RocksSpace {
         }
         let generation: RwLockReadGuard<'_, Generation> = self.0.generation.read();
         let families: Vec<_> = self.0.keyspaces.iter().map(|name| generation.family(name)).collect();
-        let mut writes = WriteBatch::default();
+        let mut writes = WriteBatch::with_capacity_bytes(batch.as_bytes().len() + BATCH_HEAD_BYTES);
         for (keyspace, key, update) in batch.writes() {
             let family = &families[usize::from(keyspace.0)];
             match update {
