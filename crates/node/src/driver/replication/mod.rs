@@ -2,5 +2,6 @@
 
 pub mod pull;
 pub mod serve;
+mod share;
 pub mod silence;
 pub mod snapshot;

@@ -350,6 +350,7 @@ impl Puller {
                 }
             }
         });
+        let is_lagging = self.inbox.state() == State::Lagging;
         let command = Command::Foreign { from: self.peer, changes: judged.collect() };
         let (node, group, events) = (Arc::clone(&self.node), self.group, self.events.clone());
         self.tasks.spawn(async move {
@@ -358,7 +359,9 @@ impl Puller {
                 .into_iter()
                 .map(|to| trace::followed(tracing::debug_span!("replicate", node = %node.place.name, %group), to))
                 .collect();
-            if let Err(failed) = node.propose(group, &command).await {
+            let (served, proposing) = (|| node.data[&group].machine.audit_head().0, node.propose(group, &command));
+            if let Err(failed) = if is_lagging { super::share::half(served, proposing).await } else { proposing.await }
+            {
                 tracing::debug!(%group, %failed, "foreign changes were not proposed");
             }
             let _ = events.send(Event::Settled { batch }).await;

@@ -145,7 +145,8 @@ async fn join(
     transfer: &Transfer,
 ) -> Result<(), SnapshotFailed> {
     let command = SnapshotCommand::Join { from, piece, transfer: transfer.clone() };
-    node.propose_and_see(group, &Command::Snapshot(command)).await?;
+    let served = || node.data[&group].machine.audit_head().0;
+    super::share::half(served, node.propose_and_see(group, &Command::Snapshot(command))).await?;
     Ok(())
 }
 
