@@ -71,6 +71,9 @@ impl DataMachine {
         }
         self.observer.entry(self.group, effects.wall_ms);
         state.basis = if state.basis == Basis::Proposed(effects.nonce) { Basis::Applied } else { Basis::Unknown };
+        if self.has(Defect::EffectLost) {
+            *batch = Batch::default();
+        }
         batch.append(effects.writes)?;
         Ok(WRITTEN)
     }

@@ -11,6 +11,8 @@ pub enum Defect {
     DeliveryForgotten,
     /// Leaders evaluate before they have applied their log, and the effects are valid in any state.
     BaseIgnored,
+    /// Effects are lost if those of the next entry are written in the same batch.
+    EffectLost,
     /// Half of the match records are not sent to the region that evaluates correlations across regions.
     TupleLost,
     /// Indexes keep the entries that records had before they changed.

@@ -40,6 +40,8 @@ pub enum Plant {
     TupleLost,
     /// Leaders evaluate before they have applied their log, and the effects are valid in any state.
     BaseIgnored,
+    /// Effects are lost if those of the next entry are written in the same batch.
+    EffectLost,
     /// Indexes keep the entries that records had before they changed.
     IndexStale,
     /// Tables are written in the region that was asked, and not in the home region.
@@ -84,6 +86,7 @@ impl Plant {
         ("delivery-forgotten", Self::DeliveryForgotten, 5),
         ("tuple-lost", Self::TupleLost, 5),
         ("base-ignored", Self::BaseIgnored, 20),
+        ("effect-lost", Self::EffectLost, 5),
         ("index-stale", Self::IndexStale, 2),
         ("home-ignored", Self::HomeIgnored, 5),
         ("floor-ignored", Self::FloorIgnored, 5),
@@ -118,6 +121,7 @@ impl Plant {
             Self::DeliveryForgotten => Some(Defect::DeliveryForgotten),
             Self::TupleLost => Some(Defect::TupleLost),
             Self::BaseIgnored => Some(Defect::BaseIgnored),
+            Self::EffectLost => Some(Defect::EffectLost),
             Self::IndexStale => Some(Defect::IndexStale),
             Self::HomeIgnored => Some(Defect::HomeIgnored),
             Self::FloorIgnored => Some(Defect::FloorIgnored),
