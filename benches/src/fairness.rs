@@ -4,8 +4,8 @@
 //! earlier one counts too. The flood comes from threads of the lowest priority: its clients would have machines of their
 //! own, and must not take the processor from the servers.
 
-use crate::holdfast::Holdfast;
-use crate::load::Client as _;
+use crate::holdfast::{Holdfast, HoldfastClient};
+use crate::load::{Client as _, Product as _, rest};
 use crate::wire::Protocol;
 use anyhow::{Context as _, Result};
 use hdrhistogram::Histogram;
@@ -19,16 +19,16 @@ use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-/// The number of quiet tenants. The tenant that floods comes after them.
-const QUIET: usize = 20;
-/// The interval between two requests of a quiet tenant. Every other one is a read.
-const EVERY: Duration = Duration::from_millis(100);
+/// The interval between two requests of the quiet tenants, which take turns. Every other one is a read.
+const EVERY: Duration = Duration::from_millis(5);
 /// The number of clients that flood, each with one request at a time.
 const FLOODING: usize = 64;
 /// The quota of the tenant that floods, in requests a second to each node.
 const QUOTA: u32 = 100;
 /// The time for which the flood runs, or a quota is known, before anything is measured.
 const SETTLE: Duration = Duration::from_secs(1);
+/// The time for starting the clients, before the first request is due.
+const LEAD: Duration = Duration::from_millis(100);
 /// The lowest priority of a thread.
 const NICE: i32 = 19;
 const LATENCY_US_MAX: u64 = 60_000_000;
@@ -38,7 +38,7 @@ const LATENCY_US_MAX: u64 = 60_000_000;
 pub struct Fairness {
     /// The number of quiet tenants.
     pub quiet: usize,
-    /// The number of requests that each of them sends in a second.
+    /// The number of requests that they send in a second.
     pub per_second: f64,
     /// The number of clients that flood.
     pub flooding: usize,
@@ -95,14 +95,21 @@ impl Drop for Flood {
     }
 }
 
-/// Measures all loads in turn.
-pub async fn run(binary: &Path, folder: &Path, rules: Option<&Path>, seconds: f64, rounds: usize) -> Result<Fairness> {
-    let store = Arc::new(Holdfast::start(crate::holdfast::NAME, binary, folder, QUIET + 1, rules).await?);
+/// Measures all loads in turn. The tenant that floods comes after the quiet ones.
+pub async fn run(
+    binary: &Path,
+    folder: &Path,
+    rules: Option<&Path>,
+    quiet: usize,
+    seconds: f64,
+    rounds: usize,
+) -> Result<Fairness> {
+    let store = Arc::new(Holdfast::start(crate::holdfast::NAME, binary, folder, quiet + 1, rules).await?);
     let mut phases = Vec::new();
     for round in 0..rounds {
         for beside in [Beside::Nothing, Beside::Flood, Beside::Limited] {
             let quota = if beside == Beside::Limited { json!({"requests_per_second": QUOTA}) } else { json!({}) };
-            store.limit(QUIET, &quota).await?;
+            store.limit(quiet, &quota).await?;
             let phase = measure(&store, beside, round, Duration::from_secs_f64(seconds)).await?;
             eprintln!(
                 "    beside {beside:?}: p50 {:.2} ms, p99 {:.2} ms; the flood: {:.0}/s answered, {:.0}/s refused",
@@ -111,24 +118,34 @@ pub async fn run(binary: &Path, folder: &Path, rules: Option<&Path>, seconds: f6
             phases.push(phase);
         }
     }
-    Ok(Fairness { quiet: QUIET, per_second: 1.0 / EVERY.as_secs_f64(), flooding: FLOODING, phases })
+    Ok(Fairness { quiet, per_second: 1.0 / EVERY.as_secs_f64(), flooding: FLOODING, phases })
 }
 
 async fn measure(store: &Arc<Holdfast>, beside: Beside, round: usize, lasting: Duration) -> Result<Phase> {
     // Makes the keys of this measurement unique.
     let label = format!("{beside:?}-{round}");
+    let quiet = store.stores() - 1;
+    let mut clients = Vec::new();
+    for number in 0..quiet {
+        let mut client = store.client(number, number, Protocol::Http1).await?;
+        client.write(&label, "calm").await?;
+        client.read(&label, false).await?;
+        clients.push(client);
+    }
+    rest(&store.processes()).await?;
     let flooded = Arc::new(Flooded::default());
     let flood = if beside == Beside::Nothing { None } else { Some(start_flood(store, &label, &flooded)?) };
     tokio::time::sleep(SETTLE).await;
     let (before, began) = (flooded.counts(), Instant::now());
     let mut tenants = JoinSet::new();
-    for number in 0..QUIET {
-        let client = store.client(number, number, Protocol::Http1).await?;
-        tenants.spawn(send_quietly(client, number, label.clone(), lasting));
+    for (number, client) in clients.into_iter().enumerate() {
+        let turns = (number as u32..).step_by(quiet).map(|turn| EVERY * turn).take_while(|after| *after < lasting);
+        tenants.spawn(send_quietly(client, number, label.clone(), turns.map(|after| began + LEAD + after).collect()));
     }
     let mut latency_us: Histogram<u64> = Histogram::new_with_bounds(1, LATENCY_US_MAX, 3)?;
-    while let Some(done) = tenants.join_next().await {
-        latency_us.add(done??)?;
+    // Connections stay open until the end, since closing them is work too.
+    for done in tenants.join_all().await {
+        done?.1.into_iter().for_each(|took| latency_us.saturating_record(took.as_micros().max(1) as u64));
     }
     let (after, took) = (flooded.counts(), began.elapsed().as_secs_f64());
     drop(flood);
@@ -139,29 +156,21 @@ async fn measure(store: &Arc<Holdfast>, beside: Beside, round: usize, lasting: D
 
 /// Sends the requests of a quiet tenant when they are due, and returns their latencies.
 async fn send_quietly(
-    mut client: crate::holdfast::HoldfastClient,
+    mut client: HoldfastClient,
     number: usize,
     label: String,
-    lasting: Duration,
-) -> Result<Histogram<u64>> {
-    let mut latency_us: Histogram<u64> = Histogram::new_with_bounds(1, LATENCY_US_MAX, 3)?;
-    client.write(&label, "calm").await?;
-    let now = Instant::now();
-    // Tenants take turns.
-    let mut due = now + EVERY.mul_f64(number as f64 / QUIET as f64);
-    for count in 0.. {
-        due += EVERY;
-        if due > now + lasting {
-            break;
-        }
+    schedule: Vec<Instant>,
+) -> Result<(HoldfastClient, Vec<Duration>)> {
+    let mut latencies = Vec::new();
+    for (count, due) in (number..).zip(schedule) {
         tokio::time::sleep_until(due).await;
         match count % 2 {
             0 => client.write(&format!("{label}-{count}"), "calm").await?,
             _ => client.read(&label, false).await?,
         }
-        latency_us.saturating_record(u64::try_from(due.elapsed().as_micros()).unwrap_or(u64::MAX).max(1));
+        latencies.push(due.elapsed());
     }
-    Ok(latency_us)
+    Ok((client, latencies))
 }
 
 /// Starts clients that send as fast as they are answered, until the runtime ends.
@@ -176,7 +185,7 @@ fn start_flood(store: &Arc<Holdfast>, label: &str, flooded: &Arc<Flooded>) -> Re
     for number in 0..FLOODING {
         let (store, flooded, label) = (Arc::clone(store), Arc::clone(flooded), format!("{label}-{number}"));
         runtime.spawn(async move {
-            let Ok(mut client) = store.client(number, QUIET, Protocol::Http1).await else { return };
+            let Ok(mut client) = store.client(number, store.stores() - 1, Protocol::Http1).await else { return };
             for count in 0_u64.. {
                 let Ok(status) = client.create(&format!("{label}-{count}"), "much").await else { return };
                 let counted = if status.is_success() { &flooded.answered } else { &flooded.refused };
@@ -193,7 +202,7 @@ impl Fairness {
         writeln!(out, "\n### Quiet tenants beside one that floods\n")?;
         writeln!(
             out,
-            "{} tenants send {:.0} requests a second each, half of them writes; {} clients of another one write as fast as \
+            "{} tenants send {:.0} requests a second together, half of them writes; {} clients of another one write as fast as \
              they can, without a quota and with {QUOTA} requests a second to each of three nodes.\n",
             self.quiet, self.per_second, self.flooding
         )?;

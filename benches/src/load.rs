@@ -23,6 +23,14 @@ const LATENCY_US_MAX: u64 = 60_000_000;
 const FAILURES_MAX: u64 = 100;
 /// The pause after a failure, so that a refusing server is not flooded.
 const FAILURE_PAUSE: Duration = Duration::from_millis(10);
+/// The number of requests after which a single client goes to the next server.
+const TURN: usize = 50;
+/// Servers rest if they use less than this many cores for [`REST_FOR`].
+const REST_CORES: f64 = 0.15;
+/// Longer than the pauses of work in the background.
+const REST_FOR: Duration = Duration::from_millis(400);
+/// The time after which servers that do not rest end the measurement.
+const REST_WITHIN: Duration = Duration::from_secs(600);
 
 /// A connection to a product.
 pub trait Client: Send + 'static {
@@ -94,7 +102,7 @@ pub struct Reading {
     pub p50_ms: f64,
     /// The 99th percentile of the latency.
     pub p99_ms: f64,
-    /// Operations per second of processor time that the servers used.
+    /// Operations per second of processor time that the servers used, including work that they did afterwards.
     pub per_cpu_second: f64,
     /// The number of cores that the servers kept busy.
     pub server_cores: f64,
@@ -144,6 +152,8 @@ fn value(seed: usize) -> String {
 
 struct Tally {
     latency_us: Histogram<u64>,
+    /// The number of requests, including those of the warm-up.
+    sent: u64,
     failures: u64,
     last_failure: Option<String>,
 }
@@ -156,23 +166,28 @@ pub async fn run<P: Product>(
     plan: &Plan,
     label: &str,
 ) -> Result<Reading> {
-    let opened = product.clients(clients, plan.sharing).await?;
+    let servers = product.processes();
+    // A single client asks the servers in turn, because the leader answers sooner than the others.
+    let mut opened = product.clients(if clients == 1 { servers.len() } else { clients }, plan.sharing).await?;
+    let each = opened.len() / clients;
+    let at_rest = rest(&servers).await?;
     let begin = Instant::now() + Duration::from_secs_f64(plan.warm_up_s);
     let end = begin + Duration::from_secs_f64(plan.seconds);
     let mut tasks = JoinSet::new();
-    for (number, client) in opened.into_iter().enumerate() {
-        tasks.spawn(drive(client, operation, format!("{label}-{number}"), number, begin, end));
+    for number in 0..clients {
+        tasks.spawn(drive(opened.drain(..each).collect(), operation, format!("{label}-{number}"), number, begin, end));
     }
     tokio::time::sleep_until(begin.into()).await;
     let before = (cpu_seconds_of(&product.processes())?, cpu_seconds("self")?, product.syncs().await?);
     tokio::time::sleep_until(end.into()).await;
     let after = (cpu_seconds_of(&product.processes())?, cpu_seconds("self")?, product.syncs().await?);
     let mut latency_us: Histogram<u64> = Histogram::new_with_bounds(1, LATENCY_US_MAX, 3)?;
-    let mut failures = 0;
+    let (mut sent, mut failures) = (0, 0);
     let mut last_failure = None;
     while let Some(done) = tasks.join_next().await {
         let tally = done??;
         latency_us.add(tally.latency_us)?;
+        sent += tally.sent;
         failures += tally.failures;
         last_failure = tally.last_failure.or(last_failure);
     }
@@ -185,7 +200,7 @@ pub async fn run<P: Product>(
         per_second: count / plan.seconds,
         p50_ms: latency_us.value_at_quantile(0.5) as f64 / 1_000.0,
         p99_ms: latency_us.value_at_quantile(0.99) as f64 / 1_000.0,
-        per_cpu_second: count / (after.0 - before.0).max(0.01),
+        per_cpu_second: (sent - failures) as f64 / (rest(&servers).await? - at_rest).max(0.01),
         server_cores: (after.0 - before.0) / plan.seconds,
         client_cores: (after.1 - before.1) / plan.seconds,
         per_sync: (syncs >= 1.0).then(|| count / syncs),
@@ -193,22 +208,42 @@ pub async fn run<P: Product>(
     })
 }
 
+/// Waits until servers have done the work that they put off, and returns the processor seconds that they have used.
+pub async fn rest(servers: &[u32]) -> Result<f64> {
+    let (began, mut used) = (Instant::now(), cpu_seconds_of(servers)?);
+    while began.elapsed() < REST_WITHIN {
+        tokio::time::sleep(REST_FOR).await;
+        let before = std::mem::replace(&mut used, cpu_seconds_of(servers)?);
+        if used - before < REST_CORES * REST_FOR.as_secs_f64() {
+            return Ok(before);
+        }
+    }
+    anyhow::bail!("the servers are still busy {REST_WITHIN:?} after their last request")
+}
+
 async fn drive<C: Client>(
-    mut client: C,
+    mut connections: Vec<C>,
     operation: Operation,
     label: String,
     number: usize,
     begin: Instant,
     end: Instant,
 ) -> Result<Tally> {
-    let mut tally =
-        Tally { latency_us: Histogram::new_with_bounds(1, LATENCY_US_MAX, 3)?, failures: 0, last_failure: None };
+    let mut tally = Tally {
+        latency_us: Histogram::new_with_bounds(1, LATENCY_US_MAX, 3)?,
+        sent: 0,
+        failures: 0,
+        last_failure: None,
+    };
     let mut value = value(number);
     for count in 0_usize.. {
         let sent = Instant::now();
         if sent >= end {
             break;
         }
+        tally.sent += 1;
+        let turn = count / TURN % connections.len();
+        let client = &mut connections[turn];
         let done = match operation {
             Operation::Write => {
                 value.replace_range(..10, &format!("{count:010}"));

@@ -73,6 +73,9 @@ struct Arguments {
     /// Number of tenants that Holdfast's clients are spread over; etcd has a single key space.
     #[arg(long, default_value_t = 4)]
     tenants: usize,
+    /// Number of quiet tenants beside the one that floods; creating a thousand takes minutes.
+    #[arg(long, default_value = "20")]
+    quiet_tenants: std::num::NonZeroUsize,
     /// Number of concurrent clients of the YCSB workloads.
     #[arg(long, default_value_t = 32)]
     ycsb_clients: usize,
@@ -233,7 +236,8 @@ async fn bench(arguments: &Arguments) -> Result<()> {
         let watched = (!arguments.no_rules).then_some(rules.as_path());
         let folder = home.path().join("fairness");
         let (seconds, rounds) = (2.0 * arguments.seconds, arguments.rounds);
-        report.fairness = Some(fairness::run(&binary, &folder, watched, seconds, rounds).await?);
+        report.fairness =
+            Some(fairness::run(&binary, &folder, watched, arguments.quiet_tenants.get(), seconds, rounds).await?);
     }
     let _spinners = if arguments.spinners { Some(spin::Spinners::start()?) } else { None };
     if wanted(Part::Remote) {

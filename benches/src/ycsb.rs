@@ -162,6 +162,7 @@ pub async fn run<P: Product>(
         latency_us.add(latencies)?;
         failures += failed;
     }
+    crate::load::rest(&product.processes()).await?;
     let ms = |quantile| latency_us.value_at_quantile(quantile) as f64 / 1_000.0;
     Ok(Outcome {
         workload: workload.name,
