@@ -122,7 +122,7 @@ pub struct Keys {
 
 /// Raft timing inside a region. The control group, which spans regions, uses four times these values.
 #[derive(Clone, Copy, Debug, Deserialize)]
-#[serde(deny_unknown_fields, default, expecting = "a section: [raft]")]
+#[serde(from = "GivenTiming")]
 pub struct RaftTiming {
     /// The time between two heartbeats of a leader.
     pub heartbeat_ms: u64,
@@ -134,7 +134,31 @@ pub struct RaftTiming {
 
 impl Default for RaftTiming {
     fn default() -> Self {
-        Self { heartbeat_ms: 180, election_min_ms: 350, election_max_ms: 550 }
+        Self { heartbeat_ms: 180, election_min_ms: 350, election_max_ms: 450 }
+    }
+}
+
+/// The keys of `[raft]` that a file has.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, expecting = "a section: [raft]")]
+struct GivenTiming {
+    heartbeat_ms: Option<u64>,
+    election_min_ms: Option<u64>,
+    election_max_ms: Option<u64>,
+}
+
+impl From<GivenTiming> for RaftTiming {
+    fn from(given: GivenTiming) -> Self {
+        let usual = match given.election_min_ms {
+            // The value was chosen to fit these two, which the first release had as its defaults.
+            Some(election_min_ms) => Self { heartbeat_ms: 150, election_min_ms, election_max_ms: 550 },
+            None => Self::default(),
+        };
+        Self {
+            heartbeat_ms: given.heartbeat_ms.unwrap_or(usual.heartbeat_ms),
+            election_max_ms: given.election_max_ms.unwrap_or(usual.election_max_ms),
+            ..usual
+        }
     }
 }
 
