@@ -118,6 +118,18 @@ tests:
           - exp_labels: {severity: critical, job: holdfast, instance: eu-1, region: eu}
             exp_annotations: {summary: "Node eu-1 of region eu keeps restarting: its log says why"}
 
+  - name: a backup zone that has stopped, and one that has restored lately
+    interval: 1m
+    input_series:
+      - {series: 'holdfast_backup_seconds{job="holdfast", instance="eu-1", region="eu", what="restored_at"}', values: '-700000+0x65'}
+      - {series: 'holdfast_backup_seconds{job="holdfast", instance="us-1", region="us", what="restored_at"}', values: '0x65'}
+    alert_rule_test:
+      - eval_time: 62m
+        alertname: HoldfastRestoreUnproven
+        exp_alerts:
+          - exp_labels: {severity: warning, region: eu}
+            exp_annotations:
+              summary: "No backup of region eu was restored for a test in eight days: look at `holdfast backup zone`"
   - name: a region whose backups fail, and one with nothing new
     interval: 15s
     input_series:

@@ -60,6 +60,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "What region {{ $labels.region }} wrote in the last {{ $value | humanizeDuration }} is in no backup: `holdfast backup plan` says why"
+      - alert: HoldfastRestoreUnproven
+        expr: time() - max by (region) (holdfast_backup_seconds{what="restored_at"}) > 8 * 86400
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "No backup of region {{ $labels.region }} was restored for a test in eight days: look at `holdfast backup zone`"
       - alert: HoldfastArchiveNotWritten
         expr: increase(holdfast_archive_errors_total[10m]) > 0
         labels: {severity: warning}

@@ -155,7 +155,6 @@ level: high
 ---
 title: Restore failed
 name: restore_failed
-status: experimental
 references: [runbooks/restore_failed.md]
 description: A restore, or the rehearsal of one, did not come out as it should; there may be no backup at all.
 tags: [attack.impact, attack.t1490]

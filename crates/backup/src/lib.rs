@@ -7,7 +7,9 @@
 mod age;
 pub mod bucket;
 pub mod manifest;
+pub mod rehearsal;
 pub mod segment;
+mod signed;
 pub mod store;
 
 pub use age::{Decryptor, Encryptor};

@@ -4,11 +4,12 @@
 //! of the one before it, so that a missing or replaced backup is noticed.
 
 use crate::segment::Segment;
+use crate::signed::{self, Refused};
 use crate::store::Store;
-use keyring::{Signature, SigningKey, VerifyingKey};
+use keyring::{SigningKey, VerifyingKey};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::io::{self, Read as _, Write as _};
+use std::io;
 
 /// The version of the format.
 pub const VERSION: u32 = 1;
@@ -16,8 +17,6 @@ pub const VERSION: u32 = 1;
 const ENDING: &str = ".manifest";
 /// Signed before the JSON, so that the signature is valid for nothing else.
 const PURPOSE: &[u8] = b"holdfast backup manifest\n";
-/// The size limit of a manifest, in bytes.
-const SIZE_BYTES_MAX: u64 = 64 << 20;
 
 /// One backup of a region.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -87,13 +86,6 @@ pub struct Partition {
     pub vector: Vec<(u16, u16, u64)>,
 }
 
-/// The line after the JSON.
-#[derive(Serialize, Deserialize)]
-struct Signed {
-    key: VerifyingKey,
-    signature: Signature,
-}
-
 /// The reason why a manifest is refused.
 #[derive(Debug, thiserror::Error)]
 pub enum ManifestError {
@@ -154,26 +146,18 @@ impl Manifest {
     /// # Errors
     /// Has the kind `AlreadyExists` if there is a backup of this number.
     pub fn store(&self, store: &dyn Store, key: &SigningKey) -> io::Result<()> {
-        let json = self.json();
-        let signature = key.sign(&[PURPOSE, json.as_bytes()].concat());
-        let signed = serde_json::to_string(&Signed { key: key.verifying_key(), signature })?;
-        let mut upload = store.create(&format!("{}{ENDING}", self.prefix()))?;
-        writeln!(upload, "{json}\n{signed}")?;
-        upload.commit()
+        signed::write(store, &format!("{}{ENDING}", self.prefix()), PURPOSE, &self.json(), key)
     }
 
     /// Reads a manifest and verifies its signature.
     pub fn read(store: &dyn Store, name: &str, key: &VerifyingKey) -> Result<Self, ManifestError> {
         let malformed = || ManifestError::Malformed(name.to_owned());
-        let mut text = String::new();
-        store.open(name)?.take(SIZE_BYTES_MAX).read_to_string(&mut text).map_err(|_| malformed())?;
-        let mut lines = text.lines();
-        let (json, signed) = (lines.next().ok_or_else(malformed)?, lines.next().ok_or_else(malformed)?);
-        let signed: Signed = serde_json::from_str(signed).map_err(|_| malformed())?;
-        if key.verify(&[PURPOSE, json.as_bytes()].concat(), &signed.signature).is_err() {
-            return Err(ManifestError::NotSigned(name.to_owned()));
-        }
-        let manifest: Self = serde_json::from_str(json).map_err(|_| malformed())?;
+        let json = signed::read(store, name, PURPOSE, key).map_err(|refused| match refused {
+            Refused::Io(error) => error.into(),
+            Refused::Malformed => malformed(),
+            Refused::NotSigned => ManifestError::NotSigned(name.to_owned()),
+        })?;
+        let manifest: Self = serde_json::from_str(&json).map_err(|_| malformed())?;
         // The name is not signed: a copy under another name must not count as another backup.
         let is_named = format!("{}{ENDING}", manifest.prefix()) == name && manifest.json() == json;
         if is_named && manifest.version == VERSION { Ok(manifest) } else { Err(malformed()) }
@@ -212,7 +196,9 @@ impl Manifest {
         let end = format!("{}/{base:010}", Self::folder(cluster, region));
         let old: Vec<String> =
             store.list(&Self::folder(cluster, region))?.into_iter().filter(|name| *name < end).collect();
-        old.iter().try_for_each(|name| store.remove(name))?;
+        // Manifests go first, so that no backup is listed whose segments are gone.
+        let (manifests, segments): (Vec<_>, Vec<_>) = old.iter().partition(|name| name.ends_with(ENDING));
+        manifests.iter().chain(&segments).try_for_each(|name| store.remove(name))?;
         Ok(old.len())
     }
 

@@ -1,5 +1,7 @@
 //! `holdfast backup`: shows the schedule of backups, has one made, and lists and checks them.
 
+mod zone;
+
 use crate::remote::Remote;
 use crate::show;
 use anyhow::{Context as _, Result, bail};
@@ -53,6 +55,17 @@ pub enum BackupCommand {
         backups: Backups,
         #[command(flatten)]
         opening: Opening,
+    },
+    /// Do the work of the backup zone: check every file that is kept, restore the last backup for a test, and leave a
+    /// signed report for the region, whose audit log and metrics then have it.
+    Zone {
+        #[command(flatten)]
+        backups: Backups,
+        #[command(flatten)]
+        opening: Opening,
+        /// Keep running, and do it again after this time, such as 1d.
+        #[arg(long, value_name = "SPAN", value_parser = node::duration::parse_span, conflicts_with = "at")]
+        every: Option<u64>,
     },
 }
 
@@ -178,6 +191,7 @@ pub async fn run(command: &BackupCommand) -> Result<()> {
             let identities = if opening.identity.is_some() { opening.identities()? } else { Vec::new() };
             block_in_place(|| verify(&backups.source(identities)?, opening.scratch()))
         }
+        BackupCommand::Zone { backups, opening, every } => zone::run(backups, opening, *every).await,
     }
 }
 
@@ -285,7 +299,7 @@ fn verify(source: &Source, scratch: &Path) -> Result<()> {
         println!("backup {}: {files}; only a restore with --identity proves that they open", last.number);
         return Ok(());
     }
-    scratch::rehearse(source, scratch, &|size_bytes| bar.inc(size_bytes))?;
+    scratch::rehearse(source, &chain, scratch, &|size_bytes| bar.inc(size_bytes))?;
     bar.finish_and_clear();
     println!("backup {}: {files}, and what comes out is what was backed up", last.number);
     Ok(())

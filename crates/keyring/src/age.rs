@@ -17,7 +17,7 @@ use std::str::FromStr;
 use zeroize::Zeroizing;
 
 use crate::seal::DoesNotOpen;
-use crate::{Secret, encoding};
+use crate::{Secret, SigningKey, encoding};
 
 /// The first line of a file.
 pub const VERSION_LINE: &str = "age-encryption.org/v1\n";
@@ -155,6 +155,11 @@ impl Identity {
     /// Generates a new identity.
     pub fn generate(entropy: &dyn Entropy) -> Self {
         Self::new(Secret::generate(entropy))
+    }
+
+    /// Returns a key for signatures that only the holder of this identity can make.
+    pub fn signing_key(&self) -> SigningKey {
+        SigningKey::from_seed(self.secret.derive("holdfast backup zone 1"))
     }
 
     fn new(secret: Secret) -> Self {

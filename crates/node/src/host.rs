@@ -3,12 +3,11 @@
 
 pub use crate::host_tasks::signal;
 
+use crate::background::Background;
 use crate::birth::{Begins, Birth};
 use crate::config::{self, Config};
 use crate::driver;
-use crate::driver::backup::BackupTask;
 use crate::driver::detection::rule_snapshot::RuleSnapshot;
-use crate::driver::leases::LeasedTask;
 use crate::driver::views::journal::DiskJournals;
 use crate::host_door::Door;
 use crate::host_tasks::Signals;
@@ -66,7 +65,8 @@ pub async fn run(mut prepared: Prepared) -> anyhow::Result<()> {
         .await
         .with_context(|| format!("the metrics' address {}", sockets.metrics))?;
     let link = link(&prepared.config, &cluster, place.id, &clock)?;
-    let world = World { clock, entropy, engine, link: Arc::clone(&link) as Arc<dyn transport::Link> };
+    let (_threads, background) = Background::start().context("threads for work in the background")?;
+    let world = World { clock, entropy, engine, background, link: Arc::clone(&link) as Arc<dyn transport::Link> };
     let (tell_rules, rules) = watch::channel(RuleSnapshot::of(std::mem::take(&mut prepared.rules)));
     let start = start(&mut prepared, &cluster, world, &mut intake, rules, &files)?;
 
@@ -114,7 +114,7 @@ pub async fn run(mut prepared: Prepared) -> anyhow::Result<()> {
     }
     tracing::info!(node = %config.node, api = %sockets.api, metrics = %sockets.metrics, link = %sockets.link, "started");
     let mut tasks = JoinSet::new();
-    tasks.spawn(driver::archive::run(Arc::clone(&node)));
+    tasks.spawn_on(driver::archive::run(Arc::clone(&node)), &node.world.background);
     node.metrics.encrypted.set(if files.key().is_some() { 1.0 } else { 0.0 });
     tasks.spawn(data_keys::encrypt_old(rocks, Arc::clone(&node)));
     tasks.spawn(Birth::forget_secrets(config.data.clone(), Arc::clone(&node)));
@@ -127,7 +127,8 @@ pub async fn run(mut prepared: Prepared) -> anyhow::Result<()> {
     tasks.spawn(restore::region::record(Arc::clone(&node), config.data.clone()));
     tasks.spawn(host_watch::run(Arc::clone(&node), config.data.clone()));
     if let Some(source) = prepared.source {
-        tasks.spawn(host_rules::foretell(tell_rules.clone(), tell_rules.subscribe(), Arc::clone(&node)));
+        let foretelling = host_rules::foretell(tell_rules.clone(), tell_rules.subscribe(), Arc::clone(&node));
+        tasks.spawn_on(foretelling, &node.world.background);
         tasks.spawn(host_rules::watch(source, prepared.refused_rules, tell_rules, Arc::clone(&node)));
     }
     if let Some(addresses) = prepared.addresses {
@@ -182,7 +183,7 @@ fn start(
     let mut sinks = intake.outbound()?;
     sinks.extend(intake::webhook(&config.detection, &world.clock)?);
     let mut works = std::mem::take(&mut intake.works);
-    works.extend(prepared.backup.clone().map(|to| Arc::new(BackupTask(to)) as Arc<dyn LeasedTask>));
+    works.extend(prepared.backup.clone().into_iter().flat_map(driver::backup::tasks));
     let raft = config.raft;
     Ok(Start {
         cluster: Arc::clone(cluster),

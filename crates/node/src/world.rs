@@ -7,7 +7,7 @@ use std::time::Duration;
 use storage::Engine;
 use transport::Link;
 
-/// The clock, randomness, disk and network of one node.
+/// The clock, randomness, disk, network and threads of one node.
 #[derive(Clone)]
 pub struct World {
     /// The wall clock and the monotonic clock.
@@ -18,6 +18,8 @@ pub struct World {
     pub engine: Arc<dyn Engine>,
     /// The connections to other nodes.
     pub link: Arc<dyn Link>,
+    /// The runtime for work that no client waits for.
+    pub background: tokio::runtime::Handle,
 }
 
 /// The clocks of the machine.

@@ -186,6 +186,7 @@ impl World {
             entropy: Arc::new(SeededEntropy::new(Random::new(self.seed, purpose ^ 0xe477_0000))),
             engine: Arc::new(WatchedEngine::new(engine.clone(), watch.clone(), queued)),
             link: Arc::new(WatchedLink::new(link, watch)),
+            background: tokio::runtime::Handle::current(),
         };
         let start = Start {
             cluster: Arc::clone(&self.cluster),

@@ -138,6 +138,46 @@ async fn a_table_comes_back_beside_the_living_one_as_it_was_before_a_mistake() {
 }
 
 #[tokio::test]
+async fn test_restores_of_the_backup_zone_are_on_record_and_a_damaged_file_is_an_incident() {
+    let Some(mut bed) = backed_up("eu", "1").await else { return };
+    let admin = people::first(&bed, &bed.client("eu-1")).await;
+    let soc = person(&admin, "sam-watch", "platform", json!([{"role": "soc"}])).await;
+    back_up(&bed, &admin);
+    bed.kill("eu-1");
+    let (config, key) = (bed.config("eu-1"), bed.path("backup.key"));
+    let zone = || holdfast(&["backup", "zone", "--config", &config, "--identity", &key]);
+    let proven = zone();
+    assert!(proven.status.success(), "{}", said(&proven));
+    let all = files(Path::new(&bed.path("backups")));
+    let segment = all.iter().filter(|path| path.extension().is_some_and(|ending| ending == "age")).min().unwrap();
+    let mut content = fs::read(segment).unwrap();
+    *content.last_mut().unwrap() ^= 1;
+    fs::write(segment, content).unwrap();
+    let (failed, name) = (zone(), segment.file_name().unwrap().to_str().unwrap());
+    assert!(!failed.status.success() && said(&failed).contains(name), "{}", said(&failed));
+    fs::write(bed.path(&format!("backups/{}/eu.rehearsals/forged.report", bed.cluster.name)), "{}").unwrap();
+
+    let printed = said(&proven);
+    let line = printed.lines().find_map(|line| line.split_once("node.toml: ")).unwrap().1;
+    fs::write(&config, fs::read_to_string(&config).unwrap() + line).unwrap();
+    bed.spawn("eu-1", &[]);
+    bed.ready("eu-1").await;
+    let entries = until("all reports are on record", async || {
+        let found = admin.get("/v1/audit/entries?action=backup.restore").await.is(200).json();
+        (found["entries"].as_array()?.len() == 3).then(|| found.to_string())
+    })
+    .await;
+    for expected in ["\"success\"", name, "forged.report is damaged, or not signed"] {
+        assert!(entries.contains(expected), "{expected}: {entries}");
+    }
+    until("the failure is an incident", async || {
+        soc.get("/v1/incidents").await.is(200).json().to_string().contains("Restore failed").then_some(())
+    })
+    .await;
+    bed.assert_no_panic();
+}
+
+#[tokio::test]
 async fn a_cluster_without_disks_comes_back_from_the_backups_of_a_region() {
     let Some(mut bed) = backed_up("eu,us", "1").await else { return };
     // The restored cluster knows which one-time codes were used.

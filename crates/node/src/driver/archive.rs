@@ -40,9 +40,6 @@ const GATHER: Duration = Duration::from_millis(250);
 /// The longest time that one maintenance run merges files, so that new events do not wait longer. The next run
 /// continues.
 const COMPACT_MS_MAX: u64 = 5_000;
-/// The niceness of threads that work on the archive. While clients keep all cores busy, such a thread gets a tenth of the
-/// time of another one.
-const NICENESS: i32 = 10;
 /// The maximum number of search programs that are being started at the same time.
 const STARTS_MAX: usize = 2;
 /// The period that a forecast evaluates.
@@ -159,17 +156,7 @@ async fn round(
 
 /// Runs work in the background. Returns `None` if it panicked.
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
-    // A thread may lower its own priority, but not raise it again. So the work has a thread of its own, and Tokio's thread
-    // waits for it.
-    let work = || {
-        let lowered = || {
-            // If this is impossible, the work has the usual priority.
-            let _ = rustix::process::setpriority_process(None, NICENESS);
-            work()
-        };
-        std::thread::scope(|scope| scope.spawn(lowered).join())
-    };
-    let done = tokio::task::spawn_blocking(work).await.ok().and_then(Result::ok);
+    let done = tokio::task::spawn_blocking(work).await.ok();
     if done.is_none() {
         tracing::error!("work on the archive ended early");
     }

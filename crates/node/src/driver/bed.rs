@@ -106,6 +106,7 @@ impl Bed {
         let entropy = Arc::new(Counted::default());
         let link = MemoryNetwork::new(7).join(Peer { node: NodeId::new(1), region: RegionId::new(1), zone });
         let world = World {
+            background: tokio::runtime::Handle::current(),
             clock: Arc::new(Virtual(Instant::now())),
             entropy: Arc::clone(&entropy) as _,
             engine: Arc::new(MemoryEngine::auto_sync()),

@@ -16,6 +16,7 @@ use model::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::runtime::Handle;
 use tokio::task::{AbortHandle, Id, JoinError, JoinSet};
 use tokio::time::Instant;
 
@@ -37,6 +38,10 @@ const AGAIN_AFTER_MAX: Duration = Duration::from_secs(300);
 pub trait LeasedTask: Send + Sync + 'static {
     /// Returns the task's name. It is the same on every node and contains no zero bytes.
     fn task(&self) -> String;
+    /// Returns whether the task needs so much processor time that it has to give way to requests.
+    fn is_background(&self) -> bool {
+        false
+    }
     /// Works until the lease is lost. The future is dropped when the node sees another lease. Unreported
     /// results are discarded.
     async fn work(&self, lease: LeaseHandle) -> LeaseLost;
@@ -90,9 +95,12 @@ async fn run_assigned(node: Arc<Node>, works: Vec<Arc<dyn LeasedTask>>) {
                     let works = lease.boot_id == Some(boot_id);
                     let job = if works {
                         tracing::info!(task, epoch = lease.epoch, "this node starts a leased task");
-                        jobs.spawn(async move {
+                        let runtime =
+                            if work.is_background() { node.world.background.clone() } else { Handle::current() };
+                        let working = async move {
                             work.work(LeaseHandle::new(node, name, lease)).await;
-                        })
+                        };
+                        jobs.spawn_on(working, &runtime)
                     } else {
                         jobs.spawn(claim(node, name, lease.epoch, boot_id))
                     };

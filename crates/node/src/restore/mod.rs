@@ -6,6 +6,7 @@
 
 pub mod region;
 pub mod scratch;
+pub mod zone;
 
 use crate::driver::backup::write::{CONTROL, moment_of, part_name};
 use ::backup::manifest::Part;

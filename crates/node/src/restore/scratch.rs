@@ -72,12 +72,11 @@ pub(super) fn latest(source: &Source, in_folder: &Path) -> anyhow::Result<Arc<Co
 
 /// Restores everything into a temporary folder, and removes it again. Fails if something else comes out than was backed
 /// up.
-pub fn rehearse(source: &Source, in_folder: &Path, progress: Progress<'_>) -> anyhow::Result<()> {
-    let chain = source.chain()?;
-    let opened = open(source, &chain, in_folder, progress)?;
+pub fn rehearse(source: &Source, chain: &[Manifest], in_folder: &Path, progress: Progress<'_>) -> anyhow::Result<()> {
+    let opened = open(source, chain, in_folder, progress)?;
     for group in (0..opened.cluster.groups).map(GroupId::new) {
         let space = opened.engine.space(&part_name(group), &KEYSPACES)?;
-        source.data(&chain, &opened.cluster, (group, NOBODY), space, progress)?;
+        source.data(chain, &opened.cluster, (group, NOBODY), space, progress)?;
     }
     Ok(())
 }

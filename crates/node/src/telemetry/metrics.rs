@@ -212,7 +212,8 @@ impl Metrics {
             archive: gauge("holdfast_archive", "Events of the past: files, rows, bytes, open, broken.", &["what"]),
             backup_seconds: gauge(
                 "holdfast_backup_seconds",
-                "Backups of the region: the Unix time up to which everything is in one (covered_until), and the interval.",
+                "Backups of the region: the Unix time up to which everything is in one (covered_until), the interval, \
+                 and of the last successful test restore its Unix time (restored_at) and duration (restore).",
                 &["what"],
             ),
             backup_bytes: gauge("holdfast_backup_bytes", "Size of the last backup, and of the last full one.", &["what"]),

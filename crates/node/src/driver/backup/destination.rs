@@ -4,6 +4,7 @@ use super::CONTINUITY;
 use ::backup::{Access, Store};
 use anyhow::{Context as _, bail};
 use audit::bia::Bia;
+use keyring::VerifyingKey;
 use keyring::age::Recipient;
 use serde::Deserialize;
 use std::io;
@@ -20,6 +21,8 @@ pub struct BackupConfig {
     /// The public keys (`age1…`) that backups are encrypted for. Whoever has the private key of one can read them; this
     /// node cannot.
     pub recipients: Vec<String>,
+    /// The public key that the backup zone signs its reports with, as `holdfast backup zone` prints it.
+    pub zone: Option<String>,
     /// The business impact analysis from which the schedule follows; without one, the analysis that comes with the program.
     pub continuity: Option<PathBuf>,
     /// The number of days between two full backups.
@@ -98,6 +101,8 @@ pub struct Destination {
     pub config: BackupConfig,
     /// The public keys.
     pub recipients: Vec<Recipient>,
+    /// The key of the backup zone, if one reports its test restores.
+    pub zone: Option<VerifyingKey>,
     /// The business impact analysis.
     pub bia: Bia,
 }
@@ -120,7 +125,9 @@ impl Destination {
             Some(path) => std::fs::read_to_string(path).with_context(|| path.display().to_string())?,
             None => CONTINUITY.to_owned(),
         };
-        Ok(Self { config: config.clone(), recipients, bia: Bia::parse(&text).context("backup.continuity")? })
+        let zone = config.zone.as_deref().map(VerifyingKey::from_base64).transpose();
+        let zone = zone.context("backup.zone: the key that `holdfast backup zone` prints")?;
+        Ok(Self { config: config.clone(), recipients, zone, bia: Bia::parse(&text).context("backup.continuity")? })
     }
 
     /// Opens the destination.

@@ -5,6 +5,7 @@
 
 mod destination;
 pub mod plan;
+mod rehearsals;
 pub mod write;
 
 pub use destination::{BackupConfig, BucketConfig, Destination};
@@ -42,8 +43,15 @@ const OVERDUE_MS_MIN: u64 = 300_000;
 const TOLD_EVERY_MS: u64 = 3_600_000;
 const DAY_MS: u64 = 86_400_000;
 
+/// Returns the leased tasks of a region that is backed up.
+pub fn tasks(to: Arc<Destination>) -> Vec<Arc<dyn LeasedTask>> {
+    let reports =
+        to.zone.map(|zone| Arc::new(rehearsals::Rehearsals { to: Arc::clone(&to), zone }) as Arc<dyn LeasedTask>);
+    reports.into_iter().chain([Arc::new(BackupTask(to)) as Arc<dyn LeasedTask>]).collect()
+}
+
 /// The leased task that backs the region up.
-pub struct BackupTask(pub Arc<Destination>);
+struct BackupTask(Arc<Destination>);
 
 /// The outcome of the last attempts, which every node of the region can read.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -86,6 +94,10 @@ impl LeasedTask for BackupTask {
         TASK.into()
     }
 
+    fn is_background(&self) -> bool {
+        true
+    }
+
     async fn work(&self, mut lease: LeaseHandle) -> LeaseLost {
         let node = Arc::clone(&lease.node);
         let mut progress = Progress { covered_ms: node.world.clock.wall_ms(), ..Progress::default() };
@@ -121,7 +133,7 @@ impl BackupTask {
                     // The destination may have changed meanwhile.
                     progress.last = None;
                     if progress.failed_ms == 0 {
-                        let _ = self.record(node, audit::Action::BackupCreate, None, Some(error.to_string())).await;
+                        let _ = record(node, audit::Action::BackupCreate, None, Some(error.to_string())).await;
                     }
                     (progress.failed_ms, progress.status.failed) = (now_ms, Some((now_ms, error.to_string())));
                 }
@@ -133,7 +145,7 @@ impl BackupTask {
             && now_ms > progress.covered_ms + overdue_ms
             && now_ms > progress.told_ms + TOLD_EVERY_MS
             // An entry that cannot be written now is written in the next turn.
-            && self.record(node, audit::Action::BackupOverdue, None, Some(reason)).await.is_ok()
+            && record(node, audit::Action::BackupOverdue, None, Some(reason)).await.is_ok()
         {
             progress.told_ms = now_ms;
         }
@@ -218,7 +230,7 @@ impl BackupTask {
             "number": manifest.number, "full": manifest.is_full(), "bytes": manifest.size_bytes(),
             "manifest_blake3": manifest.digest(),
         });
-        self.record(node, audit::Action::BackupCreate, Some(new.to_string()), None).await?;
+        record(node, audit::Action::BackupCreate, Some(new.to_string()), None).await?;
         let (to, of) = (Arc::clone(&self.0), Arc::clone(node));
         blocking(move || {
             let store = to.store()?;
@@ -242,20 +254,15 @@ impl BackupTask {
         })
         .await
     }
+}
 
-    async fn record(
-        &self,
-        node: &Node,
-        action: audit::Action,
-        new: Option<String>,
-        refused: Option<String>,
-    ) -> io::Result<()> {
-        let values = new.map(|new| (None, Some(new)));
-        let (tenant, resource) = (Some("platform".to_owned()), Some(format!("backups/{}", node.region.name)));
-        let draft = AuditDraft { tenant, resource, values, refused, node: node.place.id, ..AuditDraft::new(action) };
-        let recorded = node.record(TenantId::PLATFORM, draft).await;
-        recorded.map_err(|problem| io::Error::other(format!("it cannot be recorded: {problem}")))
-    }
+/// Writes an audit log entry about the region's backups.
+async fn record(node: &Node, action: audit::Action, new: Option<String>, refused: Option<String>) -> io::Result<()> {
+    let values = new.map(|new| (None, Some(new)));
+    let (tenant, resource) = (Some("platform".to_owned()), Some(format!("backups/{}", node.region.name)));
+    let draft = AuditDraft { tenant, resource, values, refused, node: node.place.id, ..AuditDraft::new(action) };
+    let recorded = node.record(TenantId::PLATFORM, draft).await;
+    recorded.map_err(|problem| io::Error::other(format!("it cannot be recorded: {problem}")))
 }
 
 fn status_of(manifest: &Manifest) -> Status {

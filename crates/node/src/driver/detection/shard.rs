@@ -33,10 +33,13 @@ use tokio::sync::watch;
 
 /// The interval at which progress is stored if there are no alerts.
 const REPORT_EVERY_MS: u64 = 1_000;
+/// The number of matches after which progress is stored earlier. A report in several parts is written twice, and its last
+/// part holds up the commands of clients.
+const REPORT_MATCHES: u64 = 256;
 /// The maximum interval between two time steps of the detector.
 const TICK: Duration = Duration::from_secs(1);
 /// The time for which new events are gathered, since looking at the streams costs more than evaluating a few events.
-const GATHER: Duration = Duration::from_millis(10);
+const GATHER: Duration = Duration::from_millis(25);
 /// The maximum number of disabled rules for which a change writes audit log entries.
 const DISABLED_TOLD_MAX: usize = 256;
 /// The row with the positions in the streams.
@@ -100,6 +103,10 @@ impl LeasedTask for Shard {
         duty_of(self.number)
     }
 
+    fn is_background(&self) -> bool {
+        true
+    }
+
     async fn work(&self, lease: LeaseHandle) -> LeaseLost {
         let Err(lost) = Watch::take_over(lease, self).await;
         lost
@@ -139,6 +146,7 @@ struct Watch {
     /// The time of receipt up to which everything has been read.
     read_ms: u64,
     reported_ms: u64,
+    reported_matches: u64,
     is_dirty: bool,
 }
 
@@ -168,6 +176,7 @@ impl Watch {
             known,
             read_ms: 0,
             reported_ms: 0,
+            reported_matches: 0,
             is_dirty: false,
         };
         let mut ticked_ms = 0;
@@ -190,7 +199,8 @@ impl Watch {
             watch.trial.saw(now_ms, taken, &effects);
             watch.judged(now_ms, &mut effects).await;
             let is_due = watch.is_dirty && now_ms >= watch.reported_ms + REPORT_EVERY_MS;
-            if !effects.is_empty() || is_due {
+            let is_much = watch.detector.counts().matches >= watch.reported_matches + REPORT_MATCHES;
+            if !effects.is_empty() || is_due || is_much {
                 watch.report(now_ms, &mut effects).await?;
             }
             if rules.has_changed().unwrap_or(false) {
@@ -377,6 +387,7 @@ impl Watch {
             rows.chain(self.late.take_rows()).chain(self.shown.take_row()).chain(self.teller.take_row()).collect();
         self.lease.report(rows, writes).await?;
         (self.reported_ms, self.is_dirty) = (now_ms, false);
+        self.reported_matches = self.detector.counts().matches;
         Ok(())
     }
 }

@@ -9,7 +9,7 @@ use machine::command::{Command, Lease, OperationChange, Outcome, RecordOperation
 use std::sync::Arc;
 
 /// The largest part of a report in bytes. Several parts fit into one log entry.
-const PART_BYTES_MAX: usize = 512 * 1024;
+const PART_BYTES_MAX: usize = 1024 * 1024;
 /// The largest row or transaction in bytes, since each must fit into one command. Larger ones are left out and
 /// reported.
 const PIECE_BYTES_MAX: usize = 4 * 1024 * 1024;

@@ -99,6 +99,7 @@ impl Machines {
             cluster: Arc::clone(&self.cluster),
             name: place.name.clone(),
             world: World {
+                background: tokio::runtime::Handle::current(),
                 clock: Arc::new(Virtual(self.began)),
                 entropy: entropy.clone(),
                 engine: Arc::new(disk),

@@ -1,0 +1,43 @@
+//! Signed files: a line of JSON, and a line with its signature.
+
+use crate::store::Store;
+use keyring::{Signature, SigningKey, VerifyingKey};
+use serde::{Deserialize, Serialize};
+use std::io::{self, Read as _, Write as _};
+
+/// The size limit of a file, in bytes.
+const SIZE_BYTES_MAX: u64 = 64 << 20;
+
+/// The line after the JSON.
+#[derive(Serialize, Deserialize)]
+struct Signed {
+    key: VerifyingKey,
+    signature: Signature,
+}
+
+/// The reason why a file does not count.
+pub(crate) enum Refused {
+    Io(io::Error),
+    Malformed,
+    NotSigned,
+}
+
+/// Signs and stores JSON. `purpose` is signed before it, so that the signature is valid for nothing else.
+pub(crate) fn write(store: &dyn Store, name: &str, purpose: &[u8], json: &str, key: &SigningKey) -> io::Result<()> {
+    let signature = key.sign(&[purpose, json.as_bytes()].concat());
+    let signed = serde_json::to_string(&Signed { key: key.verifying_key(), signature })?;
+    let mut upload = store.create(name)?;
+    writeln!(upload, "{json}\n{signed}")?;
+    upload.commit()
+}
+
+/// Returns the JSON of a file that this key has signed for this purpose.
+pub(crate) fn read(store: &dyn Store, name: &str, purpose: &[u8], key: &VerifyingKey) -> Result<String, Refused> {
+    let mut bytes = Vec::new();
+    store.open(name).and_then(|file| file.take(SIZE_BYTES_MAX).read_to_end(&mut bytes)).map_err(Refused::Io)?;
+    let mut lines = str::from_utf8(&bytes).map_err(|_| Refused::Malformed)?.lines();
+    let (json, signed) = lines.next().zip(lines.next()).ok_or(Refused::Malformed)?;
+    let signed: Signed = serde_json::from_str(signed).map_err(|_| Refused::Malformed)?;
+    key.verify(&[purpose, json.as_bytes()].concat(), &signed.signature).map_err(|_| Refused::NotSigned)?;
+    Ok(json.to_owned())
+}

@@ -1,0 +1,104 @@
+//! Brings the reports of the backup zone into the audit log and the metrics, and tells when they stay away.
+
+use super::{DAY_MS, Destination, blocking, record};
+use crate::driver::leases::{LeaseHandle, LeaseLost, LeasedTask};
+use crate::node::Node;
+use ::backup::rehearsal::{Outcome, Rehearsal};
+use async_trait::async_trait;
+use audit::Action;
+use keyring::VerifyingKey;
+use model::codec::{decode, encode};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The row with the [`Seen`].
+const SEEN: &[u8] = b"s";
+/// The interval at which the task looks for reports.
+const LOOK_EVERY: Duration = Duration::from_secs(60);
+/// The time without a successful test restore after which one is overdue.
+const OVERDUE_MS: u64 = 8 * DAY_MS;
+/// The number of the newest reports that are looked at and remembered.
+const REPORTS_MAX: usize = 1_000;
+
+/// The leased task that reads the reports.
+pub struct Rehearsals {
+    /// The place of the backups.
+    pub to: Arc<Destination>,
+    /// The key that the zone signs with.
+    pub zone: VerifyingKey,
+}
+
+/// The state of the task. Times are in milliseconds since 1970.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct Seen {
+    /// The reports that are on record. A position would not do, because the zone's clock may go back.
+    names: BTreeSet<String>,
+    /// The time of the last successful restore; 0 before the first.
+    proven_ms: u64,
+    /// The time that it took.
+    restore_ms: u64,
+    /// The time at which the lack of another one is recorded.
+    due_ms: u64,
+}
+
+#[async_trait]
+impl LeasedTask for Rehearsals {
+    fn task(&self) -> String {
+        "backup/rehearsals".into()
+    }
+
+    async fn work(&self, mut lease: LeaseHandle) -> LeaseLost {
+        let node = Arc::clone(&lease.node);
+        let mut stored: Option<Seen> = lease.stored(SEEN).await.pop().and_then(|(_, row)| decode(&row).ok());
+        loop {
+            let now_ms = node.world.clock.wall_ms();
+            let mut seen = stored.clone().unwrap_or(Seen { due_ms: now_ms + OVERDUE_MS, ..Seen::default() });
+            if let Err(error) = self.look(&node, &mut seen, now_ms).await {
+                tracing::warn!(%error, "the reports of the backup zone were not read");
+            }
+            let why = format!("the backup zone has reported no successful restore for {} days", OVERDUE_MS / DAY_MS);
+            if now_ms >= seen.due_ms && record(&node, Action::BackupOverdue, None, Some(why)).await.is_ok() {
+                seen.due_ms = now_ms + DAY_MS;
+            }
+            for (what, ms) in [("restored_at", seen.proven_ms), ("restore", seen.restore_ms)] {
+                node.metrics.backup_seconds.with_label_values(&[what]).set(ms as f64 / 1_000.0);
+            }
+            let row = (SEEN.to_vec(), Some(encode(&seen)));
+            if stored.as_ref() != Some(&seen) && lease.report(vec![row], Vec::new()).await.is_err() {
+                return LeaseLost;
+            }
+            stored = Some(seen);
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+    }
+}
+
+impl Rehearsals {
+    /// Records the new reports. After a takeover one may be recorded twice.
+    async fn look(&self, node: &Arc<Node>, seen: &mut Seen, now_ms: u64) -> io::Result<()> {
+        let (to, of) = (Arc::clone(&self.to), Arc::clone(node));
+        let names = blocking(move || Rehearsal::names(&*to.store()?, &of.cluster.name, &of.region.name)).await?;
+        let names: BTreeSet<String> = names.into_iter().rev().take(REPORTS_MAX).collect();
+        seen.names.retain(|name| names.contains(name));
+        for name in &names - &seen.names {
+            let (to, zone, file) = (Arc::clone(&self.to), self.zone, name.clone());
+            let report = blocking(move || Rehearsal::read(&*to.store()?, &file, &zone)).await?;
+            let failure = match report.as_ref().map(|report| &report.outcome) {
+                Some(Outcome::Restored { .. }) => None,
+                Some(Outcome::Failed(why)) => Some(why.clone()),
+                None => Some(format!("{name} is damaged, or not signed by the key in backup.zone")),
+            };
+            record(node, Action::BackupRestore, report.as_ref().map(serde_json::to_string).transpose()?, failure)
+                .await?;
+            if let Some(Rehearsal { at_ms, outcome: Outcome::Restored { restore_ms, .. }, .. }) = report {
+                (seen.proven_ms, seen.restore_ms) = (seen.proven_ms.max(at_ms.min(now_ms)), restore_ms);
+                seen.due_ms = seen.proven_ms + OVERDUE_MS;
+            }
+            seen.names.insert(name);
+        }
+        Ok(())
+    }
+}
