@@ -43,7 +43,13 @@ const SERVED_WITHIN: Duration = Duration::from_secs(3);
 const CONNECTIONS_WAITING_MAX: u32 = 1024;
 
 /// Runs a node until SIGTERM or SIGINT.
-pub async fn run(mut prepared: Prepared) -> anyhow::Result<()> {
+#[inline(never)]
+pub fn run(prepared: Prepared) -> futures::future::LocalBoxFuture<'static, anyhow::Result<()>> {
+    // A plain future would be compiled with all of the node's tasks in each crate that awaits it.
+    Box::pin(serve(prepared))
+}
+
+async fn serve(mut prepared: Prepared) -> anyhow::Result<()> {
     for concern in &prepared.concerns {
         tracing::warn!("{concern}");
     }
