@@ -20,13 +20,14 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 use transport::{FRAME_BYTES_MAX, LinkError, Service};
 
-/// If the previous entry had at least this many commands, the leader waits for the callers that were just answered: they
-/// are about to send again. Every entry costs three syncs and a dozen messages, whatever it contains.
-const SIBLINGS_MIN: usize = 8;
-/// The maximum time of this wait. It is shorter than the time that an entry takes under such load.
-const LINGER: Duration = Duration::from_millis(3);
+/// With at least this many callers, the leader waits for those that were just answered: they are about to send again.
+/// Every entry costs three syncs and a dozen messages, whatever it contains.
+const SIBLINGS_MIN: usize = 4;
+/// The maximum time of this wait. It is never longer than the previous entry took.
+const LINGER_MAX: Duration = Duration::from_millis(4);
 /// The number of batches that a node sends to another leader at once. They share the leader's next entry.
 const SENT_MAX: usize = 8;
 /// An entry takes no more commands once it has this many.
@@ -244,8 +245,12 @@ impl Batch {
 }
 
 /// Waits until the batch has as many commands as expected, or the time is over. Returns the queued batch that did not fit.
-async fn linger(batch: &mut Batch, waiting: &mut Exit<PendingCommands>, expected: usize) -> Option<PendingCommands> {
-    let until = tokio::time::Instant::now() + LINGER;
+async fn linger(
+    batch: &mut Batch,
+    waiting: &mut Exit<PendingCommands>,
+    expected: usize,
+    until: Instant,
+) -> Option<PendingCommands> {
     while !batch.is_full() && batch.commands < expected {
         match tokio::time::timeout_at(until, waiting.next()).await {
             Ok(next) if batch.has_room_for(&next) => batch.push(next),
@@ -281,15 +286,18 @@ impl BatchSender {
     /// do not wait for the leader's answer, so that their commands are there when the next entry begins.
     async fn run(self, mut waiting: Exit<PendingCommands>) {
         let mut sent = FuturesUnordered::new();
-        // The numbers of commands in the previous two batches: the callers of the first one wait for the next entry, and
-        // those of the second one were just answered.
-        let mut siblings = [0; 2];
+        // The number of commands in the previous batch, and the time at which it was sent.
+        let (mut answered, mut sent_at) = (0, Instant::now());
+        // The number of callers when that batch ended, and the time until which they are waited for.
+        let mut expected = (0, sent_at);
         // The queued batch that did not fit into the previous entry.
         let mut next = None;
         loop {
             let is_leader = self.group.leader() == Some(self.local);
             if sent.len() >= if is_leader { 1 } else { SENT_MAX } {
                 sent.next().await;
+                let queued = waiting.sum(|pending| pending.commands.len());
+                expected = (answered + queued, Instant::now() + sent_at.elapsed().min(LINGER_MAX));
                 continue;
             }
             let first = match next.take() {
@@ -300,6 +308,10 @@ impl BatchSender {
                     first = waiting.next() => first,
                 },
             };
+            if !is_leader && (answered > 1 || !sent.is_empty()) {
+                // Requests that have arrived already get as far as the queue, and share one call.
+                tokio::task::yield_now().await;
+            }
             let mut batch = Batch::default();
             batch.push(first);
             while !batch.is_full() && next.is_none() {
@@ -309,17 +321,17 @@ impl BatchSender {
                     None => break,
                 }
             }
-            if is_leader && siblings[1] >= SIBLINGS_MIN && next.is_none() {
-                next = linger(&mut batch, &mut waiting, siblings.iter().sum()).await;
+            if is_leader && expected.0 >= SIBLINGS_MIN && Instant::now() < expected.1 && next.is_none() {
+                next = linger(&mut batch, &mut waiting, expected.0, expected.1).await;
             }
-            siblings = [siblings[1], batch.commands];
+            (answered, sent_at) = (batch.commands, Instant::now());
             sent.push(self.deliver(batch));
         }
     }
 
     /// Sends a batch to the leader. Looks for a leader until [`LEADER_WAIT`] is over.
     async fn deliver(&self, mut batch: Batch) {
-        let deadline = tokio::time::Instant::now() + LEADER_WAIT;
+        let deadline = Instant::now() + LEADER_WAIT;
         let mut changes = self.group.changes();
         loop {
             let leader = self.group.leader();
@@ -338,7 +350,7 @@ impl BatchSender {
             match attempt {
                 Ok(placed) if placed.results.is_empty() => return batch.fail(ProposeFailed::Unknown),
                 Ok(placed) => batch.answer(placed),
-                Err(ProposeFailed::NoLeader) if tokio::time::Instant::now() < deadline => {
+                Err(ProposeFailed::NoLeader) if Instant::now() < deadline => {
                     let has_another = changes.wait_for(|pulse| pulse.leader != leader);
                     let _ = tokio::time::timeout(RETRY_PAUSE, has_another).await;
                 }

@@ -99,6 +99,11 @@ impl<T> Exit<T> {
         item
     }
 
+    /// Returns the total weight of the waiting items.
+    pub(super) fn sum(&self, weight: impl Fn(&T) -> usize) -> usize {
+        self.0.state.lock().lanes.values().flatten().map(weight).sum()
+    }
+
     /// Waits for the next item.
     pub(super) async fn next(&mut self) -> T {
         loop {
