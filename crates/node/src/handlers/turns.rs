@@ -21,7 +21,7 @@ const LOAD_MIN: f64 = 0.01;
 /// A tenant is large if its load is more than this many times that of the median tenant.
 const TIMES: f64 = 4.0;
 /// The mean time that ready tasks wait for a processor from which on a node is busy.
-const BUSY: Duration = Duration::from_micros(500);
+const BUSY: Duration = Duration::from_micros(100);
 /// The first limit of a large tenant: its number of requests that are carried out at once.
 const FIRST: usize = 32;
 
