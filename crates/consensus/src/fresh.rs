@@ -22,11 +22,6 @@ use transport::{Link, Service};
 
 /// Maximum number of reads that wait for one question. At the bound, further ones wait for a place.
 const WAITING_MAX: usize = 4_096;
-/// If the previous question was for at least this many reads, the next one waits for more: the callers that were just
-/// answered are about to read again.
-const SIBLINGS_MIN: usize = 4;
-/// The time that such a question waits.
-const LINGER: Duration = Duration::from_millis(2);
 /// Timeout of a question to the leader.
 const ANSWER_WAIT: Duration = Duration::from_secs(1);
 
@@ -104,16 +99,13 @@ impl Asker {
     ) -> (Self, impl Future<Output = ()> + Send + 'static) {
         let (waiting, mut asked) = mpsc::channel::<oneshot::Sender<Option<u64>>>(WAITING_MAX);
         let asking = async move {
-            let mut siblings = 0;
             while let Some(first) = asked.recv().await {
-                if siblings >= SIBLINGS_MIN {
-                    tokio::time::sleep(LINGER).await;
-                }
+                // Reads that have arrived already get as far as the queue, and share the question.
+                tokio::task::yield_now().await;
                 let mut all = vec![first];
                 while let Ok(next) = asked.try_recv() {
                     all.push(next);
                 }
-                siblings = all.len();
                 let index = match leader() {
                     Some(leader) => ask(&*link, group, leader).await,
                     None => None,

@@ -3,6 +3,7 @@
 use crate::error::{ChangeError, ProposeError, StartError};
 use crate::fresh::{Asker, Lease, Voting};
 use crate::gate::Gate;
+use crate::load::Commits;
 use crate::log::LogStore;
 use crate::machine::Machine;
 use crate::network::Factory;
@@ -22,7 +23,7 @@ use openraft::{EmptyNode, RaftMetrics, ServerState};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use storage::Log;
 use tokio::sync::watch;
@@ -59,10 +60,11 @@ struct Inner {
     raft: Raft,
     machine: Arc<dyn Machine>,
     gate: Arc<Gate>,
-    lanes: Lanes,
+    lanes: Arc<Lanes>,
     lease: Lease,
     voting: Voting,
     asker: Asker,
+    commits: Arc<Commits>,
     applied: watch::Receiver<Option<u64>>,
     /// The last log index at the start of this node.
     last_at_start: Option<u64>,
@@ -91,12 +93,15 @@ impl Group {
         let gate = Arc::new(Gate::default());
         let shipping = Arc::new(AtomicUsize::new(0));
         let factory = Factory::new(&options, Arc::clone(&link), Arc::clone(&gate), Arc::clone(&shipping));
+        let commits = Arc::clone(&factory.commits);
         let (lease, voting) = (Lease::new(&options), Voting::new(&options, last_at_start.is_some()));
         let raft = Raft::new(options.node.get(), Arc::new(config), factory, store.clone(), state).await;
         let raft = raft.map_err(|error| StartError::Refused { group, reason: error.to_string() })?;
         let (sender, pulse) = watch::channel(pulse(&raft));
         let mut tasks = JoinSet::new();
+        let lanes = Arc::new(Lanes::default());
         let watched = Watched {
+            lanes: Arc::clone(&lanes),
             options: options.clone(),
             raft: raft.clone(),
             machine: Arc::clone(&machine),
@@ -113,10 +118,11 @@ impl Group {
             raft,
             machine,
             gate,
-            lanes: Lanes::default(),
+            lanes,
             lease,
             voting,
             asker,
+            commits,
             applied,
             last_at_start,
             pulse,
@@ -205,13 +211,22 @@ impl Group {
         if self.is_leader() { self.leased_index() } else { self.inner.asker.ask().await }
     }
 
+    /// Returns the read index for a follower, which then learns of that commit without delay.
+    pub(crate) fn read_index_for(&self, follower: NodeId) -> Option<u64> {
+        self.leased_index().inspect(|index| self.inner.commits.hurry(follower, *index))
+    }
+
     /// Returns the read index if this node leads and its lease lasts.
-    pub(crate) fn leased_index(&self) -> Option<u64> {
+    fn leased_index(&self) -> Option<u64> {
         // Read before the lease is checked, so that nothing acknowledged by then is missing.
         let applied = self.applied();
         let metrics = self.inner.raft.metrics();
         let own = self.inner.lease.applied(&metrics.borrow_watched())?;
-        Some(own.max(applied?))
+        let applied = own.max(applied?);
+        let (changed, announced) =
+            (self.inner.machine.last_change(), self.inner.commits.announced.load(Ordering::SeqCst));
+        // A follower may have shown an entry already of which this node does not know yet what it changes.
+        Some(changed.unwrap_or(applied).max(if announced > applied { announced } else { 0 }))
     }
 
     pub(crate) fn raft(&self) -> &Raft {

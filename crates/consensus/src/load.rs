@@ -5,12 +5,40 @@
 
 use crate::types::{LogId, Types};
 use futures::{Stream, StreamExt, stream};
+use model::NodeId;
 use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
+use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
 /// Maximum delay of a commit notification while waiting for entries. Followers apply later by this much at most.
-const COMMIT_LINGER: Duration = Duration::from_millis(2);
+const COMMIT_LINGER: Duration = Duration::from_millis(4);
+
+/// The commits that followers know of, and those that they wait for.
+#[derive(Default)]
+pub(crate) struct Commits {
+    /// The highest commit that was sent to any follower, which may have applied it before the leader.
+    pub announced: AtomicU64,
+    /// The last read index that each follower was given.
+    awaited: Mutex<BTreeMap<NodeId, watch::Sender<u64>>>,
+}
+
+impl Commits {
+    /// Notes that reads of a follower wait for a commit.
+    pub fn hurry(&self, follower: NodeId, index: u64) {
+        if let Some(awaited) = self.awaited.lock().get(&follower) {
+            awaited.send_if_modified(|known| std::mem::replace(known, index.max(*known)) < index);
+        }
+    }
+
+    /// Returns the commit that reads of a follower wait for.
+    pub fn awaited_by(&self, follower: NodeId) -> watch::Receiver<u64> {
+        self.awaited.lock().entry(follower).or_default().subscribe()
+    }
+}
 
 /// An append, with the number of earlier appends that were merged into it.
 pub(crate) struct Load {
@@ -18,13 +46,13 @@ pub(crate) struct Load {
     pub riders: usize,
 }
 
-/// Merges appends without entries into the appends after them.
-pub(crate) fn load<S>(input: S) -> impl Stream<Item = Load> + use<S>
+/// Merges appends without entries into the appends after them, unless the follower awaits their commit.
+pub(crate) fn load<S>(input: S, awaited: watch::Receiver<u64>) -> impl Stream<Item = Load> + use<S>
 where
     S: Stream<Item = AppendEntriesRequest<Types>> + Unpin,
 {
     // Fused, because a stream that ended while waiting for entries must not be polled again.
-    stream::unfold((input.fuse(), None), |(mut input, kept)| async move {
+    stream::unfold((input.fuse(), None, awaited, 0), |(mut input, kept, mut awaited, told)| async move {
         let mut request: AppendEntriesRequest<Types> = match kept {
             Some(kept) => kept,
             None => input.next().await?,
@@ -32,7 +60,12 @@ where
         let (mut riders, mut kept) = (0, None);
         let deadline = Instant::now() + COMMIT_LINGER;
         while request.entries.is_empty() {
-            match timeout_at(deadline, input.next()).await {
+            let next = tokio::select! {
+                biased;
+                next = timeout_at(deadline, input.next()) => next,
+                Ok(_) = awaited.wait_for(|awaited| *awaited > told) => break,
+            };
+            match next {
                 Ok(Some(next)) if carries(&next, &request) => {
                     riders += 1;
                     request = next;
@@ -44,7 +77,8 @@ where
                 Err(_) => break,
             }
         }
-        Some((Load { request, riders }, (input, kept)))
+        let told = request.leader_commit.map_or(0, |commit| commit.index());
+        Some((Load { request, riders }, (input, kept, awaited, told)))
     })
 }
 
@@ -89,7 +123,7 @@ mod tests {
     }
 
     async fn loads(requests: Vec<AppendEntriesRequest<Types>>) -> Vec<(usize, usize, Option<LogId>)> {
-        let loads = load(stream::iter(requests));
+        let loads = load(stream::iter(requests), watch::channel(0).1);
         loads.map(|load| (load.riders, load.request.entries.len(), load.request.leader_commit)).collect().await
     }
 
@@ -108,10 +142,25 @@ mod tests {
     async fn a_commit_does_not_wait_for_ever() {
         let (sender, receiver) = mpsc::unbounded();
         sender.unbounded_send(request(7, 0, 7)).expect("the receiver lives");
-        let mut loads = Box::pin(load(receiver));
+        let mut loads = Box::pin(load(receiver, watch::channel(0).1));
         let before = Instant::now();
         assert_eq!(loads.next().await.map(|load| load.riders), Some(0));
         assert!(before.elapsed() <= COMMIT_LINGER + Duration::from_millis(1));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_commit_leaves_at_once_if_reads_of_this_follower_wait_for_it() {
+        let (commits, (sender, receiver)) = (Commits::default(), mpsc::unbounded());
+        let mut loads = Box::pin(load(receiver, commits.awaited_by(NodeId::new(2))));
+        for (commit, (follower, index), delay) in
+            [(7, (2, 7), Duration::ZERO), (8, (2, 7), COMMIT_LINGER), (9, (3, 9), COMMIT_LINGER)]
+        {
+            sender.unbounded_send(request(9, 0, commit)).expect("the receiver lives");
+            commits.hurry(NodeId::new(follower), index);
+            let before = Instant::now();
+            loads.next().await;
+            assert_eq!(before.elapsed(), delay, "{commit}");
+        }
     }
 
     #[test]

@@ -29,6 +29,12 @@ pub trait Machine: Send + Sync + 'static {
     /// Returns the position stored by the last apply that survived, or `None` for a new group.
     fn position(&self) -> io::Result<Option<Vec<u8>>>;
 
+    /// Returns an index after which no applied entry has changed what linearizable reads return, so that they need not
+    /// wait for such entries. It must rise before a change can be read. Unlike the other methods, it is called at any time.
+    fn last_change(&self) -> Option<u64> {
+        None
+    }
+
     /// Returns the state store, for checkpoints and installs.
     fn space(&self) -> Arc<dyn StateStore>;
 

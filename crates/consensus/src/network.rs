@@ -4,7 +4,7 @@
 //! call has a timeout.
 
 use crate::gate::Gate;
-use crate::load::{Load, answers, load};
+use crate::load::{Commits, Load, answers, load};
 use crate::log::size_of_entry;
 use crate::options::{APPENDS_IN_FLIGHT_MAX, FORGETFUL_PAUSE, GroupOptions, SNAPSHOT_CHUNK_BYTES, SNAPSHOT_IDLE};
 use crate::shipment::{Shipment, blocking, files_of};
@@ -37,6 +37,7 @@ pub(crate) struct Factory {
     append_deadline: Duration,
     sessions: Arc<AtomicU64>,
     shipping: Arc<AtomicUsize>,
+    pub commits: Arc<Commits>,
 }
 
 impl Factory {
@@ -51,6 +52,7 @@ impl Factory {
             append_deadline: Duration::from_millis(options.timing.election_max_ms),
             sessions: Arc::new(AtomicU64::new(0)),
             shipping,
+            commits: Arc::default(),
         }
     }
 
@@ -64,6 +66,7 @@ impl Factory {
             append_deadline: self.append_deadline,
             sessions: pipelined.then(|| Arc::clone(&self.sessions)),
             shipping: Arc::clone(&self.shipping),
+            commits: Arc::clone(&self.commits),
             conflicts: AtomicU32::new(0),
         }
     }
@@ -92,6 +95,7 @@ pub(crate) struct Network {
     /// Numbers the series of pipelined appends. With `None`, appends are sent one at a time.
     sessions: Option<Arc<AtomicU64>>,
     shipping: Arc<AtomicUsize>,
+    commits: Arc<Commits>,
     /// Number of consecutive appends that conflicted with the follower's log.
     conflicts: AtomicU32,
 }
@@ -148,6 +152,7 @@ impl Network {
         if self.gate.is_shut() {
             return Err(Unreachable::from_string("this leader hears no quorum and keeps silent").into());
         }
+        self.commits.announced.fetch_max(request.leader_commit.map_or(0, |commit| commit.index()), Ordering::SeqCst);
         match self.ask(Question::Append { order, request }, RPCTypes::AppendEntries, deadline).await? {
             Answer::Append(response) => Ok(response),
             other => Err(mismatch(&other)),
@@ -216,7 +221,12 @@ impl RaftNetworkV2<Types> for Network {
             Some(_) => (APPENDS_IN_FLIGHT_MAX, this.append_deadline),
             None => (1, option.soft_ttl()),
         };
-        let appends = load(input).enumerate().map(move |(place, loaded)| {
+        let appends = match session {
+            Some(_) => load(input, this.commits.awaited_by(this.to())).left_stream(),
+            // No entries follow a heartbeat.
+            None => input.map(|request| Load { request, riders: 0 }).right_stream(),
+        };
+        let appends = appends.enumerate().map(move |(place, loaded)| {
             let order = session.map(|session| Order { session, place: place as u64 });
             let Load { request, riders } = loaded;
             let previous = request.prev_log_id;

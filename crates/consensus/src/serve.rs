@@ -96,7 +96,7 @@ pub(crate) async fn answer(
         Question::Vote(request) => Answer::Vote(raft.vote(request).await.ok()?),
         Question::PreVote(request) => Answer::PreVote(raft.pre_vote(request).await.ok()?),
         Question::Transfer(request) => Answer::Transfer(raft.handle_transfer_leader(request).await.ok()?),
-        Question::ReadIndex => Answer::ReadIndex(group.leased_index()),
+        Question::ReadIndex => Answer::ReadIndex(group.read_index_for(peer.node)),
     };
     Some(codec::encode(&answer).into())
 }

@@ -5,6 +5,7 @@ use crate::group::{pulse, quorum_age};
 use crate::log::LogStore;
 use crate::machine::Machine;
 use crate::options::{GroupOptions, SNAPSHOT_KEEP_BYTES};
+use crate::serve::Lanes;
 use crate::shipment::blocking;
 use crate::status::{Pulse, Role};
 use crate::types::{LogId, Raft};
@@ -23,6 +24,7 @@ pub(crate) struct Watched {
     pub machine: Arc<dyn Machine>,
     pub store: LogStore,
     pub gate: Arc<Gate>,
+    pub lanes: Arc<Lanes>,
     /// Number of snapshots being sent to other members.
     pub shipping: Arc<AtomicUsize>,
 }
@@ -37,6 +39,16 @@ impl Watched {
                 tracing::error!(%error, "flushing before a checkpoint failed");
             }
             let _ = raft.trigger().snapshot().await;
+        }
+    }
+
+    /// Switches openraft's timer off while it has nothing to find, since it takes half of an idle node's time. A follower
+    /// starts no election until a shortest election timeout after its leader's lease, and this is called more often.
+    fn switch_timer(&self, role: Role, is_on: &mut bool) {
+        let lease = Duration::from_millis(self.options.timing.election_max_ms);
+        let is_needed = role != Role::Follower || self.lanes.heard().is_none_or(|heard| heard.elapsed() >= lease);
+        if std::mem::replace(is_on, is_needed) != is_needed {
+            self.raft.runtime_config().tick(is_needed);
         }
     }
 
@@ -65,6 +77,7 @@ pub(crate) async fn watch_over(
     let lease = Duration::from_millis(options.timing.election_max_ms);
     let (mut asked_at, mut purged_at, mut checkpoints) = (None, None, JoinSet::new());
     let mut led_since: Option<(u64, Instant)> = None;
+    let mut has_timer = true;
     loop {
         let alive = tokio::select! {
             biased;
@@ -77,6 +90,7 @@ pub(crate) async fn watch_over(
         if now.role == Role::Stopped || !alive {
             break;
         }
+        watched.switch_timer(now.role, &mut has_timer);
         let (snapshot, quorum_age, has_peers) = {
             let metrics = metrics.borrow_watched();
             let voters = metrics.membership_config.membership().voter_ids();

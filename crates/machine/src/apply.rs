@@ -17,6 +17,7 @@ use consensus::{Committed, Machine};
 use model::codec::{decode, encode};
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
 use storage::{Batch, StateStore};
 
 /// The size in bytes at which a batch is written, after the current command. Smaller in tests.
@@ -131,6 +132,7 @@ impl DataMachine {
 impl Machine for DataMachine {
     fn apply(&self, commands: &[Committed<'_>], position: &dyn Fn(usize) -> Vec<u8>) -> io::Result<Vec<Bytes>> {
         let mut state = self.state.lock();
+        self.applying.store(commands.last().map_or(0, |last| last.index), SeqCst);
         let effects_bytes: usize = commands.iter().map(|committed| committed.command.len()).sum();
         let mut batch = Batch::with_capacity(effects_bytes + POSITION_BYTES);
         let mut results = Vec::with_capacity(commands.len());
@@ -160,6 +162,10 @@ impl Machine for DataMachine {
         self.space.get(keys::META, keys::META_POSITION)
     }
 
+    fn last_change(&self) -> Option<u64> {
+        Some(self.last_change.load(SeqCst)).filter(|index| *index > 0)
+    }
+
     fn space(&self) -> Arc<dyn StateStore> {
         Arc::clone(&self.space)
     }
@@ -167,6 +173,7 @@ impl Machine for DataMachine {
     fn reloaded(&self) -> io::Result<()> {
         let mut state = self.state.lock();
         state.basis = Basis::Unknown;
+        self.last_change.store(0, SeqCst);
         self.load_applied()?;
         drop(state);
         self.assigned.send_modify(|count| *count += 1);

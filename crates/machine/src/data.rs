@@ -15,14 +15,15 @@ use crate::log_writer::AuditLogWriter;
 use crate::values::{Applied, ProgressOfRegions, Values, Vectors};
 use crate::view::View;
 use model::codec::{CodecError, decode, encode};
-use model::{GroupId, Hlc, Origin, PartitionId, Record, RegionId, TableId, TenantId, VersionVector};
+use model::{GroupId, Hlc, Origin, PartitionId, Record, TableId, TenantId, VersionVector};
 use parking_lot::Mutex;
-use replication::{Admission, Change, Conflict, Op, Position, Writer, admit, convergence, merge, stamp};
+use replication::{Change, Conflict, Op, Position, Writer, convergence, merge, stamp};
 use serde::{Deserialize, Serialize};
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use storage::{Batch, StateStore};
 use tokio::sync::watch;
 
@@ -89,6 +90,10 @@ pub struct DataMachine {
     pub(super) changed: watch::Sender<u64>,
     pub(super) assigned: watch::Sender<u64>,
     platform_changed: watch::Sender<()>,
+    /// The index of the last entry that is being applied, or was.
+    pub(super) applying: AtomicU64,
+    /// See [`consensus::Machine::last_change`]; 0 until the first entry after a start or a snapshot is applied.
+    pub(super) last_change: AtomicU64,
     defect: Option<Defect>,
 }
 
@@ -145,6 +150,8 @@ impl DataMachine {
             changed,
             assigned,
             platform_changed: watch::Sender::new(()),
+            applying: AtomicU64::new(0),
+            last_change: AtomicU64::new(0),
             defect: None,
         })
     }
@@ -228,6 +235,9 @@ impl DataMachine {
         // Held while both change, so that readers of the store and of the values can see them agree.
         let mut applied = self.applied.lock();
         let taken = applied.take_all(&batch)?;
+        if taken.has_records || !taken.partitions.is_empty() || self.last_change.load(SeqCst) == 0 {
+            self.last_change.store(self.applying.load(SeqCst), SeqCst);
+        }
         self.space.write(batch)?;
         if !taken.partitions.is_empty() {
             let changed = taken.partitions.iter().map(|partition| (*partition, applied.values.vector(*partition)));
@@ -421,65 +431,5 @@ impl Step<'_> {
         self.view.put(keys::CHANGE, keys::change(header.partition, header.origin, header.sequence), change.encode());
         self.view.put(keys::META, keys::chain(header.partition, header.origin), encode(&position));
         self.state.values.positions.entry(header.partition).or_default().insert(header.origin, position);
-    }
-
-    fn foreign(&mut self, changes: Vec<(Change, bool)>) -> io::Result<Outcome> {
-        let (mut applied, mut refused) = (0, None);
-        for (change, allowed_here) in changes {
-            let header = &change.header;
-            if header.origin == self.machine.origin || change.check().is_err() {
-                refused = Some(format!("{} {}: not a sound change of another origin", header.origin, header.sequence));
-                break;
-            }
-            if header.partition.group(self.machine_groups()) != self.machine.group
-                || header.tenant.partition(self.machine.partitions) != header.partition
-            {
-                refused = Some(format!("{} {}: not of this group", header.origin, header.sequence));
-                break;
-            }
-            let head = self.position(header.partition, header.origin);
-            match admit(&self.state.values.vector(header.partition), head, &change, allowed_here) {
-                Admission::Apply => {
-                    self.apply_foreign(&change)?;
-                    applied += 1;
-                    // Repeating this command is safe: applied changes are recognised by their sequence numbers.
-                    self.relieve()?;
-                }
-                Admission::Duplicate => {}
-                other => {
-                    refused = Some(format!("{} {} of {}: {other:?}", header.origin, header.sequence, header.partition));
-                    break;
-                }
-            }
-        }
-        Ok(Outcome::Taken { applied, refused })
-    }
-
-    fn machine_groups(&self) -> u16 {
-        self.state.log_writer.groups()
-    }
-
-    fn apply_foreign(&mut self, change: &Change) -> io::Result<()> {
-        let header = &change.header;
-        self.state.values.scalars.hlc = stamp::observe(self.state.values.scalars.hlc, header.hlc);
-        if let Some(body) = change.body() {
-            for op in &body.ops {
-                let old = self.load(header.tenant, op.table, &op.key)?;
-                self.store(header.writer(), op, old.as_ref())?;
-            }
-        }
-        self.keep(change);
-        self.keep_foreign_idempotency(change);
-        self.machine.observer.foreign(self.machine.group, header.origin, header.hlc);
-        Ok(())
-    }
-
-    fn progress(&mut self, region: RegionId, vectors: &BTreeMap<PartitionId, VersionVector>) -> io::Result<Outcome> {
-        let known = self.state.values.progress.entry(region).or_default();
-        for (partition, vector) in vectors {
-            known.entry(*partition).or_default().join(vector);
-        }
-        self.view.put(keys::META, keys::progress(region), encode(known));
-        Ok(Outcome::Noted)
     }
 }

@@ -16,6 +16,7 @@ pub mod entry;
 pub mod erase;
 pub mod evaluate;
 mod exact;
+mod foreign;
 pub mod forget;
 mod grant;
 pub mod history;

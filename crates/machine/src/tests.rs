@@ -222,6 +222,22 @@ fn foreign(from: &Bed) -> Command {
 }
 
 #[test]
+fn reads_wait_for_entries_that_change_records_and_for_all_before_a_snapshot() {
+    let mut bed = Bed::new(1);
+    let note = || Command::Note(AuditDraft::new(audit::Action::RecordView));
+    let after = |bed: &mut Bed, command| {
+        bed.one(command);
+        consensus::Machine::last_change(&bed.machine).unwrap()
+    };
+    let first = after(&mut bed, put("a", "one"));
+    assert_eq!(after(&mut bed, note()), first);
+    assert_eq!(after(&mut bed, put("a", "two")), first + 2);
+    bed.reopen();
+    assert_eq!(consensus::Machine::last_change(&bed.machine), None);
+    assert_eq!(after(&mut bed, note()), first + 3);
+}
+
+#[test]
 fn a_transaction_is_a_record_a_change_and_a_leaf_with_old_and_new_value() {
     let mut bed = Bed::new(1);
     assert!(matches!(bed.one(put("a", "one")), Outcome::Written(_)));

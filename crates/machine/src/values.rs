@@ -84,6 +84,7 @@ impl Applied {
             match write {
                 (keys::META, key, _) => taken.partitions.extend(keys::parse_chain(key).map(|(partition, _)| partition)),
                 (keys::DATA, key, _) => {
+                    taken.has_records = true;
                     taken.has_platform_records |= key.starts_with(&TenantId::PLATFORM.get().to_be_bytes());
                 }
                 _ => {}
@@ -116,6 +117,8 @@ pub(super) struct Taken {
     pub(super) is_assignment: bool,
     /// The partitions that have new changes.
     pub(super) partitions: Vec<PartitionId>,
+    /// Records were changed.
+    pub(super) has_records: bool,
     /// Records of the platform's own tenant were changed.
     pub(super) has_platform_records: bool,
 }

@@ -30,7 +30,7 @@ use tokio::sync::{Notify, watch};
 /// The time in which reads are gathered for one batch.
 const GATHER: Duration = Duration::from_millis(100);
 /// The maximum number of reads in a batch.
-const BATCH_MAX: usize = 1_024;
+const BATCH_MAX: usize = 512;
 /// The size in bytes at which a batch takes no more reads.
 const BATCH_BYTES: usize = 256 * 1024;
 /// The usual size of a read in the journal, in bytes.

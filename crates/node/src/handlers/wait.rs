@@ -51,7 +51,13 @@ impl Node {
     /// Waits until this node has these changes, and returns whether it has.
     pub(crate) async fn has_seen(&self, tenant: TenantId, wanted: &VersionVector, wait: Duration) -> bool {
         let (machine, partition) = (&self.data_of(tenant).machine, self.cluster.partition(tenant));
-        until(machine, wait, || machine.vector(partition).covers(wanted)).await
+        let mut seen = std::pin::pin!(until(machine, wait, || machine.vector(partition).covers(wanted)));
+        tokio::select! {
+            biased;
+            seen = &mut seen => seen,
+            // The question makes the leader announce its last commit at once.
+            _ = self.data_of(tenant).group.read_index() => seen.await,
+        }
     }
 
     /// Returns the other regions that may store the tenant's data.

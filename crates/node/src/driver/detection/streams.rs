@@ -122,9 +122,10 @@ fn read(node: &Node, stream: &str, at: Bound<u64>, backwards: bool) -> io::Resul
     let rows = rows(&*space, keyspace, at, backwards)?;
     let is_full = rows.len() >= TURN;
     let received_ms = node.world.clock.wall_ms();
+    let name: Arc<str> = stream.into();
     let event = |(key, value): (Vec<u8>, Vec<u8>)| {
         let sequence = key.try_into().map(u64::from_be_bytes).ok()?;
-        let position = Some(Position { stream: stream.into(), sequence });
+        let position = Some(Position { stream: Arc::clone(&name), sequence });
         let taken = if keyspace == keys::EVENT {
             Taken::read(&value)
                 .inspect_err(|error| tracing::error!(%error, stream, sequence, "an event cannot be read"))
@@ -198,6 +199,9 @@ fn leaf(node: &Node, mut leaf: Vec<u8>) -> (Option<u64>, Bytes) {
         #[serde(borrow, default)]
         address: Option<Cow<'a, str>>,
     }
+    if let Some(time_ms) = leading_time(&leaf).filter(|_| node.addresses.is_none()) {
+        return (Some(time_ms), leaf.into());
+    }
     let Ok(read) = serde_json::from_slice::<Leaf<'_>>(&leaf) else { return (None, leaf.into()) };
     let time_ms = Some(read.time_ms);
     let address = read.address.filter(|_| read.action == "login" || read.action == "login.failed");
@@ -208,6 +212,12 @@ fn leaf(node: &Node, mut leaf: Vec<u8>) -> (Option<u64>, Bytes) {
         leaf.extend_from_slice(format!(",\"country\":{}}}", Json::from(country)).as_bytes());
     }
     (time_ms, leaf.into())
+}
+
+/// Returns the time with which the canonical form of an entry begins, without parsing the rest.
+fn leading_time(leaf: &[u8]) -> Option<u64> {
+    let digits = leaf.strip_prefix(br#"{"v":1,"time_ms":"#)?.split(|byte| *byte == b',').next()?;
+    str::from_utf8(digits).ok()?.parse().ok()
 }
 
 fn place_of(node: &Node, stream: &str) -> Option<(Arc<dyn StateStore>, Keyspace)> {

@@ -1,0 +1,76 @@
+//! Changes of other regions, and their acknowledgements of this region's changes.
+
+use crate::command::Outcome;
+use crate::data::Step;
+use crate::keys;
+use model::codec::encode;
+use model::{PartitionId, RegionId, VersionVector};
+use replication::{Admission, Change, admit, stamp};
+use std::collections::BTreeMap;
+use std::io;
+
+impl Step<'_> {
+    pub(super) fn foreign(&mut self, changes: Vec<(Change, bool)>) -> io::Result<Outcome> {
+        let (mut applied, mut refused) = (0, None);
+        for (change, allowed_here) in changes {
+            let header = &change.header;
+            if header.origin == self.machine.origin || change.check().is_err() {
+                refused = Some(format!("{} {}: not a sound change of another origin", header.origin, header.sequence));
+                break;
+            }
+            if header.partition.group(self.machine_groups()) != self.machine.group
+                || header.tenant.partition(self.machine.partitions) != header.partition
+            {
+                refused = Some(format!("{} {}: not of this group", header.origin, header.sequence));
+                break;
+            }
+            let head = self.position(header.partition, header.origin);
+            match admit(&self.state.values.vector(header.partition), head, &change, allowed_here) {
+                Admission::Apply => {
+                    self.apply_foreign(&change)?;
+                    applied += 1;
+                    // Repeating this command is safe: applied changes are recognised by their sequence numbers.
+                    self.relieve()?;
+                }
+                Admission::Duplicate => {}
+                other => {
+                    refused = Some(format!("{} {} of {}: {other:?}", header.origin, header.sequence, header.partition));
+                    break;
+                }
+            }
+        }
+        Ok(Outcome::Taken { applied, refused })
+    }
+
+    fn machine_groups(&self) -> u16 {
+        self.state.log_writer.groups()
+    }
+
+    fn apply_foreign(&mut self, change: &Change) -> io::Result<()> {
+        let header = &change.header;
+        self.state.values.scalars.hlc = stamp::observe(self.state.values.scalars.hlc, header.hlc);
+        if let Some(body) = change.body() {
+            for op in &body.ops {
+                let old = self.load(header.tenant, op.table, &op.key)?;
+                self.store(header.writer(), op, old.as_ref())?;
+            }
+        }
+        self.keep(change);
+        self.keep_foreign_idempotency(change);
+        self.machine.observer.foreign(self.machine.group, header.origin, header.hlc);
+        Ok(())
+    }
+
+    pub(super) fn progress(
+        &mut self,
+        region: RegionId,
+        vectors: &BTreeMap<PartitionId, VersionVector>,
+    ) -> io::Result<Outcome> {
+        let known = self.state.values.progress.entry(region).or_default();
+        for (partition, vector) in vectors {
+            known.entry(*partition).or_default().join(vector);
+        }
+        self.view.put(keys::META, keys::progress(region), encode(known));
+        Ok(Outcome::Noted)
+    }
+}
