@@ -17,6 +17,7 @@ mod incident;
 mod ingest;
 mod mute;
 mod notice;
+mod passkey;
 mod pipeline;
 mod program;
 mod read;
@@ -40,6 +41,7 @@ pub use incident::Incidents;
 pub use ingest::Ingest;
 pub use mute::Mutes;
 pub use notice::Notices;
+pub use passkey::Passkeys;
 pub use pipeline::Pipeline;
 pub use program::Programs;
 pub use read::Reads;
@@ -66,6 +68,7 @@ pub trait Core:
     Hooks
     + Availability
     + Sessions
+    + Passkeys
     + Admin
     + Access
     + Programs

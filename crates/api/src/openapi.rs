@@ -75,6 +75,7 @@ impl Modify for SessionScheme {
 fn described() -> OpenApiRouter<Api> {
     OpenApiRouter::with_openapi(Document::openapi())
         .merge(routes::session::router())
+        .merge(routes::passkey::router())
         .merge(routes::admin::router())
         .merge(routes::access::router())
         .merge(routes::programs::router())

@@ -29,6 +29,10 @@ pub enum Unauthenticated {
     SessionRevoked,
     /// The login or the password is wrong; the answer does not tell which.
     CredentialsRefused,
+    /// A passkey or the word of an identity provider is refused, for this reason.
+    ProofRefused(&'static str),
+    /// The account has a passkey and no one-time codes.
+    PasskeyRequired,
     /// A one-time code is needed but missing.
     MfaRequired,
     /// The one-time code is wrong.

@@ -21,8 +21,12 @@ impl Unauthenticated {
             Self::SessionExpired => "session-expired",
             Self::SessionIpMismatch => "session-ip-mismatch",
             Self::SessionRevoked => "session-revoked",
-            Self::CredentialsRefused => "credentials-refused",
-            Self::MfaRequired | Self::CodeWrong { .. } | Self::CodeLate { .. } | Self::CodeUsed => "mfa-required",
+            Self::CredentialsRefused | Self::ProofRefused(_) => "credentials-refused",
+            Self::MfaRequired
+            | Self::PasskeyRequired
+            | Self::CodeWrong { .. }
+            | Self::CodeLate { .. }
+            | Self::CodeUsed => "mfa-required",
         }
     }
     fn detail(self) -> String {
@@ -33,6 +37,8 @@ impl Unauthenticated {
             Self::SessionIpMismatch => "the session began at another address: log in from this one",
             Self::SessionRevoked => "the session was ended: log in again",
             Self::CredentialsRefused => "login and password do not fit",
+            Self::ProofRefused(why) => why,
+            Self::PasskeyRequired => "log in with your passkey, or send a recovery code as totp",
             Self::MfaRequired => "a one-time code is needed: send the one that is shown now as totp",
             Self::CodeUsed => "the one-time code was used before: wait for the next one",
             Self::CodeLate { seconds } => {

@@ -7,9 +7,12 @@
 
 pub mod access;
 pub mod account;
+mod base64url;
 pub mod capability;
+pub mod challenge;
 pub mod lockout;
 pub mod mask;
+pub mod passkey;
 pub mod password;
 pub mod policy;
 pub mod profile;

@@ -2,6 +2,7 @@
 //! accounts are as before.
 
 use crate::access::Attestation;
+use crate::passkey::Passkey;
 use crate::password::PasswordHash;
 use crate::program::Program;
 use crate::recovery::RecoveryCode;
@@ -38,6 +39,8 @@ pub struct Profile {
     pub attested: BTreeMap<String, Attestation>,
     /// The time of the last review of the roles that the account has of its own, in Unix milliseconds.
     pub reviewed_ms: Option<u64>,
+    /// The passkeys, oldest first.
+    pub passkeys: Vec<Passkey>,
 }
 
 impl Role {
@@ -48,6 +51,11 @@ impl Role {
 }
 
 impl Profile {
+    /// Returns whether the account has one-time codes or a passkey, so that its password alone is not enough.
+    pub fn has_second_factor(&self, account: &Account) -> bool {
+        account.totp.is_some() || !self.passkeys.is_empty()
+    }
+
     /// Returns the names of what is on record of the person and has not expired.
     pub fn attested_at(&self, now_ms: u64) -> BTreeSet<&str> {
         let is_valid = |attestation: &Attestation| attestation.until_ms.is_none_or(|until_ms| now_ms < until_ms);
@@ -71,6 +79,8 @@ impl Profile {
         }
         if account.totp != before.totp {
             next.recovery.clear();
+            // An administrator replaces the second factor when a device was lost.
+            next.passkeys.clear();
         }
         next
     }

@@ -68,12 +68,14 @@ impl SessionKey {
 pub(crate) enum Kind {
     Session,
     Vector,
+    Challenge,
 }
 
 #[derive(Clone)]
 struct Keys {
     session: MacKey,
     vector: MacKey,
+    challenge: MacKey,
 }
 
 impl Keys {
@@ -81,6 +83,7 @@ impl Keys {
         match kind {
             Kind::Session => &self.session,
             Kind::Vector => &self.vector,
+            Kind::Challenge => &self.challenge,
         }
     }
 }
@@ -115,8 +118,11 @@ impl SessionKeys {
         let mut prepared = BTreeMap::new();
         for key in keys {
             let derived = |purpose| MacKey::new(&key.secret.derive(purpose));
-            let entry =
-                Keys { session: derived("holdfast session token 1"), vector: derived("holdfast vector token 1") };
+            let entry = Keys {
+                session: derived("holdfast session token 1"),
+                vector: derived("holdfast vector token 1"),
+                challenge: derived("holdfast challenge 1"),
+            };
             if prepared.len() == KEYS_MAX || prepared.insert(key.id, entry).is_some() {
                 return Err(SessionKeysError);
             }

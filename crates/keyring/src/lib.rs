@@ -7,6 +7,7 @@
 pub mod age;
 pub mod chunk;
 pub mod mac;
+pub mod public;
 pub mod seal;
 pub mod secret;
 pub mod signing;

@@ -302,11 +302,20 @@ pub struct Sessions {
     /// A list of leaked passwords that nobody may choose: a SHA-1 hash in each line, sorted, as `Pwned Passwords` has
     /// them.
     pub leaked_passwords: Option<PathBuf>,
+    /// The domain that passkeys are made for: WebAuthn's relying party id. A change makes all passkeys useless.
+    pub passkey_domain: String,
+    /// The origins of the pages that may use passkeys; by default the domain itself, with or without the API's port.
+    pub passkey_origins: Vec<String>,
 }
 
 impl Default for Sessions {
     fn default() -> Self {
-        Self { lifetime_minutes: 480, leaked_passwords: None }
+        Self {
+            lifetime_minutes: 480,
+            leaked_passwords: None,
+            passkey_domain: "localhost".into(),
+            passkey_origins: Vec::new(),
+        }
     }
 }
 

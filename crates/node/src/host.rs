@@ -80,7 +80,7 @@ async fn serve(mut prepared: Prepared) -> anyhow::Result<()> {
     let until = |mut stopped: watch::Receiver<bool>| async move {
         let _ = stopped.wait_for(|stopped| *stopped).await;
     };
-    let Prepared { config, birth, api: certificate, backup, leaked, .. } = prepared;
+    let Prepared { config, birth, api: certificate, backup, leaked, logins, .. } = prepared;
     let until_then = match birth.begins {
         Begins::Lost => "this node lost its disk and gets everything from the others: its log says how far it is",
         _ => "this node is starting",
@@ -109,6 +109,7 @@ async fn serve(mut prepared: Prepared) -> anyhow::Result<()> {
         () = host_tasks::recover(&node) => {}
     }
     birth.done(&node.cluster, &config.node)?;
+    let _ = node.logins.set(logins);
     if let Some(leaked) = leaked {
         let _ = node.leaked.set(Arc::new(leaked));
     }

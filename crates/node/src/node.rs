@@ -102,6 +102,8 @@ pub struct Node {
     pub(crate) backup: std::sync::OnceLock<Arc<crate::driver::backup::Destination>>,
     /// The operator's list of leaked passwords, if there is one.
     pub(crate) leaked: std::sync::OnceLock<Arc<crate::leaked::Leaked>>,
+    /// The settings of logins and sessions. Nodes of the simulator have none.
+    pub(crate) logins: std::sync::OnceLock<crate::logins::Logins>,
     /// The running pipeline. Nodes of the simulator have none.
     pub(crate) piped: std::sync::OnceLock<crate::intake::Piped>,
     /// The traffic of tenants that have a quota.

@@ -7,6 +7,7 @@ use crate::driver::backup::Destination;
 use crate::host_certificates::{self, ApiCertificate};
 use crate::label::Found;
 use crate::leaked::Leaked;
+use crate::logins::Logins;
 use crate::rule_source::RuleSource;
 use crate::world::{SystemClock, SystemEntropy};
 use crate::{bootstrap, data_keys, host_rules, intake, telemetry};
@@ -48,6 +49,7 @@ pub struct Prepared {
     pub(crate) backup: Option<Arc<Destination>>,
     pub(crate) api: Arc<ApiCertificate>,
     pub(crate) leaked: Option<Leaked>,
+    pub(crate) logins: Logins,
     pub(crate) addresses: Option<Arc<Addresses>>,
     pub(crate) source: Option<RuleSource>,
     pub(crate) rules: RuleSet,
@@ -84,6 +86,8 @@ impl Prepared {
         }
         let leaked = config.sessions.leaked_passwords.as_deref().map(Leaked::open).transpose();
         let leaked = leaked.context("sessions.leaked_passwords")?;
+        let (_, place) = cluster.node_named(&config.node).context("the configuration was checked")?;
+        let logins = Logins::open(&config.sessions, place.api.port)?;
         if root_key.is_none() {
             concerns.push(NOT_ENCRYPTED.into());
         }
@@ -120,6 +124,7 @@ impl Prepared {
             backup,
             api,
             leaked,
+            logins,
             addresses,
             source,
             rules,

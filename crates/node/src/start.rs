@@ -338,6 +338,7 @@ impl Running {
             archive: std::sync::OnceLock::new(),
             backup: std::sync::OnceLock::new(),
             leaked: std::sync::OnceLock::new(),
+            logins: std::sync::OnceLock::new(),
             piped: std::sync::OnceLock::new(),
             usage: Default::default(),
             turns: Default::default(),

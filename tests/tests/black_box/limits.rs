@@ -13,8 +13,9 @@ use tokio::task::JoinSet;
 
 /// Operations that end this test's sessions or begin others, that would remove its table or have its requests refused.
 /// Wrong passwords would also lock the account. The last ones need a permissions concept, a program or a password.
-const LEFT_OUT: [&str; 12] = [
+const LEFT_OUT: [&str; 14] = [
     "login",
+    "passkey_login",
     "logout",
     "change_password",
     "drop_table",
@@ -26,6 +27,7 @@ const LEFT_OUT: [&str; 12] = [
     "create_program",
     "change_program",
     "change_second_factor",
+    "add_passkey",
 ];
 /// Parameters that must name something that exists, or that have a grammar of their own. So not every value within
 /// their limits is accepted.

@@ -99,7 +99,7 @@ fn applies(when: When, path: &str, is_change: bool, operation: &Operation) -> bo
     let has_session = operation.security.iter().flatten().any(|security| *security != Default::default());
     match when {
         When::Always => true,
-        When::Session => has_session || path == "/v1/sessions",
+        When::Session => has_session || path.starts_with("/v1/sessions"),
         When::Named => path.contains('{') || operation.request_body.is_some() || has(ParameterIn::Query, &["tenant"]),
         When::Body => operation.request_body.is_some(),
         When::Change => is_change,

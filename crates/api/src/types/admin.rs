@@ -147,7 +147,7 @@ pub struct UserChanges {
     /// A new password, which must be changed at the next login.
     #[schema(min_length = 12, max_length = 256, example = "Correct-Horse-7-Battery")]
     pub password: Option<String>,
-    /// Whether the user gets a new second factor, because the old one was lost.
+    /// Whether the user gets a new second factor, because the old one was lost. All passkeys are removed.
     pub new_second_factor: bool,
     /// The change request that this carries out, such as `CHG-1042`: at most 64 letters, digits, `-`, `_` and `.`.
     /// Without one, granting a privileged role raises an alert.
@@ -166,7 +166,7 @@ pub struct UserView {
     pub tenant: Option<String>,
     /// The roles of the user.
     pub grants: Vec<Grant>,
-    /// Whether logins need a one-time code.
+    /// Whether logins need a one-time code or a passkey.
     pub mfa: bool,
     /// Whether the user is disabled, and can not log in.
     pub disabled: bool,

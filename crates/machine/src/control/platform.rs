@@ -35,6 +35,8 @@ pub const TICKET_HEADS: TableId = TableId::new(22);
 pub const TUPLES: TableId = TableId::new(23);
 /// The last request for a backup of each region, by its name.
 pub const BACKUPS: TableId = TableId::new(24);
+/// The last challenge and the counter of each passkey, by user and passkey.
+pub const PASSKEYS: TableId = TableId::new(25);
 
 /// Returns the platform's own tenant, which is built in and the same in every region.
 pub(super) fn tenant(cluster: &Cluster) -> Tenant {

@@ -325,7 +325,7 @@ impl Node {
             person: account.person.clone(),
             tenant: tenant.filter(|tenant| tenant.id != TenantId::PLATFORM).map(|tenant| tenant.name.clone()),
             grants: account.grants.iter().map(grant).collect(),
-            mfa: account.totp.is_some(),
+            mfa: control.profile(account.id).has_second_factor(account),
             disabled: account.disabled,
             password_expires_ms: control.password_expires_ms(account),
         }

@@ -11,7 +11,7 @@ use api::problem::{Problem, Unauthenticated, Violation};
 use identity::lockout::{Count, Failures, Locked, LockoutPolicy, subscriber};
 use identity::password::{self, PasswordHash};
 use identity::totp::{TotpError, TotpSecret, TotpStep};
-use identity::{Account, Profile, RecoveryCode};
+use identity::{Account, Profile, RecoveryCode, Session};
 use keyring::Secret;
 use machine::command::{Condition, Found, Select};
 use machine::control::{ControlCommand, ControlOutcome, platform};
@@ -208,19 +208,36 @@ impl Node {
     /// Checks the second factor of an account if it has one, and returns whether it has. A wrong code counts as a
     /// failure.
     pub(super) async fn second_factor(&self, attempt: &Attempt, account: &Account, code: Option<&str>) -> Answer<bool> {
-        let Some(secret) = &account.totp else { return Ok(false) };
+        if !self.control().profile(account.id).has_second_factor(account) {
+            return Ok(false);
+        }
         if let Some(code) = code.filter(|code| RecoveryCode::is_one(code)) {
             return self.recover(attempt, account, code).await;
         }
-        let Some(code) = code else {
+        let (Some(secret), Some(code)) = (&account.totp, code) else {
             self.record_unjudged(attempt, "second factor missing").await?;
-            return Err(Problem::Unauthenticated(Unauthenticated::MfaRequired));
+            let needed =
+                if account.totp.is_some() { Unauthenticated::MfaRequired } else { Unauthenticated::PasskeyRequired };
+            return Err(Problem::Unauthenticated(needed));
         };
         match self.use_code(account.id, secret, code, &attempt.draft).await {
             Ok(()) => Ok(true),
             Err(Problem::Unauthenticated(because)) => Err(self.refuse(attempt, "second factor", because).await),
             Err(undecided) => Err(undecided),
         }
+    }
+
+    /// Checks the second factor before a change of credentials. Without one-time codes, that of the login counts.
+    pub(super) async fn second_factor_again(
+        &self,
+        attempt: &Attempt,
+        session: &Session,
+        code: Option<&str>,
+    ) -> Answer<()> {
+        if session.account().totp.is_none() && session.second_factor() {
+            return Ok(());
+        }
+        self.second_factor(attempt, session.account(), code).await.map(drop)
     }
 
     /// Accepts a recovery code in place of a one-time code, and crosses it out.
@@ -318,7 +335,7 @@ fn row_of(key: &str, region: RegionId) -> String {
 }
 
 /// Returns a number from a record of the platform.
-fn number(record: &Record, field: FieldId) -> Option<i64> {
+pub(super) fn number(record: &Record, field: FieldId) -> Option<i64> {
     match record.fields.get(&field).map(FieldState::value) {
         Some(Value::Int(number)) => Some(number),
         _ => None,

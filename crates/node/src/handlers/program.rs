@@ -235,7 +235,8 @@ pub(super) fn owner_of(control: &Control, account: &Account) -> Option<UserId> {
     control.profile(account.id).program.as_ref().map(|program| program.owner)
 }
 
-fn next_profile(control: &Control, user: UserId) -> Profile {
+/// Returns a copy of a profile with the version that its next change needs.
+pub(super) fn next_profile(control: &Control, user: UserId) -> Profile {
     let known = control.profile(user);
     Profile { version: known.version + 1, ..Profile::clone(&known) }
 }

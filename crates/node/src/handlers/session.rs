@@ -32,11 +32,7 @@ impl api::core::Sessions for Node {
         let account = account.filter(|account| owner_of(&control, account).is_none());
         let draft = AuditDraft {
             user: Some(request.login.chars().take(model::limit::NAME_BYTES_MAX).collect()),
-            address: Some(caller.address.to_canonical().to_string()),
-            request_id: Some(format!("{:032x}", caller.request)),
-            tenant: account.as_ref().and_then(|account| self.tenant_name(account.tenant)),
-            node: self.place.id,
-            ..AuditDraft::new(audit::Action::LoginFailed)
+            ..self.login_draft(caller, account.as_deref(), "password")
         };
         let attempt = self.attempt(&request.login, account.clone(), caller.address, draft.clone())?;
         let is_right = self.is_password(&attempt, request.password).await?;
@@ -92,7 +88,7 @@ impl api::core::Sessions for Node {
         let current = Some(&*request.current);
         let new = NewPassword { given: request.new, login, at: "new", current, earlier };
         let password = self.hash_password(new).await?;
-        self.second_factor(&attempt, &account, request.totp.as_deref()).await?;
+        self.second_factor_again(&attempt, session, request.totp.as_deref()).await?;
         let changed = Account { password, must_change: false, ..self.next_account(session)? };
         self.keep_own(&ControlCommand::UpdateUser { account: changed, draft }).await
     }
@@ -115,7 +111,7 @@ impl api::core::Sessions for Node {
         let secret = secret.ok_or_else(|| Problem::invalid("secret", "20 random bytes in base32"))?;
         let is_shown = secret.check(&request.code, self.world.clock.wall_ms(), None);
         is_shown.map_err(|error| Problem::invalid("code", format!("{error}; it must be one of the new secret")))?;
-        self.second_factor(&attempt, &account, request.totp.as_deref()).await?;
+        self.second_factor_again(&attempt, session, request.totp.as_deref()).await?;
         let (recovery_codes, recovery) = RecoveryCode::draw(&*self.world.entropy);
         let known = self.control().profile(account.id);
         let profile = Profile { version: known.version + 1, recovery, ..Profile::clone(&known) };
@@ -136,24 +132,57 @@ impl api::core::Sessions for Node {
 }
 
 impl Node {
-    /// Returns the session's own account as it is stored, for its next epoch. The one of the session may differ from it,
-    /// because it says what stands now.
-    fn next_account(&self, session: &Session) -> Answer<Account> {
+    /// Creates the audit draft of a login that has not succeeded yet.
+    pub(super) fn login_draft(&self, caller: &Caller, account: Option<&Account>, method: &str) -> AuditDraft {
+        AuditDraft {
+            user: account.map(|account| account.login.as_str().to_owned()),
+            address: Some(caller.address.to_canonical().to_string()),
+            request_id: Some(format!("{:032x}", caller.request)),
+            tenant: account.and_then(|account| self.tenant_name(account.tenant)),
+            fields: vec![method.to_owned()],
+            node: self.place.id,
+            ..AuditDraft::new(audit::Action::LoginFailed)
+        }
+    }
+
+    /// Audits a refused login whose proof cannot be guessed, and so counts for no lockout.
+    pub(super) async fn refuse_proof(
+        &self,
+        caller: &Caller,
+        account: Option<&Account>,
+        method: &str,
+        why: &'static str,
+    ) -> Problem {
+        let draft = AuditDraft { refused: Some(why.into()), ..self.login_draft(caller, account, method) };
+        match self.record_refusal(TenantId::PLATFORM, caller.address, account.map(|account| account.id), draft).await {
+            Ok(()) => Problem::Unauthenticated(Unauthenticated::ProofRefused(why)),
+            Err(unrecorded) => unrecorded,
+        }
+    }
+
+    /// Returns the session's stored account for its next epoch, which ends all its sessions.
+    pub(super) fn next_account(&self, session: &Session) -> Answer<Account> {
+        self.stored_account(session).map(|stored| Account { epoch: stored.epoch + 1, ..stored })
+    }
+
+    /// Returns the session's own account as it is stored. The one of the session may differ from it, because it says
+    /// what stands now.
+    pub(super) fn stored_account(&self, session: &Session) -> Answer<Account> {
         let control = self.control();
         let standing = control.standing(session.user(), self.world.clock.wall_ms());
         let is_same = standing.is_some_and(|standing| standing.epoch == session.account().epoch);
         let stored = control.users.get(&session.user()).filter(|_| is_same).ok_or_else(changed_meanwhile)?;
-        Ok(Account { epoch: stored.epoch + 1, ..Account::clone(stored) })
+        Ok(Account::clone(stored))
     }
 
-    async fn keep_own(&self, command: &ControlCommand) -> Answer<()> {
+    pub(super) async fn keep_own(&self, command: &ControlCommand) -> Answer<()> {
         match self.propose_control(command).await.map_err(failed_in_control)? {
             ControlOutcome::User(_) => Ok(()),
             _ => Err(changed_meanwhile()),
         }
     }
 
-    async fn begin(
+    pub(super) async fn begin(
         &self,
         caller: &Caller,
         account: &Arc<Account>,

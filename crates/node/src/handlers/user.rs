@@ -64,7 +64,8 @@ impl Node {
             account.must_change = true;
         }
         let needs_code = account.grants.iter().any(|grant| grant.role.needs_second_factor());
-        let is_new = changes.new_second_factor || (needs_code && account.totp.is_none());
+        let is_new =
+            changes.new_second_factor || (needs_code && !control.profile(known.id).has_second_factor(&account));
         if is_new {
             account.totp = Some(TotpSecret::generate(&*self.world.entropy));
         }

@@ -2,6 +2,7 @@
 
 mod admin;
 mod events;
+mod logins;
 mod records;
 mod soc;
 mod views;

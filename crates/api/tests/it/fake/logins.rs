@@ -1,0 +1,28 @@
+//! The fake core's logins without a password. It has no accounts for them.
+
+use super::Fake;
+use api::types::*;
+use api::{Answer, Problem, Unauthenticated};
+use identity::Session;
+
+#[async_trait::async_trait]
+impl api::core::Passkeys for Fake {
+    async fn passkey_login_options(&self, _: &Caller) -> Answer<PasskeyOptions> {
+        self.trip().map(|()| PasskeyOptions { public_key: serde_json::json!({}) })
+    }
+    async fn passkey_login(&self, _: &Caller, _: PasskeyLogin) -> Answer<LoggedIn> {
+        Err(Problem::Unauthenticated(Unauthenticated::CredentialsRefused))
+    }
+    async fn passkey_options(&self, caller: &Caller, _: &Session) -> Answer<PasskeyOptions> {
+        self.passkey_login_options(caller).await
+    }
+    async fn add_passkey(&self, _: &Caller, _: &Session, _: NewPasskey) -> Answer<EnrolledPasskey> {
+        Err(Problem::invalid("credential", "no challenge was issued"))
+    }
+    async fn passkeys(&self, _: &Caller, _: &Session) -> Answer<PasskeyList> {
+        self.trip().map(|()| PasskeyList { passkeys: Vec::new() })
+    }
+    async fn remove_passkey(&self, _: &Caller, _: &Session, _: &str) -> Answer<()> {
+        Err(Problem::not_found("passkey"))
+    }
+}

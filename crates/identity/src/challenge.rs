@@ -1,0 +1,67 @@
+//! Challenges: signed proof that a login or an enrolment began here a moment ago. No node stores them, so strangers who
+//! ask for many use no memory.
+
+use crate::SessionKeys;
+use crate::token::Kind;
+use model::entropy::Entropy;
+use model::{RegionId, SessionId};
+use serde::{Deserialize, Serialize};
+use std::net::IpAddr;
+
+/// The time for which a challenge can be answered.
+pub const LIFETIME_MS: u64 = 5 * 60 * 1000;
+
+/// The only use of a challenge. New variants go last.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Purpose {
+    /// A login with a passkey.
+    Login,
+    /// The enrolment of a passkey in this session.
+    Enrolment(SessionId),
+}
+
+/// The place and time of a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Occasion {
+    /// The region. Only there is it known at once that a challenge was used.
+    pub region: RegionId,
+    /// The client's address.
+    pub address: IpAddr,
+    /// The time, in Unix milliseconds.
+    pub at_ms: u64,
+}
+
+/// The content of a challenge.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Challenge {
+    /// The use.
+    pub purpose: Purpose,
+    /// The request that asked for it.
+    pub issued: Occasion,
+    random: [u8; 16],
+}
+
+impl SessionKeys {
+    /// Returns a new challenge in base64url.
+    pub fn challenge(&self, purpose: Purpose, issued: Occasion, entropy: &dyn Entropy) -> String {
+        let mut random = [0; 16];
+        entropy.fill(&mut random);
+        self.seal(Kind::Challenge, &Challenge { purpose, issued, random })
+    }
+
+    /// Verifies a challenge that has come back.
+    ///
+    /// # Errors
+    /// The reason why it is refused.
+    pub fn answered(&self, text: &str, now: Occasion) -> Result<Challenge, &'static str> {
+        let challenge: Challenge =
+            self.open(Kind::Challenge, text).map_err(|_| "the challenge is not one of this cluster's")?;
+        if now.at_ms >= challenge.issued.at_ms.saturating_add(LIFETIME_MS) {
+            return Err("the challenge has expired: begin again");
+        }
+        if (now.region, now.address) != (challenge.issued.region, challenge.issued.address) {
+            return Err("the challenge was issued in another region or to another address: begin again");
+        }
+        Ok(challenge)
+    }
+}

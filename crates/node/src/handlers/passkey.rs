@@ -1,0 +1,188 @@
+//! Passkeys: logins with them, their enrolment and their removal.
+
+use super::credentials::number;
+use super::program::{next_profile, owner_of};
+use crate::node::Node;
+use crate::problems::starting;
+use api::core::Answer;
+use api::problem::Problem;
+use api::types::{
+    Caller, EnrolledPasskey, LoggedIn, NewPasskey, PasskeyList, PasskeyLogin, PasskeyOptions, PasskeyView,
+};
+use identity::challenge::{Occasion, Purpose};
+use identity::passkey::{PASSKEYS_MAX, Passkey, Verified};
+use identity::{Account, RecoveryCode, Session};
+use machine::command::{Condition, Select};
+use machine::control::{ControlCommand, platform};
+use machine::draft::AuditDraft;
+use model::{FieldId, Merge, UserId, Value};
+
+/// The time after a login in which its session may change passkeys, so that a stolen token gets no lasting access.
+const RECENT_MS: u64 = 10 * 60 * 1000;
+const NAME_CHARACTERS_MAX: usize = 64;
+/// The fields of the table of used passkeys.
+const CHALLENGE_MS: FieldId = FieldId::new(1);
+const COUNTER: FieldId = FieldId::new(2);
+const USED: &str = "the challenge was used, or a later one: begin again";
+const OTHER_PURPOSE: &str = "the challenge was issued for something else";
+
+#[async_trait::async_trait]
+impl api::core::Passkeys for Node {
+    async fn passkey_login_options(&self, caller: &Caller) -> Answer<PasskeyOptions> {
+        let challenge = self.challenge(caller, Purpose::Login)?;
+        Ok(PasskeyOptions { public_key: self.logins()?.party.request_options(&challenge) })
+    }
+
+    async fn passkey_login(&self, caller: &Caller, request: PasskeyLogin) -> Answer<LoggedIn> {
+        let (control, now) = (self.control(), self.occasion(caller));
+        let keys = self.session_keys().ok_or_else(starting)?;
+        let account = request.credential.user().and_then(|user| control.standing(user, now.at_ms));
+        let profile = account.as_ref().map(|account| control.profile(account.id)).unwrap_or_default();
+        let verified = self.logins()?.party.verify(&request.credential, &profile.passkeys);
+        // Anybody can name an account: only a signature makes the attempt one of its own.
+        let (verified, account) = match verified.and_then(|verified| Ok((verified, account.ok_or("no account")?))) {
+            Ok(both) => both,
+            Err(why) => return Err(self.refuse_proof(caller, None, "passkey", why).await),
+        };
+        let method = format!("passkey:{}", verified.passkey.id());
+        let draft = self.login_draft(caller, Some(&account), &method);
+        let used = match keys.answered(&verified.challenge, now) {
+            Ok(_) if account.disabled => Err("the account is disabled"),
+            Ok(challenge) if challenge.purpose == Purpose::Login => {
+                self.use_passkey(account.id, &verified, challenge.issued.at_ms, &draft).await?
+            }
+            Ok(_) => Err(OTHER_PURPOSE),
+            Err(why) => Err(why),
+        };
+        match used {
+            Ok(()) => self.begin(caller, &account, true, draft).await,
+            Err(why) => Err(self.refuse_proof(caller, Some(&account), &method, why).await),
+        }
+    }
+
+    async fn passkey_options(&self, caller: &Caller, session: &Session) -> Answer<PasskeyOptions> {
+        self.may_change_factors(caller, session).await?;
+        let challenge = self.challenge(caller, Purpose::Enrolment(session.id()))?;
+        let (party, profile) = (&self.logins()?.party, self.control().profile(session.user()));
+        let public_key = party.creation_options(&challenge, &self.cluster.name, session.account(), &profile.passkeys);
+        Ok(PasskeyOptions { public_key })
+    }
+
+    async fn add_passkey(&self, caller: &Caller, session: &Session, request: NewPasskey) -> Answer<EnrolledPasskey> {
+        self.may_change_factors(caller, session).await?;
+        let NewPasskey { name, credential } = request;
+        if !(1..=NAME_CHARACTERS_MAX).contains(&name.chars().count()) || name.contains(char::is_control) {
+            return Err(Problem::invalid("name", format!("1 to {NAME_CHARACTERS_MAX} printable characters")));
+        }
+        let (keys, now) = (self.session_keys().ok_or_else(starting)?, self.occasion(caller));
+        let invalid = |why: &str| Problem::invalid("credential", why);
+        let Verified { passkey, challenge, .. } =
+            self.logins()?.party.register(credential, name, now.at_ms).map_err(invalid)?;
+        if keys.answered(&challenge, now).map_err(invalid)?.purpose != Purpose::Enrolment(session.id()) {
+            return Err(invalid(OTHER_PURPOSE));
+        }
+        let mut profile = next_profile(&self.control(), session.user());
+        let shown = view(&passkey);
+        if profile.passkeys.iter().any(|known| known.id() == shown.id) {
+            return Err(Problem::conflict("this passkey is enrolled already"));
+        }
+        if profile.passkeys.len() >= PASSKEYS_MAX {
+            return Err(Problem::conflict(format!("an account has at most {PASSKEYS_MAX} passkeys: remove one")));
+        }
+        profile.passkeys.push(passkey);
+        let mut recovery_codes = Vec::new();
+        if profile.recovery.is_empty() {
+            (recovery_codes, profile.recovery) = RecoveryCode::draw(&*self.world.entropy);
+        }
+        let draft = self.passkey_draft(caller, session, &shown.id, "added");
+        self.keep_own(&ControlCommand::KeepUser { account: self.stored_account(session)?, profile, draft }).await?;
+        Ok(EnrolledPasskey { passkey: shown, recovery_codes })
+    }
+
+    async fn passkeys(&self, caller: &Caller, session: &Session) -> Answer<PasskeyList> {
+        self.viewed(caller, session, &format!("users/{}/passkeys", session.account().login)).await?;
+        Ok(PasskeyList { passkeys: self.control().profile(session.user()).passkeys.iter().map(view).collect() })
+    }
+
+    async fn remove_passkey(&self, caller: &Caller, session: &Session, id: &str) -> Answer<()> {
+        self.may_change_factors(caller, session).await?;
+        let mut profile = next_profile(&self.control(), session.user());
+        let place = profile.passkeys.iter().position(|known| known.id() == id);
+        profile.passkeys.remove(place.ok_or(Problem::not_found("passkey"))?);
+        if !profile.has_second_factor(session.account()) {
+            profile.recovery.clear();
+        }
+        let draft = self.passkey_draft(caller, session, id, "removed");
+        self.keep_own(&ControlCommand::KeepUser { account: self.next_account(session)?, profile, draft }).await
+    }
+}
+
+impl Node {
+    pub(super) fn occasion(&self, caller: &Caller) -> Occasion {
+        Occasion { region: self.region.id, address: caller.address.to_canonical(), at_ms: self.world.clock.wall_ms() }
+    }
+
+    pub(super) fn challenge(&self, caller: &Caller, purpose: Purpose) -> Answer<String> {
+        Ok(self.session_keys().ok_or_else(starting)?.challenge(purpose, self.occasion(caller), &*self.world.entropy))
+    }
+
+    /// Checks that a session is a person's, and began a moment ago with all factors of the account.
+    pub(super) async fn may_change_factors(&self, caller: &Caller, session: &Session) -> Answer<()> {
+        self.needs_new_nodes()?;
+        let (control, account): (_, &Account) = (self.control(), session.account());
+        let why = if account.must_change {
+            return Err(Problem::MustChangePassword);
+        } else if owner_of(&control, account).is_some() {
+            "programs have no second factor"
+        } else if self.world.clock.wall_ms() >= session.issued_ms().saturating_add(RECENT_MS) {
+            "this needs a login of the last ten minutes: log in again"
+        } else if control.profile(account.id).has_second_factor(account) && !session.second_factor() {
+            "this needs a login with a second factor: log in again"
+        } else {
+            return Ok(());
+        };
+        Err(self.deny(caller, session, format!("users/{}", account.login), why, Problem::forbidden(why)).await)
+    }
+
+    /// Marks a challenge as used, together with all earlier ones, so that one record for each passkey is enough. The
+    /// inner error is the reason for a refusal.
+    async fn use_passkey(
+        &self,
+        user: UserId,
+        verified: &Verified,
+        challenge_ms: u64,
+        draft: &AuditDraft,
+    ) -> Answer<Result<(), &'static str>> {
+        let key = format!("{}/{}", user.get(), verified.passkey.id());
+        let known = self.platform_records(platform::PASSKEYS, &Select::Key(key.clone()))?;
+        let record = known.records.first().map(|(_, record)| record);
+        let last = |field| record.and_then(|record| number(record, field)).unwrap_or(0);
+        let (challenge_ms, counter) = (challenge_ms.cast_signed(), i64::from(verified.counter));
+        if challenge_ms <= last(CHALLENGE_MS) {
+            return Ok(Err(USED));
+        }
+        if last(COUNTER) > 0 && counter <= last(COUNTER) {
+            return Ok(Err("the passkey's counter went back: the authenticator may have been copied"));
+        }
+        let condition = record.map_or(Condition::BeAbsent, |record| Condition::BeAt(vec![record.version()]));
+        let set =
+            vec![(CHALLENGE_MS, Merge::Max, Value::Int(challenge_ms)), (COUNTER, Merge::Max, Value::Int(counter))];
+        let draft = AuditDraft { action: audit::Action::LoginCode, ..draft.clone() };
+        match self.keep(platform::PASSKEYS, key, condition, set, Vec::new(), draft).await {
+            Err(Problem::Conflict { .. }) => Ok(Err(USED)),
+            done => done.map(Ok),
+        }
+    }
+
+    fn passkey_draft(&self, caller: &Caller, session: &Session, id: &str, change: &str) -> AuditDraft {
+        AuditDraft {
+            resource: Some(format!("users/{}/passkeys/{id}", session.account().login)),
+            fields: vec![change.to_owned()],
+            ..self.draft(caller, session, audit::Action::FactorChange)
+        }
+    }
+}
+
+fn view(passkey: &Passkey) -> PasskeyView {
+    PasskeyView { id: passkey.id(), name: passkey.name.clone(), created_ms: passkey.created_ms }
+}
