@@ -17,6 +17,7 @@ mod incident;
 mod ingest;
 mod mute;
 mod notice;
+mod oidc;
 mod passkey;
 mod pipeline;
 mod program;
@@ -41,6 +42,7 @@ pub use incident::Incidents;
 pub use ingest::Ingest;
 pub use mute::Mutes;
 pub use notice::Notices;
+pub use oidc::Oidc;
 pub use passkey::Passkeys;
 pub use pipeline::Pipeline;
 pub use program::Programs;
@@ -69,6 +71,7 @@ pub trait Core:
     + Availability
     + Sessions
     + Passkeys
+    + Oidc
     + Admin
     + Access
     + Programs

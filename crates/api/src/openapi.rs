@@ -76,6 +76,7 @@ fn described() -> OpenApiRouter<Api> {
     OpenApiRouter::with_openapi(Document::openapi())
         .merge(routes::session::router())
         .merge(routes::passkey::router())
+        .merge(routes::oidc::router())
         .merge(routes::admin::router())
         .merge(routes::access::router())
         .merge(routes::programs::router())

@@ -62,6 +62,8 @@ pub enum Unavailable {
     Starting,
     /// The request took too long. The outcome of a write is unknown: retry with the same `Idempotency-Key`.
     Timeout,
+    /// An identity provider cannot be reached.
+    Provider,
 }
 
 /// An error of a request. Each has a stable type and status.

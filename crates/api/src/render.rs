@@ -69,6 +69,7 @@ impl Unavailable {
             Self::ShuttingDown => "shutting-down",
             Self::Starting => "starting",
             Self::Timeout => "timeout",
+            Self::Provider => "provider",
         }
     }
 }

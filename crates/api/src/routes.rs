@@ -16,6 +16,7 @@ pub(crate) mod incident_acts;
 pub(crate) mod incidents;
 pub(crate) mod list;
 pub(crate) mod notices;
+pub(crate) mod oidc;
 pub(crate) mod passkey;
 pub(crate) mod pipeline;
 pub(crate) mod programs;

@@ -1,10 +1,12 @@
 //! `holdfast account`: one's own account, its password and second factor.
 
+mod sso;
+
 use super::remote::{Client, Remote};
 use super::show::{self, print, text, time};
 use anyhow::{Context as _, bail};
 use clap::Subcommand;
-use holdfast_client::Method;
+use holdfast_client::{Method, encode};
 use identity::profile::PASSWORD_WARNING_MS;
 use identity::totp::TotpSecret;
 use model::time::Clock as _;
@@ -22,6 +24,25 @@ const DAY_MS: u64 = 24 * 60 * 60 * 1000;
     holdfast account second-factor --login carol")]
 #[allow(missing_docs, reason = "what is flattened is described at its type")]
 pub enum AccountCommand {
+    /// Log in, and print the session's token: export HOLDFAST_TOKEN=$(holdfast account login --login carol)
+    Login {
+        #[command(flatten)]
+        remote: Remote,
+        /// Log in with a browser, at this identity provider.
+        #[arg(long, value_name = "PROVIDER", conflicts_with = "login")]
+        sso: Option<String>,
+        /// The port to which the browser comes back, for providers that demand a fixed one.
+        #[arg(long, requires = "sso")]
+        port: Option<u16>,
+    },
+    /// List your passkeys, or remove one. A browser enrols them.
+    Passkeys {
+        #[command(flatten)]
+        remote: Remote,
+        /// Remove this passkey. All sessions of the account end.
+        #[arg(long, value_name = "ID")]
+        remove: Option<String>,
+    },
     /// Show the account, its roles, and when its password expires.
     Show {
         #[command(flatten)]
@@ -51,6 +72,26 @@ pub enum AccountCommand {
 /// Runs a command.
 pub async fn run(command: &AccountCommand) -> anyhow::Result<()> {
     match command {
+        AccountCommand::Login { remote, sso, port } => {
+            let client = match sso {
+                Some(provider) => remote.stranger()?.with(&sso::login(remote, provider, port.unwrap_or(0)).await?),
+                None => remote.log_in().await?,
+            };
+            warn(&client).await;
+            print(remote, &json!({"token": client.token()}), |begun| text(&begun["token"]))
+        }
+        AccountCommand::Passkeys { remote, remove: None } => {
+            let found = remote.connect().await?.get("/v1/me/passkeys").await?;
+            let row = |one: &Value| [text(&one["id"]), text(&one["name"]), time(&one["created_ms"])];
+            print(remote, &found, |found| {
+                show::table(["id", "name", "enrolled"], show::rows(&found["passkeys"], row)).to_string()
+            })
+        }
+        AccountCommand::Passkeys { remote, remove: Some(id) } => {
+            remote.session().await?.ask(Method::DELETE, &format!("/v1/me/passkeys/{}", encode(id)), None).await?;
+            println!("The passkey is removed. All sessions have ended.");
+            Ok(())
+        }
         AccountCommand::Show { remote } => {
             let me = remote.connect().await?.get("/v1/me").await?;
             print(remote, &me, describe)
@@ -82,7 +123,9 @@ async fn enrol(remote: &Remote, totp: Option<&str>) -> anyhow::Result<()> {
     if code.trim().is_empty() {
         bail!("without a code nothing is changed");
     }
-    let change = json!({"current": remote.password()?, "secret": secret.base32(), "code": code.trim(), "totp": totp});
+    // Accounts with single sign-on have no password.
+    let current = if me["user"]["password_expires_ms"].is_null() { "" } else { remote.password()? };
+    let change = json!({"current": current, "secret": secret.base32(), "code": code.trim(), "totp": totp});
     let made = client.ask(Method::PUT, "/v1/me/second-factor", Some(change)).await?;
     print(remote, &made, |made| {
         let codes: String =

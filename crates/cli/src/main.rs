@@ -85,7 +85,7 @@ enum Command {
     /// Verify the audit log.
     #[command(subcommand)]
     Audit(AuditCommand),
-    /// Show one's own account, and change its password and second factor.
+    /// Log in, show one's own account, and change its password and second factor.
     #[command(subcommand)]
     Account(account::AccountCommand),
     /// Ask for access, decide about that of others, and review it.

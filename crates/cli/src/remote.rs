@@ -30,7 +30,7 @@ pub struct Remote {
     password: Option<String>,
     /// The current one-time code.
     #[arg(long)]
-    totp: Option<String>,
+    pub totp: Option<String>,
     /// Print JSON instead of tables.
     #[arg(long)]
     pub json: bool,
@@ -56,6 +56,17 @@ impl Remote {
         Ok(client)
     }
 
+    /// Creates a client without a session.
+    pub fn stranger(&self) -> anyhow::Result<Client> {
+        Client::new(&self.api, &self.ca)
+    }
+
+    /// Logs in with the password, even if there is a token: it may be that of a session that has ended.
+    pub async fn log_in(&self) -> anyhow::Result<Client> {
+        let login = self.login.as_deref().context("who logs in? Give --login and HOLDFAST_PASSWORD, or --sso")?;
+        self.stranger()?.login(login, self.password()?, self.totp.as_deref()).await
+    }
+
     /// Returns the password, for changes that ask for it again.
     pub fn password(&self) -> anyhow::Result<&str> {
         self.password.as_deref().context("the current password is needed: HOLDFAST_PASSWORD")
@@ -63,7 +74,7 @@ impl Remote {
 
     /// Does the same as [`Remote::connect`], without a warning.
     pub async fn session(&self) -> anyhow::Result<Client> {
-        let client = Client::new(&self.api, &self.ca)?;
+        let client = self.stranger()?;
         match (&self.token, &self.login, &self.password) {
             (Some(token), _, _) => Ok(client.with(token)),
             (None, Some(login), Some(password)) => client.login(login, password, self.totp.as_deref()).await,

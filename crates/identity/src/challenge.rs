@@ -18,6 +18,13 @@ pub enum Purpose {
     Login,
     /// The enrolment of a passkey in this session.
     Enrolment(SessionId),
+    /// A login at an identity provider.
+    Oidc {
+        /// The provider's name.
+        provider: String,
+        /// The page to which the browser comes back.
+        redirect_uri: String,
+    },
 }
 
 /// The place and time of a request.

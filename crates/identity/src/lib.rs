@@ -12,6 +12,7 @@ pub mod capability;
 pub mod challenge;
 pub mod lockout;
 pub mod mask;
+pub mod oidc;
 pub mod passkey;
 pub mod password;
 pub mod policy;

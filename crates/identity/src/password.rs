@@ -236,9 +236,14 @@ impl PasswordHash {
         Self(hash.to_string())
     }
 
-    /// Returns a hash that no password has, for programs and for accounts that were erased.
+    /// Returns a hash that no password has, for programs, single sign-on, and accounts that were erased.
     pub const fn none() -> Self {
         Self(String::new())
+    }
+
+    /// Returns whether no password has this hash.
+    pub const fn is_none(&self) -> bool {
+        self.0.is_empty()
     }
 
     fn verify(&self, password: &str) -> bool {
@@ -254,7 +259,7 @@ pub fn verify(password: &str, hash: Option<&PasswordHash>, cost: Cost) -> bool {
     if password.len() > BYTES_MAX {
         return false;
     }
-    match hash {
+    match hash.filter(|hash| !hash.is_none()) {
         Some(hash) => hash.verify(password),
         None => {
             let mut output = [0; Params::DEFAULT_OUTPUT_LEN];

@@ -19,6 +19,8 @@ pub const CRITICAL_PASSWORD_MS_MAX: u64 = 90 * DAY_MS;
 pub const PASSWORD_WARNING_MS: u64 = 14 * DAY_MS;
 /// The number of earlier passwords that are not accepted again.
 pub const EARLIER_MAX: usize = 4;
+/// The size limit of a name at an identity provider, and of an e-mail address.
+pub const NAME_BYTES_MAX: usize = 256;
 
 /// The newer fields of an account.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,6 +43,8 @@ pub struct Profile {
     pub reviewed_ms: Option<u64>,
     /// The passkeys, oldest first.
     pub passkeys: Vec<Passkey>,
+    /// The person's name at the tenant's identity provider, unique in the tenant whatever its case.
+    pub sso_name: Option<String>,
 }
 
 impl Role {

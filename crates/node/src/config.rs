@@ -2,10 +2,12 @@
 
 use crate::data_keys::RootPlace;
 use crate::driver::backup::BackupConfig;
+use crate::logins::ProviderConfig;
 use detection::rollout::RolloutLimits;
 use model::address::Address;
 use model::cluster::{Cluster, Node};
 use serde::Deserialize;
+use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
@@ -306,6 +308,8 @@ pub struct Sessions {
     pub passkey_domain: String,
     /// The origins of the pages that may use passkeys; by default the domain itself, with or without the API's port.
     pub passkey_origins: Vec<String>,
+    /// The identity providers, by name.
+    pub oidc: BTreeMap<String, ProviderConfig>,
 }
 
 impl Default for Sessions {
@@ -315,6 +319,7 @@ impl Default for Sessions {
             leaked_passwords: None,
             passkey_domain: "localhost".into(),
             passkey_origins: Vec::new(),
+            oidc: BTreeMap::new(),
         }
     }
 }
@@ -401,6 +406,7 @@ impl Config {
         if let Some(backup) = &mut self.backup {
             backup.resolve(folder);
         }
+        self.sessions.oidc.values_mut().for_each(|provider| provider.resolve(folder));
         let detection = &mut self.detection;
         let DetectionConfig { rules, addresses, file, pipeline, .. } = detection;
         let leaked = self.sessions.leaked_passwords.as_mut();

@@ -21,7 +21,7 @@ mod host_watch;
 pub mod intake;
 mod label;
 mod leaked;
-mod logins;
+pub mod logins;
 pub mod node;
 pub mod prepared;
 mod problems;

@@ -1,22 +1,33 @@
 //! The settings of logins and sessions that only nodes on real machines have.
 
+mod provider;
+
+pub(crate) use provider::Provider;
+pub use provider::ProviderConfig;
+
 use crate::config::Sessions;
 use crate::node::Node;
 use crate::problems::starting;
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 use api::core::Answer;
 use identity::passkey::RelyingParty;
 use reqwest::Url;
+use std::collections::BTreeMap;
 
 /// The checked section `[sessions]`.
 pub(crate) struct Logins {
     pub party: RelyingParty,
+    pub providers: BTreeMap<String, Provider>,
 }
 
 impl Logins {
     /// Checks the section. Clients reach the node at `api_port`.
     pub fn open(config: &Sessions, api_port: u16) -> anyhow::Result<Self> {
-        Ok(Self { party: party(config, api_port)? })
+        let mut providers = BTreeMap::new();
+        for (name, provider) in &config.oidc {
+            providers.insert(name.clone(), Provider::open(provider).with_context(|| format!("sessions.oidc.{name}"))?);
+        }
+        Ok(Self { party: party(config, api_port)?, providers })
     }
 }
 

@@ -13,8 +13,10 @@ use tokio::task::JoinSet;
 
 /// Operations that end this test's sessions or begin others, that would remove its table or have its requests refused.
 /// Wrong passwords would also lock the account. The last ones need a permissions concept, a program or a password.
-const LEFT_OUT: [&str; 14] = [
+const LEFT_OUT: [&str; 16] = [
     "login",
+    "oidc_options",
+    "oidc_login",
     "passkey_login",
     "logout",
     "change_password",

@@ -55,7 +55,7 @@ const REFUSALS: [(u16, &str, When, &str); 15] = [
         503,
         "Unavailable",
         When::Always,
-        "Not now: `no-quorum`, `rpo-guard`, `shutting-down`, `starting`; of `timeout` the outcome is unknown.",
+        "Not now: `no-quorum`, `rpo-guard`, `shutting-down`, `starting`, `provider`; of `timeout` the outcome is unknown.",
     ),
 ];
 

@@ -5,12 +5,14 @@ use serde_json::Value;
 use std::collections::BTreeSet;
 
 /// The operations that need no session. Each entry is a deliberate decision.
-const OPEN: [(&str, &str); 7] = [
+const OPEN: [(&str, &str); 9] = [
     ("get", "/healthz"),
     ("get", "/readyz"),
     ("get", "/v1/endpoints"),
     ("get", "/v1/openapi.json"),
     ("post", "/v1/sessions"),
+    ("post", "/v1/sessions/oidc"),
+    ("post", "/v1/sessions/oidc/options"),
     ("post", "/v1/sessions/passkey"),
     ("post", "/v1/sessions/passkey/options"),
 ];

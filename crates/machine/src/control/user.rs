@@ -4,8 +4,8 @@ use super::{Control, ControlOutcome};
 use crate::keys;
 use crate::view::View;
 use identity::{Account, Profile};
-use model::UserId;
 use model::codec::encode;
+use model::{TenantId, UserId};
 use std::sync::Arc;
 
 /// The number of the profile of all accounts that have none, because nobody has changed them since the upgrade from the
@@ -68,6 +68,12 @@ pub(super) fn keep(
     profile: Profile,
     since: Since,
 ) -> ControlOutcome {
+    let is_taken = |name: &String| {
+        control.linked(account.tenant).any(|(other, known)| other.id != account.id && known.eq_ignore_ascii_case(name))
+    };
+    if profile.sso_name.as_ref().is_some_and(is_taken) {
+        return ControlOutcome::Invalid("another account has this name at the identity provider".into());
+    }
     if account.id == OTHERS {
         let outcome = create(control, view, account, since);
         if let ControlOutcome::User(id) = outcome {
@@ -104,16 +110,25 @@ pub(super) fn put_profile(control: &mut Control, view: &mut View, user: UserId, 
 }
 
 impl Control {
+    /// Returns a tenant's accounts that its identity provider knows, oldest first, each with its name there.
+    pub fn linked(&self, tenant: TenantId) -> impl Iterator<Item = (&Arc<Account>, &str)> {
+        self.profiles.iter().filter_map(move |(user, profile)| {
+            let name = profile.sso_name.as_deref()?;
+            Some((self.users.get(user).filter(|account| account.tenant == tenant)?, name))
+        })
+    }
+
     /// Returns an account's profile.
     pub fn profile(&self, user: UserId) -> Arc<Profile> {
         self.profiles.get(&user).or_else(|| self.profiles.get(&OTHERS)).cloned().unwrap_or_default()
     }
 
-    /// Returns the time at which an account's password expires, in Unix milliseconds; `None` for programs, and while nodes
+    /// Returns the time at which an account's password expires, in Unix milliseconds; `None` without one, and while nodes
     /// of the first release are left.
     pub fn password_expires_ms(&self, account: &Account) -> Option<u64> {
         let profile = self.profile(account.id);
-        let is_counted = self.profiles.contains_key(&OTHERS) && profile.program.is_none();
+        let is_counted =
+            self.profiles.contains_key(&OTHERS) && profile.program.is_none() && !account.password.is_none();
         is_counted.then(|| profile.password_expires_ms(account))
     }
 

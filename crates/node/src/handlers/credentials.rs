@@ -100,11 +100,17 @@ impl Node {
         self.turn(attempt).await?.run(check).await
     }
 
+    /// Refuses the attempt during a lockout.
+    pub(super) async fn unlocked(&self, attempt: &Attempt) -> Answer<()> {
+        match self.lock_of(attempt)? {
+            Some(lock) => Err(self.refuse_locked(attempt, lock).await),
+            None => Ok(()),
+        }
+    }
+
     /// Waits for permission to hash a password.
     async fn turn(&self, attempt: &Attempt) -> Answer<Place> {
-        if let Some(lock) = self.lock_of(attempt)? {
-            return Err(self.refuse_locked(attempt, lock).await);
-        }
+        self.unlocked(attempt).await?;
         let place = self.hashing.place().await?;
         // Check again, because other attempts may have failed while this one waited.
         let Some(lock) = self.lock_of(attempt)? else { return Ok(place) };

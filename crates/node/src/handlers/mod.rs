@@ -27,6 +27,7 @@ pub(crate) mod incident;
 mod ingest;
 mod log_review;
 mod notice;
+mod oidc;
 mod passkey;
 mod pipeline;
 mod program;

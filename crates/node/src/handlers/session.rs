@@ -104,7 +104,10 @@ impl api::core::Sessions for Node {
         let draft = self.draft(caller, session, audit::Action::FactorChange);
         let attempt =
             self.attempt(account.login.as_str(), Some(Arc::clone(&account)), caller.address, draft.clone())?;
-        if !self.is_password(&attempt, request.current).await? {
+        if account.password.is_none() {
+            self.may_change_factors(caller, session).await?;
+            self.unlocked(&attempt).await?;
+        } else if !self.is_password(&attempt, request.current).await? {
             return Err(self.refuse(&attempt, "credentials", Unauthenticated::CredentialsRefused).await);
         }
         let secret = TotpSecret::from_base32(&request.secret);

@@ -26,3 +26,13 @@ impl api::core::Passkeys for Fake {
         Err(Problem::not_found("passkey"))
     }
 }
+
+#[async_trait::async_trait]
+impl api::core::Oidc for Fake {
+    async fn oidc_options(&self, _: &Caller, _: OidcStart) -> Answer<OidcOptions> {
+        Err(Problem::not_found("provider"))
+    }
+    async fn oidc_login(&self, _: &Caller, _: OidcLogin) -> Answer<LoggedIn> {
+        Err(Problem::Unauthenticated(Unauthenticated::CredentialsRefused))
+    }
+}

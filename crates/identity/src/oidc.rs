@@ -1,0 +1,137 @@
+//! OpenID Connect: the values that tie a login at a provider to its beginning, and the verification of ID tokens.
+//!
+//! The provider only says who somebody is. Accounts, roles and sessions never come from it.
+
+use crate::base64url::{decode, encode};
+use keyring::mac::sha256;
+use keyring::public::{Algorithm, PublicKey};
+use keyring::{MacKey, Secret};
+use serde_json::Value;
+
+/// The tolerated difference between the provider's clock and ours.
+const SKEW_SECONDS: f64 = 60.0;
+
+/// The values of one login. Every node derives the same ones from its ticket.
+pub struct Flow {
+    /// The value that comes back with the browser.
+    pub state: String,
+    /// The value that comes back in the ID token.
+    pub nonce: String,
+    /// The secret without which the code is useless (RFC 7636). Only the provider gets it.
+    pub code_verifier: String,
+}
+
+/// The conditions on an ID token.
+#[derive(Clone, Copy, Debug)]
+pub struct Expected<'a> {
+    /// The provider's issuer.
+    pub issuer: &'a str,
+    /// The cluster's id at the provider.
+    pub client_id: &'a str,
+    /// The nonce of the login.
+    pub nonce: &'a str,
+    /// The claim that names the person.
+    pub claim: &'a str,
+    /// The time, in Unix milliseconds.
+    pub now_ms: u64,
+}
+
+/// A person according to a provider.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Identified {
+    /// The value of the claim that names the person.
+    pub name: String,
+    /// Whether the provider says that it has checked several factors (RFC 8176).
+    pub has_second_factor: bool,
+    ignores_case: bool,
+}
+
+impl Flow {
+    /// Derives the values from a secret of the cluster.
+    pub fn of(secret: &Secret, ticket: &str) -> Self {
+        let derive = |purpose| encode(MacKey::new(&secret.derive(purpose)).sign(ticket.as_bytes()).as_bytes());
+        Self {
+            state: derive("holdfast oidc state 1"),
+            nonce: derive("holdfast oidc nonce 1"),
+            code_verifier: derive("holdfast oidc verifier 1"),
+        }
+    }
+
+    /// Returns the code challenge of the method `S256`.
+    pub fn code_challenge(&self) -> String {
+        encode(sha256(self.code_verifier.as_bytes()))
+    }
+}
+
+impl Identified {
+    /// Returns whether this is the person with a name at the provider.
+    pub fn is(&self, name: &str) -> bool {
+        if self.ignores_case { self.name.eq_ignore_ascii_case(name) } else { self.name == name }
+    }
+}
+
+/// Verifies an ID token with the provider's JSON Web Key Set.
+///
+/// # Errors
+/// The reason why it is refused.
+pub fn verify(token: &str, keys: &Value, expected: Expected<'_>) -> Result<Identified, &'static str> {
+    let claims = signed_claims(token, keys)?;
+    let now = expected.now_ms as f64 / 1000.0;
+    let audiences = claims["aud"].as_array().map_or(std::slice::from_ref(&claims["aud"]), Vec::as_slice);
+    let is_for_us = audiences.iter().any(|one| one == expected.client_id)
+        && claims.get("azp").map_or(audiences.len() == 1, |party| party == expected.client_id);
+    let is_current = claims["exp"].as_f64().is_some_and(|end| now < end + SKEW_SECONDS)
+        && claims["nbf"].as_f64().is_none_or(|begin| begin <= now + SKEW_SECONDS);
+    let rules = [
+        (claims["iss"] == expected.issuer, "the ID token is of another issuer"),
+        (is_for_us, "the ID token is for another client"),
+        (is_current, "the ID token has expired, or is not valid yet"),
+        (claims["nonce"] == expected.nonce, "the ID token is of another login"),
+        // Many providers let people type in any address.
+        (expected.claim != "email" || claims["email_verified"] == true, "the ID token has no verified e-mail address"),
+    ];
+    if let Some((_, why)) = rules.into_iter().find(|(holds, _)| !holds) {
+        return Err(why);
+    }
+    let name = claims[expected.claim].as_str().ok_or("the ID token lacks the claim that names the person")?;
+    Ok(Identified {
+        name: name.to_owned(),
+        has_second_factor: claims["amr"].as_array().is_some_and(|methods| methods.iter().any(|one| one == "mfa")),
+        ignores_case: matches!(expected.claim, "email" | "preferred_username" | "upn"),
+    })
+}
+
+/// Returns the claims of a token that one of the keys has signed.
+fn signed_claims(token: &str, keys: &Value) -> Result<Value, &'static str> {
+    const MALFORMED: &str = "the ID token is no JSON Web Token";
+    let json = |part| decode(part).and_then(|bytes| serde_json::from_slice::<Value>(&bytes).ok()).ok_or(MALFORMED);
+    let (signed, signature) = token.rsplit_once('.').ok_or(MALFORMED)?;
+    let (header, claims) = signed.split_once('.').ok_or(MALFORMED)?;
+    let (header, signature) = (json(header)?, decode(signature).ok_or(MALFORMED)?);
+    if header.get("crit").is_some() {
+        return Err("the ID token needs an extension");
+    }
+    let is_named = |key: &&Value| {
+        header.get("kid").is_none_or(|id| *id == key["kid"]) && key.get("use").is_none_or(|purpose| purpose == "sig")
+    };
+    let named = keys["keys"].as_array().into_iter().flatten().filter(is_named);
+    let mut usable = named.filter_map(|key| public_key(header["alg"].as_str()?, key));
+    if !usable.any(|key| key.has_signed(signed.as_bytes(), &signature)) {
+        return Err("no key of the provider has signed the ID token with RS256, ES256 or EdDSA");
+    }
+    json(claims)
+}
+
+/// Reads a JSON Web Key, if it is one for the algorithm.
+fn public_key(algorithm: &str, key: &Value) -> Option<PublicKey> {
+    const UNCOMPRESSED: u8 = 4;
+    let bytes = |name: &str| decode(key[name].as_str()?);
+    match (algorithm, key["kty"].as_str()?, key["crv"].as_str()) {
+        ("RS256", "RSA", _) => PublicKey::rsa(&bytes("n")?, &bytes("e")?),
+        ("ES256", "EC", Some("P-256")) => {
+            PublicKey::parse(Algorithm::Es256Fixed, &[vec![UNCOMPRESSED], bytes("x")?, bytes("y")?].concat())
+        }
+        ("EdDSA" | "Ed25519", "OKP", Some("Ed25519")) => PublicKey::parse(Algorithm::Ed25519, &bytes("x")?),
+        _ => None,
+    }
+}

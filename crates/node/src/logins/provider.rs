@@ -1,0 +1,196 @@
+//! The client of an OpenID Connect provider: discovery, and the authorization code flow with PKCE.
+//!
+//! It calls only the configured issuer and the endpoints that the issuer names, and follows no redirect.
+
+use anyhow::{Context as _, bail, ensure};
+use identity::oidc::Flow;
+use pipeline::tls::ClientTls;
+use reqwest::header::{ACCEPT, CONTENT_TYPE};
+use reqwest::{RequestBuilder, StatusCode, Url};
+use serde::Deserialize;
+use serde_json::Value;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+
+/// The time limit of a call. A login makes up to three.
+const ANSWER_WITHIN: Duration = Duration::from_secs(8);
+/// The size limit of an answer. A larger one fails the login.
+const ANSWER_BYTES_MAX: usize = 512 * 1024;
+/// The highest number of simultaneous calls, which strangers can cause. Further ones wait.
+const CALLS_MAX: usize = 16;
+/// The time for which discovered endpoints are used.
+const DISCOVERY_LASTS: Duration = Duration::from_secs(60 * 60);
+
+/// An OpenID Connect provider at which the people of one tenant log in.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields, expecting = "a section: [sessions.oidc.NAME]")]
+pub struct ProviderConfig {
+    /// The only tenant whose accounts it opens.
+    pub tenant: String,
+    /// The issuer, exactly as the provider writes it.
+    pub issuer: String,
+    /// The cluster's id at the provider.
+    pub client_id: String,
+    /// The file with the client's secret; none for a public client.
+    pub client_secret: Option<PathBuf>,
+    /// The authority of the provider's certificate; the system's authorities by default.
+    pub ca: Option<PathBuf>,
+    /// The claim that has an account's `sso_name`.
+    #[serde(default = "subject")]
+    pub claim: String,
+    /// The pages to which browsers may come back, beside that of the command line.
+    #[serde(default)]
+    pub redirect_uris: Vec<String>,
+    /// Whether the provider checks a second factor at every login, even if its tokens do not say so.
+    #[serde(default)]
+    pub second_factor: bool,
+}
+
+fn subject() -> String {
+    "sub".into()
+}
+
+/// A provider that can be called.
+pub(crate) struct Provider {
+    pub config: ProviderConfig,
+    secret: Option<String>,
+    http: reqwest::Client,
+    calls: Semaphore,
+    discovered: parking_lot::Mutex<Option<(Instant, Endpoints)>>,
+}
+
+#[derive(Clone)]
+struct Endpoints {
+    authorization: Url,
+    token: Url,
+    keys: Url,
+}
+
+impl ProviderConfig {
+    /// Makes relative paths absolute.
+    pub(crate) fn resolve(&mut self, folder: &Path) {
+        for path in self.client_secret.iter_mut().chain(&mut self.ca) {
+            *path = folder.join(&*path);
+        }
+    }
+
+    /// Returns whether browsers may come back to a page. The command line listens on any port (RFC 8252).
+    pub(crate) fn allows(&self, redirect_uri: &str) -> bool {
+        let port = redirect_uri.strip_prefix("http://127.0.0.1:").and_then(|rest| rest.strip_suffix("/callback"));
+        port.is_some_and(|port| port.parse::<u16>().is_ok()) || self.redirect_uris.iter().any(|one| one == redirect_uri)
+    }
+}
+
+impl Provider {
+    /// Checks the settings and reads their files. Calls nobody, so that a node starts while its provider is down.
+    pub fn open(config: &ProviderConfig) -> anyhow::Result<Self> {
+        private(&config.issuer).context("issuer")?;
+        config.redirect_uris.iter().try_for_each(|uri| private(uri).map(drop)).context("redirect_uris")?;
+        let secret = config.client_secret.as_deref().map(pipeline::resource::secret).transpose();
+        let tls = ClientTls { ca: config.ca.clone(), ..ClientTls::default() }.load().context("ca")?;
+        let http = reqwest::Client::builder().tls_backend_preconfigured(tls).no_proxy().timeout(ANSWER_WITHIN);
+        Ok(Self {
+            config: config.clone(),
+            secret: secret.context("client_secret")?,
+            http: http.redirect(reqwest::redirect::Policy::none()).build()?,
+            calls: Semaphore::new(CALLS_MAX),
+            discovered: parking_lot::Mutex::default(),
+        })
+    }
+
+    /// Returns the address of the login page.
+    pub async fn login_page(&self, flow: &Flow, redirect_uri: &str) -> anyhow::Result<String> {
+        let scope = match self.config.claim.as_str() {
+            "sub" => "openid",
+            "email" => "openid email",
+            _ => "openid profile",
+        };
+        let mut url = self.endpoints().await?.authorization;
+        url.query_pairs_mut()
+            .append_pair("response_type", "code")
+            .append_pair("client_id", &self.config.client_id)
+            .append_pair("redirect_uri", redirect_uri)
+            .append_pair("scope", scope)
+            .append_pair("state", &flow.state)
+            .append_pair("nonce", &flow.nonce)
+            .append_pair("code_challenge", &flow.code_challenge())
+            .append_pair("code_challenge_method", "S256");
+        Ok(url.into())
+    }
+
+    /// Exchanges a code for an ID token, and returns it with the provider's keys; `None` if the code is refused. The
+    /// keys are fetched each time, so that a withdrawn one never counts.
+    pub async fn redeem(&self, flow: &Flow, redirect_uri: &str, code: &str) -> anyhow::Result<Option<(String, Value)>> {
+        let Endpoints { token, keys, .. } = self.endpoints().await?;
+        let escaped = |text: &str| form_urlencoded::byte_serialize(text.as_bytes()).collect::<String>();
+        let form = form_urlencoded::Serializer::new(String::new())
+            .append_pair("grant_type", "authorization_code")
+            .append_pair("code", code)
+            .append_pair("redirect_uri", redirect_uri)
+            .append_pair("code_verifier", &flow.code_verifier)
+            .finish();
+        let request = self.http.post(token).header(CONTENT_TYPE, "application/x-www-form-urlencoded");
+        let client_id = escaped(&self.config.client_id);
+        let request = match &self.secret {
+            Some(secret) => request.basic_auth(client_id, Some(escaped(secret))).body(form),
+            None => request.body(format!("{form}&client_id={client_id}")),
+        };
+        let (status, answer) = self.call(request).await?;
+        match answer["id_token"].as_str() {
+            Some(token) if status.is_success() => Ok(Some((token.to_owned(), self.get(keys).await?))),
+            _ if answer["error"] == "invalid_grant" => Ok(None),
+            _ => bail!("the token endpoint answers {status} without an ID token: {}", answer["error"]),
+        }
+    }
+
+    async fn endpoints(&self) -> anyhow::Result<Endpoints> {
+        let known = self.discovered.lock().clone();
+        if let Some((_, endpoints)) = known.filter(|(at, _)| at.elapsed() < DISCOVERY_LASTS) {
+            return Ok(endpoints);
+        }
+        let issuer = self.config.issuer.as_str();
+        let url = private(&format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/')))?;
+        let document = self.get(url).await?;
+        ensure!(document["issuer"] == issuer, "the provider's issuer is {}, not {issuer}", document["issuer"]);
+        let named = |name: &'static str| {
+            let url = private(document[name].as_str().unwrap_or_default()).context(name)?;
+            // A provider elsewhere must not have this node call its own machine.
+            ensure!(url.scheme() == "https" || issuer.starts_with("http:"), "{name} is not https");
+            Ok(url)
+        };
+        let (authorization, token) = (named("authorization_endpoint")?, named("token_endpoint")?);
+        let endpoints = Endpoints { authorization, token, keys: named("jwks_uri")? };
+        *self.discovered.lock() = Some((Instant::now(), endpoints.clone()));
+        Ok(endpoints)
+    }
+
+    async fn get(&self, url: Url) -> anyhow::Result<Value> {
+        let (status, document) = self.call(self.http.get(url.clone())).await?;
+        ensure!(status.is_success(), "{url} answers {status}");
+        Ok(document)
+    }
+
+    async fn call(&self, request: RequestBuilder) -> anyhow::Result<(StatusCode, Value)> {
+        let _turn = self.calls.acquire().await?;
+        let mut answer = request.header(ACCEPT, "application/json").send().await?;
+        let mut body = Vec::new();
+        while let Some(chunk) = answer.chunk().await? {
+            body.extend_from_slice(&chunk);
+            ensure!(body.len() <= ANSWER_BYTES_MAX, "{} answers more than {ANSWER_BYTES_MAX} bytes", answer.url());
+        }
+        let json = serde_json::from_slice(&body);
+        Ok((
+            answer.status(),
+            json.with_context(|| format!("{} answers {} without JSON", answer.url(), answer.status()))?,
+        ))
+    }
+}
+
+/// Reads a URL whose requests are encrypted or stay on this machine.
+fn private(text: &str) -> anyhow::Result<Url> {
+    let is_private =
+        |url: &Url| url.scheme() == "https" || url.scheme() == "http" && url.host_str() == Some("127.0.0.1");
+    Url::parse(text).ok().filter(is_private).with_context(|| format!("'{text}': https only, or http to 127.0.0.1"))
+}
