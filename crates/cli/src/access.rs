@@ -34,7 +34,12 @@ pub enum AccessCommand {
         /// Take it at once because of an emergency. It is short, raises an alert, and is reviewed afterwards.
         #[arg(long)]
         emergency: bool,
+        /// Keep it as a draft, which nobody else sees until you submit it.
+        #[arg(long, conflicts_with = "emergency")]
+        draft: bool,
     },
+    /// Submit your draft.
+    Submit(Decision),
     /// Ask for something else. All approvals are void.
     Edit {
         #[command(flatten)]
@@ -69,6 +74,10 @@ pub enum AccessCommand {
     Refuse(Decision),
     /// Take access away, or give your own back. Sessions of the person end.
     Revoke(Decision),
+    /// Let access rest until the owner of the group resumes it. Sessions of the person end.
+    Suspend(Decision),
+    /// Give suspended access back, as the owner of the group.
+    Resume(Decision),
     /// List what has to be reviewed now: accesses, and roles from before the workflow.
     Review {
         #[command(flatten)]
@@ -164,9 +173,11 @@ impl Wish {
 /// Runs a command.
 pub async fn run(command: &AccessCommand) -> anyhow::Result<()> {
     match command {
-        AccessCommand::Request { remote, wish, emergency } => {
+        AccessCommand::Request { remote, wish, emergency, draft } => {
+            let mut body = wish.body(*emergency);
+            body["draft"] = json!(draft);
             let client = remote.connect().await?;
-            let made = client.ask(Method::POST, "/v1/access/requests", Some(wish.body(*emergency))).await?;
+            let made = client.ask(Method::POST, "/v1/access/requests", Some(body)).await?;
             print(remote, &made, describe)
         }
         AccessCommand::Edit { remote, id, wish } => {
@@ -184,6 +195,9 @@ pub async fn run(command: &AccessCommand) -> anyhow::Result<()> {
         AccessCommand::Grant(decision) => decide(decision, "grant").await,
         AccessCommand::Refuse(decision) => decide(decision, "refuse").await,
         AccessCommand::Revoke(decision) => decide(decision, "revoke").await,
+        AccessCommand::Submit(decision) => decide(decision, "submit").await,
+        AccessCommand::Suspend(decision) => decide(decision, "suspend").await,
+        AccessCommand::Resume(decision) => decide(decision, "resume").await,
         AccessCommand::Review { remote, keep, end } => review(remote, keep.as_deref(), end.as_deref()).await,
         AccessCommand::Logs { remote, kind, until, sign, open } => {
             logs::run(remote, *kind, *until, sign.as_deref(), open).await

@@ -4,6 +4,7 @@
 //! given time. [`Access::act`] is the only way to change one, and knows no clock and no storage.
 
 mod concept;
+mod decide;
 mod logs;
 mod request;
 

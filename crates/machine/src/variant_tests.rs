@@ -222,8 +222,10 @@ fn commands_to_the_control_plane_and_their_outcomes_keep_their_numbers() {
         Stage::Refused,
         Stage::Withdrawn,
         Stage::Revoked(0),
+        Stage::Draft,
+        Stage::Suspended(0),
     ];
-    assert_eq!(stages.map(number), [0, 1, 2, 3, 4, 5, 6]);
+    assert_eq!(stages.map(number), [0, 1, 2, 3, 4, 5, 6, 7, 8]);
     assert_eq!(Kept::ALL.map(number), [0, 1, 2, 3, 4, 5, 6, 7]);
     let changes = [
         ErasureChange::Tenant(TENANT),

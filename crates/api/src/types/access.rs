@@ -154,6 +154,9 @@ pub struct AccessWish {
     /// reviewed afterwards.
     #[serde(default)]
     pub emergency: bool,
+    /// Whether a new request stays a draft, which nobody else sees until it is submitted.
+    #[serde(default)]
+    pub draft: bool,
 }
 
 /// A decision about an access.
@@ -162,7 +165,7 @@ pub struct AccessWish {
 pub struct AccessAct {
     /// The act.
     pub act: AccessDecision,
-    /// The `hash` of the access as it was looked at, which `approve`, `grant` and `keep` sign.
+    /// The `hash` of the access as it was looked at, which `approve`, `grant`, `keep` and `resume` sign.
     #[serde(default)]
     #[schema(pattern = "^[0-9a-f]{64}$")]
     pub hash: Option<String>,
@@ -186,6 +189,12 @@ pub enum AccessDecision {
     Revoke,
     /// Confirm in a review that access is still needed.
     Keep,
+    /// Submit one's own draft.
+    Submit,
+    /// Let access rest. Sessions of the person end.
+    Suspend,
+    /// Give suspended access back, as the owner of the group.
+    Resume,
 }
 
 /// A person's access to what a group has, asked for or granted.
@@ -211,7 +220,8 @@ pub struct AccessView {
     pub roles: Vec<AccessRole>,
     /// The number of the request: an edit makes a new one, and voids approvals.
     pub revision: u32,
-    /// How far it has come: `submitted`, `signed`, `approved`, `active`, `over`, `refused`, `withdrawn` or `revoked`.
+    /// How far it has come: `draft`, `submitted`, `signed`, `approved`, `active`, `suspended`, `over`, `refused`,
+    /// `withdrawn` or `revoked`.
     pub stage: String,
     /// The hash of all this, which approvals sign.
     pub hash: String,

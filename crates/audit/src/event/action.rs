@@ -141,6 +141,12 @@ actions! {
     AccessRevoke = "access.revoke",
     /// A review confirmed that access is still needed.
     AccessKeep = "access.keep",
+    /// A request for access was written and not submitted.
+    AccessDraft = "access.draft",
+    /// Access was suspended.
+    AccessSuspend = "access.suspend",
+    /// Suspended access was given back.
+    AccessResume = "access.resume",
     /// Somebody reviewed a log.
     LogsReview = "logs.review",
     /// A review of access or of a log is overdue.

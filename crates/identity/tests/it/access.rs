@@ -210,3 +210,43 @@ fn access_is_reviewed_each_quarter_and_given_back_by_anybody() {
     desk.act(&mut access, JOINER, Act::Revoke).unwrap();
     assert!(access.is_over(desk.now_ms) && desk.act(&mut access, OWNER, Act::Revoke).is_err());
 }
+
+#[test]
+fn a_draft_concerns_nobody_until_it_is_submitted() {
+    let desk = Desk::new();
+    let mut access = Access::new(7, TenantId::new(5), JOINER, wish("readers"));
+    desk.act(&mut access, JOINER, Act::Draft).unwrap();
+    for act in [Act::Approve, Act::Refuse, Act::Submit] {
+        assert!(desk.act(&mut access, SUPERIOR, act).is_err());
+    }
+    desk.act(&mut access, JOINER, Act::Edit(wish("harmless"))).unwrap();
+    assert_eq!(access.stage, Stage::Draft);
+    desk.act(&mut access, JOINER, Act::Submit).unwrap();
+    assert!(access.is_active(NOW_MS));
+}
+
+#[test]
+fn suspended_access_comes_back_by_its_owner_and_within_the_concept() {
+    let mut desk = Desk::new();
+    let mut access = desk.asked("harmless");
+    desk.act(&mut access, SUPERIOR, Act::Suspend).unwrap();
+    assert_eq!((access.is_active(NOW_MS), access.losses(NOW_MS)), (false, 1));
+    for by in [JOINER, SUPERIOR] {
+        assert!(matches!(desk.act(&mut access, by, Act::Resume), Err(Refused::NotYours(_))));
+    }
+    desk.attested.clear();
+    assert!(matches!(desk.act(&mut access, OWNER, Act::Resume), Err(Refused::Concept { .. })));
+    Desk::new().act(&mut access, OWNER, Act::Resume).unwrap();
+    assert_eq!((access.is_active(NOW_MS), access.losses(NOW_MS)), (true, 1));
+}
+
+#[test]
+fn an_emergency_is_reviewed_also_after_it_was_given_back() {
+    let desk = Desk::new();
+    let mut access = Access::new(7, TenantId::new(5), JOINER, wish("urgent"));
+    desk.act(&mut access, JOINER, Act::Take).unwrap();
+    desk.act(&mut access, JOINER, Act::Revoke).unwrap();
+    assert_eq!(access.review_due_ms(NOW_MS), Some(NOW_MS));
+    desk.act(&mut access, OWNER, Act::Keep).unwrap();
+    assert_eq!(access.review_due_ms(NOW_MS), None);
+}

@@ -111,17 +111,24 @@ impl Control {
             (None, None) => None,
         };
         let access = access.as_ref().filter(|access| access.tenant == order.tenant).ok_or(None)?;
-        if order.id.is_none() && self.access.of(order.by).filter(|access| access.is_waiting()).count() >= WAITING_MAX {
+        if order.id.is_none() && self.access.of(order.by).filter(|access| access.is_open()).count() >= WAITING_MAX {
             return Err(Some(Refused::Stage("too many of your requests wait already")));
         }
         let mut changed = access.clone();
         let act = |circle: Circle<'_>| changed.act(order.act.clone(), order.seen, order.why.clone(), circle);
         let done = self.with_circle(access, (order.by, order.is_manager), now_ms, act);
         done.ok_or(None)?.map_err(Some)?;
+        // Groups that are granted without people would undo a suspension.
+        let rests = |other: &Arc<Access>| {
+            other.id != changed.id && other.wish.group == changed.wish.group && other.is_suspended(now_ms)
+        };
+        if order.by == changed.user && changed.is_active(now_ms) && self.access.of(changed.user).any(rests) {
+            return Err(Some(Refused::Stage("your access to this group is suspended: its owner can resume it")));
+        }
         Ok(changed)
     }
 
-    /// Adds what a person's groups give at a time to an account. Every access that is over increases the epoch, so that
+    /// Adds what a person's groups give at a time to an account. Every loss of an access increases the epoch, so that
     /// sessions from before it end.
     pub(super) fn with_groups(&self, account: &Arc<Account>, now_ms: u64) -> Arc<Account> {
         let mut of_user = self.access.of(account.id).peekable();
@@ -133,7 +140,7 @@ impl Control {
         let attested = profile.attested_at(now_ms);
         let rests = concept.needs.iter().any(|name| !attested.contains(name.as_str()));
         for access in of_user {
-            standing.epoch += u32::from(access.is_over(now_ms));
+            standing.epoch += access.losses(now_ms);
             let group = concept.groups.get(&access.wish.group).filter(|_| access.is_active(now_ms) && !rests);
             let grants =
                 group.into_iter().flat_map(|group| group.roles.iter().map(identity::access::GroupRole::narrowed));

@@ -49,10 +49,11 @@ impl api::core::Access for Node {
     }
 
     async fn request_access(&self, caller: &Caller, session: &Session, wish: AccessWish) -> Answer<AccessView> {
-        let (act, action) = if wish.emergency {
-            (Act::Take, audit::Action::AccessEmergency)
-        } else {
-            (Act::Request, audit::Action::AccessRequest)
+        let (act, action) = match (wish.emergency, wish.draft) {
+            (true, true) => return Err(Problem::invalid("draft", "an emergency has no draft")),
+            (true, false) => (Act::Take, audit::Action::AccessEmergency),
+            (false, true) => (Act::Draft, audit::Action::AccessDraft),
+            (false, false) => (Act::Request, audit::Action::AccessRequest),
         };
         let wish = Some(checked(wish)?);
         self.order(caller, session, action, AccessOrder { wish, ..self.empty_order(session, act) }).await
@@ -68,7 +69,7 @@ impl api::core::Access for Node {
             let is_due = || access.review_due_ms(now_ms).is_some_and(|due_ms| due_ms <= now_ms);
             match of {
                 AccessOf::Mine => access.user == session.user(),
-                AccessOf::All => true,
+                AccessOf::All => access.stage != Stage::Draft,
                 AccessOf::Waiting => self.waits_for(&control, access, session),
                 AccessOf::Review => is_due() && self.decides(&control, access, session),
             }
@@ -106,6 +107,9 @@ impl api::core::Access for Node {
             AccessDecision::Refuse => (Act::Refuse, audit::Action::AccessRefuse),
             AccessDecision::Revoke => (Act::Revoke, audit::Action::AccessRevoke),
             AccessDecision::Keep => (Act::Keep, audit::Action::AccessKeep),
+            AccessDecision::Submit => (Act::Submit, audit::Action::AccessRequest),
+            AccessDecision::Suspend => (Act::Suspend, audit::Action::AccessSuspend),
+            AccessDecision::Resume => (Act::Resume, audit::Action::AccessResume),
         };
         let read = |hash: &String| hex::decode(hash).ok().and_then(|bytes| <[u8; 32]>::try_from(bytes).ok());
         let seen = match &request.hash {
@@ -228,10 +232,12 @@ fn checked(wish: AccessWish) -> Answer<Wish> {
 
 fn stage(access: &Access, now_ms: u64) -> &'static str {
     match access.stage {
+        Stage::Draft => "draft",
         Stage::Submitted => "submitted",
         Stage::Signed => "signed",
         Stage::Approved => "approved",
-        Stage::Granted(_) if access.is_over(now_ms) => "over",
+        Stage::Granted(_) | Stage::Suspended(_) if access.is_over(now_ms) => "over",
+        Stage::Suspended(_) => "suspended",
         Stage::Granted(_) => "active",
         Stage::Refused => "refused",
         Stage::Withdrawn => "withdrawn",
@@ -302,8 +308,9 @@ impl Node {
     }
 
     fn sees(&self, control: &Control, access: &Access, session: &Session) -> bool {
+        let is_concerned = || self.decides(control, access, session) || self.sees_all(session);
         access.tenant == session.tenant()
-            && (access.user == session.user() || self.decides(control, access, session) || self.sees_all(session))
+            && (access.user == session.user() || access.stage != Stage::Draft && is_concerned())
     }
 
     fn decides(&self, control: &Control, access: &Access, session: &Session) -> bool {

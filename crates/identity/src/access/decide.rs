@@ -1,0 +1,285 @@
+//! The rules of the workflow: the people who may do something with an access, and the stage that follows.
+
+use super::{Access, Act, Circle, Group, Office, Refused, Stage, Step, Wish};
+use crate::DAY_MS;
+use model::UserId;
+
+const HOUR_MS: u64 = 60 * 60 * 1000;
+
+impl Circle<'_> {
+    /// Returns whether the person who acts is this one, or acts for them.
+    fn acts_for(&self, of: Option<UserId>) -> bool {
+        of.is_some_and(|of| self.concept.acts_for(self.by, of, self.now_ms))
+    }
+
+    /// Returns the name of the office that the person who acts holds, or acts for.
+    fn office(&self) -> Option<&'static str> {
+        self.concept.office_of(self.by, self.now_ms).map(Office::name)
+    }
+}
+
+impl Access {
+    /// Does something with the request. `seen` is the hash that the person saw, for acts that sign it.
+    ///
+    /// # Errors
+    /// The reason why nothing was done.
+    pub fn act(
+        &mut self,
+        act: Act,
+        seen: Option<[u8; 32]>,
+        why: Option<String>,
+        circle: Circle<'_>,
+    ) -> Result<(), Refused> {
+        let Circle { concept, by, now_ms, .. } = circle;
+        let name = act.name();
+        let signs = matches!(act, Act::Approve | Act::Grant | Act::Keep | Act::Resume);
+        if signs && seen != Some(self.hash(concept)) {
+            return Err(Refused::Changed);
+        }
+        if signs && by == self.user {
+            return Err(Refused::NotYours("nobody approves their own access"));
+        }
+        let position = match act {
+            Act::Request | Act::Take => self.begin(matches!(act, Act::Take), &circle)?,
+            Act::Edit(wish) => self.edit(wish, &circle)?,
+            Act::Approve => self.approve(&circle)?,
+            Act::Grant => self.grant(&circle)?,
+            Act::Refuse => self.refuse(&circle)?,
+            Act::Revoke => self.revoke(&circle)?,
+            Act::Keep => self.keep(&circle)?,
+            Act::Draft => self.draft(&circle)?,
+            Act::Submit => self.submit(&circle)?,
+            Act::Suspend => self.suspend(&circle)?,
+            Act::Resume => self.resume(&circle)?,
+        };
+        let hash = self.hash(concept);
+        let position = position.map(str::to_owned);
+        self.steps.push(Step { act: name.into(), by: Some(by), position, at_ms: now_ms, hash, why });
+        let is_automatic = concept.groups.get(&self.wish.group).is_some_and(|group| group.is_automatic);
+        if is_automatic && self.stage == Stage::Submitted && self.may_begin(&circle).is_ok() {
+            self.stage = Stage::Granted(now_ms);
+            self.steps.push(Step { act: "grant".into(), by: None, position: None, at_ms: now_ms, hash, why: None });
+        }
+        Ok(())
+    }
+
+    /// Returns the group, if the wish is one that the concept allows.
+    fn group<'a>(&self, circle: &Circle<'a>) -> Result<&'a Group, Refused> {
+        let refuse = |at, message: String| Refused::Concept { at, message };
+        let group = circle.concept.groups.get(&self.wish.group);
+        let group = group.ok_or_else(|| refuse("group", "the permissions concept has no such group".into()))?;
+        if !group.purposes.is_empty() && !group.purposes.contains(&self.wish.purpose) {
+            let known: Vec<&str> = group.purposes.iter().map(String::as_str).collect();
+            return Err(refuse("purpose", format!("the group is for {}", known.join(", "))));
+        }
+        let latest_ms = circle.now_ms.saturating_add(u64::from(group.days_max) * DAY_MS);
+        if self.wish.until_ms <= circle.now_ms || self.wish.until_ms > latest_ms {
+            return Err(refuse("until_ms", format!("in the future, and at most {} days from now", group.days_max)));
+        }
+        let mut held = circle.held.clone();
+        held.extend(group.roles.iter().map(|role| role.name.as_str()));
+        if let Some((one, other)) = circle.concept.clash(&held) {
+            return Err(refuse("group", format!("nobody may be {one} and {other}")));
+        }
+        Ok(group)
+    }
+
+    /// Checks that nothing keeps the person from working in the group now.
+    fn may_begin(&self, circle: &Circle<'_>) -> Result<(), Refused> {
+        self.group(circle)?;
+        match circle.concept.needs.iter().find(|name| !circle.attested.contains(name.as_str())) {
+            None => Ok(()),
+            Some(missing) => {
+                let message = format!("'{missing}' of the person is not on record, or has expired");
+                Err(Refused::Concept { at: "user", message })
+            }
+        }
+    }
+
+    fn begin(&mut self, is_emergency: bool, circle: &Circle<'_>) -> Result<Option<&'static str>, Refused> {
+        if circle.by != self.user {
+            return Err(Refused::NotYours("everybody asks for their own access"));
+        }
+        let group = self.group(circle)?;
+        if is_emergency {
+            if group.emergency_hours == 0 {
+                let message = "the group cannot be taken in an emergency".to_owned();
+                return Err(Refused::Concept { at: "group", message });
+            }
+            self.may_begin(circle)?;
+            self.is_emergency = true;
+            let latest_ms = circle.now_ms.saturating_add(u64::from(group.emergency_hours) * HOUR_MS);
+            self.wish.until_ms = self.wish.until_ms.min(latest_ms);
+            self.stage = Stage::Granted(circle.now_ms);
+        }
+        Ok(None)
+    }
+
+    fn draft(&mut self, circle: &Circle<'_>) -> Result<Option<&'static str>, Refused> {
+        self.begin(false, circle)?;
+        self.stage = Stage::Draft;
+        Ok(None)
+    }
+
+    fn submit(&mut self, circle: &Circle<'_>) -> Result<Option<&'static str>, Refused> {
+        if self.stage != Stage::Draft {
+            return Err(Refused::Stage("only a draft is submitted"));
+        }
+        self.begin(false, circle)?;
+        self.stage = Stage::Submitted;
+        Ok(None)
+    }
+
+    fn edit(&mut self, wish: Wish, circle: &Circle<'_>) -> Result<Option<&'static str>, Refused> {
+        if circle.by != self.user {
+            return Err(Refused::NotYours("everybody asks for their own access"));
+        }
+        self.must_be_open()?;
+        let before = std::mem::replace(&mut self.wish, wish);
+        if let Err(refused) = self.group(circle) {
+            self.wish = before;
+            return Err(refused);
+        }
+        self.revision += 1;
+        if self.stage != Stage::Draft {
+            self.stage = Stage::Submitted;
+        }
+        Ok(None)
+    }
+
+    fn approve(&mut self, circle: &Circle<'_>) -> Result<Option<&'static str>, Refused> {
+        self.group(circle)?;
+        match self.stage {
+            Stage::Submitted => {
+                if circle.superior.is_none() {
+                    return Err(Refused::Stage("no superior of the person is on record"));
+                }
+                if !circle.acts_for(circle.superior) {
+                    return Err(Refused::NotYours("the superior has to sign it first"));
+                }
+                self.stage = Stage::Signed;
+                Ok(Some("superior"))
+            }
+            Stage::Signed => {
+                self.must_be_as_approved(circle)?;
+                let office = circle.office().ok_or(Refused::NotYours("the CIO or the CTO has to approve it"))?;
+                self.stage = Stage::Approved;
+                Ok(Some(office))
+            }
+            Stage::Approved => Err(Refused::Stage("it is approved: the owner of the group has to grant it")),
+            _ => Err(Refused::Stage("nothing is to be approved any more")),
+        }
+    }
+
+    fn grant(&mut self, circle: &Circle<'_>) -> Result<Option<&'static str>, Refused> {
+        let owner = self.group(circle)?.owner;
+        if self.stage != Stage::Approved {
+            return Err(Refused::Stage("only what the superior and the CIO or CTO have approved is granted"));
+        }
+        if !circle.acts_for(Some(owner)) {
+            return Err(Refused::NotYours("the owner of the group has to grant it"));
+        }
+        self.must_be_as_approved(circle)?;
+        self.may_begin(circle)?;
+        self.stage = Stage::Granted(circle.now_ms);
+        Ok(Some("owner"))
+    }
+
+    fn refuse(&mut self, circle: &Circle<'_>) -> Result<Option<&'static str>, Refused> {
+        self.must_be_open()?;
+        if circle.by == self.user {
+            self.stage = Stage::Withdrawn;
+            return Ok(None);
+        }
+        let position = self.position(circle).ok_or(Refused::NotYours("only those who decide can refuse it"))?;
+        self.stage = Stage::Refused;
+        Ok(Some(position))
+    }
+
+    fn revoke(&mut self, circle: &Circle<'_>) -> Result<Option<&'static str>, Refused> {
+        if !matches!(self.stage, Stage::Granted(_) | Stage::Suspended(_)) || self.is_over(circle.now_ms) {
+            return Err(Refused::Stage("there is no access to take away"));
+        }
+        let position = self.position(circle);
+        if circle.by != self.user && position.is_none() {
+            return Err(Refused::NotYours("only those who decide can take it away"));
+        }
+        // Ending the access of somebody else is a decision about it, like keeping it.
+        self.reviewed_ms = position.map(|_| circle.now_ms).or(self.reviewed_ms);
+        self.stage = Stage::Revoked(circle.now_ms);
+        Ok(position)
+    }
+
+    fn suspend(&mut self, circle: &Circle<'_>) -> Result<Option<&'static str>, Refused> {
+        let (Stage::Granted(from_ms), false) = (self.stage, self.is_over(circle.now_ms)) else {
+            return Err(Refused::Stage("only active access is suspended"));
+        };
+        let position = self.position(circle).ok_or(Refused::NotYours("only those who decide can suspend it"))?;
+        self.stage = Stage::Suspended(from_ms);
+        Ok(Some(position))
+    }
+
+    fn resume(&mut self, circle: &Circle<'_>) -> Result<Option<&'static str>, Refused> {
+        let (Stage::Suspended(from_ms), false) = (self.stage, self.is_over(circle.now_ms)) else {
+            return Err(Refused::Stage("only suspended access is resumed"));
+        };
+        if !circle.acts_for(self.owner(circle)) {
+            return Err(Refused::NotYours("the owner of the group has to resume it"));
+        }
+        self.may_begin(circle)?;
+        self.stage = Stage::Granted(from_ms);
+        Ok(Some("owner"))
+    }
+
+    fn keep(&mut self, circle: &Circle<'_>) -> Result<Option<&'static str>, Refused> {
+        if self.review_due_ms(circle.now_ms).is_none() {
+            return Err(Refused::Stage("there is nothing to review"));
+        }
+        let position = self.position(circle).ok_or(Refused::NotYours("only those who decide can review it"))?;
+        self.reviewed_ms = Some(circle.now_ms);
+        Ok(Some(position))
+    }
+
+    /// Checks that the group has the roles that were approved so far. If not, an edit lets the request begin again.
+    fn must_be_as_approved(&self, circle: &Circle<'_>) -> Result<(), Refused> {
+        let hash = self.hash(circle.concept);
+        let mut since_edit = self.steps.iter().rev().take_while(|step| step.act == "approve");
+        if since_edit.all(|step| step.hash == hash) {
+            return Ok(());
+        }
+        Err(Refused::Stage("the group has other roles than those that were approved: the request has to be edited"))
+    }
+
+    const fn must_be_open(&self) -> Result<(), Refused> {
+        if self.is_open() { Ok(()) } else { Err(Refused::Stage("it is decided already")) }
+    }
+
+    /// Returns the position in which somebody decides about this access.
+    pub fn position(&self, circle: &Circle<'_>) -> Option<&'static str> {
+        if circle.by == self.user || self.stage == Stage::Draft {
+            None
+        } else if circle.acts_for(self.owner(circle)) {
+            Some("owner")
+        } else if circle.acts_for(circle.superior) {
+            Some("superior")
+        } else {
+            circle.office().or(circle.is_manager.then_some("administrator"))
+        }
+    }
+
+    /// Returns the owner of the group.
+    fn owner(&self, circle: &Circle<'_>) -> Option<UserId> {
+        circle.concept.groups.get(&self.wish.group).map(|group| group.owner)
+    }
+
+    /// Returns whether the next step is up to the person who looks at it.
+    pub fn waits_for(&self, circle: &Circle<'_>) -> bool {
+        circle.by != self.user
+            && match self.stage {
+                Stage::Submitted => circle.acts_for(circle.superior),
+                Stage::Signed => circle.office().is_some(),
+                Stage::Approved => circle.acts_for(self.owner(circle)),
+                _ => false,
+            }
+    }
+}
