@@ -28,3 +28,4 @@ pub mod soc;
 pub mod tables;
 pub mod tenants;
 pub mod tickets;
+pub mod users;

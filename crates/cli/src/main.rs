@@ -6,7 +6,7 @@ use clap::{CommandFactory as _, Parser, Subcommand};
 use cli::{
     access, account, alerts, audit, backup, cluster, detection, dev, erasures, escalation, events, incidents, init,
     keys, notices, pipeline, programs, records, remote, renew, restore, retention, rules, soc, tables, tenants,
-    tickets,
+    tickets, users,
 };
 use node::birth::Said;
 use node::config::Config;
@@ -88,6 +88,9 @@ enum Command {
     /// Log in, show one's own account, and change its password and second factor.
     #[command(subcommand)]
     Account(account::AccountCommand),
+    /// Create, change, disable, unlock and end the accounts of people.
+    #[command(subcommand)]
+    Users(users::UsersCommand),
     /// Ask for access, decide about that of others, and review it.
     #[command(subcommand)]
     Access(access::AccessCommand),
@@ -237,6 +240,7 @@ fn run(command: Command) -> anyhow::Result<()> {
         Command::Audit(AuditCommand::Verify { remote }) => wait(audit::verify(&remote)),
         Command::Access(command) => wait(access::run(&command)),
         Command::Account(command) => wait(account::run(&command)),
+        Command::Users(command) => wait(users::run(&command)),
         Command::Programs(command) => wait(programs::run(&command)),
         Command::Tenants(command) => wait(tenants::run(&command)),
         Command::Tables(command) => wait(tables::run(&command)),

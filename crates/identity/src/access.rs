@@ -1,7 +1,7 @@
 //! Access as a request: who asks for which group and why, who approves it, and when it ends.
 //!
 //! People hold no roles themselves: an [`Access`] puts a person into a [`Group`] of the tenant's [`Concept`] until a
-//! given time. [`Access::act`] is the only way to change one, and knows no clock and no storage.
+//! given time. [`Access::act`] and [`Access::end`] alone change one, and know no clock and no storage.
 
 mod concept;
 mod decide;

@@ -45,6 +45,10 @@ pub struct Profile {
     pub passkeys: Vec<Passkey>,
     /// The person's name at the tenant's identity provider, unique in the tenant whatever its case.
     pub sso_name: Option<String>,
+    /// The address for notifications about access.
+    pub email: Option<String>,
+    /// Whether the person has left, so that the account has ended for good.
+    pub has_left: bool,
 }
 
 impl Role {
@@ -72,6 +76,12 @@ impl Profile {
         self.password_ms.saturating_add(if is_critical { CRITICAL_PASSWORD_MS_MAX } else { PASSWORD_MS_MAX })
     }
 
+    /// Returns the account and the next profile of a person who has left: the name stays, and nothing that opens anything.
+    pub fn left(&self, account: &Account) -> (Account, Self) {
+        let profile = Self { version: self.version + 1, superior: self.superior, has_left: true, ..Self::default() };
+        (Account { person: account.person.clone(), ..account.erased() }, profile)
+    }
+
     /// Returns the profile after a change of the account.
     #[must_use]
     pub fn after(&self, before: &Account, account: &Account, now_ms: u64) -> Self {
@@ -88,4 +98,15 @@ impl Profile {
         }
         next
     }
+}
+
+/// Returns whether a text can be a name at an identity provider.
+pub fn is_name(text: &str) -> bool {
+    (1..=NAME_BYTES_MAX).contains(&text.len()) && !text.contains(char::is_control)
+}
+
+/// Returns whether a text looks like one e-mail address.
+pub fn is_email(text: &str) -> bool {
+    let is_part = |part: &str| !part.is_empty() && !part.contains(['@', ' ', ',', '<', '>']);
+    is_name(text) && text.split_once('@').is_some_and(|(name, domain)| is_part(name) && is_part(domain))
 }

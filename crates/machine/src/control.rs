@@ -267,7 +267,13 @@ impl ControlMachine {
             }
             ControlCommand::KeepUser { account, profile, draft } => {
                 grants = grant::drafts(control.users.get(&account.id).map(Arc::as_ref), &account, &draft);
-                (user::keep(control, view, account, profile, since), draft)
+                let outcome = user::keep(control, view, account, profile, since);
+                if let ControlOutcome::User(user) = outcome
+                    && control.profile(user).has_left
+                {
+                    grants.extend(access::end_all(control, view, user, hlc.wall_ms(), &draft));
+                }
+                (outcome, draft)
             }
             ControlCommand::SetConcept { tenant, concept, draft } => {
                 (access::set_concept(control, view, tenant, concept), draft)

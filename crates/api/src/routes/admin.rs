@@ -97,9 +97,7 @@ async fn change_user(
     _: NoQuery,
     request: Json<UserChanges>,
 ) -> Result<Response, Problem> {
-    let UserChanges { person, grants, disabled, password, new_second_factor, change: _ } = &request.value;
-    let is_empty = person.is_none() && grants.is_none() && disabled.is_none() && password.is_none();
-    if is_empty && !new_second_factor {
+    if request.value == (UserChanges { change: request.value.change.clone(), ..UserChanges::default() }) {
         return Err(Problem::invalid("body", "nothing to change"));
     }
     json(StatusCode::OK, &api.core.change_user(&who.caller, &who.session, &login, request.value).await?)

@@ -132,7 +132,7 @@ pub struct NewUser {
 }
 
 /// Changes of a user. Everything that is absent stays. All sessions of the user end.
-#[derive(Clone, Default, Deserialize, ToSchema)]
+#[derive(Clone, Default, PartialEq, Eq, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 #[schema(min_properties = 1, example = json!({"disabled": true}))]
 pub struct UserChanges {
@@ -149,6 +149,14 @@ pub struct UserChanges {
     pub password: Option<String>,
     /// Whether the user gets a new second factor, because the old one was lost. All passkeys are removed.
     pub new_second_factor: bool,
+    /// The address for notifications about access; empty for none.
+    pub email: Option<String>,
+    /// The person's name at the tenant's identity provider; empty for none. A first one takes the password away.
+    pub sso_name: Option<String>,
+    /// Whether the lockout after wrong passwords ends.
+    pub unlock: bool,
+    /// Whether the person has left: the account ends for good, with all its access and credentials.
+    pub left: bool,
     /// The change request that this carries out, such as `CHG-1042`: at most 64 letters, digits, `-`, `_` and `.`.
     /// Without one, granting a privileged role raises an alert.
     #[schema(pattern = "^[A-Za-z0-9_.-]{1,64}$", example = "CHG-1042")]
@@ -172,6 +180,12 @@ pub struct UserView {
     pub disabled: bool,
     /// The time at which the password expires, in Unix milliseconds. After it, the password opens only its own change.
     pub password_expires_ms: Option<u64>,
+    /// The address for notifications about access.
+    pub email: Option<String>,
+    /// The person's name at the tenant's identity provider.
+    pub sso_name: Option<String>,
+    /// Whether the person has left, so that the account has ended for good.
+    pub left: bool,
 }
 
 /// A newly created user.

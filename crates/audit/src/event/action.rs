@@ -113,6 +113,10 @@ actions! {
     UserDisable = "user.disable",
     /// A disabled account was enabled.
     UserEnable = "user.enable",
+    /// An administrator ended the lockout of an account.
+    UserUnlock = "user.unlock",
+    /// An account ended for good, because its person has left.
+    UserDelete = "user.delete",
     /// A password was changed.
     PasswordChange = "user.password",
     /// A person enrolled a second factor, or replaced it.

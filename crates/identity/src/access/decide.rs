@@ -1,6 +1,6 @@
 //! The rules of the workflow: the people who may do something with an access, and the stage that follows.
 
-use super::{Access, Act, Circle, Group, Office, Refused, Stage, Step, Wish};
+use super::{Access, Act, Circle, Concept, Group, Office, Refused, Stage, Step, Wish};
 use crate::DAY_MS;
 use model::UserId;
 
@@ -61,6 +61,19 @@ impl Access {
             self.steps.push(Step { act: "grant".into(), by: None, position: None, at_ms: now_ms, hash, why: None });
         }
         Ok(())
+    }
+
+    /// Ends the access or the request of a person who has left. Returns the act, unless it had ended before.
+    pub fn end(&mut self, concept: &Concept, now_ms: u64) -> Option<Act> {
+        let act;
+        (self.stage, act) = match self.stage {
+            Stage::Granted(_) | Stage::Suspended(_) if !self.is_over(now_ms) => (Stage::Revoked(now_ms), Act::Revoke),
+            _ if self.is_open() => (Stage::Withdrawn, Act::Refuse),
+            _ => return None,
+        };
+        let (hash, why) = (self.hash(concept), Some("the person has left".to_owned()));
+        self.steps.push(Step { act: act.name().into(), by: None, position: None, at_ms: now_ms, hash, why });
+        Some(act)
     }
 
     /// Returns the group, if the wish is one that the concept allows.

@@ -184,6 +184,32 @@ pub(super) fn clear(control: &mut Control, view: &mut View, tenant: TenantId) {
     }
 }
 
+/// Ends all accesses and requests of a person who has left. Returns what to record about them.
+pub(super) fn end_all(
+    control: &mut Control,
+    view: &mut View,
+    user: UserId,
+    now_ms: u64,
+    cause: &AuditDraft,
+) -> Vec<AuditDraft> {
+    let own: Vec<Access> = control.access.of(user).map(|access| Access::clone(access)).collect();
+    let mut drafts = Vec::new();
+    for mut access in own {
+        let concept = control.access.concept(access.tenant);
+        let Some(act) = access.end(&concept, now_ms) else { continue };
+        drafts.push(AuditDraft {
+            action: if act == Act::Revoke { audit::Action::AccessRevoke } else { audit::Action::AccessRefuse },
+            tenant: control.tenants.get(&access.tenant).map(|tenant| tenant.name.clone()),
+            resource: Some(format!("access/{}", access.id)),
+            fields: vec![format!("sha256:{}", hex::encode(access.hash(&concept)))],
+            values: None,
+            ..cause.clone()
+        });
+        put(control, view, access);
+    }
+    drafts
+}
+
 fn put(control: &mut Control, view: &mut View, access: Access) {
     view.put(keys::DATA, [b"x".as_slice(), &access.id.to_be_bytes()].concat(), encode(&access));
     control.access.take(access);

@@ -94,7 +94,8 @@ pub(super) fn keep(
         }
     }
     let known = control.profile(id);
-    let profile = Profile { password_ms: known.password_ms, earlier: known.earlier.clone(), ..profile };
+    let earlier = if profile.has_left { Vec::new() } else { known.earlier.clone() };
+    let profile = Profile { password_ms: known.password_ms, earlier, ..profile };
     put_profile(control, view, id, profile);
     ControlOutcome::User(id)
 }

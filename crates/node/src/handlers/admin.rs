@@ -320,14 +320,18 @@ impl Node {
         };
         let grant =
             |grant: &Grant| GrantView { role: grant.role.name().into(), tables: grant.tables.as_ref().map(narrowed) };
+        let profile = control.profile(account.id);
         UserView {
             login: account.login.as_str().into(),
             person: account.person.clone(),
             tenant: tenant.filter(|tenant| tenant.id != TenantId::PLATFORM).map(|tenant| tenant.name.clone()),
             grants: account.grants.iter().map(grant).collect(),
-            mfa: control.profile(account.id).has_second_factor(account),
+            mfa: profile.has_second_factor(account),
             disabled: account.disabled,
             password_expires_ms: control.password_expires_ms(account),
+            email: profile.email.clone(),
+            sso_name: profile.sso_name.clone(),
+            left: profile.has_left,
         }
     }
 }

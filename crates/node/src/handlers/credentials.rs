@@ -172,8 +172,8 @@ impl Node {
         self.keep(platform::FAILURES, key, Condition::Nothing, set, vec![(FAILED, 1)], draft).await
     }
 
-    /// Records a successful login, and clears the account's failures in all regions. Clearing names the number of known
-    /// failures, so that concurrent ones remain.
+    /// Records a login or an unlocking, and clears the account's failures in all regions. Clearing names the number of
+    /// known failures, so that concurrent ones remain.
     pub(super) async fn succeed(&self, account: &Account, draft: AuditDraft) -> Answer<()> {
         let key = account_key(account.id);
         let known = self.failures(&key)?;

@@ -17,6 +17,9 @@ pub fn user(login: &str) -> UserView {
         mfa: false,
         disabled: false,
         password_expires_ms: None,
+        email: None,
+        sso_name: None,
+        left: false,
     }
 }
 
