@@ -72,7 +72,7 @@ detection:
     class_uid: 3005
     activity_id: 1
     status_id: 1
-    privileges: [platform-admin, tenant-admin, auditor, soc]
+    privileges: [platform-admin, tenant-admin, auditor, soc, provisioner]
   change:
     resources.name|startswith: changes/
   condition: selection and not change

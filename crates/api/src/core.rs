@@ -23,6 +23,7 @@ mod pipeline;
 mod program;
 mod read;
 mod retention;
+mod scim;
 mod search;
 mod session;
 mod ticket;
@@ -48,6 +49,7 @@ pub use pipeline::Pipeline;
 pub use program::Programs;
 pub use read::Reads;
 pub use retention::Retention;
+pub use scim::Scim;
 pub use search::Search;
 pub use session::Sessions;
 pub use ticket::Tickets;
@@ -72,6 +74,7 @@ pub trait Core:
     + Sessions
     + Passkeys
     + Oidc
+    + Scim
     + Admin
     + Access
     + Programs

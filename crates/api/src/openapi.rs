@@ -77,6 +77,7 @@ fn described() -> OpenApiRouter<Api> {
         .merge(routes::session::router())
         .merge(routes::passkey::router())
         .merge(routes::oidc::router())
+        .merge(routes::scim::router())
         .merge(routes::admin::router())
         .merge(routes::access::router())
         .merge(routes::programs::router())

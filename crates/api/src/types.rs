@@ -19,6 +19,7 @@ mod pipeline;
 mod program;
 mod record;
 mod retention;
+mod scim;
 mod search;
 mod ticket;
 
@@ -41,5 +42,6 @@ pub use pipeline::*;
 pub use program::*;
 pub use record::*;
 pub use retention::*;
+pub use scim::*;
 pub use search::*;
 pub use ticket::*;

@@ -31,7 +31,7 @@ pub enum ProgramsCommand {
         /// The tenant; the platform if absent.
         #[arg(long)]
         tenant: Option<String>,
-        /// The role: agent, reader, soc or auditor.
+        /// The role: agent, reader, soc, auditor, or provisioner for SCIM.
         #[arg(long)]
         role: String,
         /// A table that the program needs, with its fields after a colon unless it needs all of them.

@@ -50,3 +50,7 @@ permit (
   action in [Action::"audit.read", Action::"audit.values", Action::"cluster.read"],
   resource
 ) when { context.role == Role::"auditor" };
+
+@id("provisioner")
+permit (principal in Role::"provisioner", action == Action::"user.provision", resource)
+when { context.role == Role::"provisioner" };

@@ -20,6 +20,7 @@ pub mod profile;
 pub mod program;
 pub mod recovery;
 pub mod role;
+pub mod scim;
 pub mod session;
 pub mod token;
 pub mod totp;

@@ -49,6 +49,8 @@ pub struct Profile {
     pub email: Option<String>,
     /// Whether the person has left, so that the account has ended for good.
     pub has_left: bool,
+    /// The attributes that the tenant's directory wrote last, in JSON.
+    pub scim: Option<String>,
 }
 
 impl Role {

@@ -52,6 +52,8 @@ words! {
         Soc = "soc",
         /// Reads the audit log.
         Auditor = "auditor",
+        /// Reports joiners and leavers with SCIM: the role of a tenant's directory.
+        Provisioner = "provisioner",
     }
 }
 
@@ -92,6 +94,8 @@ words! {
         EventSearch = "event.search",
         /// Reads the old and new values in the audit log.
         AuditValues = "audit.values",
+        /// Creates, changes and ends accounts that log in at the tenant's identity provider. Gives no roles.
+        UserProvision = "user.provision",
     }
 }
 

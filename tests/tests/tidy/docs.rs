@@ -93,7 +93,7 @@ fn rules(tree: &Tree) -> Vec<String> {
 
 /// Checks that no file contains a path of somebody's machine.
 fn machines(tree: &Tree) -> Vec<String> {
-    let own = Regex::new(r"(/(root|Users|work)/|/home/[a-z])").expect("the pattern is well formed");
+    let own = Regex::new(r"(/(root|work)/|/(home|Users)/[A-Za-z])").expect("the pattern is well formed");
     let mut found = Vec::new();
     // `./dev` writes this file, which is not committed.
     let all =

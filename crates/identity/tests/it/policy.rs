@@ -24,6 +24,7 @@ fn each_role_may_do_this_in_its_tenant_and_nothing_else() {
         (Role::Reader, &[RecordRead, TableRead]),
         (Role::Soc, &[IncidentRead, IncidentManage, EventIngest, EventSearch]),
         (Role::Auditor, &[AuditRead, AuditValues]),
+        (Role::Provisioner, &[UserProvision]),
     ];
     for (role, expected) in table {
         let account = account(5, vec![Grant::whole(*role)]);

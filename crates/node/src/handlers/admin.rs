@@ -280,6 +280,10 @@ impl Node {
             let role = Role::parse(&grant.role).ok_or_else(|| {
                 Problem::invalid(format!("{at}.role"), format!("no such role; there are {}", known()))
             })?;
+            // The first release could not read an account with this role.
+            if role == Role::Provisioner {
+                self.needs_new_nodes()?;
+            }
             let Some(narrowed) = &grant.tables else {
                 result.push(Grant::whole(role));
                 continue;

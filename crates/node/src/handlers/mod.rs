@@ -36,6 +36,7 @@ mod read;
 mod resolve;
 mod retention;
 mod rule;
+mod scim;
 mod search;
 mod session;
 mod table;

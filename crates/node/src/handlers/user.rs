@@ -77,7 +77,7 @@ impl Node {
     }
 
     /// Proposes the change of somebody's account.
-    pub(super) async fn keep_user(&self, command: &ControlCommand) -> Answer<()> {
+    async fn keep_user(&self, command: &ControlCommand) -> Answer<()> {
         match self.propose_control(command).await.map_err(failed_in_control)? {
             ControlOutcome::User(_) => Ok(()),
             ControlOutcome::Invalid(reason) => Err(Problem::conflict(reason)),
@@ -132,8 +132,11 @@ fn check(login: &str, changes: &UserChanges) -> Answer<()> {
     if changes.email.as_ref().is_some_and(|email| !email.is_empty() && !is_email(email)) {
         return Err(Problem::invalid("email", "an address such as carol@example.org, or nothing"));
     }
-    if changes.sso_name.as_ref().is_some_and(|name| !name.is_empty() && !is_name(name)) {
-        return Err(Problem::invalid("sso_name", format!("at most {NAME_BYTES_MAX} bytes without control characters")));
+    if changes.sso_name.as_ref().is_some_and(|name| !name.is_empty() && (name.trim() != name || !is_name(name))) {
+        return Err(Problem::invalid(
+            "sso_name",
+            format!("at most {NAME_BYTES_MAX} bytes on one line, without spaces around"),
+        ));
     }
     if let Some(change) = &changes.change {
         super::admin::change_name(change)?;

@@ -36,3 +36,22 @@ impl api::core::Oidc for Fake {
         Err(Problem::Unauthenticated(Unauthenticated::CredentialsRefused))
     }
 }
+
+#[async_trait::async_trait]
+impl api::core::Scim for Fake {
+    async fn scim_users(&self, _: &Caller, _: &Session) -> Answer<Vec<ScimUser>> {
+        self.trip().map(|()| Vec::new())
+    }
+    async fn scim_user(&self, _: &Caller, _: &Session, _: &str) -> Answer<ScimUser> {
+        Err(Problem::not_found("user"))
+    }
+    async fn scim_create(&self, _: &Caller, _: &Session, user: identity::scim::User) -> Answer<ScimUser> {
+        self.trip().map(|()| ScimUser { login: "ann".into(), user })
+    }
+    async fn scim_change(&self, _: &Caller, _: &Session, _: &str, _: ScimChange) -> Answer<ScimUser> {
+        Err(Problem::not_found("user"))
+    }
+    async fn scim_delete(&self, _: &Caller, _: &Session, _: &str) -> Answer<()> {
+        Err(Problem::not_found("user"))
+    }
+}

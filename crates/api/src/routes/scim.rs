@@ -1,0 +1,163 @@
+//! Routes for SCIM 2.0 (RFC 7644). The protocol describes itself and has errors of its own, so they are not in the
+//! OpenAPI document.
+
+use crate::extract::{Path, Who, body, is_of, parse_json};
+use crate::guard::Api;
+use crate::problem::Problem;
+use crate::routes::{empty, header, raw};
+use crate::types::{ScimChange, ScimUser};
+use axum::extract::{Request, State};
+use axum::response::Response;
+use http::StatusCode;
+use http::header::{CONTENT_TYPE, HOST, LOCATION};
+use identity::scim::{self, Filter, PAGE_MAX, ScimError, User};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use utoipa_axum::router::OpenApiRouter;
+
+const MEDIA_TYPE: &str = "application/scim+json";
+/// The size limit of a search's filter and attributes together, which are applied to every user.
+const SEARCH_BYTES_MAX: usize = 4096;
+
+pub(crate) fn router() -> OpenApiRouter<Api> {
+    OpenApiRouter::new().route("/scim/v2/{*path}", axum::routing::any(serve))
+}
+
+/// The parameters of a request, from its query or from a `SearchRequest`.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Search {
+    filter: Option<String>,
+    start_index: Option<i64>,
+    count: Option<i64>,
+    attributes: Vec<String>,
+    excluded_attributes: Vec<String>,
+}
+
+/// The place of the violation is the `scimType`.
+impl From<ScimError> for Problem {
+    fn from(error: ScimError) -> Self {
+        Self::invalid(error.kind, error.detail)
+    }
+}
+
+async fn serve(
+    State(api): State<Api>,
+    who: Result<Who, Problem>,
+    path: Result<Path<String>, Problem>,
+    request: Request,
+) -> Response {
+    let answered = async { answer(&api, who?, path?.0.trim_end_matches('/'), request).await };
+    answered.await.unwrap_or_else(|problem| refusal(&problem))
+}
+
+async fn answer(api: &Api, Who { caller, session }: Who, path: &str, request: Request) -> Result<Response, Problem> {
+    let host =
+        request.uri().authority().map(|host| host.as_str()).or_else(|| request.headers().get(HOST)?.to_str().ok());
+    let base = host.map(|host| format!("https://{host}")).unwrap_or_default() + "/scim/v2";
+    let (method, search) = (request.method().clone(), Search::of_query(request.uri().query().unwrap_or_default())?);
+    let core = &api.core;
+    let found = match (method.as_str(), path, path.strip_prefix("Users/")) {
+        ("GET", "Users", _) => search.page(&core.scim_users(&caller, &session).await?, &base)?,
+        ("POST", "Users/.search" | ".search", _) => {
+            document::<Search>(request).await?.page(&core.scim_users(&caller, &session).await?, &base)?
+        }
+        ("POST", "Users", _) => {
+            let user = User::parse(&document(request).await?)?;
+            let made = core.scim_create(&caller, &session, user).await?;
+            let mut response = raw(StatusCode::CREATED, MEDIA_TYPE, search.shown(&made, &base).to_string().into());
+            response.headers_mut().insert(LOCATION, header(&format!("{base}/Users/{}", made.login))?);
+            return Ok(response);
+        }
+        ("GET", _, Some(id)) => search.shown(&core.scim_user(&caller, &session, id).await?, &base),
+        (verb @ ("PUT" | "PATCH"), _, Some(id)) => {
+            let given: Value = document(request).await?;
+            let change =
+                if verb == "PUT" { ScimChange::Replace(User::parse(&given)?) } else { ScimChange::Patch(given) };
+            search.shown(&core.scim_change(&caller, &session, id, change).await?, &base)
+        }
+        ("DELETE", _, Some(id)) => {
+            return core.scim_delete(&caller, &session, id).await.map(|()| empty(StatusCode::NO_CONTENT));
+        }
+        (_, "Users", _) | (_, _, Some(_)) => return Err(Problem::MethodNotAllowed),
+        (verb, ..) => {
+            let found =
+                scim::discovery(path, &base).ok_or(Problem::not_found("resource; only Users are provisioned"))?;
+            (verb == "GET").then_some(found).ok_or(Problem::MethodNotAllowed)?
+        }
+    };
+    Ok(raw(StatusCode::OK, MEDIA_TYPE, found.to_string().into()))
+}
+
+async fn document<T: serde::de::DeserializeOwned>(request: Request) -> Result<T, Problem> {
+    let expected = if is_of(request.headers(), "application/json") { "application/json" } else { MEDIA_TYPE };
+    parse_json(&body(request, expected).await?).map_err(|problem| match problem {
+        Problem::Invalid { violations } => {
+            Problem::malformed(violations.into_iter().map(|one| one.message).collect::<String>())
+        }
+        other => other,
+    })
+}
+
+impl Search {
+    fn of_query(query: &str) -> Result<Self, Problem> {
+        let mut search = Self::default();
+        for (name, value) in form_urlencoded::parse(query.as_bytes()) {
+            let number =
+                || value.parse::<i64>().map_err(|_| Problem::invalid("invalidValue", format!("{name} is a number")));
+            let paths = value.split(',').filter(|path| !path.is_empty()).map(str::to_owned);
+            match &*name {
+                "filter" => search.filter = Some(value.to_string()),
+                "startIndex" => search.start_index = Some(number()?),
+                "count" => search.count = Some(number()?),
+                "attributes" => search.attributes.extend(paths),
+                "excludedAttributes" => search.excluded_attributes.extend(paths),
+                _ => {}
+            }
+        }
+        Ok(search)
+    }
+
+    fn shown(&self, one: &ScimUser, base: &str) -> Value {
+        let mut resource = one.user.resource(&one.login, base);
+        scim::project(&mut resource, &self.attributes, &self.excluded_attributes);
+        resource
+    }
+
+    fn page(&self, all: &[ScimUser], base: &str) -> Result<Value, Problem> {
+        let texts = self.filter.iter().chain(&self.attributes).chain(&self.excluded_attributes);
+        if texts.map(|text| text.len() + 1).sum::<usize>() > SEARCH_BYTES_MAX {
+            return Err(Problem::TooLarge { max_bytes: SEARCH_BYTES_MAX as u64 });
+        }
+        let filter = self.filter.as_deref().map(Filter::parse).transpose()?;
+        let is_meant =
+            |one: &&ScimUser| filter.as_ref().is_none_or(|filter| filter.matches(&one.user.resource(&one.login, base)));
+        let found: Vec<&ScimUser> = all.iter().filter(is_meant).collect();
+        let start = self.start_index.unwrap_or(1).max(1) as usize;
+        let count = self.count.map_or(PAGE_MAX, |count| count.clamp(0, PAGE_MAX as i64) as usize);
+        let page: Vec<Value> = found.iter().skip(start - 1).take(count).map(|one| self.shown(one, base)).collect();
+        Ok(scim::list(&page, start, found.len()))
+    }
+}
+
+/// Returns a problem as an error of SCIM, with the headers that it has everywhere.
+fn refusal(problem: &Problem) -> Response {
+    let mut response = empty(problem.status());
+    problem.write(&mut response, 0);
+    let mut error =
+        json!({"schemas": ["urn:ietf:params:scim:api:messages:2.0:Error"], "detail": problem.document(0)["detail"]});
+    match problem {
+        Problem::Invalid { violations } => {
+            *response.status_mut() = StatusCode::BAD_REQUEST;
+            error["scimType"] = json!(violations.first().map(|first| &first.at));
+            error["detail"] = json!(violations.first().map(|first| &first.message));
+        }
+        Problem::Malformed { .. } => error["scimType"] = json!("invalidSyntax"),
+        Problem::Conflict { .. } => error["scimType"] = json!("uniqueness"),
+        _ => {}
+    }
+    error["status"] = json!(response.status().as_str());
+    response.headers_mut().insert(CONTENT_TYPE, http::HeaderValue::from_static(MEDIA_TYPE));
+    *response.body_mut() = error.to_string().into();
+    response
+}

@@ -1,0 +1,163 @@
+//! Paths to attributes, and their uses: filters, patches, and the choice of attributes in answers.
+
+use super::schema::{Attribute, CORE, ENTERPRISE, Kind, USER};
+use super::{ScimError, member, refuse};
+use serde_json::{Value, json};
+
+/// A filter `ATTRIBUTE eq VALUE`, with which directories look a user up.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Filter {
+    names: Vec<String>,
+    value: Value,
+}
+
+/// The change that an operation makes at its path. Removing is replacing by null.
+#[derive(Clone, Copy)]
+struct Change<'a> {
+    adds: bool,
+    /// The choice among the values of a list.
+    filter: Option<&'a Filter>,
+    value: &'a Value,
+}
+
+/// Splits a path into its names, in small letters. An extension is an object under its URN.
+fn names(path: &str) -> Vec<String> {
+    let (path, extension) = (path.trim().to_ascii_lowercase(), ENTERPRISE.to_ascii_lowercase());
+    let (first, rest) = match path.strip_prefix(&extension) {
+        Some(rest) => (Some(extension), rest),
+        None => (None, path.strip_prefix(&CORE.to_ascii_lowercase()).unwrap_or(&path)),
+    };
+    let rest = rest.trim_start_matches(':').split('.').filter(|name| !name.is_empty());
+    first.into_iter().chain(rest.map(str::to_owned)).collect()
+}
+
+impl Filter {
+    /// Reads a filter.
+    pub fn parse(text: &str) -> Result<Self, ScimError> {
+        let read = || {
+            let (path, rest) = text.trim().split_once(' ')?;
+            let (operator, value) = rest.trim_start().split_once(' ')?;
+            let filter = Self { names: names(path), value: serde_json::from_str(value).ok()? };
+            (operator.eq_ignore_ascii_case("eq") && !filter.names.is_empty()).then_some(filter)
+        };
+        read()
+            .ok_or_else(|| refuse("invalidFilter", "a filter is one comparison with eq, such as userName eq \"carol\""))
+    }
+
+    /// Returns whether a resource, or a value of a list, is meant.
+    pub fn matches(&self, object: &Value) -> bool {
+        self.matches_at(object, &self.names)
+    }
+
+    fn matches_at(&self, found: &Value, names: &[String]) -> bool {
+        match (found, names, &self.value) {
+            (Value::Array(values), ..) => values.iter().any(|value| self.matches_at(value, names)),
+            (Value::Object(_), [name, rest @ ..], _) => self.matches_at(member(found, name), rest),
+            (Value::String(found), [], Value::String(wanted)) if self.names != ["externalid"] => {
+                found.eq_ignore_ascii_case(wanted)
+            }
+            _ => names.is_empty() && *found == self.value,
+        }
+    }
+}
+
+/// Applies one operation of a patch to checked attributes.
+pub(super) fn apply(user: &mut Value, operation: &Value) -> Result<(), ScimError> {
+    let name = member(operation, "op").as_str().unwrap_or_default().to_ascii_lowercase();
+    let path = member(operation, "path").as_str().filter(|path| !path.is_empty());
+    match (name.as_str(), path, member(operation, "value")) {
+        ("remove", Some(path), _) => change_at(user, path, false, &Value::Null),
+        ("remove", None, _) => Err(refuse("noTarget", "remove needs a path")),
+        ("add" | "replace", Some(path), value) => change_at(user, path, name == "add", value),
+        ("add" | "replace", None, Value::Object(members)) => {
+            members.iter().try_for_each(|(path, value)| change_at(user, path, name == "add", value))
+        }
+        ("add" | "replace", None, _) => Err(refuse("invalidValue", "without a path, the value is an object")),
+        _ => Err(refuse("invalidSyntax", "op is add, replace or remove")),
+    }
+}
+
+fn change_at(user: &mut Value, path: &str, adds: bool, value: &Value) -> Result<(), ScimError> {
+    let Some((list, rest)) = path.split_once('[') else {
+        return Change { adds, filter: None, value }.make(&USER, user, &names(path));
+    };
+    let (filter, part) = rest.rsplit_once(']').ok_or_else(|| refuse("invalidPath", "a [ in a path is not closed"))?;
+    Change { adds, filter: Some(&Filter::parse(filter)?), value }.make(
+        &USER,
+        user,
+        &[names(list), names(part)].concat(),
+    )
+}
+
+impl Change<'_> {
+    /// Changes a place, or what `names` lead to in it. The place is null or has the type of its attribute.
+    fn make(self, attribute: &Attribute, place: &mut Value, names: &[String]) -> Result<(), ScimError> {
+        match (&attribute.1, names, self.value) {
+            (Kind::List(parts), ..) if self.filter.is_some() || !names.is_empty() => {
+                let item = Attribute(attribute.0, Kind::Object(parts));
+                let mut values = place.as_array().cloned().unwrap_or_default();
+                let is_chosen = |value: &Value| self.filter.is_none_or(|filter| filter.matches(value));
+                // Directories set emails[type eq "work"].value also before there is such an address.
+                if !self.value.is_null() && !values.iter().any(is_chosen) {
+                    let new = self.filter.map(|filter| json!({filter.names.join("."): filter.value}));
+                    values.push(item.read(&new.unwrap_or_default())?);
+                }
+                for value in values.iter_mut().filter(|value| is_chosen(value)) {
+                    self.make(&item, value, names)?;
+                }
+                *place = attribute.read(&values.into())?;
+            }
+            (Kind::List(_), ..) if self.adds => {
+                let new = attribute.read(self.value)?.as_array().cloned().unwrap_or_default();
+                let mut values = place.as_array().cloned().unwrap_or_default();
+                values.retain(|value| !new.contains(value));
+                if new.iter().any(|value| value["primary"] == true) {
+                    values.iter_mut().for_each(|value| value["primary"] = Value::Null);
+                }
+                *place = attribute.read(&[values, new].concat().into())?;
+            }
+            (_, [name, rest @ ..], _) => {
+                if let Some(part) = attribute.part(name) {
+                    self.make(part, &mut place[part.0], rest)?;
+                }
+            }
+            (Kind::Object(_), [], Value::Object(members)) => {
+                for (name, value) in members {
+                    Change { value, ..self }.make(attribute, place, std::slice::from_ref(name))?;
+                }
+            }
+            _ => *place = attribute.read(self.value)?,
+        }
+        Ok(())
+    }
+}
+
+/// Leaves the attributes of a resource that a request asks for: `only` these if there are any, and `without` those.
+pub fn project(resource: &mut Value, only: &[String], without: &[String]) {
+    let always = ["id", "schemas"].map(|name| (name, resource[name].clone()));
+    for (paths, keeps) in [(only, true), (without, false)].into_iter().filter(|(paths, _)| !paths.is_empty()) {
+        let paths: Vec<Vec<String>> = paths.iter().map(|path| names(path)).collect();
+        select(resource, &paths.iter().map(Vec::as_slice).collect::<Vec<_>>(), keeps);
+    }
+    always.into_iter().for_each(|(name, value)| resource[name] = value);
+}
+
+fn select(value: &mut Value, paths: &[&[String]], keeps: bool) {
+    match value {
+        Value::Array(values) => values.iter_mut().for_each(|value| select(value, paths, keeps)),
+        Value::Object(members) => members.retain(|name, value| {
+            let named = paths
+                .iter()
+                .filter_map(|path| path.split_first())
+                .filter(|(first, _)| first.eq_ignore_ascii_case(name));
+            let below: Vec<&[String]> = named.map(|(_, rest)| rest).collect();
+            let is_named = below.iter().any(|rest| rest.is_empty());
+            if is_named || below.is_empty() {
+                return is_named == keeps;
+            }
+            select(value, &below, keeps);
+            true
+        }),
+        _ => {}
+    }
+}
