@@ -27,6 +27,8 @@ pub enum Unauthenticated {
     SessionIpMismatch,
     /// The session was ended.
     SessionRevoked,
+    /// The session began in another region, and this one is cut off.
+    SessionUnconfirmed,
     /// The login or the password is wrong; the answer does not tell which.
     CredentialsRefused,
     /// A passkey or the word of an identity provider is refused, for this reason.

@@ -18,7 +18,8 @@ impl Unauthenticated {
         match self {
             Self::SessionMissing => "session-missing",
             Self::SessionInvalid => "session-invalid",
-            Self::SessionExpired => "session-expired",
+            // Clients know what to do about this type: they log in again.
+            Self::SessionExpired | Self::SessionUnconfirmed => "session-expired",
             Self::SessionIpMismatch => "session-ip-mismatch",
             Self::SessionRevoked => "session-revoked",
             Self::CredentialsRefused | Self::ProofRefused(_) => "credentials-refused",
@@ -36,6 +37,7 @@ impl Unauthenticated {
             Self::SessionExpired => "the session has ended: log in again",
             Self::SessionIpMismatch => "the session began at another address: log in from this one",
             Self::SessionRevoked => "the session was ended: log in again",
+            Self::SessionUnconfirmed => "this region is cut off, and cannot confirm sessions of others: log in here",
             Self::CredentialsRefused => "login and password do not fit",
             Self::ProofRefused(why) => why,
             Self::PasskeyRequired => "log in with your passkey, or send a recovery code as totp",

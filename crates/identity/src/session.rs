@@ -6,7 +6,7 @@
 use crate::token::{Kind, OpenError};
 use crate::{Account, SessionKeys, Subject};
 use model::entropy::Entropy;
-use model::{SessionId, TenantId, UserId};
+use model::{RegionId, SessionId, TenantId, UserId};
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -132,6 +132,14 @@ pub enum ScopeError {
     MustChange,
 }
 
+/// Draws the id of a session. It begins with the region, for which the tokens of the first release have no other place.
+pub fn draw_id(region: RegionId, entropy: &dyn Entropy) -> SessionId {
+    let mut id = [0; 16];
+    entropy.fill(&mut id);
+    id[..2].copy_from_slice(&region.get().to_be_bytes());
+    SessionId::new(id)
+}
+
 impl SessionKeys {
     /// Begins a session, bound to `address`, of an account whose credentials the caller has just verified.
     /// `second_factor` tells whether a one-time code was among them. The duration is at most [`LIFETIME_MS_MAX`].
@@ -142,12 +150,10 @@ impl SessionKeys {
         second_factor: bool,
         now_ms: u64,
         lifetime_ms: u64,
-        entropy: &dyn Entropy,
+        session: SessionId,
     ) -> Issued {
-        let mut id = [0; 16];
-        entropy.fill(&mut id);
         let claims = Claims {
-            session: SessionId::new(id),
+            session,
             user: account.id,
             tenant: account.tenant,
             epoch: account.epoch,
@@ -203,6 +209,10 @@ impl Session {
     /// The session's id.
     pub const fn id(&self) -> SessionId {
         self.claims.session
+    }
+    /// Whether a person's session began in a region, according to [`draw_id`].
+    pub fn began_in(&self, region: RegionId) -> bool {
+        self.claims.session.bytes().starts_with(&region.get().to_be_bytes())
     }
     /// The user's id.
     pub const fn user(&self) -> UserId {

@@ -2,7 +2,7 @@
 
 use crate::data_keys::RootPlace;
 use crate::driver::backup::BackupConfig;
-use crate::logins::ProviderConfig;
+use crate::logins::{Honoured, ProviderConfig};
 use detection::rollout::RolloutLimits;
 use model::address::Address;
 use model::cluster::{Cluster, Node};
@@ -310,6 +310,8 @@ pub struct Sessions {
     pub passkey_origins: Vec<String>,
     /// The identity providers, by name.
     pub oidc: BTreeMap<String, ProviderConfig>,
+    /// The sessions that this node honours while no majority of all nodes confirms its accounts.
+    pub when_cut_off: Honoured,
 }
 
 impl Default for Sessions {
@@ -320,6 +322,7 @@ impl Default for Sessions {
             passkey_domain: "localhost".into(),
             passkey_origins: Vec::new(),
             oidc: BTreeMap::new(),
+            when_cut_off: Honoured::default(),
         }
     }
 }

@@ -1,7 +1,10 @@
-//! The settings of logins and sessions that only nodes on real machines have.
+//! The parts of logins and sessions that only nodes on real machines have.
 
+mod confirmation;
 mod provider;
 
+pub use confirmation::Honoured;
+pub(crate) use confirmation::confirm;
 pub(crate) use provider::Provider;
 pub use provider::ProviderConfig;
 
@@ -10,14 +13,16 @@ use crate::node::Node;
 use crate::problems::starting;
 use anyhow::{Context as _, ensure};
 use api::core::Answer;
+use confirmation::Confirmation;
 use identity::passkey::RelyingParty;
 use reqwest::Url;
 use std::collections::BTreeMap;
 
-/// The checked section `[sessions]`.
+/// The checked section `[sessions]`, with the state that belongs to it.
 pub(crate) struct Logins {
     pub party: RelyingParty,
     pub providers: BTreeMap<String, Provider>,
+    confirmation: Confirmation,
 }
 
 impl Logins {
@@ -27,7 +32,7 @@ impl Logins {
         for (name, provider) in &config.oidc {
             providers.insert(name.clone(), Provider::open(provider).with_context(|| format!("sessions.oidc.{name}"))?);
         }
-        Ok(Self { party: party(config, api_port)?, providers })
+        Ok(Self { party: party(config, api_port)?, providers, confirmation: Confirmation::new(config.when_cut_off) })
     }
 }
 

@@ -17,7 +17,7 @@ fn carol() -> Account {
 #[test]
 fn a_session_token_of_version_1_is_still_written_and_read() {
     let keys = keys(&[1]);
-    let issued = keys.issue(&carol(), "192.0.2.1".parse().unwrap(), true, 1_800_000_000_000, 1000, &Seed(9));
+    let issued = keys.issue(&carol(), "192.0.2.1".parse().unwrap(), true, 1_800_000_000_000, 1000, crate::SESSION);
     assert_eq!(issued.token, SESSION);
     let peer = "192.0.2.1".parse().unwrap();
     assert!(keys.verify(SESSION, peer, 1_800_000_000_000, |_| false, |_| Some(carol().into())).is_ok());

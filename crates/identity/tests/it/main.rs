@@ -10,7 +10,9 @@ mod session;
 use identity::password::{Cost, PasswordHash};
 use identity::{Account, Grant, KeyId, Login, SessionKey, SessionKeys};
 use model::entropy::Entropy;
-use model::{TenantId, UserId};
+use model::{SessionId, TenantId, UserId};
+
+const SESSION: SessionId = SessionId::new([9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24]);
 
 /// Fills bytes from a number.
 struct Seed(u8);

@@ -23,7 +23,7 @@ fn agent() -> Account {
 }
 
 fn issue(keys: &SessionKeys, account: &Account, second_factor: bool) -> String {
-    keys.issue(account, home(), second_factor, NOW_MS, HOUR_MS, &Seed(9)).token
+    keys.issue(account, home(), second_factor, NOW_MS, HOUR_MS, crate::SESSION).token
 }
 
 fn verify(keys: &SessionKeys, token: &str, account: &Account) -> Result<Session, SessionError> {
@@ -33,7 +33,7 @@ fn verify(keys: &SessionKeys, token: &str, account: &Account) -> Result<Session,
 #[test]
 fn a_token_becomes_a_session_at_its_address_until_it_expires() {
     let (keys, carol) = (keys(&[1]), agent());
-    let issued = keys.issue(&carol, home(), true, NOW_MS, HOUR_MS, &Seed(9));
+    let issued = keys.issue(&carol, home(), true, NOW_MS, HOUR_MS, crate::SESSION);
     let at = |address: &str, now_ms| {
         keys.verify(&issued.token, address.parse().unwrap(), now_ms, |_| false, |_| Some(Arc::new(carol.clone())))
     };
@@ -54,7 +54,7 @@ fn a_token_becomes_a_session_at_its_address_until_it_expires() {
 
 #[test]
 fn no_session_outlives_the_longest_life() {
-    let issued = keys(&[1]).issue(&agent(), home(), true, NOW_MS, u64::MAX, &Seed(9));
+    let issued = keys(&[1]).issue(&agent(), home(), true, NOW_MS, u64::MAX, crate::SESSION);
     assert_eq!(issued.expires_ms, NOW_MS + LIFETIME_MS_MAX);
 }
 

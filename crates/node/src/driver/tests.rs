@@ -3,6 +3,7 @@
 mod bed;
 mod calls;
 mod comeback;
+mod cut_off;
 mod incidents;
 mod logins;
 mod machines;

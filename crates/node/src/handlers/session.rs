@@ -2,10 +2,11 @@
 
 use super::credentials::NewPassword;
 use super::program::owner_of;
+use crate::logins::Honoured;
 use crate::node::Node;
-use crate::problems::{failed_in_control, starting};
+use crate::problems::{RETRY_AFTER, failed_in_control, starting};
 use api::core::Answer;
-use api::problem::{Problem, Unauthenticated};
+use api::problem::{Problem, Unauthenticated, Unavailable};
 use api::types::{Caller, ChangePassword, ChangeSecondFactor, LoggedIn, Login, Me, RecoveryCodes};
 use identity::totp::TotpSecret;
 use identity::{Account, Profile, RecoveryCode, Session, SessionError};
@@ -20,6 +21,11 @@ const UNTIL_MS: FieldId = FieldId::new(1);
 
 fn changed_meanwhile() -> Problem {
     Problem::conflict("the account has changed in the meantime; log in again")
+}
+
+fn cut_off() -> Problem {
+    let detail = "this region is cut off, and cannot confirm any account: use another; nothing was done";
+    Problem::unavailable(Unavailable::NoQuorum, detail, RETRY_AFTER)
 }
 
 #[async_trait::async_trait]
@@ -60,6 +66,10 @@ impl api::core::Sessions for Node {
         };
         match self.program_session(caller, token, stands).unwrap_or_else(of_person) {
             Ok(session) => {
+                if let Some(problem) = self.unconfirmed(&session) {
+                    let draft = self.draft(caller, &session, audit::Action::SessionRefused);
+                    return Err(self.refuse_unconfirmed(caller, session.account(), draft, problem).await);
+                }
                 self.within_quota(caller, &session).await?;
                 caller.traffic.bear(session.tenant());
                 Ok(session)
@@ -194,7 +204,11 @@ impl Node {
     ) -> Answer<LoggedIn> {
         let keys = self.session_keys().ok_or_else(starting)?;
         let now_ms = self.world.clock.wall_ms();
-        let issued = keys.issue(account, caller.address, second_factor, now_ms, self.session_ms, &*self.world.entropy);
+        if self.honoured() == Honoured::None {
+            return Err(self.refuse_unconfirmed(caller, account, draft, cut_off()).await);
+        }
+        let id = identity::session::draw_id(self.region.id, &*self.world.entropy);
+        let issued = keys.issue(account, caller.address, second_factor, now_ms, self.session_ms, id);
         self.succeed(account, AuditDraft { action: audit::Action::Login, session: Some(issued.session), ..draft })
             .await?;
         Ok(LoggedIn {
@@ -203,6 +217,28 @@ impl Node {
             must_change_password: account.must_change,
             user: self.user_view(account),
         })
+    }
+
+    /// Returns the answer to a valid session that this node does not honour, because it is cut off.
+    fn unconfirmed(&self, session: &Session) -> Option<Problem> {
+        let is_local = || session.began_in(self.region.id) || owner_of(&self.control(), session.account()).is_some();
+        match self.honoured() {
+            Honoured::All => None,
+            Honoured::Local => (!is_local()).then_some(Problem::Unauthenticated(Unauthenticated::SessionUnconfirmed)),
+            Honoured::None => Some(cut_off()),
+        }
+    }
+
+    async fn refuse_unconfirmed(
+        &self,
+        caller: &Caller,
+        account: &Account,
+        draft: AuditDraft,
+        problem: Problem,
+    ) -> Problem {
+        let draft =
+            AuditDraft { action: audit::Action::SessionRefused, refused: Some("session-unconfirmed".into()), ..draft };
+        self.record_refusal(account.tenant, caller.address, Some(account.id), draft).await.err().unwrap_or(problem)
     }
 
     async fn refuse_session(&self, caller: &Caller, error: &SessionError) -> Problem {

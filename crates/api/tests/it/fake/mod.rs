@@ -82,7 +82,7 @@ fn account(login: &str) -> Account {
 impl Fake {
     /// Returns the token of a session of this login from this address.
     pub fn token(&self, login: &str, address: IpAddr) -> String {
-        keys().issue(&account(login), address, false, NOW_MS, 1000, &Fixed).token
+        keys().issue(&account(login), address, false, NOW_MS, 1000, model::SessionId::new([7; 16])).token
     }
 
     fn trip(&self) -> Answer<()> {

@@ -31,7 +31,7 @@ const TABLE: TableId = TableId::new(1);
 /// The nodes of several regions, numbered from 1.
 pub(super) struct Machines {
     pub(super) cluster: Arc<Cluster>,
-    network: MemoryNetwork,
+    pub(super) network: MemoryNetwork,
     began: Instant,
     pub(super) lives: BTreeMap<u64, Life>,
 }

@@ -1,0 +1,74 @@
+//! Tests of sessions in a region that is cut off while a person leaves.
+
+use super::bed::until;
+use super::machines::Machines;
+use crate::config::Sessions;
+use crate::logins::{Honoured, Logins, confirm};
+use api::core::Sessions as _;
+use api::types::{Caller, Login, Traffic};
+use machine::control::{ControlCommand, ControlOutcome};
+use machine::draft::AuditDraft;
+use model::NodeId;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+const MINUTE: Duration = Duration::from_secs(60);
+
+/// Returns the answers of the third region to a session of the first and to one of its own, a minute after the cut.
+async fn after_a_minute(when_cut_off: Honoured) -> [&'static str; 2] {
+    let machines = Machines::start(&[1, 1, 1]).await;
+    let mut tasks = JoinSet::new();
+    for node in [1, 2, 3].map(|id| machines.node(id)) {
+        let _ = node.logins.set(Logins::open(&Sessions { when_cut_off, ..Sessions::default() }, 1).unwrap());
+        tasks.spawn(confirm(Arc::clone(node)));
+    }
+    let caller = |bearer| Caller {
+        address: [192, 0, 2, 1].into(),
+        request: 7,
+        trace: None,
+        bearer,
+        traffic: Traffic::default(),
+    };
+    let log_in = async |at| {
+        let login = || Login { login: "ada".into(), password: "Unlikely-horse-7-battery".into(), totp: None };
+        caller(Some(until("a login", async || machines.node(at).login(&caller(None), login()).await.ok()).await.token))
+    };
+    let (foreign, local) = (log_in(1).await, log_in(3).await);
+    let answer = async |at, who: &Caller| {
+        machines.node(at).authenticate(who).await.map_or_else(|problem| problem.kind(), |_| "in")
+    };
+    tokio::time::sleep(MINUTE).await;
+    assert_eq!(answer(3, &foreign).await, "in", "nothing is cut yet");
+
+    machines.network.partition(&[NodeId::new(1), NodeId::new(2)], &[NodeId::new(3)]);
+    let cut = Instant::now();
+    let control = machines.node(1).control();
+    let ada = control.user("ada").unwrap();
+    let (account, profile) = control.profile(ada.id).left(ada);
+    let leave = ControlCommand::KeepUser { account, profile, draft: AuditDraft::new(audit::Action::UserDelete) };
+    let left = until("she leaves", async || machines.node(1).propose_control(&leave).await.ok()).await;
+    assert!(matches!(left, ControlOutcome::User(_)), "{left:?}");
+    tokio::time::sleep_until(cut + MINUTE).await;
+    assert_eq!(answer(2, &foreign).await, "session-revoked");
+    assert_eq!(machines.node(2).honoured(), Honoured::All);
+    let answers = [answer(3, &foreign).await, answer(3, &local).await];
+
+    machines.network.heal_all();
+    until("the region is back", async || (machines.node(3).honoured() == Honoured::All).then_some(())).await;
+    assert_eq!([answer(3, &foreign).await, answer(3, &local).await], ["session-revoked"; 2]);
+    tasks.shutdown().await;
+    machines.stop().await;
+    answers
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_region_that_is_cut_off_refuses_foreign_sessions_within_a_minute() {
+    assert_eq!(after_a_minute(Honoured::Local).await, ["session-expired", "in"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_strict_region_that_is_cut_off_refuses_everybody() {
+    assert_eq!(after_a_minute(Honoured::None).await, ["no-quorum"; 2]);
+}
