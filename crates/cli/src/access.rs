@@ -246,7 +246,10 @@ async fn review(remote: &Remote, keep: Option<&str>, end: Option<&str>) -> anyho
         let due = client.get("/v1/access/requests?of=review").await?;
         // People who do not manage others review accesses only.
         let known = client.get("/v1/access/people").await.unwrap_or_default();
-        let is_due = |person: &&Value| person["reviewed_ms"].is_null() && person["direct_roles"] != json!([]);
+        let quarter_ago_ms = SystemClock::new().wall_ms().saturating_sub(identity::access::REVIEW_MS);
+        let is_due = |person: &&Value| {
+            person["reviewed_ms"].as_u64() <= Some(quarter_ago_ms) && person["direct_roles"] != json!([])
+        };
         let direct: Vec<&Value> = known["people"].as_array().into_iter().flatten().filter(is_due).collect();
         let answer = json!({"accesses": due["accesses"], "people": direct});
         return print(remote, &answer, |answer| {
@@ -304,9 +307,12 @@ fn accesses(list: &Value) -> String {
             text(&one["purpose"]),
             text(&one["stage"]),
             time(&one["until_ms"]),
+            time(&one["used_ms"]),
+            if one["unused"] == true { "unused: end it" } else { "" }.to_owned(),
         ]
     };
-    show::table(["", "person", "group", "purpose", "stage", "until"], rows(list, row)).to_string()
+    show::table(["", "person", "group", "purpose", "stage", "until", "last used", "proposal"], rows(list, row))
+        .to_string()
 }
 
 fn people(list: &Value) -> String {

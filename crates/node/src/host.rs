@@ -131,6 +131,8 @@ async fn serve(mut prepared: Prepared) -> anyhow::Result<()> {
     serving.spawn(api::serve(api, certificate.config()?, core, origins, until(stopped.clone())));
     tasks.spawn(host_certificates::watch(Arc::clone(&node), link, certificate, config.tls.clone()));
     tasks.spawn(crate::logins::confirm(Arc::clone(&node)));
+    tasks.spawn(driver::access::uses::run(Arc::clone(&node)));
+    tasks.spawn(driver::access::notices::run(Arc::clone(&node)));
     tasks.spawn(host_reminders::run(Arc::clone(&node)));
     tasks.spawn(restore::region::record(Arc::clone(&node), config.data.clone()));
     tasks.spawn(host_watch::run(Arc::clone(&node), config.data.clone()));

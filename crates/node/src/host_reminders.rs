@@ -25,7 +25,7 @@ const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
 /// Reminds people until the node stops.
 pub(crate) async fn run(node: Arc<Node>) {
-    let mut reminded: BTreeMap<String, u64> = BTreeMap::new();
+    let mut reminded: BTreeMap<_, u64> = BTreeMap::new();
     loop {
         tokio::time::sleep(EVERY).await;
         if !node.control.group.is_leader() || !node.control.machine.is_past_first().unwrap_or(false) {
@@ -34,7 +34,8 @@ pub(crate) async fn run(node: Arc<Node>) {
         let now_ms = node.world.clock.wall_ms();
         reminded.retain(|_, at_ms| now_ms < at_ms.saturating_add(AGAIN_MS));
         for draft in due(&node.control(), node.place.id, now_ms) {
-            let what = draft.resource.clone().unwrap_or_default();
+            // The logs of all tenants have the same names.
+            let what = (draft.tenant.clone(), draft.resource.clone());
             if reminded.contains_key(&what) {
                 continue;
             }

@@ -110,6 +110,8 @@ pub struct Node {
     pub(crate) usage: crate::handlers::quota::Usage,
     /// The turns of requests for records, which large tenants wait for while the node is busy.
     pub(crate) turns: crate::handlers::turns::Turns,
+    /// The permissions that were used lately.
+    pub(crate) uses: crate::driver::access::uses::Uses,
     /// The patterns of fields that were used.
     pub(crate) patterns: crate::handlers::change::Patterns,
     pub(crate) policy: Policy,

@@ -341,6 +341,7 @@ impl Running {
             logins: std::sync::OnceLock::new(),
             piped: std::sync::OnceLock::new(),
             usage: Default::default(),
+            uses: Default::default(),
             turns: Default::default(),
             patterns: Default::default(),
             policy: Policy::builtin(),

@@ -58,8 +58,8 @@ impl Way {
     fn arrives(&self, notice: &Notice) -> Option<Notice> {
         let source = match notice.topic {
             Topic::Alert => ALERTS,
-            // Pages and tickets result from incidents.
-            Topic::Incident | Topic::Page | Topic::Ticket => INCIDENTS,
+            // Pages and tickets result from incidents; notifications about access are work for people too.
+            Topic::Incident | Topic::Page | Topic::Ticket | Topic::Access => INCIDENTS,
             Topic::Event => return None,
         };
         let before = record(notice);

@@ -229,6 +229,10 @@ pub struct AccessView {
     pub waits_for_you: bool,
     /// The time at which a review is due.
     pub review_due_ms: Option<u64>,
+    /// The time of the last use in any region, to the day.
+    pub used_ms: Option<u64>,
+    /// Whether its end is proposed, because nobody has used or reviewed it for 30 days.
+    pub unused: bool,
     /// Everything that was done with it, oldest first.
     pub steps: Vec<AccessStep>,
 }

@@ -151,6 +151,10 @@ actions! {
     AccessSuspend = "access.suspend",
     /// Suspended access was given back.
     AccessResume = "access.resume",
+    /// An access was used, for the first time within a day.
+    AccessUse = "access.use",
+    /// Somebody is notified that an access waits for them.
+    AccessNotice = "access.notice",
     /// Somebody reviewed a log.
     LogsReview = "logs.review",
     /// A review of access or of a log is overdue.

@@ -230,6 +230,12 @@ impl Access {
         }
     }
 
+    /// Returns whether active access should end: for long nobody has used it, or decided anything about it.
+    pub fn is_unused(&self, used_ms: Option<u64>, now_ms: u64) -> bool {
+        let last_ms = self.steps.last().map(|step| step.at_ms).max(used_ms).unwrap_or(0);
+        self.is_active(now_ms) && last_ms.saturating_add(super::UNUSED_MS) <= now_ms
+    }
+
     /// Returns the time at which it has to be reviewed, in Unix milliseconds. An emergency is reviewed at once.
     pub fn review_due_ms(&self, now_ms: u64) -> Option<u64> {
         let is_unseen = self.is_emergency && self.reviewed_ms.is_none();

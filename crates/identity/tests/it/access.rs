@@ -250,3 +250,15 @@ fn an_emergency_is_reviewed_also_after_it_was_given_back() {
     desk.act(&mut access, OWNER, Act::Keep).unwrap();
     assert_eq!(access.review_due_ms(NOW_MS), None);
 }
+
+#[test]
+fn access_is_unused_a_month_after_its_last_use_or_review() {
+    let mut desk = Desk::new();
+    let mut access = desk.asked("harmless");
+    access.wish.until_ms = NOW_MS + 90 * DAY_MS;
+    desk.now_ms += 30 * DAY_MS;
+    assert!(access.is_unused(None, desk.now_ms) && !access.is_unused(None, desk.now_ms - 1));
+    assert!(!access.is_unused(Some(NOW_MS + 1), desk.now_ms));
+    desk.act(&mut access, OWNER, Act::Keep).unwrap();
+    assert!(!access.is_unused(None, desk.now_ms));
+}

@@ -37,6 +37,8 @@ pub const TUPLES: TableId = TableId::new(23);
 pub const BACKUPS: TableId = TableId::new(24);
 /// The last challenge and the counter of each passkey, by user and passkey.
 pub const PASSKEYS: TableId = TableId::new(25);
+/// The time of the last use of each access, by its number.
+pub const USES: TableId = TableId::new(26);
 
 /// Returns the platform's own tenant, which is built in and the same in every region.
 pub(super) fn tenant(cluster: &Cluster) -> Tenant {

@@ -2,6 +2,7 @@
 //!
 //! Domain decisions are made in the state machines, not here.
 
+pub(crate) mod access;
 pub mod archive;
 pub mod backup;
 #[cfg(test)]

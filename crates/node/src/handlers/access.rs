@@ -67,11 +67,12 @@ impl api::core::Access for Node {
         let (control, now_ms) = (self.control(), self.world.clock.wall_ms());
         let is_listed = |access: &&Arc<Access>| {
             let is_due = || access.review_due_ms(now_ms).is_some_and(|due_ms| due_ms <= now_ms);
+            let is_unused = || access.is_unused(self.used_ms(access), now_ms);
             match of {
                 AccessOf::Mine => access.user == session.user(),
                 AccessOf::All => access.stage != Stage::Draft,
                 AccessOf::Waiting => self.waits_for(&control, access, session),
-                AccessOf::Review => is_due() && self.decides(&control, access, session),
+                AccessOf::Review => (is_due() || is_unused()) && self.decides(&control, access, session),
             }
         };
         let own = control.access.accesses.values().rev().filter(|access| access.tenant == session.tenant());
@@ -347,6 +348,7 @@ impl Node {
         let Wish { group, purpose, why, until_ms } = access.wish.clone();
         let concept = control.access.concept(access.tenant);
         let roles = self.concept_view(access.tenant).groups.remove(&group).map(|group| group.roles);
+        let used_ms = self.used_ms(access);
         AccessView {
             id: access.id,
             login: login(&access.user).unwrap_or_default(),
@@ -362,6 +364,8 @@ impl Node {
             hash: hex::encode(access.hash(&concept)),
             waits_for_you: self.waits_for(control, access, session),
             review_due_ms: access.review_due_ms(now_ms),
+            used_ms,
+            unused: access.is_unused(used_ms, now_ms),
             steps: access.steps.iter().map(step).collect(),
         }
     }

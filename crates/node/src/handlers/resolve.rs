@@ -5,7 +5,7 @@ use crate::node::Node;
 use api::core::Answer;
 use api::problem::{Problem, Unauthenticated};
 use api::types::Caller;
-use identity::{Action, Capability, FieldMask, ScopeError, Session};
+use identity::{Action, Capability, FieldMask, Resource, ScopeError, Session};
 use machine::control::table::TableDetails;
 use machine::draft::AuditDraft;
 use model::{EvolvedFields, Field, FieldId, FieldRule, Table, Tenant, TenantId};
@@ -165,6 +165,7 @@ impl Node {
         let capability = self.capability(session);
         match capability.allows(action, found.id) {
             Ok(mask) => {
+                self.uses.note(session, action, Resource::Table(tenant.id, found.id));
                 let table = mask.table(&found).into_owned();
                 let details = self.control().details(tenant.id, found.id);
                 Ok(Target { tenant, table, mask, details })
@@ -194,7 +195,10 @@ impl Node {
         }
         let capability = self.capability(session);
         match capability.permits(action, tenant) {
-            Ok(()) => Ok(capability),
+            Ok(()) => {
+                self.uses.note(session, action, Resource::Tenant(tenant));
+                Ok(capability)
+            }
             Err(denied) if denied.needs_second_factor() => Err(Problem::Unauthenticated(Unauthenticated::MfaRequired)),
             Err(denied) => {
                 let why = denied.to_string();

@@ -33,7 +33,7 @@ pub enum SinkConfig {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Wants {
-    /// The topics; empty for all topics of the sink's inputs.
+    /// The topics; empty for all topics of the sink's inputs but `access`.
     #[serde(default)]
     pub topics: BTreeSet<Topic>,
     /// The minimum severity.
@@ -47,7 +47,8 @@ pub struct Wants {
 impl Wants {
     /// Returns whether a notification matches.
     pub fn admit(&self, notice: &Notice) -> bool {
-        (self.topics.is_empty() || self.topics.contains(&notice.topic))
+        // Sinks of the SOC must not begin to write to tenants' people unasked.
+        (self.topics.is_empty() && notice.topic != Topic::Access || self.topics.contains(&notice.topic))
             && notice.severity >= self.severity_min
             && (self.tenants.is_empty() || self.tenants.contains(&notice.tenant))
     }

@@ -317,7 +317,7 @@ impl Sink for Mail {
     }
     fn wants(&self, notice: &Notice) -> bool {
         // A page without addresses is meant for a webhook, not for the default recipients.
-        let is_for_mail = notice.topic != Topic::Page || !notice.to.is_empty();
+        let is_for_mail = !matches!(notice.topic, Topic::Page | Topic::Access) || !notice.to.is_empty();
         is_for_mail && self.wants.admit(notice)
     }
     fn calls_people(&self) -> bool {

@@ -35,6 +35,8 @@ pub enum Topic {
     Page,
     /// A change of a ticket.
     Ticket,
+    /// An access that waits for a person.
+    Access,
 }
 
 impl Topic {
@@ -46,6 +48,7 @@ impl Topic {
             Self::Incident => "incident",
             Self::Page => "page",
             Self::Ticket => "ticket",
+            Self::Access => "access",
         }
     }
 }

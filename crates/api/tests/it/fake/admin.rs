@@ -199,6 +199,8 @@ fn access() -> AccessView {
         hash: "00".repeat(32),
         waits_for_you: false,
         review_due_ms: None,
+        used_ms: None,
+        unused: false,
         steps: Vec::new(),
     }
 }

@@ -11,6 +11,7 @@ pub(crate) mod rejected;
 
 pub use queue::Lane;
 
+use crate::driver::access::notices::addressed;
 use crate::driver::change_log::{self, ChangeLogEntry, PLACE, STORED_EVERY};
 use crate::driver::detection::record::{ONLY, draft};
 use crate::driver::incidents::{cache, tickets};
@@ -470,7 +471,10 @@ async fn made(node: &Node, source: &Source, json: &str) -> Answer<Option<Notice>
             let entry = incident.history.iter().find(|entry| entry.id == change.id());
             Ok(entry.map(|entry| Notice::of_incident(incident, entry)))
         }
-        platform::NOTICES => Ok(serde_json::from_str(json).inspect_err(|error| unreadable(error)).ok()),
+        platform::NOTICES => {
+            let notice = serde_json::from_str(json).inspect_err(|error| unreadable(error));
+            Ok(notice.ok().map(|notice| addressed(node, notice)))
+        }
         _ => Ok(None),
     }
 }

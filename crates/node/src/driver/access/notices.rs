@@ -1,0 +1,110 @@
+//! Notifications to the people who must act on an access: sign, approve, grant or review it.
+//!
+//! They follow from the control plane's state and have keys that do too, so none is lost with a node. A stored one
+//! names people by their logins only, so that no address outlives its account.
+
+use crate::driver::detection::record::draft;
+use crate::node::Node;
+use api::core::Answer;
+use detection::Severity;
+use identity::access::{Access, Stage};
+use machine::command::Condition;
+use machine::control::{Control, platform};
+use machine::draft::AuditDraft;
+use model::UserId;
+use pipeline::sink::{Notice, Topic};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The longest and the shortest pause between two looks at all accesses.
+const EVERY: Duration = Duration::from_secs(60);
+const PAUSE: Duration = Duration::from_secs(1);
+/// The time for which each region leaves a notification to the one before it.
+const TURN_MS: u64 = 2 * 60 * 1000;
+
+/// Stores notifications for the outbox until the node stops. One node of a region does, if a sink wants them.
+pub(crate) async fn run(node: Arc<Node>) {
+    let mut changes = node.control.machine.changes();
+    while !node.sinks.is_empty() {
+        if node.home().group.is_leader()
+            && let Err(problem) = store(&node).await
+        {
+            tracing::warn!(%problem, "a notification about access could not be stored: it comes in a minute");
+        }
+        let _ = tokio::time::timeout(EVERY, changes.changed()).await;
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
+/// Replaces the logins in a stored notification about access by e-mail addresses.
+pub(crate) fn addressed(node: &Node, mut notice: Notice) -> Notice {
+    if notice.topic == Topic::Access {
+        let control = node.control();
+        notice.to =
+            notice.to.iter().filter_map(|login| control.profile(control.user(login)?.id).email.clone()).collect();
+    }
+    notice
+}
+
+async fn store(node: &Node) -> Answer<()> {
+    let (control, now_ms) = (node.control(), node.now_ms());
+    let turn = node.cluster.regions.iter().position(|region| region.id == node.region.id).unwrap_or(0) as u64;
+    let all: Vec<Notice> = control.access.accesses.values().flat_map(|access| due(&control, access, now_ms)).collect();
+    for notice in all {
+        if now_ms < notice.at_ms + turn * TURN_MS
+            || node.json_record::<Notice>(platform::NOTICES, &notice.key)?.is_some()
+        {
+            continue;
+        }
+        let sent = addressed(node, notice.clone());
+        if node.sinks.iter().any(|sink| sink.wants(&sent)) {
+            let draft = draft(node, audit::Action::AccessNotice, notice.key.clone());
+            let draft = AuditDraft { tenant: Some(notice.tenant.clone()), user: None, ..draft };
+            node.keep_json(platform::NOTICES, notice.key.clone(), Condition::BeAbsent, &notice, draft).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns a notification for each person who can take the next step.
+fn due(control: &Control, access: &Access, now_ms: u64) -> Vec<Notice> {
+    let last_ms = access.steps.last().map(|step| step.at_ms);
+    let (act, command, since_ms) = match access.stage {
+        Stage::Submitted => ("sign", "approve", last_ms),
+        Stage::Signed => ("approve", "approve", last_ms),
+        Stage::Approved => ("grant", "grant", last_ms),
+        _ => ("review", "review --keep", access.review_due_ms(now_ms).filter(|due_ms| *due_ms <= now_ms)),
+    };
+    let (Some(at_ms), Some(asker)) = (since_ms, control.account(access.user)) else { return Vec::new() };
+    let (id, login, group) = (access.id, &asker.login, &access.wish.group);
+    let notice = |to: &str| Notice {
+        key: format!("access/{id}/{act}-{at_ms}/{to}"),
+        topic: Topic::Access,
+        tenant: control.tenants.get(&access.tenant).map(|tenant| tenant.name.clone()).unwrap_or_default(),
+        at_ms,
+        severity: if access.is_emergency { Severity::High } else { Severity::Informational },
+        subject: format!("Please {act} access {id}: {login} to {group}"),
+        to: vec![to.to_owned()],
+        body: serde_json::json!({"access": id, "login": login, "group": group, "act": act, "waits_for": to,
+            "commands": [format!("holdfast access show {id}"), format!("holdfast access {command} {id}")]})
+        .to_string(),
+    };
+    let people = deciders(control, access, now_ms).into_iter().filter_map(|user| control.account(user));
+    people.filter(|account| !account.disabled).map(|account| notice(account.login.as_str())).collect()
+}
+
+/// Returns the people whose turn it is, with their deputies.
+fn deciders(control: &Control, access: &Access, now_ms: u64) -> BTreeSet<UserId> {
+    let concept = control.access.concept(access.tenant);
+    let superior = control.profile(access.user).superior;
+    let owner = concept.groups.get(&access.wish.group).map(|group| group.owner);
+    // An owner's own access is reviewed by the superior.
+    let reviewer = owner.filter(|owner| *owner != access.user).or(superior);
+    let terms = concept.offices.values().flatten().chain(concept.deputies.iter().map(|deputy| &deputy.term));
+    let has_turn = |by: &UserId| match access.is_waiting() {
+        true => control.with_circle(access, (*by, false), now_ms, |circle| access.waits_for(&circle)) == Some(true),
+        false => *by != access.user && reviewer.is_some_and(|of| concept.acts_for(*by, of, now_ms)),
+    };
+    terms.map(|term| term.holder).chain(superior).chain(owner).filter(has_turn).collect()
+}
