@@ -11,6 +11,7 @@ use crate::role::{Action, Cover, Grant};
 use crate::{Decision, FieldMask};
 use model::{TableId, TenantId};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// The permissions of a subject, in its own tenant and in others.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -18,7 +19,9 @@ pub struct Capability {
     tenant: TenantId,
     grants: Vec<Grant>,
     /// One verdict for each grant, by action, kind of tenant and coverage.
-    verdicts: BTreeMap<(Action, Place, Cover), Vec<Verdict>>,
+    verdicts: Arc<BTreeMap<(Action, Place, Cover), Vec<Verdict>>>,
+    /// Whether the session began with a second factor, and whether the password must be changed.
+    facts: (bool, bool),
 }
 
 /// The kinds of tenant that policies can distinguish.
@@ -65,7 +68,23 @@ impl Capability {
                 }
             }
         }
-        Self { tenant: own, grants: subject.account.grants.clone(), verdicts }
+        let facts = (subject.second_factor, subject.account.must_change);
+        Self { tenant: own, grants: subject.account.grants.clone(), verdicts: Arc::new(verdicts), facts }
+    }
+
+    /// Returns the capability of another subject without asking Cedar, if no policy can tell the two apart.
+    pub fn for_alike(&self, subject: Subject<'_>) -> Option<Self> {
+        let account = subject.account;
+        let own = self.grants.iter().map(|grant| (grant.role, &grant.actions));
+        let is_alike = self.facts == (subject.second_factor, account.must_change)
+            && (self.tenant == TenantId::PLATFORM) == (account.tenant == TenantId::PLATFORM)
+            && own.eq(account.grants.iter().map(|grant| (grant.role, &grant.actions)));
+        is_alike.then(|| Self {
+            tenant: account.tenant,
+            grants: account.grants.clone(),
+            verdicts: Arc::clone(&self.verdicts),
+            facts: self.facts,
+        })
     }
 
     /// Returns whether this is the capability of an account with these grants.

@@ -192,10 +192,11 @@ impl Node {
         if let Some(capability) = known.get(&key).filter(|capability| capability.is_of(&account.grants)) {
             return Arc::clone(capability);
         }
+        let alike = known.values().find_map(|other| other.for_alike(session.subject()));
         if known.len() >= CAPABILITIES_MAX {
             known.clear();
         }
-        let capability = Arc::new(Capability::derive(&self.policy, session.subject()));
+        let capability = Arc::new(alike.unwrap_or_else(|| Capability::derive(&self.policy, session.subject())));
         known.insert(key, Arc::clone(&capability));
         capability
     }

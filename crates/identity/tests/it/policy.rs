@@ -254,3 +254,18 @@ fn a_policy_that_nests_too_deep_for_the_stack_is_refused() {
     }
     assert_eq!(check_policy_text(&policy(&format!("{}true{}", "(".repeat(20), ")".repeat(20)))), Ok(()));
 }
+
+#[test]
+fn subjects_share_verdicts_only_if_cedar_gives_them_the_same() {
+    let whole = |tenant, role| account(tenant, vec![Grant::whole(role)]);
+    let first = Capability::derive(&POLICY, Subject::new(&whole(5, Role::Agent), true));
+    let narrow = Grant { tables: Some([(TableId::new(1), None)].into()), ..Grant::whole(Role::Agent) };
+    let alike = account(6, vec![narrow]);
+    let subject = Subject::new(&alike, true);
+    assert_eq!(first.for_alike(subject), Some(Capability::derive(&POLICY, subject)));
+    assert_eq!(first.for_alike(Subject::new(&alike, false)), None);
+    let custom = account(5, vec![Grant { actions: Some([Action::RecordRead].into()), ..Grant::whole(Role::Agent) }]);
+    for other in [whole(0, Role::Agent), whole(5, Role::Reader), custom, Account { must_change: true, ..alike }] {
+        assert_eq!(first.for_alike(Subject::new(&other, true)), None, "{other:?}");
+    }
+}
