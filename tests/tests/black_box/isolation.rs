@@ -130,3 +130,42 @@ async fn page_tokens_and_idempotency_keys_do_not_cross_tenants() {
     let theirs = format!("/v1/tenants/bolt/tables/contacts/records?limit=1&page_token={token}");
     bolt.agent.get(&theirs).await.problem(422, "invalid");
 }
+
+#[tokio::test]
+async fn another_tenants_people_programs_and_accesses_are_not_there() {
+    let Some(bed) = Bed::start("eu", "1").await else { return };
+    let admin = people::first(&bed, &bed.client("eu-1")).await;
+    let (acme, bolt) = (Tenant::create(&admin, "acme").await, Tenant::create(&admin, "bolt").await);
+    let concept = json!({"groups": {"readers": {"owner": "acme-tina", "roles": [{"role": "reader"}]}}});
+    acme.admin.put("/v1/access/concept", concept).await.is(200);
+    let until_ms = acme.agent.get("/v1/me").await.json()["expires_ms"].take();
+    let wish = json!({"group": "readers", "purpose": "work", "why": SECRET, "until_ms": until_ms});
+    acme.agent.post("/v1/access/requests", wish.clone()).await.is(201);
+    let program = json!({"name": "acme-billing", "tenant": "acme", "grants": [{"role": "soc"}]});
+    acme.admin.post("/v1/programs", program).await.is(201);
+
+    let operations = [
+        (Method::GET, "/v1/access/requests/{}", "1", Value::Null),
+        (Method::PUT, "/v1/access/requests/{}", "1", wish),
+        (Method::POST, "/v1/access/requests/{}", "1", json!({"act": "refuse"})),
+        (Method::PATCH, "/v1/access/people/{}", "acme-ann", json!({"keep_direct_roles": false})),
+        (Method::PATCH, "/v1/users/{}", "acme-ann", json!({"left": true})),
+        (Method::PATCH, "/v1/programs/{}", "acme-billing", json!({"disabled": true})),
+        (Method::POST, "/v1/programs/{}/secret", "acme-billing", Value::Null),
+    ];
+    for who in [&bolt.admin, &bolt.agent] {
+        for (method, path, theirs, body) in &operations {
+            let answer = async |name: &str| {
+                let answer = who.ask(method.clone(), &path.replace("{}", name)).json(body).send().await;
+                (answer.status.as_u16(), answer.json()["detail"].take())
+            };
+            let nobodys = answer(&format!("{theirs}9")).await;
+            assert!([403, 404].contains(&nobodys.0), "{method} {path}: {nobodys:?}");
+            assert_eq!(answer(theirs).await, nobodys, "{method} {path}");
+        }
+    }
+    for list in ["/v1/access/requests?of=all", "/v1/access/people", "/v1/access/concept", "/v1/programs"] {
+        assert!(acme.admin.get(list).await.is(200).text.contains("acme"), "{list}");
+        assert!(!bolt.admin.get(list).await.is(200).text.contains("acme"), "{list}");
+    }
+}

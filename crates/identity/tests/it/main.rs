@@ -3,8 +3,11 @@
 
 mod access;
 mod golden;
+mod oidc;
+mod passkey;
 mod policy;
 mod program;
+mod scim;
 mod session;
 
 use identity::password::{Cost, PasswordHash};

@@ -1,5 +1,6 @@
 //! Tests of drivers on whole nodes in memory, with virtual time and sinks whose answers the tests set.
 
+mod access;
 mod bed;
 mod calls;
 mod comeback;
@@ -7,5 +8,6 @@ mod cut_off;
 mod incidents;
 mod logins;
 mod machines;
+mod passkeys;
 mod status;
 mod tickets;

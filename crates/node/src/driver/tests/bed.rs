@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-const PASSWORD: &str = "Unlikely-horse-7-battery";
+pub(super) const PASSWORD: &str = "Unlikely-horse-7-battery";
 /// The longest virtual time that a test waits.
 const PATIENCE: Duration = Duration::from_secs(3_600);
 

@@ -25,13 +25,13 @@ const WRONG: &str = "Unlikely-horse-8-batterie";
 const QUIET: Duration = Duration::from_secs(16 * 60);
 
 /// Returns the kind of an answer, without variable details.
-fn kind<T>(answer: &Answer<T>) -> &'static str {
+pub(super) fn kind<T>(answer: &Answer<T>) -> &'static str {
     answer.as_ref().err().map_or("in", Problem::kind)
 }
 
 impl Bed {
     /// Creates a user with a second factor.
-    async fn person(&self, login: &str) -> TotpSecret {
+    pub(super) async fn person(&self, login: &str) -> TotpSecret {
         let entropy = Counted::default();
         let totp = TotpSecret::generate(&entropy);
         let account = Account {
@@ -52,7 +52,13 @@ impl Bed {
         totp
     }
 
-    async fn log_in(&self, from: IpAddr, login: &str, password: &str, totp: Option<String>) -> Answer<LoggedIn> {
+    pub(super) async fn log_in(
+        &self,
+        from: IpAddr,
+        login: &str,
+        password: &str,
+        totp: Option<String>,
+    ) -> Answer<LoggedIn> {
         let caller = Caller { address: from, request: 7, trace: None, bearer: None, traffic: Traffic::default() };
         self.node.login(&caller, Login { login: login.into(), password: password.into(), totp }).await
     }
@@ -67,7 +73,7 @@ impl Bed {
     }
 
     /// Returns the user and the reason of each audit log entry for an action.
-    fn entries(&self, action: &str) -> Vec<(Option<String>, Option<String>)> {
+    pub(super) fn entries(&self, action: &str) -> Vec<(Option<String>, Option<String>)> {
         let space = self.node.home().machine.read_space();
         let rows = space.scan(keys::AUDIT_LEAF, Bound::Unbounded, Bound::Unbounded, false, usize::MAX).unwrap();
         let events = rows.iter().map(|(_, leaf)| AuditEvent::decode(leaf).unwrap());

@@ -1,0 +1,104 @@
+//! Tests of logins with passkeys, by an authenticator in software.
+
+use super::bed::{Bed, PASSWORD};
+use super::logins::kind;
+use crate::config::Sessions;
+use crate::driver::bed::Counted;
+use crate::logins::Logins;
+use api::core::{Answer, Passkeys as _, Sessions as _};
+use api::types::{Caller, EnrolledPasskey, PasskeyLogin};
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
+use identity::Session;
+use keyring::SigningKey;
+use keyring::mac::sha256;
+use serde_json::{Value, from_value, json};
+use std::time::Duration;
+
+const ID: [u8; 16] = [9; 16];
+
+fn key() -> SigningKey {
+    SigningKey::generate(&Counted::default())
+}
+
+fn client_data(ceremony: &str, options: &Value) -> String {
+    json!({"type": ceremony, "challenge": options["challenge"], "origin": "https://localhost"}).to_string()
+}
+
+impl Bed {
+    pub(super) async fn enrol(&self, session: &Session) -> Answer<EnrolledPasskey> {
+        let _ = self.node.logins.set(Logins::open(&Sessions::default(), 1).unwrap());
+        let options = self.node.passkey_options(&self.caller, session).await?.public_key;
+        let data = [&sha256(b"localhost")[..], &[0x45], &[0; 20], &[0, 16], &ID].concat();
+        let response = json!({"clientDataJSON": BASE64.encode(client_data("webauthn.create", &options)),
+            "authenticatorData": BASE64.encode(data), "publicKeyAlgorithm": -8,
+            "publicKey": BASE64.encode(key().verifying_key().as_bytes())});
+        let new = json!({"name": "laptop", "credential": {"id": BASE64.encode(ID), "response": response}});
+        self.node.add_passkey(&self.caller, session, from_value(new).unwrap()).await
+    }
+
+    /// Signs a new challenge, a moment after the last one.
+    pub(super) async fn signed(&self, counter: u32) -> PasskeyLogin {
+        tokio::time::advance(Duration::from_millis(1)).await;
+        let options = self.node.passkey_login_options(&self.caller).await.unwrap().public_key;
+        let client = client_data("webauthn.get", &options);
+        let data = [&sha256(b"localhost")[..], &[0x05], &counter.to_be_bytes()].concat();
+        let signature = key().sign(&[&data[..], &sha256(client.as_bytes())].concat());
+        let response = json!({"clientDataJSON": BASE64.encode(client), "authenticatorData": BASE64.encode(data),
+            "signature": BASE64.encode(signature.as_bytes()),
+            "userHandle": BASE64.encode(self.session.user().get().to_be_bytes())});
+        from_value(json!({"credential": {"id": BASE64.encode(ID), "response": response}})).unwrap()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_signed_challenge_works_once_from_its_address_for_five_minutes() {
+    let bed = Bed::start(Vec::new()).await;
+    bed.enrol(&bed.session).await.unwrap();
+    let answer = async |signed| kind(&bed.node.passkey_login(&bed.caller, signed).await);
+    let signed = bed.signed(0).await;
+    let elsewhere = Caller { address: [192, 0, 2, 9].into(), ..bed.caller.clone() };
+    assert_eq!(kind(&bed.node.passkey_login(&elsewhere, signed.clone()).await), "credentials-refused");
+    let mut both: [_; 2] = tokio::join!(answer(signed.clone()), answer(signed.clone())).into();
+    both.sort_unstable();
+    assert_eq!((both, answer(signed).await), (["credentials-refused", "in"], "credentials-refused"));
+    assert_eq!(answer(bed.signed(5).await).await, "in");
+    assert_eq!(answer(bed.signed(5).await).await, "credentials-refused");
+    let late = bed.signed(6).await;
+    tokio::time::sleep(Duration::from_secs(5 * 60)).await;
+    assert_eq!(answer(late).await, "credentials-refused");
+    let recorded = format!("{:?}", bed.entries("login.failed"));
+    assert!(
+        ["another address", "was used", "copied", "expired"].iter().all(|why| recorded.contains(why)),
+        "{recorded}"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_passkey_is_a_second_factor_that_no_lockout_stops() {
+    let bed = Bed::start(Vec::new()).await;
+    let enrolled = bed.enrol(&bed.session).await.unwrap();
+    assert_eq!(kind(&bed.enrol(&bed.session).await), "forbidden", "the session has one factor");
+    let by_password = async |password: &str, code| kind(&bed.log_in(bed.caller.address, "carol", password, code).await);
+    assert_eq!(by_password(PASSWORD, None).await, "mfa-required");
+    assert_eq!(by_password(PASSWORD, enrolled.recovery_codes.first().cloned()).await, "in");
+    for _ in 0..10 {
+        by_password("wrong", None).await;
+    }
+    assert_eq!(by_password(PASSWORD, None).await, "too-many-requests");
+    let by_passkey = async || {
+        let begun = bed.node.passkey_login(&bed.caller, bed.signed(0).await).await?;
+        let caller = Caller { bearer: Some(begun.token), ..bed.caller.clone() };
+        bed.node.authenticate(&caller).await
+    };
+    let session = by_passkey().await.unwrap();
+    assert!(session.second_factor());
+    assert_eq!(kind(&bed.enrol(&session).await), "conflict");
+
+    tokio::time::sleep(Duration::from_secs(10 * 60)).await;
+    let id = &enrolled.passkey.id;
+    assert_eq!(kind(&bed.node.remove_passkey(&bed.caller, &session, id).await), "forbidden", "the login is old");
+    bed.node.remove_passkey(&bed.caller, &by_passkey().await.unwrap(), id).await.unwrap();
+    assert_eq!(kind(&bed.node.authenticate(&bed.caller).await), "session-revoked");
+    assert_eq!(kind(&by_passkey().await), "credentials-refused");
+}
