@@ -2,6 +2,7 @@
 //! names.
 
 use super::remote::{Client, Remote};
+use super::show::{self, text, time};
 use anyhow::{Context, bail};
 use audit::checkpoint::NoteKey;
 use audit::verify::{Source, verify_log};
@@ -42,6 +43,9 @@ struct Remotely<'a> {
     name: &'a str,
     size: u64,
     progress: &'a mut Progress,
+    /// The resource whose entries are listed, and those that were found.
+    resource: Option<&'a str>,
+    listed: &'a mut Vec<Value>,
 }
 
 impl Source for Remotely<'_> {
@@ -57,7 +61,10 @@ impl Source for Remotely<'_> {
         Ok(None)
     }
 
-    fn entry(&mut self, index: u64, _event: &AuditEvent) {
+    fn entry(&mut self, index: u64, event: &AuditEvent) {
+        if self.resource.is_some() && event.resource.as_deref() == self.resource {
+            self.listed.push(serde_json::json!({"log": self.name, "index": index, "event": event}));
+        }
         self.progress.tell(self.name, "recomputed", index + 1, self.size);
     }
 }
@@ -79,12 +86,12 @@ async fn details(client: &Client, progress: &mut Progress) -> anyhow::Result<Val
     }
 }
 
-/// Verifies every audit log of the region that answers.
-pub async fn verify(remote: &Remote) -> anyhow::Result<()> {
+/// Verifies every audit log of the region that answers, and lists the entries about a resource.
+pub async fn verify(remote: &Remote, resource: Option<&str>) -> anyhow::Result<()> {
     let client = remote.connect().await?.patient();
     let logs = client.get("/v1/audit/logs").await?;
     let mut progress = Progress::begin();
-    let mut results = Vec::new();
+    let (mut results, mut listed) = (Vec::new(), Vec::new());
     for log in logs["logs"].as_array().into_iter().flatten() {
         let text = |field: &str| log[field].as_str().with_context(|| format!("the list of logs has no {field}"));
         let (name, verifier) = (text("name")?, text("verifier")?);
@@ -92,20 +99,25 @@ pub async fn verify(remote: &Remote) -> anyhow::Result<()> {
         let note = client.bytes(&format!("/v1/audit/logs/{name}/checkpoint")).await?;
         let note = String::from_utf8(note).with_context(|| format!("{name}: the checkpoint"))?;
         let size = log["size"].as_u64().unwrap_or_default();
-        let mut source = Remotely { client: &client, name, size, progress: &mut progress };
+        let mut source =
+            Remotely { client: &client, name, size, progress: &mut progress, resource, listed: &mut listed };
         let verified = verify_log(&note, &key, None, &mut source);
         let report = verified.map_err(|error| anyhow::anyhow!("{name}: the log could not be verified: {error:?}"))?;
         results.push((name.to_owned(), report));
     }
     let details = details(&client, &mut progress).await?;
     let sound = results.iter().all(|(_, report)| report.is_proven()) && details["verified"] == Value::Bool(true);
+    listed.sort_by_key(|entry| entry["event"]["time_ms"].as_u64());
     if remote.json {
         let logs: Vec<Value> = results
             .iter()
             .map(|(name, report)| serde_json::json!({"log": name, "first": report.checkpoint.first(), "entries": report.checkpoint.size, "root": report.checkpoint.root, "sound": report.is_proven(), "findings": report.findings.iter().map(ToString::to_string).collect::<Vec<_>>()}))
             .collect();
-        println!("{:#}", serde_json::json!({"verified": sound, "logs": logs, "details": details}));
+        println!("{:#}", serde_json::json!({"verified": sound, "logs": logs, "details": details, "listed": listed}));
     } else {
+        if resource.is_some() {
+            println!("{}", show::table(["when", "action", "by", "outcome", "fields", "entry"], listed.iter().map(row)));
+        }
         for (name, report) in &results {
             let word = if report.is_proven() { "sound" } else { "NOT SOUND" };
             let left = match report.checkpoint.first() {
@@ -122,4 +134,18 @@ pub async fn verify(remote: &Remote) -> anyhow::Result<()> {
         }
     }
     if sound { Ok(()) } else { bail!("the audit log does not hold") }
+}
+
+fn row(entry: &Value) -> [String; 6] {
+    let event = &entry["event"];
+    let fields: Vec<String> = event["fields"].as_array().into_iter().flatten().map(text).collect();
+    let [action, user, outcome] = ["action", "user", "outcome"].map(|name| text(&event[name]));
+    [
+        time(&event["time_ms"]),
+        action,
+        user,
+        outcome,
+        fields.join(" "),
+        format!("{}/{}", text(&entry["log"]), entry["index"]),
+    ]
 }

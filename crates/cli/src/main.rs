@@ -164,6 +164,9 @@ enum AuditCommand {
     Verify {
         #[command(flatten)]
         remote: remote::Remote,
+        /// Also list the entries about this resource, such as access/12, as they were recomputed.
+        #[arg(long)]
+        resource: Option<String>,
     },
 }
 
@@ -237,7 +240,7 @@ fn run(command: Command) -> anyhow::Result<()> {
         Command::Backup(command) => wait(backup::run(&command)),
         Command::Restore(command) => wait(restore::run(&command)),
         Command::Cluster(command) => wait(cluster::run(&command)),
-        Command::Audit(AuditCommand::Verify { remote }) => wait(audit::verify(&remote)),
+        Command::Audit(AuditCommand::Verify { remote, resource }) => wait(audit::verify(&remote, resource.as_deref())),
         Command::Access(command) => wait(access::run(&command)),
         Command::Account(command) => wait(account::run(&command)),
         Command::Users(command) => wait(users::run(&command)),

@@ -75,11 +75,12 @@ async fn a_leaver_is_out_in_every_region_and_the_log_proves_each_step() {
     refused(&tina, "users enable acme-carol", "for good");
     refused(&tina, "users create acme-carol --person Another", "exists");
 
-    assert_eq!(done(&admin, "audit verify")["verified"], true);
-    for act in ["draft", "request", "approve", "grant", "suspend", "resume", "revoke"] {
-        let list = admin.get(&format!("/v1/audit/entries?action=access.{act}")).await.is(200).json();
-        assert_eq!(list["entries"][0]["event"]["fields"][0], hash, "{act}");
-    }
+    let proven = done(&admin, "audit verify --resource access/1");
+    let events = proven["listed"].as_array().unwrap().iter().map(|entry| &entry["event"]);
+    let signed: Vec<_> =
+        events.filter(|event| event["fields"][0] == hash).filter_map(|event| event["action"].as_str()).collect();
+    let acts = ["draft", "request", "approve", "approve", "grant", "suspend", "resume", "revoke"];
+    assert_eq!(signed, acts.map(|act| format!("access.{act}")));
 }
 
 #[test]
