@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any, Literal, NotRequired, TypeAlias, TypedDict
 
-AccessDecision: TypeAlias = Literal["approve", "grant", "refuse", "revoke", "keep"]
+AccessDecision: TypeAlias = Literal["approve", "grant", "refuse", "revoke", "keep", "submit", "suspend", "resume"]
 ClockKind: TypeAlias = Literal["gdpr_authority", "nis2_early_warning", "nis2_notification", "processor_notice"]
 Durable: TypeAlias = Literal["as_asked", "locally"]
 Etag: TypeAlias = str
@@ -37,7 +37,7 @@ class AccessAct(TypedDict):
     act: AccessDecision
     """The act."""
     hash: NotRequired[str | None]
-    """The `hash` of the access as it was looked at, which `approve`, `grant` and `keep` sign."""
+    """The `hash` of the access as it was looked at, which `approve`, `grant`, `keep` and `resume` sign."""
     why: NotRequired[str | None]
     """The reason."""
 
@@ -153,11 +153,17 @@ class AccessView(TypedDict):
     roles: list[AccessRole]
     """The roles that the group has now."""
     stage: str
-    """How far it has come: `submitted`, `signed`, `approved`, `active`, `over`, `refused`, `withdrawn` or `revoked`."""
+    """How far it has come: `draft`, `submitted`, `signed`, `approved`, `active`, `suspended`, `over`, `refused`,
+    `withdrawn` or `revoked`.
+    """
     steps: list[AccessStep]
     """Everything that was done with it, oldest first."""
     until_ms: int
     """The time at which the access ends, in Unix milliseconds."""
+    unused: bool
+    """Whether its end is proposed, because nobody has used or reviewed it for 30 days."""
+    used_ms: NotRequired[int | None]
+    """The time of the last use in any region, to the day."""
     waits_for_you: bool
     """Whether the next step is up to the session's user."""
     why: str
@@ -167,6 +173,8 @@ class AccessView(TypedDict):
 class AccessWish(TypedDict):
     """A request for access, always for oneself."""
 
+    draft: NotRequired[bool]
+    """Whether a new request stays a draft, which nobody else sees until it is submitted."""
     emergency: NotRequired[bool]
     """Whether access is taken at once, without approval, because of an emergency. It is short, raises an alert, and
     is reviewed afterwards.
@@ -705,18 +713,24 @@ class UserView(TypedDict):
 
     disabled: bool
     """Whether the user is disabled, and can not log in."""
+    email: NotRequired[str | None]
+    """The address for notifications about access."""
     grants: list[Grant]
     """The roles of the user."""
+    left: bool
+    """Whether the person has left, so that the account has ended for good."""
     login: str
     """The login, unique in the cluster."""
     mfa: bool
-    """Whether logins need a one-time code."""
+    """Whether logins need a one-time code or a passkey."""
     password_expires_ms: NotRequired[int | None]
     """The time at which the password expires, in Unix milliseconds. After it, the password opens only its own
     change.
     """
     person: str
     """The person's name."""
+    sso_name: NotRequired[str | None]
+    """The person's name at the tenant's identity provider."""
     tenant: NotRequired[str | None]
     """The name of the user's tenant; `null` for the platform."""
 
@@ -733,7 +747,7 @@ class CustomRole(TypedDict):
 
     actions: NotRequired[list[str] | None]
     """The actions, such as `record.read`; all of the role if absent."""
-    like: Literal["platform-admin", "tenant-admin", "agent", "reader", "soc", "auditor"]
+    like: Literal["platform-admin", "tenant-admin", "agent", "reader", "soc", "auditor", "provisioner"]
     """What the user may do."""
 
 
@@ -872,6 +886,15 @@ class Endpoints(TypedDict):
     """The region that answered this request."""
     regions: list[RegionEndpoints]
     """The regions, by id."""
+
+
+class EnrolledPasskey(TypedDict):
+    """A newly enrolled passkey."""
+
+    passkey: PasskeyView
+    """The passkey."""
+    recovery_codes: list[str]
+    """Recovery codes, if the account had none. They are shown only here."""
 
 
 class EntityEdge(TypedDict):
@@ -1079,7 +1102,7 @@ class FieldSpec(TypedDict):
 class Grant(TypedDict):
     """A role held by a user, optionally restricted to tables and, in each, to fields."""
 
-    role: Literal["platform-admin", "tenant-admin", "agent", "reader", "soc", "auditor"]
+    role: Literal["platform-admin", "tenant-admin", "agent", "reader", "soc", "auditor", "provisioner"]
     """What the user may do."""
     tables: NotRequired[dict[str, list[str] | None] | None]
     """The permitted tables by name, each with the names of its permitted fields or `null` for all of them. If
@@ -1616,6 +1639,15 @@ class NewMute(TypedDict):
     """The reason."""
 
 
+class NewPasskey(TypedDict):
+    """A passkey to enrol."""
+
+    credential: dict[str, Any]
+    """The result of `navigator.credentials.create`, from its `toJSON`."""
+    name: str
+    """A name that tells it from the user's other passkeys."""
+
+
 class NewProgram(TypedDict):
     """A program to create."""
 
@@ -1754,6 +1786,39 @@ class Offices(TypedDict):
     """The chief technology officers, one after the other."""
 
 
+class OidcLogin(TypedDict):
+    """The end of a login at a provider."""
+
+    code: str
+    """The `code` with which the browser came back."""
+    iss: NotRequired[str | None]
+    """The `iss` with which it came back, if any (RFC 9207)."""
+    ticket: str
+    """The ticket from the beginning."""
+    totp: NotRequired[str | None]
+    """A one-time code, if the account has a second factor and the provider checks none."""
+
+
+class OidcOptions(TypedDict):
+    """The way to a provider."""
+
+    state: str
+    """The `state` with which the browser comes back. A client ignores answers with another one."""
+    ticket: str
+    """The secret that finishes the login: within five minutes, in this region and from this address."""
+    url: str
+    """The provider's login page."""
+
+
+class OidcStart(TypedDict):
+    """The beginning of a login at a provider."""
+
+    provider: str
+    """The provider's name in the configuration."""
+    redirect_uri: str
+    """The page to which the browser comes back: a configured one, or `http://127.0.0.1:PORT/callback`."""
+
+
 class OnCallList(TypedDict):
     """The people on call."""
 
@@ -1793,6 +1858,38 @@ class PartitionHash(TypedDict):
     """The last applied change from each origin. Regions with equal vectors must have equal hashes."""
     whole: bool
     """Whether this region may store all data of the partition. If not, the hash covers only a part."""
+
+
+class PasskeyList(TypedDict):
+    """A list of passkeys."""
+
+    passkeys: list[PasskeyView]
+    """The passkeys, oldest first."""
+
+
+class PasskeyLogin(TypedDict):
+    """A login with a passkey."""
+
+    credential: dict[str, Any]
+    """The result of `navigator.credentials.get`, from its `toJSON`."""
+
+
+class PasskeyOptions(TypedDict):
+    """The options for a browser, with a challenge that works for five minutes, in this region and from this address."""
+
+    publicKey: dict[str, Any]
+    """The argument of `PublicKeyCredential.parseCreationOptionsFromJSON` or `parseRequestOptionsFromJSON`."""
+
+
+class PasskeyView(TypedDict):
+    """A passkey."""
+
+    created_ms: int
+    """The time of the enrolment, in Unix milliseconds."""
+    id: str
+    """The id."""
+    name: str
+    """The name."""
 
 
 class Patch(TypedDict):
@@ -2639,14 +2736,22 @@ class UserChanges(TypedDict):
     """
     disabled: NotRequired[bool | None]
     """Whether the user is disabled, and can not log in."""
+    email: NotRequired[str | None]
+    """The address for notifications about access; empty for none."""
     grants: NotRequired[list[Grant] | None]
     """The roles, instead of those before."""
+    left: NotRequired[bool]
+    """Whether the person has left: the account ends for good, with all its access and credentials."""
     new_second_factor: NotRequired[bool]
-    """Whether the user gets a new second factor, because the old one was lost."""
+    """Whether the user gets a new second factor, because the old one was lost. All passkeys are removed."""
     password: NotRequired[str | None]
     """A new password, which must be changed at the next login."""
     person: NotRequired[str | None]
     """The person's name."""
+    sso_name: NotRequired[str | None]
+    """The person's name at the tenant's identity provider; empty for none. A first one takes the password away."""
+    unlock: NotRequired[bool]
+    """Whether the lockout after wrong passwords ends."""
 
 
 class UserList(TypedDict):
