@@ -138,8 +138,8 @@ impl Control {
         let account = self.account(user)?;
         // Programs that log in with a password of the first release go on until somebody changes it.
         let is_bound = self.profiles.contains_key(&user);
-        let is_expired = is_bound && self.password_expires_ms(account).is_some_and(|expires_ms| expires_ms <= now_ms);
         let standing = self.with_groups(account, now_ms);
+        let is_expired = is_bound && self.password_expires_ms(&standing).is_some_and(|expires_ms| expires_ms <= now_ms);
         if is_expired && !standing.must_change {
             return Some(Arc::new(Account { must_change: true, ..Account::clone(&standing) }));
         }

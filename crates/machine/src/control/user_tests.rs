@@ -199,3 +199,22 @@ fn a_person_has_the_roles_of_a_group_while_access_lasts_and_sessions_end_with_it
     let elsewhere = AccessOrder { tenant: TenantId::new(9), ..revoke };
     assert_eq!(run(&mut plane, 20, &elsewhere), ControlOutcome::Missing);
 }
+
+#[test]
+fn a_critical_role_of_a_group_shortens_the_life_of_a_password() {
+    const LIFE_MS: u64 = identity::profile::CRITICAL_PASSWORD_MS_MAX;
+    let mut plane = Plane::new();
+    plane.run(Edition::Second, 0, &create("ann", &[]));
+    let mut control = super::Control::clone(&plane.machine.control());
+    let ann = Account::clone(control.user("ann").unwrap());
+    assert!(!control.standing(ann.id, LIFE_MS).unwrap().must_change);
+    let mut concept = concept(ann.id);
+    concept.needs.clear();
+    concept.groups.get_mut("clerks").unwrap().roles[0].grant = Grant::whole(Role::TenantAdmin);
+    control.access.concepts.insert(ann.tenant, concept.into());
+    let wish = Wish { group: "clerks".into(), purpose: "help".into(), why: "I join".into(), until_ms: u64::MAX };
+    let mut access = identity::access::Access::new(1, ann.tenant, ann.id, wish);
+    access.stage = Stage::Granted(0);
+    control.access.take(access);
+    assert!(control.standing(ann.id, LIFE_MS).unwrap().must_change);
+}
