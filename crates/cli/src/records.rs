@@ -50,10 +50,10 @@ pub enum RecordsCommand {
         /// The zone of times that name none, such as UTC or Europe/Zurich.
         #[arg(long, value_parser = zone)]
         zone: Option<TimeZone>,
-        /// What comes first in dates such as 12/18/2026.
+        /// The part that comes first in dates such as 12/18/2026.
         #[arg(long, value_name = "ORDER")]
         dates: Option<dates::Order>,
-        /// What stands before fractions, for numbers such as 1,234.
+        /// The mark before fractions, for numbers such as 1,234.
         #[arg(long, value_name = "MARK")]
         decimal: Option<numbers::Mark>,
         /// Also write the refused rows to this file: line, column and reason.

@@ -18,9 +18,9 @@ const NO: [&str; 5] = ["false", "no", "n", "0", "off"];
 pub(super) struct Cells {
     /// The zone of times that name none.
     pub(super) zone: Option<TimeZone>,
-    /// What comes first in dates that could mean two days.
+    /// The part that comes first in dates that could mean two days.
     pub(super) dates: Option<Order>,
-    /// What stands before the fractions of numbers that could mean two.
+    /// The mark before the fractions of numbers that could mean two.
     pub(super) decimal: Option<Mark>,
 }
 

@@ -6,7 +6,7 @@ use std::borrow::Cow;
 /// The ways to write a time of day beside such a date.
 const TIMES: [&str; 4] = ["%H:%M:%S%.f", "%H:%M", "%I:%M:%S %p", "%I:%M %p"];
 
-/// What comes first in dates with slashes or hyphens.
+/// The part that comes first in dates with slashes or hyphens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Order {
     /// 18/12/2026

@@ -1,6 +1,6 @@
 //! Numbers as people and spreadsheets write them, such as 1.234,50 or 1,234.50 or 1'234.50.
 
-/// What stands before the fraction of a number.
+/// The mark before the fraction of a number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Mark {
     /// 1.234,50
