@@ -23,6 +23,7 @@ mod pipeline;
 mod program;
 mod read;
 mod retention;
+mod saved_search;
 mod scim;
 mod search;
 mod session;
@@ -49,6 +50,7 @@ pub use pipeline::Pipeline;
 pub use program::Programs;
 pub use read::Reads;
 pub use retention::Retention;
+pub use saved_search::SavedSearches;
 pub use scim::Scim;
 pub use search::Search;
 pub use session::Sessions;
@@ -83,6 +85,7 @@ pub trait Core:
     + Audit
     + Ingest
     + Search
+    + SavedSearches
     + Pipeline
     + Detection
     + Alerts

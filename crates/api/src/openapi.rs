@@ -91,6 +91,7 @@ fn described() -> OpenApiRouter<Api> {
         .merge(routes::detection::router())
         .merge(routes::alerts::router())
         .merge(routes::search::router())
+        .merge(routes::saved_searches::router())
         .merge(routes::incidents::router())
         .merge(routes::incident_acts::router())
         .merge(routes::escalation::router())

@@ -22,6 +22,7 @@ pub(crate) mod pipeline;
 pub(crate) mod programs;
 pub(crate) mod records;
 pub(crate) mod retention;
+pub(crate) mod saved_searches;
 pub(crate) mod scim;
 pub(crate) mod search;
 pub(crate) mod session;

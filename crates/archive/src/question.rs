@@ -30,6 +30,8 @@ pub enum Ask {
     Text(String),
     /// One SELECT over the table `events`.
     Sql(String),
+    /// Terms, and a length in milliseconds. The answer has the number of matching events in each such interval.
+    Histogram(String, u64),
 }
 
 /// A search.

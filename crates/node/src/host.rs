@@ -136,6 +136,7 @@ async fn serve(mut prepared: Prepared) -> anyhow::Result<()> {
     tasks.spawn(host_reminders::run(Arc::clone(&node)));
     tasks.spawn(restore::region::record(Arc::clone(&node), config.data.clone()));
     tasks.spawn(host_watch::run(Arc::clone(&node), config.data.clone()));
+    tasks.spawn(crate::telemetry::history::run(Arc::clone(&node), config.data.clone()));
     if let Some(source) = prepared.source {
         let foretelling = host_rules::foretell(tell_rules.clone(), tell_rules.subscribe(), Arc::clone(&node));
         tasks.spawn_on(foretelling, &node.world.background);

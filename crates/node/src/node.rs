@@ -78,6 +78,8 @@ pub struct Node {
     pub data: BTreeMap<GroupId, DataGroup>,
     /// The metrics of this node.
     pub metrics: Arc<Metrics>,
+    /// The main metrics of all nodes over the last hours. Nodes of the simulator take no samples.
+    pub(crate) history: Mutex<crate::telemetry::history::History>,
     /// The key that signs this region's audit checkpoints.
     pub audit_key: Arc<SigningKey>,
     /// The lifetime of sessions in milliseconds.

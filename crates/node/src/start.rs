@@ -344,6 +344,7 @@ impl Running {
             uses: Default::default(),
             turns: Default::default(),
             patterns: Default::default(),
+            history: Mutex::default(),
             policy: Policy::builtin(),
             capabilities: Mutex::default(),
             session_keys: Mutex::default(),

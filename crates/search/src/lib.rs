@@ -15,9 +15,11 @@ use archive::layout::HOUR_MS;
 use archive::question::{ANSWER_BYTES_MAX, Answer, Ask, Limits, Progress, QUESTION_BYTES_MAX, Question, ROWS_MAX};
 use archive::{ArchiveError, Snapshot, Span, Tenants, row};
 use datafusion::arrow::array::RecordBatch;
+use datafusion::arrow::datatypes::DataType;
 use datafusion::arrow::json::LineDelimitedWriter;
 use datafusion::error::DataFusionError;
-use datafusion::logical_expr::Expr;
+use datafusion::functions_aggregate::count::count;
+use datafusion::logical_expr::{Expr, cast, lit};
 use datafusion::prelude::{DataFrame, SessionContext, col};
 use futures::TryStreamExt as _;
 use scan::EventsTable;
@@ -42,7 +44,7 @@ pub fn run(
     progress: &Arc<Progress>,
 ) -> Result<Answer, ArchiveError> {
     let text = match &question.ask {
-        Ask::Text(text) | Ask::Sql(text) => text,
+        Ask::Text(text) | Ask::Sql(text) | Ask::Histogram(text, _) => text,
     };
     if text.len() > QUESTION_BYTES_MAX {
         return Err(ArchiveError::Question(format!("longer than {QUESTION_BYTES_MAX} bytes")));
@@ -63,6 +65,14 @@ pub fn run(
                 Ok(answer)
             }
             Ask::Sql(text) => selected(snapshot, question, text, limits, progress).await,
+            Ask::Histogram(text, interval_ms) => {
+                let table = EventsTable::new(snapshot, question.span, &question.audit, Arc::clone(progress));
+                let frame = histogram(&session::context(limits)?, table, ask::parse(text)?, *interval_ms);
+                let frame = frame.map_err(|error| refused(error, limits))?;
+                let mut answer = Answer::default();
+                collect(frame, question.rows_max.min(ROWS_MAX), limits, &mut answer, progress).await?;
+                Ok(answer)
+            }
         }
     })
 }
@@ -80,6 +90,20 @@ async fn selected(
     let mut answer = Answer::default();
     collect(frame, question.rows_max.min(ROWS_MAX), limits, &mut answer, progress).await?;
     Ok(answer)
+}
+
+/// Plans the count of matching events in each interval, oldest first.
+fn histogram(
+    context: &SessionContext,
+    table: EventsTable,
+    filter: Option<Expr>,
+    interval_ms: u64,
+) -> Result<DataFrame, DataFusionError> {
+    let interval = lit(i64::try_from(interval_ms).unwrap_or(i64::MAX));
+    let start = cast(col("time"), DataType::Int64) / interval.clone() * interval;
+    let events = context.read_table(Arc::new(table))?.filter(filter.unwrap_or_else(|| lit(true)))?;
+    let counts = events.aggregate(vec![start.alias("start_ms")], vec![count(lit(1)).alias("count")])?;
+    counts.sort(vec![col("start_ms").sort(true, false)])
 }
 
 /// Finds the newest matching events: reads backwards from the newest hours until there are enough.
@@ -207,7 +231,7 @@ fn refused(error: DataFusionError, limits: Limits) -> ArchiveError {
 pub async fn check(ask: &Ask) -> Result<(), ArchiveError> {
     let limits = Limits::default();
     match ask {
-        Ask::Text(text) => ask::parse(text).map(|_| ()),
+        Ask::Text(text) | Ask::Histogram(text, _) => ask::parse(text).map(|_| ()),
         Ask::Sql(text) => {
             let table = EventsTable::new(Snapshot::default(), Span::ALL, &Tenants::All.into(), Arc::default());
             let context: SessionContext = session::context(limits)?;

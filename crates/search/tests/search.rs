@@ -51,6 +51,23 @@ fn terms_find_the_newest_events_in_files_and_open_ones() {
 }
 
 #[test]
+fn a_histogram_counts_the_events_that_its_terms_find() {
+    const INTERVAL_MS: u64 = 60_000;
+    let folder = tempfile::tempdir().unwrap();
+    let archive = filled(folder.path(), 300);
+    for query in ["", "user:u7 severity_id>=2", "user:nobody"] {
+        let mut counts = std::collections::BTreeMap::<u64, u64>::new();
+        for sequence in text(&archive, query) {
+            *counts.entry(event("acme", sequence).time_ms() / INTERVAL_MS * INTERVAL_MS).or_default() += 1;
+        }
+        assert_eq!(counts.len() > 1, query != "user:nobody");
+        let row = |(start_ms, count)| serde_json::json!({"start_ms": start_ms, "count": count});
+        let answer = ask(&archive, Tenants::one("acme"), Ask::Histogram(query.into(), INTERVAL_MS)).unwrap();
+        assert_eq!(answer.rows, counts.into_iter().map(row).collect::<Vec<_>>(), "{query}");
+    }
+}
+
+#[test]
 fn sql_counts_groups_and_compares() {
     let folder = tempfile::tempdir().unwrap();
     let archive = filled(folder.path(), 300);

@@ -1,7 +1,7 @@
 //! Operations on the audit log.
 
 use super::Answer;
-use crate::types::{AuditFilter, AuditList, AuditLogs, AuditVerification, Caller, LogFile};
+use crate::types::{AuditFilter, AuditList, AuditLogs, AuditProof, AuditVerification, Caller, LogFile};
 use bytes::Bytes;
 use identity::Session;
 use std::time::Duration;
@@ -23,4 +23,6 @@ pub trait Audit {
         session: &Session,
         wait: Option<Duration>,
     ) -> Answer<AuditVerification>;
+    /// Proves that an entry which the session may see is in its log.
+    async fn audit_proof(&self, caller: &Caller, session: &Session, log: &str, index: u64) -> Answer<AuditProof>;
 }

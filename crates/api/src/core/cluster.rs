@@ -1,7 +1,7 @@
 //! Operations on the cluster as a whole.
 
 use super::Answer;
-use crate::types::{Backups, Caller, ClusterStatus, Convergence};
+use crate::types::{Backups, Caller, ClusterMetrics, ClusterStatus, Convergence};
 use identity::Session;
 
 /// The state of the cluster, and the comparison of its regions.
@@ -16,4 +16,6 @@ pub trait Cluster {
     async fn backups(&self, caller: &Caller, session: &Session) -> Answer<Backups>;
     /// Has the region backed up at once. Does not wait for that.
     async fn back_up(&self, caller: &Caller, session: &Session) -> Answer<Backups>;
+    /// Returns the main metrics of all nodes for the last minutes.
+    async fn cluster_metrics(&self, caller: &Caller, session: &Session, minutes: u64) -> Answer<ClusterMetrics>;
 }

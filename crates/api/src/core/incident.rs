@@ -1,7 +1,9 @@
 //! Operations on incidents.
 
 use super::Answer;
-use crate::types::{Caller, IncidentAction, IncidentFilter, IncidentList, IncidentView, Precondition, Timeline};
+use crate::types::{
+    Caller, IncidentAction, IncidentFilter, IncidentList, IncidentView, IncidentsRevision, Precondition, Timeline,
+};
 use identity::Session;
 
 /// Reads of incidents, and actions on them.
@@ -23,4 +25,6 @@ pub trait Incidents {
         action: IncidentAction,
         precondition: Precondition,
     ) -> Answer<IncidentView>;
+    /// Returns a value that changes with the incidents. It shows no data, so it is not audited.
+    async fn incidents_revision(&self, caller: &Caller, session: &Session) -> Answer<IncidentsRevision>;
 }

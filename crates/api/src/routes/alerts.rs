@@ -7,7 +7,7 @@ use crate::page::Seal;
 use crate::problem::Problem;
 use crate::routes::json;
 use crate::routes::list::{bounded, entity, page, seal_next};
-use crate::types::{AlertDetail, AlertFilter, AlertList, Severity};
+use crate::types::{AlertDetail, AlertFilter, AlertList, EventExplanation, Severity};
 use axum::extract::State;
 use axum::response::Response;
 use http::StatusCode;
@@ -17,7 +17,7 @@ use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 pub(crate) fn router() -> OpenApiRouter<Api> {
-    OpenApiRouter::new().routes(routes!(alerts)).routes(routes!(alert))
+    OpenApiRouter::new().routes(routes!(alerts)).routes(routes!(alert)).routes(routes!(explain_event))
 }
 
 /// The parameters of a list of alerts.
@@ -98,4 +98,20 @@ async fn alerts(State(api): State<Api>, who: Who, Query(query): Query<AlertQuery
     responses((status = 200, body = AlertDetail)))]
 async fn alert(State(api): State<Api>, who: Who, Path(id): Path<String>, _: NoQuery) -> Result<Response, Problem> {
     json(StatusCode::OK, &api.core.alert(&who.caller, &who.session, &id).await?)
+}
+
+/// Explain why an event is part of an alert
+///
+/// The event is read from the archive of the answering node, and audited like a search. The answer is 404 if the
+/// archive does not have it, or if a search of the session would leave it out.
+#[utoipa::path(get, path = "/v1/alerts/{id}/events/{event}", tag = "detection", security(("session" = [])),
+    params(IdDoc, ("event" = String, Path, description = "The id of one of the alert's events.")),
+    responses((status = 200, body = EventExplanation)))]
+async fn explain_event(
+    State(api): State<Api>,
+    who: Who,
+    Path((id, event)): Path<(String, String)>,
+    _: NoQuery,
+) -> Result<Response, Problem> {
+    json(StatusCode::OK, &api.core.explain_event(&who.caller, &who.session, &id, &event).await?)
 }

@@ -7,7 +7,7 @@ use crate::page::Seal;
 use crate::problem::Problem;
 use crate::routes::list::{page, seal_next};
 use crate::routes::{json, raw};
-use crate::types::{AuditFilter, AuditList, AuditLogs, AuditVerification, LogFile};
+use crate::types::{AuditFilter, AuditList, AuditLogs, AuditProof, AuditVerification, LogFile};
 use axum::extract::State;
 use axum::response::Response;
 use http::StatusCode;
@@ -24,6 +24,7 @@ pub(crate) fn router() -> OpenApiRouter<Api> {
         .routes(routes!(logs))
         .routes(routes!(checkpoint))
         .routes(routes!(tile))
+        .routes(routes!(proof))
         .routes(routes!(verify))
 }
 
@@ -136,6 +137,22 @@ async fn file(api: &Api, who: &Who, log: &str, file: LogFile, kind: &'static str
     model::schema::check_name(log).map_err(|_| Problem::not_found("log"))?;
     let bytes = api.core.audit_log_file(&who.caller, &who.session, log, file).await?;
     Ok(raw(StatusCode::OK, kind, bytes))
+}
+
+/// Get the proof that an entry is in its log
+///
+/// Auditors of a tenant get proofs for its entries only.
+#[utoipa::path(get, path = "/v1/audit/logs/{log}/proofs/{index}", tag = "audit", security(("session" = [])),
+    params(LogDoc, ("index" = u64, Path, description = "The index of the entry.")),
+    responses((status = 200, body = AuditProof)))]
+async fn proof(
+    State(api): State<Api>,
+    who: Who,
+    Path((log, index)): Path<(String, u64)>,
+    _: NoQuery,
+) -> Result<Response, Problem> {
+    model::schema::check_name(&log).map_err(|_| Problem::not_found("log"))?;
+    json(StatusCode::OK, &api.core.audit_proof(&who.caller, &who.session, &log, index).await?)
 }
 
 /// The parameters of a verification.

@@ -1,13 +1,15 @@
 //! Routes for the cluster: health, endpoints, status and the comparison of regions.
 
-use crate::extract::{NoQuery, Who};
+use crate::extract::{NoQuery, Query, Who};
 use crate::guard::Api;
 use crate::problem::Problem;
 use crate::routes::{json, raw};
-use crate::types::{Backups, ClusterStatus, Convergence, Endpoints, Health};
+use crate::types::{Backups, ClusterMetrics, ClusterStatus, Convergence, Endpoints, Health};
 use axum::extract::State;
 use axum::response::Response;
 use http::StatusCode;
+use serde::Deserialize;
+use utoipa::IntoParams;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
@@ -18,6 +20,7 @@ pub(crate) fn router() -> OpenApiRouter<Api> {
         .routes(routes!(document))
         .routes(routes!(endpoints))
         .routes(routes!(status))
+        .routes(routes!(metrics))
         .routes(routes!(convergence))
         .routes(routes!(backups, back_up))
 }
@@ -55,6 +58,23 @@ async fn endpoints(State(api): State<Api>, _: NoQuery) -> Result<Response, Probl
     responses((status = 200, body = ClusterStatus)))]
 async fn status(State(api): State<Api>, who: Who, _: NoQuery) -> Result<Response, Problem> {
     json(StatusCode::OK, &api.core.cluster_status(&who.caller, &who.session).await?)
+}
+
+/// The parameters of the cluster's metrics.
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+struct MetricsQuery {
+    /// The length of the time span that ends now: 60 by default. A node keeps 360.
+    #[serde(default, deserialize_with = "crate::number::some_whole")]
+    minutes: Option<u64>,
+}
+
+/// Get throughput, latency, disk use and data at risk of all nodes over the last hours
+#[utoipa::path(get, path = "/v1/cluster/metrics", tag = "cluster", security(("session" = [])), params(MetricsQuery),
+    responses((status = 200, body = ClusterMetrics)))]
+async fn metrics(State(api): State<Api>, who: Who, Query(query): Query<MetricsQuery>) -> Result<Response, Problem> {
+    json(StatusCode::OK, &api.core.cluster_metrics(&who.caller, &who.session, query.minutes.unwrap_or(60)).await?)
 }
 
 /// Get the hash and version vector of each partition

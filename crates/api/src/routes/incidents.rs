@@ -10,8 +10,8 @@ use crate::routes::list::{bounded, entity, page, seal_next};
 use crate::routes::records::quoted;
 use crate::routes::{empty, json, raw, serialised};
 use crate::types::{
-    Etag, IncidentFilter, IncidentList, IncidentSort, IncidentStatus, IncidentView, MuteList, MuteView, NewMute,
-    Priority, Severity, Timeline,
+    Etag, IncidentFilter, IncidentList, IncidentSort, IncidentStatus, IncidentView, IncidentsRevision, MuteList,
+    MuteView, NewMute, Priority, Severity, Timeline,
 };
 use axum::extract::State;
 use axum::response::Response;
@@ -27,6 +27,7 @@ use utoipa_axum::routes;
 pub(crate) fn router() -> OpenApiRouter<Api> {
     OpenApiRouter::new()
         .routes(routes!(incidents))
+        .routes(routes!(incidents_revision))
         .routes(routes!(incident))
         .routes(routes!(incident_timeline))
         .routes(routes!(mutes, mute))
@@ -142,6 +143,15 @@ async fn incidents(
     let mut list = api.core.incidents(&who.caller, &who.session, &query.filter(&seal)?).await?;
     seal_next(&seal, &mut list.next);
     tagged(&list, None, &head.conditions)
+}
+
+/// Get the revision of all incidents
+///
+/// A live view polls this, and reads incidents again when it changes. It shows no data and is not in the audit log.
+#[utoipa::path(get, path = "/v1/incidents/revision", tag = "incidents", security(("session" = [])),
+    responses((status = 200, body = IncidentsRevision)))]
+async fn incidents_revision(State(api): State<Api>, who: Who, _: NoQuery) -> Result<Response, Problem> {
+    json(StatusCode::OK, &api.core.incidents_revision(&who.caller, &who.session).await?)
 }
 
 /// Returns a response with an entity tag, or 304 if the client already has this version. If `etag` is `None`, the tag

@@ -66,6 +66,9 @@ async fn search_events(
     if request.query.is_some() == request.sql.is_some() {
         return Err(Problem::invalid("query", "either query or sql"));
     }
+    if request.interval_ms.is_some_and(|interval_ms| interval_ms == 0 || request.sql.is_some()) {
+        return Err(Problem::invalid("interval_ms", "at least 1, and only with query"));
+    }
     answer(&api.core.search_events(&who.caller, &who.session, request).await?)
 }
 

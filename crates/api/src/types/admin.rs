@@ -90,6 +90,9 @@ pub struct Me {
     pub must_change_password: bool,
     /// The number of requests for access that wait for the user.
     pub access_waiting: u64,
+    /// The actions that the session may take in its own tenant, such as `event.search`; those on tables if it may take
+    /// them on at least one. Clients use them to avoid requests that would be denied.
+    pub permissions: Vec<String>,
 }
 
 /// A role held by a user, optionally restricted to tables and, in each, to fields.

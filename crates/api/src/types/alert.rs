@@ -138,3 +138,38 @@ pub struct AlertList {
     #[serde(rename = "next_page_token")]
     pub next: Option<String>,
 }
+
+/// An event of an alert, with the reasons why it matches.
+#[derive(Clone, Debug, Serialize, ToSchema)]
+pub struct EventExplanation {
+    /// The event as it was received.
+    pub raw: String,
+    /// The matching rules among those that the alert's rule consists of, as the answering node has loaded them now.
+    pub matches: Vec<RuleMatch>,
+}
+
+/// A rule that matches an event.
+#[derive(Clone, Debug, Serialize, ToSchema)]
+pub struct RuleMatch {
+    /// The rule's title.
+    pub title: String,
+    /// The condition that holds.
+    pub condition: String,
+    /// The fields that the rule's selections test.
+    pub fields: Vec<FieldMatch>,
+}
+
+/// The tests of a rule on one field of an event.
+#[derive(Clone, Debug, Serialize, ToSchema)]
+pub struct FieldMatch {
+    /// The name of the selection.
+    pub selection: String,
+    /// The field's name.
+    pub field: String,
+    /// Whether the field passes.
+    pub holds: bool,
+    /// The tests that decided this.
+    pub tests: Vec<String>,
+    /// The field's values in the event.
+    pub values: Vec<String>,
+}

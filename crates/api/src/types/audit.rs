@@ -51,6 +51,21 @@ pub struct AuditEntry {
     pub detail: Option<Value>,
 }
 
+/// The proof that an entry is in its log (RFC 9162, section 2.1.3).
+#[derive(Clone, Debug, Serialize, ToSchema)]
+pub struct AuditProof {
+    /// The entry, exactly as it was hashed.
+    pub leaf: String,
+    /// Its index in the log.
+    pub index: u64,
+    /// The hashes from the entry's sibling up to the root, in base64.
+    pub hashes: Vec<String>,
+    /// The signed checkpoint with that root and the size of the log.
+    pub checkpoint: String,
+    /// The public key that verifies the checkpoint, as a note verifier.
+    pub verifier: String,
+}
+
 /// The audit logs of this region.
 #[derive(Clone, Debug, Serialize, ToSchema)]
 pub struct AuditLogs {

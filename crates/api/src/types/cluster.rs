@@ -43,6 +43,8 @@ pub struct ClusterStatus {
     pub duties: Vec<DutyStatus>,
     /// The replication links from other regions, one for each region and group.
     pub links: Vec<LinkStatus>,
+    /// The replication between all regions, one link for each direction.
+    pub region_links: Vec<RegionLink>,
     /// The faults and delays that were found, with their reasons; empty if all is well.
     pub stuck: Vec<Stuck>,
 }
@@ -58,6 +60,8 @@ pub struct NodeStatus {
     pub answers: bool,
     /// The reason why it takes no requests, if it reports one.
     pub not_ready: Option<String>,
+    /// The groups that it leads with a majority.
+    pub leads: Vec<String>,
 }
 
 /// A Raft group, as seen by this node.
@@ -106,6 +110,28 @@ pub struct LinkStatus {
     /// The age of the oldest change of this region that the other region has not made durable, in milliseconds; 0 if
     /// none.
     pub exposed_ms: u64,
+}
+
+/// The replication from one region to another, over all groups.
+#[derive(Clone, Debug, Serialize, ToSchema)]
+pub struct RegionLink {
+    /// The region that writes the changes.
+    pub from: String,
+    /// The region that receives them.
+    pub to: String,
+    /// `live`, the state of a group's link that is not live, or `unreachable` if one end does not report.
+    pub state: String,
+    /// The number of changes not yet received, if known.
+    pub behind: Option<u64>,
+    /// The mean time from the commit of a change to its commit in the receiving region, over a recent ten seconds;
+    /// `null` if no change arrived in them.
+    pub lag_ms: Option<u64>,
+    /// The age of the oldest change that the receiving region has not made durable: the data at risk. `null` if no
+    /// leader of the writing region answers.
+    pub exposed_ms: Option<u64>,
+    /// The target for `exposed_ms`: the strictest recovery point objective for a destroyed region among the tenants of
+    /// both regions. `null` if they share none.
+    pub target_ms: Option<u64>,
 }
 
 /// Something that is faulty or makes no progress.

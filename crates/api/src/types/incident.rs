@@ -1,6 +1,6 @@
 //! Received events, and incidents as the API returns them.
 
-use super::alert::{About, AlertView};
+use super::alert::{About, AlertView, Concerned};
 use super::incident_act::ClockView;
 use super::record::{Etag, Page};
 use serde::{Deserialize, Serialize};
@@ -135,6 +135,13 @@ pub struct IncidentList {
     pub next: Option<String>,
 }
 
+/// The revision of all incidents on the answering node.
+#[derive(Clone, Debug, Serialize, ToSchema)]
+pub struct IncidentsRevision {
+    /// An opaque value that changes when an incident opens or its history grows.
+    pub revision: String,
+}
+
 /// A summary of an incident.
 #[derive(Clone, Debug, Serialize, ToSchema)]
 pub struct IncidentSummary {
@@ -196,6 +203,8 @@ pub struct IncidentView {
     pub attack: AttackView,
     /// The entities involved and their connections.
     pub graph: EntityGraph,
+    /// All stored entities with the least number of events for each, including those that the graph omits.
+    pub concerned: Vec<Concerned>,
     /// The legal and contractual reporting deadlines.
     pub clocks: Vec<ClockView>,
     /// The post-mortem: what happened, why, and what prevents it from happening again.

@@ -25,6 +25,11 @@ pub struct EventSearch {
     /// A SELECT statement over the table `events`.
     #[schema(max_length = 16384)]
     pub sql: Option<String>,
+    /// Counts the events that match `query` in intervals of this length instead of returning them. The rows have the
+    /// `start_ms` and the `count` of each interval with events, oldest first.
+    #[serde(default, deserialize_with = "crate::number::some_whole")]
+    #[schema(minimum = 1)]
+    pub interval_ms: Option<u64>,
     /// The highest number of rows to return: 1 to 10000, default 1000.
     #[serde(default, deserialize_with = "crate::number::some_whole")]
     #[schema(minimum = 1, maximum = 10000)]

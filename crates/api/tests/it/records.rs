@@ -372,6 +372,8 @@ async fn events_of_the_past_are_searched_and_jobs_asked_for() {
     for body in [
         serde_json::json!({}),
         serde_json::json!({"query": "a", "sql": "b"}),
+        serde_json::json!({"query": "a", "interval_ms": 0}),
+        serde_json::json!({"sql": "a", "interval_ms": 1000}),
         serde_json::json!({"query": "a".repeat(20_000)}),
     ] {
         assert_eq!(search(body).await.kind(), "invalid");

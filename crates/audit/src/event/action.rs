@@ -217,6 +217,10 @@ actions! {
     EventsHunt = "events.hunt",
     /// A search or hunt of another user was cancelled.
     EventsCancel = "events.cancel",
+    /// A search was saved.
+    SearchSave = "search.save",
+    /// A saved search was deleted.
+    SearchDelete = "search.delete",
     /// Events were removed from a node's archive because their retention time was over.
     ArchiveExpire = "archive.expire",
     /// Events were removed from a node's archive before their retention time was over, because its disk was full.

@@ -39,6 +39,8 @@ pub const BACKUPS: TableId = TableId::new(24);
 pub const PASSKEYS: TableId = TableId::new(25);
 /// The time of the last use of each access, by its number.
 pub const USES: TableId = TableId::new(26);
+/// Saved searches, by the id of their tenant and their own.
+pub const SEARCHES: TableId = TableId::new(32);
 
 /// Returns the platform's own tenant, which is built in and the same in every region.
 pub(super) fn tenant(cluster: &Cluster) -> Tenant {

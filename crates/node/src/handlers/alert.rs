@@ -5,7 +5,7 @@ use crate::driver::incidents::cache::{self, Stored};
 use crate::node::Node;
 use api::core::Answer;
 use api::problem::Problem;
-use api::types::{AlertDetail, AlertEvent, AlertFilter, AlertList, AlertView, Caller};
+use api::types::{AlertDetail, AlertEvent, AlertFilter, AlertList, AlertView, Caller, EventExplanation};
 use detection::entity;
 use detection::sigma::Header;
 use detection::{AlertId, EventSummary};
@@ -45,17 +45,33 @@ impl api::core::Alerts for Node {
     }
 
     async fn alert(&self, caller: &Caller, session: &Session, id: &str) -> Answer<AlertDetail> {
-        let own = self.may_see_alerts(caller, session, &resource("alerts", id)).await?;
-        let id: AlertId = id.parse().map_err(|_| Problem::not_found("alert"))?;
-        let is_own = |stored: &Stored| own.as_ref().is_none_or(|own| **own == *stored.alert.tenant);
-        let stored = cache::stored_alert(self, id)?.filter(is_own).ok_or(Problem::not_found("alert"))?;
+        let stored = self.visible_alert(caller, session, id).await?;
         let view = self.homes(std::slice::from_ref(&stored)).await?.pop().ok_or(Problem::Internal)?;
         let rules = Arc::clone(&self.rules.borrow().rules);
         Ok(detail(&stored, view, rules.header(&stored.alert.rule.id)))
     }
+
+    async fn explain_event(
+        &self,
+        caller: &Caller,
+        session: &Session,
+        id: &str,
+        event: &str,
+    ) -> Answer<EventExplanation> {
+        let stored = self.visible_alert(caller, session, id).await?;
+        self.explain(caller, session, &stored.alert, event).await
+    }
 }
 
 impl Node {
+    /// Checks and audits access to one alert, and returns it.
+    async fn visible_alert(&self, caller: &Caller, session: &Session, id: &str) -> Answer<Stored> {
+        let own = self.may_see_alerts(caller, session, &resource("alerts", id)).await?;
+        let id: AlertId = id.parse().map_err(|_| Problem::not_found("alert"))?;
+        let is_own = |stored: &Stored| own.as_ref().is_none_or(|own| **own == *stored.alert.tenant);
+        cache::stored_alert(self, id)?.filter(is_own).ok_or(Problem::not_found("alert"))
+    }
+
     /// Checks and audits access to alerts. Returns the tenant whose alerts the session may see, or `None` for all.
     pub(super) async fn may_see_alerts(
         &self,

@@ -6,9 +6,11 @@ use crate::node::Node;
 use crate::problems::internal;
 use api::core::Answer;
 use api::problem::Problem;
-use api::types::{AuditEntry, AuditFilter, AuditList, AuditLogView, AuditLogs, AuditVerification, Caller, LogFile};
+use api::types::{
+    AuditEntry, AuditFilter, AuditList, AuditLogView, AuditLogs, AuditProof, AuditVerification, Caller, LogFile,
+};
 use audit::checkpoint::NoteSigner;
-use audit::{AuditEvent, Checkpoint, Hash, tile};
+use audit::{AuditEvent, Checkpoint, Hash, proof, tile};
 use bytes::Bytes;
 use identity::{Action, Session};
 use machine::keys;
@@ -54,6 +56,11 @@ impl LogReader {
         let from = audit::Node { level, index: first }.to_key();
         let rows = self.rows(keys::AUDIT_NODE, &from, count)?;
         Ok(rows.iter().filter_map(|row| Hash::from_slice(row)).collect())
+    }
+    fn checkpoint(&self, signer: &NoteSigner) -> Answer<String> {
+        let checkpoint = Checkpoint::new(&self.origin, self.size, Hash::from_bytes(self.root));
+        let note = checkpoint.beginning_with(self.first).sign(signer);
+        Ok(note.map_err(|error| internal("a checkpoint cannot be signed", &error))?.to_string())
     }
     fn detail(&self, index: u64) -> io::Result<Option<Vec<u8>>> {
         self.space.get(keys::AUDIT_DETAIL, &keys::number(index))
@@ -106,14 +113,7 @@ impl api::core::Audit for Node {
         let reader = readers.iter().find(|reader| reader.name == log).ok_or(Problem::not_found("log"))?;
         let failed = |error: io::Error| internal("the audit log cannot be read", &error);
         match file {
-            LogFile::Checkpoint => {
-                let signer = self.signer(&reader.origin)?;
-                let checkpoint = Checkpoint::new(&reader.origin, reader.size, Hash::from_bytes(reader.root));
-                let checkpoint = checkpoint.beginning_with(reader.first);
-                let note =
-                    checkpoint.sign(&signer).map_err(|error| internal("a checkpoint cannot be signed", &error))?;
-                Ok(note.to_string().into())
-            }
+            LogFile::Checkpoint => Ok(reader.checkpoint(&self.signer(&reader.origin)?)?.into()),
             LogFile::Tile(tile) => {
                 let (first, width) = (tile.first(), usize::from(tile.width()));
                 let height = match tile.kind() {
@@ -134,6 +134,26 @@ impl api::core::Audit for Node {
                 }
             }
         }
+    }
+
+    async fn audit_proof(&self, caller: &Caller, session: &Session, log: &str, index: u64) -> Answer<AuditProof> {
+        let own = self.may_audit(caller, session, &format!("audit/logs/{log}/proofs/{index}")).await?;
+        let has_entry = |reader: &LogReader| reader.name == log && (reader.first..reader.size).contains(&index);
+        let reader = self.audit_readers().into_iter().find(has_entry).ok_or(Problem::not_found("entry"))?;
+        let entry = Backwards::new(&reader, index + 1)?.next;
+        let visible = entry.filter(|(event, _)| own.is_none() || event.tenant == own);
+        let (_, leaf) = visible.ok_or(Problem::not_found("entry"))?;
+        let path =
+            proof::inclusion(index, reader.size, |span| reader.hashes(span.level, span.first, span.count.into()));
+        let path = path.map_err(|error| internal("a proof cannot be made", &error))?;
+        let signer = self.signer(&reader.origin)?;
+        Ok(AuditProof {
+            leaf: String::from_utf8_lossy(&leaf).into_owned(),
+            index,
+            hashes: path.iter().map(Hash::to_base64).collect(),
+            checkpoint: reader.checkpoint(&signer)?,
+            verifier: signer.key().to_string(),
+        })
     }
 
     async fn audit_verify(

@@ -86,7 +86,7 @@ impl Node {
     }
 
     /// Returns, for each other region, the age of the oldest change of this region that it has not made durable.
-    pub(super) fn exposure_ms(&self, data: &crate::node::DataGroup) -> Vec<(model::RegionId, u64)> {
+    pub(crate) fn exposure_ms(&self, data: &crate::node::DataGroup) -> Vec<(model::RegionId, u64)> {
         let (origin, now_ms) = (self.region.origin(), self.world.clock.wall_ms());
         let (vectors, progress) = (data.machine.vectors(), data.machine.progress());
         let age_of = |region: model::RegionId| {

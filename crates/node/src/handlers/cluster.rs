@@ -8,11 +8,12 @@ use crate::driver::replication::pull::LinkView;
 use crate::driver::report::{Heard, Report, ask_all};
 use crate::node::Node;
 use crate::problems::internal;
+use crate::telemetry::reading::read_all;
 use api::core::Answer;
 use api::problem::Problem;
 use api::types::{
-    BackupClass, Backups, Caller, ClusterStatus, Convergence, DutyStatus, GroupStatus, LastBackup, LinkStatus,
-    NodeStatus, PartitionHash, Stuck,
+    BackupClass, Backups, Caller, ClusterMetrics, ClusterStatus, Convergence, DutyStatus, GroupStatus, LastBackup,
+    LinkStatus, NodeStatus, PartitionHash, Stuck,
 };
 use consensus::Role;
 use identity::{Action, Session};
@@ -34,6 +35,12 @@ impl api::core::Cluster for Node {
     async fn cluster_status(&self, caller: &Caller, session: &Session) -> Answer<ClusterStatus> {
         self.permit(caller, session, Action::ClusterRead, TenantId::PLATFORM, "cluster").await?;
         self.whole_status().await
+    }
+
+    async fn cluster_metrics(&self, caller: &Caller, session: &Session, minutes: u64) -> Answer<ClusterMetrics> {
+        self.permit(caller, session, Action::ClusterRead, TenantId::PLATFORM, "cluster/metrics").await?;
+        let from_ms = self.world.clock.wall_ms().saturating_sub(minutes.saturating_mul(60_000));
+        Ok(self.history.lock().since(&self.cluster, from_ms))
     }
 
     async fn convergence(&self, caller: &Caller, session: &Session) -> Answer<Convergence> {
@@ -110,7 +117,7 @@ impl Node {
 
     /// Queries all nodes and combines their reports.
     pub(crate) async fn whole_status(&self) -> Answer<ClusterStatus> {
-        let mut heard = ask_all(self).await;
+        let (mut heard, readings) = futures::future::join(ask_all(self), read_all(self)).await;
         heard.insert(self.place.id, Heard::Says(Report::own(self)));
         let mut raft: Vec<consensus::GroupStatus> =
             self.data.values().map(|data| data.group.status()).chain([self.control.group.status()]).collect();
@@ -158,6 +165,7 @@ impl Node {
                     exposed_ms: exposed.get(&(*group, *region)).copied().unwrap_or(0),
                 })
                 .collect(),
+            region_links: self.region_links(&heard, &readings),
             stuck,
         })
     }
@@ -304,15 +312,16 @@ impl Node {
 }
 
 fn node_view(region: &model::cluster::Region, node: &model::cluster::Node, heard: Option<&Heard>) -> NodeStatus {
-    let not_ready = match heard {
-        Some(Heard::Says(report)) => report.not_ready.clone(),
-        _ => None,
+    let (not_ready, leads) = match heard {
+        Some(Heard::Says(report)) => (report.not_ready.clone(), &report.leads[..]),
+        _ => (None, &[][..]),
     };
     NodeStatus {
         node: node.name.clone(),
         region: region.name.clone(),
         answers: !matches!(heard, Some(Heard::Silent) | None),
         not_ready,
+        leads: leads.iter().filter(|status| status.is_led).map(|status| status.group.name()).collect(),
     }
 }
 

@@ -15,7 +15,9 @@ use crate::driver::incidents::escalate;
 use crate::node::Node;
 use api::core::Answer;
 use api::problem::Problem;
-use api::types::{Caller, IncidentAction, IncidentFilter, IncidentList, IncidentView, Page, Precondition, Timeline};
+use api::types::{
+    Caller, IncidentAction, IncidentFilter, IncidentList, IncidentView, IncidentsRevision, Page, Precondition, Timeline,
+};
 use detection::{IncidentId, VersionId};
 use identity::{Action, Session};
 use incidents::{ChangeKind, Effect, Entry, Incident, Input, Refusal, timeline};
@@ -40,6 +42,15 @@ impl api::core::Incidents for Node {
             Ok(IncidentList { incidents, total, next })
         });
         found.await?
+    }
+
+    async fn incidents_revision(&self, caller: &Caller, session: &Session) -> Answer<IncidentsRevision> {
+        self.permit(caller, session, Action::IncidentRead, TenantId::PLATFORM, "incidents").await?;
+        let hash = cache::look(self, |engine| {
+            let lengths = engine.iter().flat_map(|incident| incident.history.len().to_be_bytes());
+            blake3::hash(&lengths.collect::<Vec<u8>>())
+        });
+        Ok(IncidentsRevision { revision: hash.await?.to_hex()[..16].to_owned() })
     }
 
     async fn incident(&self, caller: &Caller, session: &Session, id: &str) -> Answer<IncidentView> {

@@ -206,4 +206,15 @@ impl Node {
             }
         }
     }
+
+    /// Returns the actions that a session may take in its own tenant, or on at least one of its tables.
+    pub(super) fn permissions(&self, session: &Session) -> Vec<String> {
+        let (capability, control) = (self.capability(session), self.control());
+        let tables = control.tenants.get(&session.tenant()).map_or(&[][..], |tenant| &tenant.tables[..]);
+        let may = |action: &&Action| {
+            capability.permits(**action, session.tenant()).is_ok()
+                || tables.iter().any(|table| capability.allows(**action, table.id).is_ok())
+        };
+        Action::ALL.iter().filter(may).map(|action| action.name().to_owned()).collect()
+    }
 }

@@ -78,13 +78,14 @@ impl api::core::Search for Node {
         if !(1..=question::ROWS_MAX).contains(&rows_max) {
             return Err(Problem::invalid("limit", format!("1 to {}", question::ROWS_MAX)));
         }
-        let (at, ask) = match (request.query, request.sql) {
-            (Some(query), None) => ("query", Ask::Text(query)),
-            (None, Some(sql)) => ("sql", Ask::Sql(sql)),
+        let (at, ask) = match (request.query, request.sql, request.interval_ms) {
+            (Some(query), None, None) => ("query", Ask::Text(query)),
+            (Some(query), None, Some(interval_ms)) => ("query", Ask::Histogram(query, interval_ms)),
+            (None, Some(sql), None) => ("sql", Ask::Sql(sql)),
             _ => return Err(Problem::invalid("query", "either query or sql")),
         };
         let searcher = self.searcher(at, &ask).await?;
-        let (Ask::Text(text) | Ask::Sql(text)) = &ask;
+        let (Ask::Text(text) | Ask::Sql(text) | Ask::Histogram(text, _)) = &ask;
         let text = text.clone();
         let asked = serde_json::json!({at: text, "from_ms": span.from_ms, "to_ms": span.to_ms});
         self.on_record(caller, session, audit::Action::EventsSearch, &whose.name, (&asked, span)).await?;

@@ -140,6 +140,7 @@ impl api::core::Sessions for Node {
             expires_ms: session.expires_ms(),
             must_change_password: session.account().must_change,
             access_waiting: self.waiting_for(session),
+            permissions: self.permissions(session),
         })
     }
 }

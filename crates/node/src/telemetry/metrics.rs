@@ -97,7 +97,8 @@ pub struct Metrics {
     pub transport: GaugeVec,
 }
 
-const SECONDS: [f64; 14] = [0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0, 10.0];
+pub(super) const SECONDS: [f64; 14] =
+    [0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0, 10.0];
 
 /// Buckets for the reaction times of people, which range from minutes to weeks.
 const PEOPLE_SECONDS: [f64; 12] =

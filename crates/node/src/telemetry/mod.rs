@@ -1,7 +1,9 @@
 //! Telemetry of a node: metrics, structured logs and traces.
 
+pub(crate) mod history;
 pub mod metrics;
 pub mod pipeline;
+pub(crate) mod reading;
 pub mod trace;
 
 use crate::config::Telemetry;

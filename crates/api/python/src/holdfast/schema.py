@@ -13,6 +13,7 @@ IncidentStatus: TypeAlias = Literal["new", "in_progress", "on_hold", "resolved",
 JobState: TypeAlias = Literal["running", "done", "failed", "cancelled"]
 LogKind: TypeAlias = Literal["failed-logins", "access-log"]
 Priority: TypeAlias = Literal["low", "medium", "high", "critical"]
+SearchLanguage: TypeAlias = Literal["words", "sql"]
 Severity: TypeAlias = Literal["informational", "low", "medium", "high", "critical"]
 TicketState: TypeAlias = Literal["open", "in_progress", "waiting", "done"]
 TicketSync: TypeAlias = Literal["pending", "sent", "failed"]
@@ -403,6 +404,21 @@ class AuditLogs(TypedDict):
     """The logs, one for each group."""
 
 
+class AuditProof(TypedDict):
+    """The proof that an entry is in its log (RFC 9162, section 2.1.3)."""
+
+    checkpoint: str
+    """The signed checkpoint with that root and the size of the log."""
+    hashes: list[str]
+    """The hashes from the entry's sibling up to the root, in base64."""
+    index: int
+    """Its index in the log."""
+    leaf: str
+    """The entry, exactly as it was hashed."""
+    verifier: str
+    """The public key that verifies the checkpoint, as a note verifier."""
+
+
 class AuditVerification(TypedDict):
     """The result of verifying the region's audit logs."""
 
@@ -592,6 +608,15 @@ class Close(TypedDict):
     """The cause of the incident."""
 
 
+class ClusterMetrics(TypedDict):
+    """The metrics of all nodes over time, as the answering node has sampled them since its start."""
+
+    nodes: list[NodeMetrics]
+    """The nodes."""
+    times_ms: list[int]
+    """The end of each interval, in Unix milliseconds, oldest first."""
+
+
 class ClusterStatus(TypedDict):
     """The status of the cluster, as seen by this node."""
 
@@ -609,6 +634,8 @@ class ClusterStatus(TypedDict):
     """All nodes of the cluster."""
     region: str
     """The region's name."""
+    region_links: list[RegionLink]
+    """The replication between all regions, one link for each direction."""
     stuck: list[Stuck]
     """The faults and delays that were found, with their reasons; empty if all is well."""
     version: str
@@ -1017,6 +1044,15 @@ class EscalationView(TypedDict):
     """The recipients notified in that step."""
 
 
+class EventExplanation(TypedDict):
+    """An event of an alert, with the reasons why it matches."""
+
+    matches: list[RuleMatch]
+    """The matching rules among those that the alert's rule consists of, as the answering node has loaded them now."""
+    raw: str
+    """The event as it was received."""
+
+
 class EventHunt(TypedDict):
     """A hunt: detection rules that run over stored events."""
 
@@ -1043,6 +1079,10 @@ class EventSearch(TypedDict):
 
     from_ms: NotRequired[int | None]
     """The time of the first events to search, in Unix milliseconds; a day before `to_ms` if absent."""
+    interval_ms: NotRequired[int | None]
+    """Counts the events that match `query` in intervals of this length instead of returning them. The rows have the
+    `start_ms` and the `count` of each interval with events, oldest first.
+    """
     limit: NotRequired[int | None]
     """The highest number of rows to return: 1 to 10000, default 1000."""
     query: NotRequired[str | None]
@@ -1059,6 +1099,21 @@ class EventSearch(TypedDict):
     """The time to wait for the result, in milliseconds: at most 20000, default 5000. After that, the answer refers
     to a job.
     """
+
+
+class FieldMatch(TypedDict):
+    """The tests of a rule on one field of an event."""
+
+    field: str
+    """The field's name."""
+    holds: bool
+    """Whether the field passes."""
+    selection: str
+    """The name of the selection."""
+    tests: list[str]
+    """The tests that decided this."""
+    values: list[str]
+    """The field's values in the event."""
 
 
 class FieldSpec(TypedDict):
@@ -1236,6 +1291,8 @@ class IncidentView(IncidentSummary):
     """The MITRE ATT&CK tactics and techniques."""
     clocks: list[ClockView]
     """The legal and contractual reporting deadlines."""
+    concerned: list[Concerned]
+    """All stored entities with the least number of events for each, including those that the graph omits."""
     etag: Etag
     """The version for `If-Match`, also sent as `ETag`."""
     events: list[Any]
@@ -1256,6 +1313,13 @@ class IncidentView(IncidentSummary):
     rules: list[RuleNote]
     """The rules that raised the alerts."""
     severity_set: NotRequired[Severity | None]
+
+
+class IncidentsRevision(TypedDict):
+    """The revision of all incidents on the answering node."""
+
+    revision: str
+    """An opaque value that changes when an incident opens or its history grows."""
 
 
 class IndexView(TypedDict):
@@ -1505,6 +1569,10 @@ class Me(TypedDict):
     """The time at which the session ends, in Unix milliseconds."""
     must_change_password: bool
     """Whether the password must be changed before anything else is allowed."""
+    permissions: list[str]
+    """The actions that the session may take in its own tenant, such as `event.search`; those on tables if it may
+    take them on at least one. Clients use them to avoid requests that would be denied.
+    """
     user: UserView
     """The user."""
 
@@ -1665,6 +1733,17 @@ class NewProgram(TypedDict):
     """The name of the program's tenant; the platform if absent."""
 
 
+class NewSavedSearch(TypedDict):
+    """A search to save."""
+
+    language: SearchLanguage
+    """The language of the text."""
+    name: str
+    """The name. A saved search with the same name is replaced."""
+    text: str
+    """The terms or the statement."""
+
+
 class ProgramView(TypedDict):
     """A program."""
 
@@ -1757,11 +1836,30 @@ class NewUser(TypedDict):
     """The name of the user's tenant; the platform if absent."""
 
 
+class NodeMetrics(TypedDict):
+    """The metrics of a node. Each list has a value for each interval, or `null` if the node did not answer."""
+
+    disk_used_percent: list[float | None]
+    """The highest used share of the disk with the node's data."""
+    exposed_ms: list[float | None]
+    """The highest age of a change of the node's region that another region had not made durable."""
+    latency_p99_ms: list[float | None]
+    """The highest 99th percentile of response times among the samples; `null` without requests."""
+    node: str
+    """The node's name."""
+    region: str
+    """Its region."""
+    requests_per_second: list[float | None]
+    """The mean number of requests in a second."""
+
+
 class NodeStatus(TypedDict):
     """A node, queried for this answer."""
 
     answers: bool
     """Whether it answers this node."""
+    leads: list[str]
+    """The groups that it leads with a majority."""
     node: str
     """The node's name."""
     not_ready: NotRequired[str | None]
@@ -2114,6 +2212,32 @@ class RegionEndpoints(TypedDict):
     """The region's name."""
 
 
+_RegionLink = TypedDict("_RegionLink", {"from": str})
+
+
+class RegionLink(_RegionLink):
+    """The replication from one region to another, over all groups."""
+
+    behind: NotRequired[int | None]
+    """The number of changes not yet received, if known."""
+    exposed_ms: NotRequired[int | None]
+    """The age of the oldest change that the receiving region has not made durable: the data at risk. `null` if no
+    leader of the writing region answers.
+    """
+    lag_ms: NotRequired[int | None]
+    """The mean time from the commit of a change to its commit in the receiving region, over a recent ten seconds;
+    `null` if no change arrived in them.
+    """
+    state: str
+    """`live`, the state of a group's link that is not live, or `unreachable` if one end does not report."""
+    target_ms: NotRequired[int | None]
+    """The target for `exposed_ms`: the strictest recovery point objective for a destroyed region among the tenants
+    of both regions. `null` if they share none.
+    """
+    to: str
+    """The region that receives them."""
+
+
 class RejectedRules(TypedDict):
     """Rules that failed their trial."""
 
@@ -2251,6 +2375,17 @@ class RuleList(TypedDict):
     """The number of rules on all pages."""
 
 
+class RuleMatch(TypedDict):
+    """A rule that matches an event."""
+
+    condition: str
+    """The condition that holds."""
+    fields: list[FieldMatch]
+    """The fields that the rule's selections test."""
+    title: str
+    """The rule's title."""
+
+
 class RuleNote(TypedDict):
     """A description of a rule, as loaded by the answering node."""
 
@@ -2320,6 +2455,28 @@ class RulesOnTrial(TypedDict):
     """A hash of the rules."""
     since_ms: int
     """The start of this phase of the trial, in Unix milliseconds."""
+
+
+class SavedSearch(TypedDict):
+    """A saved search."""
+
+    by: str
+    """The login of the user who saved it."""
+    id: str
+    """The id, which follows from the name."""
+    language: SearchLanguage
+    """The language of the text."""
+    name: str
+    """The name."""
+    text: str
+    """The terms or the statement."""
+
+
+class SavedSearchList(TypedDict):
+    """The saved searches of a tenant."""
+
+    searches: list[SavedSearch]
+    """The searches, by name."""
 
 
 class SetPriority(TypedDict):

@@ -76,6 +76,9 @@ impl api::core::Admin for Fake {
 
 #[async_trait::async_trait]
 impl api::core::Cluster for Fake {
+    async fn cluster_metrics(&self, _: &Caller, _: &Session, _: u64) -> Answer<ClusterMetrics> {
+        self.trip().map(|()| ClusterMetrics::default())
+    }
     async fn cluster_status(&self, _: &Caller, _: &Session) -> Answer<ClusterStatus> {
         self.trip()?;
         Ok(cluster_status())
@@ -107,6 +110,9 @@ impl api::core::Cluster for Fake {
 
 #[async_trait::async_trait]
 impl api::core::Audit for Fake {
+    async fn audit_proof(&self, _: &Caller, _: &Session, _: &str, _: u64) -> Answer<AuditProof> {
+        self.trip().and(Err(Problem::not_found("entry")))
+    }
     async fn audit_entries(&self, _: &Caller, _: &Session, _: &AuditFilter) -> Answer<AuditList> {
         self.trip()?;
         let entry = AuditEntry { log: "eu-0".into(), index: 0, event: serde_json::json!({}), detail: None };

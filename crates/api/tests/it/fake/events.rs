@@ -71,3 +71,17 @@ impl api::core::Pipeline for Fake {
         Ok(LettersDone { count: chosen.ids.map_or(7, |ids| ids.len() as u64), stay: 0 })
     }
 }
+
+#[async_trait::async_trait]
+impl api::core::SavedSearches for Fake {
+    async fn saved_searches(&self, _: &Caller, _: &Session) -> Answer<SavedSearchList> {
+        self.trip().map(|()| SavedSearchList { searches: vec![] })
+    }
+    async fn save_search(&self, _: &Caller, _: &Session, request: NewSavedSearch) -> Answer<SavedSearch> {
+        let NewSavedSearch { name, language, text } = request;
+        self.trip().map(|()| SavedSearch { id: "s1".into(), name, language, text, by: "alice".into() })
+    }
+    async fn delete_saved_search(&self, _: &Caller, _: &Session, _: &str) -> Answer<()> {
+        self.trip()
+    }
+}

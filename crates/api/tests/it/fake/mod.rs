@@ -166,6 +166,13 @@ impl api::core::Sessions for Fake {
         self.trip()?;
         let user = user(session.account().login.as_str());
         let address = session.address().to_string();
-        Ok(Me { user, address, expires_ms: session.expires_ms(), must_change_password: false, access_waiting: 0 })
+        Ok(Me {
+            user,
+            address,
+            expires_ms: session.expires_ms(),
+            must_change_password: false,
+            access_waiting: 0,
+            permissions: vec![],
+        })
     }
 }

@@ -30,6 +30,9 @@ impl api::core::Detection for Fake {
 
 #[async_trait::async_trait]
 impl api::core::Alerts for Fake {
+    async fn explain_event(&self, _: &Caller, _: &Session, _: &str, _: &str) -> Answer<EventExplanation> {
+        self.trip().map(|()| EventExplanation { raw: "{}".into(), matches: vec![] })
+    }
     async fn alerts(&self, _: &Caller, _: &Session, filter: &AlertFilter) -> Answer<AlertList> {
         self.trip()?;
         let next = filter.page.after.is_none().then(|| "1-a1".to_owned());
@@ -43,6 +46,9 @@ impl api::core::Alerts for Fake {
 
 #[async_trait::async_trait]
 impl api::core::Incidents for Fake {
+    async fn incidents_revision(&self, _: &Caller, _: &Session) -> Answer<IncidentsRevision> {
+        self.trip().map(|()| IncidentsRevision { revision: "1".into() })
+    }
     async fn incidents(&self, _: &Caller, _: &Session, _: &IncidentFilter) -> Answer<IncidentList> {
         self.trip()?;
         Ok(IncidentList { incidents: vec![summary("i1")], total: 1, next: None })

@@ -111,6 +111,7 @@ pub fn incident(id: &str) -> IncidentView {
         alerts: vec![alert()],
         rules: vec![],
         related: vec![],
+        concerned: vec![],
         events: vec![],
         history: vec![],
         etag: etag(1),
@@ -237,6 +238,7 @@ pub fn cluster_status() -> ClusterStatus {
         groups: vec![],
         duties: vec![],
         links: vec![],
+        region_links: vec![],
         stuck: vec![],
     }
 }

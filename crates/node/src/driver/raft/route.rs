@@ -5,6 +5,7 @@ use crate::driver::raft::proposer::Forwarded;
 use crate::driver::raft::rejoin;
 use crate::driver::replication::{serve, snapshot};
 use crate::node::Node;
+use crate::telemetry::reading;
 use async_trait::async_trait;
 use bytes::Bytes;
 use consensus::Group;
@@ -109,7 +110,10 @@ impl Handler for Router {
                 let (node, id) = (self.running()?, forwarded.group);
                 Some(node.proposer(id)?.answer_forwarded(&self.group(id)?, forwarded).await)
             }
-            Service::Status => match self.running().and_then(|node| node.clocks.answer(&request)) {
+            Service::Status => match self
+                .running()
+                .and_then(|node| node.clocks.answer(&request).or_else(|| reading::answer(&node, &request)))
+            {
                 Some(answer) => Some(answer),
                 None => rejoin::answer(self, peer, &request).await,
             },

@@ -168,6 +168,7 @@ pub(super) fn incident(
         priority_set: incident.priority_set.map(priority),
         attack: attack(incident),
         graph: graph_view(board, incident, &whom, now),
+        concerned: super::concerned(&whom),
         clocks: incident.clocks.iter().map(|clock| clock_view(clock, now.ms)).collect(),
         post_mortem: incident.post_mortem.clone(),
         absorbed: incident.absorbed.iter().map(ToString::to_string).collect(),

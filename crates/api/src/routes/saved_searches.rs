@@ -1,0 +1,57 @@
+//! Routes for saved searches.
+
+use crate::extract::{Json, NoQuery, Who};
+use crate::guard::Api;
+use crate::openapi::places::IdDoc;
+use crate::problem::Problem;
+use crate::routes::incidents::Id;
+use crate::routes::{empty, json};
+use crate::types::{NewSavedSearch, SavedSearch, SavedSearchList};
+use axum::extract::State;
+use axum::response::Response;
+use http::StatusCode;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+/// The size limit of a name, in bytes.
+const NAME_BYTES_MAX: usize = 128;
+/// The size limit of a text, in bytes. It fits into a field of a record even if JSON escapes every byte.
+const TEXT_BYTES_MAX: usize = 8 * 1024;
+
+pub(crate) fn router() -> OpenApiRouter<Api> {
+    OpenApiRouter::new().routes(routes!(saved_searches, save_search)).routes(routes!(delete_saved_search))
+}
+
+/// List the saved searches of one's own tenant
+#[utoipa::path(get, path = "/v1/events/searches", tag = "events", security(("session" = [])),
+    responses((status = 200, body = SavedSearchList)))]
+async fn saved_searches(State(api): State<Api>, who: Who, _: NoQuery) -> Result<Response, Problem> {
+    json(StatusCode::OK, &api.core.saved_searches(&who.caller, &who.session).await?)
+}
+
+/// Save a search for all analysts of one's own tenant
+#[utoipa::path(post, path = "/v1/events/searches", tag = "events", security(("session" = [])),
+    request_body = NewSavedSearch, responses((status = 200, body = SavedSearch)))]
+async fn save_search(
+    State(api): State<Api>,
+    who: Who,
+    _: NoQuery,
+    request: Json<NewSavedSearch>,
+) -> Result<Response, Problem> {
+    let request = request.value;
+    if request.name.trim().is_empty() || request.name.len() > NAME_BYTES_MAX {
+        return Err(Problem::invalid("name", format!("1 to {NAME_BYTES_MAX} bytes")));
+    }
+    if request.text.len() > TEXT_BYTES_MAX {
+        return Err(Problem::invalid("text", format!("at most {TEXT_BYTES_MAX} bytes")));
+    }
+    json(StatusCode::OK, &api.core.save_search(&who.caller, &who.session, request).await?)
+}
+
+/// Delete a saved search
+#[utoipa::path(delete, path = "/v1/events/searches/{id}", tag = "events", security(("session" = [])),
+    params(IdDoc), responses((status = 204)))]
+async fn delete_saved_search(State(api): State<Api>, who: Who, id: Id, _: NoQuery) -> Result<Response, Problem> {
+    api.core.delete_saved_search(&who.caller, &who.session, &id.0).await?;
+    Ok(empty(StatusCode::NO_CONTENT))
+}

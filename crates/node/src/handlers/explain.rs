@@ -1,0 +1,89 @@
+//! Explanations why an event is part of an alert. The event comes from the archive, under the permissions of a search.
+
+use super::resolve::ABSENT;
+use super::search::{EVERY, Whose};
+use crate::node::Node;
+use crate::problems::internal;
+use api::core::Answer;
+use api::problem::Problem;
+use api::types::{Caller, EventExplanation, FieldMatch, RuleMatch};
+use archive::merge::Merge;
+use archive::question::Progress;
+use archive::{Archive, Span};
+use detection::normalise::normalise_for;
+use detection::report::{Explanation, Part, explain_all};
+use detection::{Alert, Event, EventSummary, SourceKind};
+use identity::{Action, Session};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The time for finding the event among those of its millisecond. After it, the event counts as missing.
+const FIND_WITHIN: Duration = Duration::from_secs(5);
+
+impl Node {
+    /// Explains an event of an alert that the session may see.
+    pub(super) async fn explain(
+        &self,
+        caller: &Caller,
+        session: &Session,
+        alert: &Alert,
+        event: &str,
+    ) -> Answer<EventExplanation> {
+        let summary = alert.events.iter().find(|summary| summary.id.to_string() == event);
+        let summary = Arc::clone(summary.ok_or(Problem::not_found("event"))?);
+        let sees_all = self.capability(session).permits(Action::EventSearch, ABSENT).is_ok();
+        let whose = self.whose(caller, session, sees_all.then_some(EVERY)).await?;
+        let span = Span { from_ms: summary.time_ms, to_ms: summary.time_ms + 1 };
+        let worker = self.worker()?;
+        let _turn = worker.starts.acquire().await.map_err(|error| internal("nothing closes it", &error))?;
+        let archive = Arc::clone(&worker.archive);
+        let found = tokio::task::spawn_blocking(move || find(&archive, &whose, span, &summary)).await;
+        let found = found.map_err(|error| internal("an event could not be read", &error))?;
+        let (tenant, found) = found.ok_or(Problem::not_found("event"))?;
+        let asked = serde_json::json!({"event": event});
+        self.on_record(caller, session, audit::Action::EventsSearch, &tenant, (&asked, span)).await?;
+        let rules = Arc::clone(&self.rules.borrow().rules);
+        let parts = rules.made_of(&alert.rule.id);
+        let explained = parts.iter().flat_map(|rule| explain_all(&rules, Some(&*rule.header.reference.id), &found));
+        let matches = explained.filter(|explanation| explanation.matches).map(rule_match).collect();
+        Ok(EventExplanation { raw: String::from_utf8_lossy(&found.raw).into_owned(), matches })
+    }
+}
+
+/// Returns an event with its tenant, if the archive has it and the session may see it.
+fn find(archive: &Archive, whose: &Whose, span: Span, wanted: &EventSummary) -> Option<(Arc<str>, Event)> {
+    let progress = Progress::default();
+    progress.limit(FIND_WITHIN);
+    let events = Merge::new(archive.snapshot(&whose.tenants, span), span, &whose.audit, &progress);
+    events.take_while(|_| progress.end().is_ok()).find_map(|arrived| {
+        let event = normalise_for(&arrived.raw, arrived.owner()).ok().filter(|event| event.id == wanted.id)?;
+        let is_visible = arrived.raw.source != SourceKind::Audit || whose.audit.has(&arrived.tenant, &event);
+        is_visible.then_some((arrived.tenant, event))
+    })
+}
+
+fn rule_match(explanation: Explanation) -> RuleMatch {
+    let condition = explanation.conditions.into_iter().find(|condition| condition.holds);
+    let fields = explanation.selections.into_iter().flat_map(|selection| fields(&selection.name, selection.part));
+    RuleMatch {
+        title: explanation.title,
+        condition: condition.map(|condition| condition.condition).unwrap_or_default(),
+        fields: fields.collect(),
+    }
+}
+
+fn fields(selection: &str, part: Part) -> Vec<FieldMatch> {
+    match part {
+        Part::All { parts, .. } | Part::Any { parts, .. } => {
+            parts.into_iter().flat_map(|part| fields(selection, part)).collect()
+        }
+        Part::Not { part, .. } => fields(&format!("{selection} (negated)"), *part),
+        Part::Field(test) => vec![FieldMatch {
+            selection: selection.to_owned(),
+            field: test.field,
+            holds: test.holds,
+            tests: if test.holds { test.met } else { test.unmet },
+            values: test.values,
+        }],
+    }
+}

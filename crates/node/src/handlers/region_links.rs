@@ -1,0 +1,69 @@
+//! Replication between each pair of regions, put together from the reports of both ends.
+
+use super::availability::link_state;
+use crate::driver::backup::CONTINUITY;
+use crate::driver::report::Heard;
+use crate::node::Node;
+use crate::telemetry::reading::Reading;
+use api::types::RegionLink;
+use audit::bia::{Bia, Class, Disruption};
+use model::cluster::Region;
+use model::{NodeId, TenantId};
+use replication::inbox::State;
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
+static BUILT_IN: LazyLock<Bia> = LazyLock::new(|| Bia::parse(CONTINUITY).expect("the built-in analysis is tested"));
+
+impl Node {
+    /// Returns a link for each direction between two regions.
+    pub(super) fn region_links(
+        &self,
+        heard: &BTreeMap<NodeId, Heard>,
+        readings: &BTreeMap<NodeId, Reading>,
+    ) -> Vec<RegionLink> {
+        let regions = &self.cluster.regions;
+        let pairs = regions.iter().flat_map(|from| regions.iter().map(move |to| (from, to)));
+        let link = |(from, to): (&Region, &Region)| {
+            let (state, behind) = progress(heard, from, to);
+            // A follower that lags knows fewer acknowledgements than its leader, so only leaders report exposure.
+            let exposed = from.nodes.iter().filter_map(|node| readings.get(&node.id)?.exposed_ms.get(&to.id));
+            RegionLink {
+                from: from.name.clone(),
+                to: to.name.clone(),
+                state: state.into(),
+                behind,
+                lag_ms: behind.and_then(|_| self.history.lock().lag_ms(from, to)),
+                exposed_ms: exposed.max().copied(),
+                target_ms: self.recovery_point_ms(from, to),
+            }
+        };
+        pairs.filter(|(from, to)| from.id != to.id).map(link).collect()
+    }
+
+    /// Returns the strictest recovery point objective for the loss of a region, among the tenants of both regions.
+    fn recovery_point_ms(&self, from: &Region, to: &Region) -> Option<u64> {
+        let bia = self.backup.get().map_or(&*BUILT_IN, |destination| &destination.bia);
+        let control = self.control();
+        let tenants = control.tenants.values().filter(|tenant| tenant.id != TenantId::PLATFORM);
+        let shared = tenants.filter(|tenant| tenant.allows(from.id) && tenant.allows(to.id));
+        let classes = shared.filter_map(|tenant| Class::new(tenant.continuity_class));
+        classes.map(|class| bia.target(class, Disruption::RegionDestroyed).rpo_ms).min()
+    }
+}
+
+/// Returns the state of a link over all groups, and the number of changes that its receiver lacks.
+fn progress(heard: &BTreeMap<NodeId, Heard>, from: &Region, to: &Region) -> (&'static str, Option<u64>) {
+    let is_silent =
+        |region: &Region| region.nodes.iter().all(|node| matches!(heard.get(&node.id), Some(Heard::Silent)));
+    let reported = to.nodes.iter().filter_map(|node| match heard.get(&node.id) {
+        Some(Heard::Says(report)) => Some(&report.links),
+        _ => None,
+    });
+    let links: Vec<_> = reported.flatten().filter(|(_, source, _)| *source == from.id).map(|(.., link)| link).collect();
+    if is_silent(from) || links.is_empty() {
+        return ("unreachable", None);
+    }
+    let worst = links.iter().map(|link| link.state).find(|state| *state != State::Live);
+    (link_state(worst.unwrap_or(State::Live)), links.iter().map(|link| link.behind).sum())
+}

@@ -1,0 +1,69 @@
+//! Saved searches. They are records of the platform whose keys begin with the id of their tenant.
+
+use super::incident::resource;
+use crate::node::Node;
+use api::core::Answer;
+use api::problem::Problem;
+use api::types::{Caller, NewSavedSearch, SavedSearch, SavedSearchList};
+use identity::{Action, Session};
+use machine::command::{Condition, OperationChange, RecordOperation};
+use machine::control::platform::SEARCHES;
+use machine::draft::AuditDraft;
+use std::collections::BTreeMap;
+
+/// The highest number of saved searches of a tenant. Further ones are refused.
+const SEARCHES_MAX: usize = 200;
+const RESOURCE: &str = "events/searches";
+
+#[async_trait::async_trait]
+impl api::core::SavedSearches for Node {
+    async fn saved_searches(&self, caller: &Caller, session: &Session) -> Answer<SavedSearchList> {
+        let mut searches = self.own_searches(caller, session).await?;
+        self.viewed(caller, session, RESOURCE).await?;
+        searches.sort_by_cached_key(|search| search.name.to_lowercase());
+        Ok(SavedSearchList { searches })
+    }
+
+    async fn save_search(&self, caller: &Caller, session: &Session, request: NewSavedSearch) -> Answer<SavedSearch> {
+        let NewSavedSearch { name, language, text } = request;
+        let known = self.own_searches(caller, session).await?;
+        if known.iter().filter(|search| search.name != name).count() >= SEARCHES_MAX {
+            return Err(Problem::conflict(format!("{SEARCHES_MAX} searches are saved already: delete one")));
+        }
+        let id = blake3::hash(name.as_bytes()).to_hex()[..32].to_owned();
+        let draft = self.draft(caller, session, audit::Action::SearchSave);
+        let draft = AuditDraft { resource: Some(resource(RESOURCE, &id)), ..draft };
+        let search = SavedSearch { id, name, language, text, by: session.account().login.as_str().to_owned() };
+        self.keep_json(SEARCHES, key(session, &search.id), Condition::Nothing, &search, draft).await?;
+        Ok(search)
+    }
+
+    async fn delete_saved_search(&self, caller: &Caller, session: &Session, id: &str) -> Answer<()> {
+        if self.own_searches(caller, session).await?.iter().all(|search| search.id != id) {
+            return Err(Problem::not_found("search"));
+        }
+        let operation = RecordOperation {
+            table: SEARCHES,
+            key: key(session, id),
+            condition: Condition::Nothing,
+            seen: None,
+            change: OperationChange::Delete,
+            resource: resource(RESOURCE, id),
+            names: BTreeMap::new(),
+        };
+        self.keep_all(vec![operation], self.draft(caller, session, audit::Action::SearchDelete)).await
+    }
+}
+
+impl Node {
+    /// Checks the permission, and returns the searches of the session's tenant.
+    async fn own_searches(&self, caller: &Caller, session: &Session) -> Answer<Vec<SavedSearch>> {
+        self.permit(caller, session, Action::EventSearch, session.tenant(), RESOURCE).await?;
+        let found = self.json_records(SEARCHES, &key(session, ""))?;
+        Ok(found.into_iter().map(|(_, _, search)| search).collect())
+    }
+}
+
+fn key(session: &Session, id: &str) -> String {
+    format!("{}/{id}", session.tenant().get())
+}

@@ -1,0 +1,189 @@
+//! The main metrics of the last hours, in memory. Each node samples all nodes, so the past of a lost one stays visible.
+
+use super::metrics::SECONDS;
+use super::reading::{Reading, read_all};
+use crate::node::Node;
+use api::types::{ClusterMetrics, NodeMetrics};
+use model::NodeId;
+use model::cluster::{Cluster, Region};
+use std::collections::{BTreeMap, VecDeque};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, MissedTickBehavior};
+
+const SAMPLE_EVERY: Duration = Duration::from_secs(10);
+/// The number of samples in six hours. Older ones are dropped.
+const SAMPLES_MAX: usize = 6 * 360;
+/// The highest number of intervals in an answer. Longer spans have several samples in each.
+const INTERVALS_MAX: usize = 360;
+
+/// The samples of all nodes.
+#[derive(Default)]
+pub(crate) struct History {
+    /// The used share of this node's disk at the last sample.
+    pub(super) disk_used_percent: Option<f64>,
+    samples: VecDeque<Sample>,
+    last: BTreeMap<NodeId, Reading>,
+    before_last: BTreeMap<NodeId, Reading>,
+}
+
+struct Sample {
+    time_ms: u64,
+    nodes: BTreeMap<NodeId, Point>,
+}
+
+/// The metrics of a node between two readings.
+#[derive(Debug, PartialEq)]
+struct Point {
+    requests_per_second: f64,
+    latency_p99_ms: Option<f64>,
+    disk_used_percent: Option<f64>,
+    exposed_ms: Option<f64>,
+}
+
+/// Samples all nodes until this one stops.
+pub(crate) async fn run(node: Arc<Node>, data: PathBuf) {
+    let mut ticks = tokio::time::interval(SAMPLE_EVERY);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut read_at = Instant::now();
+    loop {
+        ticks.tick().await;
+        let elapsed = std::mem::replace(&mut read_at, Instant::now()).elapsed();
+        let used = disk_used_percent(&data);
+        node.history.lock().disk_used_percent = used;
+        let (time_ms, readings) = (node.world.clock.wall_ms(), read_all(&node).await);
+        node.history.lock().add(time_ms, elapsed, readings);
+    }
+}
+
+fn disk_used_percent(data: &Path) -> Option<f64> {
+    let disk = rustix::fs::statvfs(data).ok()?;
+    let used = disk.f_blocks.saturating_sub(disk.f_bfree);
+    Some(100.0 * used as f64 / (used + disk.f_bavail).max(1) as f64)
+}
+
+impl History {
+    fn add(&mut self, time_ms: u64, elapsed: Duration, readings: BTreeMap<NodeId, Reading>) {
+        let point = |(id, now): (&NodeId, &Reading)| Some((*id, Point::between(self.last.get(id)?, now, elapsed)?));
+        let nodes = readings.iter().filter_map(point).collect();
+        if self.samples.len() >= SAMPLES_MAX {
+            self.samples.pop_front();
+        }
+        self.samples.push_back(Sample { time_ms, nodes });
+        self.before_last = std::mem::replace(&mut self.last, readings);
+    }
+
+    /// Returns the mean delay of the changes that went from one region to another in the last sample, if any did.
+    pub(crate) fn lag_ms(&self, from: &Region, to: &Region) -> Option<u64> {
+        let arrivals = |reading: &Reading| reading.arrivals.get(&from.name).copied().unwrap_or_default();
+        let lags = to.nodes.iter().filter_map(|node| {
+            let (count, seconds) = arrivals(self.last.get(&node.id)?);
+            let (count_before, seconds_before) = arrivals(self.before_last.get(&node.id)?);
+            (count > count_before).then(|| (1_000.0 * (seconds - seconds_before)) as u64 / (count - count_before))
+        });
+        lags.max()
+    }
+
+    /// Returns the metrics from a time on.
+    pub(crate) fn since(&self, cluster: &Cluster, from_ms: u64) -> ClusterMetrics {
+        let intervals = self.intervals(from_ms);
+        let nodes = cluster.nodes().map(|(region, node)| NodeMetrics {
+            node: node.name.clone(),
+            region: region.name.clone(),
+            requests_per_second: series(&intervals, node.id, |point| Some(point.requests_per_second), mean),
+            latency_p99_ms: series(&intervals, node.id, |point| point.latency_p99_ms, highest),
+            disk_used_percent: series(&intervals, node.id, |point| point.disk_used_percent, highest),
+            exposed_ms: series(&intervals, node.id, |point| point.exposed_ms, highest),
+        });
+        let times_ms = intervals.iter().filter_map(|samples| Some(samples.last()?.time_ms));
+        ClusterMetrics { times_ms: times_ms.collect(), nodes: nodes.collect() }
+    }
+
+    fn intervals(&self, from_ms: u64) -> Vec<Vec<&Sample>> {
+        let samples: Vec<&Sample> = self.samples.iter().filter(|sample| sample.time_ms >= from_ms).collect();
+        samples.chunks(samples.len().div_ceil(INTERVALS_MAX).max(1)).map(<[_]>::to_vec).collect()
+    }
+}
+
+/// Returns one value of a node for each interval, rounded to hundredths.
+fn series(
+    intervals: &[Vec<&Sample>],
+    node: NodeId,
+    value: fn(&Point) -> Option<f64>,
+    combine: fn(&[f64]) -> f64,
+) -> Vec<Option<f64>> {
+    let combined = intervals.iter().map(|samples| {
+        let values: Vec<f64> = samples.iter().filter_map(|sample| value(sample.nodes.get(&node)?)).collect();
+        (!values.is_empty()).then(|| (combine(&values) * 100.0).round() / 100.0)
+    });
+    combined.collect()
+}
+
+fn mean(values: &[f64]) -> f64 {
+    values.iter().sum::<f64>() / values.len() as f64
+}
+
+fn highest(values: &[f64]) -> f64 {
+    values.iter().copied().fold(0.0, f64::max)
+}
+
+impl Point {
+    /// Returns `None` if the counters went back, because the node was restarted.
+    fn between(before: &Reading, now: &Reading, elapsed: Duration) -> Option<Self> {
+        let requests = now.requests.checked_sub(before.requests)?;
+        let within = now.within.iter().zip(before.within).map(|(now, before)| now.saturating_sub(before));
+        Some(Self {
+            requests_per_second: requests as f64 / elapsed.as_secs_f64(),
+            latency_p99_ms: (requests > 0).then(|| 1_000.0 * seconds_at(0.99 * requests as f64, within)),
+            disk_used_percent: now.disk_used_percent,
+            exposed_ms: now.exposed_ms.values().max().map(|age_ms| *age_ms as f64),
+        })
+    }
+}
+
+/// Estimates the response time at a rank by interpolating within its bucket, as Prometheus does.
+fn seconds_at(rank: f64, within: impl Iterator<Item = u64>) -> f64 {
+    let (mut lower, mut below) = (0.0, 0.0);
+    for (upper, count) in SECONDS.into_iter().zip(within.map(|count| count as f64)) {
+        if count >= rank {
+            return lower + (upper - lower) * (rank - below) / (count - below);
+        }
+        (lower, below) = (upper, count);
+    }
+    lower
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NODE: NodeId = NodeId::new(1);
+
+    /// Returns a history of one node with these counts of requests, which all took between 10 and 20 ms.
+    fn history(counts: impl IntoIterator<Item = Option<u64>>) -> History {
+        let mut history = History::default();
+        for (time_ms, requests) in (0..).zip(counts) {
+            let within = |requests| SECONDS.map(|bound| if bound > 0.01 { requests } else { 0 });
+            let reading = requests.map(|requests| Reading { requests, within: within(requests), ..Reading::default() });
+            history.add(time_ms, SAMPLE_EVERY, reading.into_iter().map(|reading| (NODE, reading)).collect());
+        }
+        history
+    }
+
+    #[test]
+    fn counters_become_rates_with_gaps_for_restarts_and_silence() {
+        let history = history([Some(0), Some(100), Some(100), Some(5), None, Some(50), Some(70)]);
+        let of = |value| series(&history.intervals(1), NODE, value, mean);
+        assert_eq!(of(|point| Some(point.requests_per_second)), [Some(10.0), Some(0.0), None, None, None, Some(2.0)]);
+        assert_eq!(of(|point| point.latency_p99_ms), [Some(19.9), None, None, None, None, Some(19.9)]);
+    }
+
+    #[test]
+    fn old_samples_leave_and_long_spans_are_combined() {
+        let history = history((0..2 * SAMPLES_MAX as u64).map(|count| Some(30 * count)));
+        assert_eq!(history.samples.len(), SAMPLES_MAX);
+        let rates = series(&history.intervals(0), NODE, |point| Some(point.requests_per_second), mean);
+        assert_eq!(rates, [Some(3.0); INTERVALS_MAX]);
+    }
+}
