@@ -4,6 +4,7 @@
 //! It must never reach a tenant's data without a verified [`identity::Session`].
 
 mod coding;
+mod console;
 pub mod core;
 mod cors;
 mod extract;

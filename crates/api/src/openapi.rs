@@ -153,6 +153,7 @@ pub fn router(core: Arc<dyn Core>, origins: Origins) -> Router {
     let document = Bytes::from(finished(document).to_json().expect("the document has only strings for keys"));
     let api = Api { core, origins, document };
     router
+        .merge(crate::console::router())
         .fallback(|uri: Uri| async move { Problem::not_found(unknown(uri.path())) })
         .method_not_allowed_fallback(|| async { Problem::MethodNotAllowed })
         .layer(axum::middleware::from_fn_with_state(api.clone(), guard))

@@ -249,8 +249,11 @@ fn tell(dev: &Dev, folder: &Path, access: &Access, session: &Client) -> anyhow::
         Some(programs) if !is_on_path(programs) => format!("export PATH=\"$PATH:{}\"\n", programs.display()),
         _ => String::new(),
     };
+    // Passkeys need a name: browsers refuse them for an IP address.
+    let (console, password) = (api.replace("127.0.0.1", "localhost"), &access.soc.password);
     println!(
         "Holdfast runs at {api}, with the tenant '{TENANT}' and its table '{TABLE}'.\n{kept}\n\n\
+         The console is at {console}/console: log in as the analyst {ANALYST} with {password}\n\n\
          In another terminal:\n\n\
          export HOLDFAST_API={api} HOLDFAST_CA={ca} HOLDFAST_TOKEN={token} \
          HOLDFAST_SOC_TOKEN={soc}\n{path}\

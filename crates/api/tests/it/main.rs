@@ -4,6 +4,7 @@
 mod alerts;
 mod client;
 mod connections;
+mod console;
 mod cors;
 mod fake;
 mod hostile;

@@ -1,0 +1,10 @@
+// The entry point of the console.
+
+import "uplot/dist/uPlot.min.css";
+import "./styles/base.css";
+import "./styles/parts.css";
+import "./styles/pages.css";
+import { render } from "preact";
+import { App } from "./app";
+
+render(<App />, document.body);

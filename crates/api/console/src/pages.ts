@@ -1,0 +1,41 @@
+// All pages. The first that a session may see is its start page.
+
+import type { FunctionComponent } from "preact";
+import type { Session } from "./api/session";
+import type { Params } from "./lib/route";
+import { Access } from "./pages/access/access";
+import { Account } from "./pages/account/account";
+import { Audit } from "./pages/audit/audit";
+import { Cluster } from "./pages/cluster/cluster";
+import { Data } from "./pages/data/data";
+import { EntityPage } from "./pages/entity";
+import { Events } from "./pages/events/events";
+import { Alerts } from "./pages/incidents/alerts";
+import { Incident } from "./pages/incidents/incident";
+import { Queue } from "./pages/incidents/queue";
+
+interface Page {
+  name: string;
+  View: FunctionComponent<{ params: Params }>;
+  isFor: (session: Session) => boolean;
+  /** The label in the navigation, and the key that leads there after `g`. */
+  menu?: [string, string];
+}
+
+export const PAGES: Page[] = [
+  { name: "incidents", View: Queue, menu: ["Incidents", "i"], isFor: ({ seesIncidents }) => seesIncidents },
+  { name: "alerts", View: Alerts, menu: ["Alerts", "l"], isFor: ({ may }) => may("incident.read") },
+  { name: "events", View: Events, menu: ["Events", "e"], isFor: ({ may }) => may("event.search") },
+  {
+    name: "cluster",
+    View: Cluster,
+    menu: ["Cluster", "c"],
+    isFor: ({ may, isPlatform }) => isPlatform && may("cluster.read"),
+  },
+  { name: "data", View: Data, menu: ["Data", "d"], isFor: ({ may }) => may("table.read") },
+  { name: "audit", View: Audit, menu: ["Audit", "u"], isFor: ({ may }) => may("audit.read") },
+  { name: "access", View: Access, menu: ["Access", "a"], isFor: () => true },
+  { name: "account", View: Account, isFor: () => true },
+  { name: "incident", View: Incident, isFor: ({ seesIncidents }) => seesIncidents },
+  { name: "entity", View: EntityPage, isFor: ({ may }) => may("event.search") || may("incident.read") },
+];

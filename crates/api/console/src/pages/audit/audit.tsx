@@ -1,0 +1,101 @@
+// The audit log: who saw or changed what.
+
+import { api, body, type Schema } from "../../api/client";
+import { useSession } from "../../api/session";
+import { number, parseTime } from "../../lib/format";
+import { useLoad } from "../../lib/load";
+import { go, here, link, type Params } from "../../lib/route";
+import { showDialog } from "../../ui/dialog";
+import { Button, Form, Input, Submit } from "../../ui/form";
+import { Badge, Card, Empty, Heading, Loaded, Table } from "../../ui/parts";
+import { Entry } from "./entry";
+
+/** A page may be empty although older entries match. So many are read before the user has to ask for more. */
+const PAGES_MAX = 10;
+
+/** Keeps integers beyond 2^53 as text, because a rounded old or new value would be false evidence. */
+const exact = (_: string, value: unknown, context?: { source?: string }) =>
+  Number.isInteger(value) && !Number.isSafeInteger(value) ? (context?.source ?? value) : value;
+
+async function read({ tenant, actor, action, table, key, to, after }: Params, signal: AbortSignal) {
+  const query = { tenant, actor, action, table, key, to_ms: parseTime(to), page_token: after };
+  for (let pages = 1; ; pages++) {
+    const json = await body(api.GET("/v1/audit/entries", { params: { query }, signal, parseAs: "text" }));
+    const list: Schema<"AuditList"> = JSON.parse(json, exact);
+    if (list.entries.length || !list.next_page_token || pages === PAGES_MAX) return list;
+    query.page_token = list.next_page_token;
+  }
+}
+
+export function Audit({ params }: { params: Params }) {
+  const { isPlatform } = useSession();
+  const load = useLoad((signal) => read(params, signal), [params]);
+  const verify = () => showDialog({ title: "Verification of this region's logs", content: <Verification /> });
+  const find = (values: Params) =>
+    link("audit", values) === location.hash ? load.reload() : go(link("audit", values));
+  return (
+    <>
+      <Heading title="Audit log">
+        <span class="muted grow">of this region: each region records the requests that it answers</span>
+        {isPlatform && <Button onClick={verify}>Verify all logs</Button>}
+      </Heading>
+      <Form class="filters" run={find}>
+        <Input label="User" name="actor" initial={params.actor} data-search />
+        <Input label="Action" name="action" initial={params.action} placeholder="record.view" size={14} />
+        {isPlatform && <Input label="Tenant" name="tenant" initial={params.tenant} size={10} />}
+        <Input label="Table" name="table" initial={params.table} size={12} />
+        <Input label="Record key" name="key" initial={params.key} size={12} />
+        <Input label="Before" name="to" type="datetime-local" initial={params.to} />
+        <Submit>Find</Submit>
+      </Form>
+      <Loaded load={load}>
+        {({ entries, next_page_token }) => (
+          <Card title="Entries, newest first">
+            {params.key && (
+              <p class="muted">
+                Lists that showed this record are recorded{" "}
+                <a href={here({ key: null, after: null, action: "record.query" })}>as queries of its table</a>.
+              </p>
+            )}
+            <div>
+              <div class="event columns" aria-hidden="true">
+                {["Time", "User", "From", "Action", "Resource"].map((name) => (
+                  <span key={name}>{name}</span>
+                ))}
+              </div>
+              {entries.map((entry) => (
+                <Entry key={`${entry.log} ${entry.index}`} entry={entry} />
+              ))}
+            </div>
+            {!entries.length && <Empty>No entry matches{next_page_token && " so far"}.</Empty>}
+            {next_page_token && <a href={here({ after: next_page_token })}>Older entries</a>}
+          </Card>
+        )}
+      </Loaded>
+    </>
+  );
+}
+
+/** Asks until the verification has ended. The node holds each request until then, for 25 seconds at most. */
+async function verified(signal: AbortSignal) {
+  for (;;) {
+    const result = await body(api.GET("/v1/audit/verification", { signal }));
+    if (result.complete) return result;
+  }
+}
+
+const Verification = () => (
+  <Loaded load={useLoad(verified, [])}>
+    {({ logs }) => (
+      <Table columns={["Log", "Entries", "Result"]}>
+        {logs.map((log) => (
+          <tr key={log.name}>
+            <th scope="row">{log.name}</th>
+            <td>{number(log.size)}</td>
+            <td>{log.verified ? <Badge tone="good">intact</Badge> : <p class="notice bad">{log.problem}</p>}</td>
+          </tr>
+        ))}
+      </Table>
+    )}
+  </Loaded>
+);

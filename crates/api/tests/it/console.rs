@@ -1,0 +1,20 @@
+//! Tests for the files of the web console. Its pages are tested in a browser, by `crates/api/console/tests`.
+
+use crate::client::Client;
+
+#[tokio::test]
+async fn the_page_and_the_files_that_it_names_need_no_session_and_allow_no_inline_script() {
+    let mut client = Client::new();
+    client.bearer = None;
+    let page = String::from_utf8(client.get("/console").await.bytes).unwrap();
+    let named: Vec<&str> = page.split('"').filter(|part| part.starts_with('/')).collect();
+    assert_eq!(named.len(), 3, "{page}");
+    for path in named.into_iter().chain(["/console"]) {
+        let answer = client.get(path).await;
+        assert_eq!(answer.status, 200, "{path}");
+        let policy = answer.header("content-security-policy");
+        assert!(policy.starts_with("default-src 'none'; script-src 'self';") && !policy.contains("unsafe"), "{policy}");
+    }
+    assert_eq!(client.get("/console/").await.header("location"), "/console");
+    assert_eq!(client.get("/console/package.json").await.kind(), "not-found");
+}
