@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 /// Folders without files of this project.
-const SKIPPED: [&str; 4] = ["target", ".git", "node_modules", "proptest-regressions"];
+const SKIPPED: [&str; 5] = ["target", ".git", "node_modules", "test-results", "proptest-regressions"];
 /// The size above which files are data and not checked.
 const FILE_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
@@ -30,8 +30,10 @@ impl Tree {
                 if kind.is_dir() && !SKIPPED.contains(&name.as_str()) {
                     folders.push(path);
                 } else if kind.is_file() && entry.metadata().is_ok_and(|data| data.len() <= FILE_BYTES_MAX) {
-                    // Files that are not text, or that were removed meanwhile, are skipped.
-                    if let Ok(text) = std::fs::read_to_string(root.join(&path)) {
+                    // Pictures count as empty, so that links to them can be checked. Other files that are not text, or
+                    // that were removed meanwhile, are skipped.
+                    let picture = name.ends_with(".webp").then(String::new);
+                    if let Some(text) = picture.or_else(|| std::fs::read_to_string(root.join(&path)).ok()) {
                         files.insert(path.to_string_lossy().into_owned(), text);
                     }
                 }

@@ -1,0 +1,67 @@
+import { expect } from "@playwright/test";
+import type { Schema } from "../src/api/client";
+import { card, click, expectAccessible, test } from "./bed/fixtures";
+import { CONTACTS, conflict, MARKUP } from "./bed/world";
+
+test("the loser of a conflict is restored, and the audit log proves who did it", async ({ open, world }) => {
+  const { key, lost, won } = await conflict(world, "moved");
+  const page = await open(world.ann, "data");
+  await page.getByLabel("Or indexed fields").fill('city = "Turin"');
+  await page.keyboard.press("Enter");
+  await expect(card(page, "Records").getByRole("rowheader")).toHaveText(["c-2"]);
+  await expectAccessible(page);
+  await card(page, "Conflicts")
+    .getByRole("link", { name: `${key}: city` })
+    .click();
+  await expect(card(page, "Conflicts")).toContainText(new RegExp(`Won.*${won}current.*Lost.*${lost}`));
+
+  const set = { name: MARKUP, visits: "9007199254740993" };
+  await world.ann.ask("PATCH", `${CONTACTS}/${key}`, { set }, { "if-match": "*" });
+  await click(page, "Restore this value");
+  await expect(page.getByText("The record has changed meanwhile")).toBeVisible();
+  for (const value of Object.values(set)) await expect(card(page, "Now")).toContainText(value);
+  await click(page, "Restore this value");
+  await expect(card(page, "History").getByRole("row", { name: "city" })).toContainText(
+    new RegExp(`city${lost}${won}.*Bern`),
+  );
+  await expectAccessible(page);
+
+  await page.getByRole("link", { name: "Who saw or changed this?" }).click();
+  await expect(card(page, "Entries")).toContainText(/acme-ann.*record.view/);
+  await page.getByText("record.patch").first().click();
+  await expect(card(page, "Entries")).toContainText(new RegExp(`Old.*${won}.*New.*${lost}.*Proven in this browser`));
+  await expectAccessible(page);
+  await page.getByText("record.patch").first().click();
+  for (const row of await page.getByText("record.patch").all()) await row.click();
+  await expect(card(page, "Entries")).toContainText(set.visits);
+});
+
+test("forged proofs fail, and a tenant gets none for the entries of others", async ({ open, world }) => {
+  const { entries } = await world.sam.ask<Schema<"AuditList">>("GET", "/v1/audit/entries?tenant=platform&limit=5");
+  expect(entries).toHaveLength(5);
+  for (const entry of entries) {
+    const path = `/v1/audit/logs/${entry.log}/proofs/${entry.index}`;
+    expect((await world.ann.try("GET", path)).status()).toBe(404);
+  }
+  const page = await open(world.sam, "audit?actor=ines&action=login");
+  const forgeries: [string, (proof: Schema<"AuditProof">) => object][] = [
+    ["the log has another entry", ({ leaf }) => ({ leaf: leaf.replace("ines", "sam") })],
+    ["the hashes lead to another root", ({ leaf }) => ({ leaf: `${leaf} ` })],
+    ["the hashes lead to another root", ({ hashes }) => ({ hashes: [...hashes, hashes[0]] })],
+    ["the signature of the checkpoint is wrong", ({ checkpoint }) => ({ checkpoint: `x${checkpoint}` })],
+    ["Proven in this browser", () => ({})],
+  ];
+  const row = page.locator("details").first();
+  for (const [verdict, forge] of forgeries) {
+    await page.route("**/proofs/*", async (route) => {
+      const proof = await world.sam.ask<Schema<"AuditProof">>("GET", new URL(route.request().url()).pathname);
+      await route.fulfill({ json: { ...proof, ...forge(proof) } });
+    });
+    await row.locator("summary").click();
+    await expect(row).toContainText(verdict);
+    await row.locator("summary").click();
+    await expect(row).not.toContainText(verdict);
+  }
+  await click(page, "Verify all logs");
+  await expect(page.getByRole("dialog").getByText("intact")).toHaveCount(3);
+});

@@ -1,0 +1,188 @@
+// Takes the screenshots of the manual, and prints the figures in it. Times are measured here, and never asserted.
+
+import { mkdirSync, writeFileSync } from "node:fs";
+import { expect, type Page } from "@playwright/test";
+import { answer, card, click, settled, test } from "./bed/fixtures";
+import { breakIn, CONTACTS, conflict, guesses, incidentOf, traffic, wish } from "./bed/world";
+
+const FOLDER = "../../../docs/operate/console";
+const ROUNDS = 5;
+
+test.use({ nodes: "3,1,1" });
+
+/** Saves a page in light and dark for the manual, and in the extreme widths to `test-results`. */
+async function shoot(page: Page, name: string, height = 800) {
+  await settled(page);
+  await page.mouse.move(0, 0);
+  const devtools = await page.context().newCDPSession(page);
+  const shots = [
+    [`test-results/${name}-360`, "dark", 360, 1400],
+    [`test-results/${name}-2560`, "light", 2560, 1300],
+    [`${FOLDER}/${name}-dark`, "dark", 1360, height],
+    [`${FOLDER}/${name}-light`, "light", 1360, height],
+  ] as const;
+  for (const [path, colorScheme, width, height] of shots) {
+    await page.setViewportSize({ width, height });
+    await page.emulateMedia({ colorScheme });
+    await frames(page, 3, -10_000);
+    const { data } = await devtools.send("Page.captureScreenshot", { format: "webp", quality: 65 });
+    writeFileSync(`${path}.webp`, data, "base64");
+  }
+}
+
+/** Scrolls by some pixels in each frame, and returns the durations of the frames. */
+const frames = (page: Page, count: number, pixels: number) =>
+  page.evaluate(
+    async ({ count, pixels }) => {
+      const times = [await new Promise(requestAnimationFrame)];
+      while (times.length <= count) {
+        scrollBy(0, pixels);
+        times.push(await new Promise(requestAnimationFrame));
+      }
+      return times.slice(1).map((time, index) => time - (times[index] ?? 0));
+    },
+    { count, pixels },
+  );
+
+/** Returns the milliseconds from the start of an action until a text is in the page. */
+async function untilSeen(page: Page, text: string, action: () => Promise<unknown>) {
+  const began = performance.now();
+  await action();
+  await page.waitForFunction((text) => document.body.textContent?.includes(text), text);
+  return performance.now() - began;
+}
+
+function report(what: string, times: number[]) {
+  const at = (share: number) =>
+    Math.round(times.sort((one, other) => one - other)[Math.ceil(share * times.length) - 1] ?? 0);
+  console.log(`${what}: median ${at(0.5)} ms, p99 ${at(0.99)} ms, longest ${at(1)} ms of ${times.length}`);
+}
+
+let load: NodeJS.Timeout;
+
+test.beforeAll(({ world: { ann, cluster } }) => {
+  mkdirSync(FOLDER, { recursive: true });
+  // Some writes for the plots. Those to a killed region fail.
+  load = setInterval(() => {
+    const region = ["eu", "eu", "eu", "us", "us", "ap"][Math.floor(Math.random() * 6)];
+    ann
+      .at(cluster.url(`${region}-1`))
+      .try("PUT", `/v1/tenants/acme/tables/payroll/records/${Date.now()}`, { fields: { visits: 1 } })
+      .catch(() => {});
+  }, 200);
+});
+test.afterAll(() => clearInterval(load));
+
+test("incidents", async ({ open, world }) => {
+  const { cluster, ines, sam } = world;
+  for (const [index, user] of ["pi", "ubnt", "ftp", "git", "test", "guest"].entries())
+    cluster.log(guesses(`198.51.100.${20 + index}`, `edge-${(index % 2) + 1}`, Array(5).fill(user)));
+  const id = await breakIn(world, "203.0.113.7", "web-1", ["admin", "oracle", "deploy", "deploy", "deploy"]);
+  for (let guess = 0; guess < 6; guess++)
+    await ines.try("POST", "/v1/sessions", { login: "acme-bob", password: "A-Guess-1-Of-Many" });
+  const other = await incidentOf(world, "198.51.100.20");
+  await sam.ask("POST", `/v1/incidents/${other}/assign`, { assignee: "sam" });
+  await ines.ask("POST", `/v1/incidents/${id}/acknowledge`);
+  await ines.ask("POST", `/v1/incidents/${id}/assign`, { assignee: "ines" });
+  await ines.ask("POST", `/v1/incidents/${id}/clocks`, { clock: "nis2_early_warning", subject: "CSIRT" });
+  await sam.ask("POST", `/v1/incidents/${id}/comments`, {
+    text: "web-1 is isolated. The session fetched a file as root.",
+  });
+  const page = await open(ines, `incident?id=${id}`);
+  await shoot(page, "incident", 1000);
+  await page.getByRole("link", { name: "host web-1" }).click();
+  await card(page, "7 events").waitFor();
+  await shoot(page, "entity");
+  await page.getByRole("link", { name: "Alerts", exact: true }).click();
+  await page.locator("summary", { hasText: "SSH brute force succeeded" }).click();
+  await page.getByText("Accepted password").click();
+  await page.getByText("by the condition").waitFor();
+  await shoot(page, "alerts");
+  await page.getByRole("link", { name: "Incidents" }).click();
+  await page.getByRole("row", { name: "× SSH" }).getByRole("checkbox").check();
+  await shoot(page, "incidents", 560);
+
+  const watcher = await open(sam.at(cluster.url("us-1")), `incident?id=${other}`);
+  await settled(watcher);
+  const times = [];
+  for (let round = 0; round < 2 * ROUNDS; round++) {
+    const text = `note ${round}`;
+    times.push(await untilSeen(watcher, text, () => ines.ask("POST", `/v1/incidents/${other}/comments`, { text })));
+  }
+  report("a comment is seen in another region", times);
+});
+
+test("events", async ({ open, world }) => {
+  await traffic(world);
+  const page = await open(world.ines, "events?q=host:shop-*");
+  await click(page, "Save search");
+  await answer(page, { Name: "Shop" });
+  await shoot(page, "events");
+  report("10,000 events are loaded", [await untilSeen(page, "All matches", () => click(page, "Load up to 10,000"))]);
+  await settled(page);
+  const devtools = await page.context().newCDPSession(page);
+  await devtools.send("Performance.enable", { timeDomain: "threadTicks" });
+  const times = await frames(page, 600, 100);
+  const { metrics } = await devtools.send("Performance.getMetrics");
+  const busyMs = 1000 * (metrics.find(({ name }) => name === "TaskDuration")?.value ?? Number.NaN);
+  report("a frame while they scroll by 100 pixels in each", times);
+  console.log(`processor time of the page for a frame: ${(busyMs / times.length).toFixed(1)} ms`);
+});
+
+test("data, audit and access", async ({ open, world }) => {
+  const { key } = await conflict(world, "c-9");
+  await world.ann.ask(
+    "PATCH",
+    `${CONTACTS}/${key}`,
+    { set: { visits: 5, phone: "+1 617 555 0142" } },
+    { "if-match": "*" },
+  );
+  const page = await open(world.ann, "data");
+  await shoot(page, "data", 560);
+  await page.getByRole("link", { name: `${key}: city` }).click();
+  await card(page, "History").waitFor();
+  await shoot(page, "record", 560);
+  await page.getByRole("link", { name: "Who saw" }).click();
+  await page.getByText("record.patch").first().click();
+  await page.getByText("Proven").waitFor();
+  await shoot(page, "audit", 700);
+  const { id, hash } = await wish(world.carol, "support", "I join the help desk on Monday.");
+  await world.olga.ask("POST", `/v1/access/requests/${id}`, { act: "approve", hash });
+  await wish(world.carol, "billing", "Customers ask the help desk about refunds.");
+  await shoot(await open(world.olga), "access", 560);
+  await shoot(await open(world.olga, "account"), "account", 480);
+});
+
+test("login", async ({ open }) => {
+  const times = [];
+  for (let round = 0; round < ROUNDS; round++) {
+    const page = await open(null);
+    const painted = await page.waitForFunction(
+      () => performance.getEntriesByName("first-contentful-paint")[0]?.startTime,
+    );
+    times.push((await painted.jsonValue()) ?? 0);
+    await page.close();
+  }
+  report("the first page is painted", times);
+  const page = await open(null);
+  await shoot(page, "login", 560);
+  const bytes = await page.evaluate(() =>
+    performance
+      .getEntries()
+      .reduce((sum, entry) => sum + (entry instanceof PerformanceResourceTiming ? entry.transferSize : 0), 0),
+  );
+  console.log(`the first page transfers ${bytes} bytes`);
+});
+
+test("cluster", async ({ open, world: { cluster, ines } }) => {
+  const page = await open(ines, "cluster");
+  const times = [];
+  for (let round = 0; round < ROUNDS; round++) {
+    if (round) await cluster.run("ap");
+    await expect(page.getByText("healthy")).toBeVisible();
+    times.push(await untilSeen(page, "none of its nodes answers", () => cluster.kill("ap")));
+  }
+  report("a killed region is seen", times);
+  await expect(page.getByRole("row", { name: "eu → ap" })).toContainText(/2\d s/);
+  await shoot(page, "cluster", 960);
+});
