@@ -352,7 +352,12 @@ impl BatchSender {
                 Ok(placed) => batch.answer(placed),
                 Err(ProposeFailed::NoLeader) if Instant::now() < deadline => {
                     let has_another = changes.wait_for(|pulse| pulse.leader != leader);
-                    let _ = tokio::time::timeout(RETRY_PAUSE, has_another).await;
+                    // A group that has stopped answers at once with an error, which must not end the pause.
+                    tokio::select! {
+                        biased;
+                        Ok(_) = has_another => {}
+                        () = tokio::time::sleep(RETRY_PAUSE) => {}
+                    }
                 }
                 Err(failed) => return batch.fail(failed),
             }
