@@ -79,6 +79,7 @@ pub enum Kind {
     ShuttingDown,
     Starting,
     Timeout,
+    Provider,
     /// A kind of a later version, or an answer from something between this client and the cluster.
     #[default]
     #[serde(other)]
