@@ -21,6 +21,17 @@ fn refused(bed: &Bed, file: &str, change: impl Fn(String) -> String, words: &[&s
 }
 
 #[test]
+fn timings_that_fitted_the_defaults_of_the_first_release_are_accepted() {
+    let Some(bed) = Bed::described(&["--regions", "eu", "--nodes", "1"]) else { return };
+    let (path, text) = (bed.config("eu-1"), std::fs::read_to_string(bed.config("eu-1")).unwrap());
+    for key in ["election_min_ms = 251", "election_min_ms = 549", "election_max_ms = 351", "heartbeat_ms = 209"] {
+        std::fs::write(&path, format!("{text}\n[raft]\n{key}\n")).unwrap();
+        let checked = holdfast(&["check-config", &path]);
+        assert!(checked.status.success(), "{key}: {}", said(&checked));
+    }
+}
+
+#[test]
 fn wrong_configuration_names_file_line_and_reason() {
     let Some(bed) = Bed::described(&["--regions", "eu", "--nodes", "1"]) else { return };
     let checked = holdfast(&["check-config", &bed.config("eu-1")]);
