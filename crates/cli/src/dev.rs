@@ -100,12 +100,13 @@ pub fn run(dev: &Dev) -> anyhow::Result<()> {
     let (_, node) =
         cluster.node_named(NODE).with_context(|| format!("{}: not made by this command", folder.display()))?;
     let (api, ready) = (format!("https://{}", node.api), format!("http://{}/readyz", node.metrics));
+    let background = crate::background::runtime()?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     runtime.block_on(async {
         telemetry::start(&config.telemetry, &config.node)?;
         let secrets = folder.join("bootstrap.toml");
         let said = Said { first: is_new, rejoin: false, secrets: is_new.then_some(secrets.as_path()) };
-        let mut node = std::pin::pin!(host::run(Prepared::read(config, cluster, said)?));
+        let mut node = std::pin::pin!(host::run(Prepared::read(config, cluster, said)?, background.handle().clone()));
         let told = async {
             wait_until_ready(&ready).await?;
             let client = Client::new(&api, &folder.join("ca.pem"))?;

@@ -4,6 +4,7 @@ pub mod access;
 pub mod account;
 pub mod alerts;
 pub mod audit;
+pub mod background;
 pub mod backup;
 pub mod cluster;
 pub mod detection;

@@ -203,12 +203,13 @@ fn run(command: Command) -> anyhow::Result<()> {
         Command::Format { config, bootstrap, rejoin } => birth::format(&config, bootstrap.as_deref(), rejoin),
         Command::Start { config, first, rejoin, bootstrap } => {
             let (config, cluster) = Config::load(&config)?;
+            let background = cli::background::runtime()?;
             let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
             runtime.block_on(async {
                 let tracer = telemetry::start(&config.telemetry, &config.node)?;
                 let said = Said { first, rejoin, secrets: bootstrap.as_deref() };
                 let ended = match Prepared::read(config, cluster, said) {
-                    Ok(prepared) => host::run(prepared).await,
+                    Ok(prepared) => host::run(prepared, background.handle().clone()).await,
                     Err(error) => Err(error),
                 };
                 if let Err(error) = &ended {

@@ -3,7 +3,6 @@
 
 pub use crate::host_tasks::signal;
 
-use crate::background::Background;
 use crate::birth::{Begins, Birth};
 use crate::config::{self, Config};
 use crate::driver;
@@ -33,6 +32,7 @@ use std::time::Duration;
 use storage::rocks::Options;
 use storage::{Engine as _, RocksEngine};
 use tokio::net::{TcpListener, TcpSocket};
+use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use transport::{QuicLink, QuicOptions};
@@ -42,14 +42,14 @@ const SERVED_WITHIN: Duration = Duration::from_secs(3);
 /// The length of the kernel's queue for new client connections. Beyond it, connections are refused.
 const CONNECTIONS_WAITING_MAX: u32 = 1024;
 
-/// Runs a node until SIGTERM or SIGINT.
+/// Runs a node until SIGTERM or SIGINT. Work that no client waits for runs on `background`.
 #[inline(never)]
-pub fn run(prepared: Prepared) -> futures::future::LocalBoxFuture<'static, anyhow::Result<()>> {
+pub fn run(prepared: Prepared, background: Handle) -> futures::future::LocalBoxFuture<'static, anyhow::Result<()>> {
     // A plain future would be compiled with all of the node's tasks in each crate that awaits it.
-    Box::pin(serve(prepared))
+    Box::pin(serve(prepared, background))
 }
 
-async fn serve(mut prepared: Prepared) -> anyhow::Result<()> {
+async fn serve(mut prepared: Prepared, background: Handle) -> anyhow::Result<()> {
     for concern in &prepared.concerns {
         tracing::warn!("{concern}");
     }
@@ -71,7 +71,6 @@ async fn serve(mut prepared: Prepared) -> anyhow::Result<()> {
         .await
         .with_context(|| format!("the metrics' address {}", sockets.metrics))?;
     let link = link(&prepared.config, &cluster, place.id, &clock)?;
-    let (_threads, background) = Background::start().context("threads for work in the background")?;
     let world = World { clock, entropy, engine, background, link: Arc::clone(&link) as Arc<dyn transport::Link> };
     let (tell_rules, rules) = watch::channel(RuleSnapshot::of(std::mem::take(&mut prepared.rules)));
     let start = start(&mut prepared, &cluster, world, &mut intake, rules, &files)?;

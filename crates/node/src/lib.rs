@@ -2,7 +2,6 @@
 //!
 //! It does I/O and connects the crates that compute. It knows no command line: `cli` and the simulator start it.
 
-mod background;
 pub mod birth;
 pub mod bootstrap;
 pub mod config;
