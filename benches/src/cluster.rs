@@ -81,18 +81,32 @@ impl Lab {
         Ok(())
     }
 
+    /// Returns a path in the folder of the first node.
+    pub fn first(&self, name: &str) -> PathBuf {
+        self.folder.join("nodes").join(self.nodes().first().map_or("", |node| &node.name)).join(name)
+    }
+
+    /// Appends a section to the configuration of the first node.
+    pub fn configure_first(&self, section: &str) -> Result<()> {
+        let path = self.first("node.toml");
+        Ok(std::fs::write(&path, format!("{}\n{section}\n", std::fs::read_to_string(&path)?))?)
+    }
+
+    /// Kills every node.
+    pub fn kill(&mut self) {
+        self.servers.clear();
+    }
+
     /// Starts every node and waits until all are ready.
     pub async fn start(&mut self) -> Result<()> {
+        let is_new = !self.first("data").exists();
         for (_, node) in self.description.nodes() {
             let path = |path: PathBuf| path.display().to_string();
-            let arguments = [
-                "start".to_owned(),
-                "--config".to_owned(),
-                path(self.folder.join("nodes").join(&node.name).join("node.toml")),
-                "--first".to_owned(),
-                "--bootstrap".to_owned(),
-                path(self.folder.join("bootstrap.toml")),
-            ];
+            let config = path(self.folder.join("nodes").join(&node.name).join("node.toml"));
+            let mut arguments = vec!["start".to_owned(), "--config".to_owned(), config];
+            if is_new {
+                arguments.extend(["--first".into(), "--bootstrap".into(), path(self.folder.join("bootstrap.toml"))]);
+            }
             let log = self.folder.join(format!("{}.log", node.name));
             self.servers.push(Server::start(&node.name, &self.binary, &arguments, &log)?);
         }

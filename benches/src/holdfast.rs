@@ -64,12 +64,21 @@ impl Holdfast {
         &self.lab
     }
 
+    /// Returns the cluster, to stop and start it.
+    pub fn into_lab(self) -> Lab {
+        self.lab
+    }
+
+    /// Sends a request as the platform's administrator.
+    pub async fn administer(&self, method: Method, path: &str, body: &serde_json::Value) -> Result<()> {
+        self.admin.send(holdfast_client::Request::new(method, path).json(body)).await?;
+        Ok(())
+    }
+
     /// Replaces the quota of a tenant.
     pub async fn limit(&self, tenancy: usize, quota: &serde_json::Value) -> Result<()> {
         let path = format!("/v1/tenants/{}", self.tenancies[tenancy].tenant);
-        let request = holdfast_client::Request::new(Method::PATCH, path).json(&serde_json::json!({ "quota": quota }));
-        self.admin.send(request).await?;
-        Ok(())
+        self.administer(Method::PATCH, &path, &serde_json::json!({ "quota": quota })).await
     }
 
     /// Returns the number of the region's Raft groups that hold the tenants.
@@ -229,6 +238,20 @@ impl HoldfastClient {
     pub async fn create(&mut self, key: &str, value: &str) -> Result<StatusCode> {
         let body = format!("{{\"fields\":{{\"{FIELD}\":\"{value}\"}}}}");
         Ok(self.ask(Method::PUT, key, body.into()).await?.status)
+    }
+
+    /// Writes new records in one transaction. Keys and values must need no escaping.
+    pub async fn create_all(&mut self, records: &[(String, &str)]) -> Result<()> {
+        let put = |(key, value): &(String, &str)| {
+            format!(r#"{{"op":"put","table":"{TABLE}","key":"{key}","fields":{{"{FIELD}":"{value}"}}}}"#)
+        };
+        let body = format!(r#"{{"operations":[{}]}}"#, records.iter().map(put).collect::<Vec<_>>().join(","));
+        let path = self.target.records.replace(&format!("/tables/{TABLE}/records"), "/transactions");
+        let answer = self.send(Method::POST, &path, body.into()).await?;
+        if !answer.status.is_success() {
+            bail!("POST {path}: {} {}", answer.status, String::from_utf8_lossy(&answer.body));
+        }
+        Ok(())
     }
 
     /// Whether the record exists, at this client's consistency level.

@@ -140,7 +140,7 @@ fn key_of(record: usize) -> String {
 }
 
 /// Returns a printable value that differs for each seed.
-fn value(seed: usize) -> String {
+pub fn value(seed: usize) -> String {
     let mut state = seed as u64 + 1;
     let letter = |state: &mut u64| {
         // Knuth's multiplier (MMIX). It is random enough that values do not compress to nothing.

@@ -4,6 +4,7 @@
 
 mod cluster;
 mod detection;
+mod disk;
 mod etcd;
 mod fairness;
 mod feed;
@@ -13,6 +14,7 @@ mod indexed;
 mod load;
 mod process;
 mod proxy;
+mod recovery;
 mod remote;
 mod report;
 mod spin;
@@ -28,6 +30,7 @@ use load::{Operation, Plan, Product, Reading};
 use report::{Machine, Report, Row};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::time::Duration;
 
 /// Measure Holdfast, and etcd 3.4 (Debian: etcd-server) in the same run for comparison.
 ///
@@ -76,6 +79,12 @@ struct Arguments {
     /// Number of quiet tenants beside the one that floods; creating a thousand takes minutes.
     #[arg(long, default_value = "20")]
     quiet_tenants: std::num::NonZeroUsize,
+    /// Measure only the use of disks, at 500 writes a second for this many minutes.
+    #[arg(long, value_name = "MINUTES", conflicts_with = "only")]
+    disk: Option<u32>,
+    /// Measure only backups and restores, of this many gigabytes each; needs three times as much room.
+    #[arg(long, value_name = "GB", value_delimiter = ',', conflicts_with_all = ["only", "disk"])]
+    recovery: Vec<f64>,
     /// Number of concurrent clients of the YCSB workloads.
     #[arg(long, default_value_t = 32)]
     ycsb_clients: usize,
@@ -194,7 +203,6 @@ fn run(mut arguments: Arguments) -> Result<()> {
 }
 
 async fn bench(arguments: &Arguments) -> Result<()> {
-    let wanted = |part| arguments.only.is_empty() || arguments.only.contains(&part);
     let binary = match &arguments.binary {
         Some(binary) => binary.clone(),
         None => std::env::current_exe()?.with_file_name("holdfast"),
@@ -210,6 +218,15 @@ async fn bench(arguments: &Arguments) -> Result<()> {
         None => tempfile::Builder::new().prefix("holdfast-bench-").tempdir(),
     };
     let home = home.context("a folder to work in")?;
+    match arguments.disk {
+        Some(minutes) => disk::run(&binary, home.path(), Duration::from_secs(60) * minutes).await,
+        None if arguments.recovery.is_empty() => parts(arguments, &binary, &home, rules).await,
+        None => recovery::run(&binary, home.path(), &arguments.recovery).await,
+    }
+}
+
+async fn parts(arguments: &Arguments, binary: &Path, home: &tempfile::TempDir, rules: PathBuf) -> Result<()> {
+    let wanted = |part| arguments.only.is_empty() || arguments.only.contains(&part);
     let mut report = empty(arguments);
     if wanted(Part::Detection) {
         say("detection: on one thread");
@@ -229,7 +246,7 @@ async fn bench(arguments: &Arguments) -> Result<()> {
         say("idle: three regions of three nodes");
         let seconds = if arguments.quick { 10.0 } else { 20.0 };
         let watched = (!arguments.no_rules).then_some(rules.as_path());
-        report.idle = Some(idle::run(&binary, &home.path().join("idle"), watched, seconds).await?);
+        report.idle = Some(idle::run(binary, &home.path().join("idle"), watched, seconds).await?);
     }
     if wanted(Part::Fairness) {
         say("fairness: one region of three nodes, and a tenant that floods");
@@ -237,7 +254,7 @@ async fn bench(arguments: &Arguments) -> Result<()> {
         let folder = home.path().join("fairness");
         let (seconds, rounds) = (2.0 * arguments.seconds, arguments.rounds);
         report.fairness =
-            Some(fairness::run(&binary, &folder, watched, arguments.quiet_tenants.get(), seconds, rounds).await?);
+            Some(fairness::run(binary, &folder, watched, arguments.quiet_tenants.get(), seconds, rounds).await?);
     }
     let _spinners = if arguments.spinners { Some(spin::Spinners::start()?) } else { None };
     if wanted(Part::Remote) {
@@ -245,7 +262,7 @@ async fn bench(arguments: &Arguments) -> Result<()> {
         for round_trip_ms in ROUND_TRIPS_MS {
             say(&format!("remote: two regions, {round_trip_ms} ms apart and back"));
             let folder = home.path().join(format!("remote-{round_trip_ms}"));
-            let measured = remote::run(&binary, &folder, round_trip_ms, seconds, samples).await?;
+            let measured = remote::run(binary, &folder, round_trip_ms, seconds, samples).await?;
             remote::check(&measured)?;
             report.remote.push(measured);
         }
@@ -254,12 +271,12 @@ async fn bench(arguments: &Arguments) -> Result<()> {
         say("index: one region of three nodes");
         let watched = (!arguments.no_rules).then_some(rules.as_path());
         let folder = home.path().join("index");
-        let store = Holdfast::start(NAME, &binary, &folder, arguments.tenants, watched).await?;
+        let store = Holdfast::start(NAME, binary, &folder, arguments.tenants, watched).await?;
         report.index = indexed::run(&store, &report.plan).await?;
     }
     if wanted(Part::Ycsb) {
         let watched = (!arguments.no_rules).then_some(rules.as_path());
-        run_ycsb(arguments, &binary, &home.path().join("ycsb"), watched, &mut report).await?;
+        run_ycsb(arguments, binary, &home.path().join("ycsb"), watched, &mut report).await?;
     }
     let parts =
         [(Part::Writes, Operation::Write), (Part::Reads, Operation::Read), (Part::LocalReads, Operation::LocalRead)];
@@ -267,7 +284,7 @@ async fn bench(arguments: &Arguments) -> Result<()> {
         parts.into_iter().filter_map(|(part, operation)| wanted(part).then_some(operation)).collect();
     if !operations.is_empty() {
         let watched = (!arguments.no_rules).then_some(rules.as_path());
-        compare(arguments, &binary, home.path(), watched, &operations, &mut report).await?;
+        compare(arguments, binary, home.path(), watched, &operations, &mut report).await?;
     }
     publish(arguments, &report)
 }

@@ -117,17 +117,17 @@ level: high
 ---
 title: Key destroyed
 name: key_destroyed
-status: experimental
 references: [runbooks/key_destroyed.md]
-description: A key was destroyed; what it encrypted cannot be read again.
+description: Somebody had keys destroyed; deleted data cannot be recovered from the disks any more.
 tags: [attack.impact, attack.t1485]
 logsource: {product: holdfast, service: audit}
 detection:
   selection:
     api.operation: key.destroy
     status_id: 1
+    actor.user.name|exists: true
   condition: selection
-level: critical
+level: high
 ---
 title: Tenant deleted
 name: tenant_deleted

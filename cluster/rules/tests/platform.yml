@@ -69,12 +69,12 @@
 - name: a key is destroyed
   expect: [key_destroyed]
   events:
-    - {audit: {action: key.destroy, outcome: success, resource: keys/acme, user: root}}
-- name: a key's destruction is refused
+    - {audit: {action: key.destroy, outcome: success, resource: keys, user: root}}
+- name: the cluster destroys keys after an erasure
   expect: []
   near: [key_destroyed]
   events:
-    - {audit: {action: key.destroy, outcome: failure, resource: keys/acme, user: root}}
+    - {audit: {action: key.destroy, outcome: success, resource: keys}}
 - name: a tenant is deleted
   expect: [tenant_deleted]
   events:

@@ -15,6 +15,7 @@ mod escalation;
 mod hooks;
 mod incident;
 mod ingest;
+mod keys;
 mod mute;
 mod notice;
 mod oidc;
@@ -42,6 +43,7 @@ pub use escalation::Escalation;
 pub use hooks::Hooks;
 pub use incident::Incidents;
 pub use ingest::Ingest;
+pub use keys::Keys;
 pub use mute::Mutes;
 pub use notice::Notices;
 pub use oidc::Oidc;
@@ -97,6 +99,7 @@ pub trait Core:
     + Cluster
     + Retention
     + Erasures
+    + Keys
     + Send
     + Sync
     + 'static

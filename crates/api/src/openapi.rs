@@ -101,6 +101,7 @@ fn described() -> OpenApiRouter<Api> {
         .merge(routes::cluster::router())
         .merge(routes::retention::router())
         .merge(routes::erasure::router())
+        .merge(routes::keys::router())
 }
 
 /// Returns the name of the missing object for a 404. The usual cause of a deep path is a slash in a record's key.

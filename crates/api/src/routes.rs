@@ -14,6 +14,7 @@ pub(crate) mod escalation;
 pub(crate) mod history;
 pub(crate) mod incident_acts;
 pub(crate) mod incidents;
+pub(crate) mod keys;
 pub(crate) mod list;
 pub(crate) mod notices;
 pub(crate) mod oidc;

@@ -8,11 +8,13 @@ use crate::ArchiveError;
 use crate::disk::{self, UNFINISHED, failed};
 use crate::file::Access;
 pub use crate::file::FileEntry;
+use crate::keys;
 use crate::layout::{self, FileName, Partition, Span};
 use crate::open::{Open, sorted};
 use crate::row::{self, Entry, Row};
 use crate::write::{self, Effort};
 use arrow_array::RecordBatch;
+use detection::RawEvent;
 use encryption::Files;
 use parking_lot::{Mutex, RwLock};
 use serde::{Deserialize, Serialize};
@@ -38,7 +40,7 @@ const COMMIT: &str = "commit.json";
 
 /// The content of `commit.json`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-struct Commit {
+pub(crate) struct Commit {
     version: u32,
     epoch: u64,
     /// The first sequence of each stream that is not in a file.
@@ -98,7 +100,7 @@ pub struct Archive {
     pub(crate) files: Files,
     pub(crate) state: RwLock<State>,
     /// The last commit. The lock serialises all changes of files.
-    commit: Mutex<Commit>,
+    pub(crate) commit: Mutex<Commit>,
     broken: Mutex<BTreeMap<PathBuf, String>>,
     files_max: usize,
 }
@@ -175,7 +177,20 @@ impl Archive {
     /// Adds the event at a position of a stream, or records that the position holds none. Ignores positions that were
     /// already read.
     pub fn take(&self, stream: &str, sequence: u64, entry: Option<Entry>, now_ms: u64) {
-        let entry = entry.as_ref().map(Row::of);
+        self.take_row(stream, sequence, entry.as_ref().map(Row::of), now_ms);
+    }
+
+    /// Does the same as [`Self::take`] with an entry of an audit log, faster. It belongs to the tenant that it names, if
+    /// that one `exists`.
+    pub fn take_audit(&self, stream: &str, sequence: u64, raw: &RawEvent, exists: impl Fn(&str) -> bool, now_ms: u64) {
+        let row = detection::source::audit::parse(&raw.bytes).ok().map(|event| {
+            let tenant = event.tenant.as_deref().filter(|name| layout::is_tenant(name) && exists(name));
+            Row::of_audit(tenant.unwrap_or(row::PLATFORM), raw, &event)
+        });
+        self.take_row(stream, sequence, row, now_ms);
+    }
+
+    fn take_row(&self, stream: &str, sequence: u64, entry: Option<Row>, now_ms: u64) {
         let mut state = self.state.write();
         let open = &mut state.open;
         match open.next.get_mut(stream) {
@@ -281,11 +296,12 @@ impl Archive {
         made: &mut Vec<Arc<FileEntry>>,
     ) -> Result<(), ArchiveError> {
         let name = FileName { epoch, rows, stray, hash: FileName::hash_of(&blake3::hash(&bytes)) };
-        let bytes = self.files.seal(bytes);
+        let files = self.files_for(&partition.tenant)?;
+        let bytes = files.seal(bytes);
         let folder = partition.folder(&self.root, &self.files);
         disk::make_folder(&self.root, &folder)?;
         let path = folder.join(name.text());
-        made.push(FileEntry::new(path.clone(), partition, name, bytes.len() as u64, Access::Node(self.files.clone())));
+        made.push(FileEntry::new(path.clone(), partition, name, bytes.len() as u64, Access::Node(files)));
         disk::write(&path, &bytes)
     }
 
@@ -404,6 +420,7 @@ fn read_commit(path: &Path, files: &Files) -> Result<Commit, ArchiveError> {
 fn find(root: &Path, files: &Files, commit: &Commit, tidy: bool, state: &mut State) -> Result<(), ArchiveError> {
     for (tenant, tenant_path) in entries(root)? {
         let Some(tenant) = layout::tenant_of(&tenant, files) else { continue };
+        let files = keys::stored(root, files, &tenant)?;
         for (day, day_path) in if tenant_path.is_dir() { entries(&tenant_path)? } else { Vec::new() } {
             for (hour, hour_path) in if day_path.is_dir() { entries(&day_path)? } else { Vec::new() } {
                 let Some(partition) = Partition::parse(&tenant, &day, &hour).filter(|_| hour_path.is_dir()) else {

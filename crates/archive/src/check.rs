@@ -8,6 +8,7 @@ use crate::{ArchiveError, row};
 use encryption::Files;
 use serde::Serialize;
 use std::collections::BTreeMap;
+use std::io::Read as _;
 use std::path::Path;
 
 /// The defect of a file that was changed after it was written.
@@ -43,7 +44,7 @@ pub fn check(root: &Path, files: &Files, going_on: impl Fn(u64) -> bool) -> Repo
         }
         report.files += 1;
         report.size_bytes += entry.size_bytes;
-        match whole(&entry, files) {
+        match whole(&entry) {
             Ok(()) => report.rows += entry.name.rows,
             Err(error) => {
                 let reason = match error {
@@ -58,10 +59,11 @@ pub fn check(root: &Path, files: &Files, going_on: impl Fn(u64) -> bool) -> Repo
 }
 
 /// Checks that a file has its original bytes and that every event in it can be read.
-fn whole(entry: &FileEntry, files: &Files) -> Result<(), ArchiveError> {
+fn whole(entry: &FileEntry) -> Result<(), ArchiveError> {
     let path = || entry.path.display().to_string();
-    let bytes = std::fs::read(&entry.path).and_then(|stored| files.unseal(stored));
-    let bytes = bytes.map_err(|error| unopened(&entry.path, error))?;
+    let mut bytes = Vec::new();
+    let read = entry.content().and_then(|content| content.reader(0).read_to_end(&mut bytes));
+    read.map_err(|error| unopened(&entry.path, error))?;
     if FileName::hash_of(&blake3::hash(&bytes)) != entry.name.hash {
         return Err(ArchiveError::Broken { path: path(), reason: CHANGED.into() });
     }

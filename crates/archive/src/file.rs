@@ -29,7 +29,7 @@ pub struct FileEntry {
 /// The way to the content of a file.
 #[derive(Clone, Debug)]
 pub(crate) enum Access {
-    /// With the key of the node.
+    /// With the keys of the node and of the tenant.
     Node(Files),
     /// With the file's own key, or without one. All that a search has.
     File(Option<Secret>),

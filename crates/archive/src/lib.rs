@@ -17,6 +17,7 @@ mod file;
 pub mod forecast;
 pub mod hunt;
 pub mod job;
+pub mod keys;
 pub mod layout;
 pub mod merge;
 mod open;

@@ -9,6 +9,9 @@ use arrow_array::types::{Int64Type, TimestampMillisecondType};
 use arrow_array::{Array as _, ArrayRef, RecordBatch};
 use arrow_schema::{DataType, Field, Schema, SchemaRef, TimeUnit};
 use detection::alert::fields_of;
+use detection::normalise::OWN_PRODUCT;
+use detection::normalise::audit::{AuditFields, SERVICE};
+use detection::source::audit::AuditEvent;
 use detection::source::text;
 use detection::{EntityKind, Event, Owner, Position, RawEvent, SourceKind};
 use std::borrow::{Borrow, Cow};
@@ -46,37 +49,46 @@ pub const BLOOM: [&str; 3] = ["user_name", "src_address", "host"];
 /// The columns that are too large and too varied for statistics.
 pub(crate) const LARGE: [&str; 3] = ["fields", "raw", "message"];
 
+/// The parts of an event that its text columns are made of.
+struct Parts<'a> {
+    tenant: &'a str,
+    position: Option<&'a Position>,
+    source: SourceKind,
+    /// Returns a field if it is a text.
+    text: &'a dyn Fn(&str) -> Option<&'a str>,
+    product: Option<&'a str>,
+    service: Option<&'a str>,
+    /// All fields as JSON.
+    fields: &'a str,
+    raw: &'a [u8],
+}
+
 /// Text columns, each with the function that fills it.
-const TEXTS: [(&str, for<'a> fn(&'a Entry) -> Option<Cow<'a, str>>); 14] = [
-    ("tenant", |entry| Some(Cow::Borrowed(&entry.tenant))),
-    ("stream", |entry| entry.event.position.as_ref().map(|at| Cow::Borrowed(&*at.stream))),
-    ("source", |entry| Some(source_name(entry.source).into())),
-    ("status", |entry| first(entry, "status")),
-    ("user_name", |entry| named(entry, EntityKind::User)),
-    ("src_address", |entry| named(entry, EntityKind::Address)),
-    ("host", |entry| named(entry, EntityKind::Host)),
-    ("operation", |entry| first(entry, "api.operation")),
-    ("resource", |entry| first(entry, "resources.name")),
-    ("product", |entry| entry.event.logsource.product.as_deref().map(Cow::Borrowed)),
-    ("service", |entry| {
-        let services = &entry.event.logsource.services;
-        (!services.is_empty()).then(|| services.join(",").into())
-    }),
-    ("message", |entry| first(entry, "message")),
-    ("fields", |entry| serde_json::to_string(&entry.event.fields).ok().map(Cow::Owned)),
+const TEXTS: [(&str, for<'a> fn(&Parts<'a>) -> Option<Cow<'a, str>>); 14] = [
+    ("tenant", |parts| Some(parts.tenant.into())),
+    ("stream", |parts| parts.position.map(|at| Cow::Borrowed(&*at.stream))),
+    ("source", |parts| Some(source_name(parts.source).into())),
+    ("status", |parts| first(parts, "status")),
+    ("user_name", |parts| named(parts, EntityKind::User)),
+    ("src_address", |parts| named(parts, EntityKind::Address)),
+    ("host", |parts| named(parts, EntityKind::Host)),
+    ("operation", |parts| first(parts, "api.operation")),
+    ("resource", |parts| first(parts, "resources.name")),
+    ("product", |parts| parts.product.map(Cow::Borrowed)),
+    ("service", |parts| parts.service.map(Cow::Borrowed)),
+    ("message", |parts| first(parts, "message")),
+    ("fields", |parts| Some(parts.fields.into())),
     // The line is stored as the parsers decode it, so that reading it back gives the same event.
-    ("raw", |entry| Some(text::line(&entry.event.raw))),
+    ("raw", |parts| Some(text::line(parts.raw))),
 ];
-/// Number columns, each with the function that fills it.
-const NUMBERS: [(&str, fn(&Entry) -> i32); 3] = [
-    ("class_uid", |entry| number(entry.event.class_uid)),
-    ("activity_id", |entry| number(entry.event.activity_id)),
-    ("severity_id", |entry| number(entry.event.severity_id)),
-];
+/// Number columns.
+const NUMBERS: [&str; 3] = ["class_uid", "activity_id", "severity_id"];
+/// The usual size of an event's fields as JSON, in bytes.
+const FIELDS_BYTES: usize = 1_024;
 
 /// An event as the values of its columns. Its memory is one piece, and that of an [`Entry`]
 /// dozens, which counts while tens of thousands wait for their file.
-#[derive(Debug)]
+#[derive(Debug, PartialEq)]
 pub(crate) struct Row {
     pub(crate) tenant: Arc<str>,
     pub(crate) time_ms: u64,
@@ -91,13 +103,47 @@ pub(crate) struct Row {
 
 impl Row {
     pub(crate) fn of(entry: &Entry) -> Self {
-        let texts = TEXTS.map(|(_, text)| text(entry));
+        let Entry { tenant, source, event } = entry;
+        let services = Some(&event.logsource.services).filter(|all| !all.is_empty()).map(|all| all.join(","));
+        let parts = Parts {
+            tenant,
+            position: event.position.as_ref(),
+            source: *source,
+            text: &|name| event.text(name),
+            product: event.logsource.product.as_deref(),
+            service: services.as_deref(),
+            fields: &json(&event.fields),
+            raw: &event.raw,
+        };
+        let numbers = [event.class_uid, event.activity_id, event.severity_id];
+        Self::new(Arc::clone(tenant), [entry.time_ms(), event.received_ms], numbers, &parts)
+    }
+
+    /// Returns the same as [`Self::of`] for an entry of an audit log, without building an [`Event`].
+    pub(crate) fn of_audit(tenant: &str, raw: &RawEvent, event: &AuditEvent) -> Self {
+        let fields = AuditFields::of(event);
+        let parts = Parts {
+            tenant,
+            position: raw.position.as_ref(),
+            source: SourceKind::Audit,
+            text: &|name| fields.text(name),
+            product: Some(OWN_PRODUCT),
+            service: Some(SERVICE),
+            fields: &json(&fields),
+            raw: &raw.bytes,
+        };
+        // Such an event is received when it happens.
+        Self::new(tenant.into(), [event.time_ms; 2], [fields.class_uid, fields.activity_id, fields.severity_id], &parts)
+    }
+
+    fn new(tenant: Arc<str>, [time_ms, received_ms]: [u64; 2], numbers: [u32; 3], parts: &Parts<'_>) -> Self {
+        let texts = TEXTS.map(|(_, text)| text(parts));
         Self {
-            tenant: Arc::clone(&entry.tenant),
-            time_ms: entry.time_ms(),
-            received_ms: entry.event.received_ms,
-            position: entry.event.position.clone(),
-            numbers: NUMBERS.map(|(_, number)| number(entry)),
+            tenant,
+            time_ms,
+            received_ms,
+            position: parts.position.cloned(),
+            numbers: numbers.map(number),
             texts: texts.each_ref().map(|text| text.as_deref().unwrap_or_default()).concat(),
             lengths: texts.map(|text| text.as_deref().map(str::len)),
         }
@@ -131,13 +177,19 @@ fn number(number: u32) -> i32 {
     i32::try_from(number).unwrap_or(i32::MAX)
 }
 
-fn first<'a>(entry: &'a Entry, field: &str) -> Option<Cow<'a, str>> {
-    entry.event.text(field).filter(|text| !text.is_empty()).map(Cow::Borrowed)
+fn json(fields: &impl serde::Serialize) -> String {
+    let mut bytes = Vec::with_capacity(FIELDS_BYTES);
+    serde_json::to_writer(&mut bytes, fields).expect("fields have a JSON form");
+    String::from_utf8(bytes).expect("JSON is text")
+}
+
+fn first<'a>(parts: &Parts<'a>, field: &str) -> Option<Cow<'a, str>> {
+    (parts.text)(field).filter(|text| !text.is_empty()).map(Cow::Borrowed)
 }
 
 /// Returns the user, address or host of an event in lower case, whichever product's field names it.
-fn named(entry: &Entry, kind: EntityKind) -> Option<Cow<'_, str>> {
-    let says_who = |field| entry.event.text(field).filter(|name| !matches!(*name, "" | "-"));
+fn named<'a>(parts: &Parts<'a>, kind: EntityKind) -> Option<Cow<'a, str>> {
+    let says_who = |field| (parts.text)(field).filter(|name| !matches!(*name, "" | "-"));
     fields_of(kind).find_map(says_who).map(|name| name.to_lowercase().into())
 }
 
@@ -176,7 +228,7 @@ static SCHEMA: LazyLock<SchemaRef> = LazyLock::new(|| {
         Field::new("received", moment(), false),
         Field::new("sequence", DataType::Int64, true),
     ];
-    fields.extend(NUMBERS.iter().map(|(name, _)| Field::new(*name, DataType::Int32, false)));
+    fields.extend(NUMBERS.iter().map(|name| Field::new(*name, DataType::Int32, false)));
     let always = ["tenant", "source", "fields", "raw"];
     fields.extend(TEXTS.iter().map(|(name, _)| Field::new(*name, DataType::Utf8, !always.contains(name))));
     Arc::new(Schema::new(fields))
@@ -308,6 +360,22 @@ pub(crate) mod tests {
             let back = normalise(&back.raw).unwrap();
             assert_eq!((back.text("device.hostname"), &back.fields), (Some("192.0.2.7"), &entry.event.fields));
             assert_eq!(entry.event.raw, line);
+        }
+    }
+
+    #[test]
+    fn an_audit_event_is_the_same_row_on_the_short_way() {
+        let more = r#","region":"eu","node":"eu-1","reason":"a \"b\"","tenant":"acme","user":"Ann","session":"s","address":"::1",
+            "resource":"users/Jörg","fields":["a","b"],"request_id":"r","detail_digest":"d","count":3,"country":"CH""#;
+        for action in ["login", "user.create", "role.grant", "record.view", "other"] {
+            for (outcome, more) in [("success", ""), ("denied", more)] {
+                let bytes = format!(r#"{{"time_ms":7,"action":"{action}","outcome":"{outcome}"{more}}}"#).into();
+                let position = Some(Position { stream: "audit/eu-0".into(), sequence: 1 });
+                let raw = RawEvent { source: SourceKind::Audit, received_ms: 7, position, bytes };
+                let entry = Entry { tenant: "acme".into(), source: raw.source, event: normalise(&raw).unwrap() };
+                let event = detection::source::audit::parse(&raw.bytes).unwrap();
+                assert_eq!(Row::of_audit("acme", &raw, &event), Row::of(&entry));
+            }
         }
     }
 

@@ -88,3 +88,22 @@ fn without_its_key_an_archive_is_refused_and_stays() {
     }
     assert_eq!(events(&Archive::open_with(folder.path(), &encrypted(1)).unwrap()), 1);
 }
+
+#[test]
+fn a_file_of_an_erased_tenant_does_not_open_if_it_is_put_back() {
+    let folder = tempfile::tempdir().unwrap();
+    let archive = Archive::open_with(folder.path(), &encrypted(1)).unwrap();
+    for (sequence, tenant) in (0..).zip(["acme", "other"]) {
+        archive.take("events/eu", sequence, Some(event(tenant, sequence)), NOW_MS);
+    }
+    archive.roll(NOW_MS).unwrap();
+    archive.take("events/eu", 2, Some(event("acme", 2)), NOW_MS);
+    let path = archive.snapshot(&Tenants::one("acme"), archive::Span::ALL).files[0].path.clone();
+    let undeleted = std::fs::read(&path).unwrap();
+    assert!(archive.erase("acme", NOW_MS).unwrap().is_some());
+    assert_eq!((events(&archive), archive.open_rows(), archive.erase("acme", NOW_MS).unwrap()), (1, 0, None));
+    std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+    std::fs::write(&path, undeleted).unwrap();
+    let report = check(folder.path(), &encrypted(1), |_| true);
+    assert!(report.rows == 1 && report.broken[path.to_str().unwrap()].contains("destroyed"), "{report:?}");
+}

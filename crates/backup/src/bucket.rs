@@ -139,7 +139,10 @@ impl Shared {
                 Ok(answer) if !is_busy(answer.status()) => return Err(self.refused(name, answer)),
                 Ok(answer) => self.refused(name, answer),
                 // The URL has the signature, which does not belong into a log.
-                Err(error) => self.of(name, io::ErrorKind::TimedOut, chain(&error.without_url())),
+                Err(error) => {
+                    let advice = "the bucket does not answer: check its endpoint, the network and the server's load";
+                    self.of(name, io::ErrorKind::TimedOut, format!("{advice} ({})", chain(&error.without_url())))
+                }
             };
             match pauses.next() {
                 Some(pause) => self.runtime.block_on(async { tokio::time::sleep(*pause).await }),
@@ -151,7 +154,10 @@ impl Shared {
     /// Says what a refusal means.
     fn refused(&self, name: &str, answer: Response) -> io::Error {
         let status = answer.status();
-        let text = self.runtime.block_on(answer.text()).unwrap_or_default();
+        self.explain(name, status, &self.runtime.block_on(answer.text()).unwrap_or_default())
+    }
+
+    fn explain(&self, name: &str, status: StatusCode, text: &str) -> io::Error {
         let part = |tag: &str| {
             let (_, rest) = text.split_once(&format!("<{tag}>"))?;
             Some(rest.split_once('<')?.0.to_owned())
@@ -174,6 +180,9 @@ impl Shared {
             ),
             (StatusCode::INSUFFICIENT_STORAGE, _) | (_, "XMinioStorageFull" | "QuotaExceeded") => {
                 (io::ErrorKind::StorageFull, "the bucket is full: make room there, or keep backups for fewer days")
+            }
+            (_, "InternalError") => {
+                (io::ErrorKind::Other, "the server fails: see its log, and whether the bucket is full")
             }
             _ => (io::ErrorKind::Other, "the bucket refuses"),
         };
@@ -339,7 +348,11 @@ impl Upload for BucketUpload {
             let tags = || self.tags.iter().map(String::as_str);
             let complete = || shared.bucket.complete_multipart_upload(Some(&shared.credentials), &key, &upload, tags());
             let sent = Sent { headers: Vec::new(), body: complete().body().into() };
-            return shared.ask(&name, &mut complete(), Method::POST, &sent, &[]).map(drop);
+            let answer = shared.ask(&name, &mut complete(), Method::POST, &sent, &[])?;
+            // The status is sent before the parts are joined, so only the body says whether that worked.
+            let text = shared.runtime.block_on(answer.text()).unwrap_or_default();
+            let is_whole = text.contains("<CompleteMultipartUploadResult");
+            return if is_whole { Ok(()) } else { Err(shared.explain(&name, StatusCode::OK, &text)) };
         }
         // Servers that do not know the condition ignore or refuse it, so this finds most cases.
         if shared.exists(&name)? {

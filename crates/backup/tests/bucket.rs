@@ -1,9 +1,9 @@
-//! Buckets of a real S3 server: SeaweedFS, if `weed` is on the path.
+//! Buckets of a real S3 server: SeaweedFS, if `weed` is on the path. A scripted one has the faults that it lacks.
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
 use backup::{Access, BucketStore, Store};
 use rusty_s3::{Bucket, Credentials, S3Action as _, UrlStyle};
-use std::io::{self, ErrorKind, Write as _};
+use std::io::{self, BufRead as _, BufReader, ErrorKind, Read as _, Write as _};
 use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -69,9 +69,9 @@ fn server(folder: &Path) -> Option<Server> {
     Some(server)
 }
 
-fn open(server: &Server, place: &str, credentials: &str) -> BucketStore {
+fn open(endpoint: &str, place: &str, credentials: &str) -> BucketStore {
     let access = Access {
-        endpoint: server.endpoint.clone(),
+        endpoint: endpoint.into(),
         region: "us-east-1".into(),
         credentials: credentials.into(),
         authority_pem: None,
@@ -96,7 +96,7 @@ fn a_bucket_keeps_files_as_a_folder_does_and_says_what_is_wrong() {
     let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
     let folder = tempfile::tempdir().unwrap();
     let Some(server) = server(folder.path()) else { return };
-    let store = open(&server, "s3://backups/of/main", CREDENTIALS);
+    let store = open(&server.endpoint, "s3://backups/of/main", CREDENTIALS);
     assert_eq!(store.list("c/eu").unwrap(), Vec::<String>::new());
     // Large enough for three parts.
     let large: Vec<u8> = (0..20_000_000_u32).map(|number| (number % 251) as u8).collect();
@@ -116,11 +116,35 @@ fn a_bucket_keeps_files_as_a_folder_does_and_says_what_is_wrong() {
     assert_eq!(read(&store, "c/eu/1").unwrap_err().kind(), ErrorKind::NotFound);
 
     let said = |store: &BucketStore| write(store, "c/eu/4", b"x").and_then(|()| store.list("c/eu")).unwrap_err();
-    let wrong = said(&open(&server, "s3://backups", &CREDENTIALS.replace("secret\n", "other\n")));
+    let wrong = said(&open(&server.endpoint, "s3://backups", &CREDENTIALS.replace("secret\n", "other\n")));
     assert!(wrong.kind() == ErrorKind::PermissionDenied && !wrong.to_string().contains("Signature="), "{wrong}");
-    let other = said(&open(&server, "s3://other", CREDENTIALS)).to_string();
+    let other = said(&open(&server.endpoint, "s3://other", CREDENTIALS)).to_string();
     assert!(other.contains("s3://other/") && other.contains("the credentials do not permit this"), "{other}");
     drop(server);
     let away = said(&store);
     assert!(away.kind() == ErrorKind::TimedOut && !away.to_string().contains("X-Amz"), "{away}");
+}
+
+/// Answers each request with the next body, and the status 200.
+fn answer_with(listener: &TcpListener, bodies: &[&str]) {
+    for body in bodies {
+        let mut stream = BufReader::new(listener.accept().unwrap().0);
+        let head: Vec<String> = (&mut stream).lines().map(Result::unwrap).take_while(|line| !line.is_empty()).collect();
+        let length = head.iter().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
+        io::copy(&mut (&mut stream).take(length.unwrap_or(0)), &mut io::sink()).unwrap();
+        write!(stream.get_mut(), "HTTP/1.1 200 OK\r\nconnection: close\r\n\r\n{body}").unwrap();
+    }
+}
+
+#[test]
+fn a_large_file_whose_parts_are_not_joined_is_no_backup_whatever_the_status_says() {
+    let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let store = open(&format!("http://{}", listener.local_addr().unwrap()), "s3://backups", CREDENTIALS);
+    let begun = r#"<InitiateMultipartUploadResult xmlns="http://s3.amazonaws.com/doc/2006-03-01/">
+        <Bucket>backups</Bucket><Key>large</Key><UploadId>1</UploadId></InitiateMultipartUploadResult>"#;
+    let serve = move || answer_with(&listener, &[begun, "", "", "<Error><Code>QuotaExceeded</Code></Error>"]);
+    std::thread::Builder::new().spawn(serve).unwrap();
+    let error = write(&store, "large", &vec![0; 9 << 20]).unwrap_err();
+    assert!(error.kind() == ErrorKind::StorageFull && error.to_string().contains("make room"), "{error}");
 }

@@ -1,6 +1,6 @@
 //! `holdfast backup`: shows the schedule of backups, has one made, and lists and checks them.
 
-mod zone;
+pub mod zone;
 
 use crate::remote::Remote;
 use crate::show;
@@ -64,7 +64,7 @@ pub enum BackupCommand {
         #[command(flatten)]
         opening: Opening,
         /// Keep running, and do it again after this time, such as 1d.
-        #[arg(long, value_name = "SPAN", value_parser = node::duration::parse_span, conflicts_with = "at")]
+        #[arg(long, value_name = "SPAN", value_parser = zone::interval, conflicts_with = "at")]
         every: Option<u64>,
     },
 }

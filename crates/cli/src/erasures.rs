@@ -108,7 +108,11 @@ fn told(region: &Value, erasure: &Value) -> String {
             (false, false) => format!("{name}: can be restored until {}", time(&erasure["begins_ms"])),
         };
     }
-    format!("{name}: erased {}, {} audit values", time(&region["erased_ms"]), text(&region["audit_values"]))
+    let keys = match &region["keys_destroyed_ms"] {
+        Value::Null => "keys not destroyed yet".into(),
+        at_ms => format!("keys destroyed {}", time(at_ms)),
+    };
+    format!("{name}: erased {}, {} audit values, {keys}", time(&region["erased_ms"]), text(&region["audit_values"]))
 }
 
 #[cfg(test)]

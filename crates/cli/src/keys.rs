@@ -1,10 +1,14 @@
-//! `holdfast keys`: shows the keys that encrypt a node's data, and replaces its root key.
+//! `holdfast keys`: shows, replaces and destroys the keys that encrypt the data of nodes.
 
+mod rotations;
+
+use crate::remote::Remote;
 use anyhow::{Context, Result, bail};
-use clap::Subcommand;
+use clap::builder::ArgPredicate;
+use clap::{Arg, Subcommand};
 use encryption::head::is_marked;
-use encryption::key_file::{KeyFile, replace_secret};
-use encryption::{Files, RootKey, RootSource};
+use encryption::key_file::{self, KeyFile, replace_secret};
+use encryption::{Files, RootKey, RootSource, StoreKey};
 use keyring::Secret;
 use model::entropy::Entropy;
 use node::config::Config;
@@ -16,35 +20,60 @@ use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Commands for the keys of a node's data.
+/// Commands for the keys of the nodes' data.
 #[derive(Subcommand)]
+#[allow(missing_docs, reason = "what is flattened is described at its type")]
 pub enum KeysCommand {
-    /// Show which root key opens the data, and how much of the data is not encrypted yet.
+    /// Show which node has destroyed which keys. With --config: show the keys of that node, and how much of its data is
+    /// not encrypted yet.
+    #[command(mut_args(unless_local))]
     Status {
-        /// The node's configuration file (node.toml).
+        /// The configuration file (node.toml) of a node on this machine.
         #[arg(long)]
-        config: PathBuf,
-        /// Print JSON.
-        #[arg(long)]
-        json: bool,
+        config: Option<PathBuf>,
+        #[command(flatten)]
+        remote: Remote,
     },
-    /// Replace the root key. The data is not written again, and the node may run meanwhile.
+    /// Replace the store keys of all nodes. With --config: replace the root key of that node. The data is not written
+    /// again, and nodes serve meanwhile.
+    #[command(mut_args(unless_local))]
     Rotate {
-        /// The node's configuration file (node.toml).
+        /// The configuration file (node.toml) of a node on this machine.
         #[arg(long)]
-        config: PathBuf,
+        config: Option<PathBuf>,
         /// The file with the new root key, instead of one that this command draws. Needed if a program prints the root
         /// key: run this once before the program prints the new key, and once after.
-        #[arg(long, value_name = "FILE")]
+        #[arg(long, value_name = "FILE", requires = "config")]
         new_key: Option<PathBuf>,
+        #[command(flatten)]
+        remote: Remote,
+    },
+    /// Destroy the keys that open erased tenants and other deleted data, in all regions. Living data stays: each node
+    /// writes its databases again first. After an erasure this happens by itself within a day.
+    Destroy {
+        #[command(flatten)]
+        remote: Remote,
     },
 }
 
+/// Lets a command with `--config` do without the cluster's address.
+fn unless_local(argument: Arg) -> Arg {
+    if !argument.is_required_set() {
+        return argument;
+    }
+    argument.required(false).required_unless_present("config").default_value_if("config", ArgPredicate::IsPresent, "-")
+}
+
 /// Runs a command.
-pub fn run(command: &KeysCommand) -> Result<()> {
+pub async fn run(command: &KeysCommand) -> Result<()> {
     match command {
-        KeysCommand::Status { config, json } => status(&Config::load(config)?.0, *json),
-        KeysCommand::Rotate { config, new_key } => rotate(&Config::load(config)?.0, new_key.as_deref()),
+        KeysCommand::Status { config: Some(config), remote } => status(&Config::load(config)?.0, remote.json),
+        KeysCommand::Status { remote, .. } => rotations::list(remote).await,
+        KeysCommand::Rotate { config: Some(config), new_key, .. } => {
+            rotate(&Config::load(config)?.0, new_key.as_deref())
+        }
+        KeysCommand::Rotate { remote, .. } => rotations::begin(remote, false).await,
+        KeysCommand::Destroy { remote } => rotations::begin(remote, true).await,
     }
 }
 
@@ -73,14 +102,16 @@ fn status(config: &Config, as_json: bool) -> Result<()> {
     let root = data_keys::root_key(config)?;
     let file = KeyFile::read(&config.data)?;
     let opens = file.as_ref().map(KeyFile::roots).unwrap_or_default();
-    if let Some(root) = &root {
-        data_keys::look(&config.data, Some(root), &entropy())?;
-    }
+    let files = data_keys::look(&config.data, root.as_ref(), &entropy())?.unwrap_or_default();
+    let versions = files.key().map(StoreKey::versions).unwrap_or_default();
+    let tenants = std::fs::read_dir(archive::keys::folder(&config.data.join("archive"))).map_or(0, Iterator::count);
     let (encrypted, plain) = census(&config.data)?;
     if as_json {
         let given = root.as_ref().map(RootKey::id);
-        let status =
-            json!({"root_key": given, "opens_with": opens, "encrypted_bytes": encrypted, "plain_bytes": plain});
+        let status = json!({
+            "root_key": given, "opens_with": opens, "store_keys": versions, "tenant_keys": tenants,
+            "encrypted_bytes": encrypted, "plain_bytes": plain,
+        });
         println!("{}", serde_json::to_string_pretty(&status)?);
         return Ok(());
     }
@@ -92,6 +123,9 @@ fn status(config: &Config, as_json: bool) -> Result<()> {
         0 => println!("no store key yet: the node draws it at its next start with a root key"),
         1 => println!("the data opens with root key {}", opens[0]),
         _ => println!("the data opens with the root keys {}: a rotation is not complete", opens.join(" and ")),
+    }
+    if !versions.is_empty() {
+        println!("store key {} wraps the keys of the databases and of {tenants} tenants", versions.join(" or "));
     }
     println!("{encrypted} bytes of tables and archived events are encrypted, {plain} are not");
     Ok(())
@@ -124,6 +158,7 @@ fn census(folder: &Path) -> Result<(u64, u64)> {
 
 fn rotate(config: &Config, new_key: Option<&Path>) -> Result<()> {
     let place = config.keys.root.as_ref().context("node.toml names no root key (keys.root)")?;
+    let _lock = key_file::lock(&config.data)?;
     let mut file = KeyFile::read(&config.data)?.with_context(|| {
         format!("{}: there is no store key yet; the node draws it at its next start", config.data.display())
     })?;
@@ -148,14 +183,14 @@ fn rotate_file(file: &mut KeyFile, path: &Path, new_key: Option<&Path>) -> Resul
         None if beside.exists() => RootSource::File(beside.clone()).read()?,
         None => {
             let new = RootKey::new(Secret::generate(&SystemEntropy));
-            replace_secret(&beside, &new.secret().to_base64()).with_context(|| beside.display().to_string())?;
+            replace_secret(&beside, new.secret().to_base64()).with_context(|| beside.display().to_string())?;
             new
         }
     };
     // Otherwise an earlier run was interrupted after this step.
     if new.id() != old.id() {
         file.add(&old, &new, &SystemEntropy)?;
-        replace_secret(path, &new.secret().to_base64()).with_context(|| path.display().to_string())?;
+        replace_secret(path, new.secret().to_base64()).with_context(|| path.display().to_string())?;
     }
     file.keep_only(&new)?;
     file.note_root_key_file(Some(&std::path::absolute(path)?))?;

@@ -3,6 +3,7 @@
 mod allocator;
 
 use clap::{CommandFactory as _, Parser, Subcommand};
+use cli::backup::zone;
 use cli::{
     access, account, alerts, audit, backup, cluster, detection, dev, erasures, escalation, events, incidents, init,
     keys, notices, pipeline, programs, records, remote, renew, restore, retention, rules, soc, tables, tenants,
@@ -70,7 +71,7 @@ enum Command {
         /// The node's configuration file (node.toml).
         config: PathBuf,
     },
-    /// Show the keys that encrypt a node's data, and replace its root key.
+    /// Show, replace and destroy the keys that encrypt the data of nodes.
     #[command(subcommand)]
     Keys(keys::KeysCommand),
     /// Show the schedule of backups, make, list and check them.
@@ -201,6 +202,8 @@ fn run(command: Command) -> anyhow::Result<()> {
         Command::Init(init) => init::run(&init),
         Command::Renew(renew) => renew::run(&renew),
         Command::Format { config, bootstrap, rejoin } => birth::format(&config, bootstrap.as_deref(), rejoin),
+        Command::Start { config, .. } if zone::is_configured(&config) => wait(zone::serve(&config)),
+        Command::CheckConfig { config } if zone::is_configured(&config) => zone::check(&config),
         Command::Start { config, first, rejoin, bootstrap } => {
             let (config, cluster) = Config::load(&config)?;
             let background = cli::background::runtime()?;
@@ -237,7 +240,7 @@ fn run(command: Command) -> anyhow::Result<()> {
             );
             Ok(())
         }
-        Command::Keys(command) => keys::run(&command),
+        Command::Keys(command) => wait(keys::run(&command)),
         Command::Backup(command) => wait(backup::run(&command)),
         Command::Restore(command) => wait(restore::run(&command)),
         Command::Cluster(command) => wait(cluster::run(&command)),

@@ -376,6 +376,12 @@ impl Group {
         self.inner.raft.trigger().snapshot().await.map_err(|_| ChangeError::Stopped)
     }
 
+    /// Requests that the log is purged up to an index, as far as a checkpoint covers it. Members that lack those entries
+    /// get a snapshot then.
+    pub async fn purge(&self, upto: u64) -> Result<(), ChangeError> {
+        self.inner.raft.trigger().purge_log(upto).await.map_err(|_| ChangeError::Stopped)
+    }
+
     /// Leaves the group on this node. Acknowledged commands are on disk.
     pub async fn shutdown(&self) {
         if let Err(error) = self.inner.raft.shutdown().await {

@@ -1,20 +1,19 @@
 //! Reads and writes the files of a node, encrypted if it has a key.
 
 use crate::content::{seal, unseal};
-use crate::head::{HEAD_BYTES, Head, Layout, StoreKey, is_marked};
+use crate::head::{HEAD_BYTES, Head, Hold, Layout, StoreKey, is_marked};
 use crate::records::Records;
 use keyring::Secret;
 use std::io;
-use std::sync::Arc;
 
 /// The way to a node's files. Without a store key they are written as they are.
 #[derive(Clone, Debug, Default)]
-pub struct Files(Option<Arc<StoreKey>>);
+pub struct Files(Option<StoreKey>);
 
 impl Files {
     /// Encrypts everything under a store key.
     pub fn encrypted(key: StoreKey) -> Self {
-        Self(Some(Arc::new(key)))
+        Self(Some(key))
     }
 
     /// Writes everything as it is.
@@ -24,7 +23,12 @@ impl Files {
 
     /// Returns the store key, if there is one.
     pub fn key(&self) -> Option<&StoreKey> {
-        self.0.as_deref()
+        self.0.as_ref()
+    }
+
+    /// Keeps rotations waiting; see [`StoreKey::hold`].
+    pub fn hold(&self) -> Option<Hold<'_>> {
+        self.0.as_ref().map(StoreKey::hold)
     }
 
     /// Draws the key of a new file. Returns `None` if files are written as they are.

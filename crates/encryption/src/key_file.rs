@@ -11,14 +11,14 @@ use keyring::Secret;
 use model::entropy::Entropy;
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write as _};
+use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, chown};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// The name of the file in the data folder.
 pub const FILE: &str = "store-key.json";
-const VERSION: u32 = 1;
+const VERSION: u32 = 2;
 /// Binds a wrapped key to its use.
 const PURPOSE: &[u8] = b"holdfast store key";
 
@@ -40,8 +40,9 @@ pub enum KeyError {
     },
     /// The file is damaged, or of a later version.
     #[error(
-        "{path}: the wrapped store key is damaged ({reason}): put the file back from a copy; without one, move the data \
-         folder away and start this node with --rejoin, so that it gets everything from the others"
+        "{path}: the wrapped store key is damaged ({reason}): put the file back from a copy made since the last \
+         rotation; without one, move the data folder away and start this node with --rejoin, so that it gets \
+         everything from the others"
     )]
     Damaged {
         /// The key file.
@@ -49,6 +50,9 @@ pub enum KeyError {
         /// The defect.
         reason: String,
     },
+    /// Two root keys open the file, and a node knows one of them.
+    #[error("the root key is being replaced: complete that with `holdfast keys rotate --config`")]
+    TwoRoots,
     /// An I/O error.
     #[error("{path}: {error}")]
     Io {
@@ -74,6 +78,9 @@ struct Wrapped {
     /// The name of the root key.
     root: String,
     store_key: String,
+    /// The versions of the store key, the newest last.
+    #[serde(default)]
+    versions: Vec<String>,
 }
 
 /// The key file of a data folder.
@@ -97,10 +104,10 @@ impl KeyFile {
         };
         let damaged = |reason: String| KeyError::Damaged { path: path.display().to_string(), reason };
         let stored: Stored = serde_json::from_slice(&text).map_err(|error| damaged(error.to_string()))?;
-        if stored.version != VERSION {
+        if !(1..=VERSION).contains(&stored.version) {
             return Err(damaged(format!("its version is {}, and this program reads {VERSION}", stored.version)));
         }
-        Ok(Some(Self { path, stored }))
+        Ok(Some(Self { path, stored: Stored { version: VERSION, ..stored } }))
     }
 
     /// Draws the store key of a new data folder and writes its key file, durably. Call it only if nothing in the folder
@@ -109,11 +116,12 @@ impl KeyFile {
     /// # Errors
     /// The file cannot be written.
     pub fn create(data: &Path, root: &RootKey, entropy: &Arc<dyn Entropy>) -> Result<(Self, StoreKey), KeyError> {
-        let secret = Secret::generate(&**entropy);
-        let stored = Stored { version: VERSION, wrapped: vec![wrap(&secret, root, &**entropy)], root_key: None };
+        let (secret, versions) = (Secret::generate(&**entropy), [Secret::generate(&**entropy)]);
+        let wrapped = vec![wrap(&secret, &versions, root, &**entropy)];
+        let stored = Stored { version: VERSION, wrapped, root_key: None };
         let file = Self { path: data.join(FILE), stored };
         file.write()?;
-        Ok((file, StoreKey::new(secret, Arc::clone(entropy))))
+        Ok((file, StoreKey::new(secret, &versions, Arc::clone(entropy))))
     }
 
     /// Unwraps the store key.
@@ -121,16 +129,21 @@ impl KeyFile {
     /// # Errors
     /// The root key is another one, or the file is damaged.
     pub fn open(&self, root: &RootKey, entropy: &Arc<dyn Entropy>) -> Result<StoreKey, KeyError> {
-        Ok(StoreKey::new(self.unwrap(root)?, Arc::clone(entropy)))
+        let (secret, versions) = self.unwrap(root)?;
+        Ok(StoreKey::new(secret, &versions, Arc::clone(entropy)))
     }
 
-    fn unwrap(&self, root: &RootKey) -> Result<Secret, KeyError> {
+    fn unwrap(&self, root: &RootKey) -> Result<(Secret, Vec<Secret>), KeyError> {
         let path = || self.path.display().to_string();
         let Some(wrapped) = self.stored.wrapped.iter().find(|wrapped| wrapped.root == root.id()) else {
             return Err(KeyError::OtherRoot { path: path(), wanted: self.roots().join(" or "), given: root.id() });
         };
-        let secret = STANDARD.decode(&wrapped.store_key).ok().and_then(|key| root.wraps.unwrap(&key, PURPOSE).ok());
-        secret.ok_or_else(|| KeyError::Damaged { path: path(), reason: "it does not open with its root key".into() })
+        let unwrap = |text: &String| {
+            let secret = STANDARD.decode(text).ok().and_then(|key| root.wraps.unwrap(&key, PURPOSE).ok());
+            let reason = "it does not open with its root key".into();
+            secret.ok_or_else(|| KeyError::Damaged { path: path(), reason })
+        };
+        Ok((unwrap(&wrapped.store_key)?, wrapped.versions.iter().map(unwrap).collect::<Result<_, _>>()?))
     }
 
     /// Returns the names of the root keys that open the store key.
@@ -157,9 +170,9 @@ impl KeyFile {
     /// # Errors
     /// `root` does not open the store key, or the file cannot be written.
     pub fn add(&mut self, root: &RootKey, new: &RootKey, entropy: &dyn Entropy) -> Result<(), KeyError> {
-        let secret = self.unwrap(root)?;
+        let (secret, versions) = self.unwrap(root)?;
         self.stored.wrapped.retain(|wrapped| wrapped.root == root.id());
-        self.stored.wrapped.push(wrap(&secret, new, entropy));
+        self.stored.wrapped.push(wrap(&secret, &versions, new, entropy));
         self.write()
     }
 
@@ -173,14 +186,51 @@ impl KeyFile {
         self.write()
     }
 
+    pub(crate) fn add_version(&mut self, root: &RootKey, new: &Secret, entropy: &dyn Entropy) -> Result<(), KeyError> {
+        let (secret, mut versions) = self.unwrap(root)?;
+        if self.stored.wrapped.len() > 1 {
+            return Err(KeyError::TwoRoots);
+        }
+        versions.push(new.clone());
+        self.stored.wrapped = vec![wrap(&secret, &versions, root, entropy)];
+        self.write()
+    }
+
+    pub(crate) fn keep_newest_version(&mut self) -> Result<(), KeyError> {
+        for wrapped in &mut self.stored.wrapped {
+            wrapped.versions = wrapped.versions.pop().into_iter().collect();
+        }
+        self.write()
+    }
+
     fn write(&self) -> Result<(), KeyError> {
         let text = serde_json::to_string_pretty(&self.stored).expect("texts have a JSON form");
-        replace_secret(&self.path, &text).map_err(failed(&self.path))
+        let old = OpenOptions::new().write(true).open(&self.path).ok();
+        replace_secret(&self.path, text).and_then(|()| old.map_or(Ok(()), wipe)).map_err(failed(&self.path))
     }
 }
 
-fn wrap(secret: &Secret, root: &RootKey, entropy: &dyn Entropy) -> Wrapped {
-    Wrapped { root: root.id(), store_key: STANDARD.encode(root.wraps.wrap(entropy, secret, PURPOSE)) }
+/// Keeps other processes from changing the keys of a data folder until the result is dropped. Take it before reading the
+/// root key and the key file.
+///
+/// # Errors
+/// The folder cannot be opened.
+pub fn lock(data: &Path) -> Result<File, KeyError> {
+    File::open(data).and_then(|folder| folder.lock().map(|()| folder)).map_err(failed(data))
+}
+
+/// Overwrites a replaced file, so that its keys do not stay in free blocks.
+fn wipe(mut old: File) -> io::Result<()> {
+    let found = old.metadata()?;
+    if found.nlink() == 0 {
+        io::copy(&mut io::repeat(0).take(found.len()), &mut old)?;
+    }
+    old.sync_data()
+}
+
+fn wrap(secret: &Secret, versions: &[Secret], root: &RootKey, entropy: &dyn Entropy) -> Wrapped {
+    let wrap = |secret| STANDARD.encode(root.wraps.wrap(entropy, secret, PURPOSE));
+    Wrapped { root: root.id(), store_key: wrap(secret), versions: versions.iter().map(wrap).collect() }
 }
 
 fn failed(path: &Path) -> impl Fn(io::Error) -> KeyError + '_ {
@@ -192,7 +242,7 @@ fn failed(path: &Path) -> impl Fn(io::Error) -> KeyError + '_ {
 ///
 /// # Errors
 /// An I/O error.
-pub fn replace_secret(path: &Path, text: &str) -> io::Result<()> {
+pub fn replace_secret(path: &Path, content: impl AsRef<[u8]>) -> io::Result<()> {
     let mut fresh = path.as_os_str().to_owned();
     fresh.push(".tmp");
     let fresh = Path::new(&fresh);
@@ -204,7 +254,7 @@ pub fn replace_secret(path: &Path, text: &str) -> io::Result<()> {
             chown(fresh, Some(owner), Some(group))?;
         }
     }
-    file.write_all(text.as_bytes())?;
+    file.write_all(content.as_ref())?;
     file.sync_all()?;
     fs::rename(fresh, path)?;
     let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));

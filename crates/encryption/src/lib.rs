@@ -1,7 +1,8 @@
 //! Encryption at rest: the keys of a node's disk, and the formats of encrypted files.
 //!
 //! The operator's [`RootKey`] wraps the node's [`StoreKey`], which [`key_file`] keeps beside the data. The store key
-//! wraps the key of each file, which is in the file's [`head`]. So a changed root key rewrites one small file.
+//! wraps the keys of tenants, and each file has its own key in its [`head`], wrapped by its tenant's key or by the store
+//! key. So replacing a key writes no data again ([`rotation`]).
 //!
 //! [`Files`] is the one way to these formats. Without a store key it writes everything as it is, and it reads what was
 //! written that way with a key too. This crate never creates a store key where there may have been one.
@@ -13,7 +14,9 @@ pub mod key_file;
 mod names;
 mod records;
 mod root;
+pub mod rotation;
 pub mod suite;
+mod tenant;
 
 pub use content::Content;
 pub use files::Files;

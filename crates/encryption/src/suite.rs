@@ -19,7 +19,7 @@ impl Entropy for Counting {
 
 /// Returns a known store key.
 pub fn store_key(seed: u8) -> StoreKey {
-    StoreKey::new(Secret::from_bytes([seed; 32]), Arc::new(Counting::default()))
+    StoreKey::new(Secret::from_bytes([seed; 32]), &[Secret::from_bytes([!seed; 32])], Arc::new(Counting::default()))
 }
 
 /// Returns the way to files that are encrypted under a known store key.

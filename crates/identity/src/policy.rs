@@ -11,6 +11,7 @@ use cedar_policy::{
 };
 use model::{TableId, TenantId};
 use std::collections::{BTreeSet, HashMap, HashSet};
+use std::sync::LazyLock;
 
 /// The schema, in Cedar's syntax.
 pub const SCHEMA: &str = include_str!("../policy/schema.cedarschema");
@@ -298,8 +299,12 @@ impl Policy {
 }
 
 fn uid(kind: &str, id: &str) -> EntityUid {
-    let kind: EntityTypeName = kind.parse().expect("kinds are constants of this file");
-    EntityUid::from_type_name_and_id(kind, EntityId::new(id))
+    // Parsed once, because each question names several.
+    static KINDS: LazyLock<[EntityTypeName; 5]> = LazyLock::new(|| {
+        ["Action", "Role", "Table", "Tenant", "User"].map(|kind| kind.parse().expect("these are names"))
+    });
+    let kind = KINDS.iter().find(|known| known.basename() == kind).expect("kinds are constants of this file");
+    EntityUid::from_type_name_and_id(kind.clone(), EntityId::new(id))
 }
 fn role_uid(role: Role) -> EntityUid {
     uid("Role", role.name())

@@ -11,6 +11,7 @@ pub mod erasure;
 mod evolve;
 pub mod platform;
 pub mod retention;
+pub mod rotation;
 pub mod table;
 mod user;
 #[cfg(test)]
@@ -35,6 +36,7 @@ use model::codec::{decode, encode};
 use model::{Hlc, Quota, RegionId, Table, TableId, Tenant, TenantId, UserId};
 use parking_lot::Mutex;
 use retention::Retention;
+use rotation::Rotation;
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Bound;
@@ -72,6 +74,8 @@ pub struct Control {
     pub retention: Retention,
     /// The erasures, by number.
     pub erasures: BTreeMap<u64, Arc<Erasure>>,
+    /// The rotations of store keys, by number.
+    pub rotations: BTreeMap<u64, Arc<Rotation>>,
     /// The erasures of deleted tenants.
     deleted: BTreeMap<TenantId, u64>,
     /// The version number, increased by every change. Caches of derived values use it as a key.
@@ -140,6 +144,10 @@ impl Control {
             Some(b'g') => {
                 let (id, erasure) = stored(value)?;
                 self.keep_erasure(id, erasure);
+            }
+            Some(b'z') => {
+                let (id, rotation) = stored(value)?;
+                self.rotations.insert(id, rotation);
             }
             _ => {
                 let reason = "an unknown row in the control plane's state";
@@ -292,6 +300,7 @@ impl ControlMachine {
                 let regions: Vec<RegionId> = self.cluster.regions.iter().map(|region| region.id).collect();
                 (erasure::change(control, view, change, hlc.wall_ms(), &regions), draft)
             }
+            ControlCommand::Rotate { change, draft } => (rotation::change(control, view, change, hlc.wall_ms()), draft),
             ControlCommand::Truncate { before, draft } => {
                 (ControlOutcome::Noted, draft.with_first(log_writer.truncate(view, before)))
             }

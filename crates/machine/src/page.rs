@@ -34,20 +34,6 @@ struct Page {
     size_bytes: usize,
 }
 
-impl Page {
-    fn take(&mut self, key: &str, row: &[u8], is_wanted: bool) -> io::Result<()> {
-        let record: Record = stored(row)?;
-        self.size_bytes += row.len();
-        if record.exists() {
-            self.seen.push(format!("{key}@{}", record.version().hlc));
-            if is_wanted {
-                self.records.push((key.to_owned(), record));
-            }
-        }
-        Ok(())
-    }
-}
-
 /// A read. It keeps the records only if a caller waits for them.
 struct Question<'a> {
     tenant: TenantId,
@@ -55,15 +41,32 @@ struct Question<'a> {
     select: &'a Select,
     edition: Edition,
     is_wanted: bool,
+    /// Whether the page lists what it has seen. Other callers do that themselves.
+    is_listed: bool,
 }
 
 impl Question<'_> {
+    fn take(&self, page: &mut Page, key: &str, row: &[u8], holds: impl Fn(&Record) -> bool) -> io::Result<bool> {
+        let record: Record = stored(row)?;
+        page.size_bytes += row.len();
+        let holds = holds(&record);
+        if holds && record.exists() {
+            if self.is_listed {
+                page.seen.push(format!("{key}@{}", record.version().hlc));
+            }
+            if self.is_wanted && page.more.is_none() {
+                page.records.push((key.to_owned(), record));
+            }
+        }
+        Ok(holds)
+    }
+
     fn answer(&self, view: &View) -> io::Result<Page> {
         let mut page = Page::default();
         let (from, to, after, limit) = match self.select {
             Select::Key(key) => {
                 if let Some(row) = view.get(keys::DATA, &keys::record(self.tenant, self.table, key))? {
-                    page.take(key, &row, self.is_wanted)?;
+                    self.take(&mut page, key, &row, |_| true)?;
                 }
                 return Ok(page);
             }
@@ -85,7 +88,7 @@ impl Question<'_> {
             let key = keys::record_key(&key);
             // In the first edition, a page has `limit` records whatever their size, and the audit log names all of
             // them. The reader gets the remaining ones with the next page.
-            page.take(key, &row, self.is_wanted && page.more.is_none())?;
+            self.take(&mut page, key, &row, |_| true)?;
             if page.more.is_none() && (count == limit || page.size_bytes >= PAGE_BYTES) {
                 page.more = Some(key.to_owned());
                 if self.edition >= Edition::Second {
@@ -127,13 +130,7 @@ impl Question<'_> {
             let (row, place) = row?;
             let Some(key) = index::record_of(&row, &place) else { continue };
             if let Some(stored_record) = view.get(keys::DATA, &keys::record(self.tenant, self.table, key))? {
-                let record: Record = stored(&stored_record)?;
-                if range.holds(&record) {
-                    page.take(key, &stored_record, self.is_wanted)?;
-                    found += 1;
-                } else {
-                    page.size_bytes += stored_record.len();
-                }
+                found += usize::from(self.take(&mut page, key, &stored_record, |record| range.holds(record))?);
             }
             if found == limit || count == ENTRIES_MAX || page.size_bytes >= PAGE_BYTES {
                 page.more = Some(hex::encode(&row[start.len()..]));
@@ -153,7 +150,7 @@ impl Step<'_> {
         }
         let Read { tenant, table, select, mut draft } = read;
         let is_wanted = self.is_awaited && !is_full;
-        let question = Question { tenant, table, select: &select, edition: self.edition, is_wanted };
+        let question = Question { tenant, table, select: &select, edition: self.edition, is_wanted, is_listed: true };
         let page = match question.answer(self.view) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Outcome::Refused(Refusal::NotFound(0))),
             page => page?,
@@ -179,7 +176,8 @@ impl DataMachine {
         let view = View::new(Arc::clone(&self.space));
         // Get the vector first, so that the records are at least as new as the vector says.
         let vector = self.vector(tenant.partition(self.partitions));
-        let page = Question { tenant, table, select, edition: Edition::NEWEST, is_wanted: true }.answer(&view)?;
+        let question = Question { tenant, table, select, edition: Edition::NEWEST, is_wanted: true, is_listed: false };
+        let page = question.answer(&view)?;
         Ok(Found { records: page.records, more: page.more, vector })
     }
 }

@@ -7,6 +7,7 @@ use crate::command::{
 use crate::control::access::AccessOrder;
 use crate::control::erasure::{Erased, ErasureChange, Subject};
 use crate::control::retention::{Kept, RetentionChange};
+use crate::control::rotation::RotationChange;
 use crate::control::table::TableChange;
 use crate::control::{ControlCommand, ControlOutcome};
 use crate::draft::AuditDraft;
@@ -207,6 +208,7 @@ fn commands_to_the_control_plane_and_their_outcomes_keep_their_numbers() {
         ControlCommand::SetConcept { tenant: TENANT, concept: Concept::default(), draft: draft() },
         ControlCommand::SignLog { tenant: TENANT, kind: LogKind::FailedLogins, region, until_ms: 0, draft: draft() },
         ControlCommand::Access { order, draft: draft() },
+        ControlCommand::Rotate { change: RotationChange::Begin { destroys: true }, draft: draft() },
     ];
     assert_eq!(commands.map(number), [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20]);
     assert_eq!(LogKind::ALL.map(number), [0, 1]);
@@ -253,6 +255,7 @@ fn commands_to_the_control_plane_and_their_outcomes_keep_their_numbers() {
         ControlOutcome::Incarnation(1),
         ControlOutcome::Erasure(1),
         ControlOutcome::Access(Box::new(Access::new(1, TENANT, UserId::new(1), wish()))),
+        ControlOutcome::Rotation(1),
     ];
     assert_eq!(outcomes.map(number), [1, 2, 3, 4, 5, 6, 7, 8, 9]);
 }

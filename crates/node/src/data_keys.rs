@@ -136,6 +136,6 @@ async fn encrypt_all(engine: &Arc<RocksEngine>, archive: Option<&Arc<Archive>>, 
     Ok(count)
 }
 
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> anyhow::Result<T> {
+pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> anyhow::Result<T> {
     tokio::task::spawn_blocking(work).await.context("the work ended early")
 }

@@ -7,6 +7,7 @@ use crate::birth::{Begins, Birth};
 use crate::config::{self, Config};
 use crate::driver;
 use crate::driver::detection::rule_snapshot::RuleSnapshot;
+use crate::driver::keys::Keys;
 use crate::driver::views::journal::DiskJournals;
 use crate::host_door::Door;
 use crate::host_tasks::Signals;
@@ -24,6 +25,7 @@ use model::cluster::Cluster;
 use model::entropy::Entropy;
 use model::time::Clock;
 use model::{GroupId, NodeId};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
@@ -41,6 +43,8 @@ use transport::{QuicLink, QuicOptions};
 const SERVED_WITHIN: Duration = Duration::from_secs(3);
 /// The length of the kernel's queue for new client connections. Beyond it, connections are refused.
 const CONNECTIONS_WAITING_MAX: u32 = 1024;
+/// The highest number of open files of a database. Each takes some memory.
+const OPEN_TABLES_MAX: i32 = 8_192;
 
 /// Runs a node until SIGTERM or SIGINT. Work that no client waits for runs on `background`.
 #[inline(never)]
@@ -122,7 +126,9 @@ async fn serve(mut prepared: Prepared, background: Handle) -> anyhow::Result<()>
     let mut tasks = JoinSet::new();
     tasks.spawn_on(driver::archive::run(Arc::clone(&node)), &node.world.background);
     node.metrics.encrypted.set(if files.key().is_some() { 1.0 } else { 0.0 });
-    tasks.spawn(data_keys::encrypt_old(rocks, Arc::clone(&node)));
+    tasks.spawn(data_keys::encrypt_old(Arc::clone(&rocks), Arc::clone(&node)));
+    tasks.spawn(host_tasks::measure(Arc::clone(&rocks), Arc::clone(&node)));
+    tasks.spawn(Keys { node: Arc::clone(&node), engine: rocks, files: files.clone(), config: config.clone() }.run());
     tasks.spawn(Birth::forget_secrets(config.data.clone(), Arc::clone(&node)));
     let core = Arc::clone(&node);
     let origins = api::Origins::parse(&config.api.origins).map_err(anyhow::Error::msg)?;
@@ -239,12 +245,24 @@ fn disk(config: &Config, cluster: &Arc<Cluster>, birth: &Birth) -> Disk {
 
 fn open(prepared: &Prepared, files: &Files) -> anyhow::Result<Arc<RocksEngine>> {
     let data = &prepared.config.data;
-    let engine = RocksEngine::open(data, Options { files: files.clone(), ..Options::default() })
+    let open_files_max = open_files_max(prepared.cluster.groups);
+    let engine = RocksEngine::open(data, Options { files: files.clone(), open_files_max, ..Options::default() })
         .map_err(|error| unopened(data, error))?;
     if let Begins::Kept(Found::Name(_)) = prepared.birth.begins {
         check_groups(data, prepared.cluster.groups, &*engine.log())?;
     }
     Ok(Arc::new(engine))
+}
+
+/// Raises the limit on open files as far as it may go, and returns the share of a database. A read opens a table again if
+/// the database had to close it, which takes longer than all else.
+fn open_files_max(groups: u16) -> i32 {
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    // If this is refused, the limit stays.
+    let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
+    // Half is for connections. A backup opens the database of each group a second time.
+    let share = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX) / 4 / u64::from(groups.max(1));
+    i32::try_from(share).unwrap_or(i32::MAX).clamp(Options::default().open_files_max, OPEN_TABLES_MAX)
 }
 
 /// Checks the number of groups by counting their logs. Data of earlier versions has no record of that number.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::signal::unix::{self, Signal, SignalKind};
 
-/// The interval between checks of the list of addresses.
+/// The interval between checks of the list of addresses, and of sizes.
 const RELOAD_EVERY: Duration = Duration::from_secs(5);
 
 /// The time that a start waits until the state contains everything that the node's logs had.
@@ -32,6 +32,16 @@ pub(crate) async fn reload(addresses: Arc<Addresses>) {
             Ok(Ok(false)) | Err(_) => {}
             Ok(Err(error)) => tracing::warn!(%error, "detection.addresses was not reloaded: the old list stays in use"),
         }
+    }
+}
+
+/// Keeps the sizes of the keyspaces in the metrics. Runs until the node stops.
+pub(crate) async fn measure(engine: Arc<storage::RocksEngine>, node: Arc<Node>) {
+    loop {
+        for (keyspace, size_bytes) in engine.keyspace_bytes() {
+            node.metrics.keyspace_bytes.with_label_values(&[keyspace]).set(size_bytes as f64);
+        }
+        tokio::time::sleep(RELOAD_EVERY).await;
     }
 }
 

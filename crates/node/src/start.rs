@@ -25,13 +25,13 @@ use crate::handlers::hashing::Hashing;
 use crate::handlers::verification::Verifier;
 use crate::node::{ControlGroup, DataGroup, Node};
 use crate::telemetry::metrics::Metrics;
+use crate::telemetry::watcher::Watcher;
 use crate::world::World;
 use consensus::{Group, GroupOptions, StartError, Timing};
 use detection::rollout::RolloutLimits;
 use identity::{Account, Policy, SessionKey};
 use keyring::SigningKey;
 use machine::Defect;
-use machine::command::Refusal;
 use machine::control::ControlMachine;
 use machine::data::{DataMachine, Observer};
 use machine::evaluate::Prepare;
@@ -39,7 +39,7 @@ use machine::keys::KEYSPACES;
 use machine::log_writer::AuditLogWriter;
 use model::cluster::{Cluster, Node as NodeConfig, Region};
 use model::time::Clock;
-use model::{GroupId, Hlc, NodeId, Origin};
+use model::{GroupId, NodeId};
 use parking_lot::Mutex;
 use pipeline::sink::Sink;
 use pipeline::transform::enrich::Addresses;
@@ -154,43 +154,6 @@ struct Leased {
     others: Vec<Arc<dyn LeasedTask>>,
 }
 
-struct Watcher {
-    metrics: Arc<Metrics>,
-    clock: Arc<dyn Clock>,
-    log_clock: Arc<LogClock>,
-    cluster: Arc<Cluster>,
-}
-
-impl Observer for Watcher {
-    fn command(&self, group: GroupId, kind: &'static str) {
-        self.metrics.commands.with_label_values(&[&group.to_string(), kind]).inc();
-    }
-    fn foreign(&self, _group: GroupId, origin: Origin, hlc: Hlc) {
-        let behind_ms = self.clock.wall_ms().saturating_sub(hlc.wall_ms());
-        let from =
-            self.cluster.region(origin.region).map_or_else(|| origin.region.to_string(), |region| region.name.clone());
-        self.metrics.remote_durable_seconds.with_label_values(&[&from]).observe(behind_ms as f64 / 1000.0);
-    }
-    fn conflict(&self, group: GroupId) {
-        self.metrics.conflicts.with_label_values(&[&group.to_string()]).inc();
-    }
-    fn refused(&self, group: GroupId, action: &audit::Action, why: Refusal) {
-        let action = action.as_str();
-        tracing::error!(
-            group = group.name(),
-            action,
-            why = why.reason(),
-            "a report of a leased task was rejected as a whole, because a part of it was refused"
-        );
-        self.metrics.reports_refused.with_label_values(&[action]).inc();
-    }
-    fn entry(&self, group: GroupId, wall_ms: u64) {
-        if group == self.cluster.home() {
-            self.log_clock.heard(&*self.clock, wall_ms);
-        }
-    }
-}
-
 /// Creates the groups of a node while it starts.
 struct Groups<'a> {
     start: &'a Start,
@@ -268,7 +231,13 @@ impl Groups<'_> {
 impl Running {
     /// Starts a node. From now on it elects leaders, replicates and detects. A node that lost its disk rejoins the
     /// control group first, which may take as long as the other nodes need to answer.
-    pub async fn start(mut start: Start) -> Result<Self, StartFailed> {
+    #[inline(never)]
+    pub fn start(start: Start) -> futures::future::BoxFuture<'static, Result<Self, StartFailed>> {
+        // A plain future would be compiled with all of the node's tasks in each crate that awaits it.
+        Box::pin(Self::begin(start))
+    }
+
+    async fn begin(mut start: Start) -> Result<Self, StartFailed> {
         let described = Arc::clone(&start.cluster);
         let (region, place) =
             described.node_named(&start.name).ok_or_else(|| StartFailed::Unknown(start.name.clone()))?;

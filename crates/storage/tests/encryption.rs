@@ -1,12 +1,14 @@
 //! Encrypted data directories: nothing in them can be read without the key, old data is taken over, and checkpoints go
 //! between nodes with different keys.
 
-use encryption::Files;
-use encryption::suite::encrypted;
+use encryption::key_file::KeyFile;
+use encryption::suite::{Counting, encrypted};
+use encryption::{Files, RootKey};
 use model::GroupId;
+use model::entropy::Entropy;
 use std::ops::Bound::Unbounded;
 use std::path::Path;
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 use storage::rocks::{OpenError, Options};
 use storage::suite::ship;
 use storage::{Batch, Engine, Keyspace, LogWrite, RocksEngine, StateStore};
@@ -19,12 +21,15 @@ fn open(directory: &Path, files: Files) -> Result<RocksEngine, OpenError> {
     RocksEngine::open(directory, Options { files, ..Options::default() })
 }
 
-/// Writes the mark to the log, and as key and value to a space.
-fn write(engine: &RocksEngine, index: u64) -> std::sync::Arc<dyn StateStore> {
+fn submit(engine: &RocksEngine, write: LogWrite) {
     let (tell, told) = mpsc::channel();
-    let append = LogWrite::Append { group: GROUP, entries: vec![(index, MARK.into())] };
-    engine.log().submit(vec![append], true, Box::new(move |result| tell.send(result.is_ok()).expect("heard")));
+    engine.log().submit(vec![write], true, Box::new(move |result| tell.send(result.is_ok()).expect("heard")));
     assert!(told.recv().expect("it calls back"));
+}
+
+/// Writes the mark to the log, and as key and value to a space.
+fn write(engine: &RocksEngine, index: u64) -> Arc<dyn StateStore> {
+    submit(engine, LogWrite::Append { group: GROUP, entries: vec![(index, MARK.into())] });
     let space = engine.space("g0", &["rows"]).expect("it opens");
     let mut batch = Batch::default();
     batch.put(ROWS, format!("{MARK} {index}"), MARK);
@@ -115,4 +120,53 @@ fn a_checkpoint_goes_to_a_node_with_another_key_or_none() {
             assert_eq!(marked(other.path()).is_empty(), to.key().is_some());
         }
     }
+}
+
+#[test]
+fn deleted_rows_and_purged_entries_are_in_no_file_after_a_compaction() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let engine = open(directory.path(), Files::plain()).expect("it opens");
+    let space = write(&engine, 1);
+    let checkpoint = space.checkpoint().expect("a checkpoint");
+    let mut batch = Batch::default();
+    batch.delete(ROWS, format!("{MARK} 1"));
+    batch.put(ROWS, "stays", "here");
+    space.write(batch).expect("writable");
+    submit(&engine, LogWrite::PurgeUpto { group: GROUP, upto: 1 });
+    let found = marked(directory.path()).join(" ");
+    assert!([".sst", "MANIFEST", "/log/"].iter().all(|place| found.contains(place)), "{found}");
+    assert!(engine.compact_spaces(&[], &|| false).is_err());
+    let outdated =
+        [engine.compact_spaces(&[], &|| true).expect("compacted"), engine.compact_log().expect("too")].concat();
+    assert!(outdated.iter().any(|path| path.exists()), "the checkpoint has the row");
+    drop(checkpoint);
+    assert_eq!(outdated.iter().find(|path| path.exists()), None);
+    assert_eq!((marked(directory.path()), rows(&*space)), (Vec::new(), 1));
+}
+
+#[test]
+fn no_file_loses_its_key_in_rotations_beside_writes_and_checkpoints() {
+    const WRITES: u64 = 40;
+    let directory = tempfile::tempdir().expect("a directory");
+    let root = RootKey::new(keyring::Secret::from_bytes([1; 32]));
+    let entropy: Arc<dyn Entropy> = Arc::new(Counting::default());
+    let (mut file, key) = KeyFile::create(directory.path(), &root, &entropy).expect("writable");
+    let engine = open(directory.path(), Files::encrypted(key.clone())).expect("it opens");
+    std::thread::scope(|scope| {
+        let writer = scope.spawn(|| {
+            for index in 1..=WRITES {
+                let space = write(&engine, index);
+                let checkpoint = space.checkpoint().expect("a checkpoint");
+                ship(&*checkpoint, space.install().expect("writable")).expect("it arrives whole");
+            }
+        });
+        while !writer.is_finished() {
+            key.rotate(&mut file, &root, &engine.folders()).expect("it rotates");
+        }
+    });
+    drop(engine);
+    let key = KeyFile::read(directory.path()).expect("readable").expect("there").open(&root, &entropy);
+    let engine = open(directory.path(), Files::encrypted(key.expect("it opens"))).expect("it opens again");
+    assert_eq!(rows(&*engine.space("g0", &["rows"]).expect("it opens")) as u64, WRITES);
+    assert_eq!(engine.log().bounds(GROUP).expect("readable"), Some((1, WRITES)));
 }

@@ -1,10 +1,11 @@
 //! Backups, and what comes back from them.
 
-use crate::bed::{Bed, holdfast, said, until};
+use crate::bed::{Bed, binary, holdfast, said, until};
 use crate::client::Client;
 use crate::people::{self, Codes, Tenant, person, record};
 use serde_json::{Value, json};
 use std::fs;
+use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::time::Duration;
@@ -137,17 +138,35 @@ async fn a_table_comes_back_beside_the_living_one_as_it_was_before_a_mistake() {
     bed.assert_no_panic();
 }
 
+/// Runs a node of the backup zone, and returns its first two lines.
+fn first_round_of_a_zone_node(bed: &Bed, signer: &Value) -> String {
+    let (config, cluster) = (bed.path("zone.toml"), &bed.cluster.name);
+    let text = "zone = 'backup'\nidentity = 'backup.key'\ndata = 'zone'\nfrom = 'backups'\n";
+    fs::write(&config, format!("{text}regions.eu = {signer}")).unwrap();
+    assert!(said(&holdfast(&["check-config", &config])).contains("regions.eu: like \"main/eu\""));
+    fs::write(&config, format!("{text}regions.'{cluster}/eu' = {signer}")).unwrap();
+    let (output, input) = std::io::pipe().unwrap();
+    let mut start = Command::new(binary().unwrap());
+    let mut node =
+        start.args(["start", "--config", &config]).stdout(input.try_clone().unwrap()).stderr(input).spawn().unwrap();
+    drop(start);
+    let lines: Vec<String> = BufReader::new(output).lines().take(2).map_while(Result::ok).collect();
+    node.kill().and_then(|()| node.wait()).unwrap();
+    lines.join("\n")
+}
+
 #[tokio::test]
 async fn test_restores_of_the_backup_zone_are_on_record_and_a_damaged_file_is_an_incident() {
     let Some(mut bed) = backed_up("eu", "1").await else { return };
     let admin = people::first(&bed, &bed.client("eu-1")).await;
     let soc = person(&admin, "sam-watch", "platform", json!([{"role": "soc"}])).await;
     back_up(&bed, &admin);
+    let signer = admin.get("/v1/backups").await.is(200).json()["signer"].clone();
     bed.kill("eu-1");
     let (config, key) = (bed.config("eu-1"), bed.path("backup.key"));
     let zone = || holdfast(&["backup", "zone", "--config", &config, "--identity", &key]);
-    let proven = zone();
-    assert!(proven.status.success(), "{}", said(&proven));
+    let printed = first_round_of_a_zone_node(&bed, &signer);
+    assert!(printed.contains("was restored"), "{printed}");
     let all = files(Path::new(&bed.path("backups")));
     let segment = all.iter().filter(|path| path.extension().is_some_and(|ending| ending == "age")).min().unwrap();
     let mut content = fs::read(segment).unwrap();
@@ -157,7 +176,6 @@ async fn test_restores_of_the_backup_zone_are_on_record_and_a_damaged_file_is_an
     assert!(!failed.status.success() && said(&failed).contains(name), "{}", said(&failed));
     fs::write(bed.path(&format!("backups/{}/eu.rehearsals/forged.report", bed.cluster.name)), "{}").unwrap();
 
-    let printed = said(&proven);
     let line = printed.lines().find_map(|line| line.split_once("node.toml: ")).unwrap().1;
     fs::write(&config, fs::read_to_string(&config).unwrap() + line).unwrap();
     bed.spawn("eu-1", &[]);

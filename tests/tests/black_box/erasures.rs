@@ -77,7 +77,10 @@ async fn persons_and_tenants_leave_every_region_and_the_audit_log_holds() {
     let remote = ["--api", admin.base(), "--ca", &authority, "--token", &token];
     let verified = holdfast(&[&["audit", "verify"][..], &remote].concat());
     assert!(verified.status.success(), "{}", said(&verified));
+    let destroyed = holdfast(&[&["keys", "destroy"][..], &remote].concat());
+    assert!(destroyed.status.success() && said(&destroyed).contains("erasures: 2"), "{}", said(&destroyed));
     let listed = said(&holdfast(&[&["erasures", "list"][..], &remote].concat()));
     assert!(listed.contains("us: erased") && listed.contains("everything"), "{listed}");
+    assert_eq!(listed.matches("keys destroyed").count(), 4, "two erasures in two regions: {listed}");
     bed.assert_no_panic();
 }

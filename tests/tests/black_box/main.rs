@@ -23,6 +23,7 @@ mod files;
 mod hostile;
 mod incidents;
 mod isolation;
+mod keys;
 mod leavers;
 mod limits;
 mod machines;

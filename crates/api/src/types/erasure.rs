@@ -33,7 +33,7 @@ pub struct ErasureView {
     pub begins_ms: u64,
     /// Whether the records are deleted. What they leave follows.
     pub deleted: bool,
-    /// The time at which nothing was left but in backups, in Unix milliseconds.
+    /// The time at which all regions had removed the data, in Unix milliseconds. Its keys are destroyed afterwards.
     pub ended_ms: Option<u64>,
     /// The time after which no backup has the data any more, in Unix milliseconds. Known when all regions are done; none
     /// if there are no backups.
@@ -51,6 +51,9 @@ pub struct ErasedRegion {
     pub erased_ms: Option<u64>,
     /// The number of old and new values that the node which finished has removed from the audit log.
     pub audit_values: Option<u64>,
+    /// The time at which the last node of the region had destroyed the keys that opened the data, in Unix milliseconds.
+    /// None while one has not, or is not encrypted.
+    pub keys_destroyed_ms: Option<u64>,
     /// The time after which no backup of the region has the data any more, in Unix milliseconds.
     pub backups_until_ms: Option<u64>,
 }

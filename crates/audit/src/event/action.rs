@@ -81,6 +81,14 @@ actions! {
     RecordErase = "record.erase",
     /// Nothing is left of erased data in a region, or in a part of the audit log.
     DataErased = "data.erased",
+    /// All nodes were asked to replace their store keys.
+    KeyRotate = "key.rotate",
+    /// All nodes were asked to remove deleted data from their files, and to destroy the keys that opened it.
+    KeyDestroy = "key.destroy",
+    /// A node has begun to remove deleted data from the files of a group.
+    DataCompact = "data.compact",
+    /// A node has done its part of a rotation.
+    KeyReplaced = "key.replaced",
     /// A request was repeated and got the stored result of its first attempt.
     RequestReplay = "request.replay",
     /// A tenant was created.

@@ -1,11 +1,16 @@
-//! `holdfast backup zone`: test restores, once or on a schedule.
+//! The backup zone: test restores, as the command `holdfast backup zone` or as a node with `zone = "backup"`.
 
 use super::{Backups, Opening};
 use crate::show;
 use anyhow::{Context as _, Result, bail, ensure};
 use backup::rehearsal::Outcome;
-use keyring::SigningKey;
+use keyring::{SigningKey, VerifyingKey};
+use node::driver::backup::BucketConfig;
+use node::restore::Source;
 use node::world::SystemClock;
+use serde::Deserialize;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::task::block_in_place;
 
@@ -14,14 +19,108 @@ const EVERY_MS_MIN: u64 = 60_000;
 /// The longest pause after a failure.
 const AGAIN_AFTER_MS: u64 = 3_600_000;
 
+/// Opens the backups of all regions. Each round does so anew, so that changed credentials count.
+type Sources<'a> = &'a dyn Fn() -> Result<Vec<Source>>;
+
+/// The configuration of a node in the backup zone.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Zone {
+    zone: String,
+    identity: PathBuf,
+    data: PathBuf,
+    from: String,
+    bucket: Option<BucketConfig>,
+    every: Option<String>,
+    /// The key that each region signs with, by `CLUSTER/REGION`.
+    regions: BTreeMap<String, String>,
+}
+
+impl Zone {
+    /// Reads the file, and returns it with its interval in milliseconds.
+    fn load(path: &Path) -> Result<(Self, u64)> {
+        let mut zone: Self = toml::from_str(&node::config::read(path)?).with_context(|| path.display().to_string())?;
+        ensure!(zone.zone == "backup", "zone: only \"backup\" is known; nodes of a region have no such key");
+        ensure!(!zone.regions.is_empty(), "regions: at least one, like \"main/eu\" = \"KEY\"");
+        let folder = path.parent().unwrap_or(Path::new(""));
+        let of_bucket = zone.bucket.iter_mut().flat_map(|one| one.authority.iter_mut().chain([&mut one.credentials]));
+        of_bucket.chain([&mut zone.identity, &mut zone.data]).for_each(|path| *path = folder.join(&*path));
+        if !zone.from.contains("://") {
+            zone.from = folder.join(&zone.from).display().to_string();
+        }
+        let every_ms = interval(zone.every.as_deref().unwrap_or("1d")).context("every")?;
+        Ok((zone, every_ms))
+    }
+
+    fn sources(&self) -> Result<Vec<Source>> {
+        let opening = Opening { identity: Some(self.identity.clone()), scratch: self.data.clone() };
+        let access = self.bucket.as_ref().map(BucketConfig::access).transpose()?;
+        let source = |(name, signer): (&String, &String)| {
+            let (cluster, region) =
+                name.split_once('/').with_context(|| format!("regions.{name}: like \"main/eu\""))?;
+            Ok(Source {
+                store: backup::open(&self.from, access.as_ref())?,
+                cluster: cluster.into(),
+                region: region.into(),
+                signer: VerifyingKey::from_base64(signer).with_context(|| format!("regions.{name}"))?,
+                identities: opening.identities()?,
+                at_ms: None,
+            })
+        };
+        self.regions.iter().map(source).collect()
+    }
+}
+
+/// Parses the time between two rounds, to milliseconds.
+pub(super) fn interval(text: &str) -> Result<u64> {
+    let every_ms = node::duration::parse_span(text).map_err(anyhow::Error::msg)?;
+    ensure!(every_ms >= EVERY_MS_MIN, "at least a minute");
+    Ok(every_ms)
+}
+
+/// Returns whether a configuration names a zone.
+pub fn is_configured(path: &Path) -> bool {
+    let table = node::config::read(path).ok().and_then(|text| toml::from_str::<toml::Table>(&text).ok());
+    table.is_some_and(|table| table.contains_key("zone"))
+}
+
+/// Checks the configuration of a node in the backup zone.
+pub fn check(path: &Path) -> Result<()> {
+    announce(&Zone::load(path)?.0.sources()?).map(drop)
+}
+
+/// Runs a node in the backup zone until a signal ends the process.
+pub async fn serve(path: &Path) -> Result<()> {
+    let (zone, every_ms) = Zone::load(path)?;
+    let scratch = zone.data.join("rehearsals");
+    // Removes the files of a round that was cut off.
+    let _ = std::fs::remove_dir_all(&scratch);
+    std::fs::create_dir_all(&scratch).with_context(|| scratch.display().to_string())?;
+    rounds(&|| zone.sources(), &scratch, Some(every_ms)).await
+}
+
 pub(super) async fn run(backups: &Backups, opening: &Opening, every_ms: Option<u64>) -> Result<()> {
-    ensure!(every_ms.is_none_or(|every_ms| every_ms >= EVERY_MS_MIN), "--every: at least a minute");
-    let key = opening.identities()?.first().context("--identity: the file has no key")?.signing_key();
+    rounds(&|| Ok(vec![backups.source(opening.identities()?)?]), opening.scratch(), every_ms).await
+}
+
+/// Returns the key that signs reports, and prints its public part.
+fn announce(sources: &[Source]) -> Result<SigningKey> {
+    let identity = sources.first().and_then(|source| source.identities.first());
+    let key = identity.context("the file of the identity has no key")?.signing_key();
     println!("reports count with this line in [backup] of node.toml: zone = \"{}\"", key.verifying_key().to_base64());
+    Ok(key)
+}
+
+async fn rounds(sources: Sources<'_>, scratch: &Path, every_ms: Option<u64>) -> Result<()> {
     // Wrong options end the command; later the place may be away for a while.
-    block_in_place(|| backups.source(Vec::new()).map(drop))?;
+    let key = block_in_place(|| announce(&sources()?))?;
     loop {
-        let done = block_in_place(|| rehearse(backups, opening, &key));
+        let done = block_in_place(|| {
+            let failures = sources()?.into_iter().filter_map(|source| rehearse(&source, scratch, &key).err());
+            let failures: Vec<String> = failures.map(|error| format!("{error:#}")).collect();
+            ensure!(failures.is_empty(), failures.join("\n"));
+            Ok(())
+        });
         let Some(mut pause_ms) = every_ms else { return done };
         if let Err(error) = done {
             eprintln!("holdfast: {error:#}");
@@ -31,16 +130,16 @@ pub(super) async fn run(backups: &Backups, opening: &Opening, every_ms: Option<u
     }
 }
 
-fn rehearse(backups: &Backups, opening: &Opening, key: &SigningKey) -> Result<()> {
-    let source = backups.source(opening.identities()?)?;
-    match node::restore::zone::rehearse(&source, opening.scratch(), key, &SystemClock::new())?.outcome {
+fn rehearse(source: &Source, scratch: &Path, key: &SigningKey) -> Result<()> {
+    let region = &source.region;
+    match node::restore::zone::rehearse(source, scratch, key, &SystemClock::new())?.outcome {
         Outcome::Restored { number, files, restore_ms, .. } => {
             let seconds = restore_ms as f64 / 1_000.0;
-            println!("{files} files are as they were written, and backup {number} was restored in {seconds:.1} s");
+            println!(
+                "{region}: {files} files are as they were written, and backup {number} was restored in {seconds:.1} s"
+            );
             Ok(())
         }
-        Outcome::Failed(why) => {
-            bail!("the test restore failed, which is reported to the region: {}", show::plain(&why))
-        }
+        Outcome::Failed(why) => bail!("the test restore failed, which is reported to {region}: {}", show::plain(&why)),
     }
 }

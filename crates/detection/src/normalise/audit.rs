@@ -3,91 +3,155 @@
 //! `api.operation` always holds the action and `actor.user.name` the actor. Authentication events also have
 //! `user.name`.
 
-use super::{Draft, OCSF_VERSION, UNKNOWN, class};
+use super::{Draft, OCSF_VERSION, UNKNOWN, category_of, class};
 use crate::event::{LogSource, RejectReason};
 use crate::source::audit::{self, AuditEvent};
+use serde::{Serialize, Serializer};
+use serde_json::Value;
 use std::collections::BTreeSet;
 
+/// The service of the platform's audit events, for rules' `logsource`.
+pub const SERVICE: &str = "audit";
 /// OCSF's number for non-relational databases.
 pub(crate) const DATABASE_TYPE: u32 = 6;
 /// OCSF's number for activities that it does not define.
 const OTHER: u32 = 99;
 
+/// The number of fields that an audit event can have.
+const COUNT: usize = 37;
+
+/// The fields of an audit event, borrowed from it and ordered by name. Serialises like [`crate::Event::fields`], and costs
+/// a fraction of them: every request leaves such an event on every node.
+pub struct AuditFields<'a> {
+    /// The OCSF class.
+    pub class_uid: u32,
+    /// The activity within the class.
+    pub activity_id: u32,
+    /// The OCSF severity.
+    pub severity_id: u32,
+    fields: [(&'static str, Option<Field<'a>>); COUNT],
+}
+
+#[derive(Clone, Copy, Serialize)]
+#[serde(untagged)]
+enum Field<'a> {
+    Text(&'a str),
+    Number(u64),
+    List(&'a [String]),
+    Only([&'a str; 1]),
+}
+
+impl<'a> AuditFields<'a> {
+    /// Normalises an event.
+    pub fn of(event: &'a AuditEvent) -> Self {
+        let failed = audit::has_failed(&event.outcome).unwrap_or(true);
+        let ((class_uid, activity_id), severity_id) = (class_of(&event.action), severity_of(&event.action, failed));
+        let text = |text: &'a str| (!text.is_empty()).then_some(Field::Text(text));
+        let given = |value: &'a Option<String>| value.as_deref().and_then(text);
+        let number = |number: u32| Some(Field::Number(number.into()));
+        let listed = (!event.fields.is_empty()).then_some(Field::List(&event.fields));
+        let user = match class_uid {
+            class::AUTHENTICATION => Some(given(&event.user)),
+            // The last segment of the resource names the account.
+            class::ACCOUNT_CHANGE | class::USER_ACCESS => {
+                Some(event.resource.as_deref().and_then(|resource| text(resource.rsplit('/').next()?)))
+            }
+            _ => None,
+        };
+        let (address, own) = (given(&event.address), text("Holdfast"));
+        let fields = [
+            ("activity_id", number(activity_id)),
+            ("actor.app_name", own),
+            ("actor.session.uid", given(&event.session)),
+            ("actor.user.name", given(&event.user)),
+            ("api.operation", text(&event.action)),
+            ("api.request.uid", given(&event.request_id)),
+            ("category_uid", number(category_of(class_uid))),
+            ("class_uid", number(class_uid)),
+            ("cloud.provider", text(UNKNOWN)),
+            ("cloud.region", text(&event.region)),
+            ("count", event.count.map(Field::Number)),
+            ("database.name", own),
+            ("database.type_id", number(DATABASE_TYPE)),
+            ("metadata.log_name", text(SERVICE)),
+            ("metadata.product.name", own),
+            ("metadata.tenant_uid", given(&event.tenant)),
+            ("metadata.version", text(OCSF_VERSION)),
+            ("privileges", (class_uid == class::USER_ACCESS).then(|| listed.unwrap_or(Field::Only([UNKNOWN])))),
+            ("resources.name", given(&event.resource)),
+            ("service.name", own),
+            ("session.uid", given(&event.session).filter(|_| class_uid == class::AUTHENTICATION)),
+            ("severity_id", number(severity_id)),
+            ("src_endpoint.ip", address),
+            ("src_endpoint.location.country", given(&event.country)),
+            ("src_endpoint.name", address),
+            // Without an address, the platform itself performed the action.
+            ("src_endpoint.svc_name", own.filter(|_| address.is_none())),
+            ("status", text(if failed { "Failure" } else { "Success" })),
+            ("status_detail", given(&event.reason)),
+            ("status_id", number(if failed { 2 } else { 1 })),
+            ("time", Some(Field::Number(event.time_ms))),
+            ("type_uid", number(class_uid * 100 + activity_id)),
+            ("unmapped.detail_digest", given(&event.detail_digest)),
+            ("unmapped.fields", listed),
+            ("unmapped.group", Some(Field::Number(event.group))),
+            ("unmapped.node", text(&event.node)),
+            ("user.name", user.flatten()),
+            ("user.uid", text(UNKNOWN).filter(|_| matches!(user, Some(None)))),
+        ];
+        Self { class_uid, activity_id, severity_id, fields }
+    }
+
+    /// Returns a field if it is a text.
+    pub fn text(&self, name: &str) -> Option<&'a str> {
+        match self.fields.iter().find(|(known, _)| *known == name)?.1? {
+            Field::Text(text) => Some(text),
+            _ => None,
+        }
+    }
+
+    fn present(&self) -> impl Iterator<Item = (&'static str, Field<'a>)> {
+        self.fields.iter().filter_map(|(name, field)| Some((*name, (*field)?)))
+    }
+}
+
+impl Serialize for AuditFields<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_map(self.present())
+    }
+}
+
+impl From<Field<'_>> for Value {
+    fn from(field: Field<'_>) -> Self {
+        match field {
+            Field::Text(text) => text.into(),
+            Field::Number(number) => number.into(),
+            Field::List(list) => list.into(),
+            Field::Only(only) => only.into(),
+        }
+    }
+}
+
 pub(super) fn draft(bytes: &[u8]) -> Result<Draft, RejectReason> {
     let event = audit::parse(bytes)?;
-    let failed = audit::has_failed(&event.outcome).unwrap_or(true);
-    let (class_uid, activity_id) = class_of(&event.action);
-    let severity_id = severity_of(&event.action, failed);
-    let mut draft = Draft {
+    let flat = AuditFields::of(&event);
+    let mut fields = Vec::with_capacity(COUNT);
+    fields.extend(flat.present().map(|(name, field)| (name.to_owned(), field.into())));
+    Ok(Draft {
         time_ms: event.time_ms,
-        class_uid,
-        activity_id,
-        severity_id,
+        class_uid: flat.class_uid,
+        activity_id: flat.activity_id,
+        severity_id: flat.severity_id,
         logsource: LogSource {
             product: Some(super::OWN_PRODUCT.into()),
-            services: vec!["audit".into()],
+            services: vec![SERVICE.into()],
             ..LogSource::default()
         },
+        fields: fields.into_iter().collect(),
         // The fast path for audit events has no containers, and both must agree.
         containers: Some(BTreeSet::new()),
         ..Draft::default()
-    };
-    fill(&mut draft, &event, failed);
-    Ok(draft)
-}
-
-fn fill(draft: &mut Draft, event: &AuditEvent, failed: bool) {
-    draft.set("status_id", if failed { 2 } else { 1 });
-    draft.set("status", if failed { "Failure" } else { "Success" });
-    draft.set("metadata.version", OCSF_VERSION);
-    draft.set("metadata.product.name", "Holdfast");
-    draft.set("metadata.log_name", "audit");
-    draft.set("service.name", "Holdfast");
-    draft.set("database.name", "Holdfast");
-    draft.set("database.type_id", DATABASE_TYPE);
-    draft.set("actor.app_name", "Holdfast");
-    draft.set("cloud.provider", UNKNOWN);
-    draft.set("unmapped.group", event.group);
-    draft.text("api.operation", Some(&event.action));
-    draft.text("status_detail", event.reason.as_deref());
-    draft.text("metadata.tenant_uid", event.tenant.as_deref());
-    draft.text("actor.user.name", event.user.as_deref());
-    draft.text("actor.session.uid", event.session.as_deref());
-    draft.text("src_endpoint.ip", event.address.as_deref());
-    draft.text("src_endpoint.name", event.address.as_deref());
-    draft.text("src_endpoint.location.country", event.country.as_deref());
-    if !draft.fields.contains_key("src_endpoint.ip") {
-        // Without an address, the platform itself performed the action.
-        draft.set("src_endpoint.svc_name", "Holdfast");
-    }
-    draft.text("resources.name", event.resource.as_deref());
-    draft.text("api.request.uid", event.request_id.as_deref());
-    draft.text("cloud.region", Some(&event.region));
-    draft.text("unmapped.node", Some(&event.node));
-    draft.text("unmapped.detail_digest", event.detail_digest.as_deref());
-    if let Some(count) = event.count {
-        draft.set("count", count);
-    }
-    if !event.fields.is_empty() {
-        draft.set("unmapped.fields", event.fields.clone());
-    }
-    if draft.class_uid == class::AUTHENTICATION {
-        draft.text("user.name", event.user.as_deref());
-        draft.text("session.uid", event.session.as_deref());
-    }
-    if draft.class_uid == class::USER_ACCESS {
-        let named = if event.fields.is_empty() { vec!["unknown".to_owned()] } else { event.fields.clone() };
-        draft.set("privileges", named);
-    }
-    if draft.class_uid == class::ACCOUNT_CHANGE || draft.class_uid == class::USER_ACCESS {
-        // The last segment of the resource names the account.
-        draft.text("user.name", event.resource.as_deref().and_then(|resource| resource.rsplit('/').next()));
-    }
-    if [class::AUTHENTICATION, class::ACCOUNT_CHANGE, class::USER_ACCESS].contains(&draft.class_uid)
-        && !draft.fields.contains_key("user.name")
-    {
-        draft.set("user.uid", UNKNOWN);
-    }
+    })
 }
 
 /// Returns the OCSF severity of an action.

@@ -2,7 +2,7 @@
 //!
 //! It is pure and total: every raw event becomes an event, or a dead letter with its reason.
 
-pub(crate) mod audit;
+pub mod audit;
 mod badge;
 pub(crate) mod containers;
 mod flat;

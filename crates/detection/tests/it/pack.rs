@@ -140,7 +140,7 @@ fn the_pack_is_about_what_it_should_be_and_says_what_nothing_sends_yet() {
     }
     let waits: BTreeSet<&str> =
         alerting.iter().filter(|header| header.is_experimental).map(|header| &*header.reference.id).collect();
-    let expect = ["key_destroyed", "reads_outside_purpose"];
+    let expect = ["reads_outside_purpose"];
     assert_eq!(waits, expect.into(), "cluster/rules/README.md lists them");
 }
 

@@ -3,6 +3,7 @@
 use super::access::AccessOrder;
 use super::erasure::ErasureChange;
 use super::retention::RetentionChange;
+use super::rotation::RotationChange;
 use super::table::TableChange;
 use crate::draft::AuditDraft;
 use identity::access::{Access, Concept, LogKind};
@@ -199,6 +200,13 @@ pub enum ControlCommand {
         /// The audit draft. Its resource and the hash of the request are filled in when the command is applied.
         draft: AuditDraft,
     },
+    /// Begins a rotation of store keys, or notes its progress.
+    Rotate {
+        /// The change.
+        change: RotationChange,
+        /// The audit draft.
+        draft: AuditDraft,
+    },
 }
 
 /// The outcome of a control command. New variants go last.
@@ -224,4 +232,6 @@ pub enum ControlOutcome {
     Erasure(u64),
     /// The access after the act.
     Access(Box<Access>),
+    /// The number of the rotation that has begun.
+    Rotation(u64),
 }

@@ -28,7 +28,7 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 
 /// The archive's folder in the node's data directory.
-const FOLDER: &str = "archive";
+pub(crate) const FOLDER: &str = "archive";
 /// The interval between two maintenance runs.
 const MAINTAIN_EVERY_MS: u64 = 60_000;
 /// The pause after a disk error.
@@ -187,16 +187,12 @@ fn read(node: &Node, archive: &Archive, number: usize, now_ms: u64) -> usize {
 
 fn take(node: &Node, archive: &Archive, stream: &str, sequence: u64, taken: Taken, now_ms: u64) {
     let source = taken.raw.source;
-    let entry = normalise_for(&taken.raw, taken.owner()).ok().map(|mut event| {
-        // An audit log entry names its own tenant, and is received when it happens.
-        let own = (source == SourceKind::Audit).then(|| event.text("metadata.tenant_uid").map(str::to_owned)).flatten();
-        if source == SourceKind::Audit {
-            event.received_ms = event.time_ms;
-        }
-        // The endpoint that received an event knows its tenant. The tenant that an audit log entry names counts only if
-        // it exists.
-        let own = own.filter(|name| node.control().tenant(name).is_some());
-        let name = taken.tenant.or(own).filter(|name| archive::layout::is_tenant(name));
+    if source == SourceKind::Audit {
+        return archive.take_audit(stream, sequence, &taken.raw, |name| node.control().tenant(name).is_some(), now_ms);
+    }
+    let entry = normalise_for(&taken.raw, taken.owner()).ok().map(|event| {
+        // The endpoint that received an event knows its tenant.
+        let name = taken.tenant.filter(|name| archive::layout::is_tenant(name));
         Entry { tenant: name.as_deref().unwrap_or(PLATFORM).into(), source, event }
     });
     // The detector reads the same events and counts those that cannot be parsed.

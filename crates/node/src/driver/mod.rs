@@ -14,6 +14,7 @@ pub mod erasure;
 pub mod home;
 pub mod incidents;
 pub mod indexes;
+pub(crate) mod keys;
 pub mod leases;
 pub mod raft;
 pub mod refusals;

@@ -28,8 +28,6 @@ const LAST_MS: FieldId = FieldId::new(3);
 const SINCE_MS: FieldId = FieldId::new(4);
 /// The only field of the table of one-time codes.
 const STEP: FieldId = FieldId::new(1);
-/// The highest number of regions whose failure counts are read.
-const REGIONS_MAX: u32 = 256;
 /// The number of rows in which failures of addresses are counted, and also those of unknown logins. Attackers can
 /// choose both freely. Hashing them to a fixed number of rows limits the storage that they can use. Addresses that
 /// share a row are locked together, but even in a large attack only one row in hundreds is locked.
@@ -194,11 +192,11 @@ impl Node {
 
     /// Returns the failures counted under a key in all regions, as far as they are known here.
     fn failures(&self, key: &str) -> Answer<Failures> {
-        let from = format!("{key}/");
-        let select = Select::Range { to: Some(format!("{key}0")), from, after: None, limit: REGIONS_MAX };
-        let Found { records, .. } = self.platform_records(platform::FAILURES, &select)?;
-        let counts = records.iter().filter_map(|(key, record)| {
-            let region = key.rsplit_once('/')?.1.parse().ok()?;
+        let mut counts = Vec::new();
+        for region in &self.cluster.regions {
+            let Found { records, .. } =
+                self.platform_records(platform::FAILURES, &Select::Key(row_of(key, region.id)))?;
+            let Some((_, record)) = records.first() else { continue };
             let field = |id| number(record, id).unwrap_or(0).max(0).cast_unsigned();
             let count = Count {
                 failed: field(FAILED),
@@ -206,9 +204,9 @@ impl Node {
                 since_ms: field(SINCE_MS),
                 last_ms: field(LAST_MS),
             };
-            Some((RegionId::new(region), count))
-        });
-        Ok(counts.collect())
+            counts.push((region.id, count));
+        }
+        Ok(counts.into_iter().collect())
     }
 
     /// Checks the second factor of an account if it has one, and returns whether it has. A wrong code counts as a

@@ -117,6 +117,7 @@ impl Node {
                 region: self.region_name(region),
                 erased_ms: erased.map(|erased| erased.at_ms),
                 audit_values: erased.map(|erased| erased.values),
+                keys_destroyed_ms: self.keys_destroyed_ms(id, region),
                 backups_until_ms: erased.and_then(|erased| erased.backups_until_ms),
             }
         };

@@ -26,6 +26,7 @@ mod hooks;
 mod hunt;
 pub(crate) mod incident;
 mod ingest;
+mod keys;
 mod log_review;
 mod notice;
 mod oidc;

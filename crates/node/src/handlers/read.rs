@@ -21,7 +21,6 @@ use model::codec::{CodecError, decode, encode};
 use model::{Field, FieldId, Record, RegionId, Stamp, VersionVector};
 use replication::Conflict;
 use replication::evolve::seen;
-use std::collections::BTreeSet;
 use tracing::Instrument as _;
 
 #[async_trait::async_trait]
@@ -318,14 +317,12 @@ pub(super) fn view(
     if !known.exists() {
         return None;
     }
-    let ids: BTreeSet<FieldId> = wanted.iter().map(|field| field.id).collect();
-    let name = |id: FieldId| target.table.field_by_id(id).map(|field| field.name.clone());
+    let name = |id: FieldId| wanted.iter().find(|field| field.id == id).map(|field| &field.name);
     let fields = known
         .visible()
-        .filter(|(id, _)| ids.contains(id))
-        .map(|(id, state)| (id, state.value()))
+        .filter_map(|(id, state)| Some((name(id)?, state.value())))
         .filter(|(_, value)| !value.is_absent())
-        .filter_map(|(id, value)| Some((name(id)?, values.write(&value))))
+        .map(|(name, value)| (name.clone(), values.write(&value)))
         .collect();
     let version = known.version();
     Some(RecordView { key: key.to_owned(), etag: tag::of(version), updated_ms: version.hlc.wall_ms(), fields })

@@ -33,6 +33,8 @@ pub struct Metrics {
     pub encrypted: Gauge,
     /// The size of this node's tables and archived events that are not encrypted yet, if new ones are.
     pub plain_bytes: Gauge,
+    /// The size of the tables of each keyspace.
+    pub keyspace_bytes: GaugeVec,
     /// The start time of this process, in Unix seconds.
     pub start_seconds: Gauge,
     /// Writes to the shared log: syncs, entries, bytes.
@@ -139,6 +141,7 @@ impl Metrics {
                 &["what"],
             ),
             encrypted: single("holdfast_data_encrypted", "1 where this node encrypts its data."),
+            keyspace_bytes: gauge("holdfast_keyspace_bytes", "Size of the tables of all groups.", &["keyspace"]),
             plain_bytes: single(
                 "holdfast_data_not_encrypted_yet_bytes",
                 "Data from before the encryption, which is encrypted while the node serves.",
@@ -258,6 +261,7 @@ impl Metrics {
             Box::new(self.disk_bytes.clone()),
             Box::new(self.encrypted.clone()),
             Box::new(self.plain_bytes.clone()),
+            Box::new(self.keyspace_bytes.clone()),
             Box::new(self.start_seconds.clone()),
             Box::new(self.log.clone()),
             Box::new(self.remote_durable_seconds.clone()),

@@ -5,6 +5,7 @@ pub mod metrics;
 pub mod pipeline;
 pub(crate) mod reading;
 pub mod trace;
+pub(crate) mod watcher;
 
 use crate::config::Telemetry;
 use anyhow::Context;

@@ -28,6 +28,9 @@ struct holdfast_functions {
   void (*apply)(const void* key, uint64_t offset, char* data, size_t size);
   void (*end)(void* key);
   void (*release)(void* store_key);
+  // Keeps rotations of the store key waiting, until the result is given to `resume`.
+  void* (*hold)(const void* store_key);
+  void (*resume)(void* hold);
 };
 
 // As in RocksDB's `c.cc`, which frees it. The version of RocksDB is fixed in the root manifest.
@@ -144,10 +147,25 @@ class EncryptedFiles final : public FileSystemWrapper {
     return status.ok() ? target()->Truncate(name, size + (stream ? functions_.page_bytes : 0), options, debug) : status;
   }
 
+  IOStatus RenameFile(const std::string& from, const std::string& to, const IOOptions& options,
+                      IODebugContext* debug) override {
+    const auto hold = Hold();
+    return target()->RenameFile(from, to, options, debug);
+  }
+
+  IOStatus LinkFile(const std::string& from, const std::string& to, const IOOptions& options,
+                    IODebugContext* debug) override {
+    const auto hold = Hold();
+    return target()->LinkFile(from, to, options, debug);
+  }
+
  private:
+  std::unique_ptr<void, void (*)(void*)> Hold() { return {functions_.hold(functions_.store_key), functions_.resume}; }
+
   // Reads the key of a file, if it has one.
   IOStatus Open(const std::string& name, const FileOptions& options, std::unique_ptr<Stream>* stream,
                 IODebugContext* debug) {
+    const auto hold = Hold();
     std::unique_ptr<FSRandomAccessFile> file;
     IOStatus status = target()->NewRandomAccessFile(name, options, &file, debug);
     if (!status.ok()) return status;
@@ -167,8 +185,10 @@ class EncryptedFiles final : public FileSystemWrapper {
   IOStatus Begin(const std::string& name, const FileOptions& options, std::unique_ptr<FSWritableFile>* result,
                  IODebugContext* debug) {
     std::string page(functions_.page_bytes, '\0');
+    auto hold = Hold();
     std::unique_ptr<Stream> stream(new Stream(functions_, functions_.begin(functions_.store_key, page.data())));
     IOStatus status = (*result)->Append(page, options.io_options, debug);
+    hold.reset();
     // After a crash in the first write to a log, `wal.rs` must be able to read what there is of it.
     const bool is_log = name.size() > 4 && name.compare(name.size() - 4, 4, ".log") == 0;
     if (status.ok() && is_log) status = (*result)->Sync(options.io_options, debug);

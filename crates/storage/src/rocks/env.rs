@@ -1,5 +1,5 @@
-//! RocksDB's environment with encryption. The only place with unsafe code: `env.cc` calls back with the pointers that
-//! were given to it here.
+//! RocksDB's environment with encryption, and a call that its Rust crate lacks. The only place with unsafe code: `env.cc`
+//! calls back with the pointers that were given to it here.
 //!
 //! Each pointer comes from `Box::into_raw`, and goes back once: RocksDB frees a file's key with the
 //! file, and the store key with the environment. Both are only read in between, so any thread may use them.
@@ -8,8 +8,11 @@
 
 use super::stream_file::{PAGE_BYTES, begin, open};
 use encryption::StoreKey;
+use encryption::head::Hold;
 use keyring::StreamKey;
-use std::ffi::c_void;
+use rocksdb::{AsRawPtr as _, DB};
+use std::ffi::{CStr, c_void};
+use std::io;
 use std::ptr::null_mut;
 use std::slice::{from_raw_parts, from_raw_parts_mut};
 
@@ -23,6 +26,8 @@ struct Functions {
     apply: unsafe extern "C" fn(*const StreamKey, u64, *mut u8, usize),
     end: unsafe extern "C" fn(*mut StreamKey),
     release: unsafe extern "C" fn(*mut StoreKey),
+    hold: unsafe extern "C" fn(*const StoreKey) -> *mut Hold<'static>,
+    resume: unsafe extern "C" fn(*mut Hold<'static>),
 }
 
 #[expect(improper_ctypes, reason = "the C++ side hands keys back and never looks into them")]
@@ -33,8 +38,17 @@ unsafe extern "C" {
 /// Returns an environment that encrypts each new file under a key of its own, and reads files without encryption too.
 pub(super) fn encrypted(store_key: &StoreKey) -> rocksdb::Env {
     let store_key = Box::into_raw(Box::new(store_key.clone()));
-    let functions =
-        Functions { store_key, page_bytes: PAGE_BYTES, begin: new_file, open: old_file, apply, end, release };
+    let functions = Functions {
+        store_key,
+        page_bytes: PAGE_BYTES,
+        begin: new_file,
+        open: old_file,
+        apply,
+        end,
+        release,
+        hold,
+        resume,
+    };
     // SAFETY: the C++ side copies the functions, and returns an owned `rocksdb_env_t`, which `Env` frees.
     unsafe { rocksdb::Env::from_raw(holdfast_encrypted_env(&functions).cast()) }
 }
@@ -74,4 +88,29 @@ unsafe extern "C" fn end(key: *mut StreamKey) {
 unsafe extern "C" fn release(store_key: *mut StoreKey) {
     // SAFETY: it came from `Box::into_raw`, and its environment is being freed.
     drop(unsafe { Box::from_raw(store_key) });
+}
+
+unsafe extern "C" fn hold(store_key: *const StoreKey) -> *mut Hold<'static> {
+    // SAFETY: the hold ends within the call of the environment that takes it, so before the store key is freed.
+    Box::into_raw(Box::new(unsafe { &*store_key }.hold()))
+}
+
+unsafe extern "C" fn resume(hold: *mut Hold<'static>) {
+    // SAFETY: it came from `Box::into_raw`, on this thread.
+    drop(unsafe { Box::from_raw(hold) });
+}
+
+/// Changes an option of an open database.
+pub(super) fn set_option(db: &DB, name: &CStr, value: &CStr) -> io::Result<()> {
+    let mut error = null_mut();
+    // SAFETY: the database is borrowed, and RocksDB copies the one name and value. An error is a string that we own.
+    unsafe {
+        librocksdb_sys::rocksdb_set_db_options(db.as_raw_ptr(), 1, &name.as_ptr(), &value.as_ptr(), &raw mut error);
+        if error.is_null() {
+            return Ok(());
+        }
+        let reason = CStr::from_ptr(error).to_string_lossy().into_owned();
+        librocksdb_sys::rocksdb_free(error.cast());
+        Err(io::Error::other(reason))
+    }
 }

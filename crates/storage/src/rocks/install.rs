@@ -85,9 +85,11 @@ impl Install for RocksInstall {
         let here = generation.directory.path().join(&file.name);
         let files = &self.space.shared.options.files;
         let size_bytes = StreamFile::open(&here, files).and_then(|found| found.size_bytes());
+        let hold = files.hold();
         if size_bytes.unwrap_or(0) != file.size_bytes || fs::hard_link(&here, &link).is_err() {
             return Ok(false);
         }
+        drop(hold);
         // Reads through the link, because compaction may have removed the original file in the meantime.
         if generation.digest(&link, &file.name, file.size_bytes, files)? == file.digest {
             self.files.insert(file.name.clone(), Received::Linked(file.digest));

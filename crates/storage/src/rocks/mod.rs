@@ -4,6 +4,7 @@
 //! acknowledged data is missing, opening fails and the caller decides how to recover.
 
 mod checkpoint;
+mod compact;
 mod disk;
 mod env;
 mod error;
@@ -70,6 +71,24 @@ impl RocksEngine {
             disk::replace_file(&directory.join("FORMAT"), &format)?;
         }
         Ok(Self { directory, shared, log, spaces: Mutex::default() })
+    }
+
+    /// Returns the folders that have databases below them.
+    pub fn folders(&self) -> [PathBuf; 3] {
+        ["log", "spaces", "damaged"].map(|name| self.directory.join(name))
+    }
+
+    /// Returns the size of the tables of each keyspace in all open state stores, in bytes.
+    pub fn keyspace_bytes(&self) -> BTreeMap<&'static str, u64> {
+        let (spaces, mut sizes) = (self.spaces.lock().clone(), BTreeMap::new());
+        for space in spaces.values() {
+            let generation = space.generation();
+            for name in space.keyspaces() {
+                let size = generation.db.property_int_value_cf(&generation.family(name), "rocksdb.live-sst-files-size");
+                *sizes.entry(*name).or_default() += size.ok().flatten().unwrap_or(0);
+            }
+        }
+        sizes
     }
 
     /// Like [`Engine::space`], but the error names the damaged part.

@@ -1,9 +1,10 @@
 //! Encrypts tables that were written without encryption: compaction writes their rows to new files.
 
 use super::RocksEngine;
+use super::compact::compact_range;
 use super::error::{Part, io_error};
 use encryption::head::{MARKER, is_marked};
-use rocksdb::{BottommostLevelCompaction, CompactOptions, DB};
+use rocksdb::DB;
 use std::fs::File;
 use std::io::{self, Read as _};
 
@@ -84,14 +85,7 @@ fn rewrite(db: &DB, table: &PlainTable) -> io::Result<()> {
     if !is_plain(db, &table.name)? {
         return Ok(());
     }
-    let mut options = CompactOptions::default();
-    options.set_exclusive_manual_compaction(false);
-    // Also the lowest level, which is otherwise left as it is.
-    options.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
-    match db.cf_handle(&table.family) {
-        Some(family) => db.compact_range_cf_opt(&family, Some(&table.from), Some(&table.to), &options),
-        None => db.compact_range_opt(Some(&table.from), Some(&table.to), &options),
-    }
+    compact_range(db, &table.family, Some(&table.from), Some(&table.to));
     // RocksDB does not report here whether it succeeded. An old table that a reader still uses is gone from the list.
     let is_live = db.live_files().map_err(io_error)?.iter().any(|live| live.name == table.name);
     if is_live { Err(io::Error::other(format!("{}: a table could not be rewritten", table.part))) } else { Ok(()) }

@@ -42,11 +42,13 @@ pub(super) struct StreamFile {
 impl StreamFile {
     /// Opens a file for reading.
     pub(super) fn open(path: &Path, files: &Files) -> io::Result<Self> {
+        let _hold = files.hold();
         Self::of(File::open(path)?, files)
     }
 
     /// Opens a file for appending, or creates it.
     pub(super) fn append_to(path: &Path, files: &Files) -> io::Result<Self> {
+        let _hold = files.hold();
         let mut file = File::options().create(true).read(true).append(true).open(path)?;
         let Some(store_key) = files.key().filter(|_| fs::metadata(path).is_ok_and(|file| file.len() == 0)) else {
             return Self::of(file, files);

@@ -309,3 +309,15 @@ impl api::core::Erasures for Fake {
         Ok(ErasureList { erasures: vec![erasure("acme", true)] })
     }
 }
+
+#[async_trait::async_trait]
+impl api::core::Keys for Fake {
+    async fn rotate_keys(&self, _: &Caller, _: &Session, request: NewRotation) -> Answer<RotationView> {
+        self.trip()?;
+        Ok(rotation(request.destroy))
+    }
+    async fn rotations(&self, _: &Caller, _: &Session) -> Answer<RotationList> {
+        self.trip()?;
+        Ok(RotationList { rotations: vec![rotation(true)] })
+    }
+}

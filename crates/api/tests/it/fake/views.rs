@@ -244,8 +244,13 @@ pub fn cluster_status() -> ClusterStatus {
 }
 
 pub fn erasure(tenant: &str, whole: bool) -> ErasureView {
-    let region =
-        ErasedRegion { region: "eu".into(), erased_ms: Some(3), audit_values: Some(2), backups_until_ms: Some(9) };
+    let region = ErasedRegion {
+        region: "eu".into(),
+        erased_ms: Some(3),
+        audit_values: Some(2),
+        keys_destroyed_ms: Some(4),
+        backups_until_ms: Some(9),
+    };
     ErasureView {
         id: 1,
         tenant: tenant.into(),
@@ -259,4 +264,10 @@ pub fn erasure(tenant: &str, whole: bool) -> ErasureView {
         backups_until_ms: Some(9),
         regions: vec![region],
     }
+}
+
+pub fn rotation(destroy: bool) -> RotationView {
+    let (key, destroyed) = (Some("0b".into()), vec!["0a".into()]);
+    let node = RotatedNode { region: "eu".into(), node: "eu-1".into(), done_ms: Some(4), key, destroyed };
+    RotationView { id: 1, requested_ms: 3, destroy, erasures: vec![1], nodes: vec![node] }
 }

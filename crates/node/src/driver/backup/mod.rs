@@ -83,6 +83,8 @@ struct Progress {
     last: Option<Option<Manifest>>,
     /// The time up to which everything is in a backup.
     covered_ms: u64,
+    /// The time of this clock at the last backup under this lease.
+    made_ms: u64,
     failed_ms: u64,
     told_ms: u64,
     status: Status,
@@ -160,7 +162,7 @@ impl BackupTask {
     ) -> io::Result<()> {
         if progress.last.is_none() {
             let found = self.last(node).await?;
-            progress.covered_ms = found.as_ref().map_or(progress.covered_ms, |last| last.moment_ms);
+            progress.covered_ms = found.as_ref().map_or(progress.covered_ms, |last| last.moment_ms.min(now_ms));
             progress.status = found.as_ref().map(status_of).unwrap_or_default();
             progress.last = Some(found);
         }
@@ -173,19 +175,26 @@ impl BackupTask {
                 if news < News::Data {
                     progress.covered_ms = now_ms;
                 }
-                let since_ms = now_ms.saturating_sub(last.moment_ms);
+                let made_ms = plan::made_ms(last.moment_ms, progress.made_ms, now_ms);
+                let since_ms = now_ms - made_ms;
                 let is_old = now_ms >= last.full_ms + u64::from(self.0.config.full_every_days) * DAY_MS;
                 let is_full = is_old || !write::goes_on(node, last);
                 let is_due =
                     news == News::Data && since_ms >= every_ms || news == News::Audit && since_ms >= AUDIT_EVERY_MS;
-                (is_due || is_full || asked_ms > last.moment_ms, is_full)
+                (is_due || is_full || (made_ms + 1..=now_ms).contains(&asked_ms), is_full)
             }
         };
         if !is_due {
             return Ok(());
         }
         let manifest = self.back_up(node, last, is_full, now_ms).await?;
-        (progress.covered_ms, progress.status) = (manifest.moment_ms, status_of(&manifest));
+        (progress.covered_ms, progress.made_ms, progress.status) = (now_ms, now_ms, status_of(&manifest));
+        if let ahead_ms @ 1.. = manifest.moment_ms - now_ms {
+            tracing::warn!(
+                ahead_ms,
+                "a clock was ahead at an earlier backup, whose time this one has too: check the clocks"
+            );
+        }
         let size = |what| node.metrics.backup_bytes.with_label_values(&[what]);
         size("last").set(manifest.size_bytes() as f64);
         if manifest.is_full() {
@@ -213,6 +222,8 @@ impl BackupTask {
         is_full: bool,
         now_ms: u64,
     ) -> io::Result<Manifest> {
+        let keep_ms =
+            plan::keep_ms(last.as_ref().map_or(now_ms, |last| last.moment_ms), now_ms, self.0.config.keep_days);
         let writing = Writing { node: Arc::clone(node), to: Arc::clone(&self.0), last, is_full, now_ms };
         let manifest = blocking(move || {
             let store = writing.to.store()?;
@@ -236,7 +247,6 @@ impl BackupTask {
             let store = to.store()?;
             manifest.store(&*store, &of.audit_key)?;
             if manifest.is_full() {
-                let keep_ms = now_ms.saturating_sub(u64::from(to.config.keep_days) * DAY_MS);
                 let key = of.audit_key.verifying_key();
                 match Manifest::expire(&*store, &of.cluster.name, &of.region.name, &key, keep_ms) {
                     Ok(0) => {}

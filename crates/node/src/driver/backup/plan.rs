@@ -1,5 +1,6 @@
 //! How often a region is backed up: as often as the recovery point of its most urgent tenant demands.
 
+use super::DAY_MS;
 use crate::node::Node;
 use audit::bia::{Bia, Class, Disruption};
 use model::TenantId;
@@ -39,9 +40,29 @@ impl Plan {
     }
 }
 
+/// Returns the time from which the next backup is due. The moment of the last one lies ahead if a clock did, and must not
+/// hold backups up until then.
+pub(super) fn made_ms(moment_ms: u64, own_ms: u64, now_ms: u64) -> u64 {
+    [moment_ms, own_ms].into_iter().find(|time_ms| *time_ms <= now_ms).unwrap_or(0)
+}
+
+/// Returns the earliest moment that is kept. A clock that has jumped since the last backup takes a day at most.
+pub(super) fn keep_ms(last_ms: u64, now_ms: u64, days: impl Into<u64>) -> u64 {
+    now_ms.min(last_ms + DAY_MS).saturating_sub(days.into() * DAY_MS)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_clock_that_jumps_ahead_and_back_neither_removes_nor_stops_backups() {
+        let (today, wrong) = (100 * DAY_MS, 900 * DAY_MS);
+        assert_eq!([today, wrong].map(|now_ms| keep_ms(today - 5, now_ms, 35_u8)), [65 * DAY_MS, 66 * DAY_MS - 5]);
+        assert_eq!(made_ms(today - 5, 0, today), today - 5);
+        assert_eq!(made_ms(wrong, wrong, today), 0, "one is due at once");
+        assert_eq!(made_ms(wrong, today, today + 5), today, "and the next one after the usual time");
+    }
 
     #[test]
     fn the_most_urgent_tenant_decides() {

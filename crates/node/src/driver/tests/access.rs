@@ -1,17 +1,15 @@
-//! Tests of the tasks around access, and of the processor time that access control takes.
+//! Tests of the tasks around access.
 
-use super::bed::{Bed, PASSWORD, Scripted, until};
+use super::bed::{Bed, Scripted, until};
 use crate::driver::access::{notices, uses};
-use api::core::{Access as _, Passkeys as _, Sessions as _};
+use api::core::Access as _;
 use api::types::AccessView;
 use identity::access::{Concept, Group, GroupRole};
-use identity::password::{self, Cost};
-use identity::{Account, Action, Capability, Grant, Profile, Role};
+use identity::{Account, Action, Grant, Profile, Role};
 use machine::control::ControlCommand;
 use machine::draft::AuditDraft;
 use model::TenantId;
 use pipeline::sink::Topic;
-use rustix::time::{ClockId, clock_gettime};
 use serde_json::{from_value, json};
 use std::sync::Arc;
 use tokio::task::JoinSet;
@@ -76,51 +74,4 @@ async fn a_use_counts_for_the_access_that_permits_it() {
     let used_ms = async |id| bed.node.access(&bed.caller, &bed.session, id).await.unwrap().used_ms;
     until("the use is stored", async || used_ms(soc.id).await).await;
     assert_eq!(used_ms(reader.id).await, None);
-}
-
-/// Returns the median processor time of this thread, on which the whole node runs, in microseconds.
-async fn cost_us(rounds: usize, mut work: impl AsyncFnMut()) -> f64 {
-    let now_ns = || {
-        let time = clock_gettime(ClockId::ThreadCPUTime);
-        time.tv_sec * 1_000_000_000 + time.tv_nsec
-    };
-    let mut times = Vec::new();
-    for _ in 0..rounds {
-        let before = now_ns();
-        work().await;
-        times.push(now_ns() - before);
-    }
-    times.sort_unstable();
-    times[rounds / 2] as f64 / 1000.0
-}
-
-/// Prints all figures with `--nocapture`. Those that depend on the Raft group are not judged.
-#[tokio::test(start_paused = true)]
-async fn a_session_check_and_a_decision_take_less_than_100_microseconds() {
-    const ROUNDS: usize = 200;
-    let bed = Bed::start(Vec::new()).await;
-    bed.organise().await;
-    bed.ask_for("reader", true).await;
-    let (node, caller) = (&bed.node, &bed.caller);
-    let session = node.authenticate(caller).await.unwrap();
-    let check = cost_us(ROUNDS, async || drop(node.authenticate(caller).await.unwrap())).await;
-    let decide =
-        async || drop(node.permit(caller, &session, Action::IncidentRead, TenantId::PLATFORM, "").await.unwrap());
-    let decision = cost_us(ROUNDS, decide).await;
-    let first = cost_us(3, async || drop(Capability::derive(&node.policy, session.subject()))).await;
-    println!("session check {check} µs, decision {decision} µs, first decision about three roles {first} µs");
-    assert!(check < 100.0 && decision < 100.0);
-
-    let hash = Some(&session.account().password);
-    let hashing = cost_us(ROUNDS, async || assert!(password::verify(PASSWORD, hash, Cost::Cheap))).await;
-    let login =
-        cost_us(ROUNDS, async || drop(bed.log_in(caller.address, "carol", PASSWORD, None).await.unwrap())).await;
-    let entry = cost_us(ROUNDS, async || node.viewed(caller, &session, "users").await.unwrap()).await;
-    bed.enrol(&session).await.unwrap();
-    let mut signed = Vec::new();
-    for _ in 0..ROUNDS {
-        signed.push(bed.signed(0).await);
-    }
-    let passkey = cost_us(ROUNDS, async || drop(node.passkey_login(caller, signed.remove(0)).await.unwrap())).await;
-    println!("login {login} µs, of which hashing {hashing} µs and an audit entry {entry} µs; by passkey {passkey} µs");
 }

@@ -1,0 +1,86 @@
+//! Rotations of the store keys of all nodes, and what each node has told about them. Keys are never here, only names.
+
+use super::{Control, ControlOutcome};
+use crate::keys;
+use crate::view::View;
+use model::NodeId;
+use model::codec::encode;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// A rotation, which is the certificate once all nodes have done their part.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rotation {
+    /// The time of the request, in Unix milliseconds.
+    pub at_ms: u64,
+    /// Whether deleted data leaves the files first, so that no key opens it afterwards.
+    pub destroys: bool,
+    /// The erasures for which this is the first such rotation since their end.
+    pub erasures: BTreeSet<u64>,
+    /// The nodes that have done their part.
+    pub nodes: BTreeMap<NodeId, Replaced>,
+}
+
+/// The message of a node that has done its part.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Replaced {
+    /// The time, in Unix milliseconds.
+    pub at_ms: u64,
+    /// The name of the new store key; none if the node's data is not encrypted.
+    pub key: Option<String>,
+    /// The names of the destroyed keys: of the store, then of tenants.
+    pub destroyed: Vec<String>,
+}
+
+/// A change of rotations. New variants go last.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RotationChange {
+    /// Begins a rotation.
+    Begin {
+        /// See [`Rotation::destroys`].
+        destroys: bool,
+    },
+    /// A node has done its part of all rotations up to this one.
+    Replaced(u64, NodeId, Replaced),
+}
+
+/// Makes a change at a time, in Unix milliseconds.
+pub(super) fn change(control: &mut Control, view: &mut View, change: RotationChange, at_ms: u64) -> ControlOutcome {
+    match change {
+        RotationChange::Begin { destroys } => {
+            let id = control.rotations.last_key_value().map_or(1, |(id, _)| id + 1);
+            let erasures = if destroys { control.erasures_with_keys() } else { BTreeSet::new() };
+            put(control, view, id, Rotation { at_ms, destroys, erasures, nodes: BTreeMap::new() });
+            ControlOutcome::Rotation(id)
+        }
+        RotationChange::Replaced(last, node, replaced) => {
+            for (id, rotation) in control.rotations_due(node).into_iter().filter(|(id, _)| *id <= last) {
+                let mut rotation = Rotation::clone(&rotation);
+                rotation.nodes.insert(node, replaced.clone());
+                put(control, view, id, rotation);
+            }
+            ControlOutcome::Noted
+        }
+    }
+}
+
+fn put(control: &mut Control, view: &mut View, id: u64, rotation: Rotation) {
+    view.put(keys::DATA, [b"z".as_slice(), &id.to_be_bytes()].concat(), encode(&(id, &rotation)));
+    control.rotations.insert(id, Arc::new(rotation));
+}
+
+impl Control {
+    /// Returns the rotations in which a node has not done its part, newest first.
+    pub fn rotations_due(&self, node: NodeId) -> Vec<(u64, Arc<Rotation>)> {
+        let due = self.rotations.iter().rev().take_while(|(_, rotation)| !rotation.nodes.contains_key(&node));
+        due.map(|(id, rotation)| (*id, Arc::clone(rotation))).collect()
+    }
+
+    /// Returns the erasures that have ended, and whose keys no rotation destroys yet.
+    pub fn erasures_with_keys(&self) -> BTreeSet<u64> {
+        let covered: BTreeSet<&u64> = self.rotations.values().flat_map(|rotation| &rotation.erasures).collect();
+        let ended = self.erasures.iter().filter(|(id, erasure)| erasure.ended_ms.is_some() && !covered.contains(id));
+        ended.map(|(id, _)| *id).collect()
+    }
+}

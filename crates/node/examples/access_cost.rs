@@ -1,0 +1,128 @@
+//! Measures the processor time of access control: of all threads of a node on RocksDB, without HTTP.
+
+use anyhow::{Context as _, Result};
+use api::core::Sessions as _;
+use api::types::{Caller, Login, Traffic};
+use futures::future::try_join_all;
+use identity::password::{self, Cost, PasswordHash};
+use identity::token::KeyId;
+use identity::{Account, Action, Capability, Grant, Policy, Role, SessionKey};
+use machine::command::Command;
+use machine::draft::AuditDraft;
+use model::cluster::Cluster;
+use model::{TenantId, UserId};
+use node::driver::detection::rule_snapshot::RuleSnapshot;
+use node::driver::views::journal::MemoryJournals;
+use node::start::{Disk, Running, Start};
+use node::world::{SystemClock, SystemEntropy, World};
+use rustix::time::{ClockId, clock_gettime};
+use std::net::Ipv4Addr;
+use std::path::Path;
+use std::sync::Arc;
+use storage::RocksEngine;
+use storage::rocks::Options;
+use transport::{MemoryNetwork, Peer};
+
+const PASSWORD: &str = "Unlikely-horse-7-battery";
+const CLUSTER: &str = r#"
+name = "bench"
+environment = "development"
+partitions = 4
+groups = 1
+[[regions]]
+id = 1
+name = "eu"
+nodes = [{ id = 1, name = "eu-1", link = "127.0.0.1:1", api = "127.0.0.1:2", metrics = "127.0.0.1:3" }]
+"#;
+
+#[tokio::main(flavor = "current_thread")]
+async fn main() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let running = start(folder.path()).await?;
+    let node = &running.node;
+    node.control.machine.changes().wait_for(|_| node.session_keys().is_some()).await?;
+    let address = Ipv4Addr::LOCALHOST.into();
+    let anybody = Caller { address, request: 7, trace: None, bearer: None, traffic: Traffic::default() };
+    let log_in = || node.login(&anybody, Login { login: "carol".into(), password: PASSWORD.into(), totp: None });
+    let caller = Caller { bearer: Some(log_in().await?.token), ..anybody.clone() };
+    let (session, policy) = (node.authenticate(&caller).await?, Policy::builtin());
+
+    let check = cost_us(1_000, async || Ok(node.authenticate(&caller).await?)).await?;
+    println!("session check: {check:.1} µs");
+    let decide = async || Ok(node.capability(&session).permits(Action::IncidentRead, TenantId::PLATFORM)?);
+    println!("decision: {:.1} µs", cost_us(1_000, decide).await?);
+    let first = cost_us(5, async || Ok(Capability::derive(&policy, session.subject()))).await?;
+    println!("all decisions about a new pair of roles, once: {first:.0} µs");
+    let hash = Some(&session.account().password);
+    let hashing = cost_us(1_000, async || Ok(password::verify(PASSWORD, hash, Cost::Cheap))).await?;
+    let note = Command::Note(AuditDraft::new(audit::Action::Login));
+    let commit = || node.propose(node.cluster.home(), &note);
+    for count in [1, 4, 16] {
+        let all = cost_us(500, async || Ok(try_join_all((0..count).map(|_| log_in())).await?)).await?;
+        let entries = cost_us(500, async || Ok(try_join_all((0..count).map(|_| commit())).await?)).await?;
+        let (login, entry) = (all / f64::from(count) - hashing, entries / f64::from(count));
+        println!("{count} at once: login without hashing {login:.0} µs, an empty audit log entry {entry:.0} µs");
+    }
+    Ok(())
+}
+
+/// Returns the median processor time of some work, in microseconds.
+async fn cost_us<T>(rounds: usize, work: impl AsyncFn() -> Result<T>) -> Result<f64> {
+    let now_ns = || {
+        let time = clock_gettime(ClockId::ProcessCPUTime);
+        time.tv_sec * 1_000_000_000 + time.tv_nsec
+    };
+    let mut times = Vec::new();
+    for _ in 0..rounds {
+        let before = now_ns();
+        std::hint::black_box(work().await?);
+        times.push(now_ns() - before);
+    }
+    times.sort_unstable();
+    Ok(times[rounds / 2] as f64 / 1_000.0)
+}
+
+async fn start(folder: &Path) -> Result<Running> {
+    let cluster = Arc::new(Cluster::parse(CLUSTER)?);
+    let (region, place) = cluster.nodes().next().context("there is a node")?;
+    let options = Options { files: encryption::suite::encrypted(1), ..Options::default() };
+    let world = World {
+        background: tokio::runtime::Handle::current(),
+        clock: Arc::new(SystemClock::new()),
+        entropy: Arc::new(SystemEntropy),
+        engine: Arc::new(RocksEngine::open(folder, options)?),
+        link: MemoryNetwork::new(7).join(Peer { node: place.id, region: region.id, zone: place.zone.clone() }),
+    };
+    let account = Account {
+        id: UserId::new(0),
+        login: identity::Login::parse("carol")?,
+        person: "Carol".into(),
+        tenant: TenantId::PLATFORM,
+        grants: [Role::Soc, Role::Auditor].map(Grant::whole).into(),
+        password: PasswordHash::new(PASSWORD, Cost::Cheap, &SystemEntropy),
+        totp: None,
+        totp_last: None,
+        must_change: false,
+        disabled: false,
+        epoch: 1,
+    };
+    let start = Start {
+        name: place.name.clone(),
+        cluster,
+        world,
+        timing: consensus::Timing::default(),
+        audit_key: keyring::SigningKey::generate(&SystemEntropy),
+        session_ms: 3_600_000,
+        password_cost: Cost::Cheap,
+        rules: tokio::sync::watch::channel(RuleSnapshot::of(detection::rules::RuleSet::default())).1,
+        limits: Default::default(),
+        addresses: None,
+        sinks: Vec::new(),
+        works: Vec::new(),
+        journals: Arc::new(MemoryJournals::default()),
+        disk: Disk::New,
+        bootstrap: Some((SessionKey::generate(KeyId::FIRST, &SystemEntropy), account)),
+        defect: None,
+    };
+    Ok(Running::start(start).await?)
+}

@@ -1,0 +1,179 @@
+//! Does this node's part of each rotation of store keys, and has the keys of erased data destroyed.
+//!
+//! Deleted rows stay in tables, checkpoints and Raft logs. So these are written again without them before the key is
+//! replaced: the old files are deleted by then, and keep the old key, which is destroyed.
+
+use crate::config::Config;
+use crate::data_keys::{blocking, root_key};
+use crate::node::Node;
+use anyhow::Context as _;
+use consensus::Group;
+use encryption::Files;
+use encryption::key_file::{self, KeyFile};
+use encryption::rotation::Rotated;
+use machine::command::Command;
+use machine::control::ControlCommand;
+use machine::control::erasure::Subject;
+use machine::control::rotation::{Replaced, RotationChange};
+use machine::draft::AuditDraft;
+use model::TenantId;
+use model::codec::encode;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use storage::{Engine as _, RocksEngine};
+
+/// The resource in the audit log.
+pub(crate) const RESOURCE: &str = "keys";
+/// The shortest time between two destructions that nobody has asked for, since each writes the databases again.
+const DESTROY_EVERY_MS: u64 = 24 * 3_600_000;
+/// The longest time between two looks at the control plane.
+const PAUSE: Duration = Duration::from_secs(60);
+/// The pause after a failure. It doubles up to the second one.
+const RETRY_MIN: Duration = Duration::from_secs(1);
+const RETRY_MAX: Duration = Duration::from_secs(600);
+/// The interval at which files are looked for that have to go.
+const POLL: Duration = Duration::from_millis(200);
+/// The keyspaces from which erasures remove nothing.
+const UNTOUCHED: [&str; 3] = ["audit_leaf", "audit_node", "bucket"];
+
+/// The keys of a node, and the files that they open.
+pub(crate) struct Keys {
+    pub(crate) node: Arc<Node>,
+    pub(crate) engine: Arc<RocksEngine>,
+    pub(crate) files: Files,
+    pub(crate) config: Config,
+}
+
+/// The work that is not repeated if a later step fails.
+#[derive(Default)]
+struct Progress {
+    /// The last rotation for which deleted data has left the files.
+    compacted: u64,
+    /// The keys that were removed since the last message.
+    destroyed: Vec<String>,
+}
+
+impl Keys {
+    /// Runs until the node stops.
+    pub(crate) async fn run(self) {
+        let (keys, mut progress, mut retry) = (Arc::new(self), Progress::default(), RETRY_MIN);
+        let mut changes = keys.node.control.machine.changes();
+        loop {
+            if let Err(error) = keys.turn(&mut progress).await {
+                tracing::warn!(error = format!("{error:#}"), again = ?retry, "the store key is not replaced yet");
+                tokio::time::sleep(retry).await;
+                retry = RETRY_MAX.min(2 * retry);
+            } else {
+                retry = RETRY_MIN;
+                let _ = tokio::time::timeout(PAUSE, changes.changed()).await;
+            }
+        }
+    }
+
+    async fn turn(self: &Arc<Self>, progress: &mut Progress) -> anyhow::Result<()> {
+        if self.node.control.group.is_leader() && self.is_destruction_due() {
+            self.tell(RotationChange::Begin { destroys: true }, self.draft(audit::Action::KeyDestroy)).await?;
+        }
+        let due = self.node.control().rotations_due(self.node.place.id);
+        let Some((last, _)) = due.first() else { return Ok(()) };
+        if due.iter().any(|(id, rotation)| rotation.destroys && *id > progress.compacted) {
+            self.compact().await?;
+            self.erase_archives(&mut progress.destroyed).await?;
+            progress.compacted = *last;
+        }
+        let keys = Arc::clone(self);
+        let (key, destroyed) = blocking(move || keys.rotate()).await??.map(|done| (done.key, done.destroyed)).unzip();
+        progress.destroyed.splice(..0, destroyed.unwrap_or_default());
+        let done = Replaced { at_ms: self.node.world.clock.wall_ms(), key, destroyed: progress.destroyed.clone() };
+        let new = serde_json::json!({"rotation": last, "key": done.key, "destroyed": done.destroyed}).to_string();
+        let draft = AuditDraft { values: Some((None, Some(new))), ..self.draft(audit::Action::KeyReplaced) };
+        self.tell(RotationChange::Replaced(*last, self.node.place.id, done), draft).await?;
+        progress.destroyed.clear();
+        Ok(())
+    }
+
+    fn is_destruction_due(&self) -> bool {
+        let control = self.node.control();
+        let last = control.rotations.values().rfind(|rotation| rotation.destroys);
+        last.is_none_or(|last| last.at_ms + DESTROY_EVERY_MS <= self.node.world.clock.wall_ms())
+            && !control.erasures_with_keys().is_empty()
+    }
+
+    /// Removes everything that the region has deleted until now from this node's databases.
+    async fn compact(self: &Arc<Self>) -> anyhow::Result<()> {
+        let control = &self.node.control.group;
+        let mut groups = vec![(control, control.applied().unwrap_or(0))];
+        for data in self.node.data.values() {
+            let note = encode(&Command::Note(self.draft(audit::Action::DataCompact)));
+            let index = data.proposer.propose(TenantId::PLATFORM, note.into()).await?.index;
+            data.group.wait_applied(index).await?;
+            groups.push((&data.group, index));
+        }
+        let keys = Arc::clone(self);
+        let spaces = move || keys.engine.compact_spaces(&UNTOUCHED, &|| !keys.node.stopping.load(Ordering::Acquire));
+        let outdated = blocking(spaces).await??;
+        while tokio::time::timeout(PAUSE, self.let_go(&groups, &outdated)).await.ok().transpose()?.is_none() {
+            tracing::info!("keys are destroyed once backups and snapshots that read old files have ended");
+        }
+        let engine = Arc::clone(&self.engine);
+        gone(&blocking(move || engine.compact_log()).await??).await;
+        Ok(())
+    }
+
+    /// Replaces the checkpoint of each group and purges its log before an index, then waits until old files are gone.
+    async fn let_go(&self, groups: &[(&Group, u64)], outdated: &[PathBuf]) -> anyhow::Result<()> {
+        for (group, index) in groups {
+            group.checkpoint().await?;
+            while self.engine.log().bounds(group.id())?.is_some_and(|(first, _)| first < *index) {
+                tokio::time::sleep(POLL).await;
+                group.purge(index - 1).await?;
+            }
+        }
+        gone(outdated).await;
+        Ok(())
+    }
+
+    /// Removes the archived events and the keys of erased tenants, unless they are under a legal hold.
+    async fn erase_archives(&self, destroyed: &mut Vec<String>) -> anyhow::Result<()> {
+        let (Some(worker), control) = (self.node.archive.get(), self.node.control()) else { return Ok(()) };
+        for erasure in control.erasures.values() {
+            let Some(name) = self.node.tenant_name(erasure.tenant) else { continue };
+            let is_held = worker.config.holds.iter().any(|hold| hold.tenant == name);
+            if erasure.subject == Subject::Tenant && erasure.ended_ms.is_some() && !is_held {
+                let (archive, now_ms) = (Arc::clone(&worker.archive), self.node.world.clock.wall_ms());
+                destroyed.extend(blocking(move || archive.erase(&name, now_ms)).await??);
+            }
+        }
+        Ok(())
+    }
+
+    /// Replaces the store key, if there is one.
+    fn rotate(&self) -> anyhow::Result<Option<Rotated>> {
+        let (Some(key), data) = (self.files.key(), &self.config.data) else { return Ok(None) };
+        let _lock = key_file::lock(data)?;
+        // Read again, because it may have been replaced since the start.
+        let root = root_key(&self.config)?.context("there is no root key")?;
+        let mut file = KeyFile::read(data)?.context("the wrapped store key is not there")?;
+        let tenants = archive::keys::folder(&data.join(super::archive::FOLDER));
+        let folders: Vec<PathBuf> = self.engine.folders().into_iter().chain([tenants]).collect();
+        Ok(Some(key.rotate(&mut file, &root, &folders)?))
+    }
+
+    async fn tell(&self, change: RotationChange, draft: AuditDraft) -> anyhow::Result<()> {
+        self.node.propose_control(&ControlCommand::Rotate { change, draft }).await?;
+        Ok(())
+    }
+
+    fn draft(&self, action: audit::Action) -> AuditDraft {
+        let (tenant, resource) = (Some("platform".into()), Some(RESOURCE.into()));
+        AuditDraft { tenant, resource, node: self.node.place.id, ..AuditDraft::new(action) }
+    }
+}
+
+async fn gone(paths: &[PathBuf]) {
+    while paths.iter().any(|path| path.exists()) {
+        tokio::time::sleep(POLL).await;
+    }
+}

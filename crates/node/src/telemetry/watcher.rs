@@ -1,0 +1,47 @@
+//! Counts what the state machines apply, and passes the time of their entries to the log clock.
+
+use crate::driver::raft::log_clock::LogClock;
+use crate::telemetry::metrics::Metrics;
+use machine::command::Refusal;
+use machine::data::Observer;
+use model::cluster::Cluster;
+use model::time::Clock;
+use model::{GroupId, Hlc, Origin};
+use std::sync::Arc;
+
+pub(crate) struct Watcher {
+    pub(crate) metrics: Arc<Metrics>,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) log_clock: Arc<LogClock>,
+    pub(crate) cluster: Arc<Cluster>,
+}
+
+impl Observer for Watcher {
+    fn command(&self, group: GroupId, kind: &'static str) {
+        self.metrics.commands.with_label_values(&[&group.to_string(), kind]).inc();
+    }
+    fn foreign(&self, _group: GroupId, origin: Origin, hlc: Hlc) {
+        let behind_ms = self.clock.wall_ms().saturating_sub(hlc.wall_ms());
+        let from =
+            self.cluster.region(origin.region).map_or_else(|| origin.region.to_string(), |region| region.name.clone());
+        self.metrics.remote_durable_seconds.with_label_values(&[&from]).observe(behind_ms as f64 / 1000.0);
+    }
+    fn conflict(&self, group: GroupId) {
+        self.metrics.conflicts.with_label_values(&[&group.to_string()]).inc();
+    }
+    fn refused(&self, group: GroupId, action: &audit::Action, why: Refusal) {
+        let action = action.as_str();
+        tracing::error!(
+            group = group.name(),
+            action,
+            why = why.reason(),
+            "a report of a leased task was rejected as a whole, because a part of it was refused"
+        );
+        self.metrics.reports_refused.with_label_values(&[action]).inc();
+    }
+    fn entry(&self, group: GroupId, wall_ms: u64) {
+        if group == self.cluster.home() {
+            self.log_clock.heard(&*self.clock, wall_ms);
+        }
+    }
+}

@@ -1,0 +1,107 @@
+//! Removes deleted rows from the files. RocksDB keeps them until a compaction happens to reach them, which may be never.
+
+use super::error::io_error;
+use super::generation::CHECKPOINT_PREFIX;
+use super::{RocksEngine, disk, env, space};
+use crate::engine::StateStore as _;
+use rocksdb::{BottommostLevelCompaction, CompactOptions, DB, DEFAULT_COLUMN_FAMILY_NAME, LiveFile, WriteOptions};
+use std::collections::BTreeSet;
+use std::io;
+use std::path::PathBuf;
+
+/// The number of tables that are compacted at once. A node that stops or gets a checkpoint waits for them.
+const PIECE_TABLES: usize = 8;
+
+impl RocksEngine {
+    /// Writes all open state stores again, except for some keyspaces, while `goes_on`. Returns the tables and checkpoints
+    /// from before: rows that were deleted before the call are in no file once their readers have let go of these.
+    ///
+    /// # Errors
+    /// Not everything was written again. Trying again later is safe.
+    pub fn compact_spaces(&self, except: &[&str], goes_on: &dyn Fn() -> bool) -> io::Result<Vec<PathBuf>> {
+        let (spaces, mut outdated) = (self.spaces.lock().clone(), Vec::new());
+        for (name, space) in spaces {
+            space.flush()?;
+            let number = space.generation().number;
+            for family in space.keyspaces().iter().filter(|family| !except.contains(family)) {
+                let before = tables(&space.generation().db, family)?;
+                for piece in bounds(&before).windows(2) {
+                    if !goes_on() {
+                        return Err(io::ErrorKind::Interrupted.into());
+                    }
+                    compact_range(&space.generation().db, family, piece[0], piece[1]);
+                }
+                outdated.extend(replaced(&space.generation().db, family, &before)?);
+            }
+            if space.generation().number != number {
+                return Err(io::Error::other(format!("{name} was replaced by a checkpoint meanwhile")));
+            }
+            renew_manifest(&space.generation().db)?;
+            let folder = space::directory_of(&self.directory, &name);
+            let checkpoints = disk::names(&folder)?.into_iter().filter(|name| name.starts_with(CHECKPOINT_PREFIX));
+            // One that is being made has an extension until it is complete.
+            outdated.extend(checkpoints.flat_map(|name| [folder.join(&name), folder.join(name).with_extension("")]));
+        }
+        Ok(outdated)
+    }
+
+    /// Does the same as [`Self::compact_spaces`] with the purged entries of the log.
+    ///
+    /// # Errors
+    /// As there.
+    pub fn compact_log(&self) -> io::Result<Vec<PathBuf>> {
+        let (db, family) = (self.log.db(), DEFAULT_COLUMN_FAMILY_NAME);
+        db.flush().map_err(io_error)?;
+        let before = tables(db, family)?;
+        compact_range(db, family, None, None);
+        replaced(db, family, &before)
+    }
+}
+
+/// Writes all tables again that have keys of a range. RocksDB does not report whether it succeeded.
+pub(super) fn compact_range(db: &DB, family: &str, from: Option<&[u8]>, to: Option<&[u8]>) {
+    let mut options = CompactOptions::default();
+    options.set_exclusive_manual_compaction(false);
+    // Also the lowest level, which is otherwise left as it is.
+    options.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
+    match db.cf_handle(family) {
+        Some(family) => db.compact_range_cf_opt(&family, from, to, &options),
+        None => db.compact_range_opt(from, to, &options),
+    }
+}
+
+fn tables(db: &DB, family: &str) -> io::Result<Vec<LiveFile>> {
+    Ok(db.live_files().map_err(io_error)?.into_iter().filter(|table| table.column_family_name == family).collect())
+}
+
+/// Returns the keys that divide a keyspace into pieces, with an open end on both sides.
+fn bounds(tables: &[LiveFile]) -> Vec<Option<&[u8]>> {
+    let ends: BTreeSet<&[u8]> = tables.iter().filter_map(|table| table.end_key.as_deref()).collect();
+    [None].into_iter().chain(ends.into_iter().step_by(PIECE_TABLES).skip(1).map(Some)).chain([None]).collect()
+}
+
+/// Returns the paths of tables, or an error if one of them is still part of the database.
+fn replaced(db: &DB, family: &str, before: &[LiveFile]) -> io::Result<Vec<PathBuf>> {
+    let live: BTreeSet<String> = tables(db, family)?.into_iter().map(|table| table.name).collect();
+    let path = |table: &LiveFile| db.path().join(table.name.trim_start_matches('/'));
+    match before.iter().find(|table| live.contains(&table.name)) {
+        Some(table) => Err(io::Error::other(format!("{}: it could not be written again", path(table).display()))),
+        None => Ok(before.iter().map(path).collect()),
+    }
+}
+
+/// Begins a new manifest. The old one has the first and the last key of each table that there ever was, and keys of
+/// indexes are values of records.
+fn renew_manifest(db: &DB) -> io::Result<()> {
+    let limit = |size, growth| {
+        env::set_option(db, c"max_manifest_file_size", size)?;
+        env::set_option(db, c"max_manifest_space_amp_pct", growth)
+    };
+    limit(c"1", c"0")?;
+    // The limit applies at the next flush. The default family has no rows, so this changes nothing else.
+    let mut unlogged = WriteOptions::default();
+    unlogged.disable_wal(true);
+    let flushed = db.delete_opt(b"", &unlogged).and_then(|()| db.flush()).map_err(io_error);
+    // RocksDB's defaults.
+    limit(c"1073741824", c"500").and(flushed)
+}
