@@ -210,7 +210,7 @@ fn commands_to_the_control_plane_and_their_outcomes_keep_their_numbers() {
         ControlCommand::Access { order, draft: draft() },
         ControlCommand::Rotate { change: RotationChange::Begin { destroys: true }, draft: draft() },
     ];
-    assert_eq!(commands.map(number), [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20]);
+    assert_eq!(commands.map(number), [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21]);
     assert_eq!(LogKind::ALL.map(number), [0, 1]);
     let wish = || Wish { group: String::new(), purpose: String::new(), why: String::new(), until_ms: 0 };
     let acts =
@@ -257,5 +257,5 @@ fn commands_to_the_control_plane_and_their_outcomes_keep_their_numbers() {
         ControlOutcome::Access(Box::new(Access::new(1, TENANT, UserId::new(1), wish()))),
         ControlOutcome::Rotation(1),
     ];
-    assert_eq!(outcomes.map(number), [1, 2, 3, 4, 5, 6, 7, 8, 9]);
+    assert_eq!(outcomes.map(number), [1, 2, 3, 4, 5, 6, 7, 8, 9, 10]);
 }

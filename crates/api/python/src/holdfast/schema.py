@@ -970,6 +970,10 @@ class ErasedRegion(TypedDict):
     """The time after which no backup of the region has the data any more, in Unix milliseconds."""
     erased_ms: NotRequired[int | None]
     """The time at which nothing was left there, in Unix milliseconds."""
+    keys_destroyed_ms: NotRequired[int | None]
+    """The time at which the last node of the region had destroyed the keys that opened the data, in Unix
+    milliseconds. None while one has not, or is not encrypted.
+    """
     region: str
     """The region."""
 
@@ -993,7 +997,7 @@ class ErasureView(TypedDict):
     deleted: bool
     """Whether the records are deleted. What they leave follows."""
     ended_ms: NotRequired[int | None]
-    """The time at which nothing was left but in backups, in Unix milliseconds."""
+    """The time at which all regions had removed the data, in Unix milliseconds. Its keys are destroyed afterwards."""
     id: int
     """The number."""
     keys: NotRequired[dict[str, list[str]]]
@@ -1733,6 +1737,13 @@ class NewProgram(TypedDict):
     """The name of the program's tenant; the platform if absent."""
 
 
+class NewRotation(TypedDict):
+    """A rotation to begin."""
+
+    destroy: NotRequired[bool]
+    """Whether deleted and erased data leaves the files first, so that no key opens it afterwards."""
+
+
 class NewSavedSearch(TypedDict):
     """A search to save."""
 
@@ -2308,6 +2319,43 @@ class RiskView(TypedDict):
     """The total, in points."""
     tactics: list[str]
     """The tactics through which the attack progressed. Each after the first adds a quarter to the risk."""
+
+
+class RotatedNode(TypedDict):
+    """The part of a node in a rotation."""
+
+    destroyed: list[str]
+    """The names of the keys that it has destroyed: of its store, then of tenants."""
+    done_ms: NotRequired[int | None]
+    """The time at which it was done, in Unix milliseconds."""
+    key: NotRequired[str | None]
+    """The name of its new store key; none if it is not done, or its data is not encrypted."""
+    node: str
+    """The node."""
+    region: str
+    """The region."""
+
+
+class RotationList(TypedDict):
+    """A list of rotations."""
+
+    rotations: list[RotationView]
+    """The rotations, newest first."""
+
+
+class RotationView(TypedDict):
+    """A rotation of the store keys of all nodes."""
+
+    destroy: bool
+    """Whether deleted and erased data leaves the files first."""
+    erasures: list[int]
+    """The erasures whose keys it destroys."""
+    id: int
+    """The number."""
+    nodes: list[RotatedNode]
+    """All nodes."""
+    requested_ms: int
+    """The time of the request, in Unix milliseconds."""
 
 
 class RuleCount(TypedDict):
