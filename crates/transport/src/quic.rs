@@ -158,6 +158,8 @@ pub struct PeerStatus {
     pub rtt: Option<Duration>,
     /// The largest packet that the current connection carries, in bytes, if there is one.
     pub packet_bytes: Option<u16>,
+    /// Number of packets sent on the current connection, if there is one.
+    pub sent_packets: Option<u64>,
     /// Number of connections made by either side.
     pub connects: u64,
     /// Number of failed attempts to dial.
@@ -349,7 +351,7 @@ impl Link for QuicLink {
 async fn exchange(
     slot: &Slot,
     send: quinn::SendStream,
-    receive: quinn::RecvStream,
+    mut receive: quinn::RecvStream,
     service: Service,
     request: Bytes,
 ) -> Result<Bytes, LinkError> {
@@ -365,8 +367,9 @@ async fn exchange(
     send.write(head, request).await.map_err(closed)?;
     send.finish();
     slot.count_sent(size_bytes);
-    match stream::read(&mut Decoder::default(), &mut { receive }, Decoder::answer).await {
+    match stream::read(&mut Decoder::default(), &mut receive, Decoder::answer).await {
         Ok(Some(Answer::Done(answer))) => {
+            stream::read_end(&mut receive);
             slot.count_received(answer.len());
             Ok(answer)
         }

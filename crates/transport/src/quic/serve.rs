@@ -173,6 +173,7 @@ async fn serve_stream(shared: &Shared, slot: Arc<Slot>, peer: &Peer, send: SendS
                 Ok(answer) => {
                     if let Answer::Done(answer) = &answer {
                         slot.count_sent(answer.len());
+                        stream::read_end(&mut receive);
                     }
                     let _ = timeout(REQUEST_TIMEOUT, send_answer(send, answer)).await;
                 }

@@ -188,16 +188,17 @@ impl Slot {
 
     pub(super) fn status(&self) -> PeerStatus {
         let state = self.state.lock().expect("no holder panics");
-        let path = match &state.path {
+        let stats = match &state.path {
             Path::Up(established) if established.connection.close_reason().is_none() => {
-                Some(established.connection.stats().path)
+                Some(established.connection.stats())
             }
             _ => None,
         };
         PeerStatus {
             address: state.address.clone(),
-            rtt: path.map(|path| path.rtt),
-            packet_bytes: path.map(|path| path.current_mtu),
+            rtt: stats.map(|stats| stats.path.rtt),
+            packet_bytes: stats.map(|stats| stats.path.current_mtu),
+            sent_packets: stats.map(|stats| stats.udp_tx.datagrams),
             connects: self.connects.load(Ordering::Relaxed),
             failures: self.failures.load(Ordering::Relaxed),
             error: state.error.clone(),

@@ -10,7 +10,9 @@ use crate::link::{FRAME_BYTES_MAX, FrameSink, FrameSource, FrameStream, LinkErro
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
 use quinn::{RecvStream, SendStream, WriteError};
+use std::pin::pin;
 use std::sync::Arc;
+use std::task::{Context, Waker};
 
 /// Maximum number of bytes taken per read.
 const READ_BYTES: usize = 64 * 1024;
@@ -44,6 +46,12 @@ pub(super) async fn read<T>(
             Err(error) => return Err(ReadError::Stream(Some(error))),
         }
     }
+}
+
+/// Reads the end of a call's stream if it has arrived. A stream that is dropped before that asks the sender to stop, in a
+/// packet of its own which has to be acknowledged: twice the packets for each call.
+pub(super) fn read_end(receive: &mut RecvStream) {
+    let _ = pin!(receive.read_chunk(1, true)).poll(&mut Context::from_waker(Waker::noop()));
 }
 
 /// The sending side of a QUIC stream, with its unsent data.

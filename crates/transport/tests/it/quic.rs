@@ -34,6 +34,21 @@ async fn conforms_and_uses_one_connection_both_ways() {
 }
 
 #[tokio::test]
+async fn a_small_call_takes_one_packet_each_way() {
+    const CALLS: u64 = 400;
+    let mesh = Mesh::new();
+    let b = mesh.server(2, &[]);
+    let a = mesh.server(1, &[(2, address(&b))]);
+    for _ in 0..CALLS {
+        assert_eq!(a.call(TWO, Service::Raft, body(9), DEADLINE).await, Ok(body(9)));
+        // Lets the connection send what the call has left.
+        tokio::task::yield_now().await;
+    }
+    let sent = [a.status().peers[&TWO].sent_packets, b.status().peers[&ONE].sent_packets].map(Option::unwrap);
+    assert!(sent.iter().all(|sent| *sent < CALLS * 3 / 2), "{sent:?}");
+}
+
+#[tokio::test]
 async fn both_may_dial_at_once() {
     let mesh = Mesh::new();
     for _ in 0..10 {
