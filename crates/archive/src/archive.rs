@@ -26,7 +26,7 @@ use std::sync::Arc;
 /// The number of open events at which they are written to files.
 pub const OPEN_ROWS_MAX: usize = 50_000;
 /// The number of events that are converted into columns at a time, so that the memory for it is used again.
-const BATCH_ROWS: usize = 2_048;
+const BATCH_ROWS: usize = 256;
 /// The memory of open events at which they are written to files.
 pub const OPEN_BYTES_MAX: usize = 64 << 20;
 /// The age of the oldest open event at which all are written to files.
@@ -183,10 +183,7 @@ impl Archive {
     /// Does the same as [`Self::take`] with an entry of an audit log, faster. It belongs to the tenant that it names, if
     /// that one `exists`.
     pub fn take_audit(&self, stream: &str, sequence: u64, raw: &RawEvent, exists: impl Fn(&str) -> bool, now_ms: u64) {
-        let row = detection::source::audit::parse(&raw.bytes).ok().map(|event| {
-            let tenant = event.tenant.as_deref().filter(|name| layout::is_tenant(name) && exists(name));
-            Row::of_audit(tenant.unwrap_or(row::PLATFORM), raw, &event)
-        });
+        let row = Row::of_audit(raw, |name| layout::is_tenant(name) && exists(name));
         self.take_row(stream, sequence, row, now_ms);
     }
 

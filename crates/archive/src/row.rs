@@ -8,11 +8,11 @@ use arrow_array::cast::AsArray as _;
 use arrow_array::types::{Int64Type, TimestampMillisecondType};
 use arrow_array::{Array as _, ArrayRef, RecordBatch};
 use arrow_schema::{DataType, Field, Schema, SchemaRef, TimeUnit};
+use bytes::Bytes;
 use detection::alert::fields_of;
 use detection::normalise::OWN_PRODUCT;
 use detection::normalise::audit::{AuditFields, SERVICE};
-use detection::source::audit::AuditEvent;
-use detection::source::text;
+use detection::source::{audit, text};
 use detection::{EntityKind, Event, Owner, Position, RawEvent, SourceKind};
 use std::borrow::{Borrow, Cow};
 use std::sync::{Arc, LazyLock};
@@ -85,16 +85,30 @@ const TEXTS: [(&str, for<'a> fn(&Parts<'a>) -> Option<Cow<'a, str>>); 14] = [
 const NUMBERS: [&str; 3] = ["class_uid", "activity_id", "severity_id"];
 /// The usual size of an event's fields as JSON, in bytes.
 const FIELDS_BYTES: usize = 1_024;
+/// The usual size of the other texts, in bytes.
+const TEXT_BYTES: usize = 16;
 
-/// An event as the values of its columns. Its memory is one piece, and that of an [`Entry`]
-/// dozens, which counts while tens of thousands wait for their file.
-#[derive(Debug, PartialEq)]
+/// An event that waits for its file. Tens of thousands do, so it has few pieces of memory, and an [`Entry`] dozens.
+#[derive(Debug)]
 pub(crate) struct Row {
     pub(crate) tenant: Arc<str>,
     pub(crate) time_ms: u64,
     pub(crate) received_ms: u64,
     pub(crate) position: Option<Position>,
-    numbers: [i32; NUMBERS.len()],
+    content: Content,
+}
+
+#[derive(Debug)]
+enum Content {
+    Values(Box<Values>),
+    /// A valid entry of an audit log. Its values are four times as large, and quick to derive.
+    Audit(Bytes),
+}
+
+/// The values of an event's columns.
+#[derive(Debug)]
+struct Values {
+    numbers: [u32; NUMBERS.len()],
     /// The texts, one after the other.
     texts: String,
     /// The length of each text in bytes, if the column has one.
@@ -115,38 +129,33 @@ impl Row {
             fields: &json(&event.fields),
             raw: &event.raw,
         };
-        let numbers = [event.class_uid, event.activity_id, event.severity_id];
-        Self::new(Arc::clone(tenant), [entry.time_ms(), event.received_ms], numbers, &parts)
-    }
-
-    /// Returns the same as [`Self::of`] for an entry of an audit log, without building an [`Event`].
-    pub(crate) fn of_audit(tenant: &str, raw: &RawEvent, event: &AuditEvent) -> Self {
-        let fields = AuditFields::of(event);
-        let parts = Parts {
-            tenant,
-            position: raw.position.as_ref(),
-            source: SourceKind::Audit,
-            text: &|name| fields.text(name),
-            product: Some(OWN_PRODUCT),
-            service: Some(SERVICE),
-            fields: &json(&fields),
-            raw: &raw.bytes,
-        };
-        // Such an event is received when it happens.
-        Self::new(tenant.into(), [event.time_ms; 2], [fields.class_uid, fields.activity_id, fields.severity_id], &parts)
-    }
-
-    fn new(tenant: Arc<str>, [time_ms, received_ms]: [u64; 2], numbers: [u32; 3], parts: &Parts<'_>) -> Self {
-        let texts = TEXTS.map(|(_, text)| text(parts));
-        Self {
-            tenant,
-            time_ms,
-            received_ms,
-            position: parts.position.cloned(),
-            numbers: numbers.map(number),
+        let texts = TEXTS.map(|(_, text)| text(&parts));
+        let values = Values {
+            numbers: [event.class_uid, event.activity_id, event.severity_id],
             texts: texts.each_ref().map(|text| text.as_deref().unwrap_or_default()).concat(),
             lengths: texts.map(|text| text.as_deref().map(str::len)),
+        };
+        Self {
+            tenant: Arc::clone(tenant),
+            time_ms: entry.time_ms(),
+            received_ms: event.received_ms,
+            position: event.position.clone(),
+            content: Content::Values(Box::new(values)),
         }
+    }
+
+    /// Returns the row of an audit log's entry, with the same columns as [`Self::of`], or `None` if it is invalid. It
+    /// belongs to the tenant that it names, if that one `exists`.
+    pub(crate) fn of_audit(raw: &RawEvent, exists: impl Fn(&str) -> bool) -> Option<Self> {
+        let event = audit::parse(&raw.bytes).ok()?;
+        Some(Self {
+            tenant: event.tenant.as_deref().filter(|name| exists(name)).unwrap_or(PLATFORM).into(),
+            time_ms: event.time_ms,
+            // Such an event is received when it happens.
+            received_ms: event.time_ms,
+            position: raw.position.clone(),
+            content: Content::Audit(raw.bytes.clone()),
+        })
     }
 
     /// Returns the sort key, as [`Entry::order`] does.
@@ -154,18 +163,71 @@ impl Row {
         order(self.time_ms, self.position.as_ref())
     }
 
-    /// Returns its memory, in bytes.
+    /// Returns about the memory that it takes as columns, in bytes.
     pub(crate) fn size_bytes(&self) -> usize {
-        size_of::<Self>() + self.texts.len()
+        size_of::<Self>()
+            + match &self.content {
+                Content::Values(values) => size_of::<Values>() + values.texts.len(),
+                Content::Audit(entry) => 3 * entry.len(),
+            }
+    }
+}
+
+/// The columns of rows, except for times and sequences.
+struct Builders {
+    numbers: [Int32Builder; NUMBERS.len()],
+    texts: [StringBuilder; TEXTS.len()],
+    /// The memory for the fields of one row.
+    json: Vec<u8>,
+}
+
+impl Builders {
+    fn new(rows: usize) -> Self {
+        let size_bytes = |name| if matches!(name, "fields" | "raw") { FIELDS_BYTES } else { TEXT_BYTES };
+        Self {
+            numbers: NUMBERS.map(|_| Int32Builder::with_capacity(rows)),
+            texts: TEXTS.map(|(name, _)| StringBuilder::with_capacity(rows, rows * size_bytes(name))),
+            json: Vec::new(),
+        }
     }
 
-    fn texts(&self) -> impl Iterator<Item = Option<&str>> {
-        let mut rest = self.texts.as_str();
-        self.lengths.iter().map(move |length| {
+    fn append(&mut self, row: &Row) {
+        let numbers = match &row.content {
+            Content::Values(values) => self.append_texts(values),
+            Content::Audit(entry) => self.append_audit(row, entry),
+        };
+        self.numbers.iter_mut().zip(numbers).for_each(|(column, value)| column.append_value(number(value)));
+    }
+
+    /// Appends the texts, and returns the numbers.
+    fn append_texts(&mut self, values: &Values) -> [u32; NUMBERS.len()] {
+        let mut rest = values.texts.as_str();
+        for (column, length) in self.texts.iter_mut().zip(values.lengths) {
             let text;
-            (text, rest) = rest.split_at((*length)?);
-            Some(text)
-        })
+            (text, rest) = rest.split_at(length.unwrap_or(0));
+            column.append_option(length.map(|_| text));
+        }
+        values.numbers
+    }
+
+    /// Does the same as [`Self::append_texts`] with an entry of an audit log.
+    fn append_audit(&mut self, row: &Row, entry: &[u8]) -> [u32; NUMBERS.len()] {
+        let event = audit::parse(entry).expect("the row was made of a valid entry");
+        let fields = AuditFields::of(&event);
+        self.json.clear();
+        fields.write_json(&mut self.json);
+        let parts = Parts {
+            tenant: &row.tenant,
+            position: row.position.as_ref(),
+            source: SourceKind::Audit,
+            text: &|name| fields.text(name),
+            product: Some(OWN_PRODUCT),
+            service: Some(SERVICE),
+            fields: std::str::from_utf8(&self.json).expect("JSON is text"),
+            raw: entry,
+        };
+        self.texts.iter_mut().zip(TEXTS).for_each(|(column, (_, text))| column.append_option(text(&parts)));
+        [fields.class_uid, fields.activity_id, fields.severity_id]
     }
 }
 
@@ -250,23 +312,21 @@ pub fn batch<'a>(entries: impl Iterator<Item = &'a Entry>) -> RecordBatch {
 
 /// Converts rows into columns, in their order.
 pub(crate) fn columns(rows: impl Iterator<Item = impl Borrow<Row>>) -> RecordBatch {
-    let mut time = TimestampMillisecondBuilder::new().with_timezone("UTC");
-    let mut received = TimestampMillisecondBuilder::new().with_timezone("UTC");
-    let mut sequence = Int64Builder::new();
-    let mut numbers = NUMBERS.map(|_| Int32Builder::new());
-    let mut texts = TEXTS.map(|_| StringBuilder::new());
+    let count = rows.size_hint().0;
+    let [mut time, mut received] =
+        [(); 2].map(|()| TimestampMillisecondBuilder::with_capacity(count).with_timezone("UTC"));
+    let (mut sequence, mut rest) = (Int64Builder::with_capacity(count), Builders::new(count));
     for row in rows {
         let row = row.borrow();
         time.append_value(milliseconds(row.time_ms));
         received.append_value(milliseconds(row.received_ms));
         sequence.append_option(row.position.as_ref().map(|at| milliseconds(at.sequence)));
-        numbers.iter_mut().zip(row.numbers).for_each(|(column, number)| column.append_value(number));
-        texts.iter_mut().zip(row.texts()).for_each(|(column, text)| column.append_option(text));
+        rest.append(row);
     }
     let mut columns: Vec<ArrayRef> =
         vec![Arc::new(time.finish()), Arc::new(received.finish()), Arc::new(sequence.finish())];
-    columns.extend(numbers.iter_mut().map(|column| Arc::new(column.finish()) as ArrayRef));
-    columns.extend(texts.iter_mut().map(|column| Arc::new(column.finish()) as ArrayRef));
+    columns.extend(rest.numbers.iter_mut().map(|column| Arc::new(column.finish()) as ArrayRef));
+    columns.extend(rest.texts.iter_mut().map(|column| Arc::new(column.finish()) as ArrayRef));
     RecordBatch::try_new(schema(), columns).expect("the columns are built from the same lists as the schema")
 }
 
@@ -324,7 +384,7 @@ pub fn raw_events(batch: &RecordBatch) -> Option<Vec<Arrived>> {
         .map(|row| {
             let position = (stream.is_valid(row) && sequence.is_valid(row))
                 .then(|| Position { stream: known(stream.value(row)), sequence: sequence.value(row).cast_unsigned() });
-            let bytes = bytes::Bytes::copy_from_slice(raw.value(row).as_bytes());
+            let bytes = Bytes::copy_from_slice(raw.value(row).as_bytes());
             let received_ms = received.value(row).cast_unsigned();
             let mut raw = RawEvent { source: source_of(source.value(row))?, received_ms, position, bytes };
             if raw.source == SourceKind::SyslogFrom {
@@ -368,13 +428,12 @@ pub(crate) mod tests {
         let more = r#","region":"eu","node":"eu-1","reason":"a \"b\"","tenant":"acme","user":"Ann","session":"s","address":"::1",
             "resource":"users/Jörg","fields":["a","b"],"request_id":"r","detail_digest":"d","count":3,"country":"CH""#;
         for action in ["login", "user.create", "role.grant", "record.view", "other"] {
-            for (outcome, more) in [("success", ""), ("denied", more)] {
+            for (outcome, more, tenant) in [("success", "", PLATFORM), ("denied", more, "acme")] {
                 let bytes = format!(r#"{{"time_ms":7,"action":"{action}","outcome":"{outcome}"{more}}}"#).into();
                 let position = Some(Position { stream: "audit/eu-0".into(), sequence: 1 });
                 let raw = RawEvent { source: SourceKind::Audit, received_ms: 7, position, bytes };
-                let entry = Entry { tenant: "acme".into(), source: raw.source, event: normalise(&raw).unwrap() };
-                let event = detection::source::audit::parse(&raw.bytes).unwrap();
-                assert_eq!(Row::of_audit("acme", &raw, &event), Row::of(&entry));
+                let entry = Entry { tenant: tenant.into(), source: raw.source, event: normalise(&raw).unwrap() };
+                assert_eq!(columns(Row::of_audit(&raw, |_| true).into_iter()), batch([&entry].into_iter()));
             }
         }
     }

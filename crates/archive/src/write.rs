@@ -4,7 +4,7 @@ use crate::ArchiveError;
 use crate::row::{BLOOM, LARGE, schema};
 use arrow_array::RecordBatch;
 use parquet::arrow::ArrowWriter;
-use parquet::basic::{Compression, ZstdLevel};
+use parquet::basic::{Compression, Encoding, ZstdLevel};
 use parquet::file::metadata::KeyValue;
 use parquet::file::properties::{EnabledStatistics, WriterProperties};
 use parquet::schema::types::ColumnPath;
@@ -12,10 +12,15 @@ use std::sync::Arc;
 
 /// The number of events in a row group, the unit that a statistic or bloom filter can exclude.
 const GROUP_ROWS: usize = 32_768;
+/// The size of a page before it is compressed: small enough for the processor's cache.
+const PAGE_BYTES: usize = 192 << 10;
 /// The footer's key for the tenant that owns the events. A file moved to another tenant's folder is refused.
 pub(crate) const TENANT_KEY: &str = "holdfast.tenant";
 /// The false positive rate of bloom filters.
 const BLOOM_ERROR: f64 = 0.01;
+/// The columns whose values mostly rise by small steps, so that differences are shorter than a dictionary.
+const RISING: [&str; 3] = ["time", "received", "sequence"];
+
 /// How thoroughly a file is compressed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Effort {
@@ -35,6 +40,7 @@ fn properties(tenant: &str, effort: Effort) -> WriterProperties {
         .set_created_by("holdfast".into())
         .set_compression(Compression::ZSTD(level))
         .set_max_row_group_row_count(Some(GROUP_ROWS))
+        .set_data_page_size_limit(PAGE_BYTES)
         .set_statistics_enabled(EnabledStatistics::Chunk)
         .set_key_value_metadata(Some(vec![KeyValue::new(TENANT_KEY.to_owned(), tenant.to_owned())]));
     for column in LARGE {
@@ -43,6 +49,12 @@ fn properties(tenant: &str, effort: Effort) -> WriterProperties {
             // Without a dictionary the sizes in the footer equal those in memory, so readers can limit their batches.
             .set_column_dictionary_enabled(column.clone(), false)
             .set_column_statistics_enabled(column, EnabledStatistics::None);
+    }
+    for column in RISING {
+        let column = ColumnPath::from(column);
+        properties = properties
+            .set_column_dictionary_enabled(column.clone(), false)
+            .set_column_encoding(column, Encoding::DELTA_BINARY_PACKED);
     }
     for column in BLOOM {
         let column = ColumnPath::from(column);

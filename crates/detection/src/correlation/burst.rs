@@ -109,20 +109,22 @@ impl Burst {
     }
 
     fn read(&mut self, at_ms: u64, events: &[Arc<EventSummary>], is_satisfied: bool) {
-        for event in events {
-            if event.time_ms > self.newest_ms {
-                (self.newest_ms, self.newest) = (event.time_ms, BTreeSet::new());
-            }
-            if event.time_ms == self.newest_ms && self.newest.insert(event.id) {
-                self.since.0 += 1;
-                self.since.1.note(event);
-            }
-        }
         if is_satisfied {
             let (count, whom) = std::mem::take(&mut self.since);
             self.count += count;
             self.whom.absorb(&whom);
             self.last_ms = self.last_ms.max(at_ms);
+        }
+        let (count, whom) =
+            if is_satisfied { (&mut self.count, &mut self.whom) } else { (&mut self.since.0, &mut self.since.1) };
+        for event in events {
+            if event.time_ms > self.newest_ms {
+                (self.newest_ms, self.newest) = (event.time_ms, BTreeSet::new());
+            }
+            if event.time_ms == self.newest_ms && self.newest.insert(event.id) {
+                *count += 1;
+                whom.note(event);
+            }
         }
     }
 

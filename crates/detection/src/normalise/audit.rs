@@ -5,8 +5,8 @@
 
 use super::{Draft, OCSF_VERSION, UNKNOWN, category_of, class};
 use crate::event::{LogSource, RejectReason};
-use crate::source::audit::{self, AuditEvent};
-use serde::{Serialize, Serializer};
+use crate::source::audit::{self, AuditEvent, Text};
+use serde::Serialize;
 use serde_json::Value;
 use std::collections::BTreeSet;
 
@@ -20,8 +20,8 @@ const OTHER: u32 = 99;
 /// The number of fields that an audit event can have.
 const COUNT: usize = 37;
 
-/// The fields of an audit event, borrowed from it and ordered by name. Serialises like [`crate::Event::fields`], and costs
-/// a fraction of them: every request leaves such an event on every node.
+/// The fields of an audit event, borrowed from it and ordered by name. They cost a fraction of
+/// [`crate::Event::fields`]: every request leaves such an event on every node.
 pub struct AuditFields<'a> {
     /// The OCSF class.
     pub class_uid: u32,
@@ -37,17 +37,17 @@ pub struct AuditFields<'a> {
 enum Field<'a> {
     Text(&'a str),
     Number(u64),
-    List(&'a [String]),
+    List(&'a [Text<'a>]),
     Only([&'a str; 1]),
 }
 
 impl<'a> AuditFields<'a> {
     /// Normalises an event.
-    pub fn of(event: &'a AuditEvent) -> Self {
+    pub fn of(event: &'a AuditEvent<'a>) -> Self {
         let failed = audit::has_failed(&event.outcome).unwrap_or(true);
         let ((class_uid, activity_id), severity_id) = (class_of(&event.action), severity_of(&event.action, failed));
         let text = |text: &'a str| (!text.is_empty()).then_some(Field::Text(text));
-        let given = |value: &'a Option<String>| value.as_deref().and_then(text);
+        let given = |value: &'a Option<Text<'a>>| value.as_deref().and_then(text);
         let number = |number: u32| Some(Field::Number(number.into()));
         let listed = (!event.fields.is_empty()).then_some(Field::List(&event.fields));
         let user = match class_uid {
@@ -110,14 +110,20 @@ impl<'a> AuditFields<'a> {
         }
     }
 
+    /// Appends the same JSON as [`crate::Event::fields`] has.
+    pub fn write_json(&self, json: &mut Vec<u8>) {
+        for (place, (name, field)) in self.present().enumerate() {
+            // The names need no escapes.
+            json.extend_from_slice(if place == 0 { b"{\"" } else { b",\"" });
+            json.extend_from_slice(name.as_bytes());
+            json.extend_from_slice(b"\":");
+            serde_json::to_writer(&mut *json, &field).expect("fields have a JSON form");
+        }
+        json.push(b'}');
+    }
+
     fn present(&self) -> impl Iterator<Item = (&'static str, Field<'a>)> {
         self.fields.iter().filter_map(|(name, field)| Some((*name, (*field)?)))
-    }
-}
-
-impl Serialize for AuditFields<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_map(self.present())
     }
 }
 
@@ -126,7 +132,7 @@ impl From<Field<'_>> for Value {
         match field {
             Field::Text(text) => text.into(),
             Field::Number(number) => number.into(),
-            Field::List(list) => list.into(),
+            Field::List(list) => list.iter().map(|text| &**text).collect(),
             Field::Only(only) => only.into(),
         }
     }

@@ -1,67 +1,85 @@
 //! The platform's own audit events, as JSON from the leaves of the audit log.
 
 use crate::event::RejectReason;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
+use std::borrow::Cow;
+use std::ops::Deref;
 
 /// An audit event as the platform writes it. Fields of later versions are ignored.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AuditEvent {
+#[derive(Debug, Deserialize)]
+#[serde(bound = "'de: 'a")]
+pub struct AuditEvent<'a> {
     /// The time in milliseconds since 1970.
     pub time_ms: u64,
     /// The region that wrote it.
     #[serde(default)]
-    pub region: String,
+    pub region: Text<'a>,
     /// The node that wrote it.
     #[serde(default)]
-    pub node: String,
+    pub node: Text<'a>,
     /// The Raft group whose audit log contains it.
     #[serde(default)]
     pub group: u64,
     /// The action: `login.failed`, `record.view`, …
-    pub action: String,
+    pub action: Text<'a>,
     /// `success`, `failure` or `denied`.
-    pub outcome: String,
+    pub outcome: Text<'a>,
     /// The reason for the failure or for the action.
     #[serde(default)]
-    pub reason: Option<String>,
+    pub reason: Option<Text<'a>>,
     /// The tenant's name.
     #[serde(default)]
-    pub tenant: Option<String>,
+    pub tenant: Option<Text<'a>>,
     /// The actor's login name.
     #[serde(default)]
-    pub user: Option<String>,
+    pub user: Option<Text<'a>>,
     /// The actor's session.
     #[serde(default)]
-    pub session: Option<String>,
+    pub session: Option<Text<'a>>,
     /// The address from which the actor acted.
     #[serde(default)]
-    pub address: Option<String>,
+    pub address: Option<Text<'a>>,
     /// The object of the action.
     #[serde(default)]
-    pub resource: Option<String>,
+    pub resource: Option<Text<'a>>,
     /// The names of the affected fields.
     #[serde(default)]
-    pub fields: Vec<String>,
+    pub fields: Vec<Text<'a>>,
     /// The id of the request that caused it.
     #[serde(default)]
-    pub request_id: Option<String>,
+    pub request_id: Option<Text<'a>>,
     /// A digest that commits to the old and new values.
     #[serde(default)]
-    pub detail_digest: Option<String>,
+    pub detail_digest: Option<Text<'a>>,
     /// The number of records that were seen, if one action shows several.
     #[serde(default)]
     pub count: Option<u64>,
     /// The country of the address, according to a list on the node that reads the entry. It is not part of the entry.
     #[serde(default)]
-    pub country: Option<String>,
+    pub country: Option<Text<'a>>,
+}
+
+/// A text that is borrowed from the JSON unless it has escapes. Serde would copy a plain `Cow` inside an `Option`.
+#[derive(Debug, Default, Deserialize, serde::Serialize)]
+#[serde(transparent)]
+pub struct Text<'a>(#[serde(borrow)] Cow<'a, str>);
+
+impl Deref for Text<'_> {
+    type Target = str;
+
+    fn deref(&self) -> &str {
+        &self.0
+    }
 }
 
 /// Parses an audit event.
-pub fn parse(bytes: &[u8]) -> Result<AuditEvent, RejectReason> {
+pub fn parse(bytes: &[u8]) -> Result<AuditEvent<'_>, RejectReason> {
     if bytes.iter().all(u8::is_ascii_whitespace) {
         return Err(RejectReason::Empty);
     }
-    let event: AuditEvent = serde_json::from_slice(bytes).map_err(|error| {
+    // One check of the whole encoding is faster than one for each text.
+    let event = simdutf8::basic::from_utf8(bytes).map_or_else(|_| serde_json::from_slice(bytes), serde_json::from_str);
+    let event: AuditEvent<'_> = event.map_err(|error| {
         if error.is_data() {
             RejectReason::BadField { field: field_of(&error.to_string()) }
         } else {
