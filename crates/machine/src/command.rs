@@ -2,6 +2,10 @@
 //!
 //! Everything in a command was decided before it was proposed, except what depends on the state.
 
+mod report;
+
+pub use report::{Report, Row};
+
 use crate::draft::AuditDraft;
 use crate::forget::ForgetCommand;
 use crate::snapshot::SnapshotCommand;
@@ -183,27 +187,6 @@ impl Identity {
         Self(bytes)
     }
 }
-
-/// The results of a node's work under a lease. They take effect all together, or not at all if the lease has ended.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Report {
-    /// The task.
-    pub task: String,
-    /// The epoch of the lease.
-    pub epoch: u64,
-    /// The number of the report under its lease, starting at 1. A repeated report takes effect once.
-    pub number: u64,
-    /// Whether this is the last part. Earlier parts are stored and take effect together with it.
-    pub is_whole: bool,
-    /// Changes of the task's own state.
-    pub rows: Vec<Row>,
-    /// Transactions on records. Operations that require a record to be absent are skipped if it exists, so that
-    /// repeated work has no effect.
-    pub writes: Vec<Transact>,
-}
-
-/// A key with its new value, or `None` to delete it.
-pub type Row = (Vec<u8>, Option<Vec<u8>>);
 
 /// The lease of a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

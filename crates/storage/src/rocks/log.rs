@@ -204,7 +204,7 @@ impl Core {
     }
 
     fn write(&self, submissions: &[Submission]) -> io::Result<()> {
-        let mut batch = WriteBatch::default();
+        let mut batch = WriteBatch::with_capacity_bytes(submissions.iter().map(|one| one.size_bytes).sum());
         let (mut entries, mut bytes) = (0, 0);
         for write in submissions.iter().flat_map(|submission| &submission.writes) {
             add(&mut batch, write);
