@@ -30,18 +30,18 @@ async fn requests_beyond_a_quota_are_refused_until_it_is_raised() {
     let token = admin.token.as_deref().unwrap();
     let (api, ca) = (admin.base().to_owned(), bed.path("ca.pem"));
     let remote = ["--api", &api, "--ca", &ca, "--token", token];
-    let set = holdfast(&[&["tenants", "quota", "acme", "--requests", "5"][..], &remote].concat());
-    assert!(set.status.success() && said(&set).contains(" 5 "), "{}", said(&set));
+    let set = holdfast(&[&["tenants", "quota", "acme", "--requests", "2"][..], &remote].concat());
+    assert!(set.status.success() && said(&set).contains(" 2 "), "{}", said(&set));
     let (at, theirs) = (record("acme", "k"), record("globex", "k"));
     let refused = until("a request is refused", async || {
-        let answer = busy.agent.get(&at).await;
+        let answers = tokio::join!(busy.agent.get(&at), busy.agent.get(&at), busy.agent.get(&at));
         quiet.agent.get(&theirs).await.problem(404, "not-found");
-        (answer.status == 429).then_some(answer)
+        <[_; 3]>::from(answers).into_iter().find(|answer| answer.status == 429)
     });
     let refused = refused.await.problem(429, "too-many-requests");
     assert_eq!(refused.header("retry-after"), "1");
-    assert!(refused.json()["retry_after_ms"].as_u64().is_some_and(|ms| ms <= 200), "{}", refused.text);
-    assert!(refused.text.contains("its users may send 5 requests a second to each node"), "{}", refused.text);
+    assert!(refused.json()["retry_after_ms"].as_u64().is_some_and(|ms| ms <= 1_000), "{}", refused.text);
+    assert!(refused.text.contains("its users may send 2 requests a second to each node"), "{}", refused.text);
 
     change(json!({"bytes_per_second": 1000})).await.is(200);
     let large = json!({"fields": {"name": "x".repeat(3_000)}});
@@ -53,6 +53,6 @@ async fn requests_beyond_a_quota_are_refused_until_it_is_raised() {
     busy.agent.get(&at).await.is(200);
     let entries = auditor.get("/v1/audit/entries?tenant=acme&action=quota.exceeded").await.is(200).json();
     let why = |index: usize| entries["entries"][index]["event"]["reason"].clone();
-    assert_eq!([why(0), why(1)], ["more than 1000 bytes a second", "more than 5 requests a second"], "{entries:#}");
+    assert_eq!([why(0), why(1)], ["more than 1000 bytes a second", "more than 2 requests a second"], "{entries:#}");
     bed.assert_no_panic();
 }

@@ -21,6 +21,11 @@ use std::time::Duration;
 const REQUESTS: RangeInclusive<u32> = 1..=1_000_000;
 /// The range of bytes in a second.
 const BYTES: RangeInclusive<u64> = 1_000..=1_000_000_000_000;
+/// The longest time for which a request waits until its quota allows it. Refusing costs a node nearly as much as
+/// answering, and a client that floods asks again at once.
+const WAIT_MAX: Duration = Duration::from_millis(500);
+/// Waiting requests go on together on all nodes, at multiples of this time, so that their writes share log entries.
+const BEAT_MS: u64 = 20;
 /// The time after which a request beyond a quota is refused. A client that ignores `Retry-After` then sends few requests,
 /// and takes little from other tenants.
 const REFUSED_AFTER: Duration = Duration::from_millis(100);
@@ -33,6 +38,7 @@ pub(crate) struct Usage(Mutex<BTreeMap<TenantId, Balance>>);
 struct Balance {
     quota: Quota,
     at: Duration,
+    /// Below zero while requests wait.
     requests: f64,
     /// Below zero if more was transferred than allowed: sizes are known only afterwards.
     bytes: f64,
@@ -77,21 +83,22 @@ impl Usage {
         act(balance)
     }
 
-    /// Counts a request, or refuses it.
-    fn admit(&self, now: Duration, tenant: TenantId, quota: Quota) -> Result<(), Exceeded> {
+    /// Counts a request and returns how long it has to wait, or refuses it.
+    fn admit(&self, now: Duration, tenant: TenantId, quota: Quota) -> Result<Duration, Exceeded> {
         self.with(now, tenant, quota, |balance| {
             let (requests, bytes) = rates(quota);
             let exceeded = |limit, missing: f64, rate: f64| {
                 Err(Exceeded { limit, retry_after: Duration::from_secs_f64(missing / rate) })
             };
-            if balance.requests < 1.0 {
+            let wait = Duration::from_secs_f64((1.0 - balance.requests).max(0.0) / requests);
+            if wait > WAIT_MAX {
                 return exceeded(format!("{requests} requests a second"), 1.0 - balance.requests, requests);
             }
             if balance.bytes < 0.0 {
                 return exceeded(format!("{bytes} bytes a second"), -balance.bytes, bytes);
             }
             balance.requests -= 1.0;
-            Ok(())
+            Ok(wait)
         })
     }
 
@@ -108,12 +115,21 @@ pub(super) fn view(quota: Quota) -> QuotaView {
 }
 
 impl Node {
-    /// Refuses a request if its tenant has used up its quota.
+    /// Delays or refuses a request if its tenant has used up its quota.
     pub(super) async fn within_quota(&self, caller: &Caller, session: &Session) -> Answer<()> {
         let tenant = session.tenant();
         let Some(quota) = self.control().quotas.get(&tenant).copied() else { return Ok(()) };
-        let Err(exceeded) = self.usage.admit(self.world.clock.monotonic(), tenant, quota) else { return Ok(()) };
-        let Exceeded { limit, retry_after } = exceeded;
+        let Exceeded { limit, retry_after } = match self.usage.admit(self.world.clock.monotonic(), tenant, quota) {
+            Ok(Duration::ZERO) => return Ok(()),
+            Ok(wait) => {
+                let now_ms = self.world.clock.wall_ms();
+                let wait_ms = (now_ms + wait.as_millis() as u64).next_multiple_of(BEAT_MS) - now_ms;
+                self.metrics.turn_wait_seconds.inc_by(wait_ms as f64 / 1_000.0);
+                tokio::time::sleep(Duration::from_millis(wait_ms)).await;
+                return Ok(());
+            }
+            Err(exceeded) => exceeded,
+        };
         let draft = self.draft(caller, session, audit::Action::QuotaExceeded);
         let draft = AuditDraft { refused: Some(format!("more than {limit}")), ..draft };
         self.record_refusal(tenant, caller.address, Some(session.user()), draft).await?;
@@ -171,21 +187,28 @@ mod tests {
     fn as_many_requests_pass_as_the_quota_allows() {
         let (usage, quota) = (Usage::default(), Quota { requests_per_second: Some(10), bytes_per_second: None });
         let passed = |from, to| (from..to).filter(|ms| usage.admit(at(*ms), TENANT, quota).is_ok()).count();
-        assert_eq!(passed(0, 1_050), 20, "those of a second at once, and then one every 100 ms");
+        assert_eq!(passed(0, 1_050), 25, "those of a second at once, one every 100 ms, and five that wait");
         assert_eq!(passed(1_050, 11_050), 100);
         let refused = usage.admit(at(11_050), TENANT, quota).unwrap_err();
-        assert!(refused.retry_after <= at(100) && refused.limit == "10 requests a second", "{refused:?}");
+        assert!(refused.retry_after <= at(600) && refused.limit == "10 requests a second", "{refused:?}");
         let other = Quota { requests_per_second: Some(1_000), ..quota };
-        assert_eq!(usage.admit(at(11_050), TENANT, other), Ok(()), "a new quota counts at once");
+        assert_eq!(usage.admit(at(11_050), TENANT, other), Ok(at(0)), "a new quota counts at once");
+    }
+
+    #[test]
+    fn a_request_waits_for_its_quota_if_that_does_not_take_long() {
+        let (usage, quota) = (Usage::default(), Quota { requests_per_second: Some(4), bytes_per_second: None });
+        let waits: Vec<_> = (0..9).map_while(|_| usage.admit(at(0), TENANT, quota).ok()).collect();
+        assert_eq!(waits, [0, 0, 0, 0, 250, 500].map(at));
     }
 
     #[test]
     fn large_answers_are_paid_for_afterwards() {
         let (usage, quota) = (Usage::default(), Quota { requests_per_second: None, bytes_per_second: Some(1_000) });
-        assert_eq!(usage.admit(at(0), TENANT, quota), Ok(()));
+        assert_eq!(usage.admit(at(0), TENANT, quota), Ok(at(0)));
         usage.spend(at(0), TENANT, quota, 5_000);
         assert_eq!(usage.admit(at(0), TENANT, quota).unwrap_err().retry_after, at(4_000));
         assert!(usage.admit(at(3_999), TENANT, quota).is_err());
-        assert_eq!(usage.admit(at(4_000), TENANT, quota), Ok(()));
+        assert_eq!(usage.admit(at(4_000), TENANT, quota), Ok(at(0)));
     }
 }
