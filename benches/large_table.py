@@ -78,13 +78,13 @@ def main() -> None:
     node = Node()
     counted, took = node.ask("GET", f"{path}/count")
     print(f"{counted['count']} records, counted in {took:.0f} ms")
-    for level in ("linearizable", "local"):
+    # The pages are many times the node's own cache. The first time they come from the disk, unless the system has them.
+    for turn in ("the first time", "again"):
         times = []
-        for _ in range(REQUESTS):
-            city = f'city = "City-{random.randrange(CITIES):04}"'
-            query = urlencode({"filter": city, "limit": 100, "level": level})
+        for city in random.sample(range(CITIES), CITIES):
+            query = urlencode({"filter": f'city = "City-{city:04}"', "limit": 100})
             times.append(node.ask("GET", f"{path}/records?{query}")[1])
-        told(f"a page of 100 by city, level={level}", times)
+        told(f"a page of 100 by city, {turn}", times)
     times = []
     for number in range(REQUESTS):
         fields = {"name": "new", "city": f"City-{number:04}"}

@@ -124,20 +124,31 @@ impl Question<'_> {
         if place(from) >= place(to) {
             return Ok(page);
         }
-        let limit = (range.limit as usize).min(model::limit::PAGE_RECORDS_MAX);
-        let mut found = 0;
-        for (row, count) in view.rows_in(keys::DUTY, from, to, range.descending, limit).zip(1..) {
-            let (row, place) = row?;
-            let Some(key) = index::record_of(&row, &place) else { continue };
-            if let Some(stored_record) = view.get(keys::DATA, &keys::record(self.tenant, self.table, key))? {
-                found += usize::from(self.take(&mut page, key, &stored_record, |record| range.holds(record))?);
+        let limit = (range.limit as usize).clamp(1, model::limit::PAGE_RECORDS_MAX);
+        let mut entries = view.rows_in(keys::DUTY, from, to, range.descending, limit);
+        let (mut found, mut count) = (0, 0);
+        loop {
+            // As many as the page may need, so that their records can be read together.
+            let next =
+                entries.by_ref().take((limit - found).min(ENTRIES_MAX - count)).collect::<io::Result<Vec<_>>>()?;
+            if next.is_empty() {
+                return Ok(page);
             }
-            if found == limit || count == ENTRIES_MAX || page.size_bytes >= PAGE_BYTES {
-                page.more = Some(hex::encode(&row[start.len()..]));
-                break;
+            let names: Vec<&str> =
+                next.iter().map(|(row, place)| index::record_of(row, place).unwrap_or_default()).collect();
+            let keys: Vec<_> = names.iter().map(|name| keys::record(self.tenant, self.table, name)).collect();
+            let records = view.get_many(keys::DATA, &keys, PAGE_BYTES - page.size_bytes)?;
+            for (((row, _), name), record) in next.iter().zip(names).zip(records) {
+                if let Some(record) = record {
+                    found += usize::from(self.take(&mut page, name, &record, |record| range.holds(record))?);
+                }
+                count += 1;
+                if found == limit || count == ENTRIES_MAX || page.size_bytes >= PAGE_BYTES {
+                    page.more = Some(hex::encode(&row[start.len()..]));
+                    return Ok(page);
+                }
             }
         }
-        Ok(page)
     }
 }
 

@@ -47,6 +47,14 @@ impl View {
         }
     }
 
+    /// Does the same as [`StateStore::get_many`], including pending writes.
+    pub fn get_many(&self, keyspace: Keyspace, keys: &[Vec<u8>], bytes_max: usize) -> io::Result<Vec<Option<Vec<u8>>>> {
+        if self.pending.is_empty() && self.ranges.is_empty() {
+            return self.space.get_many(keyspace, keys, bytes_max);
+        }
+        storage::many::in_turn(keys, bytes_max, &|key| self.get(keyspace, key))
+    }
+
     /// Adds a write to the batch.
     pub fn put(&mut self, keyspace: Keyspace, key: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>) {
         self.set(keyspace, key.into(), Some(value.into()));

@@ -5,6 +5,7 @@
 //! from the last flush.
 
 use crate::batch::Batch;
+use crate::many;
 use model::GroupId;
 use serde::{Deserialize, Serialize};
 use std::io;
@@ -100,6 +101,11 @@ pub struct Keyspace(pub u8);
 pub trait StateStore: Send + Sync + 'static {
     /// Returns the value of a key.
     fn get(&self, keyspace: Keyspace, key: &[u8]) -> io::Result<Option<Vec<u8>>>;
+
+    /// Returns the values of keys, in their order. May stop once the values have reached `bytes_max` bytes.
+    fn get_many(&self, keyspace: Keyspace, keys: &[Vec<u8>], bytes_max: usize) -> io::Result<Vec<Option<Vec<u8>>>> {
+        many::in_turn(keys, bytes_max, &|key| self.get(keyspace, key))
+    }
 
     /// Returns keys and values in key order (descending if `reverse`), at most `limit` of them.
     fn scan(

@@ -4,6 +4,7 @@
 
 pub mod batch;
 pub mod engine;
+pub mod many;
 pub mod memory;
 pub mod rocks;
 pub mod suite;

@@ -22,7 +22,7 @@ pub use error::{OpenError, Part};
 pub use log::{BATCH_BYTES_MAX, QUEUE_BYTES_MAX, QUEUE_LENGTH_MAX};
 pub use options::{OnFatal, Options};
 pub use rewrite::PlainTable;
-pub use space::KEYSPACES_MAX;
+pub use space::{KEYSPACES_MAX, directory_of};
 
 use crate::engine::{Engine, Log, StateStore};
 use encryption::Files;

@@ -134,6 +134,10 @@ impl StateStore for RocksSpace {
         Ok(found.map(|value| value.to_vec()))
     }
 
+    fn get_many(&self, keyspace: Keyspace, keys: &[Vec<u8>], bytes_max: usize) -> io::Result<Vec<Option<Vec<u8>>>> {
+        crate::many::as_needed(keys, bytes_max, &|key| self.get(keyspace, key))
+    }
+
     fn scan_within(
         &self,
         keyspace: Keyspace,
@@ -263,6 +267,6 @@ fn next_key(key: &[u8]) -> Vec<u8> {
 }
 
 /// Returns the path of a state store's directory in the data directory.
-pub(super) fn directory_of(data: &Path, name: &str) -> PathBuf {
+pub fn directory_of(data: &Path, name: &str) -> PathBuf {
     data.join("spaces").join(name)
 }
