@@ -144,6 +144,11 @@ impl SegmentReader {
         self.read().map_err(|error| named(&self.segment, error))
     }
 
+    /// Returns the number of bytes of the file that were read so far.
+    pub fn read_bytes(&mut self) -> u64 {
+        self.from.get_mut().get_mut().inner_mut().size_bytes
+    }
+
     fn read(&mut self) -> io::Result<Option<Batch>> {
         let mut length = [0; 4];
         let read = self.from.read(&mut length)?;

@@ -26,7 +26,8 @@ const AT_ONCE: usize = 8;
 #[allow(missing_docs, reason = "what is flattened is described at its type")]
 pub enum RestoreCommand {
     /// Restore a region into the empty data folder of one of its nodes, after all disks of the cluster were lost. Start
-    /// that node, and the other nodes of the cluster with --rejoin: they get everything from it.
+    /// that node, and the other nodes of the cluster with --rejoin: they get everything from it. Run it again if it was
+    /// cut off: it goes on where it was.
     #[command(after_help = "Example:\n  \
         holdfast restore region --config node.toml --from /mnt/backups --identity backup.key")]
     Region {

@@ -56,6 +56,8 @@ pub const META_EDITION: &[u8] = b"edition";
 pub const META_FRONTIER: &[u8] = b"frontier";
 /// The first entry that the audit log still has, if it was truncated.
 pub const META_FIRST: &[u8] = b"first";
+/// The place in the backups at which a restore goes on, while the state is being rebuilt.
+pub const META_MARK: &[u8] = b"restoring";
 
 /// `c` partition origin: the last applied position with the head of the hash chain.
 pub fn chain(partition: PartitionId, origin: Origin) -> Vec<u8> {

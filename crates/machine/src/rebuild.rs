@@ -3,6 +3,9 @@
 //! The rows of a full backup are stored as they are; sums and the tree of the audit log are computed anew, so that they
 //! can be compared with those that were noted. Later changes are merged like those of another region. Nothing is
 //! proposed: the state is of no group yet.
+//!
+//! Sums and the tree's end are stored only together with a mark, and taking a row twice changes nothing else. So after any
+//! interruption the rows since the last mark lead to the same state.
 
 use crate::command::{Command, Outcome};
 use crate::data::{DataMachine, Observer, stored};
@@ -16,15 +19,16 @@ use audit::{Frontier, Hash};
 use consensus::{Committed, Machine as _};
 use model::codec::{decode, encode};
 use model::{GroupId, Hlc, Origin, PartitionId, Record};
-use replication::{Change, Content, convergence};
-use std::collections::BTreeMap;
+use replication::convergence::{self, Sum};
+use replication::{Change, Content};
+use std::collections::{BTreeMap, btree_map};
 use std::io;
 use std::sync::Arc;
 use storage::batch::{Update, Write};
 use storage::{Batch, StateStore};
 
-/// The size at which rows are written and changes merged, in bytes.
-const BATCH_BYTES: usize = 4 << 20;
+/// The size at which rows are written and changes merged, in bytes. Smaller in tests.
+const BATCH_BYTES: usize = if cfg!(test) { 256 } else { 4 << 20 };
 
 /// A data group whose state is being rebuilt.
 pub struct Rebuild {
@@ -44,15 +48,17 @@ pub struct Rows {
     frontier: Frontier,
     hlc: Hlc,
     event_next: u64,
-    sums: BTreeMap<(PartitionId, u16), convergence::Sum>,
+    sums: BTreeMap<(PartitionId, u16), Sum>,
     batch: Batch,
 }
 
 impl Rows {
-    /// Begins with an empty state store. `partitions` is `None` for the control group, whose data are no records.
-    pub fn new(space: Arc<dyn StateStore>, partitions: Option<u16>) -> Self {
-        let (frontier, hlc, sums, batch) = (Frontier::new(), Hlc::ZERO, BTreeMap::new(), Batch::default());
-        Self { space, partitions, frontier, hlc, event_next: 0, sums, batch }
+    /// Continues with what a state store has. `partitions` is `None` for the control group, whose data are no records.
+    pub fn new(space: Arc<dyn StateStore>, partitions: Option<u16>) -> io::Result<Self> {
+        let known = space.get(keys::META, keys::META_FRONTIER)?.as_deref().map(frontier).transpose()?;
+        let (frontier, hlc) = known.unwrap_or((Frontier::new(), Hlc::ZERO));
+        let event_next = scalars(&*space)?.event_next;
+        Ok(Self { space, partitions, frontier, hlc, event_next, sums: BTreeMap::new(), batch: Batch::default() })
     }
 
     /// Stores a row.
@@ -99,7 +105,13 @@ impl Rows {
         let (tenant, table, name) = keys::parse_record(key);
         let record: Record = stored(value)?;
         let bucket = (tenant.partition(partitions), convergence::bucket(tenant, table, name));
-        let sum = self.sums.entry(bucket).or_default();
+        let sum = match self.sums.entry(bucket) {
+            btree_map::Entry::Occupied(known) => known.into_mut(),
+            btree_map::Entry::Vacant(new) => {
+                let row = self.space.get(keys::BUCKET, &keys::bucket(bucket.0, bucket.1))?;
+                new.insert(row.and_then(|row| row.try_into().ok()).map_or(Sum::ZERO, Sum::from_bytes))
+            }
+        };
         *sum = sum.plus(convergence::row_sum(tenant, table, name, Some(&record)));
         Ok(())
     }
@@ -108,16 +120,17 @@ impl Rows {
         self.space.write(std::mem::take(&mut self.batch))
     }
 
-    /// Stores what was computed from the rows so far.
-    pub fn settle(&mut self) -> io::Result<()> {
+    /// Stores what was computed from the rows so far, atomically with a mark.
+    pub fn settle(&mut self, mark: Option<&[u8]>) -> io::Result<()> {
+        // The scalars that are read below may be among these rows.
+        self.flush()?;
+        mark.into_iter().for_each(|mark| self.batch.put(keys::META, keys::META_MARK, mark));
         for ((partition, bucket), sum) in std::mem::take(&mut self.sums) {
             self.batch.put(keys::BUCKET, keys::bucket(partition, bucket), sum.to_bytes());
         }
         self.batch.put(keys::META, keys::META_FRONTIER, encode(&(self.frontier.encode(), self.hlc)));
         if self.partitions.is_some() {
-            let scalars = self.space.get(keys::META, keys::META_SCALARS)?;
-            let scalars: Scalars = scalars.as_deref().map(stored).transpose()?.unwrap_or_default();
-            let scalars = Scalars { event_next: self.event_next, ..scalars };
+            let scalars = Scalars { event_next: self.event_next, ..scalars(&*self.space)? };
             self.batch.put(keys::META, keys::META_SCALARS, encode(&scalars));
         }
         self.flush()
@@ -127,6 +140,10 @@ impl Rows {
     pub fn audit_head(&self) -> (u64, [u8; 32]) {
         (self.frontier.size(), *self.frontier.root().as_bytes())
     }
+}
+
+fn scalars(space: &dyn StateStore) -> io::Result<Scalars> {
+    Ok(space.get(keys::META, keys::META_SCALARS)?.as_deref().map(stored).transpose()?.unwrap_or_default())
 }
 
 /// Nobody watches while a state is rebuilt.
@@ -139,7 +156,8 @@ impl Observer for Nobody {
 }
 
 impl Rebuild {
-    /// Begins with an empty state store. `origin` must be one that has written nothing yet.
+    /// Begins with an empty state store, or goes on with one that has a [mark](Self::marked). `origin` must be one that has
+    /// written nothing yet.
     pub fn new(
         group: GroupId,
         origin: Origin,
@@ -147,8 +165,12 @@ impl Rebuild {
         space: Arc<dyn StateStore>,
         log_writer: AuditLogWriter,
     ) -> io::Result<Self> {
+        // Entries are numbered anew, so the progress within an earlier one must not count.
+        let mut batch = Batch::default();
+        batch.delete(keys::META, keys::META_BEGUN);
+        space.write(batch)?;
         let machine = DataMachine::open(group, origin, partitions, Arc::clone(&space), log_writer, Arc::new(Nobody))?;
-        let rows = Rows::new(space, Some(partitions));
+        let rows = Rows::new(space, Some(partitions))?;
         let (changes, reached) = (Vec::new(), Moment::default());
         Ok(Self { machine, rows, changes, changes_bytes: 0, index: 0, until: None, reached })
     }
@@ -179,11 +201,10 @@ impl Rebuild {
     }
 
     fn merge(&mut self) -> io::Result<()> {
-        self.settle()?;
         self.changes_bytes = 0;
         let changes = std::mem::take(&mut self.changes);
         let Some((first, _)) = changes.first() else { return Ok(()) };
-        let (from, count) = (first.header.origin.region, changes.len());
+        let from = first.header.origin.region;
         let command = encode(&Command::Foreign { from, changes }).into();
         let entry = Entry { wall_ms: 0, nonce: [0; 16], commands: vec![command], edition: Edition::NEWEST }.encode();
         self.index += 1;
@@ -191,7 +212,7 @@ impl Rebuild {
         let answers = self.machine.apply(&[committed], &|_| Vec::new())?;
         let outcomes: Vec<Vec<u8>> = answers.first().and_then(|answer| decode(answer).ok()).unwrap_or_default();
         match outcomes.first().and_then(|outcome| decode(outcome).ok()) {
-            Some(Outcome::Taken { applied, refused: None }) if applied as usize == count => Ok(()),
+            Some(Outcome::Taken { refused: None, .. }) => Ok(()),
             Some(Outcome::Taken { refused: Some(reason), .. }) => {
                 Err(invalid(&format!("a change does not fit: {reason}")))
             }
@@ -199,14 +220,20 @@ impl Rebuild {
         }
     }
 
-    fn settle(&mut self) -> io::Result<()> {
-        self.rows.settle()?;
+    /// Takes in everything so far, and stores a mark that says how far that is.
+    pub fn mark(&mut self, mark: &[u8]) -> io::Result<()> {
+        self.merge()?;
+        self.rows.settle(Some(mark))?;
         self.machine.reloaded()
     }
 
-    /// Takes in everything so far, and returns the moment that the state has reached.
-    pub fn reach(&mut self) -> io::Result<&Moment> {
-        self.merge()?;
+    /// Returns the last mark.
+    pub fn marked(&self) -> io::Result<Option<Vec<u8>>> {
+        self.rows.space.get(keys::META, keys::META_MARK)
+    }
+
+    /// Returns the moment that the state has reached with the last mark.
+    pub fn reached(&mut self) -> io::Result<&Moment> {
         self.reached = self.machine.moment(&self.reached)?;
         Ok(&self.reached)
     }

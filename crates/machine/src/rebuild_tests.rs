@@ -8,9 +8,11 @@ use crate::log_writer::{AuditLogWriter, first_entry};
 use crate::moment::{self, Moment};
 use crate::rebuild::Rebuild;
 use crate::tests::{Bed, COUNT, NAME, TENANT, cluster, text, transact};
+use model::codec::{decode, encode};
 use model::{GroupId, Hlc, Merge, Origin, RegionId};
 use proptest::prelude::*;
 use std::ops::Bound;
+use std::sync::Arc;
 use storage::{Batch, Engine as _, Keyspace, MemoryEngine, StateStore};
 
 #[derive(Clone, Debug)]
@@ -37,8 +39,7 @@ fn write(bed: &mut Bed, key: u8, how: u8) {
     bed.one(Command::Transact(transact(TENANT, &format!("k{key}"), Condition::Nothing, change)));
 }
 
-fn rebuild() -> Rebuild {
-    let space = MemoryEngine::new().space("data", &KEYSPACES).unwrap();
+fn rebuild(space: Arc<dyn StateStore>) -> Rebuild {
     let log_writer = AuditLogWriter::new(cluster(), "eu", GroupId::new(0));
     Rebuild::new(GroupId::new(0), Origin::new(RegionId::new(1), 1), 4, space, log_writer).unwrap()
 }
@@ -67,22 +68,39 @@ fn back_up(bed: &Bed, before: Option<&Moment>) -> Backup {
 }
 
 fn restore(backups: &[Backup]) -> Rebuild {
-    let mut rebuild = rebuild();
-    for (place, (rows, moment)) in backups.iter().enumerate() {
-        for row in rows.writes() {
-            if place == 0 { rebuild.whole(row) } else { rebuild.news(row) }.unwrap();
+    restore_with_cuts(backups, &[])
+}
+
+/// Restores with a mark after every fifth row. Each attempt but the last is cut off after a number of rows.
+fn restore_with_cuts(backups: &[Backup], cuts: &[usize]) -> Rebuild {
+    let space = MemoryEngine::new().space("data", &KEYSPACES).unwrap();
+    let attempt = |mut left: usize| {
+        let mut rebuild = rebuild(Arc::clone(&space));
+        let marked: (usize, usize) = rebuild.marked().unwrap().map_or((0, 0), |mark| decode(&mark).unwrap());
+        for (place, (rows, moment)) in backups.iter().enumerate().skip(marked.0) {
+            for (number, row) in rows.writes().enumerate().filter(|(number, _)| (place, *number) >= marked) {
+                left = left.checked_sub(1)?;
+                if place == 0 { rebuild.whole(row) } else { rebuild.news(row) }.unwrap();
+                if number % 5 == 4 {
+                    rebuild.mark(&encode(&(place, number + 1))).unwrap();
+                }
+            }
+            rebuild.mark(&encode(&(place + 1, 0_usize))).unwrap();
+            assert_eq!(rebuild.reached().unwrap(), moment, "backup {place}");
         }
-        assert_eq!(rebuild.reach().unwrap(), moment, "backup {place}");
-    }
-    rebuild
+        Some(rebuild)
+    };
+    cuts.iter().copied().chain([usize::MAX]).find_map(attempt).unwrap()
 }
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
     #[test]
-    fn the_rebuilt_state_is_the_one_that_was_backed_up(steps in proptest::collection::vec(step(), 1..60)) {
+    fn the_rebuilt_state_is_the_one_that_was_backed_up(
+        steps in proptest::collection::vec(step(), 1..60), cuts in proptest::collection::vec(0..30_usize, 0..8),
+    ) {
         let mut beds = [Bed::new(1), Bed::new(2)];
-        let mut backups = vec![back_up(&beds[0], None)];
+        let mut backups: Vec<Backup> = Vec::new();
         for step in steps.into_iter().chain([Step::Exchange, Step::BackUp]) {
             match step {
                 Step::Write(region, key, how) => write(&mut beds[region], key, how),
@@ -96,7 +114,7 @@ proptest! {
                 }
             }
         }
-        let rebuilt = restore(&backups);
+        let rebuilt = restore_with_cuts(&backups, &cuts);
         let (was, is) = (beds[0].machine.read_space(), rebuilt.machine().read_space());
         for keyspace in [keys::DATA, keys::CHANGE, keys::AUDIT_LEAF, keys::AUDIT_DETAIL, keys::AUDIT_NODE, keys::BUCKET] {
             prop_assert_eq!(rows(&*was, keyspace), rows(&*is, keyspace), "{}", KEYSPACES[usize::from(keyspace.0)]);
@@ -133,7 +151,8 @@ fn later_changes_are_left_out_and_missing_ones_are_noticed() {
     let mut rebuilt = restore(std::slice::from_ref(&whole));
     rebuilt.until(Some(until));
     news.0.writes().for_each(|row| rebuilt.news(row).unwrap());
-    assert_ne!(*rebuilt.reach().unwrap(), news.1);
+    rebuilt.mark(b"").unwrap();
+    assert_ne!(*rebuilt.reached().unwrap(), news.1);
     assert!(news.1.has_all_of(&whole.1) && !whole.1.has_all_of(&news.1));
     assert_eq!((counted(&rebuilt), rebuilt.machine().hlc() <= until.max(Hlc::ZERO)), (2, true));
     // Without the second change, the third one does not continue the chain.
@@ -143,5 +162,5 @@ fn later_changes_are_left_out_and_missing_ones_are_noticed() {
         changes += usize::from(row.0 == keys::CHANGE);
         if row.0 == keys::CHANGE && changes == 1 { Ok(()) } else { gap.news(row) }
     });
-    assert!(done.and_then(|()| gap.reach().map(drop)).is_err());
+    assert!(done.and_then(|()| gap.mark(b"")).is_err());
 }

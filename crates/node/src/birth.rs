@@ -63,6 +63,9 @@ impl Birth {
     pub fn look(config: &Config, cluster: &Cluster, said: Said<'_>) -> anyhow::Result<Self> {
         let data = config.data.clone();
         can_be_written(&data)?;
+        if data.join(crate::restore::region::UNFINISHED).exists() {
+            bail!("{}: a restore into this folder was cut off: run it again, or empty the folder", data.display());
+        }
         let found = Found::read(&data)?;
         let contradictions = found.contradictions(cluster, &config.node);
         if !contradictions.is_empty() {

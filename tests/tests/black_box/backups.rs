@@ -112,6 +112,14 @@ async fn a_table_comes_back_beside_the_living_one_as_it_was_before_a_mistake() {
     assert!(restored.status.success(), "{}", said(&restored));
     assert_eq!(read(&format!("{CONTACTS}-later")).await, expected[..2], "what was erased does not come back");
 
+    let merge = json!({"change_fields": [{"name": "visits", "kind": "int", "merge": "max"}]});
+    acme.admin.ask(reqwest::Method::PATCH, CONTACTS).json(&merge).send().await.is(200);
+    acme.agent.patch(&record("acme", "alan"), json!({"set": {"visits": 9}})).await.is(200);
+    back_up(&bed, &admin);
+    let restored = restore(&["contacts", "--identity", &key, "--suffix", "-changed"]);
+    assert!(restored.status.success(), "{}", said(&restored));
+    assert_eq!(read(&format!("{CONTACTS}-changed")).await, read(CONTACTS).await, "changed fields have their values");
+
     // Nobody reads a backup without the private key, and other programs read it with it.
     for path in files(Path::new(&bed.path("backups"))) {
         let content = fs::read(&path).unwrap();
@@ -222,8 +230,25 @@ async fn a_cluster_without_disks_comes_back_from_the_backups_of_a_region() {
         fs::remove_dir_all(bed.path(&format!("nodes/{name}/data"))).unwrap();
     }
     assert!(restore(&["--dry-run"]).status.success());
+    // A restore that lacks a segment in the middle leaves nothing that starts, and goes on without those before it.
+    let mut segments = files(Path::new(&bed.path("backups")));
+    segments
+        .retain(|path| path.display().to_string().contains("/eu/") && path.display().to_string().contains("-data-"));
+    segments.sort();
+    let (wholes, news): (Vec<_>, Vec<_>) =
+        segments.iter().partition(|path| path.display().to_string().contains("whole"));
+    let group = |path: &Path| path.file_name().unwrap().to_str().unwrap().split('-').nth(2).unwrap().to_owned();
+    let (missing, taken) = (news[0], wholes.iter().find(|whole| group(whole) == group(news[0])).unwrap());
+    fs::rename(missing, bed.path("aside")).unwrap();
+    let cut_off = restore(&["--at", &before]);
+    assert!(said(&cut_off).contains(missing.file_name().unwrap().to_str().unwrap()), "{}", said(&cut_off));
+    let started = holdfast(&["start", "--config", &config, "--first"]);
+    assert!(!cut_off.status.success() && said(&started).contains("a restore into this folder"), "{}", said(&started));
+    fs::rename(bed.path("aside"), missing).unwrap();
+    fs::rename(taken, bed.path("aside")).unwrap();
     let restored = restore(&["--at", &before]);
     assert!(restored.status.success(), "{}", said(&restored));
+    fs::rename(bed.path("aside"), taken).unwrap();
     bed.spawn("eu-1", &[]);
     bed.spawn("us-1", &["--rejoin"]);
     for name in ["eu-1", "us-1"] {

@@ -4,26 +4,22 @@
 //! Everything is compared with the hashes that were noted when the backup was written. Needs the private key of a
 //! recipient, which no node has.
 
+mod group;
 pub mod region;
 pub mod scratch;
 pub mod zone;
 
-use crate::driver::backup::write::{CONTROL, moment_of, part_name};
+use crate::driver::backup::write::CONTROL;
 use ::backup::manifest::Part;
 use ::backup::segment::{self, Segment};
 use ::backup::{Manifest, SegmentReader, Store};
 use anyhow::{Context as _, bail};
 use keyring::VerifyingKey;
 use keyring::age::Identity;
-use machine::log_writer::AuditLogWriter;
-use machine::moment::Moment;
-use machine::rebuild::{Rebuild, Rows, objects};
-use model::cluster::Cluster;
-use model::{GroupId, Hlc, Origin};
+use machine::rebuild::{Rows, objects};
 use std::io;
 use std::sync::Arc;
-use storage::StateStore;
-use storage::batch::Write;
+use storage::{Batch, StateStore};
 
 /// The backups of a region, and the keys that they need.
 pub struct Source {
@@ -41,7 +37,7 @@ pub struct Source {
     pub at_ms: Option<u64>,
 }
 
-/// Receives the size of each segment that was read, in bytes.
+/// Receives the size of each piece of the backups that was read, in bytes.
 pub type Progress<'a> = &'a dyn Fn(u64);
 
 impl Source {
@@ -74,26 +70,33 @@ impl Source {
         Ok(size_bytes)
     }
 
-    fn read(&self, segment: &Segment, mut take: impl FnMut(Write<'_>) -> io::Result<()>) -> anyhow::Result<()> {
-        let mut reader = SegmentReader::open(&*self.store, segment, &self.identities)?;
+    fn read(
+        &self,
+        segment: &Segment,
+        progress: Progress<'_>,
+        mut take: impl FnMut(&Batch) -> io::Result<()>,
+    ) -> anyhow::Result<()> {
+        let (mut reader, mut told_bytes) = (SegmentReader::open(&*self.store, segment, &self.identities)?, 0);
         while let Some(batch) = reader.next_batch()? {
-            batch.writes().try_for_each(&mut take).with_context(|| segment.file.clone())?;
+            take(&batch).with_context(|| segment.file.clone())?;
+            let before = std::mem::replace(&mut told_bytes, reader.read_bytes());
+            progress(told_bytes - before);
         }
+        progress(segment.size_bytes - told_bytes);
         Ok(())
     }
 
     /// Rebuilds the control plane's state in an empty store.
     fn control(&self, chain: &[Manifest], space: &Arc<dyn StateStore>, progress: Progress<'_>) -> anyhow::Result<()> {
-        let mut rows = Rows::new(Arc::clone(space), None);
+        let mut rows = Rows::new(Arc::clone(space), None)?;
         let mut expected = None;
         for (_, segment, part) in Self::segments(chain, CONTROL)? {
             if let Some(segment) = segment {
-                self.read(segment, |row| rows.put(row))?;
-                progress(segment.size_bytes);
+                self.read(segment, progress, |batch| batch.writes().try_for_each(|row| rows.put(row)))?;
             }
             expected = Some(&part.state);
         }
-        rows.settle()?;
+        rows.settle(None)?;
         let expected = expected.context("there is no backup")?;
         let (size, root) = rows.audit_head();
         let found = (size, hex::encode(root), hex::encode(objects(&**space, |_| Ok(()))?));
@@ -101,40 +104,6 @@ impl Source {
             bail!("the control plane that comes out is not the one that was backed up: use an earlier backup (--at)");
         }
         Ok(())
-    }
-
-    /// Rebuilds a data group's state in an empty store. `origin` must be one that has written nothing yet.
-    fn data(
-        &self,
-        chain: &[Manifest],
-        cluster: &Arc<Cluster>,
-        (group, origin): (GroupId, Origin),
-        space: Arc<dyn StateStore>,
-        progress: Progress<'_>,
-    ) -> anyhow::Result<Rebuild> {
-        let log_writer = AuditLogWriter::new(Arc::clone(cluster), self.region.as_str(), group);
-        let mut rebuild = Rebuild::new(group, origin, cluster.partitions, space, log_writer)?;
-        let segments = Self::segments(chain, &part_name(group))?;
-        let count = segments.len();
-        for (place, (is_whole, segment, part)) in segments.into_iter().enumerate() {
-            let cut_ms = self.at_ms.filter(|_| place > 0 && place + 1 == count);
-            rebuild.until(cut_ms.map(|at_ms| Hlc::new(at_ms, u16::MAX)));
-            if let Some(segment) = segment {
-                self.read(segment, |row| if is_whole { rebuild.whole(row) } else { rebuild.news(row) })?;
-                progress(segment.size_bytes);
-            }
-            let (found, expected) = (rebuild.reach()?, moment_of(&part.state));
-            // The last backup is used only up to the moment, so its hashes are those of a later one.
-            if cut_ms.is_none() && *found != expected {
-                bail!(
-                    "group {}: the state after backup {} is not the one that was backed up ({}): use an earlier backup (--at)",
-                    group.name(),
-                    chain[place].number,
-                    difference(found, &expected)
-                );
-            }
-        }
-        Ok(rebuild)
     }
 
     /// Compares all files that lead to the moment with their manifests, without opening them.
@@ -150,15 +119,5 @@ impl Source {
             }
         }
         Ok(())
-    }
-}
-
-fn difference(found: &Moment, expected: &Moment) -> String {
-    let partitions = found.partitions.iter().filter(|(id, state)| expected.partitions.get(id) != Some(state));
-    match partitions.count() {
-        0 if found.partitions.len() != expected.partitions.len() => "partitions are missing".into(),
-        0 if found.event_next != expected.event_next => "received events are missing".into(),
-        0 => "the audit log differs".into(),
-        count => format!("the records of {count} partitions differ"),
     }
 }

@@ -31,8 +31,8 @@ use std::time::Duration;
 use storage::rocks::Options;
 use storage::{Batch, Engine, RocksEngine, StateStore};
 
-/// Marks a folder that a restore was writing when it was cut off.
-const UNFINISHED: &str = "restoring";
+/// Marks a folder that a restore was writing when it was cut off. Names what it restores, once it can be continued.
+pub(crate) const UNFINISHED: &str = "restoring";
 /// The file with the [`Restored`] that the node records at its first start.
 const DONE: &str = "restored.json";
 /// The pause before it tries again to record a restore.
@@ -73,7 +73,7 @@ pub fn parts(cluster: &Cluster) -> Vec<String> {
     (0..cluster.groups).map(GroupId::new).map(part_name).chain([CONTROL.to_owned()]).collect()
 }
 
-/// Restores the region of a node. A restore that was cut off is repeated from the beginning.
+/// Restores the region of a node. A restore of the same backups and moment that was cut off is continued.
 ///
 /// # Errors
 /// The data folder has data, or the backups cannot be used. The folder then cannot be started.
@@ -99,7 +99,8 @@ pub fn restore(
     if last.parts.len() != usize::from(cluster.groups) + 1 {
         bail!("groups = {}: the region was backed up with groups = {}", cluster.groups, last.parts.len() - 1);
     }
-    clear(&config.data)?;
+    let subject = format!("{} {:?}", last.digest(), source.at_ms);
+    clear(&config.data, &subject)?;
     let entropy: Arc<dyn Entropy> = Arc::new(SystemEntropy);
     let files = data_keys::open(config, data_keys::root_key(config)?.as_ref(), &entropy)?;
     let engine = RocksEngine::open(&config.data, Options { files, ..Options::default() })?;
@@ -107,35 +108,48 @@ pub fn restore(
     source.control(&chain, &control, progress)?;
     erase_again(source, &control, &config.data)?;
     let incarnation = begin_anew(&control, region.id, region.incarnation, last)?;
-    begin(&engine, GroupId::CONTROL, place.id, &*control)?;
+    let marker = config.data.join(UNFINISHED);
+    fs::write(&marker, subject)?;
     let mut cluster = cluster.clone();
     cluster.regions.iter_mut().filter(|one| one.id == region.id).for_each(|one| one.incarnation = incarnation);
     let shared = Arc::new(cluster.clone());
+    let mut spaces = vec![(GroupId::CONTROL, control)];
     for group in (0..cluster.groups).map(GroupId::new) {
         let space = engine.space(&part_name(group), &KEYSPACES)?;
         let origin = Origin::new(region.id, incarnation);
         drop(source.data(&chain, &shared, (group, origin), Arc::clone(&space), progress)?);
+        space.flush()?;
+        spaces.push((group, space));
+    }
+    // The marks are removed next, so an attempt that is cut off from here on cannot be continued.
+    fs::File::create(&marker)?.sync_all()?;
+    for (group, space) in spaces {
         begin(&engine, group, place.id, &*space)?;
     }
-    drop((control, engine));
+    drop(engine);
     let moment_ms = source.at_ms.unwrap_or(last.moment_ms);
     let restored = Restored { number: last.number, moment_ms, incarnation };
     fs::write(config.data.join(DONE), serde_json::to_vec(&restored)?)?;
     // The node starts only with this label, so it comes last.
     Label::of(&cluster, &config.node, false).write(&config.data)?;
-    fs::remove_file(config.data.join(UNFINISHED))?;
+    fs::remove_file(marker)?;
     Ok(restored)
 }
 
-/// Prepares an empty folder, or removes what an earlier restore has left.
-fn clear(data: &Path) -> anyhow::Result<()> {
+/// Prepares an empty folder. Keeps the data groups that an earlier restore of the same subject has left.
+fn clear(data: &Path, subject: &str) -> anyhow::Result<()> {
     let named = || data.display().to_string();
     crate::birth::make_private(data)?;
     let marker = data.join(UNFINISHED);
     if !marker.exists() && fs::read_dir(data).with_context(named)?.next().is_some() {
         bail!("{}: there is data, which a restore never replaces: move it away first", data.display());
     }
-    fs::write(&marker, "").with_context(named)?;
+    if fs::read(&marker).is_ok_and(|before| before == subject.as_bytes()) {
+        // The control plane is small, and is changed after it was compared with its backup.
+        let control = storage::rocks::directory_of(data, CONTROL);
+        return if control.exists() { fs::remove_dir_all(control).with_context(named) } else { Ok(()) };
+    }
+    fs::File::create(&marker).and_then(|emptied| emptied.sync_all()).with_context(named)?;
     for entry in fs::read_dir(data).with_context(named)? {
         let path = entry?.path();
         if path != marker {
@@ -194,6 +208,7 @@ fn begin_anew(
 /// Makes a node the only member of a group with the restored state.
 fn begin(engine: &RocksEngine, group: GroupId, node: NodeId, space: &dyn StateStore) -> anyhow::Result<()> {
     let mut batch = Batch::default();
+    batch.delete(keys::META, keys::META_MARK);
     batch.put(keys::META, keys::META_POSITION, consensus::begin_restored(group, node, &*engine.log())?);
     space.write(batch)?;
     Ok(space.flush()?)

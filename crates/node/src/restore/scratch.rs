@@ -17,6 +17,7 @@ use machine::rebuild::Rebuild;
 use model::cluster::Cluster;
 use model::entropy::Entropy;
 use model::{GroupId, Origin, Record, RegionId, Table, Tenant};
+use replication::evolve::seen;
 use std::path::Path;
 use std::sync::Arc;
 use storage::rocks::Options;
@@ -32,6 +33,7 @@ pub struct Scratch {
     pub tenant: Arc<Tenant>,
     /// The moment, in milliseconds since 1970.
     pub moment_ms: u64,
+    control: Arc<Control>,
     rebuild: Rebuild,
     _engine: RocksEngine,
     // Declared last, so that the folder is removed after everything is closed.
@@ -92,7 +94,7 @@ impl Scratch {
         let space = engine.space(&part_name(group), &KEYSPACES)?;
         let rebuild = source.data(&chain, &cluster, (group, NOBODY), space, progress)?;
         let moment_ms = source.at_ms.or_else(|| Some(chain.last()?.moment_ms)).unwrap_or_default();
-        Ok(Self { tenant: Arc::clone(tenant), moment_ms, rebuild, _engine: engine, _folder: folder })
+        Ok(Self { tenant: Arc::clone(tenant), moment_ms, control, rebuild, _engine: engine, _folder: folder })
     }
 
     /// Returns the next records of a table after a key, and the key to go on with.
@@ -103,6 +105,10 @@ impl Scratch {
     ) -> anyhow::Result<(Vec<(String, Record)>, Option<String>)> {
         let select = Select::Range { from: String::new(), to: None, after, limit: PAGE_RECORDS };
         let found = self.rebuild.machine().read_local(self.tenant.id, table.id, &select)?;
-        Ok((found.records, found.more))
+        // Fields whose type or merge rule was changed have their values under other ids, or in the old type.
+        let details = self.control.details(self.tenant.id, table.id).unwrap_or_default();
+        let records =
+            found.records.into_iter().map(|(key, record)| (key, seen(&record, &details.evolved).into_owned()));
+        Ok((records.collect(), found.more))
     }
 }

@@ -1,0 +1,179 @@
+//! Rebuilds the state of a data group from its segments, and goes on where an earlier attempt was cut off.
+
+use super::{Progress, Source};
+use crate::driver::backup::write::{moment_of, part_name};
+use ::backup::Manifest;
+use anyhow::{Context as _, bail};
+use machine::log_writer::AuditLogWriter;
+use machine::moment::Moment;
+use machine::rebuild::Rebuild;
+use model::cluster::Cluster;
+use model::codec::{decode, encode};
+use model::{GroupId, Hlc, Origin};
+use serde::{Deserialize, Serialize};
+use std::io;
+use std::sync::Arc;
+use storage::{Batch, StateStore};
+
+/// The size at which the rows of a segment form a piece, in bytes. Each piece gets a mark. Smaller in tests.
+const PIECE_BYTES: usize = if cfg!(test) { 1 } else { 16 << 20 };
+const REPLACED: &str = "it was replaced since the restore began: empty the data folder, and restore again";
+
+/// A place in the segments. Those before it were compared with their manifests.
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+struct Mark {
+    segment: usize,
+    /// The number of its pieces that were taken.
+    pieces: u64,
+    /// The hash of these and of the next one, if some of that may have been taken too. Anybody can encrypt a segment, and
+    /// only its end shows whether it is the signed one: so the next attempt must find the same rows.
+    hash: Option<[u8; 32]>,
+}
+
+/// The rows of a segment on their way into the state.
+struct Pieces<'a> {
+    rebuild: &'a mut Rebuild,
+    is_whole: bool,
+    /// The place that an earlier attempt has reached.
+    from: Mark,
+    count: u64,
+    hasher: blake3::Hasher,
+    piece: Batch,
+}
+
+impl<'a> Pieces<'a> {
+    fn new(rebuild: &'a mut Rebuild, is_whole: bool, from: Mark) -> Self {
+        Self { rebuild, is_whole, from, count: 0, hasher: blake3::Hasher::new(), piece: Batch::default() }
+    }
+
+    fn push(&mut self, batch: &Batch) -> io::Result<()> {
+        self.piece.append(batch.as_bytes())?;
+        if self.piece.as_bytes().len() >= PIECE_BYTES { self.take() } else { Ok(()) }
+    }
+
+    fn take(&mut self) -> io::Result<()> {
+        let (piece, pieces) = (std::mem::take(&mut self.piece), self.count);
+        let hash = Some(self.hasher.update(piece.as_bytes()).finalize().into());
+        self.count += 1;
+        if pieces < self.from.pieces {
+            return Ok(());
+        }
+        if self.from.hash.take().is_some_and(|before| Some(before) != hash) {
+            return Err(io::Error::other(REPLACED));
+        }
+        self.rebuild.mark(&encode(&Mark { pieces, hash, ..self.from }))?;
+        piece.writes().try_for_each(|row| if self.is_whole { self.rebuild.whole(row) } else { self.rebuild.news(row) })
+    }
+
+    /// Takes the rest, after the file was found to be the signed one.
+    fn finish(mut self) -> io::Result<()> {
+        self.take()?;
+        if self.from.hash.is_some() {
+            return Err(io::Error::other(REPLACED));
+        }
+        self.rebuild.mark(&encode(&Mark { pieces: self.count, ..self.from }))
+    }
+}
+
+impl Source {
+    /// Rebuilds a data group's state in a store that is empty, or that this has worked on with the same backups. `origin`
+    /// must be one that has written nothing yet.
+    pub(super) fn data(
+        &self,
+        chain: &[Manifest],
+        cluster: &Arc<Cluster>,
+        (group, origin): (GroupId, Origin),
+        space: Arc<dyn StateStore>,
+        progress: Progress<'_>,
+    ) -> anyhow::Result<Rebuild> {
+        let log_writer = AuditLogWriter::new(Arc::clone(cluster), self.region.as_str(), group);
+        let mut rebuild = Rebuild::new(group, origin, cluster.partitions, space, log_writer)?;
+        let mut mark: Mark = rebuild.marked()?.as_deref().map(decode).transpose()?.unwrap_or_default();
+        let segments = Self::segments(chain, &part_name(group))?;
+        for (place, (is_whole, segment, part)) in segments.iter().enumerate() {
+            if place < mark.segment {
+                progress(segment.map_or(0, |segment| segment.size_bytes));
+                continue;
+            }
+            let cut_ms = self.at_ms.filter(|_| place > 0 && place + 1 == segments.len());
+            rebuild.until(cut_ms.map(|at_ms| Hlc::new(at_ms, u16::MAX)));
+            if let Some(segment) = segment {
+                let mut pieces = Pieces::new(&mut rebuild, *is_whole, mark);
+                self.read(segment, progress, |batch| pieces.push(batch))?;
+                pieces.finish().with_context(|| segment.file.clone())?;
+            }
+            let (found, expected) = (rebuild.reached()?, moment_of(&part.state));
+            // The last backup is used only up to the moment, so its hashes are those of a later one.
+            if cut_ms.is_none() && *found != expected {
+                bail!(
+                    "group {}: the state after backup {} is not the one that was backed up ({}): use an earlier backup (--at)",
+                    group.name(),
+                    chain[place].number,
+                    difference(found, &expected)
+                );
+            }
+            mark = Mark { segment: place + 1, ..Mark::default() };
+            rebuild.mark(&encode(&mark))?;
+        }
+        Ok(rebuild)
+    }
+}
+
+fn difference(found: &Moment, expected: &Moment) -> String {
+    let partitions = found.partitions.iter().filter(|(id, state)| expected.partitions.get(id) != Some(state));
+    match partitions.count() {
+        0 if found.partitions.len() != expected.partitions.len() => "partitions are missing".into(),
+        0 if found.event_next != expected.event_next => "received events are missing".into(),
+        0 => "the audit log differs".into(),
+        count => format!("the records of {count} partitions differ"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use machine::keys::{DUTY, KEYSPACES};
+    use model::RegionId;
+    use storage::{Engine as _, MemoryEngine};
+
+    const CLUSTER: &str = r#"
+name = "main"
+environment = "development"
+partitions = 4
+groups = 1
+[[regions]]
+id = 1
+name = "eu"
+nodes = [{ id = 1, name = "eu-1", link = "127.0.0.1:1", api = "127.0.0.1:2", metrics = "127.0.0.1:3" }]
+"#;
+
+    /// Takes a segment with a row for each key, to its end or not, from the last mark on.
+    fn attempt(space: &Arc<dyn StateStore>, keys: &[u8], ends: bool) -> io::Result<()> {
+        let (group, origin) = (GroupId::new(0), Origin::new(RegionId::new(1), 1));
+        let log_writer = AuditLogWriter::new(Arc::new(Cluster::parse(CLUSTER).unwrap()), "eu", group);
+        let mut rebuild = Rebuild::new(group, origin, 4, Arc::clone(space), log_writer)?;
+        let mark = rebuild.marked()?.map(|mark| decode(&mark).unwrap()).unwrap_or_default();
+        let mut pieces = Pieces::new(&mut rebuild, true, mark);
+        for key in keys {
+            let mut batch = Batch::default();
+            batch.put(DUTY, [*key], b"");
+            pieces.push(&batch)?;
+        }
+        if ends { pieces.finish() } else { Ok(()) }
+    }
+
+    #[test]
+    fn a_restore_goes_on_only_with_the_rows_that_it_has_begun_with() {
+        for (first, goes_on) in
+            [("ab", true), ("abc", true), ("x", false), ("ax", false), ("xb", false), ("abcde", false)]
+        {
+            let space = MemoryEngine::new().space("data", &KEYSPACES).unwrap();
+            attempt(&space, first.as_bytes(), false).unwrap();
+            assert_eq!(attempt(&space, b"abc", true).is_ok(), goes_on, "after {first}");
+            if goes_on {
+                attempt(&space, b"abc", true).unwrap();
+                assert!(b"abc".iter().all(|key| space.get(DUTY, &[*key]).unwrap().is_some()));
+            }
+        }
+    }
+}
