@@ -31,6 +31,8 @@ const BATCH_ROWS: usize = 256;
 pub const OPEN_BYTES_MAX: usize = 64 << 20;
 /// The age of the oldest open event at which all are written to files.
 pub const OPEN_MS_MAX: u64 = 60_000;
+/// The age for each tenant with open events, if that is more in all, since each of them gets a file.
+const TENANT_MS: u64 = 1_000;
 /// The number of broken files that are remembered. There may be more.
 const BROKEN_MAX: usize = 1000;
 /// The largest number of files. Beyond it nothing is written until some are merged or removed.
@@ -206,9 +208,10 @@ impl Archive {
     pub fn is_full(&self, now_ms: u64) -> bool {
         let state = self.state.read();
         let open = &state.open;
+        let age_ms_max = (open.tenants.len() as u64 * TENANT_MS).clamp(OPEN_MS_MAX, 10 * OPEN_MS_MAX);
         open.entries.len() >= OPEN_ROWS_MAX
             || open.size_bytes >= OPEN_BYTES_MAX
-            || open.since_ms.is_some_and(|since_ms| now_ms.saturating_sub(since_ms) >= OPEN_MS_MAX)
+            || open.since_ms.is_some_and(|since_ms| now_ms.saturating_sub(since_ms) >= age_ms_max)
     }
 
     /// Writes the open events to files. After an error they stay open, and the next call tries again.
@@ -299,7 +302,7 @@ impl Archive {
         disk::make_folder(&self.root, &folder)?;
         let path = folder.join(name.text());
         made.push(FileEntry::new(path.clone(), partition, name, bytes.len() as u64, Access::Node(files)));
-        disk::write(&path, &bytes)
+        disk::write_unsynced(&path, &bytes)
     }
 
     /// Commits new files in place of old ones. If this fails, the new files do not count. Every later commit then lists
@@ -315,6 +318,7 @@ impl Archive {
         let relative = |file: &Arc<FileEntry>| file.path.strip_prefix(&self.root).unwrap_or(&file.path).to_owned();
         current.replaced.retain(|path| self.root.join(path).exists());
         let done = made_all.and_then(|()| {
+            disk::sync_all(&self.root, &made.iter().map(|file| file.path.as_path()).collect::<Vec<_>>())?;
             let made: BTreeSet<PathBuf> = made.iter().map(relative).collect();
             let replaced = current.replaced.iter().cloned().chain(old.iter().map(relative));
             let replaced = replaced.filter(|path| !made.contains(path)).collect();
@@ -464,6 +468,22 @@ fn entries(folder: &Path) -> Result<Vec<(String, PathBuf)>, ArchiveError> {
 mod tests {
     use super::*;
     use crate::row::tests::entry;
+
+    #[test]
+    fn the_events_of_many_tenants_wait_longer_for_their_files() {
+        let folder = tempfile::tempdir().unwrap();
+        let (archive, mut sequence) = (Archive::open(folder.path()).unwrap(), 0);
+        for (tenants, age_ms) in [(2, 60_000), (700, 600_000), (100, 100_000)] {
+            for tenant in 0..tenants {
+                let event = entry(&format!("tenant{tenant}"), sequence, 1_000, r#"{"message":"x"}"#);
+                archive.take("events/eu", sequence, Some(event), 0);
+                sequence += 1;
+            }
+            assert!(!archive.is_full(age_ms - 1) && archive.is_full(age_ms), "{tenants}");
+            assert_eq!(archive.roll(age_ms).unwrap().files, tenants);
+        }
+        assert_eq!(Archive::open(folder.path()).unwrap().files().len(), 802);
+    }
 
     #[test]
     fn too_many_files_stop_writing_but_neither_compaction_nor_a_start() {

@@ -1,6 +1,7 @@
 //! Atomic writes: after a crash a file is either complete or absent.
 //!
-//! The bytes are written under a temporary name and synced. Then the file is renamed, and the folder is synced.
+//! The bytes are written under a temporary name and synced. Then the file is renamed, and the folder is synced. Files that
+//! count only after a later commit are synced together before it.
 
 use crate::ArchiveError;
 use std::fs::{self, File};
@@ -9,6 +10,9 @@ use std::path::Path;
 
 /// The suffix of unfinished files. They are removed at the next start.
 pub(crate) const UNFINISHED: &str = ".tmp";
+
+/// The number of files from which on one sync of the file system replaces theirs, each of which holds up the Raft log's.
+const MANY_FILES: usize = 16;
 
 /// Adds the path of the file or folder to an error.
 pub(crate) fn failed(path: &Path) -> impl FnOnce(std::io::Error) -> ArchiveError + '_ {
@@ -25,24 +29,41 @@ pub(crate) fn unopened(path: &Path, error: std::io::Error) -> ArchiveError {
     }
 }
 
-/// Writes a whole file into an existing folder.
+/// Writes a whole file into an existing folder, durably.
 pub(crate) fn write(path: &Path, bytes: &[u8]) -> Result<(), ArchiveError> {
+    replace(path, bytes, File::sync_all).and_then(|()| sync(path.parent().unwrap_or(path)))
+}
+
+/// Writes a file that needs [`sync_all`] to be durable.
+pub(crate) fn write_unsynced(path: &Path, bytes: &[u8]) -> Result<(), ArchiveError> {
+    replace(path, bytes, |_| Ok(()))
+}
+
+/// Makes files below a folder durable, with their names.
+pub(crate) fn sync_all(root: &Path, files: &[&Path]) -> Result<(), ArchiveError> {
+    if files.len() >= MANY_FILES {
+        return File::open(root).and_then(|root| Ok(rustix::fs::syncfs(root)?)).map_err(failed(root));
+    }
+    files.iter().try_for_each(|file| sync(file).and_then(|()| sync(file.parent().unwrap_or(file))))
+}
+
+fn replace(path: &Path, bytes: &[u8], before_rename: fn(&File) -> std::io::Result<()>) -> Result<(), ArchiveError> {
     let mut unfinished = path.as_os_str().to_owned();
     unfinished.push(UNFINISHED);
     let unfinished = Path::new(&unfinished);
     let mut file = File::create(unfinished).map_err(failed(unfinished))?;
-    let written = file.write_all(bytes).and_then(|()| file.sync_all()).map_err(failed(unfinished));
+    let written = file.write_all(bytes).and_then(|()| before_rename(&file)).map_err(failed(unfinished));
     let named = written.and_then(|()| fs::rename(unfinished, path).map_err(failed(path)));
     if named.is_err() {
         // The disk may be full, so a useless file must not take the remaining space.
         let _ = fs::remove_file(unfinished);
     }
-    named.and_then(|()| sync(path.parent().unwrap_or(path)))
+    named
 }
 
-/// Makes the names in a folder durable.
-pub(crate) fn sync(folder: &Path) -> Result<(), ArchiveError> {
-    File::open(folder).and_then(|folder| folder.sync_all()).map_err(failed(folder))
+/// Makes a file durable, or the names in a folder.
+pub(crate) fn sync(path: &Path) -> Result<(), ArchiveError> {
+    File::open(path).and_then(|opened| opened.sync_all()).map_err(failed(path))
 }
 
 /// Creates a folder and its missing parents below `root`, durably.

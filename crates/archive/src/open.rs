@@ -2,7 +2,7 @@
 
 use crate::layout::Partition;
 use crate::row::Row;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The open events and the position in each stream after them.
@@ -10,6 +10,8 @@ use std::sync::Arc;
 pub(crate) struct Open {
     pub(crate) entries: Vec<Arc<Row>>,
     pub(crate) size_bytes: usize,
+    /// The owners of the entries.
+    pub(crate) tenants: BTreeSet<Arc<str>>,
     /// The time at which the oldest open event arrived.
     pub(crate) since_ms: Option<u64>,
     /// The next sequence of each stream.
@@ -23,6 +25,7 @@ impl Open {
     pub(crate) fn push(&mut self, entry: Row, now_ms: u64) {
         self.size_bytes += entry.size_bytes();
         self.since_ms.get_or_insert(now_ms);
+        self.tenants.insert(Arc::clone(&entry.tenant));
         self.entries.push(Arc::new(entry));
     }
 
@@ -30,6 +33,7 @@ impl Open {
     pub(crate) fn committed(&mut self, count: usize, now_ms: u64) {
         let gone = self.entries.drain(..count.min(self.entries.len()));
         self.size_bytes -= gone.map(|entry| entry.size_bytes()).sum::<usize>().min(self.size_bytes);
+        self.tenants = self.entries.iter().map(|entry| Arc::clone(&entry.tenant)).collect();
         self.since_ms = (!self.entries.is_empty()).then_some(now_ms);
     }
 }
