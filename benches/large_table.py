@@ -76,8 +76,6 @@ def main() -> None:
     if len(sys.argv) > len(["program", "table"]):
         fill(Node(), table, int(sys.argv[2]))
     node = Node()
-    counted, took = node.ask("GET", f"{path}/count")
-    print(f"{counted['count']} records, counted in {took:.0f} ms")
     # The pages are many times the node's own cache. The first time they come from the disk, unless the system has them.
     for turn in ("the first time", "again"):
         times = []
@@ -85,6 +83,8 @@ def main() -> None:
             query = urlencode({"filter": f'city = "City-{city:04}"', "limit": 100})
             times.append(node.ask("GET", f"{path}/records?{query}")[1])
         told(f"a page of 100 by city, {turn}", times)
+    counted, took = node.ask("GET", f"{path}/count")
+    print(f"{counted['count']} records, counted in {took:.0f} ms")
     times = []
     for number in range(REQUESTS):
         fields = {"name": "new", "city": f"City-{number:04}"}
