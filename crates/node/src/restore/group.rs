@@ -132,20 +132,10 @@ fn difference(found: &Moment, expected: &Moment) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::driver::bed::CLUSTER;
     use machine::keys::{DUTY, KEYSPACES};
     use model::RegionId;
     use storage::{Engine as _, MemoryEngine};
-
-    const CLUSTER: &str = r#"
-name = "main"
-environment = "development"
-partitions = 4
-groups = 1
-[[regions]]
-id = 1
-name = "eu"
-nodes = [{ id = 1, name = "eu-1", link = "127.0.0.1:1", api = "127.0.0.1:2", metrics = "127.0.0.1:3" }]
-"#;
 
     /// Takes a segment with a row for each key, to its end or not, from the last mark on.
     fn attempt(space: &Arc<dyn StateStore>, keys: &[u8], ends: bool) -> io::Result<()> {
