@@ -2,8 +2,9 @@
 //! then updates the pointer file.
 
 use super::disk::{self, Removal};
-use super::error::{OpenError, Part};
+use super::error::{OpenError, Part, io_error};
 use super::options::Shared;
+use super::row_cache::RowCache;
 use super::stream_file::StreamFile;
 use crate::engine::FileMeta;
 use encryption::Files;
@@ -28,6 +29,8 @@ pub(super) struct Generation {
     pub(super) db: DB,
     pub(super) directory: Removal,
     pub(super) number: u64,
+    /// The cache of the keyspace that is read at random.
+    pub(super) rows: RowCache,
     /// Cached digests of immutable files, by name and size.
     digests: Mutex<BTreeMap<(String, u64), [u8; 32]>>,
 }
@@ -76,11 +79,17 @@ impl Generation {
             DB::open_cf_descriptors(&options, directory.path(), families)
         };
         let db = opened.map_err(|error| OpenError::of(part.clone(), error))?;
-        Ok(Self { db, directory, number, digests: Mutex::default() })
+        Ok(Self { db, directory, number, rows: RowCache::new(), digests: Mutex::default() })
     }
 
     pub(super) fn family(&self, name: &str) -> Arc<BoundColumnFamily<'_>> {
         self.db.cf_handle(name).expect("every keyspace was opened")
+    }
+
+    /// Reads a row from the database.
+    pub(super) fn get(&self, keyspace: &str, key: &[u8]) -> io::Result<Option<Vec<u8>>> {
+        let found = self.db.get_pinned_cf(&self.family(keyspace), key).map_err(io_error)?;
+        Ok(found.map(|value| value.to_vec()))
     }
 
     /// Returns the digest of a file of this generation, or of a hard link to one.

@@ -13,8 +13,10 @@ mod install;
 mod log;
 mod options;
 mod rewrite;
+mod row_cache;
 mod space;
 mod stream_file;
+mod threads;
 mod wal;
 
 pub use checkpoint::READ_BYTES_MAX;

@@ -78,9 +78,13 @@ pub(super) struct Shared {
 const BLOCK_BYTES: usize = 16 << 10;
 /// The keyspace whose rows are read one by one, in any order. Each read unpacks a whole block, which LZ4 does several
 /// times faster than Zstandard.
-const READ_AT_RANDOM: &str = "data";
+pub(super) const READ_AT_RANDOM: &str = "data";
 /// Size of a block in that keyspace.
 const SMALL_BLOCK_BYTES: usize = 4 << 10;
+/// The level of Zstandard. The default of 3 takes half of the time of a compaction.
+const ZSTD_LEVEL: i32 = 1;
+/// RocksDB's default for a setting that only zlib has.
+const WINDOW_BITS: i32 = -14;
 /// The size of a memtable's bloom filter, as a share of the memtable.
 const MEMTABLE_FILTER_SHARE: f64 = 0.01;
 /// The number of the cache's shards, each with its own lock, as a power of two.
@@ -102,6 +106,7 @@ fn cache(bytes: usize) -> Cache {
 
 impl Shared {
     pub(super) fn new(options: Options, lock: File) -> Self {
+        super::threads::start();
         Self {
             cache: cache(options.cache_bytes),
             write_buffers: WriteBufferManager::new_write_buffer_manager(options.write_buffers_bytes, false),
@@ -188,6 +193,7 @@ impl Shared {
         options.set_write_buffer_manager(&self.write_buffers);
         options.set_atomic_flush(true);
         options.set_bottommost_compression_type(DBCompressionType::Zstd);
+        options.set_bottommost_compression_options(WINDOW_BITS, ZSTD_LEVEL, 0, 0, true);
         options
     }
 
@@ -197,7 +203,7 @@ impl Shared {
         if name == READ_AT_RANDOM {
             options.set_bottommost_compression_type(DBCompressionType::Lz4);
             options.set_block_based_table_factory(&self.table(SMALL_BLOCK_BYTES));
-            // Every request looks for a row that is not there: its session's revocation.
+            // The write of a new record looks for a row that is not there.
             options.set_memtable_whole_key_filtering(true);
             options.set_memtable_prefix_bloom_ratio(MEMTABLE_FILTER_SHARE);
         }

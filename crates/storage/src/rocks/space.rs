@@ -5,7 +5,7 @@ use super::disk::{self, Removal};
 use super::error::{OpenError, Part, io_error};
 use super::generation::{self, Generation};
 use super::install::RocksInstall;
-use super::options::Shared;
+use super::options::{READ_AT_RANDOM, Shared};
 use crate::batch::{Batch, Update};
 use crate::engine::{Checkpoint, Install, Keyspace, StateStore};
 use parking_lot::{RwLock, RwLockReadGuard};
@@ -130,12 +130,14 @@ impl StateStore for RocksSpace {
     fn get(&self, keyspace: Keyspace, key: &[u8]) -> io::Result<Option<Vec<u8>>> {
         let name = self.0.name_of(keyspace)?;
         let generation = self.0.generation.read();
-        let found = generation.db.get_pinned_cf(&generation.family(name), key).map_err(io_error)?;
-        Ok(found.map(|value| value.to_vec()))
+        let read = || generation.get(name, key);
+        if name == READ_AT_RANDOM { generation.rows.get(key, read) } else { read() }
     }
 
     fn get_many(&self, keyspace: Keyspace, keys: &[Vec<u8>], bytes_max: usize) -> io::Result<Vec<Option<Vec<u8>>>> {
-        crate::many::as_needed(keys, bytes_max, &|key| self.get(keyspace, key))
+        let name = self.0.name_of(keyspace)?;
+        // Past the row cache, which pages would empty of the rows that are read often.
+        crate::many::as_needed(keys, bytes_max, &|key| self.0.generation.read().get(name, key))
     }
 
     fn scan_within(
@@ -196,7 +198,11 @@ impl StateStore for RocksSpace {
         }
         let mut options = WriteOptions::default();
         options.disable_wal(true);
-        self.0.strike("writing", generation.db.write_opt(writes, &options).map_err(io_error))
+        let cached = self.0.keyspaces.iter().position(|name| *name == READ_AT_RANDOM);
+        let updates = batch.writes().filter(|(keyspace, ..)| Some(usize::from(keyspace.0)) == cached);
+        let updates = updates.map(|(_, key, update)| (key, update));
+        let written = generation.rows.write(updates, || generation.db.write_opt(writes, &options));
+        self.0.strike("writing", written.map_err(io_error))
     }
 
     fn flush(&self) -> io::Result<()> {
