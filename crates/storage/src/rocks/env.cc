@@ -3,6 +3,9 @@
 // An encrypted file begins with a page that has its key in wrapped form; any other file is read as it is. RocksDB's own
 // NewEncryptedEnv expects that page in every file, so it could not open a folder that was written without encryption.
 
+#include <fcntl.h>
+#include <unistd.h>
+
 #include <cstdint>
 #include <memory>
 #include <string>
@@ -65,6 +68,49 @@ class Stream final : public BlockAccessCipherStream {
   void* const key_;
 };
 
+// A write-ahead log with zeros ahead of its end. Overwriting them changes nothing in the file system's own records, so a
+// sync takes about half of the time. `wal.rs` removes them after a crash.
+class PrefilledFile final : public FSWritableFileOwnerWrapper {
+ public:
+  // The file must not be open for appending only.
+  PrefilledFile(std::unique_ptr<FSWritableFile>&& file, const std::string& name)
+      : FSWritableFileOwnerWrapper(std::move(file)), descriptor_(open(name.c_str(), O_WRONLY | O_CLOEXEC)) {}
+  ~PrefilledFile() override {
+    if (descriptor_ >= 0) close(descriptor_);
+  }
+
+  using FSWritableFileOwnerWrapper::Append;
+  IOStatus Append(const Slice& data, const IOOptions& options, IODebugContext* debug) override {
+    IOStatus status = target()->Append(data, options, debug);
+    // Large writes would gain little, and be written twice.
+    if (status.ok() && data.size() <= sizeof(kZeros)) Fill(target()->GetFileSize(options, debug));
+    return status;
+  }
+
+  IOStatus Close(const IOOptions& options, IODebugContext* debug) override {
+    // Zeros that stay do no harm.
+    [[maybe_unused]] const int cut = ftruncate(descriptor_, target()->GetFileSize(options, debug));
+    return target()->Close(options, debug);
+  }
+
+ private:
+  static constexpr char kZeros[16 << 10] = {};
+  static constexpr uint64_t kAheadBytes = 256 << 10;
+
+  // Failures are left to the next append, which needs no zeros and reports a full disk itself.
+  void Fill(uint64_t end) {
+    if (end < filled_) return;
+    for (filled_ = end; filled_ < end + kAheadBytes;) {
+      const ssize_t written = pwrite(descriptor_, kZeros, sizeof(kZeros) - filled_ % sizeof(kZeros), filled_);
+      if (written <= 0) return;
+      filled_ += written;
+    }
+  }
+
+  const int descriptor_;
+  uint64_t filled_ = 0;
+};
+
 class EncryptedFiles final : public FileSystemWrapper {
  public:
   explicit EncryptedFiles(const holdfast_functions& functions)
@@ -99,14 +145,14 @@ class EncryptedFiles final : public FileSystemWrapper {
   IOStatus NewWritableFile(const std::string& name, const FileOptions& options,
                            std::unique_ptr<FSWritableFile>* result, IODebugContext* debug) override {
     IOStatus status = target()->NewWritableFile(name, options, result, debug);
-    return status.ok() ? Begin(name, options, result, debug) : status;
+    return status.ok() ? Begin(name, options, /*is_new=*/true, result, debug) : status;
   }
 
   IOStatus ReopenWritableFile(const std::string& name, const FileOptions& options,
                               std::unique_ptr<FSWritableFile>* result, IODebugContext* debug) override {
     IOStatus status = target()->ReopenWritableFile(name, options, result, debug);
     if (!status.ok()) return status;
-    if ((*result)->GetFileSize(options.io_options, debug) == 0) return Begin(name, options, result, debug);
+    if ((*result)->GetFileSize(options.io_options, debug) == 0) return Begin(name, options, /*is_new=*/false, result, debug);
     std::unique_ptr<Stream> stream;
     status = Open(name, options, &stream, debug);
     if (status.ok() && stream) {
@@ -182,8 +228,8 @@ class EncryptedFiles final : public FileSystemWrapper {
   }
 
   // Gives an empty file its key.
-  IOStatus Begin(const std::string& name, const FileOptions& options, std::unique_ptr<FSWritableFile>* result,
-                 IODebugContext* debug) {
+  IOStatus Begin(const std::string& name, const FileOptions& options, bool is_new,
+                 std::unique_ptr<FSWritableFile>* result, IODebugContext* debug) {
     std::string page(functions_.page_bytes, '\0');
     auto hold = Hold();
     std::unique_ptr<Stream> stream(new Stream(functions_, functions_.begin(functions_.store_key, page.data())));
@@ -192,6 +238,7 @@ class EncryptedFiles final : public FileSystemWrapper {
     // After a crash in the first write to a log, `wal.rs` must be able to read what there is of it.
     const bool is_log = name.size() > 4 && name.compare(name.size() - 4, 4, ".log") == 0;
     if (status.ok() && is_log) status = (*result)->Sync(options.io_options, debug);
+    if (status.ok() && is_log && is_new) result->reset(new PrefilledFile(std::move(*result), name));
     if (status.ok()) {
       result->reset(new EncryptedWritableFile(std::move(*result), std::move(stream), functions_.page_bytes));
     }

@@ -123,6 +123,24 @@ fn a_flipped_bit_in_the_log_is_damage_and_not_the_end_of_the_log() {
 }
 
 #[test]
+fn after_a_crash_the_last_entry_is_there_or_its_damage_is_noticed() {
+    let mut bed = RocksBed::new();
+    commit(&bed, vec![append(GROUP, 1..=3)]).unwrap();
+    let wal = last_file(&bed.directory.path().join("log"), ".log");
+    let crashed = fs::read(&wal).unwrap();
+    bed.engine = None;
+    let end = fs::read(&wal).unwrap().len();
+    assert_eq!(crashed.len() > end, files().key().is_some(), "an encrypted log has zeros ahead until it is closed");
+    let mut damaged = crashed.clone();
+    damaged[end - 5] ^= 1;
+    fs::write(&wal, damaged).unwrap();
+    assert!(matches!(open(bed.directory.path()), Err(OpenError::Damaged { part: Part::Log, .. })));
+    fs::write(&wal, crashed).unwrap();
+    bed.restart();
+    assert_eq!(bounds(bed.engine()), Some((1, 3)));
+}
+
+#[test]
 fn a_lost_key_of_the_log_is_damage_and_not_the_end_of_the_log() {
     if files().key().is_none() {
         return;

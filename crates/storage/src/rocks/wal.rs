@@ -5,6 +5,9 @@
 //! and it was never acknowledged: this module cuts it off. Until that write is synced, any of its pages may be missing
 //! on disk while later ones are there. All other damage is left for RocksDB to refuse.
 //!
+//! An encrypted log has zeros ahead of its end (`env.cc`). Its records look random, so that a few zeros are enough to tell
+//! where nothing was written.
+//!
 //! Format: `db/log_format.h` of RocksDB 11; physical records in blocks of 32 KiB.
 
 use super::{disk, stream_file};
@@ -17,6 +20,8 @@ const BLOCK_BYTES: usize = 32 << 10;
 const HEADER_BYTES: usize = 7;
 /// The unit that the kernel writes to disk atomically.
 const PAGE_BYTES: usize = 4 << 10;
+/// The unit that a disk overwrites atomically.
+const SECTOR_BYTES: usize = 512;
 /// Minimum run of zeros at the edge of a page that counts as unwritten; a shorter run may be data.
 const ZEROS_MIN: usize = 16;
 /// The same minimum at the start of a record, where fewer zeros may be the beginning of a header.
@@ -34,6 +39,11 @@ const ABOUT_FILE: [u8; 3] = [9, 10, 130];
 pub(super) enum Tail {
     /// Only complete records.
     Whole,
+    /// Complete records up to `keep`, then zeros that were written ahead.
+    Prefilled {
+        /// The length of the complete records in bytes.
+        keep: usize,
+    },
     /// Complete records up to `keep`, then an unfinished write.
     Torn {
         /// The length of the complete records in bytes.
@@ -59,25 +69,27 @@ pub(super) fn mend(dir: &Path, keys: &Files) -> io::Result<()> {
             let (bytes, start) = stream_file::content(&stored, keys)
                 .map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", path.display())))?;
             let is_damaged = keys.key().is_some() && start == 0 && has_lost_its_key(&stored);
-            let tail = if is_damaged { Tail::Damaged { at: 0 } } else { examine(&bytes, &stored[start..]) };
+            let tail = if is_damaged { Tail::Damaged { at: 0 } } else { examine(&bytes, &stored[start..], start > 0) };
             contents.push((path, tail, start, bytes.len()));
         }
     }
     let last = contents.len().saturating_sub(1);
     for (number, (path, tail, start, length)) in contents.iter().enumerate() {
-        match tail {
-            Tail::Whole => {}
+        let keep = match tail {
+            Tail::Whole => continue,
+            Tail::Prefilled { keep } => keep,
             Tail::Torn { keep } if number == last => {
                 tracing::warn!(path = %path.display(), cut_bytes = length - keep, "cut off a write that never finished");
-                let file = File::options().write(true).open(path)?;
-                file.set_len((start + keep) as u64)?;
-                file.sync_all()?;
+                keep
             }
             Tail::Torn { keep: at } | Tail::Damaged { at } => {
                 let detail = format!("{} is damaged at byte {at} of {length}", path.display());
                 return Err(io::Error::new(io::ErrorKind::InvalidData, detail));
             }
-        }
+        };
+        let file = File::options().write(true).open(path)?;
+        file.set_len((start + keep) as u64)?;
+        file.sync_all()?;
     }
     Ok(())
 }
@@ -90,7 +102,7 @@ fn has_lost_its_key(stored: &[u8]) -> bool {
 
 /// Classifies a whole file of the log. `stored` has the same bytes as they are on disk, where a page that was never
 /// written has only zeros.
-pub(super) fn examine(bytes: &[u8], stored: &[u8]) -> Tail {
+pub(super) fn examine(bytes: &[u8], stored: &[u8], is_encrypted: bool) -> Tail {
     let mut at = 0;
     let mut keep = 0;
     let mut in_fragments = false;
@@ -104,7 +116,17 @@ pub(super) fn examine(bytes: &[u8], stored: &[u8]) -> Tail {
             at += room;
             continue;
         }
-        let Some(record) = Record::at(bytes, at) else { return unfinished(bytes, stored, at, keep) };
+        let Some(record) = Record::at(bytes, at) else {
+            if !is_encrypted {
+                return unfinished(bytes, stored, PAGE_BYTES, at, keep);
+            }
+            let Some(last) = stored[keep..].iter().rposition(|byte| *byte != 0) else {
+                return Tail::Prefilled { keep };
+            };
+            // A few zeros may be the end of a record.
+            let end = (keep + last + HEADER_ZEROS_MIN).clamp(at, stored.len());
+            return unfinished(&bytes[..end], &stored[..end], SECTOR_BYTES, at, keep);
+        };
         match (record.kind, in_fragments) {
             (FULL, false) | (LAST, true) => {
                 in_fragments = false;
@@ -148,8 +170,9 @@ fn parse(header: &[u8; HEADER_BYTES]) -> (u32, usize, u8) {
     (sum, usize::from(u16::from_le_bytes([l0, l1])), kind)
 }
 
-/// Decides whether the invalid record at `at` is an unfinished write or damage.
-fn unfinished(bytes: &[u8], stored: &[u8], at: usize, keep: usize) -> Tail {
+/// Decides whether the invalid record at `at` is an unfinished write or damage. Each page of `page_bytes` was either
+/// written or not.
+fn unfinished(bytes: &[u8], stored: &[u8], page_bytes: usize, at: usize, keep: usize) -> Tail {
     let reaches_behind_the_end = match bytes[at..].split_first_chunk::<HEADER_BYTES>() {
         None => true,
         Some((header, rest)) => {
@@ -158,7 +181,7 @@ fn unfinished(bytes: &[u8], stored: &[u8], at: usize, keep: usize) -> Tail {
             fits_its_block && length > rest.len() && !holds_at_some_length(sum, kind, rest)
         }
     };
-    let was_never_finished = reaches_behind_the_end || has_unwritten_page(stored, at);
+    let was_never_finished = reaches_behind_the_end || has_unwritten_page(stored, page_bytes, at);
     // If another write starts after it, this one had been synced. Later MIDDLE and LAST records may belong to this
     // write.
     let begins = |record: Record| matches!(record.kind, FULL | FIRST);
@@ -177,10 +200,10 @@ fn holds_at_some_length(sum: u32, kind: u8, rest: &[u8]) -> bool {
 }
 
 /// Returns whether a page from `at` on holds only zeros: the file had grown, but the content was not written.
-fn has_unwritten_page(bytes: &[u8], at: usize) -> bool {
+fn has_unwritten_page(bytes: &[u8], page_bytes: usize, at: usize) -> bool {
     let mut from = at;
     while from < bytes.len() {
-        let to = ((from / PAGE_BYTES + 1) * PAGE_BYTES).min(bytes.len());
+        let to = ((from / page_bytes + 1) * page_bytes).min(bytes.len());
         let least = if from == at { HEADER_ZEROS_MIN } else { ZEROS_MIN };
         if to - from >= least && bytes[from..to].iter().all(|byte| *byte == 0) {
             return true;

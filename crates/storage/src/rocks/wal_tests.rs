@@ -46,6 +46,17 @@ fn content(size: usize, seed: u8) -> Vec<u8> {
     (0..size).map(|at| ((at as u8).wrapping_mul(31) ^ seed) | 1).collect()
 }
 
+/// Encrypts a file, puts zeros behind it, lets `harm` change what is stored, and examines the result.
+fn prefilled(file: &[u8], harm: impl FnOnce(&mut [u8])) -> Tail {
+    let mut key = vec![0; file.len() + BLOCK_BYTES];
+    blake3::Hasher::new().finalize_xof().fill(&mut key);
+    let apply = |bytes: &[u8]| bytes.iter().zip(&key).map(|(byte, key)| byte ^ key).collect::<Vec<u8>>();
+    let mut stored = apply(file);
+    stored.resize(key.len(), 0);
+    harm(&mut stored);
+    examine(&apply(&stored), &stored, true)
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
@@ -54,14 +65,14 @@ proptest! {
         records in records(), place in any::<prop::sample::Index>(),
     ) {
         let (file, ends) = file_of(&records);
-        prop_assert_eq!(examine(&file, &file), Tail::Whole);
+        prop_assert_eq!(examine(&file, &file, false), Tail::Whole);
         let length = place.index(file.len());
         let keep = ends.iter().rev().find(|end| **end <= length).copied().unwrap_or(0);
-        match examine(&file[..length], &file[..length]) {
+        match examine(&file[..length], &file[..length], false) {
             Tail::Torn { keep: found } => prop_assert_eq!(found, keep),
             // A cut between records, or after the padding of a block, loses nothing.
             Tail::Whole => prop_assert!(file[keep..length].iter().all(|byte| *byte == 0)),
-            Tail::Damaged { at } => prop_assert!(false, "damage at {} of {}", at, length),
+            other => prop_assert!(false, "{:?} of {}", other, length),
         }
     }
 
@@ -74,7 +85,7 @@ proptest! {
         file[at] ^= 1 << bit;
         // The padding at the end of a block has no meaning.
         let is_padding = BLOCK_BYTES - at % BLOCK_BYTES < HEADER_BYTES && !ends.contains(&(at + 1));
-        let found = examine(&file, &file);
+        let found = examine(&file, &file, false);
         prop_assert!(matches!(found, Tail::Damaged { .. }) || is_padding, "{:?} at {} of {}", found, at, file.len());
     }
 
@@ -84,12 +95,12 @@ proptest! {
         let keep = ends[ends.len() - 1];
         let grown = (keep + 2 * PAGE_BYTES).next_multiple_of(PAGE_BYTES);
         file.resize(grown, 0);
-        let found = examine(&file, &file);
+        let found = examine(&file, &file, false);
         prop_assert!(matches!(found, Tail::Torn { keep: found } if found == keep), "{:?}, not {}", found, keep);
         let (behind, _) = file_of(&[content(100, 7)]);
         file.resize(file.len().next_multiple_of(BLOCK_BYTES), 0);
         file.extend(behind);
-        let is_damage = matches!(examine(&file, &file), Tail::Damaged { .. });
+        let is_damage = matches!(examine(&file, &file, false), Tail::Damaged { .. });
         prop_assert!(is_damage);
     }
 
@@ -113,21 +124,47 @@ proptest! {
             }
         }
         prop_assume!(first_lost.is_some());
-        let found = examine(&file, &file);
+        let found = examine(&file, &file, false);
         prop_assert!(matches!(found, Tail::Torn { keep: found } if found == keep), "{:?}, not {}", found, keep);
         // Another write after it proves that it had been synced.
         let (behind, _) = file_of(&[content(100, 7)]);
         file.resize(file.len().next_multiple_of(BLOCK_BYTES), 0);
         file.extend(behind);
-        let is_damage = matches!(examine(&file, &file), Tail::Damaged { .. });
+        let is_damage = matches!(examine(&file, &file, false), Tail::Damaged { .. });
         prop_assert!(is_damage);
-        prop_assert_eq!(examine(&whole, &whole), Tail::Whole);
+        prop_assert_eq!(examine(&whole, &whole, false), Tail::Whole);
+    }
+
+    #[test]
+    fn zeros_ahead_of_the_end_do_not_hide_a_flipped_bit(records in records(), back in 1_usize..400, bit in 0_u8..8) {
+        let (file, _) = file_of(&records);
+        prop_assert_eq!(prefilled(&file, |_| {}), Tail::Prefilled { keep: file.len() });
+        let at = file.len().saturating_sub(back);
+        prop_assume!(BLOCK_BYTES - at % BLOCK_BYTES >= HEADER_BYTES);
+        let found = prefilled(&file, |stored| stored[at] ^= 1 << bit);
+        prop_assert!(matches!(found, Tail::Damaged { .. }), "{:?} at {} of {}", found, at, file.len());
+    }
+
+    #[test]
+    fn a_write_over_zeros_may_stop_anywhere_or_lack_a_sector(
+        before in records(), size in 600_usize..70_000, place in any::<prop::sample::Index>(), goes_on: bool,
+    ) {
+        let keep = file_of(&before).0.len();
+        let (file, _) = file_of(&[before, vec![content(size, 5)]].concat());
+        let at = keep + place.index(file.len() - keep);
+        let sector = (at - at % SECTOR_BYTES).max(keep)..(at + 1).next_multiple_of(SECTOR_BYTES).min(file.len());
+        let lost = if goes_on { sector } else { at..file.len() };
+        // A short run of zeros cannot be distinguished from damage.
+        prop_assume!(lost.len() >= ZEROS_MIN + HEADER_BYTES);
+        let found = prefilled(&file, |stored| stored[lost].fill(0));
+        prop_assert!([Tail::Torn { keep }, Tail::Prefilled { keep }].contains(&found), "{:?}, not {}", found, keep);
     }
 
     #[test]
     fn arbitrary_bytes_never_panic(bytes in prop::collection::vec(any::<u8>(), 0..2000), from in 0_usize..300) {
         let (mut file, _) = file_of(&[content(from + 1, 3)]);
         file.extend(bytes);
-        examine(&file, &file);
+        examine(&file, &file, false);
+        prefilled(&file, |_| {});
     }
 }
