@@ -75,7 +75,8 @@ impl DataMachine {
         if self.has(Defect::EffectLost) {
             *batch = Batch::default();
         }
-        batch.append(effects.writes)?;
+        batch.reserve(effects.writes.len() + POSITION_BYTES);
+        batch.append(&effects.writes)?;
         Ok(WRITTEN)
     }
 
@@ -133,22 +134,20 @@ impl Machine for DataMachine {
     fn apply(&self, commands: &[Committed<'_>], position: &dyn Fn(usize) -> Vec<u8>) -> io::Result<Vec<Bytes>> {
         let mut state = self.state.lock();
         self.applying.store(commands.last().map_or(0, |last| last.index), SeqCst);
-        let effects_bytes: usize = commands.iter().map(|committed| committed.command.len()).sum();
-        let mut batch = Batch::with_capacity(effects_bytes + POSITION_BYTES);
+        let mut batch = Batch::default();
         let mut results = Vec::with_capacity(commands.len());
         for (committed, done) in commands.iter().zip(0..) {
-            results.push(match Effects::decode(committed.command) {
+            let effects = Effects::decode(committed.command)?;
+            // Commands read what the entries before them have written. Compressed effects may be far larger than entries.
+            if (effects.is_none() && !batch.is_empty()) || batch.as_bytes().len() >= BATCH_BYTES {
+                batch.put(keys::META, keys::META_POSITION, position(done));
+                self.write(std::mem::take(&mut batch))?;
+            }
+            results.push(match effects {
                 Some(effects) => {
                     Bytes::from_static(self.take_effects(&effects, committed.index, &mut state, &mut batch)?)
                 }
-                None => {
-                    if !batch.is_empty() {
-                        // Commands read what the entries before them have written.
-                        batch.put(keys::META, keys::META_POSITION, position(done));
-                        self.write(std::mem::take(&mut batch))?;
-                    }
-                    self.carry_out(committed, &|| position(done), &mut state, &mut batch)?
-                }
+                None => self.carry_out(committed, &|| position(done), &mut state, &mut batch)?,
             });
         }
         batch.put(keys::META, keys::META_POSITION, position(commands.len()));

@@ -214,7 +214,7 @@ fn changes_of_another_region_that_rewrite_much_are_left_to_every_replica() {
     fill(&*us.machine.read_space(), 12, PAGE_BYTES);
     let changes = eu.exchange();
     let prepared = us.prepare(vec![encode(&changes).into()]).unwrap();
-    assert_eq!(Effects::decode(&prepared.entry), None);
+    assert_eq!(Effects::decode(&prepared.entry).unwrap(), None);
     assert_eq!(us.one(changes), Outcome::Taken { applied: 12, refused: None });
     assert!((0..12).all(|number| count(&us, &format!("k{number:02}")) == Some(Value::Int(1))));
 }

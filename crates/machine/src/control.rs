@@ -388,11 +388,11 @@ impl ControlMachine {
     /// Applies one entry, and returns the answer to it.
     fn apply_one(&self, committed: &Committed<'_>, control: &mut Control, position: Vec<u8>) -> io::Result<Bytes> {
         let mut log_writer = self.log_writer.lock();
-        let (mut batch, answer) = match Effects::decode(committed.command) {
+        let (mut batch, answer) = match Effects::decode(committed.command)? {
             Some(effects) if !effects.follow(committed.index) => return Ok(Bytes::from_static(OUTDATED)),
             Some(effects) => {
                 let mut batch = Batch::default();
-                batch.append(effects.writes)?;
+                batch.append(&effects.writes)?;
                 for (_, key, update) in batch.writes().filter(|(keyspace, ..)| *keyspace == keys::DATA) {
                     match (update.value(), key) {
                         (Some(value), _) => control.take(key, value)?,
@@ -432,7 +432,10 @@ impl Prepare for ControlMachine {
         if view.size_bytes() > EFFECTS_BYTES_MAX {
             return Ok(Prepared::commands(&entry));
         }
-        Ok(Prepared::effects(base, &entry, &view.take_batch(), outcomes))
+        let batch = view.take_batch();
+        let effects = Effects { base, wall_ms: entry.wall_ms, nonce: entry.nonce, writes: batch.as_bytes().into() };
+        // Not compressed: the size would tell something about the secrets of accounts.
+        Ok(Prepared::effects(effects.encode(), outcomes))
     }
 }
 

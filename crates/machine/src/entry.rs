@@ -8,6 +8,9 @@
 use bytes::Bytes;
 use model::codec::{self, CodecError};
 use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
+use std::fmt::Display;
+use std::io;
 
 /// The edition of the rules by which an entry is applied. The order of the variants is part of the wire format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -29,11 +32,15 @@ impl Edition {
 
 /// The first byte of encoded effects. Encoded commands begin with [`codec::VERSION`].
 const EFFECTS: u8 = 2;
+/// The first byte of encoded effects whose writes are compressed: their size, then a block of LZ4.
+const COMPRESSED: u8 = 3;
+/// The size in bytes from which on writes are compressed. Fewer fit into a packet as they are.
+const COMPRESSED_FROM: usize = 1_024;
 /// The size of the fields before the writes of encoded effects, in bytes.
 const HEAD_BYTES: usize = 33;
 
 /// A log entry with the effects of commands that the leader has evaluated.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Effects<'a> {
     /// The index of the last entry that was applied before the evaluation. The effects are valid only directly after
     /// it; anywhere else the entry changes nothing, in all replicas alike.
@@ -43,28 +50,54 @@ pub struct Effects<'a> {
     /// Random bytes by which the leader recognises its own entry.
     pub nonce: [u8; 16],
     /// The writes, as an encoded [`storage::Batch`].
-    pub writes: &'a [u8],
+    pub writes: Cow<'a, [u8]>,
 }
 
 impl<'a> Effects<'a> {
     /// Encodes the effects for the log.
     pub fn encode(&self) -> Vec<u8> {
-        let Self { base, wall_ms, nonce, writes } = self;
-        [&[EFFECTS], &base.to_le_bytes()[..], &wall_ms.to_le_bytes(), nonce, writes].concat()
+        self.encode_as(EFFECTS, &self.writes)
+    }
+
+    /// Encodes the effects for the log, compressed if that makes them smaller.
+    pub fn compress(&self) -> Vec<u8> {
+        let compressed = (self.writes.len() >= COMPRESSED_FROM).then(|| lz4_flex::compress_prepend_size(&self.writes));
+        match compressed {
+            Some(compressed) if compressed.len() < self.writes.len() => self.encode_as(COMPRESSED, &compressed),
+            _ => self.encode(),
+        }
+    }
+
+    fn encode_as(&self, kind: u8, writes: &[u8]) -> Vec<u8> {
+        [&[kind], &self.base.to_le_bytes()[..], &self.wall_ms.to_le_bytes(), &self.nonce, writes].concat()
     }
 
     /// Decodes an entry from the log, or returns `None` if it contains commands.
-    pub fn decode(bytes: &'a [u8]) -> Option<Self> {
-        let (head, writes) = bytes.split_first_chunk::<HEAD_BYTES>()?;
+    pub fn decode(bytes: &'a [u8]) -> io::Result<Option<Self>> {
+        let Some((head, rest)) = bytes.split_first_chunk::<HEAD_BYTES>() else { return Ok(None) };
+        let writes = match head[0] {
+            EFFECTS => Cow::Borrowed(rest),
+            COMPRESSED => Cow::Owned(decompress(rest)?),
+            _ => return Ok(None),
+        };
         let number = |from: usize| u64::from_le_bytes(std::array::from_fn(|place| head[from + place]));
         let nonce = std::array::from_fn(|place| head[17 + place]);
-        (head[0] == EFFECTS).then(|| Self { base: number(1), wall_ms: number(9), nonce, writes })
+        Ok(Some(Self { base: number(1), wall_ms: number(9), nonce, writes }))
     }
 
     /// Returns whether the effects are valid in the entry with this index.
     pub fn follow(&self, index: u64) -> bool {
         self.base.checked_add(1) == Some(index)
     }
+}
+
+fn decompress(compressed: &[u8]) -> io::Result<Vec<u8>> {
+    let damaged = |why: &dyn Display| io::Error::new(io::ErrorKind::InvalidData, format!("compressed effects: {why}"));
+    let (size_bytes, block) = lz4_flex::block::uncompressed_size(compressed).map_err(|error| damaged(&error))?;
+    if size_bytes > consensus::COMMAND_BYTES_MAX {
+        return Err(damaged(&"they are larger than an entry may be"));
+    }
+    lz4_flex::decompress(block, size_bytes).map_err(|error| damaged(&error))
 }
 
 /// A log entry with commands, and the time of the leader.
@@ -117,17 +150,40 @@ mod tests {
 
     #[test]
     fn effects_are_told_from_commands_and_their_encoding_is_golden() {
-        let effects = Effects { base: 0x102, wall_ms: 3, nonce: [7; 16], writes: &[8, 9] };
+        let effects = Effects { base: 0x102, wall_ms: 3, nonce: [7; 16], writes: Cow::Borrowed(&[8, 9]) };
         let bytes = [&[2, 2, 1, 0, 0, 0, 0, 0, 0, 3, 0, 0, 0, 0, 0, 0, 0][..], &[7; 16], &[8, 9]].concat();
         assert_eq!(effects.encode(), bytes);
-        assert_eq!(Effects::decode(&bytes), Some(effects));
+        assert_eq!(effects.compress(), bytes);
+        assert_eq!(Effects::decode(&bytes).unwrap().as_ref(), Some(&effects));
         assert!(Entry::decode(&bytes).is_err(), "an earlier version stops here instead of going on without them");
         let entry = Entry { wall_ms: 2, nonce: [2; 16], commands: vec![vec![2; 99].into()], edition: Edition::Second };
-        assert_eq!(Effects::decode(&entry.encode()), None);
+        assert_eq!(Effects::decode(&entry.encode()).unwrap(), None);
         assert!(effects.follow(0x103) && !effects.follow(0x102) && !effects.follow(0x104));
     }
 
+    #[test]
+    fn compressed_effects_are_golden_and_damage_is_an_error() {
+        let effects = Effects { base: 0, wall_ms: 0, nonce: [0; 16], writes: vec![9; 1_024].into() };
+        // The size, then one literal, its repetitions and six last literals.
+        let block = [0, 4, 0, 0, 0x1f, 9, 1, 0, 255, 255, 255, 233, 0x60, 9, 9, 9, 9, 9, 9];
+        let bytes = [&[3][..], &[0; 32], &block].concat();
+        assert_eq!(Effects::decode(&bytes).unwrap().as_ref(), Some(&effects));
+        assert!(effects.compress().len() < 64);
+        assert!(Effects::decode(&bytes[..bytes.len() - 1]).is_err());
+        let huge = [&[3][..], &[0; 32], &[255; 4], &block[4..]].concat();
+        assert!(Effects::decode(&huge).unwrap_err().to_string().contains("larger than an entry"));
+    }
+
     proptest! {
+        #[test]
+        fn effects_are_read_back_and_never_grow(writes in proptest::collection::vec(0_u8..=255, 0..4_096), of in 1_u8..) {
+            let writes: Vec<u8> = writes.iter().map(|byte| byte % of).collect();
+            let effects = Effects { base: 1, wall_ms: 2, nonce: [3; 16], writes: writes.into() };
+            let bytes = effects.compress();
+            prop_assert!(bytes.len() <= effects.encode().len());
+            prop_assert_eq!(Effects::decode(&bytes).unwrap(), Some(effects));
+        }
+
         #[test]
         fn every_entry_is_read_back_in_its_edition(
             wall_ms: u64,
@@ -143,6 +199,7 @@ mod tests {
         #[test]
         fn arbitrary_bytes_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..256)) {
             let _ = (Entry::decode(&bytes), Effects::decode(&bytes));
+            let _ = decompress(&[&[0, 4, 0, 0], &bytes[..]].concat());
         }
     }
 }

@@ -21,7 +21,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
-use storage::{Batch, StateStore};
+use storage::StateStore;
 
 /// The size in bytes at which an entry takes no more effects, after the current command.
 const EFFECTS_BYTES: usize = COMMAND_BYTES_MAX / 4;
@@ -44,9 +44,8 @@ impl Prepared {
     }
 
     /// Prepares an entry with the effects of evaluated commands.
-    pub(super) fn effects(base: u64, entry: &Entry, batch: &Batch, outcomes: Vec<Bytes>) -> Self {
-        let effects = Effects { base, wall_ms: entry.wall_ms, nonce: entry.nonce, writes: batch.as_bytes() };
-        Self { entry: effects.encode(), outcomes: Some(outcomes) }
+    pub(super) fn effects(encoded: Vec<u8>, outcomes: Vec<Bytes>) -> Self {
+        Self { entry: encoded, outcomes: Some(outcomes) }
     }
 
     /// Returns the number of commands in the entry: the first ones of those that were given, and at least one.
@@ -163,6 +162,8 @@ impl DataMachine {
         state.save(&mut view);
         view.put(keys::META, keys::META_EDITION, encode(&edition));
         state.basis = Basis::Proposed(nonce);
-        Ok(Ok(Prepared::effects(base, entry, &view.take_batch(), outcomes)))
+        let batch = view.take_batch();
+        let effects = Effects { base, wall_ms, nonce, writes: batch.as_bytes().into() };
+        Ok(Ok(Prepared::effects(effects.compress(), outcomes)))
     }
 }

@@ -52,7 +52,7 @@ fn a_replica_that_only_writes_reaches_the_leaders_state_and_can_lead() {
             Command::Assign { task: task.clone(), to: NodeId::new(1) },
         ];
         let prepared = leader.prepare(encoded(&commands)).unwrap();
-        assert!(Effects::decode(&prepared.entry).is_some());
+        assert!(Effects::decode(&prepared.entry).unwrap().is_some());
         for bed in [&mut leader, &mut follower] {
             bed.write(&prepared.entry, false).unwrap();
         }
@@ -68,7 +68,8 @@ fn a_replica_that_only_writes_reaches_the_leaders_state_and_can_lead() {
 #[test]
 fn a_log_with_effects_stays_with_them_while_a_node_is_silent() {
     let mut bed = Bed::new(1);
-    let has_effects = |bed: &Bed| Effects::decode(&bed.prepare(encoded(&[add("a", 1)])).unwrap().entry).is_some();
+    let has_effects =
+        |bed: &Bed| Effects::decode(&bed.prepare(encoded(&[add("a", 1)])).unwrap().entry).unwrap().is_some();
     bed.edition = Edition::First;
     assert!(!has_effects(&bed), "a node of the first release may be in the group");
     bed.edition = Edition::Second;
@@ -126,13 +127,38 @@ fn effects_are_split_between_entries_and_those_of_one_command_that_fit_into_none
         let prepared = leader.prepare(rest.clone()).unwrap();
         assert!(prepared.entry.len() <= consensus::COMMAND_BYTES_MAX);
         rest.drain(..prepared.count());
-        entries.push(Effects::decode(&prepared.entry).is_some());
+        entries.push(Effects::decode(&prepared.entry).unwrap().is_some());
         let answer = leader.write(&prepared.entry, true).unwrap();
         follower.write(&prepared.entry, false).unwrap();
         let outcomes = prepared.outcomes(&answer).unwrap();
         assert!(outcomes.iter().all(|outcome| matches!(decode(outcome), Ok(Outcome::Written(_)))));
     }
     assert!(entries[0] && entries[1] && !entries[entries.len() - 2], "{entries:?}");
+    assert_equal(&leader, &follower);
+}
+
+#[test]
+fn small_entries_with_large_effects_are_written_in_several_batches() {
+    let (mut leader, follower) = (Bed::new(1), Bed::new(1));
+    let mut entries = Vec::new();
+    for number in 0..20 {
+        let large = put(&number.to_string(), Value::Text("x".repeat(limit::VALUE_BYTES_MAX)));
+        let entry = leader.prepare(encoded(&[large])).unwrap().entry;
+        assert!(entry.len() < limit::VALUE_BYTES_MAX / 10);
+        leader.write(&entry, false).unwrap();
+        entries.push(entry);
+    }
+    let index = |entry| Effects::decode(entry).unwrap().unwrap().base + 1;
+    let all: Vec<_> =
+        entries.iter().map(|entry| Committed { index: index(entry), command: entry, is_awaited: false }).collect();
+    let written = parking_lot::Mutex::new(Vec::new());
+    let position = |done| {
+        written.lock().push(done);
+        Vec::new()
+    };
+    follower.machine.apply(&all, &position).unwrap();
+    let written = written.into_inner();
+    assert!(written.len() > 1 && written.is_sorted() && written.last() == Some(&20), "{written:?}");
     assert_equal(&leader, &follower);
 }
 

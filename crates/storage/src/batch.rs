@@ -48,6 +48,10 @@ impl Batch {
     pub fn with_capacity(size_bytes: usize) -> Self {
         Self { bytes: Vec::with_capacity(size_bytes) }
     }
+    /// Reserves memory for further writes of this many encoded bytes.
+    pub fn reserve(&mut self, size_bytes: usize) {
+        self.bytes.reserve(size_bytes);
+    }
     /// Puts a value.
     pub fn put(&mut self, keyspace: Keyspace, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) {
         self.push((keyspace, key.as_ref(), Update::Put(value.as_ref())));
