@@ -1,5 +1,6 @@
 //! A node: its groups with their state machines, and the shared state that request handlers use.
 
+use crate::driver::raft::batch::Urgency;
 use crate::driver::raft::proposer::{ProposeFailed, Proposer};
 use crate::driver::refusals::Refusals;
 use crate::driver::views::Views;
@@ -159,12 +160,19 @@ impl Node {
 
     /// Sends a command to a data group and returns its outcome.
     pub async fn propose(&self, group: GroupId, command: &Command) -> Result<Outcome, ProposeFailed> {
-        self.propose_for(command.tenant(), group, command).await
+        self.propose_for(command.tenant(), Urgency::Prompt, group, command).await
     }
 
-    async fn propose_for(&self, tenant: TenantId, group: GroupId, command: &Command) -> Result<Outcome, ProposeFailed> {
+    /// Does the same as [`Node::propose`], in the turn of a tenant and with an urgency.
+    pub(crate) async fn propose_for(
+        &self,
+        tenant: TenantId,
+        urgency: Urgency,
+        group: GroupId,
+        command: &Command,
+    ) -> Result<Outcome, ProposeFailed> {
         let group = self.data.get(&group).expect("a node has every data group of its region");
-        let done = group.proposer.propose(tenant, Bytes::from(encode(command))).await?;
+        let done = group.proposer.propose_as(urgency, tenant, Bytes::from(encode(command))).await?;
         decode(&done.result).map_err(|_| ProposeFailed::Unknown)
     }
 
@@ -242,6 +250,6 @@ impl Node {
     /// Writes an entry to the audit log of a tenant's group.
     pub(crate) async fn record(&self, tenant: TenantId, draft: AuditDraft) -> Answer<()> {
         let group = self.cluster.group(tenant);
-        self.propose_for(tenant, group, &Command::Note(draft)).await.map(|_| ()).map_err(failed)
+        self.propose_for(tenant, Urgency::Prompt, group, &Command::Note(draft)).await.map(|_| ()).map_err(failed)
     }
 }

@@ -24,8 +24,6 @@ const BYTES: RangeInclusive<u64> = 1_000..=1_000_000_000_000;
 /// The longest time for which a request waits until its quota allows it. Refusing costs a node nearly as much as
 /// answering, and a client that floods asks again at once.
 const WAIT_MAX: Duration = Duration::from_millis(500);
-/// Waiting requests go on together on all nodes, at multiples of this time, so that their writes share log entries.
-const BEAT_MS: u64 = 20;
 /// The time after which a request beyond a quota is refused. A client that ignores `Retry-After` then sends few requests,
 /// and takes little from other tenants.
 const REFUSED_AFTER: Duration = Duration::from_millis(100);
@@ -102,6 +100,11 @@ impl Usage {
         })
     }
 
+    /// Returns whether requests are waiting for the quota.
+    fn has_waiting(&self, now: Duration, tenant: TenantId, quota: Quota) -> bool {
+        self.with(now, tenant, quota, |balance| balance.requests < 0.0)
+    }
+
     /// Counts the bytes of a request and its answer.
     pub(super) fn spend(&self, now: Duration, tenant: TenantId, quota: Quota, bytes: u64) {
         self.with(now, tenant, quota, |balance| balance.bytes -= bytes as f64);
@@ -122,10 +125,8 @@ impl Node {
         let Exceeded { limit, retry_after } = match self.usage.admit(self.world.clock.monotonic(), tenant, quota) {
             Ok(Duration::ZERO) => return Ok(()),
             Ok(wait) => {
-                let now_ms = self.world.clock.wall_ms();
-                let wait_ms = (now_ms + wait.as_millis() as u64).next_multiple_of(BEAT_MS) - now_ms;
-                self.metrics.turn_wait_seconds.inc_by(wait_ms as f64 / 1_000.0);
-                tokio::time::sleep(Duration::from_millis(wait_ms)).await;
+                self.metrics.turn_wait_seconds.inc_by(wait.as_secs_f64());
+                tokio::time::sleep(wait).await;
                 return Ok(());
             }
             Err(exceeded) => exceeded,
@@ -136,6 +137,12 @@ impl Node {
         tokio::time::sleep(REFUSED_AFTER).await;
         let detail = format!("the tenant's quota is used up: its users may send {limit} to each node");
         Err(Problem::OverQuota { detail, retry_after })
+    }
+
+    /// Returns whether a tenant sends more than its quota allows, so that it gains nothing from a quick answer.
+    pub(super) fn waits_for_quota(&self, tenant: TenantId) -> bool {
+        let quota = self.control().quotas.get(&tenant).copied();
+        quota.is_some_and(|quota| self.usage.has_waiting(self.world.clock.monotonic(), tenant, quota))
     }
 
     /// See [`api::core::Admin::change_tenant`].
@@ -200,6 +207,7 @@ mod tests {
         let (usage, quota) = (Usage::default(), Quota { requests_per_second: Some(4), bytes_per_second: None });
         let waits: Vec<_> = (0..9).map_while(|_| usage.admit(at(0), TENANT, quota).ok()).collect();
         assert_eq!(waits, [0, 0, 0, 0, 250, 500].map(at));
+        assert_eq!([499, 501].map(|ms| usage.has_waiting(at(ms), TENANT, quota)), [true, false]);
     }
 
     #[test]

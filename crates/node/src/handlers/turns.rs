@@ -1,8 +1,10 @@
 //! Turns: while a node is busy, the tenant that sends the most waits, and the others do not.
 //!
 //! The node is busy if tasks that are ready have to wait for a processor. Requests of the largest tenants measure that,
-//! and fewer of them are carried out at once until the wait is short again.
+//! and fewer of them are carried out at once until the wait is short again. A tenant that floods a node which many
+//! others use also gets no log entries of its own.
 
+use crate::driver::raft::batch::Urgency;
 use crate::node::Node;
 use model::TenantId;
 use model::time::Clock;
@@ -20,6 +22,8 @@ const KEPT: f64 = 0.9;
 const LOAD_MIN: f64 = 0.01;
 /// A tenant is large if its load is more than this many times that of the median tenant.
 const TIMES: f64 = 4.0;
+/// The number of other tenants beside which one floods if it sends more than all of them together.
+const CROWD: usize = 5;
 /// The mean time that ready tasks wait for a processor from which on a node is busy.
 const BUSY: Duration = Duration::from_micros(100);
 /// The first limit of a large tenant: its number of requests that are carried out at once.
@@ -38,6 +42,7 @@ struct Lanes {
 #[derive(Default)]
 struct Lane {
     load: f64,
+    floods: bool,
     limit: Option<Limit>,
 }
 
@@ -58,6 +63,8 @@ pub(super) struct Turn<'a> {
     turns: &'a Turns,
     tenant: TenantId,
     permit: Option<OwnedSemaphorePermit>,
+    /// Whether the tenant floods, and had all its turns in use.
+    is_held_back: bool,
 }
 
 impl Drop for Turn<'_> {
@@ -106,7 +113,9 @@ impl Lanes {
         let middle = loads.len().saturating_sub(1) / 2;
         let median =
             if loads.len() < 2 { f64::INFINITY } else { *loads.select_nth_unstable_by(middle, f64::total_cmp).1 };
+        let total: f64 = loads.iter().sum();
         for lane in self.tenants.values_mut() {
+            lane.floods = loads.len() > CROWD && lane.load > total - lane.load;
             match &mut lane.limit {
                 Some(limit) if lane.load > TIMES * median => limit.adjust(),
                 Some(limit) => {
@@ -124,15 +133,16 @@ impl Lanes {
 impl Turns {
     /// Waits until it is a request's turn. Most tenants have no limit, so theirs begin at once.
     async fn take(&self, tenant: TenantId, clock: &dyn Clock) -> Option<Turn<'_>> {
-        let permits = {
+        let (permits, floods) = {
             let mut lanes = self.0.lock();
             lanes.compare(clock.monotonic());
             let lane = lanes.tenants.entry(tenant).or_default();
             lane.load += 1.0;
-            Arc::clone(&lane.limit.as_ref()?.permits)
+            (Arc::clone(&lane.limit.as_ref()?.permits), lane.floods)
         };
+        let is_held_back = floods && permits.available_permits() == 0;
         let permit = permits.acquire_owned().await.ok()?;
-        let turn = Turn { turns: self, tenant, permit: Some(permit) };
+        let turn = Turn { turns: self, tenant, permit: Some(permit), is_held_back };
         let ready = clock.monotonic();
         tokio::task::yield_now().await;
         let waited = clock.monotonic().saturating_sub(ready);
@@ -147,11 +157,22 @@ impl Turns {
 impl Node {
     /// Waits until it is the turn of a request for a tenant's records.
     pub(super) async fn take_turn(&self, tenant: TenantId) -> Option<Turn<'_>> {
+        // Its quota holds it back already, and its writes wait for other ones, which would keep their turns from ending.
+        if self.waits_for_quota(tenant) {
+            return None;
+        }
         let clock = &*self.world.clock;
         let came = clock.monotonic();
         let turn = self.turns.take(tenant, clock).await?;
         self.metrics.turn_wait_seconds.inc_by(clock.monotonic().saturating_sub(came).as_secs_f64());
         Some(turn)
+    }
+
+    /// Returns the urgency of a write. Up to its quota of requests, a tenant's writes are always prompt.
+    pub(super) fn urgency(&self, tenant: TenantId, turn: Option<&Turn<'_>>) -> Urgency {
+        let has_quota = || self.control().quotas.get(&tenant).is_some_and(|quota| quota.requests_per_second.is_some());
+        let floods = turn.is_some_and(|turn| turn.is_held_back) && !has_quota();
+        if floods || self.waits_for_quota(tenant) { Urgency::Patient } else { Urgency::Prompt }
     }
 }
 
@@ -199,6 +220,23 @@ mod tests {
                 }
             }
             clock.pass(COMPARED_EVERY);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_tenant_is_held_back_if_it_waits_and_sends_more_than_a_crowd() {
+        for (others, each, expect) in [(5, 1, true), (4, 1, false), (30, 2, false)] {
+            let (turns, clock) = (Turns::default(), Ticking::default());
+            let all: Vec<_> = (0..others).map(|id| (TenantId::new(100 + id), each)).chain([(LARGE, 50)]).collect();
+            clock.by_us.store(500, Ordering::Relaxed);
+            send(&turns, &clock, 40, &all).await;
+            assert_eq!(limit(&turns), Some(1));
+            let first = turns.take(LARGE, &clock).await.unwrap();
+            assert!(!first.is_held_back, "a turn was free");
+            let mut second = Box::pin(turns.take(LARGE, &clock));
+            assert!(second.as_mut().now_or_never().is_none());
+            drop(first);
+            assert_eq!(second.await.unwrap().is_held_back, expect, "beside {others} that send {each}");
         }
     }
 

@@ -140,7 +140,8 @@ fn read(node: &Node, stream: &str, at: Bound<u64>, backwards: bool) -> io::Resul
         };
         Some((sequence, taken))
     };
-    let events: Vec<_> = rows.into_iter().filter_map(event).collect();
+    let mut events = Vec::with_capacity(rows.len());
+    events.extend(rows.into_iter().filter_map(event));
     let last = events.last().map(|(sequence, _)| *sequence);
     Ok(Turn { events, last, last_ms: None, is_full })
 }

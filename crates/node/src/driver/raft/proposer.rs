@@ -3,6 +3,7 @@
 //! Commands that arrive while a batch is being sent form the next one. Under load, hundreds of commands share one log
 //! entry, one round trip and one sync. The content of commands is opaque here.
 
+use crate::driver::raft::batch::{Answer, BATCH_COMMANDS_MAX, Batch, PendingCommands, Placed, Urgency};
 use crate::driver::raft::clocks::Clocks;
 use crate::driver::raft::queue::{Entrance, Exit, Lane, Refused, queue};
 use crate::world::World;
@@ -11,11 +12,12 @@ use consensus::{Group, ProposeError};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use machine::Defect;
-use machine::entry::Entry;
+use machine::entry::{Edition, Entry};
 use machine::evaluate::Prepare;
 use model::codec::{decode, encode};
 use model::{GroupId, NodeId, TenantId};
 use serde::{Deserialize, Serialize};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -30,10 +32,6 @@ const SIBLINGS_MIN: usize = 4;
 const LINGER_MAX: Duration = Duration::from_millis(4);
 /// The number of batches that a node sends to another leader at once. They share the leader's next entry.
 const SENT_MAX: usize = 8;
-/// An entry takes no more commands once it has this many.
-const BATCH_COMMANDS_MAX: usize = 512;
-/// An entry takes no more commands once they have this many bytes.
-const BATCH_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// The largest size in bytes of one command, and of all commands in an entry. The rest is reserved for the entry's own
 /// fields.
 pub const COMMAND_BYTES_MAX: usize = consensus::COMMAND_BYTES_MAX - 64 * 1024;
@@ -68,29 +66,30 @@ pub enum ProposeFailed {
 }
 
 /// Commands that another node forwards to the leader.
-#[derive(Serialize, Deserialize)]
+#[derive(Debug, PartialEq)]
 pub struct Forwarded {
     /// The group that the commands are for.
     pub group: GroupId,
     commands: Vec<Bytes>,
+    urgency: Urgency,
 }
 
 impl Forwarded {
+    /// Encodes the request. The first release knows no urgency, so the usual one is left out.
+    fn encode(&self) -> Vec<u8> {
+        match self.urgency {
+            Urgency::Prompt => encode(&(self.group, &self.commands)),
+            other => encode(&(self.group, &self.commands, other)),
+        }
+    }
+
     /// Decodes the request of another node, or returns `None` if it is invalid.
     pub fn decode(request: &[u8]) -> Option<Self> {
-        decode(request).ok().filter(|forwarded: &Self| forwarded.commands.len() <= BATCH_COMMANDS_MAX)
+        let prompt = decode(request).map(|(group, commands)| (group, commands, Urgency::Prompt));
+        let (group, commands, urgency): (_, Vec<Bytes>, _) = prompt.or_else(|_| decode(request)).ok()?;
+        (commands.len() <= BATCH_COMMANDS_MAX).then_some(Self { group, commands, urgency })
     }
 }
-
-/// The log index of commands that were carried out, and one result for each.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-struct Placed {
-    index: u64,
-    results: Vec<Bytes>,
-}
-
-/// The outcome of several commands, also as sent between nodes.
-type Answer = Result<Placed, ProposeFailed>;
 
 /// A command that was carried out.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -99,21 +98,6 @@ pub struct Done {
     pub index: u64,
     /// The state machine's answer. It is empty if it was too large to be sent between nodes.
     pub result: Bytes,
-}
-
-/// A queued batch: commands that are answered together. It contains one command of this node, or those that another
-/// node forwarded.
-struct PendingCommands {
-    commands: Vec<Bytes>,
-    /// Whether another node forwarded the commands. If the leader is not here, that node looks for it again.
-    is_forwarded: bool,
-    reply: oneshot::Sender<Answer>,
-}
-
-impl PendingCommands {
-    fn size_bytes(&self) -> usize {
-        self.commands.iter().map(Bytes::len).sum()
-    }
 }
 
 /// The handle for sending commands to one group's leader.
@@ -132,18 +116,23 @@ impl Proposer {
 
     /// Carries out a command, and returns the state machine's answer. Commands of a tenant wait behind its own ones only.
     pub async fn propose(&self, tenant: TenantId, command: Bytes) -> Result<Done, ProposeFailed> {
+        self.propose_as(Urgency::Prompt, tenant, command).await
+    }
+
+    /// Does the same as [`Proposer::propose`], with another urgency.
+    pub async fn propose_as(&self, urgency: Urgency, tenant: TenantId, command: Bytes) -> Result<Done, ProposeFailed> {
         // In a batch, an oversized command would make the others fail too.
         if command.len() > COMMAND_BYTES_MAX {
             return Err(ProposeFailed::TooLarge);
         }
-        let Placed { index, results } = self.carry(vec![command], Lane::Tenant(tenant)).await?;
+        let Placed { index, results } = self.carry(vec![command], Lane::Tenant(tenant), urgency).await?;
         let result = results.into_iter().next().ok_or(ProposeFailed::Unknown)?;
         Ok(Done { index, result })
     }
 
-    async fn carry(&self, commands: Vec<Bytes>, from: Lane) -> Answer {
+    async fn carry(&self, commands: Vec<Bytes>, from: Lane, urgency: Urgency) -> Answer {
         let (reply, answer) = oneshot::channel();
-        let pending = PendingCommands { commands, is_forwarded: from == Lane::Nodes, reply };
+        let pending = PendingCommands { commands, is_forwarded: from == Lane::Nodes, urgency, reply };
         self.queue.push(from, pending).map_err(|refused| match refused {
             Refused::Full => ProposeFailed::Busy,
             Refused::Closed => ProposeFailed::Stopped,
@@ -155,7 +144,7 @@ impl Proposer {
     /// Carries out commands that another node forwarded, if this node leads. They share entries with this node's own.
     pub async fn answer_forwarded(&self, group: &Group, forwarded: Forwarded) -> Bytes {
         let answer = if group.is_leader() {
-            self.carry(forwarded.commands, Lane::Nodes).await
+            self.carry(forwarded.commands, Lane::Nodes, forwarded.urgency).await
         } else {
             Err(ProposeFailed::NoLeader)
         };
@@ -183,84 +172,6 @@ const fn unanswered(error: &LinkError) -> ProposeFailed {
     }
 }
 
-/// The queued batches that share one log entry.
-#[derive(Default)]
-struct Batch {
-    pending: Vec<PendingCommands>,
-    commands: usize,
-    size_bytes: usize,
-}
-
-impl Batch {
-    fn push(&mut self, pending: PendingCommands) {
-        self.commands += pending.commands.len();
-        self.size_bytes += pending.size_bytes();
-        self.pending.push(pending);
-    }
-
-    fn is_full(&self) -> bool {
-        self.commands >= BATCH_COMMANDS_MAX || self.size_bytes >= BATCH_BYTES_MAX
-    }
-
-    /// Returns whether a queued batch fits into the entry. One that is too large on its own gets an entry of its own,
-    /// so that only its sender sees the failure.
-    fn has_room_for(&self, pending: &PendingCommands) -> bool {
-        self.pending.is_empty() || self.size_bytes.saturating_add(pending.size_bytes()) <= COMMAND_BYTES_MAX
-    }
-
-    /// Returns the commands of all queued batches, in order.
-    fn all(&self) -> Vec<Bytes> {
-        self.pending.iter().flat_map(|pending| &pending.commands).cloned().collect()
-    }
-
-    /// Returns forwarded commands to the node that sent them. Only that node knows how long its callers wait.
-    fn return_forwarded(&mut self) {
-        for pending in self.pending.extract_if(.., |pending| pending.is_forwarded) {
-            let _ = pending.reply.send(Err(ProposeFailed::NoLeader));
-        }
-    }
-
-    /// Answers the callers whose commands were carried out. Those may be the first ones only. A node that forwarded
-    /// several commands gets the results so far, and sends the others again. Callers that have gone away are ignored,
-    /// since their commands are unaffected.
-    fn answer(&mut self, placed: Placed) {
-        let Placed { index, results } = placed;
-        let mut results = results.into_iter();
-        for pending in std::mem::take(&mut self.pending) {
-            let results: Vec<Bytes> = results.by_ref().take(pending.commands.len()).collect();
-            if results.is_empty() {
-                self.pending.push(pending);
-            } else {
-                let _ = pending.reply.send(Ok(Placed { index, results }));
-            }
-        }
-    }
-
-    /// Tells all callers that their commands failed.
-    fn fail(self, failed: ProposeFailed) {
-        for pending in self.pending {
-            let _ = pending.reply.send(Err(failed));
-        }
-    }
-}
-
-/// Waits until the batch has as many commands as expected, or the time is over. Returns the queued batch that did not fit.
-async fn linger(
-    batch: &mut Batch,
-    waiting: &mut Exit<PendingCommands>,
-    expected: usize,
-    until: Instant,
-) -> Option<PendingCommands> {
-    while !batch.is_full() && batch.commands < expected {
-        match tokio::time::timeout_at(until, waiting.next()).await {
-            Ok(next) if batch.has_room_for(&next) => batch.push(next),
-            Ok(next) => return Some(next),
-            Err(_) => break,
-        }
-    }
-    None
-}
-
 /// The batch sender of one group.
 pub struct BatchSender {
     /// The group.
@@ -286,7 +197,7 @@ impl BatchSender {
     /// do not wait for the leader's answer, so that their commands are there when the next entry begins.
     async fn run(self, mut waiting: Exit<PendingCommands>) {
         let mut sent = FuturesUnordered::new();
-        // The number of commands in the previous batch, and the time at which it was sent.
+        // The number of prompt commands in the previous batch, and the time at which it was sent.
         let (mut answered, mut sent_at) = (0, Instant::now());
         // The number of callers when that batch ended, and the time until which they are waited for.
         let mut expected = (0, sent_at);
@@ -296,7 +207,7 @@ impl BatchSender {
             let is_leader = self.group.leader() == Some(self.local);
             if sent.len() >= if is_leader { 1 } else { SENT_MAX } {
                 sent.next().await;
-                let queued = waiting.sum(|pending| pending.commands.len());
+                let queued = waiting.sum(PendingCommands::prompt);
                 expected = (answered + queued, Instant::now() + sent_at.elapsed().min(LINGER_MAX));
                 continue;
             }
@@ -314,17 +225,18 @@ impl BatchSender {
             }
             let mut batch = Batch::default();
             batch.push(first);
-            while !batch.is_full() && next.is_none() {
-                match waiting.try_next() {
-                    Some(more) if batch.has_room_for(&more) => batch.push(more),
-                    Some(more) => next = Some(more),
-                    None => break,
-                }
+            {
+                let siblings = Some(expected).filter(|(count, _)| is_leader && *count >= SIBLINGS_MIN);
+                let mut gathering = pin!(batch.gather(&mut waiting, siblings));
+                next = loop {
+                    tokio::select! {
+                        biased;
+                        left = &mut gathering => break left,
+                        Some(()) = sent.next() => {}
+                    }
+                };
             }
-            if is_leader && expected.0 >= SIBLINGS_MIN && Instant::now() < expected.1 && next.is_none() {
-                next = linger(&mut batch, &mut waiting, expected.0, expected.1).await;
-            }
-            (answered, sent_at) = (batch.commands, Instant::now());
+            (answered, sent_at) = (batch.prompt(), Instant::now());
             sent.push(self.deliver(batch));
         }
     }
@@ -344,7 +256,7 @@ impl BatchSender {
             }
             let attempt = match leader {
                 Some(leader) if leader == self.local => self.propose_here(commands).await,
-                Some(leader) => self.forward(leader, commands).await,
+                Some(leader) => self.forward(leader, commands, batch.urgency()).await,
                 None => Err(ProposeFailed::NoLeader),
             };
             match attempt {
@@ -365,8 +277,10 @@ impl BatchSender {
     }
 
     /// Sends commands to a leader on another node. Gives up as soon as the group has a new leader.
-    async fn forward(&self, leader: NodeId, commands: Vec<Bytes>) -> Answer {
-        let request = encode(&Forwarded { group: self.id, commands });
+    async fn forward(&self, leader: NodeId, commands: Vec<Bytes>, urgency: Urgency) -> Answer {
+        let is_understood = urgency == Urgency::Prompt || self.clocks.edition(&[leader]) >= Edition::Second;
+        let urgency = if is_understood { urgency } else { Urgency::Prompt };
+        let request = Forwarded { group: self.id, commands, urgency }.encode();
         let call = self.world.link.call(leader, Service::Propose, request.into(), ANSWER_WAIT);
         tokio::pin!(call);
         let mut changes = self.group.changes();
@@ -431,20 +345,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn callers_are_answered_as_far_as_their_commands_were_carried_out() {
-        let mut batch = Batch::default();
-        let mut answers = [1, 3, 1].map(|count| {
-            let (reply, answer) = oneshot::channel();
-            batch.push(PendingCommands { commands: vec![Bytes::new(); count], is_forwarded: count > 1, reply });
-            answer
-        });
-        batch.answer(Placed { index: 7, results: vec![Bytes::from_static(b"a"), Bytes::from_static(b"b")] });
-        assert_eq!(batch.all().len(), 1, "nothing is known of the last one, which is sent again");
-        let results = |answer: &mut oneshot::Receiver<Answer>| answer.try_recv().unwrap().unwrap().results;
-        assert_eq!(results(&mut answers[0]), ["a"]);
-        assert_eq!(results(&mut answers[1]), ["b"], "its sender sends the other two again");
-        batch.fail(ProposeFailed::Unknown);
-        assert_eq!(answers[2].try_recv().unwrap().unwrap_err(), ProposeFailed::Unknown);
+    fn prompt_commands_are_forwarded_as_in_the_first_release() {
+        let forwarded = |urgency| Forwarded { group: GroupId::new(5), commands: vec!["ab".into()], urgency };
+        assert_eq!(forwarded(Urgency::Prompt).encode(), [1, 5, 1, 2, b'a', b'b']);
+        for urgency in [Urgency::Prompt, Urgency::Patient] {
+            assert_eq!(Forwarded::decode(&forwarded(urgency).encode()), Some(forwarded(urgency)));
+        }
     }
 
     #[test]
