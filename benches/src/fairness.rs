@@ -8,6 +8,7 @@ use crate::holdfast::{Holdfast, HoldfastClient};
 use crate::load::{Client as _, Product as _, rest};
 use crate::wire::Protocol;
 use anyhow::{Context as _, Result};
+use futures::{StreamExt as _, TryStreamExt as _};
 use hdrhistogram::Histogram;
 use serde::Serialize;
 use serde_json::json;
@@ -19,8 +20,10 @@ use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-/// The interval between two requests of the quiet tenants, which take turns. Every other one is a read.
+/// The mean interval between two requests of the quiet tenants, which take turns. Every other one is a read.
 const EVERY: Duration = Duration::from_millis(5);
+/// The number of quiet tenants that connect at once.
+const CONNECTING: usize = 16;
 /// The number of clients that flood, each with one request at a time.
 const FLOODING: usize = 64;
 /// The quota of the tenant that floods, in requests a second to each node.
@@ -125,13 +128,13 @@ async fn measure(store: &Arc<Holdfast>, beside: Beside, round: usize, lasting: D
     // Makes the keys of this measurement unique.
     let label = format!("{beside:?}-{round}");
     let quiet = store.stores() - 1;
-    let mut clients = Vec::new();
-    for number in 0..quiet {
+    let connect = async |number| {
         let mut client = store.client(number, number, Protocol::Http1).await?;
         client.write(&label, "calm").await?;
         client.read(&label, false).await?;
-        clients.push(client);
-    }
+        anyhow::Ok(client)
+    };
+    let clients: Vec<_> = futures::stream::iter(0..quiet).map(connect).buffered(CONNECTING).try_collect().await?;
     rest(&store.processes()).await?;
     let flooded = Arc::new(Flooded::default());
     let flood = if beside == Beside::Nothing { None } else { Some(start_flood(store, &label, &flooded)?) };
@@ -139,7 +142,7 @@ async fn measure(store: &Arc<Holdfast>, beside: Beside, round: usize, lasting: D
     let (before, began) = (flooded.counts(), Instant::now());
     let mut tenants = JoinSet::new();
     for (number, client) in clients.into_iter().enumerate() {
-        let turns = (number as u32..).step_by(quiet).map(|turn| EVERY * turn).take_while(|after| *after < lasting);
+        let turns = (number as u32..).step_by(quiet).map(due_after).take_while(|after| *after < lasting);
         tenants.spawn(send_quietly(client, number, label.clone(), turns.map(|after| began + LEAD + after).collect()));
     }
     let mut latency_us: Histogram<u64> = Histogram::new_with_bounds(1, LATENCY_US_MAX, 3)?;
@@ -152,6 +155,12 @@ async fn measure(store: &Arc<Holdfast>, beside: Beside, round: usize, lasting: D
     let ms = |quantile| latency_us.value_at_quantile(quantile) as f64 / 1_000.0;
     let [answered, refused] = [0, 1].map(|of| (after[of] - before[of]) / took);
     Ok(Phase { beside, p50_ms: ms(0.5), p99_ms: ms(0.99), answered, refused })
+}
+
+/// Returns the time of a turn. Each has another place in its interval: a steady beat would always meet the nodes' own
+/// timers, or never.
+fn due_after(turn: u32) -> Duration {
+    EVERY.mul_f64(f64::from(turn) + (f64::from(turn) * std::f64::consts::GOLDEN_RATIO).fract())
 }
 
 /// Sends the requests of a quiet tenant when they are due, and returns their latencies.

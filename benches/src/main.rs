@@ -49,6 +49,9 @@ struct Arguments {
     /// The program to measure; by default the one beside this program.
     #[arg(long)]
     binary: Option<PathBuf>,
+    /// Other builds of Holdfast to measure writes and reads of, in turn with this one.
+    #[arg(long, value_name = "PROGRAM", value_delimiter = ',')]
+    beside: Vec<PathBuf>,
     /// The etcd program.
     #[arg(long, default_value = "/usr/bin/etcd")]
     etcd: PathBuf,
@@ -332,13 +335,14 @@ async fn compare(
     operations: &[Operation],
     report: &mut Report,
 ) -> Result<()> {
+    let kinds = [(Which::Holdfast, NAME), (Which::HoldfastPlain, PLAIN)];
+    let own = kinds.into_iter().filter(|(which, _)| arguments.products.contains(which)).map(|(_, name)| (name, binary));
+    let others = arguments.beside.iter().map(|program| (&*program.display().to_string().leak(), program.as_path()));
     let mut ours = Vec::new();
-    for (which, name) in [(Which::Holdfast, NAME), (Which::HoldfastPlain, PLAIN)] {
-        if arguments.products.contains(&which) {
-            say(&format!("starting one region of three nodes: {name}"));
-            let folder = home.join(format!("holdfast-{}", ours.len()));
-            ours.push(Holdfast::start(name, binary, &folder, arguments.tenants, rules).await?);
-        }
+    for (name, program) in own.chain(others) {
+        say(&format!("starting one region of three nodes: {name}"));
+        let folder = home.join(format!("holdfast-{}", ours.len()));
+        ours.push(Holdfast::start(name, program, &folder, arguments.tenants, rules).await?);
     }
     let mut theirs = Vec::new();
     for (which, wire) in [(Which::Etcd, Wire::Tls), (Which::EtcdPlain, Wire::Plain)] {

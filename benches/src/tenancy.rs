@@ -2,6 +2,7 @@
 
 use crate::cluster::{Lab, local};
 use anyhow::{Context as _, Result};
+use futures::{StreamExt as _, TryStreamExt as _};
 use holdfast_client::{Cluster, Method, Request};
 use identity::totp::{STEP_SECONDS, TotpSecret};
 use model::TenantId;
@@ -17,6 +18,9 @@ pub const TABLE: &str = "items";
 pub const INDEXED: &str = "indexed";
 /// The name of the field.
 pub const FIELD: &str = "value";
+
+/// The number of tenants that get their user at once. Hashing passwords takes most of the time.
+const AT_ONCE: usize = 3;
 
 /// A tenant with a session that may write and read its records.
 #[derive(Clone, Debug)]
@@ -60,18 +64,25 @@ pub async fn create(lab: &Lab, count: usize) -> Result<(Cluster, Vec<Tenancy>)> 
     let admin = lab.bootstrap()?;
     let code = secret(&admin.totp)?.code(now_ms());
     let platform = login(&node, &admin.login, &admin.password, &code).await?;
-    let mut tenancies = Vec::new();
+    let mut ids = Vec::new();
+    // One after the other, so that each gets the same id, and so the same group, in every run.
     for number in 1..=count {
-        tenancies.push(one(&node, &platform, number).await.with_context(|| format!("tenant {number}"))?);
+        let made = must(&platform, Method::POST, "/v1/tenants", &json!({"name": name_of(number)})).await?;
+        ids.push(TenantId::new(made["id"].as_u64().context("a tenant without an id")?));
     }
+    let furnish = async |(id, number)| one(&node, &platform, id, number).await.context(name_of(number));
+    let tenancies =
+        futures::stream::iter(ids.into_iter().zip(1..)).map(furnish).buffered(AT_ONCE).try_collect().await?;
     Ok((platform, tenancies))
 }
 
-async fn one(node: &Cluster, admin: &Cluster, number: usize) -> Result<Tenancy> {
-    let (tenant, name) = (format!("customer{number}"), format!("grace{number}"));
+fn name_of(number: usize) -> String {
+    format!("customer{number}")
+}
+
+async fn one(node: &Cluster, admin: &Cluster, id: TenantId, number: usize) -> Result<Tenancy> {
+    let (tenant, name) = (name_of(number), format!("grace{number}"));
     let (first, password) = ("Quiet-Harbour-Lamp-71", "Amber-Window-Stone-38");
-    let made = must(admin, Method::POST, "/v1/tenants", &json!({"name": tenant})).await?;
-    let id = TenantId::new(made["id"].as_u64().context("a tenant without an id")?);
     let roles = json!([{"role": "tenant-admin"}, {"role": "agent"}]);
     let user = json!({"login": name, "person": "Grace Bench", "tenant": tenant, "password": first, "grants": roles});
     let created = must(admin, Method::POST, "/v1/users", &user).await?;
