@@ -123,8 +123,11 @@ pub(super) fn examine(bytes: &[u8], stored: &[u8], is_encrypted: bool) -> Tail {
             let Some(last) = stored[keep..].iter().rposition(|byte| *byte != 0) else {
                 return Tail::Prefilled { keep };
             };
+            if keep + last + 1 < at + HEADER_BYTES {
+                return Tail::Torn { keep };
+            }
             // A few zeros may be the end of a record.
-            let end = (keep + last + HEADER_ZEROS_MIN).clamp(at, stored.len());
+            let end = (keep + last + HEADER_ZEROS_MIN).min(stored.len());
             return unfinished(&bytes[..end], &stored[..end], SECTOR_BYTES, at, keep);
         };
         match (record.kind, in_fragments) {

@@ -57,6 +57,15 @@ fn prefilled(file: &[u8], harm: impl FnOnce(&mut [u8])) -> Tail {
     examine(&apply(&stored), &stored, true)
 }
 
+#[test]
+fn a_write_over_zeros_may_stop_within_its_header() {
+    let (file, ends) = file_of(&[content(400, 1), content(400, 2)]);
+    for written in 1..=HEADER_BYTES + 1 {
+        let found = prefilled(&file, |stored| stored[ends[0] + written..].fill(0));
+        assert_eq!(found, Tail::Torn { keep: ends[0] }, "after {written} bytes");
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
@@ -154,8 +163,8 @@ proptest! {
         let at = keep + place.index(file.len() - keep);
         let sector = (at - at % SECTOR_BYTES).max(keep)..(at + 1).next_multiple_of(SECTOR_BYTES).min(file.len());
         let lost = if goes_on { sector } else { at..file.len() };
-        // A short run of zeros cannot be distinguished from damage.
-        prop_assume!(lost.len() >= ZEROS_MIN + HEADER_BYTES);
+        // A short run of zeros in a record cannot be distinguished from damage.
+        prop_assume!(lost.len().min(BLOCK_BYTES - lost.start % BLOCK_BYTES) >= ZEROS_MIN + HEADER_BYTES);
         let found = prefilled(&file, |stored| stored[lost].fill(0));
         prop_assert!([Tail::Torn { keep }, Tail::Prefilled { keep }].contains(&found), "{:?}, not {}", found, keep);
     }
