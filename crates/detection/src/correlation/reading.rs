@@ -116,6 +116,8 @@ impl Outcome {
     /// Appends a later outcome.
     pub(super) fn add(&mut self, other: Self) {
         self.appeared.retain(|occurrence| !other.vanished.contains(&occurrence.key));
+        // Alerts are reported before supersessions, so one that holds again would end up superseded.
+        self.superseded.retain(|(old, _)| other.raised.iter().all(|alert| alert.id != *old));
         self.raised.extend(other.raised);
         self.superseded.extend(other.superseded);
         self.extended.extend(other.extended);

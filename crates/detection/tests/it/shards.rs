@@ -61,6 +61,16 @@ fn alerts(rules: RuleSet, events: &[detection::Event]) -> BTreeSet<AlertId> {
     feed(&mut Detector::new(rules, Options::default()), events.iter().cloned()).alerts.into_keys().collect()
 }
 
+/// Returns audit events, each given by its action, its user and its time in seconds.
+fn events_of(events: &[(usize, u64, u64)]) -> Vec<detection::Event> {
+    let event = |(place, (action, user, at_s)): (usize, &(usize, u64, u64))| {
+        let outcome = if ACTIONS[*action] == "login" { "success" } else { "failure" };
+        let body = json!({"action": ACTIONS[*action], "outcome": outcome, "user": format!("u{user}")});
+        audit(place as u64, at_s * 1_000, body)
+    };
+    events.iter().enumerate().map(event).collect()
+}
+
 /// Returns the shard of each rule.
 fn homes(rules: &RuleSet, of: u32) -> BTreeMap<String, u32> {
     let mut homes = BTreeMap::new();
@@ -97,11 +107,7 @@ proptest! {
         let homes = homes(&whole, of);
         prop_assert_eq!(&homes.keys().cloned().collect::<BTreeSet<_>>(), &ids(&whole));
         prop_assert!(whole.shard(of, of).rules().is_empty());
-        let events: Vec<_> = events.iter().enumerate().map(|(place, (action, user, at_s))| {
-            let outcome = if ACTIONS[*action] == "login" { "success" } else { "failure" };
-            let body = json!({"action": ACTIONS[*action], "outcome": outcome, "user": format!("u{user}")});
-            audit(place as u64, at_s * 1_000, body)
-        }).collect();
+        let events = events_of(&events);
         prop_assert_eq!(of_shards(&whole, of, &events), alerts(whole.clone(), &events));
     }
 
@@ -118,6 +124,17 @@ proptest! {
             prop_assert_eq!(after[&id], home);
         }
     }
+}
+
+#[test]
+fn an_alert_that_is_superseded_and_holds_again_within_one_event_stays() {
+    let correlations =
+        [(false, vec![0]), (false, vec![2]), (true, vec![2, 1]), (false, vec![0]), (false, vec![4, 3, 1])];
+    let rules = load(text_of(2, &correlations));
+    let mut events = events_of(&[(0, 2, 45), (0, 2, 97), (0, 2, 120), (0, 2, 148), (1, 2, 148), (0, 2, 97)]);
+    let with_a_late_one = alerts(rules.clone(), &events);
+    events.sort_by_key(|event| event.time_ms);
+    assert_eq!(with_a_late_one, alerts(rules, &events));
 }
 
 #[test]
