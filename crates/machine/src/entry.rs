@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::fmt::Display;
 use std::io;
+use std::ops::RangeInclusive;
 
 /// The edition of the rules by which an entry is applied. The order of the variants is part of the wire format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -34,8 +35,9 @@ impl Edition {
 const EFFECTS: u8 = 2;
 /// The first byte of encoded effects whose writes are compressed: their size, then a block of LZ4.
 const COMPRESSED: u8 = 3;
-/// The size in bytes from which on writes are compressed. Fewer fit into a packet as they are.
-const COMPRESSED_FROM: usize = 1_024;
+/// The sizes in bytes of writes that are compressed. Fewer fit into a packet as they are. More would stop every replica,
+/// whereas an entry that is too large is refused before it is in any log.
+const COMPRESSED_BYTES: RangeInclusive<usize> = 1_024..=consensus::COMMAND_BYTES_MAX;
 /// The size of the fields before the writes of encoded effects, in bytes.
 const HEAD_BYTES: usize = 33;
 
@@ -61,7 +63,8 @@ impl<'a> Effects<'a> {
 
     /// Encodes the effects for the log, compressed if that makes them smaller.
     pub fn compress(&self) -> Vec<u8> {
-        let compressed = (self.writes.len() >= COMPRESSED_FROM).then(|| lz4_flex::compress_prepend_size(&self.writes));
+        let compressed =
+            COMPRESSED_BYTES.contains(&self.writes.len()).then(|| lz4_flex::compress_prepend_size(&self.writes));
         match compressed {
             Some(compressed) if compressed.len() < self.writes.len() => self.encode_as(COMPRESSED, &compressed),
             _ => self.encode(),
@@ -94,7 +97,7 @@ impl<'a> Effects<'a> {
 fn decompress(compressed: &[u8]) -> io::Result<Vec<u8>> {
     let damaged = |why: &dyn Display| io::Error::new(io::ErrorKind::InvalidData, format!("compressed effects: {why}"));
     let (size_bytes, block) = lz4_flex::block::uncompressed_size(compressed).map_err(|error| damaged(&error))?;
-    if size_bytes > consensus::COMMAND_BYTES_MAX {
+    if size_bytes > *COMPRESSED_BYTES.end() {
         return Err(damaged(&"they are larger than an entry may be"));
     }
     lz4_flex::decompress(block, size_bytes).map_err(|error| damaged(&error))
@@ -172,6 +175,16 @@ mod tests {
         assert!(Effects::decode(&bytes[..bytes.len() - 1]).is_err());
         let huge = [&[3][..], &[0; 32], &[255; 4], &block[4..]].concat();
         assert!(Effects::decode(&huge).unwrap_err().to_string().contains("larger than an entry"));
+    }
+
+    #[test]
+    fn nothing_is_compressed_that_replicas_would_refuse() {
+        for (more, expect) in [(0, COMPRESSED), (1, EFFECTS)] {
+            let writes = vec![0; consensus::COMMAND_BYTES_MAX + more].into();
+            let bytes = Effects { base: 0, wall_ms: 0, nonce: [0; 16], writes }.compress();
+            assert_eq!(bytes[0], expect);
+            assert!(Effects::decode(&bytes).is_ok());
+        }
     }
 
     proptest! {
