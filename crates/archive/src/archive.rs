@@ -5,10 +5,10 @@
 //! read position of each stream, so that every event is written exactly once.
 
 use crate::ArchiveError;
-use crate::disk::{self, UNFINISHED, failed};
+use crate::disk::{self, failed};
 use crate::file::Access;
 pub use crate::file::FileEntry;
-use crate::keys;
+use crate::find::find;
 use crate::layout::{self, FileName, Partition, Span};
 use crate::open::{Open, sorted};
 use crate::row::{self, Entry, Row};
@@ -140,7 +140,9 @@ impl Archive {
         for path in &commit.replaced {
             let _ = fs::remove_file(root.join(path));
         }
-        find(root, files, &commit, true, &mut state)?;
+        for file in find(root, files, commit.epoch, true)? {
+            insert(&mut state.files, file);
+        }
         state.open.next.clone_from(&commit.next);
         Ok(Self {
             root: root.to_owned(),
@@ -155,10 +157,10 @@ impl Archive {
     /// Lists the files of an archive that no node has open, without changing anything.
     pub(crate) fn look(root: &Path, files: &Files) -> Result<Vec<Arc<FileEntry>>, ArchiveError> {
         let commit = read_commit(&root.join(COMMIT), files)?;
-        let mut state = State::default();
-        find(root, files, &commit, false, &mut state)?;
+        let mut found = find(root, files, commit.epoch, false)?;
+        found.sort_by(|one, other| one.partition.cmp(&other.partition));
         let counts = |file: &Arc<FileEntry>| !commit.replaced.iter().any(|path| root.join(path) == file.path);
-        Ok(state.files.into_values().flatten().filter(counts).collect())
+        Ok(found.into_iter().filter(counts).collect())
     }
 
     /// Returns the archive's folder.
@@ -415,53 +417,6 @@ fn read_commit(path: &Path, files: &Files) -> Result<Commit, ArchiveError> {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Commit::default()),
         Err(error) => Err(failed(path)(error)),
     }
-}
-
-/// Finds the files that count. If `tidy` is set, removes the leftovers of a crash. Leaves foreign files alone.
-fn find(root: &Path, files: &Files, commit: &Commit, tidy: bool, state: &mut State) -> Result<(), ArchiveError> {
-    for (tenant, tenant_path) in entries(root)? {
-        let Some(tenant) = layout::tenant_of(&tenant, files) else { continue };
-        let files = keys::stored(root, files, &tenant)?;
-        for (day, day_path) in if tenant_path.is_dir() { entries(&tenant_path)? } else { Vec::new() } {
-            for (hour, hour_path) in if day_path.is_dir() { entries(&day_path)? } else { Vec::new() } {
-                let Some(partition) = Partition::parse(&tenant, &day, &hour).filter(|_| hour_path.is_dir()) else {
-                    continue;
-                };
-                for (name, path) in entries(&hour_path)? {
-                    let parsed = FileName::parse(&name).filter(|name| name.epoch <= commit.epoch);
-                    let Some(parsed) = parsed else {
-                        let is_left_over = name.ends_with(UNFINISHED) || FileName::parse(&name).is_some();
-                        if tidy && is_left_over {
-                            fs::remove_file(&path).map_err(failed(&path))?;
-                        }
-                        continue;
-                    };
-                    let size_bytes = fs::metadata(&path).map_err(failed(&path))?.len();
-                    insert(
-                        &mut state.files,
-                        FileEntry::new(path, partition.clone(), parsed, size_bytes, Access::Node(files.clone())),
-                    );
-                }
-                if tidy {
-                    // Searches may have kept the last file of a folder until the node ended.
-                    disk::remove_empty(root, &hour_path);
-                }
-            }
-        }
-    }
-    Ok(())
-}
-
-fn entries(folder: &Path) -> Result<Vec<(String, PathBuf)>, ArchiveError> {
-    let mut found = Vec::new();
-    for entry in fs::read_dir(folder).map_err(failed(folder))? {
-        let entry = entry.map_err(failed(folder))?;
-        if let Ok(name) = entry.file_name().into_string() {
-            found.push((name, entry.path()));
-        }
-    }
-    found.sort();
-    Ok(found)
 }
 
 #[cfg(test)]

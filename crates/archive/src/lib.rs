@@ -14,6 +14,7 @@ mod descriptor;
 mod disk;
 pub mod export;
 mod file;
+mod find;
 pub mod forecast;
 pub mod hunt;
 pub mod job;
