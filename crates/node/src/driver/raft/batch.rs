@@ -100,7 +100,9 @@ impl Batch {
                         Urgency::Prompt => siblings.filter(|(count, _)| self.prompt < *count)?.1,
                     };
                     // A timer that is over already would still wait for the next millisecond.
-                    let until = Some(until).filter(|until| Instant::now() < *until)?;
+                    if Instant::now() >= until {
+                        return None;
+                    }
                     timeout_at(until, waiting.next()).await.ok()?
                 }
             };

@@ -278,8 +278,7 @@ impl BatchSender {
 
     /// Sends commands to a leader on another node. Gives up as soon as the group has a new leader.
     async fn forward(&self, leader: NodeId, commands: Vec<Bytes>, urgency: Urgency) -> Answer {
-        let is_understood = urgency == Urgency::Prompt || self.clocks.edition(&[leader]) >= Edition::Second;
-        let urgency = if is_understood { urgency } else { Urgency::Prompt };
+        let urgency = if self.clocks.edition(&[leader]) == Edition::First { Urgency::Prompt } else { urgency };
         let request = Forwarded { group: self.id, commands, urgency }.encode();
         let call = self.world.link.call(leader, Service::Propose, request.into(), ANSWER_WAIT);
         tokio::pin!(call);
