@@ -152,7 +152,9 @@ class EncryptedFiles final : public FileSystemWrapper {
                               std::unique_ptr<FSWritableFile>* result, IODebugContext* debug) override {
     IOStatus status = target()->ReopenWritableFile(name, options, result, debug);
     if (!status.ok()) return status;
-    if ((*result)->GetFileSize(options.io_options, debug) == 0) return Begin(name, options, /*is_new=*/false, result, debug);
+    if ((*result)->GetFileSize(options.io_options, debug) == 0) {
+      return Begin(name, options, /*is_new=*/false, result, debug);
+    }
     std::unique_ptr<Stream> stream;
     status = Open(name, options, &stream, debug);
     if (status.ok() && stream) {

@@ -77,6 +77,7 @@ pub(super) fn mend(dir: &Path, keys: &Files) -> io::Result<()> {
     for (number, (path, tail, start, length)) in contents.iter().enumerate() {
         let keep = match tail {
             Tail::Whole => continue,
+            // Zeros in place of an earlier file's records are noticed by RocksDB, whose manifest has that file's size.
             Tail::Prefilled { keep } => keep,
             Tail::Torn { keep } if number == last => {
                 tracing::warn!(path = %path.display(), cut_bytes = length - keep, "cut off a write that never finished");
