@@ -2,7 +2,7 @@
 //!
 //! Deterministic on a current-thread runtime with a paused clock: one seeded generator, ordered containers, and no
 //! clock but Tokio's. It must never be faster, more reliable or more informative than QUIC: a lost message causes no
-//! reaction until the deadline, and a dead process sends nothing.
+//! reaction until the deadline or the end of the connection, and a dead process sends nothing.
 
 mod stream;
 
@@ -171,6 +171,8 @@ impl Link for MemoryLink {
                     let _ = answer.send(result);
                 }
             });
+        } else {
+            drop(answer);
         }
         match timeout_at(end, answered).await {
             Ok(Ok(result)) => result.map_err(|refusal| match refusal {
@@ -178,8 +180,10 @@ impl Link for MemoryLink {
                 Refusal::TooLarge(size_bytes) => LinkError::TooLarge { size_bytes },
             }),
             Ok(Err(_)) => {
-                sleep_until(end).await;
-                Err(LinkError::Timeout(to))
+                // By then QUIC has sent the message again, or given the connection up.
+                let closed = Instant::now() + 2 * IDLE_TIMEOUT;
+                sleep_until(end.min(closed)).await;
+                Err(if closed < end { LinkError::Closed(to) } else { LinkError::Timeout(to) })
             }
             Err(_) => Err(LinkError::Timeout(to)),
         }

@@ -64,6 +64,15 @@ async fn a_cut_in_either_direction_is_silence_then_unreachable() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_lost_call_ends_with_its_connection_before_a_long_deadline() {
+    let (network, a, _b) = two_nodes(1);
+    network.set_conditions(slow(5, 0, 1_000_000));
+    let start = Instant::now();
+    let answer = a.call(TWO, Service::Pull, body(3), Duration::from_secs(30)).await;
+    assert_eq!((answer, start.elapsed().as_secs()), (Err(LinkError::Closed(TWO)), 12));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_short_cut_delays_a_stream_and_a_long_one_breaks_it() {
     let (network, a, _b) = two_nodes(1);
     let mut stream = a.open(TWO, Service::Pull).await.expect("opens");
@@ -98,7 +107,7 @@ async fn a_dead_node_is_silent_and_its_next_life_hears_nothing_of_the_last() {
         reborn.serve(Arc::new(Echo::default()));
     };
     let (answer, ()) = tokio::join!(call, restart);
-    assert_eq!(answer, Err(LinkError::Timeout(TWO)));
+    assert_eq!(answer, Err(LinkError::Closed(TWO)));
     assert_eq!(stream.receive().await, Err(LinkError::Closed(TWO)), "a death is not a clean finish");
     assert_eq!(a.call(TWO, Service::Raft, body(3), DEADLINE).await, Ok(body(3)));
     network.kill(TWO);
