@@ -136,6 +136,15 @@ pub struct Transfer {
     pub positions: Positions,
     /// The next piece; none if the snapshot is complete.
     pub next: Option<Cursor>,
+    /// The changes that this region had applied before it joined the first piece.
+    pub known: VersionVector,
+}
+
+impl Transfer {
+    /// Begins a snapshot in a region that has applied these changes.
+    pub fn begin(known: VersionVector) -> Self {
+        Self { positions: Positions::new(), next: Some(Cursor::default()), known }
+    }
 }
 
 /// The facts that a region may tell another one about a partition.
@@ -302,7 +311,7 @@ impl Step<'_> {
         match command {
             SnapshotCommand::Join { from, piece, transfer } => {
                 let partition = piece.partition;
-                self.join(piece)?;
+                self.join(piece, &transfer.known)?;
                 self.view.put(keys::META, keys::transfer(partition, from), encode(&transfer));
             }
             SnapshotCommand::Adopt { partition, positions } => self.adopt(partition, &positions),
@@ -310,7 +319,7 @@ impl Step<'_> {
         Ok(Outcome::Noted)
     }
 
-    fn join(&mut self, piece: Piece) -> io::Result<()> {
+    fn join(&mut self, piece: Piece, before: &VersionVector) -> io::Result<()> {
         let Piece { partition, positions, keys: (from, to), fields, content, minima } = piece;
         let ours = self.state.values.vector(partition);
         let theirs: VersionVector = positions.iter().map(|(origin, position)| (*origin, position.sequence)).collect();
@@ -329,8 +338,9 @@ impl Step<'_> {
                 return Ok(());
             }
             Content::Conflicts(conflicts) => {
-                let has = |side: &Side| side.stamp.sequence <= ours.get(side.stamp.origin);
-                // If both writes were here, this region has found the conflict itself.
+                let has = |side: &Side| side.stamp.sequence <= before.get(side.stamp.origin);
+                // If both writes were here, this region has found the conflict itself. That does not hold for writes
+                // that came during the snapshot: joined records may have replaced the loser before.
                 for (key, conflict) in conflicts.iter().filter(|(_, one)| !has(&one.winner) || !has(&one.loser)) {
                     self.view.put(keys::CONFLICT, key.clone(), encode(conflict));
                 }

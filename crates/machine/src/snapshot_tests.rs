@@ -42,7 +42,7 @@ fn truncate(bed: &mut Bed) {
 fn send(from: &mut Bed, to: &mut Bed, mut meanwhile: impl FnMut(&mut Bed, &mut Bed)) -> usize {
     let (partition, source) = (TENANT.partition(4), RegionId::new(1));
     let scope = Scope { tenants: BTreeSet::from([TENANT]), ..Scope::default() };
-    let mut transfer = Transfer { next: Some(Cursor::default()), ..Transfer::default() };
+    let mut transfer = Transfer::begin(to.machine.vector(partition));
     let mut joined = 0;
     while let Some(at) = &transfer.next {
         let (mut piece, next) = from.machine.piece(partition, &scope, at).unwrap();
@@ -103,6 +103,24 @@ fn a_region_that_lacks_removed_changes_gets_records_of_any_size_and_keeps_its_ow
     assert_equal(&one, &other);
     assert_eq!(other.value(TENANT, "k273", NAME), Some(text("second")));
     assert_eq!(other.value(TENANT, "large", FieldId::new(19)), Some(text(&"x".repeat(4 << 10))));
+}
+
+#[test]
+fn a_conflict_is_listed_once_whether_its_winner_came_before_a_snapshot_or_during_it() {
+    for is_before in [true, false] {
+        let (mut one, mut other) = (Bed::new(1), Bed::new(2));
+        put(&mut other, "k", "loser");
+        (0..3).for_each(|_| put(&mut one, "earlier", "x"));
+        put(&mut one, "k", "winner");
+        one.one(other.exchange());
+        if is_before {
+            other.one(one.exchange());
+        }
+        send(&mut one, &mut other, |one, other| drop(other.one(one.exchange())));
+        let (conflicts, _) = other.machine.conflicts(TENANT, None, 9).unwrap();
+        let losers: Vec<_> = conflicts.into_iter().map(|(_, conflict)| conflict.loser.value).collect();
+        assert_eq!(losers, [Some(text("loser"))], "before: {is_before}");
+    }
 }
 
 #[test]
@@ -169,6 +187,7 @@ fn changes_count_as_known_once_each_tenant_is_in_a_snapshot() {
     let region = RegionId::new;
     let position = |sequence| Position { sequence, chain: Digest::of(&[&[sequence as u8]]) };
     let transfer = |positions: &[(u16, u64)], next| Transfer {
+        known: VersionVector::new(),
         positions: positions.iter().map(|(of, last)| (Origin::new(region(*of), 0), position(*last))).collect(),
         next,
     };

@@ -114,7 +114,7 @@ pub async fn fetch(node: &Node, from: RegionId, partition: PartitionId) -> Resul
         Some(begun) if begun.next.is_some() => begun,
         // Everything is joined; what it lacks has to come from other regions.
         Some(begun) if !has(node, partition, &begun) => return adopt(node, group, from, partition).await,
-        _ => Transfer { next: Some(Cursor::default()), ..Transfer::default() },
+        _ => Transfer::begin(machine.vector(partition)),
     };
     while let Some(at) = transfer.next.clone() {
         let (mut piece, next) = ask(node, from, &Request { partition, at, seen: vector(&transfer.positions) }).await?;
