@@ -81,6 +81,14 @@ const BLOCK_BYTES: usize = 16 << 10;
 pub(super) const READ_AT_RANDOM: &str = "data";
 /// Size of a block in that keyspace.
 const SMALL_BLOCK_BYTES: usize = 4 << 10;
+/// The keyspace whose values do not compress.
+const HASHES: &str = "audit_node";
+/// The size of the first level below the flushed files, except in [`READ_AT_RANDOM`], where another level would slow reads
+/// down. A compaction of a few flushes may rewrite this whole level, since logs grow at the end of each partition.
+const FIRST_LEVEL_BYTES: u64 = 32 << 20;
+/// The size of that level's files, and the factor by which it grows with later levels, so that there are few files.
+const FIRST_FILE_BYTES: u64 = 8 << 20;
+const FILE_GROWTH: i32 = 4;
 /// The level of Zstandard. The default of 3 takes half of the time of a compaction.
 const ZSTD_LEVEL: i32 = 1;
 /// RocksDB's default for a setting that only zlib has.
@@ -206,6 +214,14 @@ impl Shared {
             // The write of a new record looks for a row that is not there.
             options.set_memtable_whole_key_filtering(true);
             options.set_memtable_prefix_bloom_ratio(MEMTABLE_FILTER_SHARE);
+        } else {
+            options.set_max_bytes_for_level_base(FIRST_LEVEL_BYTES);
+            options.set_target_file_size_base(FIRST_FILE_BYTES);
+            options.set_target_file_size_multiplier(FILE_GROWTH);
+        }
+        if name == HASHES {
+            options.set_compression_type(DBCompressionType::None);
+            options.set_bottommost_compression_type(DBCompressionType::None);
         }
         options
     }
