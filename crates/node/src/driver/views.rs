@@ -1,13 +1,14 @@
 //! Reads of records that need no commit of their own.
 //!
-//! Before a session gets the first record of a table from this node, the audit log says that it reads this table here. Its
-//! further reads are answered at once, and their own entries follow in batches, within [`GATHER`] and the time of a
-//! commit. Until then they are in a [journal] on this node's disk, which survives the end of the process. After a power
-//! cut the last ones may be missing, and the entry about the session and the table remains. So whatever dies, nobody has
-//! seen anything that is not on record.
+//! Before a session gets the first record of a table from this node, the audit log says that it reads this table here.
+//! Its further reads are answered at once, and their own entries follow in batches, within [`GATHER`] and the time of a
+//! commit, which a small batch shares with other commands. Until then they are in a [journal] on this node's disk,
+//! which survives the end of the process. After a power cut the last ones may be missing, and the entry about the
+//! session and the table remains. So whatever dies, nobody has seen anything that is not on record.
 
 pub mod journal;
 
+use crate::driver::raft::batch::Urgency;
 use crate::node::Node;
 use crate::problems::{RETRY_AFTER, failed};
 use api::core::Answer;
@@ -31,6 +32,8 @@ use tokio::sync::{Notify, watch};
 const GATHER: Duration = Duration::from_millis(100);
 /// The maximum number of reads in a batch.
 const BATCH_MAX: usize = 512;
+/// The number of reads that are worth a log entry of their own. Fewer wait for one that is needed anyway.
+const PROMPT_MIN: usize = 32;
 /// The size in bytes at which a batch takes no more reads.
 const BATCH_BYTES: usize = 256 * 1024;
 /// The usual size of a read in the journal, in bytes.
@@ -192,9 +195,9 @@ fn bounded<'a>(views: impl Iterator<Item = &'a View>) -> Vec<View> {
 }
 
 impl Node {
-    /// Whether all nodes of the region know batches of reads.
-    pub(crate) fn has_views(&self, tenant: TenantId) -> bool {
-        self.clocks.edition(&self.data_of(tenant).views.others) >= Edition::Second
+    /// Returns the newest edition that all nodes of the region know. Batches of reads need the second.
+    pub(crate) fn edition(&self) -> Edition {
+        self.clocks.edition(&self.home().views.others)
     }
 
     /// Puts a read on record. The answer may leave when this returns.
@@ -227,8 +230,9 @@ impl Node {
     async fn write_views(&self, group: GroupId) -> Answer<()> {
         let views = &self.data[&group].views;
         let Some(batch) = views.batch(self.place.id) else { return Ok(()) };
+        let urgency = if batch.drafts.len() < PROMPT_MIN { Urgency::Patient } else { Urgency::Prompt };
         let command = Command::Views(batch);
-        self.propose(group, &command).await.map_err(failed)?;
+        self.propose_for(command.tenant(), urgency, group, &command).await.map_err(failed)?;
         if let Command::Views(batch) = &command {
             views.forget(batch, self.world.clock.monotonic());
         }
@@ -262,4 +266,30 @@ pub async fn run(node: Arc<Node>, group: GroupId) {
 /// Waits until the audit log has all reads that this node has answered, for a limited time.
 pub async fn settle(node: &Node, wait: Duration) {
     let _ = tokio::time::timeout(wait, join_all(node.data.values().map(|data| data.views.flushed()))).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::driver::bed::Bed;
+    use detection::rollout::RolloutLimits;
+
+    #[tokio::test(start_paused = true)]
+    async fn few_reads_wait_for_the_entry_of_another_command_and_many_do_not() {
+        let bed = Bed::start("", RolloutLimits::default()).await;
+        let (node, draft) = (&bed.node, || AuditDraft::new(audit::Action::RecordView));
+        let unwritten = || node.home().views.unwritten.lock().views.len();
+        for (count, waiting) in [(3, 3), (PROMPT_MIN, 0)] {
+            tokio::time::sleep(Duration::from_secs(5)).await;
+            for _ in 0..count {
+                node.record_view(TenantId::PLATFORM, TableId::new(1), draft()).await.unwrap();
+            }
+            tokio::time::sleep(GATHER + Duration::from_millis(10)).await;
+            assert_eq!(unwritten(), waiting);
+            node.record(TenantId::PLATFORM, draft()).await.unwrap();
+            tokio::time::sleep(Duration::from_millis(1)).await;
+            assert_eq!(unwritten(), 0);
+        }
+        bed.stop().await;
+    }
 }

@@ -17,6 +17,7 @@ use api::types::{
 use identity::{Action, Session};
 use machine::command::{Command, Found, Outcome, Read as ReadCommand, Select};
 use machine::draft::AuditDraft;
+use machine::entry::Edition;
 use model::codec::{CodecError, decode, encode};
 use model::{Field, FieldId, Record, RegionId, Stamp, VersionVector};
 use replication::Conflict;
@@ -213,7 +214,7 @@ impl Node {
         }
         let _turn = self.take_turn(tenant).await;
         self.catch_up(tenant, options.token.as_deref()).await?;
-        let (data, has_views) = (self.data_of(tenant), self.has_views(tenant));
+        let (data, has_views) = (self.data_of(tenant), self.edition() >= Edition::Second);
         if matches!(options.level, Level::Linearizable | Level::Home) {
             match if has_views { data.group.read_index().await } else { None } {
                 Some(index) => reach(data, index).await?,

@@ -179,7 +179,10 @@ impl Node {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::driver::bed::Bed;
     use futures::FutureExt as _;
+    use machine::control::{ControlCommand, ControlOutcome};
+    use machine::draft::AuditDraft;
     use std::sync::atomic::{AtomicU64, Ordering};
 
     const SMALL: TenantId = TenantId::new(1);
@@ -238,6 +241,27 @@ mod tests {
             drop(first);
             assert_eq!(second.await.unwrap().is_held_back, expect, "beside {others} that send {each}");
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_tenant_that_floods_writes_promptly_within_a_quota_of_requests() {
+        let bed = Bed::start("", detection::rollout::RolloutLimits::default()).await;
+        let (node, draft) = (&bed.node, || AuditDraft::new(audit::Action::TenantUpdate));
+        let (name, allowed_regions) = ("acme".into(), vec![node.region.id]);
+        let create = ControlCommand::CreateTenant { name, allowed_regions, continuity_class: 0, draft: draft() };
+        let Ok(ControlOutcome::Tenant(model::Tenant { id: tenant, .. })) = node.propose_control(&create).await else {
+            panic!("no tenant")
+        };
+        let turn = Turn { turns: &node.turns, tenant, permit: None, is_held_back: true };
+        for (requests_per_second, bytes_per_second, expect) in
+            [(None, None, Urgency::Patient), (Some(9), None, Urgency::Prompt), (None, Some(9_000), Urgency::Patient)]
+        {
+            let quota = model::Quota { requests_per_second, bytes_per_second };
+            node.propose_control(&ControlCommand::SetQuota { tenant, quota, draft: draft() }).await.unwrap();
+            assert_eq!(node.urgency(tenant, Some(&turn)), expect, "{quota:?}");
+        }
+        drop(turn);
+        bed.stop().await;
     }
 
     #[tokio::test]

@@ -5,6 +5,7 @@ pub(crate) mod gauge;
 pub mod record;
 pub(crate) mod reprocess;
 pub mod rule_snapshot;
+mod segments;
 pub mod shard;
 pub(crate) mod status;
 pub mod streams;

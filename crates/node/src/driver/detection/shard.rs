@@ -9,6 +9,7 @@ use crate::driver::detection::gauge::Gauges;
 use crate::driver::detection::record::{draft, raised, sent, written};
 use crate::driver::detection::reprocess::Late;
 use crate::driver::detection::rule_snapshot::RuleSnapshot;
+use crate::driver::detection::segments::{LOOSE, SEGMENT, Segments};
 use crate::driver::detection::status::{STATUS, Status, StatusPublisher};
 use crate::driver::detection::streams;
 use crate::driver::detection::trial::{Kind, Trial, Wanted};
@@ -23,6 +24,7 @@ use detection::rules::RuleSet;
 use machine::command::{Command, Row};
 use machine::control::platform;
 use machine::draft::AuditDraft;
+use machine::entry::Edition;
 use model::codec::{decode, encode};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -46,8 +48,6 @@ const DISABLED_TOLD_MAX: usize = 256;
 const CURSOR: &[u8] = b"c";
 /// The key prefix of records about rules that an operator wants in charge at once.
 pub(crate) const WANTED: &str = "charge/";
-/// The key prefix of rows with the detector's state.
-const STATE: &[u8] = b"s";
 
 /// The progress of a shard.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -135,6 +135,7 @@ struct Looked {
 struct Watch {
     lease: LeaseHandle,
     detector: Detector,
+    segments: Segments,
     cursor: Cursor,
     trial: Trial,
     late: Late,
@@ -158,7 +159,7 @@ impl Watch {
         let known = all.identity();
         let mut own = shard.own(&lease.node, &all);
         let trial = Trial::new(Arc::clone(&own), shard.limits.clone());
-        let (detector, cursor) = restore(&mut lease, trial.in_charge()).await?;
+        let (detector, segments, cursor) = restore(&mut lease, trial.in_charge()).await?;
         let (late, unreadable) = Late::restore(&lease).await;
         if unreadable > 0 {
             lease.degraded(format!("{unreadable} spans of late events cannot be read")).await;
@@ -167,6 +168,7 @@ impl Watch {
         let mut watch = Self {
             lease,
             detector,
+            segments,
             cursor,
             trial,
             late,
@@ -381,7 +383,7 @@ impl Watch {
         let tuples = self.detector.take_tuples();
         let writes = effects.drain(..).filter_map(|effect| written(&node, effect));
         let writes = writes.chain(tuples.iter().filter_map(|tuple| sent(&node, tuple))).collect();
-        let rows = self.detector.take_rows().into_iter().map(|(key, value)| ([STATE, &key].concat(), value));
+        let rows = self.segments.store(self.detector.take_rows(), node.edition() >= Edition::Second).into_iter();
         let rows = rows.chain([(CURSOR.to_vec(), Some(encode(&self.cursor)))]);
         let rows =
             rows.chain(self.late.take_rows()).chain(self.shown.take_row()).chain(self.teller.take_row()).collect();
@@ -393,12 +395,11 @@ impl Watch {
 }
 
 /// Restores the detector from its stored state, with the positions that belong to it.
-async fn restore(lease: &mut LeaseHandle, rules: &Arc<RuleSet>) -> Result<(Detector, Cursor), LeaseLost> {
-    let rows = lease.stored(STATE).await;
+async fn restore(lease: &mut LeaseHandle, rules: &Arc<RuleSet>) -> Result<(Detector, Segments, Cursor), LeaseLost> {
+    let (mut segments, rows) = Segments::restore(lease.stored(LOOSE).await, lease.stored(SEGMENT).await);
     let cursor = lease.stored(CURSOR).await.pop().map(|(_, row)| decode::<Cursor>(&row)).transpose();
     let gone: Vec<Row> = rows.iter().map(|(key, _)| (key.clone(), None)).collect();
-    let own = rows.into_iter().map(|(key, value)| (key[STATE.len()..].to_vec(), value));
-    let why = match (Detector::restore(Arc::clone(rules), Options::default(), own), cursor) {
+    let (why, cursor) = match (Detector::restore(Arc::clone(rules), Options::default(), rows), cursor) {
         (Ok((detector, restored)), Ok(cursor)) => {
             tracing::info!(
                 task = lease.task(),
@@ -407,18 +408,18 @@ async fn restore(lease: &mut LeaseHandle, rules: &Arc<RuleSet>) -> Result<(Detec
                 dropped = restored.dropped,
                 "restored"
             );
-            return Ok((detector, cursor.unwrap_or_default()));
+            if segments.is_damaged() {
+                lease.degraded(format!("a part of the state of {} cannot be read", lease.task())).await;
+            }
+            return Ok((detector, segments, cursor.unwrap_or_default()));
         }
-        (Err(error), Ok(cursor)) => {
-            lost(lease, gone, error.to_string()).await?;
-            return Ok((Detector::new(Arc::clone(rules), Options::default()), cursor.unwrap_or_default()));
-        }
-        (_, Err(error)) => error.to_string(),
+        (Err(error), Ok(cursor)) => (error.to_string(), cursor),
+        // Without the positions the state is useless, since its events would count twice. The detector starts without
+        // state from the first event, and finds the same alerts. These are stored only once.
+        (_, Err(error)) => (error.to_string(), None),
     };
-    // Without the positions the state is useless, since its events would count twice. The detector starts without state
-    // from the first event, and finds the same alerts. These are stored only once.
-    lost(lease, gone, why).await?;
-    Ok((Detector::new(Arc::clone(rules), Options::default()), Cursor::default()))
+    lost(lease, segments.store(gone, false), why).await?;
+    Ok((Detector::new(Arc::clone(rules), Options::default()), segments, cursor.unwrap_or_default()))
 }
 
 /// Deletes a state that cannot be read, and reports the loss. Detecting without it is better than not at all.

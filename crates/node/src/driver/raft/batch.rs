@@ -13,7 +13,7 @@ pub(super) const BATCH_COMMANDS_MAX: usize = 512;
 /// An entry takes no more commands once they have this many bytes.
 const BATCH_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// The time for which patient commands wait for a prompt one: on their node, and again on the leader.
-const PATIENCE: Duration = Duration::from_millis(20);
+const PATIENCE: Duration = Duration::from_millis(50);
 /// The number of patient commands that are worth an entry of their own.
 const PATIENT_MAX: usize = 16;
 
@@ -192,7 +192,7 @@ mod tests {
     async fn patient_commands_wait_for_a_prompt_one_which_waits_for_none() {
         assert_eq!(gathered(&[(0, Prompt), (1, Patient)], None).await, (1, 0));
         assert_eq!(gathered(&[(0, Patient), (3, Patient), (7, Prompt), (8, Patient)], None).await, (3, 7));
-        assert_eq!(gathered(&[(0, Patient), (19, Patient), (21, Prompt)], None).await, (2, 20));
+        assert_eq!(gathered(&[(0, Patient), (49, Patient), (51, Prompt)], None).await, (2, 50));
         let many: Vec<_> = (0..20).map(|ms| (ms, Patient)).collect();
         assert_eq!(gathered(&many, None).await, (16, 15));
     }

@@ -1,12 +1,13 @@
 //! Tests of a shard on a node: robustness, reports and rule changes.
 
-use super::would_raise;
+use super::{SEGMENT, duty_of, would_raise};
 use crate::driver::bed::{BEGIN_MS, Bed, Furniture, rules_of};
 use crate::driver::detection::rule_snapshot::RuleSnapshot;
 use crate::driver::detection::streams::TURN;
 use api::types::{RuleFilter, ShardReport};
 use detection::engine::COVERAGE_DEGRADED;
 use detection::rollout::RolloutLimits;
+use machine::command::Command;
 use machine::draft::AuditDraft;
 use machine::keys;
 use model::TenantId;
@@ -67,6 +68,29 @@ async fn what_was_held_back_for_long_does_not_hide_what_was_stored_before_it() {
     bed.ingest([knock("c", now_ms), knock("a", begin_ms + 2)]).await;
     bed.until(|bed| bed.alerts().iter().any(|alert| alert.late && alert.group_key["door"] == "a")).await;
     bed.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_next_leaseholder_counts_on_from_segments_or_tells_that_they_are_damaged() {
+    for is_damaged in [false, true] {
+        let bed = Bed::start(&rules(50), RolloutLimits::default()).await;
+        let (task, now_ms) = (duty_of(0), bed.now_ms());
+        bed.ingest((0..49).map(|n| knock("a", now_ms + n))).await;
+        let segment = |bed: &Bed| bed.node.home().machine.task_rows(&task, SEGMENT).unwrap().into_iter().next();
+        bed.until(|bed| segment(bed).is_some()).await;
+        if is_damaged {
+            let mut batch = Batch::default();
+            batch.put(keys::DUTY, keys::duty_row(&task, &segment(&bed).unwrap().0), b"damaged");
+            bed.node.home().machine.read_space().write(batch).unwrap();
+        }
+        let assign = Command::Assign { task: task.clone(), to: bed.node.place.id };
+        bed.node.propose_and_see(bed.node.cluster.home(), &assign).await.unwrap();
+        tokio::time::sleep(Duration::from_secs(5)).await;
+        bed.ingest([knock("a", now_ms + 49)]).await;
+        tokio::time::sleep(Duration::from_secs(5)).await;
+        assert_eq!((bed.alerts_of("knocks") == 1, bed.alerts_of(COVERAGE_DEGRADED) > 0), (!is_damaged, is_damaged));
+        bed.stop().await;
+    }
 }
 
 #[tokio::test(start_paused = true)]

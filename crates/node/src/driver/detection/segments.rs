@@ -1,0 +1,236 @@
+//! Stores the rows of a detector's state many to one, compressed.
+//!
+//! A busy rule adds a row for each event and deletes it a minute later. On their own, such rows cost every replica more
+//! than the event's audit log entry. A segment is written once, and a second row says which of its rows are deleted.
+
+use bytes::Bytes;
+use machine::command::Row;
+use model::codec::{decode, encode};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The key prefix of rows that are stored on their own.
+pub(super) const LOOSE: &[u8] = b"s";
+/// The key prefix of segments. Their number follows, and then [`DELETED`] for the row about their deleted rows.
+pub(super) const SEGMENT: &[u8] = b"g";
+const DELETED: &[u8] = b"d";
+/// The number of new rows from which on they are worth a segment.
+const ROWS_MIN: usize = 16;
+/// The maximum number of rows in a segment.
+const ROWS_MAX: usize = 256;
+/// The maximum size of a row in a segment, in bytes.
+const ROW_BYTES_MAX: usize = 4 * 1024;
+/// A segment is dissolved once no more than one in this many of its rows is left.
+const SPARSE: usize = 8;
+
+/// A key with its value.
+pub(super) type Pair = (Vec<u8>, Vec<u8>);
+
+/// The place of each row of a detector, as it is stored.
+#[derive(Default)]
+pub(super) struct Segments {
+    /// The number of a row's segment and its position there, or `None` if it is on its own.
+    places: BTreeMap<Vec<u8>, Option<(u64, usize)>>,
+    segments: BTreeMap<u64, Segment>,
+    /// The keys of stored rows that cannot be read, until they are deleted.
+    damaged: Vec<Vec<u8>>,
+    next: u64,
+}
+
+struct Segment {
+    compressed: Vec<u8>,
+    deleted: Vec<bool>,
+}
+
+impl Segment {
+    fn read(compressed: Vec<u8>, deleted: Option<Vec<u8>>) -> Option<(Self, Vec<(usize, Pair)>)> {
+        let count = unpack(&compressed)?.len();
+        let deleted: Vec<bool> = deleted.map_or(Some(vec![false; count]), |row| decode(&row).ok())?;
+        let segment = Some(Self { compressed, deleted }).filter(|segment| segment.deleted.len() == count)?;
+        let left = segment.left();
+        Some((segment, left))
+    }
+
+    /// Returns the rows that are not deleted, with their positions.
+    fn left(&self) -> Vec<(usize, Pair)> {
+        if !self.deleted.contains(&false) {
+            return Vec::new();
+        }
+        let rows = unpack(&self.compressed).expect("it was packed here, or unpacked before").into_iter().enumerate();
+        rows.filter(|(at, _)| !self.deleted[*at]).map(|(at, (key, value))| (at, (key.into(), value.into()))).collect()
+    }
+
+    fn is_sparse(&self) -> bool {
+        self.deleted.iter().filter(|is_deleted| !**is_deleted).count() * SPARSE <= self.deleted.len()
+    }
+}
+
+fn unpack(compressed: &[u8]) -> Option<Vec<(Bytes, Bytes)>> {
+    let (size_bytes, block) = lz4_flex::block::uncompressed_size(compressed).ok()?;
+    let size_bytes = Some(size_bytes).filter(|size_bytes| *size_bytes <= 2 * ROWS_MAX * ROW_BYTES_MAX)?;
+    decode(&lz4_flex::decompress(block, size_bytes).ok()?).ok()
+}
+
+fn key_of(number: u64, part: &[u8]) -> Vec<u8> {
+    [SEGMENT, &number.to_be_bytes(), part].concat()
+}
+
+impl Segments {
+    /// Returns the detector's rows, given those under [`LOOSE`] and those under [`SEGMENT`].
+    pub(super) fn restore(loose: Vec<Pair>, segments: Vec<Pair>) -> (Self, Vec<Pair>) {
+        let mut rows: Vec<Pair> = loose.into_iter().map(|(key, value)| (key[LOOSE.len()..].to_vec(), value)).collect();
+        let mut this = Self { places: rows.iter().map(|(key, _)| (key.clone(), None)).collect(), ..Self::default() };
+        let mut segments = segments.into_iter().peekable();
+        while let Some((key, compressed)) = segments.next() {
+            let Ok(number) = key[SEGMENT.len()..].try_into().map(u64::from_be_bytes) else {
+                this.damaged.push(key);
+                continue;
+            };
+            this.next = number.saturating_add(1);
+            let deleted = segments.next_if(|(key, _)| *key == key_of(number, DELETED)).map(|(_, row)| row);
+            let Some((segment, left)) = Segment::read(compressed, deleted) else {
+                this.damaged.extend([key, key_of(number, DELETED)]);
+                continue;
+            };
+            this.segments.insert(number, segment);
+            for (at, row) in left {
+                this.places.insert(row.0.clone(), Some((number, at)));
+                rows.push(row);
+            }
+        }
+        (this, rows)
+    }
+
+    /// Returns whether rows were lost because a segment cannot be read.
+    pub(super) fn is_damaged(&self) -> bool {
+        !self.damaged.is_empty()
+    }
+
+    /// Returns the rows to store, in order, for these changes of the detector's rows. Nodes of the first release know no
+    /// segments, so none are made unless `may_pack` is set.
+    pub(super) fn store(&mut self, changes: Vec<Row>, may_pack: bool) -> Vec<Row> {
+        let mut stored: Vec<Row> = self.damaged.drain(..).map(|key| (key, None)).collect();
+        let (mut new, mut changed) = (Vec::new(), BTreeSet::new());
+        for (key, value) in changes {
+            match self.places.remove(&key) {
+                Some(Some((number, at))) => {
+                    self.segments.entry(number).and_modify(|segment| segment.deleted[at] = true);
+                    changed.insert(number);
+                }
+                Some(None) => stored.push(([LOOSE, &key].concat(), None)),
+                None => {}
+            }
+            new.extend(value.map(|value| (key, value)));
+        }
+        for number in changed {
+            let Some(segment) = self.segments.get(&number) else { continue };
+            if segment.is_sparse() {
+                new.extend(segment.left().into_iter().map(|(_, row)| row));
+                stored.extend([&[], DELETED].map(|part| (key_of(number, part), None)));
+                self.segments.remove(&number);
+            } else {
+                stored.push((key_of(number, DELETED), Some(encode(&segment.deleted))));
+            }
+        }
+        let packs = may_pack && new.len() >= ROWS_MIN;
+        let (packed, loose): (Vec<Pair>, Vec<Pair>) =
+            new.into_iter().partition(|(key, value)| packs && key.len() + value.len() <= ROW_BYTES_MAX);
+        for (key, value) in loose {
+            stored.push(([LOOSE, &key].concat(), Some(value)));
+            self.places.insert(key, None);
+        }
+        let mut packed = packed.into_iter().peekable();
+        while packed.peek().is_some() {
+            stored.push(self.pack(packed.by_ref().take(ROWS_MAX)));
+        }
+        stored
+    }
+
+    /// Makes a segment, and returns its row.
+    fn pack(&mut self, rows: impl Iterator<Item = Pair>) -> Row {
+        let number = self.next;
+        self.next += 1;
+        let rows: Vec<(Bytes, Bytes)> = rows.map(|(key, value)| (key.into(), value.into())).collect();
+        let mut compressed = lz4_flex::compress_prepend_size(&encode(&rows));
+        compressed.shrink_to_fit();
+        self.segments.insert(number, Segment { compressed: compressed.clone(), deleted: vec![false; rows.len()] });
+        self.places.extend(rows.into_iter().enumerate().map(|(at, (key, _))| (key.into(), Some((number, at)))));
+        (key_of(number, &[]), Some(compressed))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    type Disk = BTreeMap<Vec<u8>, Vec<u8>>;
+
+    fn write(disk: &mut Disk, rows: Vec<Row>) {
+        for (key, value) in rows {
+            match value {
+                Some(value) => disk.insert(key, value),
+                None => disk.remove(&key),
+            };
+        }
+    }
+
+    fn restore(disk: &Disk) -> (Segments, Vec<Pair>) {
+        let under = |prefix| disk.clone().into_iter().filter(|(key, _)| key.starts_with(prefix)).collect();
+        let (segments, mut rows) = Segments::restore(under(LOOSE), under(SEGMENT));
+        rows.sort();
+        (segments, rows)
+    }
+
+    fn rows(keys: std::ops::Range<u16>, value: Option<&[u8]>) -> Vec<Row> {
+        keys.map(|key| (key.to_be_bytes().into(), value.map(Vec::from))).collect()
+    }
+
+    proptest! {
+        #[test]
+        fn the_same_rows_come_back_and_deleted_ones_leave_the_disk(
+            steps in proptest::collection::vec((0..400_u16, 0..300_u16, 0..5_usize, any::<[bool; 3]>()), 1..12)
+        ) {
+            let (mut segments, mut disk, mut expect) = (Segments::default(), Disk::new(), Disk::new());
+            for (step, (first, count, kind, [restarts, packs, packs_too])) in (0_u8..).zip(steps) {
+                let value = [None, None, Some(1), Some(9), Some(ROW_BYTES_MAX)][kind].map(|size| vec![step; size]);
+                let changes = rows(first..first + count, value.as_deref());
+                write(&mut expect, changes.clone());
+                write(&mut disk, segments.store(changes, packs || packs_too));
+                let (restored, rows) = restore(&disk);
+                prop_assert_eq!(rows, expect.clone().into_iter().collect::<Vec<_>>());
+                prop_assert!(!restored.is_damaged() && !restored.segments.values().any(Segment::is_sparse));
+                if restarts {
+                    segments = restored;
+                }
+            }
+            write(&mut disk, segments.store(rows(0..700, None), true));
+            prop_assert_eq!(disk, Disk::new());
+        }
+
+        #[test]
+        fn a_damaged_segment_takes_only_its_own_rows(bytes: Vec<u8>, part in 0..2_usize) {
+            let (mut segments, mut disk) = (Segments::default(), Disk::new());
+            write(&mut disk, segments.store(rows(0..300, Some(b"v")), true));
+            disk.insert(key_of(0, [&[], DELETED][part]), bytes);
+            let (mut segments, left) = restore(&disk);
+            prop_assert_eq!((segments.is_damaged(), left.len()), (true, 300 - ROWS_MAX));
+            write(&mut disk, segments.store(Vec::new(), true));
+            prop_assert_eq!(disk.into_keys().collect::<Vec<_>>(), [key_of(1, &[])]);
+        }
+    }
+
+    #[test]
+    fn rows_are_stored_as_in_the_first_release_unless_they_may_be_packed() {
+        let loose = Segments::default().store(rows(0..1_000, Some(b"v")), false);
+        assert_eq!((loose.len(), &loose[1]), (1_000, &(b"s\0\x01".to_vec(), Some(b"v".to_vec()))));
+        assert_eq!(Segments::default().store(rows(0..1_000, Some(b"v")), true).len(), 4);
+    }
+
+    #[test]
+    fn segments_are_read_as_they_were_written() {
+        let segment = [&[10, 0, 0, 0, 0xa0][..], &[1, 2, 1, b'a', 1, b'1', 1, b'b', 1, b'2']].concat();
+        let disk =
+            Disk::from([(b"g\0\0\0\0\0\0\0\x07".into(), segment), (b"g\0\0\0\0\0\0\0\x07d".into(), vec![1, 2, 1, 0])]);
+        assert_eq!(restore(&disk).1, [(b"b".to_vec(), b"2".to_vec())]);
+    }
+}
