@@ -4,6 +4,7 @@ use model::{GroupId, NodeId};
 use openraft::{Config, SnapshotPolicy};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
+use tokio::time::Instant;
 
 /// Maximum size of a command, so that it always fits into a frame and a disk write.
 pub const COMMAND_BYTES_MAX: usize = 8 * 1024 * 1024;
@@ -55,7 +56,7 @@ pub struct Timing {
 
 impl Default for Timing {
     fn default() -> Self {
-        Self { heartbeat_ms: 180, election_min_ms: 350, election_max_ms: 600, propose_ms: 5_000 }
+        Self { heartbeat_ms: 200, election_min_ms: 350, election_max_ms: 600, propose_ms: 5_000 }
     }
 }
 
@@ -68,6 +69,8 @@ pub struct GroupOptions {
     pub node: NodeId,
     /// Heartbeats and timeouts.
     pub timing: Timing,
+    /// The time from which heartbeats are counted. Groups that beat together wake their node once.
+    pub first_beat: Instant,
     /// Number of entries applied since the last checkpoint that triggers the next one.
     pub checkpoint_entries: u64,
     /// Number of bytes appended since the last checkpoint that triggers the next one.
@@ -89,6 +92,7 @@ impl GroupOptions {
             group,
             node,
             timing: Timing::default(),
+            first_beat: Instant::now(),
             checkpoint_entries: 20_000,
             checkpoint_bytes: 128 * 1024 * 1024,
             keep_bytes: 64 * 1024 * 1024,

@@ -1,4 +1,4 @@
-//! Watches a running group: checkpoints, purges of the log, status changes, and a leader that hears no quorum.
+//! Watches a running group: heartbeats, checkpoints, purges of the log, status changes, and a leader that hears no quorum.
 
 use crate::gate::{Gate, is_silent};
 use crate::group::{pulse, quorum_age};
@@ -42,11 +42,16 @@ impl Watched {
         }
     }
 
-    /// Switches openraft's timer off while it has nothing to find, since it takes half of an idle node's time. A follower
-    /// starts no election until a shortest election timeout after its leader's lease, and this is called more often.
+    /// Switches openraft's timer off while it has nothing to find, since it wakes the node five times for each heartbeat.
+    /// A leader's heartbeats come from [`watch_over`]. A follower starts no election until a shortest election timeout
+    /// after its leader's lease, and this is called more often.
     fn switch_timer(&self, role: Role, is_on: &mut bool) {
         let lease = Duration::from_millis(self.options.timing.election_max_ms);
-        let is_needed = role != Role::Follower || self.lanes.heard().is_none_or(|heard| heard.elapsed() >= lease);
+        let is_needed = match role {
+            Role::Leader => false,
+            Role::Follower => self.lanes.heard().is_none_or(|heard| heard.elapsed() >= lease),
+            _ => true,
+        };
         if std::mem::replace(is_on, is_needed) != is_needed {
             self.raft.runtime_config().tick(is_needed);
         }
@@ -63,8 +68,8 @@ impl Watched {
     }
 }
 
-/// Watches one group: forwards status changes, triggers checkpoints and purges, and silences a leader that hears no
-/// quorum.
+/// Watches one group: forwards status changes, triggers heartbeats, checkpoints and purges, and silences a leader that
+/// hears no quorum.
 pub(crate) async fn watch_over(
     watched: Watched,
     mut applied: watch::Receiver<Option<u64>>,
@@ -72,18 +77,18 @@ pub(crate) async fn watch_over(
 ) {
     let Watched { options, raft, store, gate, .. } = &watched;
     let mut metrics = raft.metrics();
-    let mut ticks = tokio::time::interval(Duration::from_millis(options.timing.heartbeat_ms));
-    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut beats = tokio::time::interval_at(options.first_beat, Duration::from_millis(options.timing.heartbeat_ms));
+    beats.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
     let lease = Duration::from_millis(options.timing.election_max_ms);
     let (mut asked_at, mut purged_at, mut checkpoints) = (None, None, JoinSet::new());
     let mut led_since: Option<(u64, Instant)> = None;
-    let mut has_timer = true;
+    let (mut has_timer, mut leads) = (true, false);
     loop {
         let alive = tokio::select! {
             biased;
+            _ = beats.tick() => !leads || raft.trigger().heartbeat().await.is_ok(),
             changed = applied.changed() => changed.is_ok(),
             changed = metrics.changed() => changed.is_ok(),
-            _ = ticks.tick() => true,
         };
         let (now, last_applied) = (pulse(raft), *applied.borrow());
         sender.send_if_modified(|pulse| std::mem::replace(pulse, now) != now);
@@ -91,6 +96,7 @@ pub(crate) async fn watch_over(
             break;
         }
         watched.switch_timer(now.role, &mut has_timer);
+        leads = now.role == Role::Leader;
         let (snapshot, quorum_age, has_peers) = {
             let metrics = metrics.borrow_watched();
             let voters = metrics.membership_config.membership().voter_ids();
@@ -100,7 +106,7 @@ pub(crate) async fn watch_over(
                 voters.filter(|id| *id != metrics.id).count() > 0,
             )
         };
-        if now.role == Role::Leader && has_peers {
+        if leads && has_peers {
             let since = match led_since {
                 Some((term, since)) if term == now.term => since,
                 _ => led_since.insert((now.term, Instant::now())).1,

@@ -136,7 +136,7 @@ pub struct RaftTiming {
 
 impl Default for RaftTiming {
     fn default() -> Self {
-        Self { heartbeat_ms: 180, election_min_ms: 350, election_max_ms: 450 }
+        Self { heartbeat_ms: 200, election_min_ms: 350, election_max_ms: 450 }
     }
 }
 

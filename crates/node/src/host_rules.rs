@@ -107,7 +107,7 @@ pub async fn watch(source: RuleSource, mut known: Vec<RuleError>, rules: watch::
         let is_told = tokio::select! {
             biased;
             told = hangup.recv() => told.is_some(),
-            () = tokio::time::sleep(LOOK_EVERY) => false,
+            () = tokio::time::sleep(node.world.until_beat(LOOK_EVERY)) => false,
         };
         let now = look().await;
         if now == seen && !is_told {

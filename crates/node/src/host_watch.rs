@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The interval between checks.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const LOOK_EVERY: Duration = Duration::from_millis(600);
 /// The time without a heartbeat after which a member counts as silent. Heartbeats come several times a second.
 const QUIET_AFTER: Duration = Duration::from_millis(1_500);
 /// The duration of a silence before it is logged. It is longer than a busy moment or an election.
@@ -53,7 +53,7 @@ pub(crate) async fn run(node: Arc<Node>, data: PathBuf) {
                 }
             }
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(node.world.until_beat(LOOK_EVERY)).await;
     }
 }
 

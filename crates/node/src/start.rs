@@ -177,12 +177,13 @@ impl Groups<'_> {
             election_max_ms: timing.election_max_ms * slower,
             ..timing
         };
+        let world = &self.start.world;
         let options = GroupOptions {
             timing,
+            first_beat: tokio::time::Instant::now() + world.until_beat(Duration::from_millis(timing.heartbeat_ms)),
             plant_leader_restore: self.start.defect == Some(Defect::LeaderRestored),
             ..GroupOptions::new(id, self.place.id)
         };
-        let world = &self.start.world;
         Group::start(options, world.engine.log(), Arc::clone(&world.link), machine).await
     }
 

@@ -22,6 +22,14 @@ pub struct World {
     pub background: tokio::runtime::Handle,
 }
 
+impl World {
+    /// Returns the time until the monotonic clock next shows a multiple of an interval. Timers that end at such times
+    /// end together, and waking up is most of what an idle node does.
+    pub fn until_beat(&self, every: Duration) -> Duration {
+        every - Duration::from_nanos_u128(self.clock.monotonic().as_nanos() % every.as_nanos().max(1))
+    }
+}
+
 /// The clocks of the machine.
 pub struct SystemClock {
     start: std::time::Instant,

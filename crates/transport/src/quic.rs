@@ -39,7 +39,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 /// Time without received packets after which a connection is lost.
 pub const IDLE_TIMEOUT: Duration = Duration::from_secs(6);
 /// Interval of keep-alive packets, which the dialling side sends.
-pub const KEEP_ALIVE: Duration = Duration::from_secs(2);
+pub const KEEP_ALIVE: Duration = Duration::from_secs(3);
 /// Maximum number of open streams, including calls, that a node may start on one connection. Further ones wait.
 const STREAMS_MAX: u32 = 1024;
 /// Maximum number of concurrent calls and streams per service, from all nodes together. Further ones are refused.

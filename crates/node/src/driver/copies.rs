@@ -44,7 +44,7 @@ pub async fn run(node: Arc<Node>) {
                 }
             }
         }
-        let _ = tokio::time::timeout(TICK, changes.changed()).await;
+        let _ = tokio::time::timeout(node.world.until_beat(TICK), changes.changed()).await;
     }
 }
 

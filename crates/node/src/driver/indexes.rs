@@ -41,7 +41,7 @@ pub async fn run(node: Arc<Node>) {
                 Err(error) => tracing::warn!(%error, "indexes are not up to date; this is tried again"),
             }
         }
-        let _ = tokio::time::timeout(TICK, changes.changed()).await;
+        let _ = tokio::time::timeout(node.world.until_beat(TICK), changes.changed()).await;
     }
 }
 

@@ -21,7 +21,7 @@ use tokio::task::{AbortHandle, Id, JoinError, JoinSet};
 use tokio::time::Instant;
 
 /// The interval at which the leader checks which nodes are alive.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const LOOK_EVERY: Duration = Duration::from_millis(400);
 /// A node loses its leased tasks if the leader has not heard it for this long. Heartbeats come several times a second.
 const LIVES_WITHIN: Duration = Duration::from_millis(1_500);
 /// Tasks move to balance the load only if the set of live nodes has not changed for this long.
@@ -184,7 +184,7 @@ async fn claim(node: Arc<Node>, task: String, epoch: u64, boot_id: u64) {
 async fn assign_leases(node: Arc<Node>, tasks: BTreeSet<String>) {
     let mut share: Option<Share> = None;
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(node.world.until_beat(LOOK_EVERY)).await;
         let group = &node.home().group;
         if !group.is_leader() {
             share = None;

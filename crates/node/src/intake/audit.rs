@@ -85,7 +85,7 @@ impl LeasedTask for AuditReader {
                 has_told |= self.tell(&lease, &way, log, &mut places).await;
             }
             if !has_told {
-                let _ = tokio::time::timeout(LOOK_EVERY, lease.node.changed()).await;
+                let _ = tokio::time::timeout(lease.node.world.until_beat(LOOK_EVERY), lease.node.changed()).await;
             } else if lease.report(vec![(PLACES.to_vec(), Some(encode(&places)))], Vec::new()).await.is_err() {
                 return LeaseLost;
             }

@@ -112,7 +112,7 @@ impl LeasedTask for BackupTask {
                     return LeaseLost;
                 }
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(node.world.until_beat(LOOK_EVERY)).await;
         }
     }
 }

@@ -76,7 +76,7 @@ impl LeasedTask for Escalation {
             }
             // During a flood of alerts, incidents are checked at intervals and not after each alert.
             tokio::time::sleep(LOOK_AFTER).await;
-            change_log::more(&lease.node, wait).await;
+            change_log::more(&lease.node, wait.min(lease.node.world.until_beat(LOOK_EVERY))).await;
         }
     }
 }

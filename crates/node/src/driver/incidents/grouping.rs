@@ -39,7 +39,7 @@ impl LeasedTask for AlertGrouping {
                 }
             };
             if end == place {
-                change_log::more(&lease.node, LOOK_EVERY).await;
+                change_log::more(&lease.node, lease.node.world.until_beat(LOOK_EVERY)).await;
                 continue;
             }
             let inputs: Vec<Input> = wrote.iter().flat_map(inputs).collect();

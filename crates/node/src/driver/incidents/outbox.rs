@@ -185,7 +185,7 @@ impl<'a> NoticeSender<'a> {
         self.store().await?;
         if is_idle {
             let left = self.queue.next_ms().map(|at_ms| at_ms.saturating_sub(node.now_ms()).max(1));
-            let left = left.map_or(LOOK_EVERY, |left_ms| Duration::from_millis(left_ms).min(LOOK_EVERY));
+            let left = left.map_or(Duration::MAX, Duration::from_millis).min(node.world.until_beat(LOOK_EVERY));
             change_log::more(&node, left).await;
         }
         Ok(())
