@@ -86,10 +86,12 @@ impl Lab {
         self.folder.join("nodes").join(self.nodes().first().map_or("", |node| &node.name)).join(name)
     }
 
-    /// Appends a section to the configuration of the first node.
-    pub fn configure_first(&self, section: &str) -> Result<()> {
-        let path = self.first("node.toml");
-        Ok(std::fs::write(&path, format!("{}\n{section}\n", std::fs::read_to_string(&path)?))?)
+    /// Appends a section to the configuration of every node.
+    pub fn configure(&self, section: &str) -> Result<()> {
+        self.nodes().iter().try_for_each(|node| {
+            let path = self.folder.join("nodes").join(&node.name).join("node.toml");
+            Ok(std::fs::write(&path, format!("{}\n{section}\n", std::fs::read_to_string(&path)?))?)
+        })
     }
 
     /// Kills every node.

@@ -2,10 +2,12 @@
 //!
 //! Quiet tenants send on a schedule, and a request counts from the time at which it is due, so that waiting behind an
 //! earlier one counts too. The flood comes from threads of the lowest priority: its clients would have machines of their
-//! own, and must not take the processor from the servers.
+//! own, and must not take the processor from the servers. The host of a virtual machine is busier at some times than at
+//! others, so each flood is compared with the calm of the same round, a few seconds before.
 
 use crate::holdfast::{Holdfast, HoldfastClient};
-use crate::load::{Client as _, Product as _, rest};
+use crate::load::{Client as _, Plan, Product as _, middle};
+use crate::process::stolen_seconds;
 use crate::wire::Protocol;
 use anyhow::{Context as _, Result};
 use futures::{StreamExt as _, TryStreamExt as _};
@@ -28,8 +30,10 @@ const CONNECTING: usize = 16;
 const FLOODING: usize = 64;
 /// The quota of the tenant that floods, in requests a second to each node.
 const QUOTA: u32 = 100;
-/// The time for which the flood runs, or a quota is known, before anything is measured.
+/// The time for which all clients send before anything is measured.
 const SETTLE: Duration = Duration::from_secs(1);
+/// The key of the record that quiet tenants read.
+const READ: &str = "read";
 /// The time for starting the clients, before the first request is due.
 const LEAD: Duration = Duration::from_millis(100);
 /// The lowest priority of a thread.
@@ -59,6 +63,8 @@ pub enum Beside {
     Flood,
     /// A flood that is far over its quota.
     Limited,
+    /// A flood with a quota that it does not reach, which entitles it to all that it sends.
+    Entitled,
 }
 
 /// One measurement.
@@ -74,6 +80,8 @@ pub struct Phase {
     pub answered: f64,
     /// The number of requests in a second of the flood that were refused.
     pub refused: f64,
+    /// The number of cores that the host kept waiting.
+    pub stolen_cores: f64,
 }
 
 /// The requests of the flood so far.
@@ -99,62 +107,71 @@ impl Drop for Flood {
 }
 
 /// Measures all loads in turn. The tenant that floods comes after the quiet ones.
-pub async fn run(
-    binary: &Path,
-    folder: &Path,
-    rules: Option<&Path>,
-    quiet: usize,
-    seconds: f64,
-    rounds: usize,
-) -> Result<Fairness> {
+pub async fn run(binary: &Path, folder: &Path, rules: Option<&Path>, quiet: usize, plan: &Plan) -> Result<Fairness> {
     let store = Arc::new(Holdfast::start(crate::holdfast::NAME, binary, folder, quiet + 1, rules).await?);
+    let connect = async |number| {
+        let mut client = store.client(number, number, Protocol::Http1).await?;
+        client.write(READ, "calm").await?;
+        client.read(READ, false).await?;
+        anyhow::Ok((number, client))
+    };
+    let mut clients = futures::stream::iter(0..quiet).map(connect).buffered(CONNECTING).try_collect().await?;
     let mut phases = Vec::new();
-    for round in 0..rounds {
-        for beside in [Beside::Nothing, Beside::Flood, Beside::Limited] {
-            let quota = if beside == Beside::Limited { json!({"requests_per_second": QUOTA}) } else { json!({}) };
-            store.limit(quiet, &quota).await?;
-            let phase = measure(&store, beside, round, Duration::from_secs_f64(seconds)).await?;
-            eprintln!(
-                "    beside {beside:?}: p50 {:.2} ms, p99 {:.2} ms; the flood: {:.0}/s answered, {:.0}/s refused",
-                phase.p50_ms, phase.p99_ms, phase.answered, phase.refused
-            );
-            phases.push(phase);
-        }
+    let rounds = [Beside::Nothing, Beside::Flood, Beside::Limited].repeat(plan.rounds);
+    // Last, because it leaves the nodes with work for a long time.
+    for (number, beside) in rounds.into_iter().chain([Beside::Entitled]).enumerate() {
+        let quota = match beside {
+            Beside::Nothing | Beside::Flood => json!({}),
+            Beside::Limited => json!({"requests_per_second": QUOTA}),
+            Beside::Entitled => json!({"requests_per_second": 1_000 * QUOTA}),
+        };
+        store.limit(quiet, &quota).await?;
+        let phase = measure(&store, &mut clients, beside, number, Duration::from_secs_f64(plan.seconds)).await?;
+        eprintln!(
+            "    beside {beside:?}: p50 {:.2} ms, p99 {:.2} ms; the flood: {:.0}/s answered, {:.0}/s refused; {:.2} cores stolen",
+            phase.p50_ms, phase.p99_ms, phase.answered, phase.refused, phase.stolen_cores
+        );
+        phases.push(phase);
     }
     Ok(Fairness { quiet, per_second: 1.0 / EVERY.as_secs_f64(), flooding: FLOODING, phases })
 }
 
-async fn measure(store: &Arc<Holdfast>, beside: Beside, round: usize, lasting: Duration) -> Result<Phase> {
+/// Lets the quiet tenants send, and measures after [`SETTLE`]. Those that had no turn come first the next time.
+async fn measure(
+    store: &Arc<Holdfast>,
+    clients: &mut Vec<(usize, HoldfastClient)>,
+    beside: Beside,
+    number: usize,
+    lasting: Duration,
+) -> Result<Phase> {
     // Makes the keys of this measurement unique.
-    let label = format!("{beside:?}-{round}");
-    let quiet = store.stores() - 1;
-    let connect = async |number| {
-        let mut client = store.client(number, number, Protocol::Http1).await?;
-        client.write(&label, "calm").await?;
-        client.read(&label, false).await?;
-        anyhow::Ok(client)
-    };
-    let clients: Vec<_> = futures::stream::iter(0..quiet).map(connect).buffered(CONNECTING).try_collect().await?;
-    rest(&store.processes()).await?;
-    let flooded = Arc::new(Flooded::default());
+    let (label, flooded) = (format!("{beside:?}-{number}"), Arc::new(Flooded::default()));
     let flood = if beside == Beside::Nothing { None } else { Some(start_flood(store, &label, &flooded)?) };
-    tokio::time::sleep(SETTLE).await;
-    let (before, began) = (flooded.counts(), Instant::now());
-    let mut tenants = JoinSet::new();
-    for (number, client) in clients.into_iter().enumerate() {
-        let turns = (number as u32..).step_by(quiet).map(due_after).take_while(|after| *after < lasting);
-        tenants.spawn(send_quietly(client, number, label.clone(), turns.map(|after| began + LEAD + after).collect()));
+    let (quiet, began, mut tenants) = (clients.len(), Instant::now() + LEAD, JoinSet::new());
+    let turns = (0..).take_while(|turn| due_after(*turn) < SETTLE + lasting).count();
+    for (place, (number, client)) in clients.drain(..).enumerate() {
+        let schedule = (place..turns).step_by(quiet).map(|turn| began + due_after(turn as u32)).collect();
+        let sending = send_quietly(client, number, label.clone(), schedule);
+        tenants.spawn(async move { sending.await.map(|sent| (place, number, sent)) });
     }
-    let mut latency_us: Histogram<u64> = Histogram::new_with_bounds(1, LATENCY_US_MAX, 3)?;
-    // Connections stay open until the end, since closing them is work too.
-    for done in tenants.join_all().await {
-        done?.1.into_iter().for_each(|took| latency_us.saturating_record(took.as_micros().max(1) as u64));
-    }
-    let (after, took) = (flooded.counts(), began.elapsed().as_secs_f64());
+    tokio::time::sleep_until(began + SETTLE).await;
+    let (before, stolen) = (flooded.counts(), stolen_seconds()?);
+    let mut done = tenants.join_all().await.into_iter().collect::<Result<Vec<_>>>()?;
+    let (after, took) = (flooded.counts(), (began + SETTLE).elapsed().as_secs_f64());
     drop(flood);
+    let mut latency_us: Histogram<u64> = Histogram::new_with_bounds(1, LATENCY_US_MAX, 3)?;
+    done.sort_by_key(|(place, ..)| *place);
+    done.rotate_left(turns % quiet);
+    for (_, number, (client, latencies)) in done {
+        clients.push((number, client));
+        for (_, took) in latencies.into_iter().filter(|(due, _)| *due >= began + SETTLE) {
+            latency_us.saturating_record(took.as_micros().max(1) as u64);
+        }
+    }
     let ms = |quantile| latency_us.value_at_quantile(quantile) as f64 / 1_000.0;
     let [answered, refused] = [0, 1].map(|of| (after[of] - before[of]) / took);
-    Ok(Phase { beside, p50_ms: ms(0.5), p99_ms: ms(0.99), answered, refused })
+    let stolen_cores = (stolen_seconds()? - stolen) / took;
+    Ok(Phase { beside, p50_ms: ms(0.5), p99_ms: ms(0.99), answered, refused, stolen_cores })
 }
 
 /// Returns the time of a turn. Each has another place in its interval: a steady beat would always meet the nodes' own
@@ -163,21 +180,21 @@ fn due_after(turn: u32) -> Duration {
     EVERY.mul_f64(f64::from(turn) + (f64::from(turn) * std::f64::consts::GOLDEN_RATIO).fract())
 }
 
-/// Sends the requests of a quiet tenant when they are due, and returns their latencies.
+/// Sends the requests of a quiet tenant when they are due, and returns those times with their latencies.
 async fn send_quietly(
     mut client: HoldfastClient,
     number: usize,
     label: String,
     schedule: Vec<Instant>,
-) -> Result<(HoldfastClient, Vec<Duration>)> {
+) -> Result<(HoldfastClient, Vec<(Instant, Duration)>)> {
     let mut latencies = Vec::new();
     for (count, due) in (number..).zip(schedule) {
         tokio::time::sleep_until(due).await;
         match count % 2 {
             0 => client.write(&format!("{label}-{count}"), "calm").await?,
-            _ => client.read(&label, false).await?,
+            _ => client.read(READ, false).await?,
         }
-        latencies.push(due.elapsed());
+        latencies.push((due, due.elapsed()));
     }
     Ok((client, latencies))
 }
@@ -212,34 +229,41 @@ impl Fairness {
         writeln!(
             out,
             "{} tenants send {:.0} requests a second together, half of them writes; {} clients of another one write as fast as \
-             they can, without a quota and with {QUOTA} requests a second to each of three nodes.\n",
+             they can: without a quota, with {QUOTA} requests a second to each of three nodes, and with a thousand times that.\n",
             self.quiet, self.per_second, self.flooding
         )?;
-        writeln!(out, "| beside them | p50 ms | p99 ms | × the first | target | flood: answered a second | refused |")?;
-        writeln!(out, "|---|--:|--:|--:|--:|--:|--:|")?;
-        let alone = self.median(Beside::Nothing, |phase| phase.p99_ms);
+        writeln!(
+            out,
+            "| beside them | p50 ms | p99 ms | × the calm of its round | middle half of rounds | target | flood: answered a second | refused | cores stolen |"
+        )?;
+        writeln!(out, "|---|--:|--:|--:|--:|--:|--:|--:|--:|")?;
         for (beside, name, target) in [
             (Beside::Nothing, "nothing", ""),
             (Beside::Flood, "a flood", "< 1.5"),
             (Beside::Limited, "a flood over its quota", "< 1.5"),
+            (Beside::Entitled, "a flood within its quota (one round)", ""),
         ] {
-            let figure = |of| self.median(beside, of);
-            let p99_ms = figure(|phase| phase.p99_ms);
+            let figure = |of: fn(&Phase) -> f64| middle(self.of(beside).map(of));
+            let rounds = self.of(beside).rev().zip(self.of(Beside::Nothing).rev());
+            let mut times: Vec<f64> = rounds.map(|(phase, calm)| phase.p99_ms / calm.p99_ms).collect();
+            times.sort_by(f64::total_cmp);
             writeln!(
                 out,
-                "| {name} | {:.1} | {p99_ms:.1} | {:.2} | {target} | {:.0} | {:.0} |",
+                "| {name} | {:.1} | {:.1} | {:.2} | {:.2} – {:.2} | {target} | {:.0} | {:.0} | {:.2} |",
                 figure(|phase| phase.p50_ms),
-                p99_ms / alone,
+                figure(|phase| phase.p99_ms),
+                middle(times.iter().copied()),
+                times[times.len() / 4],
+                times[times.len() - 1 - times.len() / 4],
                 figure(|phase| phase.answered),
-                figure(|phase| phase.refused)
+                figure(|phase| phase.refused),
+                figure(|phase| phase.stolen_cores)
             )?;
         }
         Ok(())
     }
 
-    fn median(&self, beside: Beside, of: fn(&Phase) -> f64) -> f64 {
-        let mut figures: Vec<f64> = self.phases.iter().filter(|phase| phase.beside == beside).map(of).collect();
-        figures.sort_by(f64::total_cmp);
-        figures.get(figures.len() / 2).copied().unwrap_or_default()
+    fn of(&self, beside: Beside) -> impl DoubleEndedIterator<Item = &Phase> {
+        self.phases.iter().filter(move |phase| phase.beside == beside)
     }
 }

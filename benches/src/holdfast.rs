@@ -24,6 +24,8 @@ const SESSION: &str = "holdfast-session";
 pub const NAME: &str = "Holdfast";
 /// Its name without encryption of its disks.
 pub const PLAIN: &str = "Holdfast, plain disks";
+/// Its name if reads ask for `/healthz` instead of a record, which shows what HTTPS and the clients cost.
+pub const EMPTY: &str = "Holdfast, empty answers";
 
 /// A cluster with tenants.
 pub struct Holdfast {
@@ -101,6 +103,7 @@ impl Holdfast {
             // HTTP/2 needs the authority in the URI.
             base: format!("https://{address}"),
             records: format!("/v1/tenants/{}/tables/{TABLE}/records", tenancy.tenant),
+            is_empty: self.name == EMPTY,
             host: HeaderValue::from_str(&address.to_string())?,
             authorization: HeaderValue::from_str(&format!("Bearer {}", tenancy.token))?,
         }))
@@ -155,9 +158,12 @@ impl Product for Holdfast {
 }
 
 /// The destination of a client's requests.
+#[derive(Clone)]
 struct Target {
     base: String,
     records: String,
+    /// See [`EMPTY`].
+    is_empty: bool,
     host: HeaderValue,
     authorization: HeaderValue,
 }
@@ -214,13 +220,8 @@ impl HoldfastClient {
 
     /// Works with another table of the same tenant from now on.
     pub fn use_table(&mut self, table: &str) {
-        let target = &self.target;
-        self.target = Arc::new(Target {
-            base: target.base.clone(),
-            records: target.records.replace(&format!("/{TABLE}/"), &format!("/{table}/")),
-            host: target.host.clone(),
-            authorization: target.authorization.clone(),
-        });
+        let records = self.target.records.replace(&format!("/{TABLE}/"), &format!("/{table}/"));
+        Arc::make_mut(&mut self.target).records = records;
     }
 
     /// Waits for changes after those of an earlier answer. Returns the keys of their records, and the token to go on with.
@@ -277,6 +278,10 @@ impl Client for HoldfastClient {
     }
 
     async fn read(&mut self, key: &str, may_be_old: bool) -> Result<()> {
+        if self.target.is_empty {
+            let status = self.send(Method::GET, "/healthz", Bytes::new()).await?.status;
+            return if status.is_success() { Ok(()) } else { bail!("GET /healthz: {status}") };
+        }
         self.level = if may_be_old { LOCAL } else { "" };
         if self.sees(key).await? { Ok(()) } else { bail!("GET {key}: not found") }
     }

@@ -270,18 +270,21 @@ async fn drive<C: Client>(
     Ok(tally)
 }
 
+/// Returns the median of some figures, or 0 if there are none.
+pub fn middle(figures: impl Iterator<Item = f64>) -> f64 {
+    let mut figures: Vec<f64> = figures.collect();
+    figures.sort_by(f64::total_cmp);
+    let half = figures.len() / 2;
+    match figures.len() {
+        0 => 0.0,
+        even if even % 2 == 0 => f64::midpoint(figures[half - 1], figures[half]),
+        _ => figures[half],
+    }
+}
+
 /// Returns the median of each value separately, and the sum of the failures.
 pub fn median(readings: &[Reading]) -> Reading {
-    let middle = |figure: &dyn Fn(&Reading) -> f64| {
-        let mut figures: Vec<f64> = readings.iter().map(figure).collect();
-        figures.sort_by(f64::total_cmp);
-        let half = figures.len() / 2;
-        match figures.len() {
-            0 => 0.0,
-            even if even % 2 == 0 => f64::midpoint(figures[half - 1], figures[half]),
-            _ => figures[half],
-        }
-    };
+    let middle = |figure: &dyn Fn(&Reading) -> f64| middle(readings.iter().map(figure));
     let is_synced = readings.iter().all(|reading| reading.per_sync.is_some());
     Reading {
         per_second: middle(&|reading| reading.per_second),

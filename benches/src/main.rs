@@ -17,6 +17,7 @@ mod proxy;
 mod recovery;
 mod remote;
 mod report;
+mod shares;
 mod spin;
 mod tenancy;
 mod wire;
@@ -25,7 +26,7 @@ mod ycsb;
 use anyhow::{Context as _, Result, bail};
 use clap::{Parser, ValueEnum};
 use etcd::{Etcd, Wire};
-use holdfast::{Holdfast, NAME, PLAIN};
+use holdfast::{EMPTY, Holdfast, NAME, PLAIN};
 use load::{Operation, Plan, Product, Reading};
 use report::{Machine, Report, Row};
 use std::path::{Path, PathBuf};
@@ -143,6 +144,8 @@ enum Part {
     Idle,
     /// Latency of quiet tenants beside one that floods.
     Fairness,
+    /// Requests that clients lose to catching up, backups and detection.
+    Shares,
     /// Writes into tables with and without an index.
     Index,
     /// The workloads of YCSB, with etcd in turn.
@@ -154,6 +157,8 @@ enum Which {
     Holdfast,
     /// Without encryption of its disks, to show what that costs.
     HoldfastPlain,
+    /// With reads that ask for `/healthz` instead of a record, to show what HTTPS and the clients cost.
+    HoldfastEmpty,
     /// With TLS, as in Holdfast.
     Etcd,
     /// Without any encryption.
@@ -231,6 +236,7 @@ async fn bench(arguments: &Arguments) -> Result<()> {
 async fn parts(arguments: &Arguments, binary: &Path, home: &tempfile::TempDir, rules: PathBuf) -> Result<()> {
     let wanted = |part| arguments.only.is_empty() || arguments.only.contains(&part);
     let mut report = empty(arguments);
+    let watched = (!arguments.no_rules).then_some(rules.as_path());
     if wanted(Part::Detection) {
         say("detection: on one thread");
         let packs = arguments.sigma_rules.clone().zip(arguments.sigma_events.clone());
@@ -248,16 +254,17 @@ async fn parts(arguments: &Arguments, binary: &Path, home: &tempfile::TempDir, r
     if wanted(Part::Idle) {
         say("idle: three regions of three nodes");
         let seconds = if arguments.quick { 10.0 } else { 20.0 };
-        let watched = (!arguments.no_rules).then_some(rules.as_path());
         report.idle = Some(idle::run(binary, &home.path().join("idle"), watched, seconds).await?);
     }
     if wanted(Part::Fairness) {
         say("fairness: one region of three nodes, and a tenant that floods");
-        let watched = (!arguments.no_rules).then_some(rules.as_path());
         let folder = home.path().join("fairness");
-        let (seconds, rounds) = (2.0 * arguments.seconds, arguments.rounds);
         report.fairness =
-            Some(fairness::run(binary, &folder, watched, arguments.quiet_tenants.get(), seconds, rounds).await?);
+            Some(fairness::run(binary, &folder, watched, arguments.quiet_tenants.get(), &report.plan).await?);
+    }
+    if wanted(Part::Shares) {
+        say("shares: clients beside detection, catching up and backups");
+        report.shares = shares::run(binary, &home.path().join("shares"), &rules, &report.plan).await?;
     }
     let _spinners = if arguments.spinners { Some(spin::Spinners::start()?) } else { None };
     if wanted(Part::Remote) {
@@ -272,13 +279,11 @@ async fn parts(arguments: &Arguments, binary: &Path, home: &tempfile::TempDir, r
     }
     if wanted(Part::Index) {
         say("index: one region of three nodes");
-        let watched = (!arguments.no_rules).then_some(rules.as_path());
         let folder = home.path().join("index");
         let store = Holdfast::start(NAME, binary, &folder, arguments.tenants, watched).await?;
         report.index = indexed::run(&store, &report.plan).await?;
     }
     if wanted(Part::Ycsb) {
-        let watched = (!arguments.no_rules).then_some(rules.as_path());
         run_ycsb(arguments, binary, &home.path().join("ycsb"), watched, &mut report).await?;
     }
     let parts =
@@ -286,7 +291,6 @@ async fn parts(arguments: &Arguments, binary: &Path, home: &tempfile::TempDir, r
     let operations: Vec<Operation> =
         parts.into_iter().filter_map(|(part, operation)| wanted(part).then_some(operation)).collect();
     if !operations.is_empty() {
-        let watched = (!arguments.no_rules).then_some(rules.as_path());
         compare(arguments, binary, home.path(), watched, &operations, &mut report).await?;
     }
     publish(arguments, &report)
@@ -335,7 +339,7 @@ async fn compare(
     operations: &[Operation],
     report: &mut Report,
 ) -> Result<()> {
-    let kinds = [(Which::Holdfast, NAME), (Which::HoldfastPlain, PLAIN)];
+    let kinds = [(Which::Holdfast, NAME), (Which::HoldfastPlain, PLAIN), (Which::HoldfastEmpty, EMPTY)];
     let own = kinds.into_iter().filter(|(which, _)| arguments.products.contains(which)).map(|(_, name)| (name, binary));
     let others = arguments.beside.iter().map(|program| (&*program.display().to_string().leak(), program.as_path()));
     let mut ours = Vec::new();
@@ -431,6 +435,7 @@ fn empty(arguments: &Arguments) -> Report {
         detection: None,
         idle: None,
         fairness: None,
+        shares: Vec::new(),
         index: Vec::new(),
         ycsb: Vec::new(),
         ycsb_clients: arguments.ycsb_clients,

@@ -84,6 +84,13 @@ pub fn cpu_seconds_of(processes: &[u32]) -> Result<f64> {
     processes.iter().map(|id| cpu_seconds(&id.to_string())).sum()
 }
 
+/// Returns the processor seconds for which the host of this virtual machine has kept its cores waiting so far.
+pub fn stolen_seconds() -> Result<f64> {
+    let text = std::fs::read_to_string("/proc/stat").context("/proc/stat")?;
+    let ticks = text.split_ascii_whitespace().nth(8).and_then(|ticks| ticks.parse::<f64>().ok());
+    Ok(ticks.context("/proc/stat: not as expected")? / TICKS_PER_SECOND)
+}
+
 /// Returns the resident memory of a process in bytes.
 pub fn resident_bytes(process: u32) -> Result<u64> {
     let path = format!("/proc/{process}/status");

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 
 /// The example of the age specification: a private key and its public key.
 const IDENTITY: &str = "AGE-SECRET-KEY-1GFPYYSJZGFPYYSJZGFPYYSJZGFPYYSJZGFPYYSJZGFPYYSJZGFPQ4EGAEX";
-const RECIPIENT: &str = "age1zvkyg2lqzraa2lnjvqej32nkuu0ues2s82hzrye869xeexvn73equnujwj";
+pub const RECIPIENT: &str = "age1zvkyg2lqzraa2lnjvqej32nkuu0ues2s82hzrye869xeexvn73equnujwj";
 /// The size of a record, about that of a call's transcript, and the number of records in a transaction.
 const RECORD_BYTES: usize = 10_000;
 const RECORDS: usize = 50;
@@ -46,7 +46,7 @@ async fn measure(binary: &Path, folder: &Path, gigabytes: f64) -> Result<()> {
     let (backups, identity) = (folder.join("backups"), folder.join("backup.key"));
     std::fs::create_dir(&backups)?;
     std::fs::write(&identity, IDENTITY)?;
-    lab.configure_first(&format!("[backup]\nto = {backups:?}\nrecipients = [{RECIPIENT:?}]"))?;
+    lab.configure(&format!("[backup]\nto = {backups:?}\nrecipients = [{RECIPIENT:?}]"))?;
     lab.start().await?;
     let store = Holdfast::over(lab, 1).await?;
     let (filled_s, full_s) = at_risk(&store, fill(&store, (gigabytes * 1e9) as usize / RECORD_BYTES)).await?;

@@ -9,6 +9,7 @@ use crate::idle::Idle;
 use crate::indexed::{self, IndexCost};
 use crate::load::{self, Operation, Plan, Reading};
 use crate::remote::Remote;
+use crate::shares::{self, Share};
 use crate::ycsb;
 use anyhow::{Context as _, Result};
 use serde::Serialize;
@@ -48,6 +49,8 @@ pub struct Report {
     pub idle: Option<Idle>,
     /// The measurements of quiet tenants beside one that floods.
     pub fairness: Option<Fairness>,
+    /// The measurements of clients beside other work.
+    pub shares: Vec<Share>,
     /// The measurements of tables with and without an index.
     pub index: Vec<IndexCost>,
     /// The outcomes of the YCSB workloads.
@@ -176,6 +179,9 @@ impl Report {
         if let Some(fairness) = &self.fairness {
             fairness.write(out)?;
         }
+        if !self.shares.is_empty() {
+            shares::write_table(out, &self.shares)?;
+        }
         if let Some(detection) = &self.detection {
             tables::write(out, detection)?;
         }
@@ -189,7 +195,7 @@ impl Report {
                 ((idle.resident_mb_mean, idle.resident_mb_max), (idle.core_percent_mean, idle.core_percent_max));
             writeln!(
                 out,
-                "| {} | {:.0} / {:.0} MB | {:.1} / {:.1} % | 150 MB, 2 % |",
+                "| {} | {:.0} / {:.0} MB | {:.1} / {:.1} % | 150 MB, 1 % |",
                 idle.nodes, memory.0, memory.1, share.0, share.1
             )?;
         }
