@@ -271,10 +271,12 @@ mod tests {
             prop_assert!(!line.contains(['\n', '\r', '\0']));
             let parsed = detection::source::syslog::parse(line.as_bytes(), 0).unwrap();
             prop_assert_eq!(parsed.message_id.as_deref(), Some("incident"));
-            let expect: String = without_controls(&key).collect();
-            prop_assert_eq!(&parsed.parameters[0].2, &expect);
-            let expect: String = without_controls(&body).collect();
-            prop_assert_eq!(&parsed.parameters[3].2, &expect);
+            // The parser normalises a whole line (NFC) if there is an accent anywhere in it.
+            let normal = |text: &str| detection::source::text::line(format!("{text} \u{301}").as_bytes()).into_owned();
+            for (place, value) in [(0, &key), (3, &body)] {
+                let expect: String = without_controls(value).collect();
+                prop_assert_eq!(normal(&parsed.parameters[place].2), normal(&expect));
+            }
         }
     }
 }
