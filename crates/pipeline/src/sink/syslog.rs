@@ -273,9 +273,11 @@ mod tests {
             prop_assert_eq!(parsed.message_id.as_deref(), Some("incident"));
             // The parser normalises a whole line (NFC) if there is an accent anywhere in it.
             let normal = |text: &str| detection::source::text::line(format!("{text} \u{301}").as_bytes()).into_owned();
+            let is_changed = detection::source::text::line(line.as_bytes()) != line;
             for (place, value) in [(0, &key), (3, &body)] {
                 let expect: String = without_controls(value).collect();
-                prop_assert_eq!(normal(&parsed.parameters[place].2), normal(&expect));
+                let expect = if is_changed { normal(&expect) } else { format!("{expect} \u{301}") };
+                prop_assert_eq!(format!("{} \u{301}", parsed.parameters[place].2), expect);
             }
         }
     }
