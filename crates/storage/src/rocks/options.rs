@@ -200,8 +200,6 @@ impl Shared {
         options.set_max_write_buffer_number(3);
         options.set_write_buffer_manager(&self.write_buffers);
         options.set_atomic_flush(true);
-        options.set_bottommost_compression_type(DBCompressionType::Zstd);
-        options.set_bottommost_compression_options(WINDOW_BITS, ZSTD_LEVEL, 0, 0, true);
         options
     }
 
@@ -209,7 +207,6 @@ impl Shared {
     pub(super) fn keyspace(&self, space: &rocksdb::Options, name: &str) -> rocksdb::Options {
         let mut options = space.clone();
         if name == READ_AT_RANDOM {
-            options.set_bottommost_compression_type(DBCompressionType::Lz4);
             options.set_block_based_table_factory(&self.table(SMALL_BLOCK_BYTES));
             // The write of a new record looks for a row that is not there.
             options.set_memtable_whole_key_filtering(true);
@@ -221,7 +218,10 @@ impl Shared {
         }
         if name == HASHES {
             options.set_compression_type(DBCompressionType::None);
-            options.set_bottommost_compression_type(DBCompressionType::None);
+        } else if name != READ_AT_RANDOM {
+            options.set_bottommost_compression_type(DBCompressionType::Zstd);
+            // Not for keyspaces with LZ4, for which a level means its slow variant, LZ4HC.
+            options.set_bottommost_compression_options(WINDOW_BITS, ZSTD_LEVEL, 0, 0, true);
         }
         options
     }

@@ -248,6 +248,19 @@ fn a_flipped_bit_in_a_space_is_reported_and_never_read() {
 }
 
 #[test]
+fn only_zstandard_gets_a_level_since_it_would_make_lz4_slow() {
+    for (keyspace, expect) in [("data", false), ("change", true)] {
+        let directory = tempfile::tempdir().unwrap();
+        let engine = RocksEngine::open(directory.path(), Options::default()).unwrap();
+        put(&*engine.space("s", &[keyspace]).unwrap(), 1_000);
+        engine.compact_spaces(&[], &|| true).unwrap();
+        let table = last_file(&space::directory_of(directory.path(), "s").join("generation-1"), ".sst");
+        let properties = String::from_utf8_lossy(&std::fs::read(table).unwrap()).into_owned();
+        assert_eq!(properties.contains("level=1;"), expect, "{keyspace}");
+    }
+}
+
+#[test]
 fn a_directory_belongs_to_one_engine_at_a_time() {
     let bed = RocksBed::new();
     assert!(matches!(open(bed.directory.path()), Err(OpenError::InUse)));
