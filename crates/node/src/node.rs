@@ -19,7 +19,7 @@ use machine::control::{Control, ControlCommand, ControlMachine, ControlOutcome};
 use machine::data::DataMachine;
 use machine::draft::AuditDraft;
 use model::cluster::{Cluster, Node as NodeConfig, Region};
-use model::codec::{decode, encode};
+use model::codec::{decode, encode, encode_sized};
 use model::{GroupId, NodeId, TenantId, UserId};
 use parking_lot::Mutex;
 use pipeline::transform::enrich::Addresses;
@@ -31,6 +31,9 @@ use tokio::sync::Semaphore;
 
 /// The maximum number of cached capabilities. When it is reached, the cache is cleared.
 const CAPABILITIES_MAX: usize = 10_000;
+
+/// The usual size of a tenant's encoded command, in bytes.
+const COMMAND_BYTES: usize = 512;
 
 /// The longest time that a request waits until this node has applied its own change.
 const SEE_WAIT: Duration = Duration::from_secs(2);
@@ -172,7 +175,7 @@ impl Node {
         command: &Command,
     ) -> Result<Outcome, ProposeFailed> {
         let group = self.data.get(&group).expect("a node has every data group of its region");
-        let done = group.proposer.propose_as(urgency, tenant, Bytes::from(encode(command))).await?;
+        let done = group.proposer.propose_as(urgency, tenant, encode_sized(command, COMMAND_BYTES).into()).await?;
         decode(&done.result).map_err(|_| ProposeFailed::Unknown)
     }
 
