@@ -360,7 +360,8 @@ impl Puller {
                 .map(|to| trace::followed(tracing::debug_span!("replicate", node = %node.place.name, %group), to))
                 .collect();
             let (served, proposing) = (|| node.data[&group].machine.audit_head().0, node.propose(group, &command));
-            if let Err(failed) = if is_lagging { super::share::half(served, proposing).await } else { proposing.await }
+            if let Err(failed) =
+                if is_lagging { super::share::quarter(served, proposing).await } else { proposing.await }
             {
                 tracing::debug!(%group, %failed, "foreign changes were not proposed");
             }

@@ -146,7 +146,7 @@ async fn join(
 ) -> Result<(), SnapshotFailed> {
     let command = SnapshotCommand::Join { from, piece, transfer: transfer.clone() };
     let served = || node.data[&group].machine.audit_head().0;
-    super::share::half(served, node.propose_and_see(group, &Command::Snapshot(command))).await?;
+    super::share::quarter(served, node.propose_and_see(group, &Command::Snapshot(command))).await?;
     Ok(())
 }
 
