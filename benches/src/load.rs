@@ -307,6 +307,7 @@ mod tests {
         let reading = |per_second, p50_ms| Reading { per_second, p50_ms, per_sync: Some(1.0), ..Reading::default() };
         let median = median(&[reading(1.0, 9.0), reading(5.0, 3.0), reading(3.0, 4.0)]);
         assert_eq!((median.per_second, median.p50_ms, median.per_sync), (3.0, 4.0, Some(1.0)));
+        assert_eq!(middle([4.0, 1.0, 2.0, 3.0].into_iter()), 2.5);
     }
 
     #[test]

@@ -3,6 +3,7 @@
 //! Dropping a [`Server`] kills its process, and the kernel kills it if this program dies.
 
 use anyhow::{Context as _, Result, bail};
+use rustix::process::{Pid, Signal, kill_process};
 use std::fs::File;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
@@ -50,6 +51,14 @@ impl Server {
         self.child.id()
     }
 
+    /// Returns whether a server that was asked to stop has done so, or an error if it failed.
+    pub fn has_stopped(&mut self) -> Result<bool> {
+        match self.child.try_wait()? {
+            Some(status) if !status.success() => self.check().map(|()| true),
+            status => Ok(status.is_some()),
+        }
+    }
+
     /// Returns an error with the end of the log if the server ended by itself.
     pub fn check(&mut self) -> Result<()> {
         let Some(status) = self.child.try_wait()? else { return Ok(()) };
@@ -65,6 +74,11 @@ impl Drop for Server {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
+}
+
+/// Sends a signal to a process.
+pub fn signal(process: u32, signal: Signal) -> Result<()> {
+    Ok(kill_process(Pid::from_raw(process.cast_signed()).context("a process without an id")?, signal)?)
 }
 
 /// Returns the processor seconds that a process has used so far, including its threads.
@@ -89,6 +103,16 @@ pub fn stolen_seconds() -> Result<f64> {
     let text = std::fs::read_to_string("/proc/stat").context("/proc/stat")?;
     let ticks = text.split_ascii_whitespace().nth(8).and_then(|ticks| ticks.parse::<f64>().ok());
     Ok(ticks.context("/proc/stat: not as expected")? / TICKS_PER_SECOND)
+}
+
+/// Returns how often the running threads of a process have been given a core so far.
+pub fn wake_ups(process: u32) -> Result<f64> {
+    let path = format!("/proc/{process}/task");
+    let of_thread = |thread: std::fs::DirEntry| {
+        let text = std::fs::read_to_string(thread.path().join("schedstat")).ok()?;
+        text.split_ascii_whitespace().nth(2)?.parse::<f64>().ok()
+    };
+    Ok(std::fs::read_dir(&path).context(path)?.flatten().filter_map(of_thread).sum())
 }
 
 /// Returns the resident memory of a process in bytes.

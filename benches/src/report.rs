@@ -189,14 +189,15 @@ impl Report {
             writeln!(out, "\n### Idle nodes\n")?;
             writeln!(
                 out,
-                "| nodes | memory mean / largest | share of a core mean / busiest | target |\n|--:|--:|--:|--:|"
+                "| nodes | memory mean / largest | share of a core mean / busiest | target | most wake-ups a second |\n\
+                 |--:|--:|--:|--:|--:|"
             )?;
             let (memory, share) =
                 ((idle.resident_mb_mean, idle.resident_mb_max), (idle.core_percent_mean, idle.core_percent_max));
             writeln!(
                 out,
-                "| {} | {:.0} / {:.0} MB | {:.1} / {:.1} % | 150 MB, 1 % |",
-                idle.nodes, memory.0, memory.1, share.0, share.1
+                "| {} | {:.0} / {:.0} MB | {:.2} / {:.2} % | 150 MB, 1 % | {:.0} |",
+                idle.nodes, memory.0, memory.1, share.0, share.1, idle.wake_ups_max
             )?;
         }
         Ok(())

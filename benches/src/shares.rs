@@ -7,8 +7,8 @@ use crate::holdfast::{Holdfast, HoldfastClient, LOCAL};
 use crate::load::{self, Operation, Plan, Product as _, middle, rest, value};
 use crate::recovery::RECIPIENT;
 use crate::wire::Protocol;
-use anyhow::{Context as _, Result, ensure};
-use rustix::process::{Pid, Signal, kill_process};
+use anyhow::{Result, ensure};
+use rustix::process::Signal;
 use serde::Serialize;
 use std::ops::Range;
 use std::path::Path;
@@ -153,16 +153,14 @@ async fn write(mut client: HoldfastClient, label: String, written: Arc<AtomicU64
 }
 
 fn signal(store: &Holdfast, nodes: Range<usize>, signal: Signal) -> Result<()> {
-    store.processes()[nodes].iter().try_for_each(|id| {
-        Ok(kill_process(Pid::from_raw(id.cast_signed()).context("a process without an id")?, signal)?)
-    })
+    store.processes()[nodes].iter().try_for_each(|id| crate::process::signal(*id, signal))
 }
 
 fn missed(label: &str, number: usize) -> String {
     format!("{label}-missed-{number}")
 }
 
-/// Writes the records that stopped nodes miss.
+/// Writes the records that stopped nodes miss. Waits for the work that this leaves, which is no part of catching up.
 async fn fill(store: &Holdfast, node: usize, label: &str) -> Result<()> {
     sleep(SETTLE).await;
     let mut client = store.client(node, 0, Protocol::Http1).await?;
@@ -171,7 +169,7 @@ async fn fill(store: &Holdfast, node: usize, label: &str) -> Result<()> {
         let record = |number: usize| (missed(label, number), values[number].as_str());
         client.create_all(&(first..first + AT_ONCE).map(record).collect::<Vec<_>>()).await?;
     }
-    Ok(())
+    rest(&store.processes()).await.map(drop)
 }
 
 /// Writes the medians of all rounds as a table.

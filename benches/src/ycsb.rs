@@ -256,9 +256,7 @@ pub fn write(out: &mut impl std::fmt::Write, outcomes: &[Outcome], clients: usiz
             }
         });
         let middle = |product: &str, of: fn(&Outcome) -> f64| {
-            let mut figures: Vec<f64> = all.iter().filter(|one| one.product == product).map(|one| of(one)).collect();
-            figures.sort_by(f64::total_cmp);
-            figures.get(figures.len() / 2).copied().unwrap_or_default()
+            crate::load::middle(all.iter().filter(|one| one.product == product).map(|one| of(one)))
         };
         for product in &products {
             let per_second = middle(product, |one| one.per_second);

@@ -106,15 +106,8 @@ pub struct Rate {
 impl Rate {
     /// Returns the median of all rounds.
     pub fn median(&self) -> f64 {
-        median(&self.per_cpu_second)
+        crate::load::middle(self.per_cpu_second.iter().copied())
     }
-}
-
-/// Returns the median; of two middle values the lower.
-pub(crate) fn median(figures: &[f64]) -> f64 {
-    let mut sorted = figures.to_vec();
-    sorted.sort_by(f64::total_cmp);
-    sorted.get(sorted.len().saturating_sub(1) / 2).copied().unwrap_or(f64::NAN)
 }
 
 /// Measures external events and rules first, then Holdfast's own.
@@ -299,12 +292,5 @@ mod tests {
             assert!(rate.event_bytes > 90, "{}", rate.kind);
         }
         assert!(measured.reload.iter().all(|reload| reload.lost == 0 && reload.keys > 0));
-    }
-
-    #[test]
-    fn the_median_is_the_middle_and_of_two_the_lower() {
-        assert_eq!(median(&[3.0, 1.0, 2.0]), 2.0);
-        assert_eq!(median(&[4.0, 1.0, 2.0, 3.0]), 2.0);
-        assert!(median(&[]).is_nan());
     }
 }
