@@ -20,6 +20,7 @@ mod report;
 mod shares;
 mod spin;
 mod tenancy;
+mod train;
 mod wire;
 mod ycsb;
 
@@ -89,6 +90,9 @@ struct Arguments {
     /// Measure only backups and restores, of this many gigabytes each; needs three times as much room.
     #[arg(long, value_name = "GB", value_delimiter = ',', conflicts_with_all = ["only", "disk"])]
     recovery: Vec<f64>,
+    /// Measure nothing, and only run the load from which `benches/lay-out` learns.
+    #[arg(long, conflicts_with_all = ["only", "disk", "recovery"])]
+    train: bool,
     /// Number of concurrent clients of the YCSB workloads.
     #[arg(long, default_value_t = 32)]
     ycsb_clients: usize,
@@ -228,6 +232,7 @@ async fn bench(arguments: &Arguments) -> Result<()> {
     let home = home.context("a folder to work in")?;
     match arguments.disk {
         Some(minutes) => disk::run(&binary, home.path(), Duration::from_secs(60) * minutes).await,
+        None if arguments.train => train::run(&binary, &home.path().join("train"), &rules).await,
         None if arguments.recovery.is_empty() => parts(arguments, &binary, &home, rules).await,
         None => recovery::run(&binary, home.path(), &arguments.recovery).await,
     }
