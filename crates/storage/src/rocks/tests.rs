@@ -254,9 +254,11 @@ fn only_zstandard_gets_a_level_since_it_would_make_lz4_slow() {
         let engine = RocksEngine::open(directory.path(), Options::default()).unwrap();
         put(&*engine.space("s", &[keyspace]).unwrap(), 1_000);
         engine.compact_spaces(&[], &|| true).unwrap();
-        let table = last_file(&space::directory_of(directory.path(), "s").join("generation-1"), ".sst");
-        let properties = String::from_utf8_lossy(&std::fs::read(table).unwrap()).into_owned();
-        assert_eq!(properties.contains("level=1;"), expect, "{keyspace}");
+        let generation = space::directory_of(directory.path(), "s").join("generation-00000001");
+        // A table's properties have the options with which it was compressed, as text.
+        let tables = disk::names(&generation).unwrap().into_iter().filter(|name| name.ends_with(".sst"));
+        let stored: Vec<u8> = tables.flat_map(|name| std::fs::read(generation.join(name)).unwrap()).collect();
+        assert_eq!(String::from_utf8_lossy(&stored).contains("level=1;"), expect, "{keyspace}");
     }
 }
 
