@@ -69,14 +69,15 @@ impl Progress {
 /// The file beside the imported one.
 pub(super) struct Saved {
     path: PathBuf,
-    last: Instant,
+    /// The time of the last write. The first one does not wait.
+    last: Option<Instant>,
 }
 
 impl Saved {
     pub(super) fn beside(file: &Path) -> Self {
         let mut name = file.file_name().unwrap_or_default().to_owned();
         name.push(SUFFIX);
-        Self { path: file.with_file_name(name), last: Instant::now() }
+        Self { path: file.with_file_name(name), last: None }
     }
 
     /// Returns the progress of an earlier import of the same file; `None` if there is none.
@@ -98,10 +99,10 @@ impl Saved {
 
     /// Saves the progress, unless that happened just before. Returns whether it could be saved.
     pub(super) fn save(&mut self, progress: &Progress, is_last: bool) -> bool {
-        if !is_last && self.last.elapsed() < SAVE_EVERY {
+        if !is_last && self.last.is_some_and(|last| last.elapsed() < SAVE_EVERY) {
             return true;
         }
-        self.last = Instant::now();
+        self.last = Some(Instant::now());
         // A program that is killed leaves the old file or the new one.
         let new = self.path.with_added_extension("new");
         let text = serde_json::to_vec(progress).expect("a progress is JSON");
