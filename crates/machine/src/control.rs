@@ -133,10 +133,7 @@ impl Control {
                 let (region, incarnation) = stored(value)?;
                 self.incarnations.insert(region, incarnation);
             }
-            Some(b'd') => {
-                let (tenant, table, details): (_, _, TableDetails) = stored(value)?;
-                self.table_details.insert((tenant, table), Arc::new(details));
-            }
+            Some(b'd') => table::take_details(self, value)?,
             Some(b'q') => {
                 let (tenant, quota) = stored(value)?;
                 self.quotas.insert(tenant, quota);

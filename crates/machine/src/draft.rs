@@ -5,7 +5,7 @@ use model::{NodeId, SessionId};
 use serde::{Deserialize, Serialize};
 
 /// The draft of an audit log entry: an operation and its actor. Becomes an [`audit::AuditEvent`] when it is applied.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct AuditDraft {
     /// The action. Its name is encoded, so that entries keep their meaning when the catalogue changes.
     pub action: audit::Action,

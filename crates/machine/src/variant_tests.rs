@@ -132,8 +132,9 @@ fn parts_of_commands_keep_their_numbers() {
         TableChange::SetStrong(true),
         TableChange::SetHistory(1),
         TableChange::ChangeField(String::new(), FieldKind::Text, Merge::Lww),
+        TableChange::SetCombineReads(true),
     ];
-    assert_eq!(changes.map(number), [0, 1, 2, 3, 4, 5, 6, 7, 8, 9]);
+    assert_eq!(changes.map(number), [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10]);
     assert_eq!([Edition::First, Edition::Second].map(number), [0, 1]);
 }
 

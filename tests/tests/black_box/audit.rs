@@ -1,6 +1,6 @@
 //! The audit log: its entries with old and new values, and their verification.
 
-use crate::bed::{Bed, holdfast, said};
+use crate::bed::{Bed, holdfast, said, until};
 use crate::client::Client;
 use crate::people::{self, Tenant, record};
 use reqwest::Method;
@@ -72,6 +72,68 @@ async fn everything_that_happened_is_in_the_log_and_verifies() {
     assert_eq!(report["logs"].as_array().map(Vec::len), Some(3), "two groups and the control plane: {report:#}");
     let refused = holdfast(&["audit", "verify", "--api", base, "--ca", &authority, "--token", "nonsense"]);
     assert!(!refused.status.success() && said(&refused).contains("401"), "{}", said(&refused));
+}
+
+/// Returns the keys that entries list, sorted.
+fn listed(entries: &[Value]) -> Vec<String> {
+    let seen = entries.iter().flat_map(|entry| entry["detail"]["new"].as_array().into_iter().flatten());
+    let mut keys: Vec<_> = seen.map(|seen| seen.as_str().unwrap().rsplit_once('@').unwrap().0.to_owned()).collect();
+    keys.sort();
+    keys
+}
+
+#[tokio::test]
+async fn combined_reads_are_each_listed_once_although_their_node_is_killed() {
+    let Some(mut bed) = Bed::start("eu", "3").await else { return };
+    let admin = people::first(&bed, &bed.client("eu-1")).await;
+    let Tenant { admin: runs, agent } = Tenant::create(&admin, "acme").await;
+    let auditor = people::person(&runs, "acme-otto", "acme", json!([{"role": "auditor"}])).await;
+    for key in ["a", "a@b"] {
+        agent.put(&record("acme", key), json!({"fields": {"name": key}})).await.is(201);
+    }
+    let table = "/v1/tenants/acme/tables/contacts";
+    let combine = |is_on: bool| json!({"combine_reads": is_on});
+    agent.ask(Method::PATCH, table).json(&combine(true)).send().await.problem(403, "forbidden");
+    runs.ask(Method::PATCH, table).json(&combine(true)).send().await.is(200);
+    let there = bed.client("eu-3").with(agent.token.as_deref().unwrap());
+    let combines = async || there.get(table).await.json()["combine_reads"] == true;
+    until("the third node knows the setting", async || combines().await.then_some(())).await;
+
+    let keys = [("a", 200), ("a@b", 200), ("gone", 404)].repeat(20);
+    let read = async |(key, status): &(&str, u16)| there.get(&record("acme", key)).await.is(*status);
+    futures::future::join_all(keys.iter().map(read)).await;
+    bed.kill("eu-3");
+    bed.restart("eu-3").await;
+    let all = until("the reads are in the log", async || {
+        Some(entries(&auditor, "action=record.query").await).filter(|all| listed(all).len() >= keys.len())
+    })
+    .await;
+    assert_eq!(listed(&all), [["a"; 20], ["a@b"; 20], ["gone"; 20]].concat());
+    assert!(all.len() < keys.len(), "{all:#?}");
+    for entry in &all {
+        let (event, keys) = (&entry["event"], listed(std::slice::from_ref(entry)));
+        let outcome = if keys.contains(&"gone".into()) { "failure" } else { "success" };
+        assert_eq!((&event["count"], &event["outcome"]), (&json!(keys.len()), &json!(outcome)), "{entry:#}");
+        assert_eq!((&event["user"], &event["node"]), (&json!("acme-ann"), &json!("eu-3")), "{entry:#}");
+    }
+    assert!(combines().await, "the setting is read from the disk");
+
+    let of_key = async |auditor, key| entries(auditor, &format!("action=record.query&key={key}")).await;
+    assert_eq!(listed(&of_key(&auditor, "gone").await), ["gone"; 20]);
+    assert!(of_key(&auditor, "b").await.is_empty() && of_key(&auditor, "g").await.is_empty());
+    assert!(of_key(&admin, "gone").await.is_empty(), "a filter tells nothing about values that are hidden");
+    runs.post("/v1/tenants/acme/erasures", json!({"records": {"contacts": ["gone"]}})).await.is(202);
+    until("the key is erased", async || of_key(&auditor, "gone").await.is_empty().then_some(())).await;
+
+    runs.ask(Method::PATCH, table).json(&combine(false)).send().await.is(200);
+    // Followers too list a read that they have just answered.
+    for name in ["eu-1", "eu-2", "eu-3"] {
+        let [agent, auditor] = [&agent, &auditor].map(|who| bed.client(name).with(who.token.as_deref().unwrap()));
+        let is_off = async || agent.get(table).await.json()["combine_reads"] == false;
+        until("the node knows the setting", async || is_off().await.then_some(())).await;
+        agent.get(&record("acme", name)).await.is(404);
+        assert_eq!(entries(&auditor, &format!("action=record.view&key={name}")).await.len(), 1);
+    }
 }
 
 #[tokio::test]

@@ -45,7 +45,8 @@ pub(crate) struct EntryQuery {
     /// Return only entries about this table.
     #[param(max_length = 512)]
     table: Option<String>,
-    /// Return only entries about the record with this key.
+    /// Return only entries about the record with this key. With `action=record.query`, also those whose values list it,
+    /// if the session may see values.
     #[param(max_length = 512)]
     key: Option<String>,
     /// Return only entries of the log with this name, `{region}-{group}`.

@@ -157,7 +157,7 @@ pub(crate) fn quoted(etag: &Etag) -> Result<HeaderValue, Problem> {
 
 /// Get a record
 ///
-/// The read is recorded in the audit log before the answer is sent.
+/// The audit log has the read a moment after the answer, and before it that the session reads this table.
 #[utoipa::path(get, path = "/v1/tenants/{tenant}/tables/{table}/records/{key}", tag = "records",
     security(("session" = [])),
     params(TenantDoc, TableDoc, RecordDoc, ReadQuery, ReadHeaderDoc, KnownHeaderDoc),

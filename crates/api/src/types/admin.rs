@@ -299,6 +299,9 @@ pub struct NewTable {
     #[serde(default, deserialize_with = "crate::number::a_whole")]
     #[schema(maximum = 3650)]
     pub history_days: u16,
+    /// Whether a session's reads by key share entries of the audit log, as the records of a query do.
+    #[serde(default)]
+    pub combine_reads: bool,
 }
 
 /// Changes of a table: all are made, or none.
@@ -341,6 +344,9 @@ pub struct TableChanges {
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "crate::number::some_whole")]
     #[schema(maximum = 3650)]
     pub history_days: Option<u16>,
+    /// Whether a session's reads by key share entries of the audit log, as the records of a query do.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub combine_reads: Option<bool>,
 }
 
 /// An index of a table.
@@ -417,6 +423,8 @@ pub struct TableView {
     pub strong: bool,
     /// The number of days for which earlier versions of records are kept.
     pub history_days: u16,
+    /// Whether a session's reads by key share entries of the audit log, as the records of a query do.
+    pub combine_reads: bool,
 }
 
 /// A list of tables.

@@ -64,9 +64,9 @@ actions! {
     View = "view",
     /// A record was read by its key.
     RecordView = "record.view",
-    /// Records were read by a range of keys.
+    /// Records were read by a range of keys, or by their keys from a table that combines reads.
     RecordQuery = "record.query",
-    /// A session began to read records of a table at a node. Each read has an entry of its own, which may follow the answer
+    /// A session began to read records of a table at a node. Each read is in another entry, which may follow the answer
     /// by a moment. If the node dies in that moment, this entry remains.
     TableOpen = "table.open",
     /// A record was written whole.

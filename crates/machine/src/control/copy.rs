@@ -28,10 +28,18 @@ pub(super) fn begin(
         return ControlOutcome::Invalid(error.to_string());
     }
     let known = control.details(tenant, from).map(|details| TableDetails::clone(&details)).unwrap_or_default();
-    let TableDetails { indexes, next_index, rules, is_strong, history_days, .. } = known;
+    let TableDetails { indexes, next_index, rules, is_strong, history_days, combines_reads, .. } = known;
     let copying = Some((table.clone(), from));
-    let details =
-        TableDetails { indexes, next_index, rules, is_strong, history_days, copying, ..TableDetails::default() };
+    let details = TableDetails {
+        indexes,
+        next_index,
+        rules,
+        is_strong,
+        history_days,
+        combines_reads,
+        copying,
+        ..TableDetails::default()
+    };
     keep_details(control, view, tenant, table.id, details);
     ControlOutcome::Table(table)
 }

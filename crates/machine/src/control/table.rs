@@ -2,13 +2,15 @@
 
 use super::retention::Kept;
 use super::{Control, ControlOutcome, put_tenant};
+use crate::data::stored;
 use crate::keys;
 use crate::view::View;
-use model::codec::encode;
+use model::codec::{decode, encode};
 use model::index::{INDEX_FIELDS_MAX, INDEXES_MAX};
 use model::{EvolvedFields, Field, FieldId, FieldKind, FieldRule, Index, Merge, Table, TableId, Tenant, TenantId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::io;
 use std::sync::Arc;
 
 /// A change of a table. Fields have the names that they have after the changes before this one. New variants go last.
@@ -35,6 +37,8 @@ pub enum TableChange {
     SetHistory(u16),
     /// Gives a field another type or merge rule, and removes its rules.
     ChangeField(String, FieldKind, Merge),
+    /// Sets whether a session's reads by key share entries of the audit log.
+    SetCombineReads(bool),
 }
 
 /// A table's properties that the first release does not have. They have a row of their own, so that the rows of tenants
@@ -59,6 +63,9 @@ pub struct TableDetails {
     pub evolved: EvolvedFields,
     /// The table and the one that it is a copy of, until it has all records.
     pub copying: Option<(Table, TableId)>,
+    /// Whether a session's reads by key share entries of the audit log. Stored after the others, and only if it is set.
+    #[serde(skip)]
+    pub combines_reads: bool,
 }
 
 pub(super) fn create(
@@ -219,8 +226,17 @@ pub(super) fn keep_details(
     table: TableId,
     details: TableDetails,
 ) {
-    view.put(keys::DATA, details_key(tenant, table), encode(&(tenant, table, &details)));
+    let row = (tenant, table, &details);
+    let row = if details.combines_reads { encode(&(row, true)) } else { encode(&row) };
+    view.put(keys::DATA, details_key(tenant, table), row);
     control.table_details.insert((tenant, table), Arc::new(details));
+}
+
+/// Takes the details of a table from their row.
+pub(super) fn take_details(control: &mut Control, row: &[u8]) -> io::Result<()> {
+    let ((tenant, table, details), combines_reads) = decode(row).or_else(|_| stored(row).map(|row| (row, false)))?;
+    control.table_details.insert((tenant, table), Arc::new(TableDetails { combines_reads, ..details }));
+    Ok(())
 }
 
 fn details_key(tenant: TenantId, table: TableId) -> Vec<u8> {
@@ -302,6 +318,7 @@ impl TableDetails {
             }
             TableChange::SetStrong(is_strong) => self.is_strong = is_strong,
             TableChange::SetHistory(days) => self.history_days = days,
+            TableChange::SetCombineReads(combines_reads) => self.combines_reads = combines_reads,
             TableChange::DropIndex(names) => {
                 let fields = self.index_fields(table, &names)?;
                 let at = self.indexes.iter().position(|index| index.fields == fields);

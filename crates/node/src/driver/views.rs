@@ -1,28 +1,31 @@
 //! Reads of records that need no commit of their own.
 //!
 //! Before a session gets the first record of a table from this node, the audit log says that it reads this table here.
-//! Its further reads are answered at once, and their own entries follow in batches, within [`GATHER`] and the time of a
+//! Its further reads are answered at once, and their entries follow in batches, within [`GATHER`] and the time of a
 //! commit, which a small batch shares with other commands. Until then they are in a [journal] on this node's disk,
 //! which survives the end of the process. After a power cut the last ones may be missing, and the entry about the
 //! session and the table remains. So whatever dies, nobody has seen anything that is not on record.
 
 pub mod journal;
+mod queue;
 
 use crate::driver::raft::batch::Urgency;
-use crate::node::Node;
+use crate::driver::raft::proposer::ProposeFailed;
+use crate::node::{DataGroup, Node};
 use crate::problems::{RETRY_AFTER, failed};
 use api::core::Answer;
 use api::problem::{Problem, Unavailable};
 use futures::future::join_all;
 use journal::Journal;
-use machine::command::{Command, Views as Batch};
+use machine::command::{Command, Outcome, Views as Batch};
 use machine::draft::AuditDraft;
 use machine::entry::Edition;
-use model::codec::{decode, encode_sized};
+use model::codec::{decode, encode};
 use model::entropy::Entropy;
 use model::{GroupId, NodeId, SessionId, TableId, TenantId};
 use parking_lot::Mutex;
-use std::collections::{BTreeMap, VecDeque};
+use queue::{Queue, View};
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,16 +33,10 @@ use tokio::sync::{Notify, watch};
 
 /// The time in which reads are gathered for one batch.
 const GATHER: Duration = Duration::from_millis(100);
-/// The maximum number of reads in a batch.
-const BATCH_MAX: usize = 512;
-/// The number of reads that are worth a log entry of their own. Fewer wait for one that is needed anyway.
+/// The number of entries that are worth a log entry of their own. Fewer wait for one that is needed anyway.
 const PROMPT_MIN: usize = 32;
-/// The size in bytes at which a batch takes no more reads.
-const BATCH_BYTES: usize = 256 * 1024;
-/// The usual size of a read in the journal, in bytes.
-const USUAL_BYTES: usize = 320;
-/// The maximum number of answered reads whose entries are not written yet. At the bound, further reads wait.
-const UNWRITTEN_MAX: usize = 8_192;
+/// The maximum number of entries that are not written yet. At the bound, further reads wait.
+const UNWRITTEN_MAX: u64 = 8_192;
 /// The age of the oldest unwritten entry from which on further reads wait.
 const UNWRITTEN_FOR: Duration = Duration::from_secs(1);
 /// The time that a read waits before it is refused.
@@ -54,46 +51,39 @@ const OPEN_MAX: usize = 100_000;
 /// A session that reads a table.
 type Reader = (Option<SessionId>, TenantId, TableId);
 
-/// A read: its time in milliseconds, and its audit draft.
-type View = (u64, AuditDraft);
-
-/// A read in the journal, with the start of its process and its number since then.
-type Kept = (u64, u64, View);
-
 /// The reads that this node has answered in one group, until the audit log has them.
 pub struct Views {
-    /// A random number of this process.
-    boot_id: u64,
     /// The other nodes of the region, one of which writes the batches.
     others: Vec<NodeId>,
     /// The readers of which the audit log knows, and since when.
     open: Mutex<BTreeMap<Reader, Duration>>,
     unwritten: Mutex<Unwritten>,
     arrived: Notify,
-    /// The number of reads in the audit log.
+    /// The number of this process's entries in the audit log.
     written: watch::Sender<u64>,
 }
 
 struct Unwritten {
-    /// The reads on the disk: those that an earlier process left, then those in `views`.
-    journal: Box<dyn Journal>,
-    left: Vec<Kept>,
-    views: VecDeque<View>,
-    /// The number of reads so far.
-    count: u64,
-    /// The time since which the first of them waits.
+    queue: Queue,
+    /// The time since which the first entry of this process waits.
     since: Duration,
+    /// The Raft log index of the last batch that was committed.
+    committed: Option<u64>,
+}
+
+impl Unwritten {
+    /// Returns the number of this process's entries.
+    fn len(&self) -> u64 {
+        self.queue.count() - self.queue.written()
+    }
 }
 
 impl Views {
     /// Continues with the reads that an earlier process left in the journal.
-    pub fn new(entropy: &dyn Entropy, others: Vec<NodeId>, mut journal: Box<dyn Journal>) -> io::Result<Self> {
-        let mut boot_id = [0; 8];
-        entropy.fill(&mut boot_id);
-        let left = journal.records()?.iter().filter_map(|record| decode(record).ok()).collect();
-        let unwritten = Unwritten { journal, left, views: VecDeque::new(), count: 0, since: Duration::ZERO };
+    pub fn new(entropy: &dyn Entropy, others: Vec<NodeId>, journal: Box<dyn Journal>) -> io::Result<Self> {
+        let unwritten =
+            Unwritten { queue: Queue::new(entropy.number(), journal)?, since: Duration::ZERO, committed: None };
         Ok(Self {
-            boot_id: u64::from_le_bytes(boot_id),
             others,
             open: Mutex::default(),
             unwritten: Mutex::new(unwritten),
@@ -117,81 +107,42 @@ impl Views {
     /// Adds a read, or gives it back if the journal cannot be written.
     fn add(&self, view: View, now: Duration) -> Option<View> {
         let mut unwritten = self.unwritten.lock();
-        let record = encode_sized(&(self.boot_id, unwritten.count, &view), USUAL_BYTES);
-        if let Err(error) = unwritten.journal.append(record) {
-            tracing::warn!(%error, "the journal of reads cannot be written, so this read waits for the audit log");
-            return Some(view);
-        }
-        if unwritten.views.is_empty() {
+        if unwritten.len() == 0 {
             unwritten.since = now;
             self.arrived.notify_one();
         }
-        unwritten.views.push_back(view);
-        unwritten.count += 1;
-        None
+        unwritten.queue.add(view)
     }
 
-    /// Whether so many reads are unwritten, or for so long, that further ones must wait.
+    /// Whether so many entries are unwritten, or for so long, that further reads must wait.
     fn is_behind(&self, now: Duration) -> bool {
         let unwritten = self.unwritten.lock();
-        let is_old = !unwritten.views.is_empty() && now > unwritten.since + UNWRITTEN_FOR;
-        is_old || unwritten.views.len() >= UNWRITTEN_MAX
+        let is_old = unwritten.len() > 0 && now > unwritten.since + UNWRITTEN_FOR;
+        is_old || unwritten.len() >= UNWRITTEN_MAX
     }
 
-    /// Whether the audit log lacks reads of an earlier process, or some of the first `count` reads of this one.
+    /// Whether the audit log lacks entries of an earlier process, or some of the first `count` entries of this one.
     fn lacks(&self, count: u64) -> bool {
-        !self.unwritten.lock().left.is_empty() || *self.written.borrow() < count
+        let queue = &self.unwritten.lock().queue;
+        queue.has_earlier() || queue.written() < count
     }
 
-    /// Returns the next reads for the audit log, and their number in the journal.
-    fn batch(&self, node: NodeId) -> Option<Batch> {
-        let unwritten = self.unwritten.lock();
-        if let Some((boot_id, first, _)) = unwritten.left.first() {
-            let follows = |(kept, number): &(&Kept, u64)| kept.0 == *boot_id && kept.1 == *number;
-            let drafts = unwritten.left.iter().zip(*first..).take_while(follows).map(|(kept, _)| &kept.2);
-            return Some(Batch { node, boot_id: *boot_id, first: *first, drafts: bounded(drafts) });
-        }
-        let first = unwritten.count - unwritten.views.len() as u64;
-        let drafts = bounded(unwritten.views.iter());
-        (!drafts.is_empty()).then_some(Batch { node, boot_id: self.boot_id, first, drafts })
-    }
-
-    /// Forgets the first reads, which the audit log has now.
-    fn forget(&self, batch: &Batch, now: Duration) {
+    /// Forgets the first entries, which were committed at a Raft log index.
+    fn forget(&self, batch: &Batch, index: u64, now: Duration) {
         let mut unwritten = self.unwritten.lock();
-        let count = batch.drafts.len();
-        if batch.boot_id == self.boot_id {
-            unwritten.views.drain(..count);
-        } else {
-            unwritten.left.drain(..count);
-        }
-        unwritten.since = now;
-        if let Err(error) = unwritten.journal.remove(count) {
-            // They are sent again after a restart, and recognised.
-            tracing::warn!(%error, "the journal of reads cannot be shortened");
-        }
-        let written = unwritten.count - unwritten.views.len() as u64;
+        unwritten.queue.forget(batch);
+        (unwritten.since, unwritten.committed) = (now, Some(index));
+        let written = unwritten.queue.written();
         drop(unwritten);
         self.written.send_replace(written);
     }
 
     /// Waits until the audit log has all reads that were answered before.
     pub async fn flushed(&self) {
-        let count = self.unwritten.lock().count;
+        let count = self.unwritten.lock().queue.count();
         // The sender lives as long as this.
         let _ = self.written.subscribe().wait_for(|written| *written >= count).await;
     }
-}
-
-/// Returns the first reads, as many as fit into a batch.
-fn bounded<'a>(views: impl Iterator<Item = &'a View>) -> Vec<View> {
-    let mut size_bytes = 0;
-    let fits = |(_, draft): &&View| {
-        let has_room = size_bytes < BATCH_BYTES;
-        size_bytes += draft.values.iter().flat_map(|(old, new)| [old, new]).flatten().map(String::len).sum::<usize>();
-        has_room
-    };
-    views.take(BATCH_MAX).take_while(fits).cloned().collect()
 }
 
 impl Node {
@@ -228,13 +179,14 @@ impl Node {
 
     /// Writes the next reads of a group to the audit log.
     async fn write_views(&self, group: GroupId) -> Answer<()> {
-        let views = &self.data[&group].views;
-        let Some(batch) = views.batch(self.place.id) else { return Ok(()) };
+        let DataGroup { views, proposer, .. } = &self.data[&group];
+        let Some(batch) = views.unwritten.lock().queue.batch(self.place.id) else { return Ok(()) };
         let urgency = if batch.drafts.len() < PROMPT_MIN { Urgency::Patient } else { Urgency::Prompt };
         let command = Command::Views(batch);
-        self.propose_for(command.tenant(), urgency, group, &command).await.map_err(failed)?;
+        let done = proposer.propose_as(urgency, command.tenant(), encode(&command).into()).await.map_err(failed)?;
+        decode::<Outcome>(&done.result).map_err(|_| failed(ProposeFailed::Unknown))?;
         if let Command::Views(batch) = &command {
-            views.forget(batch, self.world.clock.monotonic());
+            views.forget(batch, done.index, self.world.clock.monotonic());
         }
         Ok(())
     }
@@ -250,22 +202,29 @@ pub async fn run(node: Arc<Node>, group: GroupId) {
     let views = &node.data[&group].views;
     loop {
         // Reads that arrive meanwhile wait for the next round. Otherwise a steady reader would cause commit after commit.
-        let due = views.unwritten.lock().count;
+        let due = views.unwritten.lock().queue.count();
         while views.lacks(due) {
             if node.write_views(group).await.is_err() {
                 tokio::time::sleep(RETRY_PAUSE).await;
             }
         }
-        while views.unwritten.lock().views.is_empty() {
+        while views.unwritten.lock().len() == 0 {
             views.arrived.notified().await;
         }
         tokio::time::sleep(GATHER).await;
     }
 }
 
-/// Waits until the audit log has all reads that this node has answered, for a limited time.
+/// Waits until this node's copy of the audit log has all reads that it has answered, for a limited time.
 pub async fn settle(node: &Node, wait: Duration) {
-    let _ = tokio::time::timeout(wait, join_all(node.data.values().map(|data| data.views.flushed()))).await;
+    let applied = |data| async move {
+        let DataGroup { views, group, .. }: &DataGroup = data;
+        views.flushed().await;
+        // A follower applies an entry some time after the leader has answered.
+        let committed = views.unwritten.lock().committed?;
+        group.wait_applied(committed).await.ok()
+    };
+    let _ = tokio::time::timeout(wait, join_all(node.data.values().map(applied))).await;
 }
 
 #[cfg(test)]
@@ -278,7 +237,7 @@ mod tests {
     async fn few_reads_wait_for_the_entry_of_another_command_and_many_do_not() {
         let bed = Bed::start("", RolloutLimits::default()).await;
         let (node, draft) = (&bed.node, || AuditDraft::new(audit::Action::RecordView));
-        let unwritten = || node.home().views.unwritten.lock().views.len();
+        let unwritten = || node.home().views.unwritten.lock().len();
         for (count, waiting) in [(3, 3), (PROMPT_MIN, 0)] {
             tokio::time::sleep(Duration::from_secs(5)).await;
             for _ in 0..count {

@@ -26,6 +26,8 @@ use storage::StateStore;
 
 /// The highest number of entries examined for one page, so that filters without matches end too.
 const LOOKED_AT_MAX: usize = 20_000;
+/// The size in bytes of values that count as one more examined entry.
+const LOOKED_AT_BYTES: usize = 1024;
 /// The time that a page waits for the entries of reads that this node has just answered.
 const VIEWS_WAIT: Duration = Duration::from_secs(1);
 /// The number of entries read at once from each log.
@@ -293,9 +295,10 @@ fn list(readers: &[LogReader], filter: &AuditFilter, sight: &Sight) -> Answer<Au
         if entries.len() >= filter.page.limit || size_bytes >= PAGE_BYTES || looked_at >= LOOKED_AT_MAX {
             break true;
         }
-        looked_at += 1;
         let Some((event, leaf)) = log.take()? else { continue };
-        if let Some((entry, entry_bytes)) = entry(log.reader, log.end, (&event, &leaf), filter, sight)? {
+        let (entry, entry_bytes) = entry(log.reader, log.end, (&event, &leaf), filter, sight)?;
+        looked_at += 1 + entry_bytes / LOOKED_AT_BYTES;
+        if let Some(entry) = entry {
             entries.push(entry);
             size_bytes += entry_bytes;
         }
@@ -307,14 +310,14 @@ fn list(readers: &[LogReader], filter: &AuditFilter, sight: &Sight) -> Answer<Au
     Ok(AuditList { entries, next })
 }
 
-/// Returns an entry with its stored size in bytes, or `None` if the filter excludes it.
+/// Returns an entry unless the filter excludes it, and its stored size in bytes if its values were read.
 fn entry(
     reader: &LogReader,
     index: u64,
     (event, leaf): (&AuditEvent, &[u8]),
     filter: &AuditFilter,
     sight: &Sight,
-) -> Answer<Option<(AuditEntry, usize)>> {
+) -> Answer<(Option<AuditEntry>, usize)> {
     let is = |wanted: &Option<String>, value: Option<&str>| wanted.as_ref().is_none_or(|wanted| value == Some(wanted));
     let resource = event.resource.as_deref().unwrap_or_default();
     let inside = |wanted: &Option<String>, kind: &str| {
@@ -324,26 +327,39 @@ fn entry(
                 .any(|(name, value)| name == kind && value == wanted)
         })
     };
+    // Queries name their records in their values only.
+    let is_of_queries = filter.action.as_deref() == Some(audit::Action::RecordQuery.as_str());
+    let listed = filter.key.as_deref().filter(|_| is_of_queries && !inside(&filter.key, "records"));
     let matches = is(&filter.tenant, event.tenant.as_deref())
         && is(&filter.actor, event.user.as_deref())
         && is(&filter.action, Some(event.action.as_str()))
         && inside(&filter.table, "tables")
-        && inside(&filter.key, "records")
+        && (listed.is_some() || inside(&filter.key, "records"))
         && filter.from_ms.is_none_or(|from| event.time_ms >= from)
         && filter.to_ms.is_none_or(|to| event.time_ms < to);
     if !matches {
-        return Ok(None);
+        return Ok((None, 0));
     }
     let detail = if sight.has(event) { reader.detail(index) } else { Ok(None) };
     let detail = detail.map_err(|error| internal("an audit detail cannot be read", &error))?;
     let size_bytes = leaf.len() + detail.as_ref().map_or(0, Vec::len);
+    let detail = detail.and_then(|bytes| serde_json::from_slice(&bytes).ok());
+    if listed.is_some_and(|key| !detail.as_ref().is_some_and(|detail| lists(detail, key))) {
+        return Ok((None, size_bytes));
+    }
     let entry = AuditEntry {
         log: reader.name.clone(),
         index,
         event: serde_json::from_slice(leaf).map_err(|error| internal("a leaf is not JSON", &error))?,
-        detail: detail.and_then(|bytes| serde_json::from_slice(&bytes).ok()),
+        detail,
     };
-    Ok(Some((entry, size_bytes)))
+    Ok((Some(entry), size_bytes))
+}
+
+/// Returns whether the values of a read list a record. They have `KEY@VERSION` for each.
+fn lists(detail: &serde_json::Value, key: &str) -> bool {
+    let mut seen = detail["new"].as_array().into_iter().flatten().filter_map(serde_json::Value::as_str);
+    seen.any(|seen| seen.rsplit_once('@').is_some_and(|(seen, _)| seen == key))
 }
 
 #[cfg(test)]

@@ -231,10 +231,7 @@ impl Node {
             std::io::ErrorKind::NotFound => Problem::conflict("the index that this needs was dropped just now"),
             _ => internal("a local read failed", &error),
         })?;
-        let seen: Vec<String> =
-            found.records.iter().map(|(key, record)| format!("{key}@{}", record.version().hlc)).collect();
-        let refused = (seen.is_empty() && matches!(select, Select::Key(_))).then(|| "not found".to_owned());
-        let draft = AuditDraft { values: Some((None, serde_json::to_string(&seen).ok())), refused, ..draft };
+        let draft = completed(draft, target, &select, &found);
         if has_views {
             self.record_view(tenant, table, draft).await?;
         } else {
@@ -294,6 +291,22 @@ impl Node {
             won_ms: conflict.winner.stamp.hlc.wall_ms(),
         }
     }
+}
+
+/// Adds to the draft of a read what it found.
+fn completed(mut draft: AuditDraft, target: &Target, select: &Select, found: &Found) -> AuditDraft {
+    let mut seen: Vec<String> =
+        found.records.iter().map(|(key, record)| format!("{key}@{}", record.version().hlc)).collect();
+    if let Select::Key(key) = select {
+        draft.refused = seen.is_empty().then(|| "not found".to_owned());
+        if target.details.as_ref().is_some_and(|details| details.combines_reads) {
+            // Only the list tells such reads apart, which lets them share an entry.
+            seen.resize_with(1, || format!("{key}@none"));
+            (draft.action, draft.resource) = (audit::Action::RecordQuery, Some(target.resource("*")));
+            draft.request_id = None;
+        }
+    }
+    AuditDraft { values: Some((None, serde_json::to_string(&seen).ok())), ..draft }
 }
 
 /// Returns the requested fields, or all that the session may see.

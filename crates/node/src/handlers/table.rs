@@ -43,13 +43,14 @@ impl Node {
             spec.kind.is_of_first_release() && *spec == plain
         };
         let has_plain_fields = request.fields.iter().all(is_plain);
-        let NewTable { name, fields, indexes, unique_indexes, strong, history_days } = request;
+        let NewTable { name, fields, indexes, unique_indexes, strong, history_days, combine_reads } = request;
         let changes = TableChanges {
             add_fields: fields,
             add_indexes: indexes,
             add_unique_indexes: unique_indexes,
             strong: strong.then_some(true),
             history_days: Some(history_days).filter(|days| *days > 0),
+            combine_reads: combine_reads.then_some(true),
             ..TableChanges::default()
         };
         let is_plain = changes == TableChanges { add_fields: changes.add_fields.clone(), ..TableChanges::default() };
@@ -190,8 +191,9 @@ impl Node {
         let indexed = changes.add_indexes.into_iter().map(TableChange::AddIndex);
         let unique = changes.add_unique_indexes.into_iter().map(TableChange::AddUniqueIndex);
         let history = changes.history_days.map(TableChange::SetHistory);
+        let last = history.into_iter().chain(changes.combine_reads.map(TableChange::SetCombineReads));
         let first = dropped.chain(strong).chain(retired).chain([renamed]).chain(added).chain(changed);
-        Ok(first.chain(ruled.into_iter().flatten()).chain(indexed).chain(unique).chain(history).collect())
+        Ok(first.chain(ruled.into_iter().flatten()).chain(indexed).chain(unique).chain(last).collect())
     }
 
     /// Returns the rules in the description of a field, or the part that is wrong and why.
@@ -269,6 +271,7 @@ impl Node {
             indexes: details.indexes.iter().filter_map(index).collect(),
             strong: details.is_strong,
             history_days: details.history_days,
+            combine_reads: details.combines_reads,
         })
     }
 }

@@ -1788,6 +1788,8 @@ class NewSecret(ProgramView):
 class NewTable(TypedDict):
     """A table to create."""
 
+    combine_reads: NotRequired[bool]
+    """Whether a session's reads by key share entries of the audit log, as the records of a query do."""
     fields: list[FieldSpec]
     """The fields of the table."""
     history_days: NotRequired[int]
@@ -2699,6 +2701,8 @@ class TableChanges(TypedDict):
     """Fields that get another type, merge rule or other rules, described as a whole. Stored values are converted
     when they are read.
     """
+    combine_reads: NotRequired[bool | None]
+    """Whether a session's reads by key share entries of the audit log, as the records of a query do."""
     drop_indexes: NotRequired[list[list[str]]]
     """Indexes to drop."""
     history_days: NotRequired[int | None]
@@ -2748,6 +2752,8 @@ class TableRetention(TypedDict):
 class TableView(TypedDict):
     """A table."""
 
+    combine_reads: bool
+    """Whether a session's reads by key share entries of the audit log, as the records of a query do."""
     fields: list[FieldSpec]
     """The fields of the table."""
     history_days: int

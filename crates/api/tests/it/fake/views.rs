@@ -160,7 +160,16 @@ pub fn ticket(id: &str) -> TicketView {
 }
 
 pub fn table(name: &str) -> TableView {
-    TableView { id: 1, name: name.into(), version: 1, fields: vec![], indexes: vec![], strong: false, history_days: 0 }
+    TableView {
+        id: 1,
+        name: name.into(),
+        version: 1,
+        fields: vec![],
+        indexes: vec![],
+        strong: false,
+        history_days: 0,
+        combine_reads: false,
+    }
 }
 
 pub fn tenant(name: &str) -> TenantView {

@@ -1,0 +1,270 @@
+//! The audit log entries of answered reads, from the answer until the log has them.
+//!
+//! Entries are numbered, so that the log takes each once however often it is sent. The journal has a record for each read,
+//! with the number of its entry. Reads without a request id that differ only in the records that they list share an entry,
+//! until a batch is made: an entry that may have been sent never changes.
+
+use super::journal::Journal;
+use machine::command::Views as Batch;
+use machine::draft::AuditDraft;
+use model::NodeId;
+use model::codec::{decode, encode_sized};
+use model::limit::PAGE_RECORDS_MAX;
+use std::collections::btree_map::Entry as Place;
+use std::collections::{BTreeMap, VecDeque};
+use std::io;
+
+/// The maximum number of entries in a batch.
+const BATCH_MAX: usize = 512;
+/// The size in bytes at which a batch takes no more entries.
+const BATCH_BYTES: usize = 256 * 1024;
+/// The size in bytes at which the list of an entry takes no more reads.
+const LIST_BYTES: usize = 32 * 1024;
+/// The usual size of a read in the journal, in bytes.
+const USUAL_BYTES: usize = 320;
+
+/// A read: its time in milliseconds, and its audit draft.
+pub(super) type View = (u64, AuditDraft);
+
+/// An entry for one or several reads.
+struct Entry {
+    /// The process that answered them, and the entry's number in that process.
+    id: (u64, u64),
+    /// The place of its first read in the journal.
+    place: usize,
+    reads: usize,
+    view: View,
+}
+
+/// The entries that the audit log lacks: those that earlier processes left, then those of this one.
+pub(super) struct Queue {
+    /// A random number of this process.
+    boot_id: u64,
+    journal: Box<dyn Journal>,
+    /// The places of the journal's first record and of its next one.
+    places: std::ops::Range<usize>,
+    entries: VecDeque<Entry>,
+    /// The number of this process's entries so far.
+    count: u64,
+    /// The numbers of the entries that take more reads, by their drafts without values.
+    open: BTreeMap<AuditDraft, u64>,
+}
+
+impl Entry {
+    /// Adds the records that another read lists.
+    fn join(&mut self, draft: &AuditDraft) {
+        let more = listed(draft).and_then(|list| list.strip_prefix('['));
+        if let (Some((_, Some(list))), Some(more)) = (&mut self.view.1.values, more) {
+            list.pop();
+            list.extend([",", more]);
+            self.reads += 1;
+        }
+    }
+
+    fn has_room(&self) -> bool {
+        self.reads < PAGE_RECORDS_MAX && listed(&self.view.1).is_some_and(|list| list.len() < LIST_BYTES)
+    }
+}
+
+/// Returns the records that a read saw, as a JSON list.
+fn listed(draft: &AuditDraft) -> Option<&str> {
+    draft.values.as_ref()?.1.as_deref()
+}
+
+impl Queue {
+    /// Continues with the reads that earlier processes left in the journal.
+    pub(super) fn new(boot_id: u64, mut journal: Box<dyn Journal>) -> io::Result<Self> {
+        let records = journal.records()?;
+        let (mut entries, mut known) = (VecDeque::<Entry>::new(), BTreeMap::new());
+        for (place, record) in records.iter().enumerate() {
+            let Ok((boot_id, number, view)) = decode::<(u64, u64, View)>(record) else { continue };
+            match known.entry((boot_id, number)) {
+                Place::Occupied(at) => entries[*at.get()].join(&view.1),
+                Place::Vacant(at) => {
+                    at.insert(entries.len());
+                    entries.push_back(Entry { id: (boot_id, number), place, reads: 1, view });
+                }
+            }
+        }
+        Ok(Self { boot_id, journal, places: 0..records.len(), entries, count: 0, open: BTreeMap::new() })
+    }
+
+    /// Returns the number of this process's entries so far.
+    pub(super) fn count(&self) -> u64 {
+        self.count
+    }
+
+    /// Returns the number of this process's entries that the audit log has.
+    pub(super) fn written(&self) -> u64 {
+        match self.entries.front() {
+            Some(first) if first.id.0 == self.boot_id => first.id.1,
+            Some(_) => 0,
+            None => self.count,
+        }
+    }
+
+    /// Returns whether entries of an earlier process are left.
+    pub(super) fn has_earlier(&self) -> bool {
+        self.entries.front().is_some_and(|first| first.id.0 != self.boot_id)
+    }
+
+    /// Adds a read, or gives it back if the journal cannot be written.
+    pub(super) fn add(&mut self, mut view: View) -> Option<View> {
+        let may_share = view.1.request_id.is_none() && listed(&view.1).is_some_and(|list| list != "[]");
+        let shared = if may_share { self.open_for(&mut view.1) } else { None };
+        let id = shared.map_or((self.boot_id, self.count), |at| self.entries[at].id);
+        if let Err(error) = self.journal.append(encode_sized(&(id.0, id.1, &view), USUAL_BYTES)) {
+            tracing::warn!(%error, "the journal of reads cannot be written, so this read waits for the audit log");
+            return Some(view);
+        }
+        if let Some(at) = shared {
+            self.entries[at].join(&view.1);
+        } else {
+            if may_share {
+                self.open.insert(AuditDraft { values: None, ..view.1.clone() }, self.count);
+            }
+            self.entries.push_back(Entry { id, place: self.places.end, reads: 1, view });
+            self.count += 1;
+        }
+        self.places.end += 1;
+        None
+    }
+
+    /// Returns the index of the entry that a read can share. The draft is as before afterwards.
+    fn open_for(&self, draft: &mut AuditDraft) -> Option<usize> {
+        let values = draft.values.take();
+        let number = self.open.get(draft).copied();
+        draft.values = values;
+        let at = self.entries.len() - (self.count - number?) as usize;
+        self.entries[at].has_room().then_some(at)
+    }
+
+    /// Returns the next entries for the audit log.
+    pub(super) fn batch(&mut self, node: NodeId) -> Option<Batch> {
+        self.open.clear();
+        let (boot_id, first) = self.entries.front()?.id;
+        let mut size_bytes = 0;
+        let fits = |(entry, number): &(&Entry, u64)| {
+            let has_room = size_bytes < BATCH_BYTES;
+            size_bytes += listed(&entry.view.1).map_or(0, str::len);
+            has_room && entry.id == (boot_id, *number)
+        };
+        let entries = self.entries.iter().zip(first..).take(BATCH_MAX).take_while(fits);
+        Some(Batch { node, boot_id, first, drafts: entries.map(|(entry, _)| entry.view.clone()).collect() })
+    }
+
+    /// Forgets the entries of the last batch, which the audit log has now.
+    pub(super) fn forget(&mut self, batch: &Batch) {
+        self.entries.drain(..batch.drafts.len());
+        // Later reads of these entries may stay in the journal. After a restart the log recognises their numbers.
+        let needed = self.entries.front().map_or(self.places.end, |first| first.place);
+        if let Err(error) = self.journal.remove(needed - self.places.start) {
+            tracing::warn!(%error, "the journal of reads cannot be shortened");
+        }
+        self.places.start = needed;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::driver::views::journal::{Journals as _, MemoryJournals};
+    use model::GroupId;
+    use proptest::prelude::*;
+
+    const NODE: NodeId = NodeId::new(1);
+
+    fn start(journals: &MemoryJournals, boot_id: u64) -> Queue {
+        Queue::new(boot_id, journals.open(GroupId::new(1)).unwrap()).unwrap()
+    }
+
+    fn read(user: &str, key: &str, request_id: Option<&str>) -> View {
+        let (user, request_id) = (Some(user.to_owned()), request_id.map(str::to_owned));
+        let values = Some((None, serde_json::to_string(&[key]).ok()));
+        (0, AuditDraft { user, request_id, values, ..AuditDraft::new(audit::Action::RecordQuery) })
+    }
+
+    fn keys((_, draft): &View) -> Vec<String> {
+        serde_json::from_str(listed(draft).unwrap()).unwrap()
+    }
+
+    #[test]
+    fn reads_share_an_entry_only_if_nothing_else_differs_and_it_was_not_sent() {
+        let mut queue = start(&MemoryJournals::default(), 1);
+        for (user, key, request) in
+            [("ann", "a", None), ("bob", "b", None), ("ann", "]\"", None), ("ann", "d", Some("1"))]
+        {
+            queue.add(read(user, key, request));
+        }
+        queue.batch(NODE);
+        queue.add(read("ann", "e", None));
+        let lists: Vec<_> = queue.batch(NODE).unwrap().drafts.iter().map(keys).collect();
+        assert_eq!(lists, [vec!["a", "]\""], vec!["b"], vec!["d"], vec!["e"]]);
+    }
+
+    #[test]
+    fn an_entry_is_bounded_in_reads_and_in_bytes() {
+        for (key_bytes, expect) in [(1, [PAGE_RECORDS_MAX, 1]), (LIST_BYTES / 4, [4, 1])] {
+            let mut queue = start(&MemoryJournals::default(), 1);
+            for _ in 0..expect.iter().sum() {
+                queue.add(read("ann", &"k".repeat(key_bytes), None));
+            }
+            let counts: Vec<usize> = queue.batch(NODE).unwrap().drafts.iter().map(|view| keys(view).len()).collect();
+            assert_eq!(counts, expect);
+        }
+    }
+
+    /// The audit log, which takes batches as `machine::views` does.
+    #[derive(Default)]
+    struct Log {
+        next: (u64, u64),
+        reads: Vec<(String, String)>,
+    }
+
+    impl Log {
+        fn take(&mut self, batch: &Batch) {
+            let next = if self.next.0 == batch.boot_id { self.next.1 } else { 0 };
+            for (view, _) in batch.drafts.iter().zip(batch.first..).filter(|(_, number)| *number >= next) {
+                self.reads.extend(keys(view).into_iter().map(|key| (view.1.user.clone().unwrap(), key)));
+            }
+            self.next = (batch.boot_id, next.max(batch.first + batch.drafts.len() as u64));
+        }
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(128))]
+
+        #[test]
+        fn every_read_is_in_the_log_once_whatever_is_lost_or_restarted(
+            steps in proptest::collection::vec((0..12_u8, 0..3_u8), 0..120),
+        ) {
+            let (journals, mut log, mut answered) = (MemoryJournals::default(), Log::default(), Vec::new());
+            let (mut queue, mut sent) = (start(&journals, 1), None);
+            for ((step, choice), number) in steps.into_iter().zip(2_u64..) {
+                match step {
+                    0 => (queue, sent) = (start(&journals, number), None),
+                    1 | 2 => {
+                        // An earlier batch was not answered, and this one may not arrive.
+                        sent = queue.batch(NODE).filter(|_| choice > 0);
+                        sent.iter().for_each(|batch| log.take(batch));
+                    }
+                    3 | 4 => sent.take().iter().for_each(|batch| queue.forget(batch)),
+                    _ => {
+                        // Long keys make batches end before the queue does.
+                        let (user, key) = (choice.to_string(), format!("{number}{}", "k".repeat(LIST_BYTES / 2)));
+                        queue.add(read(&user, &key, (step == 5).then_some(&key[..3])));
+                        answered.push((user, key));
+                    }
+                }
+            }
+            while let Some(batch) = queue.batch(NODE) {
+                log.take(&batch);
+                queue.forget(&batch);
+            }
+            log.reads.sort();
+            answered.sort();
+            prop_assert!(log.reads == answered, "{} reads are in the log, of {}", log.reads.len(), answered.len());
+            prop_assert!(start(&journals, 0).entries.is_empty(), "the journal is emptied");
+        }
+    }
+}
