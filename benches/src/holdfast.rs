@@ -1,7 +1,7 @@
 //! Holdfast under load: one region of three nodes, with clients over HTTPS with keep-alive.
 
 use crate::cluster::{Lab, local};
-use crate::load::{Client, Product};
+use crate::load::{Client, Operation, Product};
 use crate::process::{metrics, sample};
 use crate::tenancy::{self, FIELD, TABLE, Tenancy};
 
@@ -81,6 +81,19 @@ impl Holdfast {
     pub async fn limit(&self, tenancy: usize, quota: &serde_json::Value) -> Result<()> {
         let path = format!("/v1/tenants/{}", self.tenancies[tenancy].tenant);
         self.administer(Method::PATCH, &path, &serde_json::json!({ "quota": quota })).await
+    }
+
+    /// Changes the tables if an operation needs it. They stay so.
+    pub async fn set_up_for(&self, operation: Operation) -> Result<()> {
+        for tenancy in (0..self.tenancies.len()).filter(|_| operation == Operation::CombinedRead) {
+            let path = format!("/v1/tenants/{}/tables/{TABLE}", self.tenancies[tenancy].tenant);
+            let mut client = self.client(0, tenancy, Protocol::Http1).await?;
+            let answer = client.send(Method::PATCH, &path, r#"{"combine_reads":true}"#.into()).await?;
+            if answer.status != StatusCode::OK {
+                bail!("PATCH {path}: {} {}", answer.status, String::from_utf8_lossy(&answer.body));
+            }
+        }
+        Ok(())
     }
 
     /// Returns the number of the region's Raft groups that hold the tenants.

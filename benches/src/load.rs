@@ -76,6 +76,8 @@ pub enum Operation {
     Read,
     /// Reads that may be old, because one server answers them from its own state.
     LocalRead,
+    /// The same, after Holdfast's tables were told to combine reads in the audit log.
+    CombinedRead,
 }
 
 /// The duration and the extent of the measurements.
@@ -250,9 +252,9 @@ async fn drive<C: Client>(
                 client.write(&format!("{label}-{count}"), &value).await
             }
             // Each client starts at another record and steps through all of them. 7919 is coprime to their number.
-            Operation::Read | Operation::LocalRead => {
+            Operation::Read | Operation::LocalRead | Operation::CombinedRead => {
                 let key = key_of((number * 31 + count * 7_919) % RECORDS);
-                client.read(&key, operation == Operation::LocalRead).await
+                client.read(&key, operation != Operation::Read).await
             }
         };
         let now = Instant::now();

@@ -140,6 +140,8 @@ enum Part {
     Reads,
     /// Reads per second that one server answers from its own state, which may be old.
     LocalReads,
+    /// The same from tables that combine reads in the audit log.
+    CombinedReads,
     /// Time from a commit in one region to its commit in another.
     Remote,
     /// Events per second through the detector.
@@ -291,8 +293,12 @@ async fn parts(arguments: &Arguments, binary: &Path, home: &tempfile::TempDir, r
     if wanted(Part::Ycsb) {
         run_ycsb(arguments, binary, &home.path().join("ycsb"), watched, &mut report).await?;
     }
-    let parts =
-        [(Part::Writes, Operation::Write), (Part::Reads, Operation::Read), (Part::LocalReads, Operation::LocalRead)];
+    let parts = [
+        (Part::Writes, Operation::Write),
+        (Part::Reads, Operation::Read),
+        (Part::LocalReads, Operation::LocalRead),
+        (Part::CombinedReads, Operation::CombinedRead),
+    ];
     let operations: Vec<Operation> =
         parts.into_iter().filter_map(|(part, operation)| wanted(part).then_some(operation)).collect();
     if !operations.is_empty() {
@@ -371,6 +377,9 @@ async fn compare(
         }
     }
     for &operation in operations {
+        for ours in &ours {
+            ours.set_up_for(operation).await?;
+        }
         for &clients in &report.plan.clients {
             let mut readings = Vec::new();
             for round in 1..=report.plan.rounds {

@@ -166,7 +166,7 @@ impl Report {
             self.taken, machine.cores, machine.processor, machine.memory_gib, machine.kernel, machine.load_before
         )?;
         writeln!(out, "Command: `{}`.", self.command)?;
-        for operation in [Operation::Write, Operation::Read, Operation::LocalRead] {
+        for operation in [Operation::Write, Operation::Read, Operation::LocalRead, Operation::CombinedRead] {
             self.write_load(out, operation)?;
         }
         self.write_remote(out)?;
@@ -211,7 +211,8 @@ impl Report {
         let title = match operation {
             Operation::Write => "Durable writes (100-byte values, new keys)",
             Operation::Read => "Linearizable reads (100-byte values)",
-            Operation::LocalRead => "Reads that may be old (100-byte values)",
+            Operation::LocalRead => "Reads that may be old, each with its own audit log entry (100-byte values)",
+            Operation::CombinedRead => "Reads that may be old, from tables with `combine_reads` (100-byte values)",
         };
         let plan = &self.plan;
         writeln!(out, "\n### {title}\n")?;

@@ -17,7 +17,8 @@ pub async fn run(binary: &Path, folder: &Path, rules: &Path) -> Result<()> {
     let store = Holdfast::over(lab, TENANTS).await?;
     load::prepare(&store).await?;
     let plan = Plan { warm_up_s: 0.0, seconds: 4.0, rounds: 1, clients: CLIENTS.into(), sharing: 1 };
-    for operation in [Operation::Write, Operation::Read, Operation::LocalRead] {
+    for operation in [Operation::Write, Operation::Read, Operation::LocalRead, Operation::CombinedRead] {
+        store.set_up_for(operation).await?;
         for clients in CLIENTS {
             load::run(&store, operation, clients, &plan, &format!("w{clients}")).await?;
         }
