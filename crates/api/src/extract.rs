@@ -81,7 +81,12 @@ pub(crate) struct WrongParameter {
 
 /// Reads the query parameters of a URI.
 pub(crate) fn parameters<T: DeserializeOwned>(uri: &Uri) -> Result<T, WrongParameter> {
-    let pairs = form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes());
+    let query = uri.query().unwrap_or_default();
+    // Only a wrong query is worth keeping track of names.
+    if let Ok(parameters) = serde_urlencoded::from_str(query) {
+        return Ok(parameters);
+    }
+    let pairs = form_urlencoded::parse(query.as_bytes());
     serde_path_to_error::deserialize(serde_urlencoded::Deserializer::new(pairs)).map_err(|error| {
         let name = match error.path().to_string() {
             nothing if nothing == "." => "query".to_owned(),

@@ -9,21 +9,28 @@ use crate::limit::REQUEST_TIME_MAX;
 use crate::problem::{Problem, Unavailable};
 use crate::types::{Caller, TraceParent, Traffic};
 use axum::body::HttpBody as _;
-use axum::extract::{MatchedPath, Request, State};
-use axum::middleware::Next;
+use axum::extract::{MatchedPath, Request};
 use axum::response::{IntoResponse, Response};
+use axum::routing::Route;
+use axum::routing::future::RouteFuture;
 use bytes::Bytes;
 use futures::FutureExt as _;
+use futures::future::{BoxFuture, Either};
 use http::header::{AUTHORIZATION, CACHE_CONTROL, X_CONTENT_TYPE_OPTIONS};
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
+use std::convert::Infallible;
 use std::net::IpAddr;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
+use tower::Service;
 
-/// The state shared by all handlers.
-#[derive(Clone)]
-pub(crate) struct Api {
+/// The state of all handlers. Each request clones it several times.
+pub(crate) type Api = Arc<Shared>;
+
+/// The things that all handlers share.
+pub(crate) struct Shared {
     pub(crate) core: Arc<dyn Core>,
     /// The origins of web pages that may call the API.
     pub(crate) origins: Origins,
@@ -37,18 +44,59 @@ pub struct Peer(pub IpAddr);
 
 const REQUEST_ID: HeaderName = HeaderName::from_static("holdfast-request");
 
-/// Runs a request and completes its response.
-pub(crate) async fn guard(State(api): State<Api>, request: Request, next: Next) -> Response {
-    let started = api.core.monotonic();
-    let id = api.core.request_id();
-    let method = method_name(request.method());
-    let route = request.extensions().get::<MatchedPath>().cloned();
-    let traffic = Traffic::default();
-    let (origin, takes_gzip) = (api.origins.of(request.headers()), takes_gzip(request.headers()));
-    let mut response = match api.origins.preflight(request.method(), request.headers()) {
-        Some(response) => response,
-        None => answer(request, next, id, &traffic).await,
-    };
+/// A route behind the guard. Axum's `from_fn` would box and clone the route once more for each request.
+#[derive(Clone)]
+pub(crate) struct Guarded {
+    pub(crate) api: Api,
+    pub(crate) route: Route,
+}
+
+impl Service<Request> for Guarded {
+    type Response = Response;
+    type Error = Infallible;
+    type Future = BoxFuture<'static, Result<Response, Infallible>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, mut request: Request) -> Self::Future {
+        let api = Arc::clone(&self.api);
+        let (started, id, traffic) = (api.core.monotonic(), api.core.request_id(), Traffic::default());
+        let begun = Begun {
+            started,
+            id,
+            method: method_name(request.method()),
+            route: request.extensions().get::<MatchedPath>().cloned(),
+            origin: api.origins.of(request.headers()),
+            takes_gzip: takes_gzip(request.headers()),
+            traffic,
+        };
+        let early = api.origins.preflight(request.method(), request.headers());
+        let early = early.or_else(|| name_caller(&mut request, &begun).err().map(Problem::into_response));
+        let work = match early {
+            Some(response) => Either::Left(std::future::ready(response)),
+            // The route does nothing until its future is polled.
+            None => Either::Right(answer(self.route.call(request), id)),
+        };
+        Box::pin(async move { Ok(complete(&api, begun, work.await).await) })
+    }
+}
+
+/// The facts about a request that its response needs.
+struct Begun {
+    started: Duration,
+    id: u128,
+    method: &'static str,
+    route: Option<MatchedPath>,
+    origin: Option<HeaderValue>,
+    takes_gzip: bool,
+    traffic: Traffic,
+}
+
+/// Completes a response, and counts it.
+async fn complete(api: &Api, begun: Begun, mut response: Response) -> Response {
+    let Begun { started, id, method, route, origin, takes_gzip, traffic } = begun;
     if let Some(problem) = response.extensions_mut().remove::<Problem>() {
         problem.write(&mut response, id);
     }
@@ -70,18 +118,18 @@ pub(crate) async fn guard(State(api): State<Api>, request: Request, next: Next) 
     response
 }
 
+/// Stores the caller in a request, for the extractors.
+fn name_caller(request: &mut Request, begun: &Begun) -> Result<(), Problem> {
+    let caller = caller(request, begun.id, &begun.traffic)?;
+    request.extensions_mut().insert(caller);
+    request.extensions_mut().insert(begun.traffic.clone());
+    Ok(())
+}
+
 /// Runs the handler within the time limit.
-async fn answer(mut request: Request, next: Next, id: u128, traffic: &Traffic) -> Response {
-    match caller(&request, id, traffic) {
-        Ok(caller) => {
-            request.extensions_mut().insert(caller);
-            request.extensions_mut().insert(traffic.clone());
-        }
-        Err(problem) => return problem.into_response(),
-    }
-    let work = AssertUnwindSafe(next.run(request)).catch_unwind();
-    match tokio::time::timeout(REQUEST_TIME_MAX, work).await {
-        Ok(Ok(response)) => response,
+async fn answer(work: RouteFuture<Infallible>, id: u128) -> Response {
+    match tokio::time::timeout(REQUEST_TIME_MAX, AssertUnwindSafe(work).catch_unwind()).await {
+        Ok(Ok(Ok(response))) => response,
         Ok(Err(_)) => {
             tracing::error!(request = %format_args!("{id:032x}"), "a handler panicked");
             Problem::Internal.into_response()

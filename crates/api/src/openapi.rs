@@ -6,7 +6,7 @@ pub(crate) mod words;
 
 use crate::core::Core;
 use crate::cors::Origins;
-use crate::guard::{Api, guard};
+use crate::guard::{Api, Guarded, Shared};
 use crate::problem::{Missing, Problem, Violation};
 use crate::routes;
 use axum::Router;
@@ -152,11 +152,12 @@ pub fn document() -> OpenApi {
 pub fn router(core: Arc<dyn Core>, origins: Origins) -> Router {
     let (router, document) = described().split_for_parts();
     let document = Bytes::from(finished(document).to_json().expect("the document has only strings for keys"));
-    let api = Api { core, origins, document };
+    let api = Arc::new(Shared { core, origins, document });
+    let shared = Arc::clone(&api);
     router
         .merge(crate::console::router())
         .fallback(|uri: Uri| async move { Problem::not_found(unknown(uri.path())) })
         .method_not_allowed_fallback(|| async { Problem::MethodNotAllowed })
-        .layer(axum::middleware::from_fn_with_state(api.clone(), guard))
+        .layer(tower::layer::layer_fn(move |route| Guarded { api: Arc::clone(&shared), route }))
         .with_state(api)
 }

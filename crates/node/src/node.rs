@@ -116,6 +116,8 @@ pub struct Node {
     pub(crate) usage: crate::handlers::quota::Usage,
     /// The turns of requests for records, which large tenants wait for while the node is busy.
     pub(crate) turns: crate::handlers::turns::Turns,
+    /// The ids of the next requests.
+    pub(crate) request_ids: Mutex<Vec<u128>>,
     /// The permissions that were used lately.
     pub(crate) uses: crate::driver::access::uses::Uses,
     /// The patterns of fields that were used.
@@ -253,6 +255,8 @@ impl Node {
     /// Writes an entry to the audit log of a tenant's group.
     pub(crate) async fn record(&self, tenant: TenantId, draft: AuditDraft) -> Answer<()> {
         let group = self.cluster.group(tenant);
-        self.propose_for(tenant, Urgency::Prompt, group, &Command::Note(draft)).await.map(|_| ()).map_err(failed)
+        // Boxed, because most requests never get here, and each would copy the memory for it.
+        let note = async move { self.propose_for(tenant, Urgency::Prompt, group, &Command::Note(draft)).await };
+        Box::pin(note).await.map(|_| ()).map_err(failed)
     }
 }

@@ -313,6 +313,7 @@ impl Running {
             usage: Default::default(),
             uses: Default::default(),
             turns: Default::default(),
+            request_ids: Default::default(),
             patterns: Default::default(),
             history: Mutex::default(),
             policy: Policy::builtin(),

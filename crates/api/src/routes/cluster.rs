@@ -41,7 +41,7 @@ async fn ready(State(api): State<Api>) -> Result<Response, Problem> {
 #[utoipa::path(get, path = "/v1/openapi.json", tag = "cluster", security(()),
     responses((status = 200, content_type = "application/json", body = Object)))]
 async fn document(State(api): State<Api>, _: NoQuery) -> Result<Response, Problem> {
-    Ok(raw(StatusCode::OK, "application/json", api.document))
+    Ok(raw(StatusCode::OK, "application/json", api.document.clone()))
 }
 
 /// Get the API addresses of all regions

@@ -155,7 +155,8 @@ impl Node {
     pub(crate) async fn record_view(&self, tenant: TenantId, table: TableId, draft: AuditDraft) -> Answer<()> {
         let (views, clock) = (&self.data_of(tenant).views, &self.world.clock);
         let reader = (draft.session, tenant, table);
-        if !views.is_open(&reader, clock.monotonic()) {
+        let mut now = clock.monotonic();
+        if !views.is_open(&reader, now) {
             let about = AuditDraft {
                 action: audit::Action::TableOpen,
                 resource: draft.resource.as_deref().map(table_of),
@@ -165,9 +166,10 @@ impl Node {
                 ..draft.clone()
             };
             self.record(tenant, about).await?;
-            views.opened(reader, clock.monotonic());
+            now = clock.monotonic();
+            views.opened(reader, now);
         }
-        if views.is_behind(clock.monotonic()) && tokio::time::timeout(WRITTEN_WAIT, views.flushed()).await.is_err() {
+        if views.is_behind(now) && tokio::time::timeout(WRITTEN_WAIT, views.flushed()).await.is_err() {
             let detail = "the audit log cannot be written, so nothing is shown";
             return Err(Problem::unavailable(Unavailable::NoQuorum, detail, RETRY_AFTER));
         }

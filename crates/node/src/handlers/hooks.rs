@@ -5,15 +5,22 @@ use model::TenantId;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+/// The number of request ids that are drawn with one system call.
+const IDS_AT_ONCE: usize = 32;
+
 impl api::core::Hooks for Node {
     fn monotonic(&self) -> Duration {
         self.world.clock.monotonic()
     }
 
     fn request_id(&self) -> u128 {
-        let mut bytes = [0; 16];
-        self.world.entropy.fill(&mut bytes);
-        u128::from_be_bytes(bytes)
+        let mut ids = self.request_ids.lock();
+        if ids.is_empty() {
+            let mut drawn = [[0; 16]; IDS_AT_ONCE];
+            self.world.entropy.fill(drawn.as_flattened_mut());
+            ids.extend(drawn.map(u128::from_be_bytes));
+        }
+        ids.pop().expect("some were just drawn")
     }
 
     fn page_secret(&self) -> [u8; 32] {

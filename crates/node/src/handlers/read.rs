@@ -37,7 +37,7 @@ impl api::core::Reads for Node {
         let work = async {
             let target = self.target(caller, session, Action::RecordRead, &at.tenant, &at.table).await?;
             if let Some(at_ms) = options.at_ms {
-                return self.record_at((caller, session), &target, &at.key, at_ms, options).await;
+                return Box::pin(self.record_at((caller, session), &target, &at.key, at_ms, options)).await;
             }
             let wanted = wanted(&target, options)?;
             let draft = self.view_note(caller, session, audit::Action::RecordView, target.resource(&at.key), &wanted);
@@ -204,13 +204,16 @@ impl Node {
         by_index(target, &indexes, range)
     }
 
-    /// Reads with the requested consistency level. The read is in the audit log before this returns.
+    /// Reads with the requested consistency level. The read is on record when this returns.
+    ///
+    /// The rare ways are boxed, which keeps the future of every read small.
     async fn find(&self, target: &Target, select: Select, options: &ReadOptions, draft: AuditDraft) -> Answer<Found> {
         let (tenant, table) = (target.tenant.id, target.table.id);
         let home = home::of(self, &target.tenant);
         if options.level == Level::Home && home != self.region.id {
             let seen = options.token.as_deref().map(|token| self.seen_by(tenant, token)).transpose()?;
-            return self.find_in(home, ReadCommand { tenant, table, select, draft }, seen.unwrap_or_default()).await;
+            let read = ReadCommand { tenant, table, select, draft };
+            return Box::pin(self.find_in(home, read, seen.unwrap_or_default())).await;
         }
         let _turn = self.take_turn(tenant).await;
         self.catch_up(tenant, options.token.as_deref()).await?;
@@ -220,7 +223,7 @@ impl Node {
                 Some(index) => reach(data, index).await?,
                 None => {
                     let read = ReadCommand { tenant, table, select: select.clone(), draft: draft.clone() };
-                    if let Some(found) = self.find_in_order(read).await? {
+                    if let Some(found) = Box::pin(self.find_in_order(read)).await? {
                         return Ok(found);
                     }
                 }

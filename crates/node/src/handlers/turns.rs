@@ -26,6 +26,8 @@ const TIMES: f64 = 4.0;
 const CROWD: usize = 5;
 /// The mean time that ready tasks wait for a processor from which on a node is busy.
 const BUSY: Duration = Duration::from_micros(100);
+/// The number of waits far below that after which no more are measured until the next comparison.
+const CALM_WAITS: u32 = 16;
 /// The first limit of a large tenant: its number of requests that are carried out at once.
 const FIRST: usize = 32;
 
@@ -83,6 +85,12 @@ impl Limit {
         Self { permits: Arc::new(Semaphore::new(FIRST)), count: FIRST, surplus: 0, waited: (Duration::ZERO, 0) }
     }
 
+    /// Returns whether the node has plenty of time. Measuring a wait takes a round of the scheduler, which is spared then.
+    fn is_calm(&self) -> bool {
+        let (waited, requests) = self.waited;
+        self.count >= FIRST && requests >= CALM_WAITS && waited / requests < BUSY / 4
+    }
+
     /// Allows fewer requests at once if the node is busy, and more if it is not and some are waiting.
     fn adjust(&mut self) {
         let (waited, requests) = std::mem::take(&mut self.waited);
@@ -133,16 +141,20 @@ impl Lanes {
 impl Turns {
     /// Waits until it is a request's turn. Most tenants have no limit, so theirs begin at once.
     async fn take(&self, tenant: TenantId, clock: &dyn Clock) -> Option<Turn<'_>> {
-        let (permits, floods) = {
+        let (permits, floods, is_calm) = {
             let mut lanes = self.0.lock();
             lanes.compare(clock.monotonic());
             let lane = lanes.tenants.entry(tenant).or_default();
             lane.load += 1.0;
-            (Arc::clone(&lane.limit.as_ref()?.permits), lane.floods)
+            let limit = lane.limit.as_ref()?;
+            (Arc::clone(&limit.permits), lane.floods, limit.is_calm())
         };
         let is_held_back = floods && permits.available_permits() == 0;
         let permit = permits.acquire_owned().await.ok()?;
         let turn = Turn { turns: self, tenant, permit: Some(permit), is_held_back };
+        if is_calm {
+            return Some(turn);
+        }
         let ready = clock.monotonic();
         tokio::task::yield_now().await;
         let waited = clock.monotonic().saturating_sub(ready);
@@ -273,6 +285,14 @@ mod tests {
         assert_eq!(limit(&turns), None, "both send much");
         send(&turns, &clock, 40, &[(LARGE, 50), (SMALL, 1)]).await;
         assert_eq!(limit(&turns), Some(FIRST), "there is time for all");
+        for measured in (0..2 * CALM_WAITS).map(|number| number < CALM_WAITS) {
+            let mut turn = std::pin::pin!(turns.take(LARGE, &clock));
+            assert_eq!(turn.as_mut().now_or_never().is_none(), measured, "only a measured request yields");
+            if measured {
+                turn.await;
+            }
+        }
+        clock.pass(COMPARED_EVERY);
         clock.by_us.store(2_000, Ordering::Relaxed);
         send(&turns, &clock, 40, &[(LARGE, 50), (SMALL, 1)]).await;
         let least = limit(&turns).unwrap();
