@@ -128,6 +128,7 @@ async fn serve(mut prepared: Prepared, background: Handle) -> anyhow::Result<()>
     node.metrics.encrypted.set(if files.key().is_some() { 1.0 } else { 0.0 });
     tasks.spawn(data_keys::encrypt_old(Arc::clone(&rocks), Arc::clone(&node)));
     tasks.spawn(host_tasks::measure(Arc::clone(&rocks), Arc::clone(&node)));
+    tasks.spawn(host_tasks::merge(Arc::clone(&rocks), Arc::clone(&node)));
     tasks.spawn(Keys { node: Arc::clone(&node), engine: rocks, files: files.clone(), config: config.clone() }.run());
     tasks.spawn(Birth::forget_secrets(config.data.clone(), Arc::clone(&node)));
     let core = Arc::clone(&node);

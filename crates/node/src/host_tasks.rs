@@ -3,11 +3,15 @@
 use crate::node::Node;
 use pipeline::transform::enrich::Addresses;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::signal::unix::{self, Signal, SignalKind};
 
 /// The interval between checks of the list of addresses, and of sizes.
 const RELOAD_EVERY: Duration = Duration::from_secs(5);
+
+/// The interval between two searches for small files of audit logs.
+const MERGE_EVERY: Duration = Duration::from_secs(60);
 
 /// The time that a start waits until the state contains everything that the node's logs had.
 const RECOVERY_WAIT: Duration = Duration::from_secs(5);
@@ -42,6 +46,18 @@ pub(crate) async fn measure(engine: Arc<storage::RocksEngine>, node: Arc<Node>) 
             node.metrics.keyspace_bytes.with_label_values(&[keyspace]).set(size_bytes as f64);
         }
         tokio::time::sleep(RELOAD_EVERY).await;
+    }
+}
+
+/// Merges small files of the audit logs. Runs until the node stops.
+pub(crate) async fn merge(engine: Arc<storage::RocksEngine>, node: Arc<Node>) {
+    loop {
+        tokio::time::sleep(MERGE_EVERY).await;
+        let (engine, node) = (Arc::clone(&engine), Arc::clone(&node));
+        let merge = move || engine.merge_tables(&|| !node.stopping.load(Ordering::Acquire));
+        if let Ok(Err(error)) = tokio::task::spawn_blocking(merge).await {
+            tracing::warn!(%error, "small files of the audit logs were not merged");
+        }
     }
 }
 

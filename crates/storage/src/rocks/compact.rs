@@ -70,7 +70,7 @@ pub(super) fn compact_range(db: &DB, family: &str, from: Option<&[u8]>, to: Opti
     }
 }
 
-fn tables(db: &DB, family: &str) -> io::Result<Vec<LiveFile>> {
+pub(super) fn tables(db: &DB, family: &str) -> io::Result<Vec<LiveFile>> {
     Ok(db.live_files().map_err(io_error)?.into_iter().filter(|table| table.column_family_name == family).collect())
 }
 

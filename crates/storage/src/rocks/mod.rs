@@ -11,6 +11,7 @@ mod error;
 mod generation;
 mod install;
 mod log;
+mod merge;
 mod options;
 mod rewrite;
 mod row_cache;

@@ -83,11 +83,18 @@ pub(super) const READ_AT_RANDOM: &str = "data";
 const SMALL_BLOCK_BYTES: usize = 4 << 10;
 /// The keyspace whose values do not compress.
 const HASHES: &str = "audit_node";
+/// Keeps the levels of the Merkle tree, the first byte of each key, in separate files. Otherwise each flush would overlap
+/// the ones before it, and old hashes would be written again and again.
+const SPLIT_BY_LEVEL: &str = "sst_partitioner_factory={id=SstPartitionerFixedPrefixFactory;length=1}";
+/// The keyspaces of audit logs. They grow at their end for years, and are read in order, so they need no bloom filters.
+pub(super) const LOGS: [&str; 3] = ["audit_leaf", "audit_detail", HASHES];
+/// Size of a block of entries or their values. Zstandard builds its tables anew for each block.
+const LARGE_BLOCK_BYTES: usize = 64 << 10;
 /// The size of the first level below the flushed files, except in [`READ_AT_RANDOM`], where another level would slow reads
 /// down. A compaction of a few flushes may rewrite this whole level, since logs grow at the end of each partition.
 const FIRST_LEVEL_BYTES: u64 = 32 << 20;
 /// The size of that level's files, and the factor by which it grows with later levels, so that there are few files.
-const FIRST_FILE_BYTES: u64 = 8 << 20;
+pub(super) const FIRST_FILE_BYTES: u64 = 8 << 20;
 const FILE_GROWTH: i32 = 4;
 /// The level of Zstandard. The default of 3 takes half of the time of a compaction.
 const ZSTD_LEVEL: i32 = 1;
@@ -160,7 +167,7 @@ impl Shared {
         options.set_stats_persist_period_sec(0);
         options.set_level_compaction_dynamic_level_bytes(true);
         options.set_compression_type(DBCompressionType::Lz4);
-        options.set_block_based_table_factory(&self.table(BLOCK_BYTES));
+        options.set_block_based_table_factory(&self.filtered_table(BLOCK_BYTES));
         options
     }
 
@@ -170,12 +177,17 @@ impl Shared {
         table.set_block_size(block_bytes);
         table.set_cache_index_and_filter_blocks(true);
         table.set_pin_l0_filter_and_index_blocks_in_cache(true);
+        table.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
+        table.set_metadata_block_size(block_bytes.min(BLOCK_BYTES));
+        table.set_pin_top_level_index_and_filter(true);
+        table
+    }
+
+    fn filtered_table(&self, block_bytes: usize) -> BlockBasedOptions {
+        let mut table = self.table(block_bytes);
         table.set_bloom_filter(10.0, false);
         // The filter of a large file would be larger than a shard of the cache, and be read again for each row.
-        table.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
         table.set_partition_filters(true);
-        table.set_metadata_block_size(block_bytes);
-        table.set_pin_top_level_index_and_filter(true);
         table
     }
 
@@ -207,7 +219,7 @@ impl Shared {
     pub(super) fn keyspace(&self, space: &rocksdb::Options, name: &str) -> rocksdb::Options {
         let mut options = space.clone();
         if name == READ_AT_RANDOM {
-            options.set_block_based_table_factory(&self.table(SMALL_BLOCK_BYTES));
+            options.set_block_based_table_factory(&self.filtered_table(SMALL_BLOCK_BYTES));
             // The write of a new record looks for a row that is not there.
             options.set_memtable_whole_key_filtering(true);
             options.set_memtable_prefix_bloom_ratio(MEMTABLE_FILTER_SHARE);
@@ -216,8 +228,13 @@ impl Shared {
             options.set_target_file_size_base(FIRST_FILE_BYTES);
             options.set_target_file_size_multiplier(FILE_GROWTH);
         }
+        if LOGS.contains(&name) {
+            let block_bytes = if name == HASHES { BLOCK_BYTES } else { LARGE_BLOCK_BYTES };
+            options.set_block_based_table_factory(&self.table(block_bytes));
+        }
         if name == HASHES {
             options.set_compression_type(DBCompressionType::None);
+            options = options.get_options_from_string(SPLIT_BY_LEVEL).expect("RocksDB has this option");
         } else if name != READ_AT_RANDOM {
             options.set_bottommost_compression_type(DBCompressionType::Zstd);
             // Not for keyspaces with LZ4, for which a level means its slow variant, LZ4HC.
