@@ -158,8 +158,21 @@ mod tests {
         for action in Action::ALL.iter().chain(&others) {
             for (outcome, status) in outcomes {
                 let event = AuditEvent::new(7, "eu", "eu-1", 1, action.clone(), outcome);
-                for event in [event.clone(), AuditEvent { user: Some("ann".into()), reason: Some("x".into()), ..event }]
-                {
+                let text = || Some("x".to_owned());
+                let full = AuditEvent {
+                    reason: text(),
+                    tenant: text(),
+                    user: text(),
+                    session: text(),
+                    address: text(),
+                    resource: text(),
+                    fields: vec!["a".into(), "b".into()],
+                    request_id: text(),
+                    detail_digest: Some(DetailDigest::of(b"")),
+                    count: Some(2),
+                    ..event.clone()
+                };
+                for event in [event, full] {
                     let raw = RawEvent {
                         source: SourceKind::Audit,
                         received_ms: 8,
@@ -169,6 +182,7 @@ mod tests {
                     let read = normalise(&raw).unwrap_or_else(|reject| panic!("{event:?}: {}", reject.reason));
                     assert_eq!(read.text("api.operation"), Some(action.as_str()));
                     assert_eq!(read.fields["status_id"], status, "{event:?}");
+                    assert!(detection::source::audit::parse(&raw.bytes).unwrap().is_plain, "the quick way: {event:?}");
                 }
             }
         }

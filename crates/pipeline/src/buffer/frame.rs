@@ -24,6 +24,7 @@ pub(super) fn write(out: &mut Vec<u8>, sequence: u64, content: &[u8], key: Optio
     let bytes = sealed.as_deref().unwrap_or(content);
     let start = out.len();
     let length = u32::try_from(bytes.len()).expect("records are bounded") | if key.is_some() { SEALED } else { 0 };
+    out.reserve(HEAD_BYTES + bytes.len());
     out.extend_from_slice(&MARK);
     out.extend_from_slice(&length.to_le_bytes());
     out.extend_from_slice(&sequence.to_le_bytes());
