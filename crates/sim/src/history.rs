@@ -105,6 +105,10 @@ impl Op {
     pub fn idempotency(&self) -> String {
         format!("op-{}", self.id)
     }
+    /// Whether the operation reads a call.
+    pub const fn reads(&self) -> bool {
+        matches!(self.kind, Kind::Read | Kind::SessionRead(_) | Kind::LocalRead)
+    }
     /// Whether the operation changes calls.
     pub const fn writes_call(&self) -> bool {
         matches!(self.kind, Kind::Put | Kind::Swap(_) | Kind::Patch | Kind::Delete | Kind::Transact(_))

@@ -45,6 +45,9 @@ pub const TENANTS: [TenantPlan; 2] = [
     TenantPlan { name: "globex", login: "bob", regions: &[0, 1] },
 ];
 
+/// The position of the tenant whose tables combine their reads in the audit log.
+pub const COMBINING: usize = 1;
+
 /// The login of the platform's analyst, who sends events.
 pub const ANALYST: &str = "carol";
 /// The password of all users.
@@ -253,6 +256,7 @@ pub async fn create(world: &World, seed: u64, is_hunt: bool) -> anyhow::Result<(
                 changes: vec![
                     TableChange::AddIndex(table.fields.iter().map(|field| field.name.clone()).collect()),
                     TableChange::SetHistory(1),
+                    TableChange::SetCombineReads(plan == TENANTS[COMBINING]),
                 ],
                 draft: AuditDraft::new(audit::Action::TableUpdate),
             };

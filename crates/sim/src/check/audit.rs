@@ -3,10 +3,10 @@
 use super::{Evidence, Findings, rows};
 use crate::history::{Kind, Op, Outcome};
 use crate::leaver;
-use crate::setup::TENANTS;
+use crate::setup::{COMBINING, TENANTS};
 use crate::world::{World, groups_of};
 use audit::merkle::leaf_hash;
-use audit::{AuditEvent, Frontier};
+use audit::{AuditEvent, Detail, Frontier};
 use machine::keys;
 use model::GroupId;
 use node::Node;
@@ -66,28 +66,52 @@ const READS_WRITTEN_US: u64 = 10_000_000;
 /// Returns whether the entry of a read may be missing: power was cut right after it, and the audit log says that its user
 /// read the table there.
 fn may_be_lost(op: &Op, evidence: &Evidence, openers: &BTreeSet<(usize, String)>) -> bool {
-    let is_read = matches!(op.kind, Kind::Read | Kind::SessionRead(_) | Kind::LocalRead);
     let is_cut = |(region, at): &(usize, u64)| {
         *region == op.region && (op.invoked..op.returned.saturating_add(READS_WRITTEN_US)).contains(at)
     };
-    is_read
+    op.reads()
         && evidence.power_cuts.iter().any(is_cut)
         && openers.contains(&(op.region, TENANTS[op.tenant].login.to_owned()))
+}
+
+/// Returns the keys that an entry of combined reads lists.
+fn keys_listed(log: &Log, index: &[u8]) -> Vec<String> {
+    let detail = log.space.get(keys::AUDIT_DETAIL, index).ok().flatten();
+    let list = detail.and_then(|detail| serde_json::from_value::<Vec<String>>(Detail::decode(&detail).ok()?.new?).ok());
+    list.iter().flatten().filter_map(|seen| Some(seen.rsplit_once('@')?.0.to_owned())).collect()
+}
+
+/// Checks that each region lists a key for each answered read of it, and not more often than it may have been read.
+fn listed_once(reads: &[&Op], listed: &[(usize, String)], may_be_lost: impl Fn(&Op) -> bool, findings: &mut Findings) {
+    let read = reads.iter().map(|op| (op.region, &op.key));
+    let places: BTreeSet<(usize, &String)> = read.chain(listed.iter().map(|(region, key)| (*region, key))).collect();
+    for (region, key) in places {
+        let reads = || reads.iter().filter(|op| (op.region, &op.key) == (region, key));
+        let least = reads().filter(|op| op.outcome == Outcome::Ok && !may_be_lost(op)).count();
+        let most = reads().filter(|op| op.outcome != Outcome::Failed).count();
+        let count = listed.iter().filter(|listed| (listed.0, &listed.1) == (region, key)).count();
+        if !(least..=most).contains(&count) {
+            findings.push(format!("audit: region {region} lists '{key}' {count} times, for {least} to {most} reads"));
+        }
+    }
 }
 
 /// Checks that each answered login, view and change has its entry, and that no entry exists twice.
 pub fn everything_is_recorded_once(evidence: &Evidence, findings: &mut Findings) {
     let mut entries: BTreeMap<String, Vec<AuditEvent>> = BTreeMap::new();
-    let mut openers = BTreeSet::new();
+    let (mut openers, mut listed) = (BTreeSet::new(), Vec::new());
     for region in &evidence.regions {
         for log in logs(&region.node).into_iter().filter(|log| log.group != GroupId::CONTROL || region.region == 0) {
-            for (_, leaf) in rows(&*log.space, keys::AUDIT_LEAF) {
+            for (index, leaf) in rows(&*log.space, keys::AUDIT_LEAF) {
                 let Ok(event) = AuditEvent::decode(&leaf) else {
                     findings.push("audit: a leaf cannot be read".into());
                     continue;
                 };
                 if event.action == audit::Action::TableOpen {
                     openers.extend(event.user.clone().map(|user| (region.region, user)));
+                }
+                if event.action == audit::Action::RecordQuery && event.request_id.is_none() {
+                    listed.extend(keys_listed(&log, &index).into_iter().map(|key| (region.region, key)));
                 }
                 // A region that has too little of a stock refuses, and another one is asked.
                 let is_passed_on = event.reason.as_deref() == Some("below zero");
@@ -106,7 +130,12 @@ pub fn everything_is_recorded_once(evidence: &Evidence, findings: &mut Findings)
             findings.push(format!("audit: {action} of {resource:?} is there {count} times for request {request}"));
         }
     }
-    for op in evidence.history.iter().filter(|op| op.outcome == Outcome::Ok) {
+    // Reads that go through the Raft log keep their own entries.
+    let has_own = |op: &Op| op.request.is_some_and(|(request, _)| entries.contains_key(&format!("{request:032x}")));
+    let (combined, others): (Vec<&Op>, Vec<&Op>) =
+        evidence.history.iter().partition(|op| op.reads() && op.tenant == COMBINING && !has_own(op));
+    listed_once(&combined, &listed, |op| may_be_lost(op, evidence, &openers), findings);
+    for op in others.into_iter().filter(|op| op.outcome == Outcome::Ok) {
         // The answer to a repeated request is recorded by the node that carried out the first attempt.
         let Some((request, false)) = op.request else { continue };
         let wanted: &[&str] = match op.kind {
