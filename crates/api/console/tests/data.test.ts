@@ -34,6 +34,9 @@ test("the loser of a conflict is restored, and the audit log proves who did it",
   await page.getByText("record.patch").first().click();
   for (const row of await page.getByText("record.patch").all()) await row.click();
   await expect(card(page, "Entries")).toContainText(set.visits);
+  await page.getByRole("link", { name: "as queries" }).click();
+  await expect(card(page, "Entries")).toContainText(/acme-ann.*record.query/);
+  await expect(page.getByLabel("Record key")).toHaveValue(key);
 });
 
 test("forged proofs fail, and a tenant gets none for the entries of others", async ({ open, world }) => {

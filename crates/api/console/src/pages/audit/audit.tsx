@@ -28,7 +28,9 @@ async function read({ tenant, actor, action, table, key, to, after }: Params, si
 }
 
 export function Audit({ params }: { params: Params }) {
-  const { isPlatform } = useSession();
+  const { isPlatform, may } = useSession();
+  // Queries name their records in their values only.
+  const queries = here({ action: "record.query", after: null, ...(may("audit.values") ? {} : { key: null }) });
   const load = useLoad((signal) => read(params, signal), [params]);
   const verify = () => showDialog({ title: "Verification of this region's logs", content: <Verification /> });
   const find = (values: Params) =>
@@ -51,10 +53,9 @@ export function Audit({ params }: { params: Params }) {
       <Loaded load={load}>
         {({ entries, next_page_token }) => (
           <Card title="Entries, newest first">
-            {params.key && (
+            {params.key && params.action !== "record.query" && (
               <p class="muted">
-                Lists that showed this record are recorded{" "}
-                <a href={here({ key: null, after: null, action: "record.query" })}>as queries of its table</a>.
+                Lists that showed this record, and combined reads of it, are recorded <a href={queries}>as queries</a>.
               </p>
             )}
             <div>
