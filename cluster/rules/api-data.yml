@@ -82,6 +82,20 @@ correlation:
   condition: {field: count, gte: 5000}
 level: high
 ---
+title: Reads of a table are combined
+name: reads_combined
+references: [runbooks/reads_combined.md]
+description: A table's reads share audit log entries from now on, so the rules about single reads no longer count them.
+tags: [attack.defense-impairment, attack.t1685]
+logsource: {product: holdfast, service: audit}
+detection:
+  selection:
+    api.operation: [table.create, table.update]
+    unmapped.fields: combine_reads
+    status_id: 1
+  condition: selection
+level: medium
+---
 title: Read refused for its purpose
 name: purpose_refused
 status: experimental

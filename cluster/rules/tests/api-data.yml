@@ -35,6 +35,16 @@
   events:
     - {count: 9, every_s: 60, audit: {action: record.query, outcome: success, user: ann, resource: "tenants/acme/tables/calls/records/*", count: 500}}
     - {after_s: 60, audit: {action: record.query, outcome: success, user: ann, resource: "tenants/acme/tables/calls/records/*", count: 250}}
+- name: a table begins to combine its reads
+  expect: [reads_combined]
+  events:
+    - {audit: {action: table.update, outcome: success, user: ann, resource: tenants/acme/tables/calls, fields: [combine_reads]}}
+- name: a table changes otherwise, or the change fails
+  expect: []
+  near: [reads_combined]
+  events:
+    - {audit: {action: table.update, outcome: success, user: ann, resource: tenants/acme/tables/calls}}
+    - {audit: {action: table.update, outcome: failure, user: ann, resource: tenants/acme/tables/calls, fields: [combine_reads]}}
 - name: three reads refused for their purpose
   expect: [reads_outside_purpose]
   events:

@@ -56,6 +56,7 @@ runbooks!(
     "own_impossible_presence",
     "privilege_granted_outside_change",
     "program_secret_ends",
+    "reads_combined",
     "reads_outside_purpose",
     "replication_refused",
     "replication_silence",

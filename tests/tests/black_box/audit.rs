@@ -95,6 +95,7 @@ async fn combined_reads_are_each_listed_once_although_their_node_is_killed() {
     let combine = |is_on: bool| json!({"combine_reads": is_on});
     agent.ask(Method::PATCH, table).json(&combine(true)).send().await.problem(403, "forbidden");
     runs.ask(Method::PATCH, table).json(&combine(true)).send().await.is(200);
+    assert_eq!(entries(&auditor, "action=table.update").await[0]["event"]["fields"], json!(["combine_reads"]));
     let there = bed.client("eu-3").with(agent.token.as_deref().unwrap());
     let combines = async || there.get(table).await.json()["combine_reads"] == true;
     until("the third node knows the setting", async || combines().await.then_some(())).await;

@@ -59,9 +59,8 @@ impl Node {
             ControlCommand::CreateTable { tenant: owner.id, name, fields, draft: described(draft, resource, &values) }
         } else {
             self.needs_new_nodes()?;
-            let values = serde_json::json!(changes);
-            let changes = self.table_changes(&owner, changes)?;
-            ControlCommand::MakeTable { tenant: owner.id, name, changes, draft: described(draft, resource, &values) }
+            let draft = changed(draft, resource, &changes);
+            ControlCommand::MakeTable { tenant: owner.id, name, changes: self.table_changes(&owner, changes)?, draft }
         };
         match self.command(&command, "table").await? {
             ControlOutcome::Table(table) => self.table_view(owner.id, &table),
@@ -90,8 +89,7 @@ impl Node {
         ])?;
         self.needs_new_nodes()?;
         let Some(known) = owner.table(table) else { return Err(Problem::not_found("table")) };
-        let draft = self.draft(caller, session, audit::Action::TableUpdate);
-        let draft = described(draft, resource, &serde_json::json!(changes));
+        let draft = changed(self.draft(caller, session, audit::Action::TableUpdate), resource, &changes);
         let (id, version, changes) = (known.id, known.version, self.table_changes(&owner, changes)?);
         let command = ControlCommand::ChangeTable { tenant: owner.id, table: id, version, changes, draft };
         match self.propose_control(&command).await.map_err(failed_in_control)? {
@@ -287,4 +285,10 @@ fn bounded<const COUNT: usize>(lists: [(&str, usize, usize); COUNT]) -> Answer<(
 /// Adds to an audit draft what was requested.
 pub(super) fn described(draft: AuditDraft, resource: String, values: &serde_json::Value) -> AuditDraft {
     AuditDraft { resource: Some(resource), values: Some((None, Some(values.to_string()))), ..draft }
+}
+
+/// Completes the draft about the changes of a table. Rules see no values, so it names the change that weakens them.
+fn changed(draft: AuditDraft, resource: String, changes: &TableChanges) -> AuditDraft {
+    let fields = (changes.combine_reads == Some(true)).then(|| "combine_reads".to_owned()).into_iter().collect();
+    AuditDraft { fields, ..described(draft, resource, &serde_json::json!(changes)) }
 }
