@@ -3,7 +3,6 @@
 use crate::node::Node;
 use pipeline::transform::enrich::Addresses;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::signal::unix::{self, Signal, SignalKind};
 
@@ -12,6 +11,8 @@ const RELOAD_EVERY: Duration = Duration::from_secs(5);
 
 /// The interval between two searches for small files of audit logs.
 const MERGE_EVERY: Duration = Duration::from_secs(60);
+/// The pause after a merge, as a multiple of its duration. Other compactions catch up in it.
+const MERGE_REST: u32 = 3;
 
 /// The time that a start waits until the state contains everything that the node's logs had.
 const RECOVERY_WAIT: Duration = Duration::from_secs(5);
@@ -51,13 +52,18 @@ pub(crate) async fn measure(engine: Arc<storage::RocksEngine>, node: Arc<Node>) 
 
 /// Merges small files of the audit logs. Runs until the node stops.
 pub(crate) async fn merge(engine: Arc<storage::RocksEngine>, node: Arc<Node>) {
+    let mut pause = MERGE_EVERY;
     loop {
-        tokio::time::sleep(MERGE_EVERY).await;
-        let (engine, node) = (Arc::clone(&engine), Arc::clone(&node));
-        let merge = move || engine.merge_tables(&|| !node.stopping.load(Ordering::Acquire));
-        if let Ok(Err(error)) = tokio::task::spawn_blocking(merge).await {
-            tracing::warn!(%error, "small files of the audit logs were not merged");
-        }
+        tokio::time::sleep(pause).await;
+        let (engine, began) = (Arc::clone(&engine), node.world.clock.monotonic());
+        pause = match tokio::task::spawn_blocking(move || engine.merge_tables()).await {
+            Ok(Ok(true)) => node.world.clock.monotonic().saturating_sub(began).max(Duration::from_secs(1)) * MERGE_REST,
+            Ok(Ok(false)) | Err(_) => MERGE_EVERY,
+            Ok(Err(error)) => {
+                tracing::warn!(%error, "small files of the audit logs were not merged");
+                MERGE_EVERY
+            }
+        };
     }
 }
 

@@ -6,41 +6,53 @@
 use super::RocksEngine;
 use super::compact::{compact_range, tables};
 use super::options::{FIRST_FILE_BYTES, LOGS};
+use rocksdb::LiveFile;
 use std::io;
 
-/// The number of small neighbours that are merged at once. A node that stops or gets a checkpoint waits for them.
-const RUN_TABLES: usize = 32;
 /// The number of tables from which on a keyspace is merged. In a smaller one, that would compress all rows a second time.
 const TABLES_MIN: usize = 128;
+/// The number of small neighbours that are worth a merge.
+const RUN_TABLES: usize = 32;
+/// The size in bytes at which fewer are merged. All other compactions wait meanwhile, and soon writes would.
+const RUN_BYTES: usize = 32 << 20;
 
 impl RocksEngine {
-    /// Merges runs of small tables in the audit logs of all open state stores, while `goes_on`.
+    /// Merges one run of small tables in the audit log of an open state store. Returns whether there was one.
     ///
     /// # Errors
     /// The tables cannot be listed. Trying again later is safe.
-    pub fn merge_tables(&self, goes_on: &dyn Fn() -> bool) -> io::Result<()> {
-        self.merge_from(TABLES_MIN, goes_on)
+    pub fn merge_tables(&self) -> io::Result<bool> {
+        self.merge_from(TABLES_MIN)
     }
 
-    fn merge_from(&self, tables_min: usize, goes_on: &dyn Fn() -> bool) -> io::Result<()> {
+    fn merge_from(&self, tables_min: usize) -> io::Result<bool> {
         let spaces = self.spaces.lock().clone();
         for space in spaces.values() {
             for family in space.keyspaces().iter().filter(|family| LOGS.contains(family)) {
                 let mut tables = tables(&space.generation().db, family)?;
-                if tables.len() < tables_min {
-                    continue;
-                }
                 tables.sort_by(|one, other| one.start_key.cmp(&other.start_key));
-                let small = tables.split(|table| table.size as u64 >= FIRST_FILE_BYTES);
-                for run in small.flat_map(|small| small.chunks_exact(RUN_TABLES)).take_while(|_| goes_on()) {
+                if let Some([first, last]) = first_run(&tables).filter(|_| tables.len() >= tables_min) {
                     // Not up to the last table's end: one with deletions may span the whole log.
-                    let [from, to] = [&run[0], &run[RUN_TABLES - 1]].map(|table| table.start_key.as_deref());
+                    let (from, to) = (first.start_key.as_deref(), last.start_key.as_deref());
                     compact_range(&space.generation().db, family, from, to);
+                    return Ok(true);
                 }
             }
         }
-        Ok(())
+        Ok(false)
     }
+}
+
+/// Returns the first and the last table of the first run that is worth a merge.
+fn first_run(sorted: &[LiveFile]) -> Option<[&LiveFile; 2]> {
+    sorted.split(|table| table.size as u64 >= FIRST_FILE_BYTES).find_map(|small| {
+        let mut size_bytes = 0;
+        let (last, _) = small.iter().zip(1..).find(|(table, count)| {
+            size_bytes += table.size;
+            *count == RUN_TABLES || size_bytes >= RUN_BYTES
+        })?;
+        Some([&small[0], last])
+    })
 }
 
 #[cfg(test)]
@@ -64,13 +76,32 @@ mod tests {
             space.flush().unwrap();
             rows.push((key.to_vec(), vec![7]));
         }
+        assert!(!engine.merge_tables().unwrap(), "the keyspace is small");
         // RocksDB may still merge the newest tables, so no count is exact.
-        let is_merged = || count() < RUN_TABLES + 2;
-        engine.merge_tables(&|| true).unwrap();
-        engine.merge_from(0, &|| false).unwrap();
-        assert!(!is_merged(), "{} tables", count());
-        engine.merge_from(0, &|| true).unwrap();
-        assert!(is_merged(), "{} tables", count());
+        let merges = (0..5).take_while(|_| engine.merge_from(0).unwrap()).count();
+        assert!((1..=2).contains(&merges) && count() < RUN_TABLES, "{} tables after {merges} merges", count());
         assert_eq!(suite::all(&*space, log), rows);
+    }
+
+    #[test]
+    fn a_run_has_small_neighbours_only_and_a_limited_size() {
+        let run = |megabytes: &[usize]| {
+            let table = |(place, megabytes): (usize, &usize)| LiveFile {
+                column_family_name: String::new(),
+                name: place.to_string(),
+                size: megabytes << 20,
+                level: 0,
+                start_key: None,
+                end_key: None,
+                num_entries: 0,
+                num_deletions: 0,
+            };
+            let tables: Vec<_> = megabytes.iter().enumerate().map(table).collect();
+            first_run(&tables).map(|[first, last]| format!("{} to {}", first.name, last.name))
+        };
+        assert_eq!(run(&[0; 31]), None);
+        assert_eq!(run(&[0; 99]).unwrap(), "0 to 31");
+        assert_eq!(run(&[7, 7, 7, 7, 8, 7, 7, 7, 7]), None);
+        assert_eq!(run(&[7, 8, 7, 7, 7, 7, 7, 7]).unwrap(), "2 to 6");
     }
 }
