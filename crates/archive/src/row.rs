@@ -428,14 +428,8 @@ pub(crate) mod tests {
         let more = r#","region":"eu","node":"eu-1","reason":"a \"b\"","tenant":"acme","user":"Ann","session":"s","address":"::1",
             "resource":"users/Jörg","fields":["a","b"],"request_id":"r","detail_digest":"d","count":3,"country":"CH""#;
         for action in ["login", "user.create", "role.grant", "record.view", "other"] {
-            let plain = r#","tenant":"acme","user":"Ann","resource":"users/Jörg","fields":["a","b"]"#;
-            let usual = r#""v":1,"time_ms":7,"region":"eu","node":"eu-1","group":1"#;
-            for (begin, outcome, more, tenant) in [
-                (r#""time_ms":7"#, "success", "", PLATFORM),
-                (r#""time_ms":7"#, "denied", more, "acme"),
-                (usual, "success", plain, "acme"),
-            ] {
-                let bytes = format!(r#"{{{begin},"action":"{action}","outcome":"{outcome}"{more}}}"#).into();
+            for (outcome, more, tenant) in [("success", "", PLATFORM), ("denied", more, "acme")] {
+                let bytes = format!(r#"{{"time_ms":7,"action":"{action}","outcome":"{outcome}"{more}}}"#).into();
                 let position = Some(Position { stream: "audit/eu-0".into(), sequence: 1 });
                 let raw = RawEvent { source: SourceKind::Audit, received_ms: 7, position, bytes };
                 let entry = Entry { tenant: tenant.into(), source: raw.source, event: normalise(&raw).unwrap() };

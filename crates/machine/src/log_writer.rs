@@ -182,7 +182,6 @@ mod tests {
                     let read = normalise(&raw).unwrap_or_else(|reject| panic!("{event:?}: {}", reject.reason));
                     assert_eq!(read.text("api.operation"), Some(action.as_str()));
                     assert_eq!(read.fields["status_id"], status, "{event:?}");
-                    assert!(detection::source::audit::parse(&raw.bytes).unwrap().is_plain, "the quick way: {event:?}");
                 }
             }
         }

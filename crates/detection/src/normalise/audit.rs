@@ -30,8 +30,6 @@ pub struct AuditFields<'a> {
     /// The OCSF severity.
     pub severity_id: u32,
     fields: [(&'static str, Option<Field<'a>>); COUNT],
-    /// Whether no text needs escapes.
-    is_plain: bool,
 }
 
 #[derive(Clone, Copy, Serialize)]
@@ -101,7 +99,7 @@ impl<'a> AuditFields<'a> {
             ("user.name", user.flatten()),
             ("user.uid", text(UNKNOWN).filter(|_| matches!(user, Some(None)))),
         ];
-        Self { class_uid, activity_id, severity_id, fields, is_plain: event.is_plain }
+        Self { class_uid, activity_id, severity_id, fields }
     }
 
     /// Returns a field if it is a text.
@@ -119,14 +117,7 @@ impl<'a> AuditFields<'a> {
             json.extend_from_slice(if place == 0 { b"{\"" } else { b",\"" });
             json.extend_from_slice(name.as_bytes());
             json.extend_from_slice(b"\":");
-            match field {
-                Field::Text(text) if self.is_plain => {
-                    json.push(b'"');
-                    json.extend_from_slice(text.as_bytes());
-                    json.push(b'"');
-                }
-                _ => serde_json::to_writer(&mut *json, &field).expect("fields have a JSON form"),
-            }
+            serde_json::to_writer(&mut *json, &field).expect("fields have a JSON form");
         }
         json.push(b'}');
     }

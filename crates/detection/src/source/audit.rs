@@ -1,7 +1,5 @@
 //! The platform's own audit events, as JSON from the leaves of the audit log.
 
-mod plain;
-
 use crate::event::RejectReason;
 use serde::Deserialize;
 use std::borrow::Cow;
@@ -59,9 +57,6 @@ pub struct AuditEvent<'a> {
     /// The country of the address, according to a list on the node that reads the entry. It is not part of the entry.
     #[serde(default)]
     pub country: Option<Text<'a>>,
-    /// Whether all texts are known to need no escapes in JSON.
-    #[serde(skip)]
-    pub is_plain: bool,
 }
 
 /// A text that is borrowed from the JSON unless it has escapes. Serde would copy a plain `Cow` inside an `Option`.
@@ -83,10 +78,7 @@ pub fn parse(bytes: &[u8]) -> Result<AuditEvent<'_>, RejectReason> {
         return Err(RejectReason::Empty);
     }
     // One check of the whole encoding is faster than one for each text.
-    let event = match simdutf8::basic::from_utf8(bytes) {
-        Ok(json) => plain::parse(json).map_or_else(|| serde_json::from_str(json), Ok),
-        Err(_) => serde_json::from_slice(bytes),
-    };
+    let event = simdutf8::basic::from_utf8(bytes).map_or_else(|_| serde_json::from_slice(bytes), serde_json::from_str);
     let event: AuditEvent<'_> = event.map_err(|error| {
         if error.is_data() {
             RejectReason::BadField { field: field_of(&error.to_string()) }
