@@ -24,6 +24,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+use storage::chunks::Chunked;
 use storage::{Batch, StateStore};
 use tokio::sync::watch;
 
@@ -124,6 +125,7 @@ impl DataMachine {
         log_writer: AuditLogWriter,
         observer: Arc<dyn Observer>,
     ) -> io::Result<Self> {
+        let space = Chunked::over(space, keys::CHUNKED);
         let state = State {
             basis: Basis::Unknown,
             values: Values::default(),

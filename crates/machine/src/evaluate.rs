@@ -27,6 +27,9 @@ use storage::StateStore;
 const EFFECTS_BYTES: usize = COMMAND_BYTES_MAX / 4;
 /// The size limit of the effects of an entry, in bytes. Keys and values count, not what the encoding adds.
 pub(super) const EFFECTS_BYTES_MAX: usize = COMMAND_BYTES_MAX / 2;
+/// The number of rows of the audit log from which they are stored as a chunk. Fewer take less room if the engine compresses
+/// them together with their neighbours.
+const CHUNK_ROWS_MIN: usize = 16;
 
 /// A log entry that is ready to be proposed.
 #[derive(Debug)]
@@ -162,7 +165,7 @@ impl DataMachine {
         state.save(&mut view);
         view.put(keys::META, keys::META_EDITION, encode(&edition));
         state.basis = Basis::Proposed(nonce);
-        let batch = view.take_batch();
+        let batch = storage::chunks::pack(view.take_batch(), keys::CHUNKED, CHUNK_ROWS_MIN)?;
         let effects = Effects { base, wall_ms, nonce, writes: batch.as_bytes().into() };
         Ok(Ok(Prepared::effects(effects.compress(), outcomes)))
     }

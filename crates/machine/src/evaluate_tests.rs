@@ -4,15 +4,18 @@ use crate::command::{Command, Condition, OperationChange, Outcome, Read, Select}
 use crate::control::{ControlCommand, ControlMachine, ControlOutcome};
 use crate::draft::AuditDraft;
 use crate::entry::{Edition, Effects, Entry};
+use crate::erase::EraseCommand;
 use crate::evaluate::Prepare as _;
-use crate::keys::KEYSPACES;
+use crate::forget::ForgetCommand;
+use crate::keys::{self, KEYSPACES};
 use crate::log_writer::AuditLogWriter;
 use crate::tests::{Bed, COUNT, NAME, TABLE, TENANT, cluster, text, transact};
 use bytes::Bytes;
 use consensus::{Committed, Machine as _};
 use model::codec::{decode, encode};
 use model::{GroupId, Merge, NodeId, RegionId, Value, limit};
-use storage::{Engine as _, MemoryEngine};
+use std::ops::Bound::Unbounded;
+use storage::{Engine as _, MemoryEngine, StateStore};
 
 fn add(key: &str, by: i64) -> Command {
     let change = OperationChange::Upsert { set: Vec::new(), increment: vec![(COUNT, by)] };
@@ -38,6 +41,25 @@ fn assert_equal(one: &Bed, other: &Bed) {
     assert_eq!(one.machine.digests().unwrap(), other.machine.digests().unwrap());
     assert_eq!(one.machine.positions(), other.machine.positions());
     assert_eq!((one.machine.hlc(), one.machine.event_next()), (other.machine.hlc(), other.machine.event_next()));
+}
+
+#[test]
+fn many_audit_log_entries_are_stored_as_chunks_and_read_like_single_ones() {
+    let stored = MemoryEngine::new().space("data", &KEYSPACES).unwrap();
+    let (mut leader, mut executing) = (Bed::on(stored.clone(), 1), Bed::new(1));
+    executing.evaluates = false;
+    let erased = EraseCommand::Rows(vec![(keys::AUDIT_DETAIL.0, keys::number(260).into())]);
+    for bed in [&mut leader, &mut executing] {
+        bed.apply(&(0..300).map(|by| add("a", by)).collect::<Vec<_>>());
+        bed.one(add("a", 1));
+        bed.one(Command::Forget(ForgetCommand::Erase(erased.clone())));
+    }
+    let rows = |space: &dyn StateStore, log| space.scan(log, Unbounded, Unbounded, false, usize::MAX).unwrap();
+    for (log, _) in keys::CHUNKED {
+        assert_eq!(rows(&*leader.machine.read_space(), *log), rows(&*executing.machine.read_space(), *log));
+    }
+    // Two chunks and the single entry; the erasure has cut the second chunk of values; one hash is of the next level.
+    assert_eq!(keys::CHUNKED.iter().map(|(log, _)| rows(&*stored, *log).len()).collect::<Vec<_>>(), [3, 45, 4]);
 }
 
 #[test]

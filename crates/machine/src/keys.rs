@@ -44,6 +44,9 @@ pub const BUCKET: Keyspace = Keyspace(9);
 /// here because a node of the first release does not open a store with a keyspace that it does not know.
 pub const DUTY: Keyspace = Keyspace(10);
 
+/// The keyspaces whose rows may be in [chunks](storage::chunks), with the size of their keys.
+pub const CHUNKED: storage::chunks::Logs = &[(AUDIT_LEAF, 8), (AUDIT_DETAIL, 8), (AUDIT_NODE, 9)];
+
 /// The applied Raft position.
 pub const META_POSITION: &[u8] = b"position";
 /// The number of applied commands of the entry after that position, if it is partially applied.

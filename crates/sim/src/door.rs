@@ -161,7 +161,9 @@ impl WatchedSpace {
     fn spoiled(&self, batch: Batch) -> Batch {
         match self.watch.plant {
             Some(Plant::AuditLeafDropped) => {
-                only(&batch, |keyspace, key| keyspace != keys::AUDIT_LEAF || key.last() != Some(&77))
+                // The key of a chunk ends with its last entry and its first one.
+                let has_it = |key: &[u8]| (key.last()..=key.get(7)).contains(&Some(&77));
+                only(&batch, |keyspace, key| keyspace != keys::AUDIT_LEAF || !has_it(key))
             }
             Some(Plant::ValuesLeft) => {
                 let mut kept = Batch::default();

@@ -29,8 +29,10 @@ const NOTE: FieldId = FieldId::new(1);
 /// The name of the field, which no other table has.
 const FIELD: &str = "farewell";
 const COUNT: FieldId = FieldId::new(2);
-/// The number of records.
+/// The number of records that are written one by one.
 const RECORDS: u64 = 8;
+/// The number of records in a large transaction: enough for their audit log entries to be stored as chunks.
+const MANY: u64 = 20;
 
 /// Creates the tenant, with a table that has an index and keeps versions.
 pub async fn create(node: &Node) -> anyhow::Result<()> {
@@ -77,12 +79,20 @@ pub async fn live_and_leave(seats: Seats, mut random: Random) {
 }
 
 fn write(tenant: TenantId, random: &mut Random) -> Transact {
-    let (key, note) = (format!("k{}", random.below(RECORDS)), random.below(1_000).to_string());
+    let first = random.below(RECORDS);
+    let numbers = if first == 0 { 0..MANY } else { first..first + 1 };
+    let operations = numbers.map(|number| operation(format!("k{number}"), random)).collect();
+    let draft = AuditDraft { tenant: Some(NAME.into()), ..AuditDraft::new(audit::Action::RecordPatch) };
+    Transact { tenant, schema_version: 1, operations, idempotency: None, draft, trace: None }
+}
+
+fn operation(key: String, random: &mut Random) -> RecordOperation {
+    let note = random.below(1_000).to_string();
     let change = match random.below(4) {
         0 => OperationChange::Delete,
         _ => OperationChange::Upsert { set: vec![(NOTE, Merge::Lww, Value::Text(note))], increment: vec![(COUNT, 1)] },
     };
-    let operation = RecordOperation {
+    RecordOperation {
         table: TABLE,
         resource: format!("tenants/{NAME}/tables/notes/records/{key}"),
         key,
@@ -90,9 +100,7 @@ fn write(tenant: TenantId, random: &mut Random) -> Transact {
         seen: None,
         change,
         names: [(NOTE, FIELD.to_owned())].into(),
-    };
-    let draft = AuditDraft { tenant: Some(NAME.into()), ..AuditDraft::new(audit::Action::RecordPatch) };
-    Transact { tenant, schema_version: 1, operations: vec![operation], idempotency: None, draft, trace: None }
+    }
 }
 
 /// Returns what a node still has of the tenant, if it was deleted.

@@ -82,12 +82,13 @@ impl Batch {
     }
     /// Appends the writes of an encoded batch. An error means that the bytes are no batch; nothing is appended then.
     pub fn append(&mut self, encoded: &[u8]) -> io::Result<()> {
-        let mut rest = encoded;
-        while !rest.is_empty() {
-            take_write(&mut rest).ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "not a batch of writes"))?;
-        }
+        check(encoded)?;
         self.bytes.extend_from_slice(encoded);
         Ok(())
+    }
+    /// Returns the batch with these encoded writes, or an error if they are none.
+    pub fn decode(bytes: Vec<u8>) -> io::Result<Self> {
+        check(&bytes).map(|()| Self { bytes })
     }
     /// Returns the writes in order.
     pub fn writes(&self) -> impl Iterator<Item = Write<'_>> {
@@ -102,6 +103,13 @@ impl Batch {
     pub fn is_empty(&self) -> bool {
         self.bytes.is_empty()
     }
+}
+
+fn check(mut encoded: &[u8]) -> io::Result<()> {
+    while !encoded.is_empty() {
+        take_write(&mut encoded).ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "not a batch of writes"))?;
+    }
+    Ok(())
 }
 
 fn put_number(bytes: &mut Vec<u8>, mut number: usize) {

@@ -3,6 +3,7 @@
 //! Knows nothing of Raft, regions, tenants or records. A failed `fsync` is never retried.
 
 pub mod batch;
+pub mod chunks;
 pub mod engine;
 pub mod many;
 pub mod memory;

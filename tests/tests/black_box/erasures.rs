@@ -33,6 +33,11 @@ async fn persons_and_tenants_leave_every_region_and_the_audit_log_holds() {
     let first = json!({"fields": {"name": SECRET, "city": "Basel", "visits": 1}});
     agent.put(&record("acme", "c-1"), first).await.is(201);
     agent.patch(&record("acme", "c-1"), json!({"set": {"city": "Bern"}})).await.is(200);
+    // So many entries at once are stored as a chunk.
+    let put = |key| json!({"op": "put", "table": "contacts", "key": format!("c-{key}"), "fields": {"name": "near"}});
+    let patch = json!({"op": "patch", "table": "contacts", "key": "c-1", "set": {"city": SECRET}, "if_match": "*"});
+    let operations: Vec<Value> = (3..30).map(put).chain([patch]).collect();
+    agent.post("/v1/tenants/acme/transactions", json!({"operations": operations})).await.is(200);
     agent.put(&record("acme", "c-2"), json!({"fields": {"name": "stays"}})).await.is(201);
     until("the other region has it", async || (there.get(&record("acme", "c-2")).await.status == 200).then_some(()))
         .await;
@@ -54,6 +59,7 @@ async fn persons_and_tenants_leave_every_region_and_the_audit_log_holds() {
     }
     let versions = agent.get(&format!("{}/versions", record("acme", "c-1"))).await.text;
     assert!(!versions.contains(SECRET) && !values().await.contains(SECRET), "{versions}");
+    assert_eq!(values().await.matches(r#""near""#).count(), 27);
 
     // A tenant, which is taken back first.
     let tenant = "/v1/tenants/acme";

@@ -12,6 +12,8 @@ use storage::StateStore;
 
 /// The number of entries that are read at once.
 const ENTRIES: usize = 1_000;
+/// The size in bytes at which no more values are removed at once. Each replica reads them to find their chunks.
+const VALUES_BYTES: usize = 4 << 20;
 
 /// Recognises the entries whose values have to go.
 struct Wanted {
@@ -107,16 +109,49 @@ fn find(space: &dyn StateStore, wanted: &Wanted, next: &mut u64, size: u64) -> i
     let (from, to) = (keys::number(*next), keys::number(size));
     let range = (Bound::Included(&from[..]), Bound::Excluded(&to[..]));
     let leaves = space.scan(keys::AUDIT_LEAF, range.0, range.1, false, ENTRIES)?;
-    let (mut found, mut last) = (Vec::new(), size);
+    let (mut found, mut last, mut size_bytes) = (Vec::new(), size, 0);
     for (key, leaf) in leaves {
         let detail = || space.get(keys::AUDIT_DETAIL, &key);
         let event = AuditEvent::decode(&leaf).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
         let index = key.as_slice().try_into().map_or(size, u64::from_be_bytes);
-        if event.detail_digest.is_some() && wanted.has(&event, detail)? && detail()?.is_some() {
+        if event.detail_digest.is_some()
+            && wanted.has(&event, detail)?
+            && let Some(values) = detail()?
+        {
             found.push(index);
+            size_bytes += values.len();
         }
         last = index + 1;
+        if size_bytes >= VALUES_BYTES {
+            break;
+        }
     }
     *next = last;
     Ok(found)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use audit::event::DetailDigest;
+    use storage::{Batch, Engine as _, MemoryEngine};
+
+    #[test]
+    fn large_values_are_found_a_few_at_a_time() {
+        let (space, mut batch) = (MemoryEngine::new().space("data", &keys::KEYSPACES).unwrap(), Batch::default());
+        let event = AuditEvent {
+            tenant: Some("acme".into()),
+            detail_digest: Some(DetailDigest::of(b"")),
+            ..AuditEvent::new(1, "eu", "eu-1", 0, audit::Action::RecordPut, audit::Outcome::Success)
+        };
+        for index in 0..3 {
+            batch.put(keys::AUDIT_LEAF, keys::number(index), event.encode());
+            batch.put(keys::AUDIT_DETAIL, keys::number(index), vec![0; VALUES_BYTES / 2]);
+        }
+        space.write(batch).unwrap();
+        let wanted = Wanted { tenant: "acme".into(), records: None, listed: Vec::new(), users: BTreeSet::new() };
+        let mut next = 0;
+        assert_eq!([(); 2].map(|()| find(&*space, &wanted, &mut next, 3).unwrap()), [vec![0, 1], vec![2]]);
+        assert_eq!(next, 3);
+    }
 }

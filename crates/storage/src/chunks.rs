@@ -1,0 +1,282 @@
+//! Chunks: many rows of a log, compressed and stored as one.
+//!
+//! An engine pays for each row and byte whenever it writes, flushes or compacts them, on every replica. A chunk is made
+//! once, by [`pack`], and [`Chunked`] shows its rows as if they were stored one by one.
+//!
+//! The keys in a chunk differ only in their last byte. Its own key is that of its last row, followed by the last byte of its
+//! first row. So a search for any of its rows finds it next.
+
+use crate::batch::{Batch, Update, Write};
+use crate::engine::{Checkpoint, Install, Keyspace, StateStore};
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::{Bound, RangeBounds};
+use std::sync::Arc;
+
+/// The keyspaces that may have chunks, each with the size of all its keys in bytes. A row of theirs is put only once, and
+/// never between older rows.
+pub type Logs = &'static [(Keyspace, usize)];
+
+/// A key and its value.
+type Row = (Vec<u8>, Vec<u8>);
+/// A range of keys.
+type Range<'a> = (Bound<&'a [u8]>, Bound<&'a [u8]>);
+
+/// The first byte of a chunk. A frame of Zstandard follows, with the rows as an encoded [`Batch`].
+const FORMAT: u8 = 1;
+/// The size limit of the encoded rows of a chunk, in bytes. Reading one of them decompresses all.
+const CHUNK_BYTES_MAX: usize = 64 << 10;
+/// The most that the encoding of a row in a chunk adds to its key and value, in bytes.
+const ROW_HEAD_BYTES: usize = 5;
+const ZSTD_LEVEL: i32 = 1;
+/// The size in bytes at which a piece read from the engine ends, since its number of rows is not known before.
+const PIECE_BYTES: usize = 32 << 10;
+
+fn key_bytes(logs: Logs, keyspace: Keyspace) -> Option<usize> {
+    logs.iter().find(|(log, _)| *log == keyspace).map(|(_, key_bytes)| *key_bytes)
+}
+
+/// Returns a batch with the same effect, in which each run of at least `rows_min` new rows of a log is a chunk.
+pub fn pack(batch: Batch, logs: Logs, rows_min: usize) -> io::Result<Batch> {
+    assert!(rows_min > 1, "a single row may be too large for a chunk");
+    let is_new = |(keyspace, key, update): &Write<'_>| {
+        key_bytes(logs, *keyspace) == Some(key.len()) && matches!(update, Update::Put(_))
+    };
+    if batch.writes().filter(is_new).count() < rows_min {
+        return Ok(batch);
+    }
+    let mut compressor = zstd::bulk::Compressor::new(ZSTD_LEVEL)?;
+    let mut chunked = Batch::default();
+    let mut writes = batch.writes().peekable();
+    while let Some(first) = writes.next() {
+        if !is_new(&first) {
+            chunked.push(first);
+            continue;
+        }
+        let (keyspace, mut last, _) = first;
+        let (mut run, mut rows) = (Batch::default(), 1);
+        run.push(first);
+        while let Some(next) = writes.next_if(|next| is_new(next) && next.0 == keyspace && fits(&run, last, next)) {
+            run.push(next);
+            (last, rows) = (next.1, rows + 1);
+        }
+        if rows < rows_min {
+            run.writes().for_each(|write| chunked.push(write));
+        } else {
+            let key = [last, &first.1[last.len() - 1..]].concat();
+            chunked.put(keyspace, key, [&[FORMAT], &compressor.compress(run.as_bytes())?[..]].concat());
+        }
+    }
+    Ok(chunked)
+}
+
+/// Returns whether a row can follow the last one of a run.
+fn fits(run: &Batch, last: &[u8], (_, key, update): &Write<'_>) -> bool {
+    let size_bytes = run.as_bytes().len() + ROW_HEAD_BYTES + key.len() + update.value().map_or(0, <[u8]>::len);
+    last < *key && key.starts_with(&last[..last.len() - 1]) && size_bytes <= CHUNK_BYTES_MAX
+}
+
+fn unpack(chunk: &[u8]) -> io::Result<Batch> {
+    let damaged =
+        |why: String| io::Error::new(io::ErrorKind::InvalidData, format!("a chunk of rows is damaged: {why}"));
+    let [FORMAT, frame @ ..] = chunk else { return Err(damaged("its format is unknown".into())) };
+    zstd::bulk::decompress(frame, CHUNK_BYTES_MAX).and_then(Batch::decode).map_err(|error| damaged(error.to_string()))
+}
+
+/// Returns the key of the first row of a chunk, or the key itself if it is that of a single row.
+fn first_key(stored: &[u8], key_bytes: usize) -> Vec<u8> {
+    match stored.get(key_bytes) {
+        Some(first) => [&stored[..key_bytes - 1], &[*first]].concat(),
+        None => stored.to_vec(),
+    }
+}
+
+/// Returns a key after all chunks that may have rows up to this key.
+fn after_chunks(key: &[u8], key_bytes: usize) -> Vec<u8> {
+    [&key[..key.len().min(key_bytes - 1)], &[u8::MAX; 3]].concat()
+}
+
+fn is_in(range: Range<'_>, key: &[u8]) -> bool {
+    RangeBounds::<[u8]>::contains(&range, key)
+}
+
+/// A state store whose chunks appear as their rows.
+pub struct Chunked {
+    inner: Arc<dyn StateStore>,
+    logs: Logs,
+    /// The chunk of which a single row was read last, and its rows. The next one is mostly a neighbour.
+    recent: Mutex<Option<(Vec<u8>, Batch)>>,
+}
+
+impl Chunked {
+    /// Wraps a state store.
+    pub fn over(inner: Arc<dyn StateStore>, logs: Logs) -> Arc<dyn StateStore> {
+        Arc::new(Self { inner, logs, recent: Mutex::default() })
+    }
+
+    /// Returns the stored row with this key, or the chunk between whose first and last rows it is.
+    fn stored(&self, keyspace: Keyspace, key: &[u8], key_bytes: usize) -> io::Result<Option<Row>> {
+        let end = after_chunks(key, key_bytes);
+        let next = self.inner.scan(keyspace, Bound::Included(key), Bound::Included(&end), false, 1)?.pop();
+        Ok(next.filter(|(stored, _)| first_key(stored, key_bytes).as_slice() <= key))
+    }
+
+    /// Returns a batch with the same effect, in which deletions meet no chunk that they would have to cut.
+    fn loosen(&self, batch: &Batch) -> io::Result<Batch> {
+        let (mut cut, mut own) = (BTreeMap::new(), Batch::default());
+        for write @ (keyspace, key, update) in batch.writes() {
+            let Some(key_bytes) = key_bytes(self.logs, keyspace) else {
+                own.push(write);
+                continue;
+            };
+            let ends = match update {
+                Update::Put(chunk) if key.len() > key_bytes => {
+                    unpack(chunk)?.writes().for_each(|row| own.push(row));
+                    continue;
+                }
+                Update::Put(_) => vec![],
+                Update::Delete => vec![key],
+                Update::DeleteTo(to) => vec![key, to],
+            };
+            for end in ends {
+                let chunk = self.stored(keyspace, end, key_bytes)?.filter(|(stored, _)| stored.len() > key_bytes);
+                cut.extend(chunk.map(|(stored, chunk)| ((keyspace, stored), chunk)));
+            }
+            own.push(write);
+        }
+        let mut loose = Batch::default();
+        for ((keyspace, key), chunk) in cut {
+            loose.delete(keyspace, key);
+            unpack(&chunk)?.writes().for_each(|row| loose.push(row));
+        }
+        loose.append(own.as_bytes())?;
+        Ok(loose)
+    }
+}
+
+impl StateStore for Chunked {
+    fn get(&self, keyspace: Keyspace, key: &[u8]) -> io::Result<Option<Vec<u8>>> {
+        let Some(key_bytes) = key_bytes(self.logs, keyspace) else { return self.inner.get(keyspace, key) };
+        let Some((stored, value)) = self.stored(keyspace, key, key_bytes)? else { return Ok(None) };
+        if stored.len() <= key_bytes {
+            return Ok(Some(value));
+        }
+        let mut recent = self.recent.lock();
+        let (_, rows) = match recent.take().filter(|(chunk, _)| *chunk == value) {
+            Some(known) => recent.insert(known),
+            None => {
+                let rows = unpack(&value)?;
+                recent.insert((value, rows))
+            }
+        };
+        let row = rows.writes().find(|(_, known, _)| *known == key);
+        Ok(row.and_then(|(_, _, update)| update.value()).map(<[u8]>::to_vec))
+    }
+
+    fn get_many(&self, keyspace: Keyspace, keys: &[Vec<u8>], bytes_max: usize) -> io::Result<Vec<Option<Vec<u8>>>> {
+        match key_bytes(self.logs, keyspace) {
+            Some(_) => crate::many::in_turn(keys, bytes_max, &|key| self.get(keyspace, key)),
+            None => self.inner.get_many(keyspace, keys, bytes_max),
+        }
+    }
+
+    fn scan_within(
+        &self,
+        keyspace: Keyspace,
+        from: Bound<&[u8]>,
+        to: Bound<&[u8]>,
+        reverse: bool,
+        limit: usize,
+        bytes_max: usize,
+    ) -> io::Result<Vec<Row>> {
+        let Some(key_bytes) = key_bytes(self.logs, keyspace) else {
+            return self.inner.scan_within(keyspace, from, to, reverse, limit, bytes_max);
+        };
+        let mut found = Found { rows: Vec::new(), range: (from, to), limit, left_bytes: bytes_max };
+        let (mut lower, mut upper) = (from.map(<[u8]>::to_vec), to.map(|to| after_chunks(to, key_bytes)));
+        while !found.is_full() {
+            let (start, end) = (lower.as_ref().map(Vec::as_slice), upper.as_ref().map(Vec::as_slice));
+            let piece = self.inner.scan_within(keyspace, start, end, reverse, limit, PIECE_BYTES)?;
+            match piece.last() {
+                None => break,
+                // Not the key of a chunk: if it is cut meanwhile, its rows would come again.
+                Some((last, _)) if reverse => upper = Bound::Excluded(first_key(last, key_bytes)),
+                Some((last, _)) => lower = Bound::Excluded(last.clone()),
+            }
+            for (key, value) in piece {
+                let is_beyond = !is_in((Bound::Unbounded, to), &first_key(&key, key_bytes));
+                match (is_beyond, key.len() > key_bytes) {
+                    _ if found.is_full() => break,
+                    (true, _) if reverse => {}
+                    (true, _) => return Ok(found.rows),
+                    (false, true) => found.add_all(&unpack(&value)?, reverse),
+                    (false, false) => found.add((key, value)),
+                }
+            }
+        }
+        Ok(found.rows)
+    }
+
+    fn write(&self, batch: Batch) -> io::Result<()> {
+        let deletes =
+            |(keyspace, _, update): Write<'_>| update.value().is_none() && key_bytes(self.logs, keyspace).is_some();
+        self.inner.write(if batch.writes().any(deletes) { self.loosen(&batch)? } else { batch })
+    }
+
+    fn flush(&self) -> io::Result<()> {
+        self.inner.flush()
+    }
+
+    fn checkpoint(&self) -> io::Result<Arc<dyn Checkpoint>> {
+        self.inner.checkpoint()
+    }
+
+    fn frozen(&self) -> io::Result<Arc<dyn StateStore>> {
+        Ok(Self::over(self.inner.frozen()?, self.logs))
+    }
+
+    fn install(&self) -> io::Result<Box<dyn Install>> {
+        self.inner.install()
+    }
+
+    fn size_bytes(&self) -> u64 {
+        self.inner.size_bytes()
+    }
+}
+
+/// The rows of a scan so far.
+struct Found<'a> {
+    rows: Vec<Row>,
+    range: Range<'a>,
+    limit: usize,
+    left_bytes: usize,
+}
+
+impl Found<'_> {
+    fn is_full(&self) -> bool {
+        self.rows.len() >= self.limit || self.left_bytes == 0
+    }
+
+    fn add(&mut self, row: Row) {
+        self.left_bytes = self.left_bytes.saturating_sub(row.1.len());
+        self.rows.push(row);
+    }
+
+    /// Adds the rows of a chunk that are in the range, while there is room.
+    fn add_all(&mut self, chunk: &Batch, reverse: bool) {
+        let mut rows: Vec<Write<'_>> = chunk.writes().filter(|(_, key, _)| is_in(self.range, key)).collect();
+        if reverse {
+            rows.reverse();
+        }
+        for (_, key, update) in rows {
+            if !self.is_full() {
+                self.add((key.to_vec(), update.value().unwrap_or_default().to_vec()));
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+#[path = "chunks_tests.rs"]
+mod tests;
