@@ -1,6 +1,7 @@
 use super::*;
 use crate::{Engine as _, MemoryEngine};
 use proptest::prelude::*;
+use proptest::sample::Index;
 
 const OTHER: Keyspace = Keyspace(0);
 const LOG: Keyspace = Keyspace(1);
@@ -24,16 +25,16 @@ fn rows(numbers: std::ops::Range<u16>, size_bytes: usize) -> Batch {
 enum Step {
     /// Rows after a gap: its size, their number, and the size of each.
     Append(u16, u16, usize),
-    Delete(u16),
-    DeleteRange(u16, u16),
+    Delete(Index),
+    DeleteRange(Index, Index),
 }
 
 fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
         4 => (0..3_u16, 1..120_u16, prop::sample::select(&[0, 9, 9, 2_000][..])).prop_map(|(gap, count, size)| Step::Append(gap, count, size)),
         1 => Just(Step::Append(0, 2, CHUNK_BYTES_MAX)),
-        2 => (0..300_u16).prop_map(Step::Delete),
-        1 => (0..300_u16, 0..100_u16).prop_map(|(from, count)| Step::DeleteRange(from, from + count)),
+        2 => any::<Index>().prop_map(Step::Delete),
+        2 => any::<(Index, Index)>().prop_map(|(from, to)| Step::DeleteRange(from, to)),
     ]
 }
 
@@ -43,26 +44,25 @@ fn bound() -> impl Strategy<Value = Bound<[u8; 2]>> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(64))]
-
     #[test]
     fn a_store_with_chunks_behaves_as_one_without(
         batches in prop::collection::vec(prop::collection::vec(step(), 1..4), 1..5),
         rows_min in 2..20_usize,
         scans in prop::collection::vec((bound(), bound(), any::<bool>(), 0..300_usize, prop::option::of(1..9_000_usize)), 20),
     ) {
-        let (plain, chunked, mut next) = (space(), Chunked::over(space(), LOGS), 0);
+        let (plain, chunked, mut next) = (space(), Chunked::over(space(), LOGS), 0_u16);
         for steps in batches {
             let mut batch = Batch::default();
             batch.put(OTHER, [1, 2, 3], [next as u8]);
             for step in steps {
+                let key = move |at: Index| (at.index(usize::from(next) + 2) as u16).to_be_bytes();
                 match step {
                     Step::Append(gap, count, size_bytes) => {
                         batch.append(rows(next + gap..next + gap + count, size_bytes).as_bytes()).unwrap();
                         next += gap + count;
                     }
-                    Step::Delete(number) => batch.delete(LOG, number.to_be_bytes()),
-                    Step::DeleteRange(from, to) => batch.delete_range(LOG, from.to_be_bytes(), to.to_be_bytes()),
+                    Step::Delete(at) => batch.delete(LOG, key(at)),
+                    Step::DeleteRange(from, to) => batch.delete_range(LOG, key(from), key(to)),
                 }
             }
             plain.write(batch.clone()).unwrap();
