@@ -1,31 +1,34 @@
-//! Capabilities: cached decisions of Cedar about a subject, so that authorising a request costs one map lookup.
+//! Capabilities: cached decisions of Cedar about a subject, so that authorising a request costs one lookup.
 //!
 //! Cedar decides, and the capability only caches. Policies can distinguish tables only by how much of them a grant
-//! covers, and tenants only as own, platform or other. Therefore a few questions cover all cases.
+//! covers, and tenants only as own, platform or other. Therefore a few questions cover all cases. Each is asked when it
+//! first arises: all of them at once would hold up the thread of a request for milliseconds.
 //! A capability belongs to one combination of account, epoch and second factor and must never be used for another:
-//! derive it again when the account changes. Deriving asks dozens of questions for each grant, so that callers keep the
-//! result in a bounded cache.
+//! create it again when the account changes.
 
-use crate::policy::{Denied, Policy, Resource, Subject, Verdict};
+use crate::policy::{Denied, Policy, Principal, Resource, Subject, Verdict};
 use crate::role::{Action, Cover, Grant};
 use crate::{Decision, FieldMask};
 use model::{TableId, TenantId};
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::collections::BTreeSet;
+use std::sync::{Arc, OnceLock};
+
+/// Cedar's answers by action, kind of tenant and coverage: one verdict for each grant.
+type Answers = [[[OnceLock<Vec<Verdict>>; Cover::ALL.len()]; PLACES]; Action::ALL.len()];
 
 /// The permissions of a subject, in its own tenant and in others.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub struct Capability {
-    tenant: TenantId,
+    policy: Arc<Policy>,
+    principal: Principal,
     grants: Vec<Grant>,
-    /// One verdict for each grant, by action, kind of tenant and coverage.
-    verdicts: Arc<BTreeMap<(Action, Place, Cover), Vec<Verdict>>>,
-    /// Whether the session began with a second factor, and whether the password must be changed.
-    facts: (bool, bool),
+    answers: Arc<Answers>,
 }
 
+const PLACES: usize = 3;
+
 /// The kinds of tenant that policies can distinguish.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug)]
 enum Place {
     Own,
     Platform,
@@ -43,48 +46,20 @@ impl Place {
 }
 
 impl Capability {
-    /// Asks Cedar every question that can arise.
-    pub fn derive(policy: &Policy, subject: Subject<'_>) -> Self {
-        let own = subject.account.tenant;
-        // Represents all tenants other than the subject's own and the platform.
-        let customer = TenantId::new(if own.get() == u64::MAX { 1 } else { u64::MAX });
-        let places = [(Place::Own, own), (Place::Platform, TenantId::PLATFORM), (Place::Customer, customer)];
-        let mut verdicts = BTreeMap::new();
-        for (place, tenant) in places {
-            if Place::of(own, tenant) != place {
-                continue;
-            }
-            let table = policy.scene(subject, Resource::Table(tenant, TableId::new(0)));
-            let whole = policy.scene(subject, Resource::Tenant(tenant));
-            for action in Action::ALL.iter().copied() {
-                let (scene, covers) =
-                    if action.is_of_table() { (&table, &Cover::ALL[..]) } else { (&whole, &[Cover::Whole][..]) };
-                // Without a scene there is no verdict, and a missing verdict denies.
-                let Some(scene) = scene else { continue };
-                for cover in covers.iter().copied() {
-                    let grants = subject.account.grants.iter();
-                    let judged = grants.map(|grant| policy.judge(scene, grant, cover, action)).collect();
-                    verdicts.insert((action, place, cover), judged);
-                }
-            }
-        }
-        let facts = (subject.second_factor, subject.account.must_change);
-        Self { tenant: own, grants: subject.account.grants.clone(), verdicts: Arc::new(verdicts), facts }
+    /// Creates the capability of a subject. Asks Cedar nothing yet.
+    pub fn new(policy: &Arc<Policy>, subject: Subject<'_>) -> Self {
+        let grants = subject.account.grants.clone();
+        Self { policy: Arc::clone(policy), principal: subject.principal(), grants, answers: Arc::default() }
     }
 
-    /// Returns the capability of another subject without asking Cedar, if no policy can tell the two apart.
+    /// Returns a capability of another subject that shares this one's answers, if no policy can tell the two apart.
     pub fn for_alike(&self, subject: Subject<'_>) -> Option<Self> {
-        let account = subject.account;
-        let own = self.grants.iter().map(|grant| (grant.role, &grant.actions));
-        let is_alike = self.facts == (subject.second_factor, account.must_change)
-            && (self.tenant == TenantId::PLATFORM) == (account.tenant == TenantId::PLATFORM)
-            && own.eq(account.grants.iter().map(|grant| (grant.role, &grant.actions)));
-        is_alike.then(|| Self {
-            tenant: account.tenant,
-            grants: account.grants.clone(),
-            verdicts: Arc::clone(&self.verdicts),
-            facts: self.facts,
-        })
+        let (own, account) = (&self.principal, subject.account);
+        let roles = self.grants.iter().map(|grant| (grant.role, &grant.actions));
+        let is_alike = (own.second_factor, own.must_change) == (subject.second_factor, account.must_change)
+            && (own.tenant == TenantId::PLATFORM) == (account.tenant == TenantId::PLATFORM)
+            && roles.eq(account.grants.iter().map(|grant| (grant.role, &grant.actions)));
+        is_alike.then(|| Self { answers: Arc::clone(&self.answers), ..Self::new(&self.policy, subject) })
     }
 
     /// Returns whether this is the capability of an account with these grants.
@@ -94,12 +69,12 @@ impl Capability {
 
     /// The tenant whose data the subject can access.
     pub const fn tenant(&self) -> TenantId {
-        self.tenant
+        self.principal.tenant
     }
 
     /// Returns whether `action` is allowed on a table of the subject's tenant, and for which fields.
     pub fn allows(&self, action: Action, table: TableId) -> Decision {
-        self.decide(action, Resource::Table(self.tenant, table))
+        self.decide(action, Resource::Table(self.tenant(), table))
     }
 
     /// Returns whether `action` is allowed on a tenant or on the platform.
@@ -113,7 +88,7 @@ impl Capability {
             Resource::Tenant(tenant) => (tenant, None),
             Resource::Table(tenant, table) => (tenant, Some(table)),
         };
-        let place = Place::of(self.tenant, tenant);
+        let place = Place::of(self.tenant(), tenant);
         let mut shown: Option<FieldMask> = None;
         let mut denied = Denied { action, fences: BTreeSet::new() };
         if action.is_of_table() != table.is_some() {
@@ -124,12 +99,40 @@ impl Capability {
                 None => (Cover::Whole, FieldMask::whole()),
                 Some(table) => (grant.cover(table), grant.mask(table)),
             };
-            match self.verdicts.get(&(action, place, cover)).and_then(|verdicts| verdicts.get(index)) {
+            let answer = &self.answers[action as usize][place as usize][cover as usize];
+            match answer.get_or_init(|| self.ask(action, resource, cover)).get(index) {
                 Some(Ok(())) => shown = Some(shown.map_or(mask.clone(), |shown| shown.union(mask))),
                 Some(Err(fences)) => denied.fences.extend(fences.iter().cloned()),
                 None => {}
             }
         }
         shown.ok_or(denied)
+    }
+
+    /// Asks Cedar about each grant. Without a scene there is no verdict, and a missing verdict denies.
+    fn ask(&self, action: Action, resource: Resource, cover: Cover) -> Vec<Verdict> {
+        let Some(scene) = self.policy.scene(&self.principal, resource) else { return Vec::new() };
+        self.grants.iter().map(|grant| self.policy.judge(&scene, grant, cover, action)).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Role;
+    use model::UserId;
+
+    #[test]
+    fn cedar_is_asked_only_what_arises() {
+        let (tenant, roles) = (TenantId::new(5), [Role::Agent, Role::Auditor]);
+        let principal =
+            Principal { id: UserId::new(1), tenant, roles: roles.into(), second_factor: false, must_change: false };
+        let grants = roles.map(Grant::whole).into();
+        let capability = Capability { policy: Arc::default(), principal, grants, answers: Arc::default() };
+        for table in 0..3 {
+            assert_eq!(capability.allows(Action::RecordRead, TableId::new(table)), Ok(FieldMask::whole()));
+        }
+        let answers = capability.answers.as_flattened().as_flattened();
+        assert_eq!(answers.iter().filter_map(OnceLock::get).count(), 1);
     }
 }

@@ -9,7 +9,7 @@ use cedar_policy::{
     Authorizer, Context, Decision as CedarDecision, Effect, Entities, Entity, EntityId, EntityTypeName, EntityUid,
     PolicyId, PolicySet, Request, RestrictedExpression, Schema, ValidationMode, Validator,
 };
-use model::{TableId, TenantId};
+use model::{TableId, TenantId, UserId};
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::LazyLock;
 
@@ -90,6 +90,22 @@ impl<'a> Subject<'a> {
     pub const fn new(account: &'a Account, second_factor: bool) -> Self {
         Self { account, second_factor }
     }
+
+    pub(crate) fn principal(self) -> Principal {
+        let Self { account, second_factor } = self;
+        let must_change = account.must_change;
+        Principal { id: account.id, tenant: account.tenant, roles: account.roles(), second_factor, must_change }
+    }
+}
+
+/// All that Cedar is told about a subject. It holds no secrets, so it may be kept.
+#[derive(Clone, Debug)]
+pub(crate) struct Principal {
+    pub(crate) id: UserId,
+    pub(crate) tenant: TenantId,
+    pub(crate) roles: BTreeSet<Role>,
+    pub(crate) second_factor: bool,
+    pub(crate) must_change: bool,
 }
 
 /// A denied action.
@@ -121,7 +137,7 @@ pub(crate) type Verdict = Result<(), BTreeSet<String>>;
 
 /// The parts of a Cedar request that are the same for all actions and grants. Building them costs more than a decision.
 pub(crate) struct Scene<'a> {
-    subject: Subject<'a>,
+    principal: &'a Principal,
     user: EntityUid,
     asked: EntityUid,
     is_table: bool,
@@ -219,7 +235,8 @@ impl Policy {
     pub fn decide(&self, subject: Subject<'_>, action: Action, resource: Resource) -> Decision {
         let mut shown: Option<FieldMask> = None;
         let mut fences = BTreeSet::new();
-        let Some(scene) = self.scene(subject, resource) else {
+        let principal = subject.principal();
+        let Some(scene) = self.scene(&principal, resource) else {
             return Err(Denied { action, fences });
         };
         for grant in &subject.account.grants {
@@ -254,29 +271,28 @@ impl Policy {
 
     /// Builds the parts of a request that depend on subject and resource. Returns `None`, which denies, if they do not
     /// fit the schema.
-    pub(crate) fn scene<'a>(&self, subject: Subject<'a>, resource: Resource) -> Option<Scene<'a>> {
-        let account = subject.account;
+    pub(crate) fn scene<'a>(&self, principal: &'a Principal, resource: Resource) -> Option<Scene<'a>> {
         let (tenant, asked, is_table) = match resource {
             Resource::Tenant(tenant) => (tenant, tenant_uid(tenant), false),
             Resource::Table(tenant, table) => (tenant, uid("Table", &format!("{tenant}/{table}")), true),
         };
-        let user = uid("User", &account.id.to_string());
-        let roles = account.roles();
-        let home = RestrictedExpression::new_entity_uid(tenant_uid(account.tenant));
-        let held = roles.iter().copied().map(role_uid).collect();
+        let user = uid("User", &principal.id.to_string());
+        let roles = principal.roles.iter().copied();
+        let home = RestrictedExpression::new_entity_uid(tenant_uid(principal.tenant));
+        let held = roles.clone().map(role_uid).collect();
         let mut entities = vec![
             Entity::new(user.clone(), HashMap::from([("tenant".to_owned(), home)]), held).ok()?,
-            tenant_entity(account.tenant)?,
+            tenant_entity(principal.tenant)?,
         ];
-        if tenant != account.tenant {
+        if tenant != principal.tenant {
             entities.push(tenant_entity(tenant)?);
         }
         if is_table {
             entities.push(Entity::new_no_attrs(asked.clone(), HashSet::from([tenant_uid(tenant)])));
         }
-        entities.extend(roles.into_iter().map(|role| Entity::new_no_attrs(role_uid(role), HashSet::new())));
+        entities.extend(roles.map(|role| Entity::new_no_attrs(role_uid(role), HashSet::new())));
         let entities = Entities::from_entities(entities, Some(&self.schema)).ok()?;
-        Some(Scene { subject, user, asked, is_table, entities })
+        Some(Scene { principal, user, asked, is_table, entities })
     }
 
     /// Builds a Cedar request. Returns `None`, which denies, if it does not fit the schema.
@@ -287,8 +303,8 @@ impl Policy {
             Cover::Whole => "whole",
         };
         let context = Context::from_pairs([
-            ("second_factor".to_owned(), RestrictedExpression::new_bool(scene.subject.second_factor)),
-            ("must_change".to_owned(), RestrictedExpression::new_bool(scene.subject.account.must_change)),
+            ("second_factor".to_owned(), RestrictedExpression::new_bool(scene.principal.second_factor)),
+            ("must_change".to_owned(), RestrictedExpression::new_bool(scene.principal.must_change)),
             ("role".to_owned(), RestrictedExpression::new_entity_uid(role_uid(role))),
             ("cover".to_owned(), RestrictedExpression::new_string(cover.to_owned())),
         ])

@@ -45,14 +45,15 @@ async fn main() -> Result<()> {
     let anybody = Caller { address, request: 7, trace: None, bearer: None, traffic: Traffic::default() };
     let log_in = || node.login(&anybody, Login { login: "carol".into(), password: PASSWORD.into(), totp: None });
     let caller = Caller { bearer: Some(log_in().await?.token), ..anybody.clone() };
-    let (session, policy) = (node.authenticate(&caller).await?, Policy::builtin());
+    let (session, policy) = (node.authenticate(&caller).await?, Arc::new(Policy::builtin()));
 
     let check = cost_us(1_000, async || Ok(node.authenticate(&caller).await?)).await?;
     println!("session check: {check:.1} µs");
     let decide = async || Ok(node.capability(&session).permits(Action::IncidentRead, TenantId::PLATFORM)?);
     println!("decision: {:.1} µs", cost_us(1_000, decide).await?);
-    let first = cost_us(5, async || Ok(Capability::derive(&policy, session.subject()))).await?;
-    println!("all decisions about a new pair of roles, once: {first:.0} µs");
+    let fresh = || Capability::new(&policy, session.subject());
+    let first = cost_us(100, async || Ok(fresh().permits(Action::IncidentRead, TenantId::PLATFORM)?)).await?;
+    println!("first decision about an action and a pair of roles: {first:.0} µs");
     let hash = Some(&session.account().password);
     let hashing = cost_us(1_000, async || Ok(password::verify(PASSWORD, hash, Cost::Cheap))).await?;
     let note = Command::Note(AuditDraft::new(audit::Action::Login));

@@ -122,7 +122,7 @@ pub struct Node {
     pub(crate) uses: crate::driver::access::uses::Uses,
     /// The patterns of fields that were used.
     pub(crate) patterns: crate::handlers::change::Patterns,
-    pub(crate) policy: Policy,
+    pub(crate) policy: Arc<Policy>,
     pub(crate) capabilities: Mutex<BTreeMap<(UserId, u32, bool, bool), Arc<Capability>>>,
     pub(crate) session_keys: Mutex<Option<(u64, Arc<SessionKeys>)>>,
     /// The cache of incidents, which commands on incidents use.
@@ -197,7 +197,7 @@ impl Node {
         decode(&done.result).map_err(|_| ProposeFailed::Unknown)
     }
 
-    /// Returns the permissions of a session. They are derived from the policy once and cached.
+    /// Returns the permissions of a session. Every request takes the lock, so Cedar is not asked under it.
     pub fn capability(&self, session: &Session) -> Arc<Capability> {
         let account = session.account();
         // A password expires without a change of the account.
@@ -211,7 +211,7 @@ impl Node {
         if known.len() >= CAPABILITIES_MAX {
             known.clear();
         }
-        let capability = Arc::new(alike.unwrap_or_else(|| Capability::derive(&self.policy, session.subject())));
+        let capability = Arc::new(alike.unwrap_or_else(|| Capability::new(&self.policy, session.subject())));
         known.insert(key, Arc::clone(&capability));
         capability
     }

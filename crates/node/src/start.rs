@@ -316,7 +316,7 @@ impl Running {
             request_ids: Default::default(),
             patterns: Default::default(),
             history: Mutex::default(),
-            policy: Policy::builtin(),
+            policy: Arc::new(Policy::builtin()),
             capabilities: Mutex::default(),
             session_keys: Mutex::default(),
             incidents: tokio::sync::Mutex::default(),

@@ -6,9 +6,9 @@ use identity::{Account, Action, Capability, FieldMask, Grant, Policy, PolicyErro
 use model::{FieldId, TableId, TenantId};
 use proptest::prelude::*;
 use std::collections::BTreeMap;
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 
-static POLICY: LazyLock<Policy> = LazyLock::new(Policy::builtin);
+static POLICY: LazyLock<Arc<Policy>> = LazyLock::new(Arc::default);
 
 fn own(action: Action) -> Resource {
     let tenant = TenantId::new(5);
@@ -85,7 +85,7 @@ fn grants_narrow_tables_and_fields_and_add_up() {
             narrowed(Role::Agent, 2, None),
         ],
     );
-    let capability = Capability::derive(&POLICY, Subject::new(&carol, false));
+    let capability = Capability::new(&POLICY, Subject::new(&carol, false));
     let allows = |action, table| capability.allows(action, TableId::new(table)).ok();
     assert_eq!(allows(Action::RecordRead, 1), Some(FieldMask::only(fields(&[1, 2, 3]))));
     assert_eq!(allows(Action::RecordWrite, 1), Some(FieldMask::only(fields(&[3]))));
@@ -209,7 +209,7 @@ proptest! {
     #[test]
     fn capability_says_what_cedar_says_and_fences_hold(account in any_account(), second_factor in any::<bool>()) {
         let subject = Subject::new(&account, second_factor);
-        let capability = Capability::derive(&POLICY, subject);
+        let capability = Capability::new(&POLICY, subject);
         for (action, resource) in Action::ALL.iter().flat_map(|action| every_resource().map(|resource| (*action, resource))) {
             let decided = POLICY.decide(subject, action, resource);
             prop_assert_eq!(&capability.decide(action, resource), &decided, "{} {:?}", action, resource);
@@ -258,14 +258,20 @@ fn a_policy_that_nests_too_deep_for_the_stack_is_refused() {
 #[test]
 fn subjects_share_verdicts_only_if_cedar_gives_them_the_same() {
     let whole = |tenant, role| account(tenant, vec![Grant::whole(role)]);
-    let first = Capability::derive(&POLICY, Subject::new(&whole(5, Role::Agent), true));
+    let first = Capability::new(&POLICY, Subject::new(&whole(5, Role::Agent), true));
     let narrow = Grant { tables: Some([(TableId::new(1), None)].into()), ..Grant::whole(Role::Agent) };
     let alike = account(6, vec![narrow]);
     let subject = Subject::new(&alike, true);
-    assert_eq!(first.for_alike(subject), Some(Capability::derive(&POLICY, subject)));
-    assert_eq!(first.for_alike(Subject::new(&alike, false)), None);
+    let second = first.for_alike(subject).unwrap();
+    let questions = || Action::ALL.iter().flat_map(|action| every_resource().map(|resource| (*action, resource)));
+    // The first subject asks, so the second gets answers that were given about another tenant.
+    questions().for_each(|(action, resource)| drop(first.decide(action, resource)));
+    for (action, resource) in questions() {
+        assert_eq!(second.decide(action, resource), POLICY.decide(subject, action, resource), "{action} {resource:?}");
+    }
+    assert!(first.for_alike(Subject::new(&alike, false)).is_none());
     let custom = account(5, vec![Grant { actions: Some([Action::RecordRead].into()), ..Grant::whole(Role::Agent) }]);
     for other in [whole(0, Role::Agent), whole(5, Role::Reader), custom, Account { must_change: true, ..alike }] {
-        assert_eq!(first.for_alike(Subject::new(&other, true)), None, "{other:?}");
+        assert!(first.for_alike(Subject::new(&other, true)).is_none(), "{other:?}");
     }
 }
