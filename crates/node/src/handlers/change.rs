@@ -12,6 +12,7 @@ use model::{EvolvedFields, Field, FieldId, FieldRule, Merge, TableId, Value};
 use parking_lot::Mutex;
 use regex::Regex;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// The number of patterns that are kept ready. If there are more, all are read again.
 const PATTERNS_MAX: usize = 1024;
@@ -20,12 +21,14 @@ const PATTERN_BYTES_MAX: usize = 1024 * 1024;
 
 /// The patterns of fields, ready to be used.
 #[derive(Default)]
-pub(crate) struct Patterns(Mutex<BTreeMap<String, Regex>>);
+pub(crate) struct Patterns(Mutex<BTreeMap<String, Arc<Regex>>>);
 
 impl Patterns {
     /// Returns whether a whole text matches, or the reason why the pattern cannot be read.
     pub fn matches(&self, pattern: &str, text: &str) -> Result<bool, String> {
-        if let Some(known) = self.0.lock().get(pattern) {
+        // All tenants share the lock, so no text is matched under it.
+        let known = self.0.lock().get(pattern).cloned();
+        if let Some(known) = known {
             return Ok(known.is_match(text));
         }
         let whole = format!("^(?:{pattern})$");
@@ -38,7 +41,7 @@ impl Patterns {
         if known.len() >= PATTERNS_MAX {
             known.clear();
         }
-        known.insert(pattern.to_owned(), ready);
+        known.insert(pattern.to_owned(), Arc::new(ready));
         Ok(is_match)
     }
 }
