@@ -131,3 +131,63 @@ fn a_deleted_row_is_in_no_chunk_any_more() {
     let singles = (0..=255).filter(|last| *last != 7).map(|last| vec![0, last]);
     assert_eq!(stored, singles.chain([vec![1, 43, 0]]).collect::<Vec<_>>());
 }
+
+/// A store that gives a scan one stored row at a time, and then cuts it if it is a chunk, as an erasure would.
+struct Cutting(Arc<dyn StateStore>);
+
+impl StateStore for Cutting {
+    fn scan_within(
+        &self,
+        keyspace: Keyspace,
+        from: Bound<&[u8]>,
+        to: Bound<&[u8]>,
+        reverse: bool,
+        _: usize,
+        bytes_max: usize,
+    ) -> io::Result<Vec<Row>> {
+        let piece = self.0.scan_within(keyspace, from, to, reverse, 1, bytes_max)?;
+        if let Some((key, _)) = piece.first().filter(|(key, _)| key.len() > 2) {
+            let mut batch = Batch::default();
+            batch.delete(LOG, [key[0], key[2] + 1]);
+            Chunked::over(Arc::clone(&self.0), LOGS).write(batch)?;
+        }
+        Ok(piece)
+    }
+    fn get(&self, keyspace: Keyspace, key: &[u8]) -> io::Result<Option<Vec<u8>>> {
+        self.0.get(keyspace, key)
+    }
+    fn write(&self, batch: Batch) -> io::Result<()> {
+        self.0.write(batch)
+    }
+    fn flush(&self) -> io::Result<()> {
+        self.0.flush()
+    }
+    fn checkpoint(&self) -> io::Result<Arc<dyn Checkpoint>> {
+        self.0.checkpoint()
+    }
+    fn frozen(&self) -> io::Result<Arc<dyn StateStore>> {
+        self.0.frozen()
+    }
+    fn install(&self) -> io::Result<Box<dyn Install>> {
+        self.0.install()
+    }
+    fn size_bytes(&self) -> u64 {
+        self.0.size_bytes()
+    }
+}
+
+#[test]
+fn a_chunk_that_is_cut_during_a_scan_gives_its_rows_once() {
+    for reverse in [false, true] {
+        let inner = space();
+        inner.write(pack(rows(250..520, 1), LOGS, 4).unwrap()).unwrap();
+        let chunked = Chunked::over(Arc::new(Cutting(Arc::clone(&inner))), LOGS);
+        let found = chunked.scan(LOG, Bound::Unbounded, Bound::Unbounded, reverse, usize::MAX).unwrap();
+        let mut numbers: Vec<u16> = found.iter().map(|(key, _)| u16::from_be_bytes([key[0], key[1]])).collect();
+        if reverse {
+            numbers.reverse();
+        }
+        assert_eq!(numbers, (250..520).collect::<Vec<_>>(), "reverse: {reverse}");
+        assert_eq!(all(&*inner).len(), 270 - 3, "each of three chunks was cut");
+    }
+}
