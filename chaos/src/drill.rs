@@ -5,14 +5,15 @@ use crate::client::Endpoint;
 use crate::cluster::{Lab, READY_WITHIN};
 use crate::fault::{Bite, Fault, Injected, Scene};
 use crate::history::{Act, Operation, Tally};
-use crate::measure::{self, Baseline, Loss, Recovery};
+use crate::measure::{self, Baseline, Loss, Recovery, SECOND_US, Window};
 use crate::scenario::{Phases, Scenario};
 use crate::tenancy::{AGENT, MANAGER, Site};
 use crate::verdict::{self, Promise, Verdict};
+use crate::watch::Watch;
 use crate::workload::{Load, Prefixes, Settings, fields, prefixes, prepare};
 use crate::{access::Pass, probe};
 use anyhow::{Context as _, Result};
-use audit::bia::Bia;
+use audit::bia::{Bia, Target};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -21,6 +22,8 @@ use std::time::{Duration, Instant, SystemTime};
 
 /// The time until replicas must be equal after everything was healed.
 const CONVERGE_WITHIN: Duration = Duration::from_secs(60);
+/// The pause between two looks at a recovery that is still open.
+const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// The number of a drill's only load.
 const RUN: u64 = 1;
 const TENANT: &str = "drill";
@@ -56,7 +59,7 @@ pub struct Run {
     pub loss_during: Option<Loss>,
     /// Acknowledged writes that are lost in the end.
     pub loss: Loss,
-    /// The time from the healing until all replicas were equal.
+    /// The time from the end of the load until all replicas were equal.
     pub catch_up_ms: u64,
     /// The numbers of all operations.
     pub tally: Tally,
@@ -136,15 +139,31 @@ impl Story {
         println!("  {:>8.3} s  {what}", at_ms as f64 / 1_000.0);
         self.moments.push(Moment { at_ms, what });
     }
+
+    /// Waits until the planned end of a phase, and then until its recovery can be judged. Returns the window for that.
+    async fn outlast(&mut self, load: &Load, watch: Watch, planned: Window, target: Target) -> Window {
+        tokio::time::sleep_until((self.origin + Duration::from_micros(planned.asked_us.end)).into()).await;
+        let mut is_told = false;
+        loop {
+            let now = Instant::now();
+            if let Some(window) = load.look(|history| watch.close(history, &planned, target, self.us(now))) {
+                return window;
+            }
+            if !std::mem::replace(&mut is_told, true) {
+                self.tell(now, "the recovery is neither proved nor too late, so this phase goes on".into());
+            }
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+    }
 }
 
 /// The data recorded between the start and the end of a load.
 struct Record {
     story: Story,
     history: Vec<Operation>,
-    fault_us: u64,
-    healed_us: u64,
-    end_us: u64,
+    watch: Watch,
+    during: Window,
+    after: Window,
     bite: Bite,
     loss_during: Option<Vec<String>>,
     catch_up: Duration,
@@ -175,12 +194,12 @@ pub async fn run(
         began.elapsed().as_secs_f64(),
         phases.rate
     );
-    let outcome = perform(&mut lab, &stage, &scenario.fault, phases).await;
+    let outcome = perform(&mut lab, &stage, &scenario.fault, phases, promise.target).await;
     let run = match outcome {
         Ok(record) => {
             // The history helps to analyse faults. If all targets were met, it is removed with the folder.
             write_history(lab.directory(), &record.history)?;
-            judge(&stage, scenario, phases, promise, record).await
+            judge(&stage, promise, record).await
         }
         Err(error) => Err(error),
     };
@@ -197,7 +216,7 @@ fn write_history(directory: &Path, history: &[Operation]) -> Result<()> {
     std::fs::write(&path, json).with_context(|| format!("{}: cannot be written", path.display()))
 }
 
-async fn perform(lab: &mut Lab, stage: &Stage, fault: &Fault, phases: Phases) -> Result<Record> {
+async fn perform(lab: &mut Lab, stage: &Stage, fault: &Fault, phases: Phases, target: Target) -> Result<Record> {
     let seconds = |count: u32| Duration::from_secs(u64::from(count));
     let load = Load::start(&stage.site, stage.settings.clone(), RUN);
     let mut story = Story { origin: load.origin(), moments: Vec::new() };
@@ -219,22 +238,25 @@ async fn perform(lab: &mut Lab, stage: &Stage, fault: &Fault, phases: Phases) ->
         Instant::now(),
         format!("{}: {}", if bite.did_bite { "it bit" } else { "it did not bite" }, bite.evidence),
     );
-    tokio::time::sleep_until(heal_at.into()).await;
+    let watch = Watch { region, is_struck: true, fault_us: story.us(injected.at) };
+    let planned = Window::after(watch.fault_us, story.us(heal_at), u64::from(phases.fault_s) * SECOND_US / 2);
+    let during = story.outlast(&load, watch, planned, target).await;
     let healed = injected.heal(&mut scene)?;
     story.tell(healed, "healed".into());
     scene.lab.ready(READY_WITHIN).await?;
     story.tell(Instant::now(), "all nodes ready".into());
-    tokio::time::sleep_until((healed + seconds(phases.settle_s)).into()).await;
+    // The second window begins where the first ended, so that every operation counts in one.
+    let asked_us = during.asked_us.end..story.us(healed + seconds(phases.settle_s));
+    let planned = Window { event_us: story.us(healed), asked_us, clean_us: u64::from(phases.clean_s) * SECOND_US };
+    let after = story.outlast(&load, watch, planned, target).await;
     scene.lab.check()?;
-    let end_us = story.us(Instant::now());
+    let ended = Instant::now();
     let history = load.stop().await;
     let all: Vec<&Endpoint> = site.endpoints.iter().collect();
     let (replicas, _) = probe::converge(site, &all, CONVERGE_WITHIN).await?;
-    let catch_up = healed.elapsed().saturating_sub(seconds(phases.settle_s));
+    let catch_up = ended.elapsed();
     story.tell(Instant::now(), "load ended, all replicas compared".into());
-    let fault_us = story.us(injected.at);
-    let healed_us = story.us(healed);
-    Ok(Record { story, history, fault_us, healed_us, end_us, bite, loss_during, catch_up, replicas })
+    Ok(Record { story, history, watch, during, after, bite, loss_during, catch_up, replicas })
 }
 
 /// Returns the keys of a region's records that another region holds.
@@ -246,19 +268,13 @@ async fn held_elsewhere(site: &Site, settings: &Settings, gone: usize) -> Result
     Ok(found.into_keys().collect())
 }
 
-async fn judge(stage: &Stage, scenario: &Scenario, phases: Phases, promise: Promise, record: Record) -> Result<Run> {
-    let Record { story, history, fault_us, healed_us, end_us, bite, loss_during, catch_up, replicas } = record;
-    let region = stage.site.regions.iter().position(|name| name == scenario.fault.region()).unwrap_or(0);
-    let counted = |is_struck: bool| -> Vec<&Operation> {
-        history.iter().filter(|one| measure::counts(one) && (one.home == region) == is_struck).collect()
-    };
-    let (struck, others) = (counted(true), counted(false));
-    let baseline = measure::baseline(&struck, fault_us.min(1_000_000), fault_us);
-    let other_baseline = measure::baseline(&others, fault_us.min(1_000_000), fault_us);
-    let clean_us = u64::from(phases.clean_s) * 1_000_000;
-    let recovery = measure::recovery(&struck, fault_us, healed_us, (healed_us - fault_us) / 2, &baseline);
-    let healing = measure::recovery(&struck, healed_us, end_us, clean_us, &baseline);
-    let elsewhere = measure::recovery(&others, fault_us, end_us, clean_us, &other_baseline);
+async fn judge(stage: &Stage, promise: Promise, record: Record) -> Result<Run> {
+    let Record { story, history, watch, during, after, bite, loss_during, catch_up, replicas } = record;
+    let Watch { region, fault_us, .. } = watch;
+    let (baseline, recovery) = watch.measure(&history, &during);
+    let (_, healing) = watch.measure(&history, &after);
+    let both = Window::after(fault_us, after.asked_us.end, after.clean_us);
+    let (_, elsewhere) = Watch { is_struck: false, ..watch }.measure(&history, &both);
     let (findings, held) = examine(stage, &history, &replicas).await?;
     let missing: BTreeSet<&str> =
         held.values().flat_map(|keys| check::loss::missing(&history, keys)).map(|one| one.act.key()).collect();
@@ -270,8 +286,7 @@ async fn judge(stage: &Stage, scenario: &Scenario, phases: Phases, promise: Prom
         let missing: Vec<&Operation> = check::loss::missing(&history, &keys).into_iter().filter(before).collect();
         measure::loss(&missing, fault_us)
     });
-    let times = [recovery.rto_slo_ms, healing.rto_slo_ms];
-    let rto = verdict::worst(times.map(|rto_ms| verdict::recovery_time(promise.target, rto_ms)));
+    let rto = verdict::worst([&recovery, &healing].map(|recovery| verdict::recovery_time(promise.target, recovery)));
     let rpo = [
         Some(verdict::recovery_point(promise.target, loss)),
         loss_during.map(|loss| verdict::recovery_point(promise.target, loss)),

@@ -109,6 +109,20 @@ pub struct Operation {
 }
 
 impl Operation {
+    /// Returns an operation that has begun and has no end yet.
+    pub const fn in_flight(act: Act, home: usize, invoked_us: u64) -> Self {
+        Self {
+            act,
+            home,
+            served: None,
+            invoked_us,
+            completed_us: u64::MAX,
+            outcome: Outcome::Unknown,
+            request: None,
+            is_replayed: false,
+            error: None,
+        }
+    }
     /// Whether the operation was acknowledged.
     pub fn is_ok(&self) -> bool {
         self.outcome == Outcome::Ok

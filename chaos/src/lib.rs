@@ -26,4 +26,5 @@ pub mod takeover;
 pub mod tenancy;
 pub mod upgrade;
 pub mod verdict;
+pub mod watch;
 pub mod workload;

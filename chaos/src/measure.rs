@@ -5,8 +5,10 @@
 
 use crate::history::{Act, Operation, Tally};
 use serde::Serialize;
+use std::ops::Range;
 
-const SECOND_US: u64 = 1_000_000;
+/// A second in the unit of histories.
+pub const SECOND_US: u64 = 1_000_000;
 /// The share of failed operations above which a second is bad.
 const ERRORS_MAX: f64 = 0.001;
 /// A second is also bad if its 99th percentile exceeds that of the baseline by more than this factor.
@@ -25,13 +27,50 @@ pub struct Baseline {
     pub tally: Tally,
 }
 
+impl Baseline {
+    /// Returns the latency above which an answer is slow.
+    pub fn slow_us(&self) -> u64 {
+        SLOW_FLOOR_US.max(self.p99_us * SLOWER_MAX)
+    }
+}
+
+/// The part of a run in which a recovery is measured.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Window {
+    /// The time of the fault or of its healing, from which the recovery counts.
+    pub event_us: u64,
+    /// The times at which the operations began that count. They may begin a little before the event.
+    pub asked_us: Range<u64>,
+    /// The time for which the service must have met its level when the window ends.
+    pub clean_us: u64,
+}
+
+impl Window {
+    /// Returns the window from an event until a time.
+    pub const fn after(event_us: u64, until_us: u64, clean_us: u64) -> Self {
+        Self { event_us, asked_us: event_us..until_us, clean_us }
+    }
+
+    fn second(&self, operation: &Operation) -> u64 {
+        operation.invoked_us.saturating_sub(self.event_us) / SECOND_US
+    }
+
+    /// Returns the time until which an operation shows that the outage lasted: its end, but at most the end of the
+    /// second in which it began. Later operations show the state later, and one lost request that waited is no outage.
+    fn noticed_us(&self, operation: &Operation) -> u64 {
+        operation.completed_us.min(self.event_us + (self.second(operation) + 1) * SECOND_US)
+    }
+}
+
 /// The recovery from a fault.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Recovery {
     /// The time from the fault to the first acknowledged write that began after it.
     pub rto_first_ms: Option<u64>,
     /// The time from the fault until the service met its level again and kept it; `None` if it did not.
     pub rto_slo_ms: Option<u64>,
+    /// The time from the fault to the last sign of an outage. The recovery took at least this long.
+    pub outage_ms: u64,
     /// The longest time without an acknowledged write.
     pub write_stop_ms: u64,
     /// The numbers of operations that began after the fault.
@@ -52,52 +91,41 @@ fn quantile(sorted: &[u64], share: f64) -> u64 {
     sorted.get(index).copied().unwrap_or(0)
 }
 
-/// Measures the operations that began between two times, before the fault.
-pub fn baseline(history: &[&Operation], from_us: u64, to_us: u64) -> Baseline {
-    let asked: Vec<&&Operation> = history.iter().filter(|one| (from_us..to_us).contains(&one.invoked_us)).collect();
-    let mut latencies: Vec<u64> = asked.iter().filter(|one| one.is_ok()).map(|one| one.latency_us()).collect();
+/// Measures the operations that began after `from_us` and ended before the fault. One that the fault held up would
+/// make its own delay the level to meet.
+pub fn baseline(history: &[&Operation], from_us: u64, fault_us: u64) -> Baseline {
+    let asked = || history.iter().copied().filter(|one| one.invoked_us >= from_us && one.completed_us < fault_us);
+    let mut latencies: Vec<u64> = asked().filter(|one| one.is_ok()).map(Operation::latency_us).collect();
     latencies.sort_unstable();
-    let tally = Tally::of(asked.into_iter().copied());
-    Baseline { p50_us: quantile(&latencies, 0.5), p99_us: quantile(&latencies, 0.99), tally }
+    Baseline { p50_us: quantile(&latencies, 0.5), p99_us: quantile(&latencies, 0.99), tally: Tally::of(asked()) }
 }
 
-/// Measures the operations that began between the fault and `until_us`. The service must be without errors for the last
-/// `clean_us` of it.
-pub fn recovery(history: &[&Operation], fault_us: u64, until_us: u64, clean_us: u64, baseline: &Baseline) -> Recovery {
-    let slow_us = SLOW_FLOOR_US.max(baseline.p99_us * SLOWER_MAX);
+/// Measures the operations of a window. The history is in the order in which they began.
+pub fn recovery(history: &[&Operation], window: &Window, baseline: &Baseline) -> Recovery {
+    let (event_us, until_us, slow_us) = (window.event_us, window.asked_us.end, baseline.slow_us());
     let asked: Vec<&Operation> =
-        history.iter().copied().filter(|one| (fault_us..until_us).contains(&one.invoked_us)).collect();
-    let first = asked.iter().filter(|one| one.is_acknowledged_write()).map(|one| one.completed_us).min();
-    let is_bad = |one: &Operation| !one.is_ok() || one.latency_us() > slow_us;
-    let mut end_us = None;
-    for second in asked.chunk_by(|one, other| bucket(one, fault_us) == bucket(other, fault_us)) {
-        if is_bad_second(second, slow_us) {
-            let noticed = second.iter().filter(|one| is_bad(one)).map(|one| noticed_us(one, fault_us)).max();
-            end_us = noticed.max(end_us);
-        }
-    }
+        history.iter().copied().filter(|one| window.asked_us.contains(&one.invoked_us)).collect();
+    let writes = asked.iter().filter(|one| one.is_acknowledged_write() && one.invoked_us >= event_us);
+    let first = writes.map(|one| one.completed_us).min();
+    let end_us = asked
+        .chunk_by(|one, other| window.second(one) == window.second(other))
+        .filter(|second| is_bad_second(second, slow_us))
+        .flatten()
+        .filter(|one| !one.is_ok() || one.latency_us() > slow_us)
+        .map(|one| window.noticed_us(one))
+        .max();
     // The service is not back before its first write after the fault, however fast that is.
-    let rto_us = end_us.max(first).map_or(0, |end_us| end_us - fault_us);
-    let is_clean = fault_us + rto_us + clean_us <= until_us;
+    let outage_us = end_us.max(first).map_or(0, |end_us| end_us.saturating_sub(event_us));
+    let is_clean = event_us + outage_us + window.clean_us <= until_us;
     Recovery {
-        rto_first_ms: first.map(|first| (first - fault_us) / 1_000),
-        rto_slo_ms: (is_clean && first.is_some()).then_some(rto_us / 1_000),
-        write_stop_ms: write_stop_us(history, fault_us, until_us) / 1_000,
+        rto_first_ms: first.map(|first| (first - event_us) / 1_000),
+        rto_slo_ms: (is_clean && first.is_some()).then_some(outage_us / 1_000),
+        outage_ms: outage_us / 1_000,
+        write_stop_ms: write_stop_us(history, event_us, until_us) / 1_000,
         tally: Tally::of(asked.iter().copied()),
         slow: asked.iter().filter(|one| one.is_ok() && one.latency_us() > slow_us).count() as u64,
         slow_us,
     }
-}
-
-fn bucket(operation: &Operation, fault_us: u64) -> u64 {
-    (operation.invoked_us - fault_us) / SECOND_US
-}
-
-/// Returns the time until which an operation shows that the outage lasted: its end, but at most the end of the second
-/// in which it began. Later operations show the state later, and a single lost request that waited is not an outage.
-fn noticed_us(operation: &Operation, fault_us: u64) -> u64 {
-    let second_end_us = fault_us + (bucket(operation, fault_us) + 1) * SECOND_US;
-    operation.completed_us.min(second_end_us)
 }
 
 fn is_bad_second(second: &[&Operation], slow_us: u64) -> bool {
@@ -144,7 +172,7 @@ mod tests {
     const MS: u64 = 1_000;
 
     /// Creates a write every 10 ms, each taking 5 ms. Those that begin in the outage are answered 5 ms after its end.
-    fn load(outage_ms: std::ops::Range<u64>, total_ms: u64) -> Vec<Operation> {
+    fn load(outage_ms: Range<u64>, total_ms: u64) -> Vec<Operation> {
         let one = |at_ms: u64| {
             let end_ms = if outage_ms.contains(&at_ms) { outage_ms.end } else { at_ms };
             operation(Act::Create { key: at_ms.to_string() }, at_ms * MS, (end_ms + 5) * MS, Outcome::Ok)
@@ -155,7 +183,7 @@ mod tests {
         let history: Vec<&Operation> = history.iter().collect();
         let baseline = baseline(&history, 0, 5_000 * MS);
         assert_eq!(baseline.p99_us, 5 * MS);
-        recovery(&history, 5_000 * MS, 15_000 * MS, 5_000 * MS, &baseline)
+        recovery(&history, &Window::after(5_000 * MS, 15_000 * MS, 5_000 * MS), &baseline)
     }
 
     #[test]
@@ -178,6 +206,12 @@ mod tests {
     fn an_outage_that_does_not_end_in_time_is_unproven() {
         assert_eq!(measured(&load(5_000..11_000, 15_000)).rto_slo_ms, None);
         assert_eq!(measured(&load(5_000..99_000, 15_000)).rto_first_ms, Some(94_005));
+    }
+
+    #[test]
+    fn operations_that_the_fault_held_up_do_not_lower_the_level() {
+        let recovery = measured(&load(4_900..9_000, 15_000));
+        assert_eq!((recovery.slow_us, recovery.slow), (SLOW_FLOOR_US, 351));
     }
 
     #[test]

@@ -37,14 +37,15 @@ const USAGE: &str =
 
 const EXAMPLES: &str = "Examples:
   chaos list                        what there is
-  chaos leader-kill --short         a drill of less than 40 seconds, as in continuous integration
+  chaos leader-kill --short         a drill of about 30 seconds, as in continuous integration
   chaos leader-kill --runs 29       29 clean runs show 90 %, 59 show 95 %, 299 show 99 % at 95 % confidence
   chaos my-own.toml                 a scenario of your own; the shipped ones are in chaos/scenarios
   chaos demo --log /var/log/auth.log
 
 How to read a report: RTO is the time from the fault until the service met its level again (at most 0.1 % errors,
 p99 at most twice the baseline's or half a second) and kept it; RPO counts acknowledged writes that are gone. A run whose fault did
-not bite is void: it neither passes nor fails.";
+not bite is void: it neither passes nor fails. The fault and the time after its healing each last up to a minute longer
+than planned while the recovery is neither proved nor too late; if that is not enough, the run is unproven.";
 
 #[derive(Subcommand, Debug)]
 enum Order {
@@ -67,7 +68,7 @@ enum Order {
 struct Drill {
     /// The scenario.
     scenario: String,
-    /// Use the short phases for continuous integration: at most 40 seconds in all.
+    /// Use the short phases for continuous integration: about 30 seconds in all.
     #[arg(long)]
     short: bool,
     /// Number of runs, each in a new cluster.

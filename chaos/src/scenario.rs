@@ -40,7 +40,7 @@ pub struct Scenario {
     pub fault: Fault,
     /// The durations and the load.
     pub phases: Phases,
-    /// The durations and the load in continuous integration.
+    /// The durations and the load in continuous integration, where nine lightly optimised nodes may share one slow core.
     pub short: Phases,
 }
 
@@ -52,9 +52,9 @@ pub struct Phases {
     pub rate: u32,
     /// Seconds before the fault.
     pub baseline_s: u32,
-    /// Seconds from the fault until it is healed.
+    /// Seconds from the fault until it is healed, at least. For half as long, the service must have met its level.
     pub fault_s: u32,
-    /// Seconds from the healing to the end of the load.
+    /// Seconds from the healing to the end of the load, at least.
     pub settle_s: u32,
     /// Seconds without errors that are needed before the end.
     pub clean_s: u32,

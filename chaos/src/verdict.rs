@@ -1,6 +1,6 @@
 //! Compares measured recovery with its targets.
 
-use crate::measure::Loss;
+use crate::measure::{Loss, Recovery};
 use anyhow::{Context as _, Result};
 use audit::bia::{Bia, Disruption, Target};
 use serde::{Deserialize, Serialize};
@@ -13,7 +13,7 @@ pub enum Verdict {
     Met,
     /// The target was missed.
     Breached,
-    /// The run ended before the service was without errors for long enough.
+    /// The run ended before the target had passed, and before the service had met its level for long enough.
     Unproven,
     /// The fault had no effect, so the run says nothing.
     Void,
@@ -54,12 +54,12 @@ pub fn promise(bia: &Bia, asset: &str, disruption: Disruption) -> Result<Promise
     })
 }
 
-/// Compares a recovery time with the target. `None` means that the service did not recover in time to be measured.
-pub fn recovery_time(target: Target, rto_slo_ms: Option<u64>) -> Verdict {
-    match rto_slo_ms {
+/// Compares a recovery with the target.
+pub const fn recovery_time(target: Target, recovery: &Recovery) -> Verdict {
+    match recovery.rto_slo_ms {
+        _ if recovery.outage_ms > target.rto_ms => Verdict::Breached,
+        Some(_) => Verdict::Met,
         None => Verdict::Unproven,
-        Some(rto_ms) if rto_ms <= target.rto_ms => Verdict::Met,
-        Some(_) => Verdict::Breached,
     }
 }
 
@@ -89,9 +89,12 @@ mod tests {
 
     #[test]
     fn the_bound_counts_as_kept() {
-        assert_eq!(recovery_time(TARGET, Some(2_000)), Verdict::Met);
-        assert_eq!(recovery_time(TARGET, Some(2_001)), Verdict::Breached);
-        assert_eq!(recovery_time(TARGET, None), Verdict::Unproven);
+        let verdict = |outage_ms, is_over: bool| {
+            let rto_slo_ms = is_over.then_some(outage_ms);
+            recovery_time(TARGET, &Recovery { rto_slo_ms, outage_ms, ..Recovery::default() })
+        };
+        assert_eq!([verdict(2_000, true), verdict(2_001, true)], [Verdict::Met, Verdict::Breached]);
+        assert_eq!([verdict(2_000, false), verdict(2_001, false)], [Verdict::Unproven, Verdict::Breached]);
     }
 
     #[test]

@@ -17,7 +17,7 @@ use holdfast_client::Method;
 use serde_json::json;
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 
@@ -59,6 +59,7 @@ struct Shared {
     compass: Compass,
     origin: Instant,
     number: AtomicU64,
+    /// The operations in the order in which they began.
     history: Mutex<Vec<Operation>>,
     roamers: Mutex<VecDeque<Roamer>>,
     is_stopping: AtomicBool,
@@ -175,13 +176,17 @@ impl Load {
         self.shared.origin
     }
 
+    /// Looks at the history so far, in which operations in flight have an unknown outcome and no end. The load waits
+    /// meanwhile.
+    pub fn look<T>(&self, look: impl FnOnce(&[Operation]) -> T) -> T {
+        look(&self.shared.history())
+    }
+
     /// Starts no more operations, waits for those in flight, and returns the history.
     pub async fn stop(mut self) -> Vec<Operation> {
         self.shared.is_stopping.store(true, Ordering::Relaxed);
         while self.tickers.join_next().await.is_some() {}
-        let mut history = std::mem::take(&mut *self.shared.history.lock().unwrap_or_else(PoisonError::into_inner));
-        history.sort_by_key(|operation| operation.invoked_us);
-        history
+        std::mem::take(&mut *self.shared.history())
     }
 }
 
@@ -211,26 +216,29 @@ impl Shared {
         while running.join_next().await.is_some() {}
     }
 
-    fn keep(&self, operation: Operation) {
-        self.history.lock().unwrap_or_else(PoisonError::into_inner).push(operation);
+    fn history(&self) -> MutexGuard<'_, Vec<Operation>> {
+        self.history.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records the start of an operation. Returns its place in the history, and the operation in flight.
+    fn begin(&self, act: Act, home: usize) -> (usize, Operation) {
+        let mut history = self.history();
+        let operation = Operation::in_flight(act, home, self.now_us());
+        history.push(operation.clone());
+        (history.len() - 1, operation)
+    }
+
+    /// Records the end of an operation.
+    fn end(&self, place: usize, operation: Operation) {
+        let completed_us = self.now_us();
+        self.history()[place] = Operation { completed_us, ..operation };
     }
 
     /// Records an operation as failed without trying it, because too many are in flight.
     fn shed(&self, home: usize) {
-        let now_us = self.now_us();
-        let act = self.create(home, self.number.fetch_add(1, Ordering::Relaxed));
+        let (place, begun) = self.begin(self.create(home, self.number.fetch_add(1, Ordering::Relaxed)), home);
         let error = Some(format!("{IN_FLIGHT_MAX} operations are in flight"));
-        self.keep(Operation {
-            act,
-            home,
-            served: None,
-            invoked_us: now_us,
-            completed_us: now_us,
-            outcome: Outcome::Failed,
-            request: None,
-            is_replayed: false,
-            error,
-        });
+        self.end(place, Operation { outcome: Outcome::Failed, error, ..begun });
     }
 
     fn create(&self, home: usize, number: u64) -> Act {
@@ -252,8 +260,7 @@ impl Shared {
             90..95 => Act::HotWrite { key: hot(self.run, (draw >> 16) % HOT), value },
             _ => return self.roam(home, number).await,
         };
-        let (operation, _) = self.carry_out(Errand { act, home, seen: None, number, may_leave: true }).await;
-        self.keep(operation);
+        self.carry_out(Errand { act, home, seen: None, number, may_leave: true }).await;
     }
 
     /// Performs one step of a session that moves: writes in its region, then reads in the next.
@@ -261,22 +268,18 @@ impl Shared {
         let roamer = self.roamers.lock().unwrap_or_else(PoisonError::into_inner).pop_front();
         let Some(mut roamer) = roamer else {
             let errand = Errand { act: self.create(home, number), home, seen: None, number, may_leave: true };
-            let (operation, _) = self.carry_out(errand).await;
-            return self.keep(operation);
+            self.carry_out(errand).await;
+            return;
         };
         roamer.last += 1;
         let act = Act::RoamWrite { key: roamer.key.clone(), value: roamer.last };
         let errand = Errand { act, home: roamer.region, seen: roamer.seen.clone(), number, may_leave: false };
-        let (written, seen) = self.carry_out(errand).await;
-        self.keep(written);
-        roamer.seen = seen.or(roamer.seen);
+        roamer.seen = self.carry_out(errand).await.or(roamer.seen);
         roamer.region = (roamer.region + 1) % self.settings.regions.len();
         if roamer.seen.is_some() {
             let act = Act::RoamRead { key: roamer.key.clone(), value: None };
             let errand = Errand { act, home: roamer.region, seen: roamer.seen.clone(), number, may_leave: false };
-            let (read, seen) = self.carry_out(errand).await;
-            self.keep(read);
-            roamer.seen = seen.or(roamer.seen);
+            roamer.seen = self.carry_out(errand).await.or(roamer.seen);
         }
         self.roamers.lock().unwrap_or_else(PoisonError::into_inner).push_back(roamer);
     }

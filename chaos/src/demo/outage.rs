@@ -6,7 +6,7 @@ use crate::client::Endpoint;
 use crate::cluster::READY_WITHIN;
 use crate::drill::expected;
 use crate::history::{Operation, Tally};
-use crate::measure::{self, Loss};
+use crate::measure::{self, Loss, Window};
 use crate::probe;
 use crate::verdict::{promise, recovery_point, recovery_time};
 use crate::workload::{Load, Settings, prefixes, prepare};
@@ -183,7 +183,7 @@ fn judge(
     };
     let measured = |history: &[&Operation], until_us| {
         let baseline = measure::baseline(history, 500_000, watch.fault_us);
-        measure::recovery(history, watch.fault_us, until_us, CLEAN_US, &baseline)
+        measure::recovery(history, &Window::after(watch.fault_us, until_us, CLEAN_US), &baseline)
     };
     let (recovery, elsewhere) = (measured(&counted(true), watch.healed_us), measured(&counted(false), watch.end_us));
     // If the region had been destroyed, only what other regions held at that time would remain. So the loss is measured
@@ -197,7 +197,7 @@ fn judge(
     };
     let loss = measure::loss(&missing, watch.fault_us);
     let promise = promise(&tour.bia, "orders", disruption)?;
-    let (rto, rpo) = (recovery_time(promise.target, recovery.rto_slo_ms), recovery_point(promise.target, loss));
+    let (rto, rpo) = (recovery_time(promise.target, &recovery), recovery_point(promise.target, loss));
     Ok(Outage { what, promise, recovery, elsewhere, loss, rto, rpo })
 }
 

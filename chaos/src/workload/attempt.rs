@@ -37,40 +37,61 @@ enum Attempt {
 }
 
 impl Shared {
-    /// Carries out an operation. Returns its record in the history, and the session's new consistency token.
-    pub(super) async fn carry_out(&self, mut errand: Errand) -> (Operation, Option<String>) {
-        let invoked_us = self.now_us();
-        let mut may_have_happened = false;
-        let mut error = None;
+    /// Carries out an operation and records it in the history. Returns the session's new consistency token.
+    pub(super) async fn carry_out(&self, mut errand: Errand) -> Option<String> {
+        let (place, mut operation) = self.begin(errand.act.clone(), errand.home);
+        let answered = self.repeat(&mut errand, &mut operation).await;
+        operation.act = errand.act;
+        let mut seen = None;
+        if let Some((index, answer)) = answered {
+            if let Act::RegisterRead { value, .. } | Act::RoamRead { value, .. } = &mut operation.act {
+                *value = answer.body["fields"]["value"].as_u64();
+            }
+            operation.outcome = Outcome::Ok;
+            operation.served = Some(self.endpoint(index).region);
+            operation.request = Some(answer.request);
+            operation.is_replayed = answer.is_replayed;
+            seen = answer.seen;
+        }
+        self.end(place, operation);
+        seen
+    }
+
+    /// Tries nodes until one answers, and returns its index and answer. Notes in the operation what failed attempts
+    /// mean for it.
+    async fn repeat(&self, errand: &mut Errand, operation: &mut Operation) -> Option<(usize, Box<Answer>)> {
+        let give_up_us = operation.invoked_us + OPERATION_WITHIN_US;
         let mut region = errand.home;
-        while self.now_us() < invoked_us + OPERATION_WITHIN_US {
-            if errand.may_leave && !may_have_happened && self.compass.is_gone(region) {
+        operation.outcome = Outcome::Failed;
+        while self.now_us() < give_up_us {
+            if errand.may_leave && operation.outcome == Outcome::Failed && self.compass.is_gone(region) {
                 region = (region + 1) % self.settings.regions.len();
-                self.leave(&mut errand);
+                self.leave(errand);
             }
             for index in self.compass.round(region) {
-                match self.attempt(&errand, index).await {
-                    Attempt::Done(answer) => return self.done(errand, invoked_us, index, *answer, error),
+                match self.attempt(errand, index).await {
+                    Attempt::Done(answer) => return Some((index, answer)),
                     Attempt::Refused(why) => {
-                        let outcome = if may_have_happened { Outcome::Unknown } else { Outcome::Failed };
-                        return (self.undone(errand, invoked_us, outcome, Some(why)), None);
+                        operation.error = Some(why);
+                        return None;
                     }
-                    Attempt::Elsewhere(why) => error = Some(why),
+                    Attempt::Elsewhere(why) => operation.error = Some(why),
                     Attempt::Lost(why) => {
-                        may_have_happened |= errand.act.is_write();
-                        error = Some(why);
+                        if errand.act.is_write() {
+                            operation.outcome = Outcome::Unknown;
+                        }
+                        operation.error = Some(why);
                     }
                 }
-                if self.now_us() >= invoked_us + OPERATION_WITHIN_US {
+                if self.now_us() >= give_up_us {
                     break;
                 }
             }
-            if may_have_happened || !errand.may_leave || !self.compass.is_gone(region) {
+            if operation.outcome == Outcome::Unknown || !errand.may_leave || !self.compass.is_gone(region) {
                 tokio::time::sleep(ROUND_PAUSE).await;
             }
         }
-        let outcome = if may_have_happened { Outcome::Unknown } else { Outcome::Failed };
-        (self.undone(errand, invoked_us, outcome, error), None)
+        None
     }
 
     /// Replaces operations on registers when the client leaves its region, because only the home region uses a
@@ -133,46 +154,6 @@ impl Shared {
         match &errand.seen {
             Some(seen) => call.header("holdfast-session", seen),
             None => call,
-        }
-    }
-
-    fn done(
-        &self,
-        errand: Errand,
-        invoked_us: u64,
-        index: usize,
-        answer: Answer,
-        error: Option<String>,
-    ) -> (Operation, Option<String>) {
-        let mut act = errand.act;
-        if let Act::RegisterRead { value, .. } | Act::RoamRead { value, .. } = &mut act {
-            *value = answer.body["fields"]["value"].as_u64();
-        }
-        let operation = Operation {
-            act,
-            home: errand.home,
-            served: Some(self.endpoint(index).region),
-            invoked_us,
-            completed_us: self.now_us(),
-            outcome: Outcome::Ok,
-            request: Some(answer.request),
-            is_replayed: answer.is_replayed,
-            error,
-        };
-        (operation, answer.seen)
-    }
-
-    fn undone(&self, errand: Errand, invoked_us: u64, outcome: Outcome, error: Option<String>) -> Operation {
-        Operation {
-            act: errand.act,
-            home: errand.home,
-            served: None,
-            invoked_us,
-            completed_us: self.now_us(),
-            outcome,
-            request: None,
-            is_replayed: false,
-            error,
         }
     }
 }
