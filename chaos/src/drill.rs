@@ -6,10 +6,10 @@ use crate::cluster::{Lab, READY_WITHIN};
 use crate::fault::{Bite, Fault, Injected, Scene};
 use crate::history::{Act, Operation, Tally};
 use crate::measure::{self, Baseline, Loss, Recovery, SECOND_US, Window};
+use crate::phase::Clients;
 use crate::scenario::{Phases, Scenario};
 use crate::tenancy::{AGENT, MANAGER, Site};
 use crate::verdict::{self, Promise, Verdict};
-use crate::watch::Watch;
 use crate::workload::{Load, Prefixes, Settings, fields, prefixes, prepare};
 use crate::{access::Pass, probe};
 use anyhow::{Context as _, Result};
@@ -141,12 +141,12 @@ impl Story {
     }
 
     /// Waits until the planned end of a phase, and then until its recovery can be judged. Returns the window for that.
-    async fn outlast(&mut self, load: &Load, watch: Watch, planned: Window, target: Target) -> Window {
+    async fn outlast(&mut self, load: &Load, clients: Clients, planned: Window, target: Target) -> Window {
         tokio::time::sleep_until((self.origin + Duration::from_micros(planned.asked_us.end)).into()).await;
         let mut is_told = false;
         loop {
             let now = Instant::now();
-            if let Some(window) = load.look(|history| watch.close(history, &planned, target, self.us(now))) {
+            if let Some(window) = load.look(|history| clients.close(history, &planned, target, self.us(now))) {
                 return window;
             }
             if !std::mem::replace(&mut is_told, true) {
@@ -161,7 +161,7 @@ impl Story {
 struct Record {
     story: Story,
     history: Vec<Operation>,
-    watch: Watch,
+    clients: Clients,
     during: Window,
     after: Window,
     bite: Bite,
@@ -238,9 +238,9 @@ async fn perform(lab: &mut Lab, stage: &Stage, fault: &Fault, phases: Phases, ta
         Instant::now(),
         format!("{}: {}", if bite.did_bite { "it bit" } else { "it did not bite" }, bite.evidence),
     );
-    let watch = Watch { region, is_struck: true, fault_us: story.us(injected.at) };
-    let planned = Window::after(watch.fault_us, story.us(heal_at), u64::from(phases.fault_s) * SECOND_US / 2);
-    let during = story.outlast(&load, watch, planned, target).await;
+    let clients = Clients { region, is_struck: true, fault_us: story.us(injected.at) };
+    let planned = Window::after(clients.fault_us, story.us(heal_at), u64::from(phases.fault_s) * SECOND_US / 2);
+    let during = story.outlast(&load, clients, planned, target).await;
     let healed = injected.heal(&mut scene)?;
     story.tell(healed, "healed".into());
     scene.lab.ready(READY_WITHIN).await?;
@@ -248,7 +248,7 @@ async fn perform(lab: &mut Lab, stage: &Stage, fault: &Fault, phases: Phases, ta
     // The second window begins where the first ended, so that every operation counts in one.
     let asked_us = during.asked_us.end..story.us(healed + seconds(phases.settle_s));
     let planned = Window { event_us: story.us(healed), asked_us, clean_us: u64::from(phases.clean_s) * SECOND_US };
-    let after = story.outlast(&load, watch, planned, target).await;
+    let after = story.outlast(&load, clients, planned, target).await;
     scene.lab.check()?;
     let ended = Instant::now();
     let history = load.stop().await;
@@ -256,7 +256,7 @@ async fn perform(lab: &mut Lab, stage: &Stage, fault: &Fault, phases: Phases, ta
     let (replicas, _) = probe::converge(site, &all, CONVERGE_WITHIN).await?;
     let catch_up = ended.elapsed();
     story.tell(Instant::now(), "load ended, all replicas compared".into());
-    Ok(Record { story, history, watch, during, after, bite, loss_during, catch_up, replicas })
+    Ok(Record { story, history, clients, during, after, bite, loss_during, catch_up, replicas })
 }
 
 /// Returns the keys of a region's records that another region holds.
@@ -269,12 +269,12 @@ async fn held_elsewhere(site: &Site, settings: &Settings, gone: usize) -> Result
 }
 
 async fn judge(stage: &Stage, promise: Promise, record: Record) -> Result<Run> {
-    let Record { story, history, watch, during, after, bite, loss_during, catch_up, replicas } = record;
-    let Watch { region, fault_us, .. } = watch;
-    let (baseline, recovery) = watch.measure(&history, &during);
-    let (_, healing) = watch.measure(&history, &after);
+    let Record { story, history, clients, during, after, bite, loss_during, catch_up, replicas } = record;
+    let Clients { region, fault_us, .. } = clients;
+    let (baseline, recovery) = clients.measure(&history, &during);
+    let (_, healing) = clients.measure(&history, &after);
     let both = Window::after(fault_us, after.asked_us.end, after.clean_us);
-    let (_, elsewhere) = Watch { is_struck: false, ..watch }.measure(&history, &both);
+    let (_, elsewhere) = Clients { is_struck: false, ..clients }.measure(&history, &both);
     let (findings, held) = examine(stage, &history, &replicas).await?;
     let missing: BTreeSet<&str> =
         held.values().flat_map(|keys| check::loss::missing(&history, keys)).map(|one| one.act.key()).collect();

@@ -7,6 +7,7 @@ use crate::cluster::READY_WITHIN;
 use crate::drill::expected;
 use crate::history::{Operation, Tally};
 use crate::measure::{self, Loss, Window};
+use crate::phase::Clients;
 use crate::probe;
 use crate::verdict::{promise, recovery_point, recovery_time};
 use crate::workload::{Load, Settings, prefixes, prepare};
@@ -178,14 +179,11 @@ fn judge(
     watch: &Watch,
     survived: Option<&BTreeSet<String>>,
 ) -> Result<Outage> {
-    let counted = |is_struck: bool| -> Vec<&Operation> {
-        watch.history.iter().filter(|one| measure::counts(one) && (one.home == watch.struck) == is_struck).collect()
+    let measured = |is_struck, until_us| {
+        let clients = Clients { region: watch.struck, is_struck, fault_us: watch.fault_us };
+        clients.measure(&watch.history, &Window::after(watch.fault_us, until_us, CLEAN_US)).1
     };
-    let measured = |history: &[&Operation], until_us| {
-        let baseline = measure::baseline(history, 500_000, watch.fault_us);
-        measure::recovery(history, &Window::after(watch.fault_us, until_us, CLEAN_US), &baseline)
-    };
-    let (recovery, elsewhere) = (measured(&counted(true), watch.healed_us), measured(&counted(false), watch.end_us));
+    let (recovery, elsewhere) = (measured(true, watch.healed_us), measured(false, watch.end_us));
     // If the region had been destroyed, only what other regions held at that time would remain. So the loss is measured
     // against them.
     let missing: Vec<&Operation> = match survived {

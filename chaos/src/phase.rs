@@ -1,4 +1,4 @@
-//! Decides when a phase of a drill may end: once its recovery time is known to be met or missed. Does no I/O.
+//! Measures a phase of a drill as some clients saw it, and decides when it may end. Does no I/O.
 //!
 //! A phase of fixed length would call a recovery unproven for which the target still allows time.
 
@@ -8,13 +8,13 @@ use crate::verdict::{Verdict, recovery_time};
 use audit::bia::Target;
 
 /// The most by which a phase lasts longer than planned. Some targets allow hours.
-pub const OVERTIME_MAX_US: u64 = 60_000_000;
+const OVERTIME_MAX_US: u64 = 60_000_000;
 /// The start of the baseline. Before it, clients still connect.
 const WARM_US: u64 = 1_000_000;
 
 /// The clients of some regions around a fault.
 #[derive(Clone, Copy, Debug)]
-pub struct Watch {
+pub struct Clients {
     /// The struck region.
     pub region: usize,
     /// Whether the clients are those of the struck region, or all others.
@@ -23,17 +23,17 @@ pub struct Watch {
     pub fault_us: u64,
 }
 
-impl Watch {
+impl Clients {
     /// Returns the service level of the clients before the fault, and their recovery in a window.
     pub fn measure(&self, history: &[Operation], window: &Window) -> (Baseline, Recovery) {
-        let (clients, baseline) = self.clients(history);
+        let (clients, baseline) = self.select(history);
         (baseline, measure::recovery(&clients, window, &baseline))
     }
 
     /// Returns the window by which a phase is judged, or `None` while the phase has to go on. `planned` ends where the
     /// phase would end by its scenario, and `now_us` is not before that.
     pub fn close(&self, history: &[Operation], planned: &Window, target: Target, now_us: u64) -> Option<Window> {
-        let (clients, baseline) = self.clients(history);
+        let (clients, baseline) = self.select(history);
         // Younger operations may still be answered in time.
         let until_us = now_us.saturating_sub(baseline.slow_us()).max(planned.asked_us.start);
         let window = Window { asked_us: planned.asked_us.start..until_us, ..planned.clone() };
@@ -41,7 +41,7 @@ impl Watch {
         (!is_open || now_us >= planned.asked_us.end + OVERTIME_MAX_US).then_some(window)
     }
 
-    fn clients<'a>(&self, history: &'a [Operation]) -> (Vec<&'a Operation>, Baseline) {
+    fn select<'a>(&self, history: &'a [Operation]) -> (Vec<&'a Operation>, Baseline) {
         let is_watched = |one: &&Operation| measure::counts(one) && (one.home == self.region) == self.is_struck;
         let clients: Vec<&Operation> = history.iter().filter(is_watched).collect();
         let baseline = measure::baseline(&clients, self.fault_us.min(WARM_US), self.fault_us);
@@ -57,7 +57,7 @@ mod tests {
     use std::ops::Range;
 
     const MS: u64 = 1_000;
-    const WATCH: Watch = Watch { region: 0, is_struck: true, fault_us: 5_000 * MS };
+    const STRUCK: Clients = Clients { region: 0, is_struck: true, fault_us: 5_000 * MS };
 
     /// Returns what a load knows at a time: a write every 10 ms, which takes 5 ms, or `slow_ms` if it begins in `bad_ms`.
     fn history(bad_ms: &Range<u64>, slow_ms: u64, now_ms: u64) -> Vec<Operation> {
@@ -75,11 +75,11 @@ mod tests {
     /// judged after all operations have ended.
     fn play(bad_ms: Range<u64>, slow_ms: u64, rto_ms: u64) -> (u64, Verdict) {
         let target = Target { rto_ms, rpo_ms: 0, rpo_remote_ms: 0 };
-        let planned = Window::after(WATCH.fault_us, 13_000 * MS, 5_000 * MS);
+        let planned = Window::after(STRUCK.fault_us, 13_000 * MS, 5_000 * MS);
         let close =
-            |now_ms| Some((now_ms, WATCH.close(&history(&bad_ms, slow_ms, now_ms), &planned, target, now_ms * MS)?));
+            |now_ms| Some((now_ms, STRUCK.close(&history(&bad_ms, slow_ms, now_ms), &planned, target, now_ms * MS)?));
         let (end_ms, window) = (13_000..100_000).step_by(500).find_map(close).unwrap();
-        let (_, recovery) = WATCH.measure(&history(&bad_ms, slow_ms, end_ms + slow_ms), &window);
+        let (_, recovery) = STRUCK.measure(&history(&bad_ms, slow_ms, end_ms + slow_ms), &window);
         (end_ms, recovery_time(target, &recovery))
     }
 
@@ -112,7 +112,7 @@ mod tests {
     #[test]
     fn an_operation_from_just_before_the_event_counts_in_its_first_second() {
         let window = Window { asked_us: 10_500 * MS..19_000 * MS, ..Window::after(11_000 * MS, 0, 5_000 * MS) };
-        let (_, recovery) = WATCH.measure(&history(&(10_700..10_800), 900, 20_000), &window);
+        let (_, recovery) = STRUCK.measure(&history(&(10_700..10_800), 900, 20_000), &window);
         assert_eq!((recovery.rto_slo_ms, recovery.rto_first_ms, recovery.slow), (Some(690), Some(5), 10));
     }
 }
