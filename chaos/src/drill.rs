@@ -143,14 +143,14 @@ impl Story {
     /// Waits until the planned end of a phase, and then until its recovery can be judged. Returns the window for that.
     async fn outlast(&mut self, load: &Load, clients: Clients, planned: Window, target: Target) -> Window {
         tokio::time::sleep_until((self.origin + Duration::from_micros(planned.asked_us.end)).into()).await;
-        let mut is_told = false;
         loop {
             let now = Instant::now();
             if let Some(window) = load.look(|history| clients.close(history, &planned, target, self.us(now))) {
+                let longer_s = (window.asked_us.end - planned.asked_us.end) / SECOND_US;
+                if longer_s > 0 {
+                    self.tell(now, format!("the recovery could be judged {longer_s} s later than planned"));
+                }
                 return window;
-            }
-            if !std::mem::replace(&mut is_told, true) {
-                self.tell(now, "the recovery is neither proved nor too late, so this phase goes on".into());
             }
             tokio::time::sleep(LOOK_EVERY).await;
         }
@@ -245,7 +245,7 @@ async fn perform(lab: &mut Lab, stage: &Stage, fault: &Fault, phases: Phases, ta
     story.tell(healed, "healed".into());
     scene.lab.ready(READY_WITHIN).await?;
     story.tell(Instant::now(), "all nodes ready".into());
-    // The second window begins where the first ended, so that every operation counts in one.
+    // The second window begins where the first ended, so that no operation falls between them.
     let asked_us = during.asked_us.end..story.us(healed + seconds(phases.settle_s));
     let planned = Window { event_us: story.us(healed), asked_us, clean_us: u64::from(phases.clean_s) * SECOND_US };
     let after = story.outlast(&load, clients, planned, target).await;

@@ -30,12 +30,15 @@ impl Clients {
         (baseline, measure::recovery(&clients, window, &baseline))
     }
 
-    /// Returns the window by which a phase is judged, or `None` while the phase has to go on. `planned` ends where the
-    /// phase would end by its scenario, and `now_us` is not before that.
+    /// Returns the window by which a phase is judged, or `None` while the phase has to go on. It is never shorter than
+    /// the planned one.
     pub fn close(&self, history: &[Operation], planned: &Window, target: Target, now_us: u64) -> Option<Window> {
         let (clients, baseline) = self.select(history);
         // Younger operations may still be answered in time.
-        let until_us = now_us.saturating_sub(baseline.slow_us()).max(planned.asked_us.start);
+        let until_us = now_us.saturating_sub(baseline.slow_us());
+        if until_us < planned.asked_us.end {
+            return None;
+        }
         let window = Window { asked_us: planned.asked_us.start..until_us, ..planned.clone() };
         let is_open = recovery_time(target, &measure::recovery(&clients, &window, &baseline)) == Verdict::Unproven;
         (!is_open || now_us >= planned.asked_us.end + OVERTIME_MAX_US).then_some(window)
@@ -85,7 +88,7 @@ mod tests {
 
     #[test]
     fn a_quick_recovery_ends_as_planned() {
-        assert_eq!(play(5_000..6_000, 800, 15_000), (13_000, Verdict::Met));
+        assert_eq!(play(5_000..6_000, 800, 15_000), (13_500, Verdict::Met));
     }
 
     #[test]
@@ -100,8 +103,13 @@ mod tests {
 
     #[test]
     fn an_outage_beyond_the_target_is_a_breach_as_soon_as_it_is_known() {
-        assert_eq!(play(6_000..9_500, 800, 2_000), (13_000, Verdict::Breached));
+        assert_eq!(play(6_000..9_500, 800, 2_000), (13_500, Verdict::Breached));
         assert_eq!(play(6_000..99_000, 800, 15_000), (21_000, Verdict::Breached));
+    }
+
+    #[test]
+    fn the_last_planned_operation_is_judged() {
+        assert_eq!(play(12_980..13_000, 800, 2_000), (13_500, Verdict::Breached));
     }
 
     #[test]
