@@ -22,6 +22,7 @@ use model::codec::{CodecError, decode, encode};
 use model::{Field, FieldId, Record, RegionId, Stamp, VersionVector};
 use replication::Conflict;
 use replication::evolve::seen;
+use std::borrow::Cow;
 use tracing::Instrument as _;
 
 #[async_trait::async_trait]
@@ -313,8 +314,8 @@ fn completed(mut draft: AuditDraft, target: &Target, select: &Select, found: &Fo
 }
 
 /// Returns the requested fields, or all that the session may see.
-pub(super) fn wanted(target: &Target, options: &ReadOptions) -> Answer<Vec<Field>> {
-    let Some(names) = &options.fields else { return Ok(target.table.fields.clone()) };
+pub(super) fn wanted<'a>(target: &'a Target, options: &ReadOptions) -> Answer<Cow<'a, [Field]>> {
+    let Some(names) = &options.fields else { return Ok(Cow::Borrowed(&target.table.fields)) };
     let field = |name: &String| {
         target.table.field(name).cloned().ok_or_else(|| Problem::invalid("fields", format!("no field '{name}'")))
     };

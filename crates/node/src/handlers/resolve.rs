@@ -161,12 +161,12 @@ impl Node {
     ) -> Answer<Target> {
         let tenant = self.own_tenant(caller, session, tenant).await?;
         self.resident(&tenant)?;
-        let Some(found) = tenant.table(table).cloned() else { return Err(Problem::not_found("table")) };
+        let Some(found) = tenant.table(table) else { return Err(Problem::not_found("table")) };
         let capability = self.capability(session);
         match capability.allows(action, found.id) {
             Ok(mask) => {
                 self.uses.note(session, action, Resource::Table(tenant.id, found.id));
-                let table = mask.table(&found).into_owned();
+                let table = mask.table(found).into_owned();
                 let details = self.control().details(tenant.id, found.id);
                 Ok(Target { tenant, table, mask, details })
             }
