@@ -18,6 +18,7 @@ use futures::FutureExt as _;
 use futures::future::{BoxFuture, Either};
 use http::header::{AUTHORIZATION, CACHE_CONTROL, X_CONTENT_TYPE_OPTIONS};
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
+use model::id::Hex;
 use std::convert::Infallible;
 use std::net::IpAddr;
 use std::panic::AssertUnwindSafe;
@@ -144,7 +145,7 @@ async fn answer(work: RouteFuture<Infallible>, id: u128) -> Response {
 }
 
 fn hex(id: u128) -> HeaderValue {
-    HeaderValue::from_str(&format!("{id:032x}")).expect("hex digits are visible ASCII")
+    HeaderValue::from_str(Hex::of(id).as_str()).expect("hex digits are visible ASCII")
 }
 
 /// Returns the method as a metric label. Unknown methods share one label, so that clients cannot create new time

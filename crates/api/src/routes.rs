@@ -40,6 +40,10 @@ use serde::Serialize;
 
 /// The size limit of a reason, in bytes.
 pub(crate) const REASON_BYTES_MAX: usize = 2 * 1024;
+/// The memory reserved for an answer, in bytes.
+const USUAL_BYTES: usize = 512;
+/// The number of headers for which an answer has room at first.
+const USUAL_HEADERS: usize = 12;
 
 /// Refuses a reason that is too long. An empty one is allowed.
 pub(crate) fn check_reason_size(why: Option<&String>) -> Result<(), Problem> {
@@ -53,10 +57,12 @@ pub(crate) fn check_reason_size(why: Option<&String>) -> Result<(), Problem> {
 
 /// Serialises an answer.
 pub(crate) fn serialised(value: &impl Serialize) -> Result<Bytes, Problem> {
-    serde_json::to_vec(value).map(Bytes::from).map_err(|error| {
+    let mut bytes = Vec::with_capacity(USUAL_BYTES);
+    serde_json::to_writer(&mut bytes, value).map_err(|error| {
         tracing::error!(%error, "an answer could not be serialised");
         Problem::Internal
-    })
+    })?;
+    Ok(bytes.into())
 }
 
 /// Returns a JSON response.
@@ -68,6 +74,7 @@ pub(crate) fn json(status: StatusCode, value: &impl Serialize) -> Result<Respons
 pub(crate) fn raw(status: StatusCode, content_type: &'static str, bytes: Bytes) -> Response {
     let mut response = Response::new(Body::from(bytes));
     *response.status_mut() = status;
+    response.headers_mut().reserve(USUAL_HEADERS);
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
     response
 }

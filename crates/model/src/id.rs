@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
+use std::sync::OnceLock;
 
 macro_rules! number_id {
     ($(#[$doc:meta])* $name:ident($inner:ty), $prefix:literal) => {
@@ -82,9 +83,15 @@ impl TenantId {
 
     /// Returns the partition that holds this tenant.
     pub fn partition(self, partitions: u16) -> PartitionId {
-        let hash = blake3::hash(&self.get().to_be_bytes());
-        let head = u64::from_be_bytes(hash.as_bytes()[..8].try_into().expect("a hash has 32 bytes"));
-        PartitionId::new((head % u64::from(partitions.max(1))) as u16)
+        /// The hashes of the first tenants, since each request asks several times.
+        static HASHES: [OnceLock<u64>; 4_096] = [const { OnceLock::new() }; _];
+        let hash = || {
+            let hash = blake3::hash(&self.get().to_be_bytes());
+            u64::from_be_bytes(*hash.as_bytes().first_chunk().expect("a hash has 32 bytes"))
+        };
+        let known = usize::try_from(self.get()).ok().and_then(|at| HASHES.get(at));
+        let hash = known.map_or_else(hash, |known| *known.get_or_init(hash));
+        PartitionId::new((hash % u64::from(partitions.max(1))) as u16)
     }
 }
 
@@ -125,6 +132,22 @@ impl fmt::Debug for Origin {
     }
 }
 
+/// A random id as 32 hexadecimal digits. Each request needs several, and `{:032x}` takes many times as long.
+pub struct Hex([u8; 32]);
+
+impl Hex {
+    /// Returns the digits of an id, in lower case.
+    pub fn of(id: u128) -> Self {
+        let bytes = id.to_be_bytes();
+        let half = |at: usize| if at.is_multiple_of(2) { bytes[at / 2] >> 4 } else { bytes[at / 2] & 0xF };
+        Self(std::array::from_fn(|at| b"0123456789abcdef"[usize::from(half(at))]))
+    }
+    /// Returns the digits as text.
+    pub fn as_str(&self) -> &str {
+        str::from_utf8(&self.0).expect("digits are ASCII")
+    }
+}
+
 /// The id of a session, random for each session.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
@@ -142,11 +165,31 @@ impl SessionId {
 }
 impl fmt::Display for SessionId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:032x}", u128::from_be_bytes(self.0))
+        f.write_str(Hex::of(u128::from_be_bytes(self.0)).as_str())
     }
 }
 impl fmt::Debug for SessionId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hex_has_the_digits_of_the_formatter() {
+        for id in [0, 0xA, 0x0123_4567_89AB_CDEF_FEDC_BA98_7654_3210, u128::MAX] {
+            assert_eq!(Hex::of(id).as_str(), format!("{id:032x}"));
+        }
+    }
+
+    #[test]
+    fn a_partition_is_that_of_the_hash_whether_it_is_remembered_or_not() {
+        for (id, partitions) in [0, 1, 4_095, 4_096, u64::MAX].into_iter().flat_map(|id| [(id, 64), (id, 1_000)]) {
+            let hash = u64::from_be_bytes(*blake3::hash(&id.to_be_bytes()).as_bytes().first_chunk().unwrap());
+            assert_eq!(u64::from(TenantId::new(id).partition(partitions).get()), hash % u64::from(partitions));
+        }
     }
 }

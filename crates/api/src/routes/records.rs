@@ -152,7 +152,7 @@ pub(crate) fn read_options(
 }
 
 pub(crate) fn quoted(etag: &Etag) -> Result<HeaderValue, Problem> {
-    header(&format!("\"{}\"", etag.as_str()))
+    header(&["\"", etag.as_str(), "\""].concat())
 }
 
 /// Get a record

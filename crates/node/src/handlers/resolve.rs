@@ -8,6 +8,7 @@ use api::types::Caller;
 use identity::{Action, Capability, FieldMask, Resource, ScopeError, Session};
 use machine::control::table::TableDetails;
 use machine::draft::AuditDraft;
+use model::id::Hex;
 use model::{EvolvedFields, Field, FieldId, FieldRule, Table, Tenant, TenantId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -57,7 +58,7 @@ impl Target {
     }
     /// Returns the name of a record in the audit log.
     pub fn resource(&self, key: &str) -> String {
-        format!("tenants/{}/tables/{}/records/{key}", self.tenant.name, self.table.name)
+        ["tenants/", &self.tenant.name, "/tables/", &self.table.name, "/records/", key].concat()
     }
 }
 
@@ -70,7 +71,7 @@ impl Node {
             user: Some(account.login.as_str().to_owned()),
             session: Some(session.id()),
             address: Some(caller.address.to_canonical().to_string()),
-            request_id: Some(format!("{:032x}", caller.request)),
+            request_id: Some(Hex::of(caller.request).as_str().to_owned()),
             node: self.place.id,
             ..AuditDraft::new(action)
         }
