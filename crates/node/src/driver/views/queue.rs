@@ -5,6 +5,7 @@
 //! until a batch is made: an entry that may have been sent never changes.
 
 use super::journal::Journal;
+use bytes::Bytes;
 use machine::command::Views as Batch;
 use machine::draft::AuditDraft;
 use model::NodeId;
@@ -32,8 +33,14 @@ struct Entry {
     id: (u64, u64),
     /// The place of its first read in the journal.
     place: usize,
-    reads: usize,
-    view: View,
+    content: Content,
+}
+
+enum Content {
+    /// An entry that may take more reads, and the number of those that it has.
+    Open(Box<View>, usize),
+    /// An encoded [`View`]. The memory of its draft serves the next request while it is still in the processor's cache.
+    Closed(Bytes),
 }
 
 /// The entries that the audit log lacks: those that earlier processes left, then those of this one.
@@ -50,19 +57,28 @@ pub(super) struct Queue {
     open: BTreeMap<AuditDraft, u64>,
 }
 
-impl Entry {
+impl Content {
     /// Adds the records that another read lists.
     fn join(&mut self, draft: &AuditDraft) {
+        let Self::Open(view, reads) = self else { return };
         let more = listed(draft).and_then(|list| list.strip_prefix('['));
-        if let (Some((_, Some(list))), Some(more)) = (&mut self.view.1.values, more) {
+        if let (Some((_, Some(list))), Some(more)) = (&mut view.1.values, more) {
             list.pop();
             list.extend([",", more]);
-            self.reads += 1;
+            *reads += 1;
         }
     }
 
     fn has_room(&self) -> bool {
-        self.reads < PAGE_RECORDS_MAX && listed(&self.view.1).is_some_and(|list| list.len() < LIST_BYTES)
+        let Self::Open(view, reads) = self else { return false };
+        *reads < PAGE_RECORDS_MAX && listed(&view.1).is_some_and(|list| list.len() < LIST_BYTES)
+    }
+
+    fn encoded(&self) -> Bytes {
+        match self {
+            Self::Open(view, _) => encode_sized(view, USUAL_BYTES).into(),
+            Self::Closed(bytes) => bytes.clone(),
+        }
     }
 }
 
@@ -79,10 +95,14 @@ impl Queue {
         for (place, record) in records.iter().enumerate() {
             let Ok((boot_id, number, view)) = decode::<(u64, u64, View)>(record) else { continue };
             match known.entry((boot_id, number)) {
-                Place::Occupied(at) => entries[*at.get()].join(&view.1),
+                Place::Occupied(at) => entries[*at.get()].content.join(&view.1),
                 Place::Vacant(at) => {
                     at.insert(entries.len());
-                    entries.push_back(Entry { id: (boot_id, number), place, reads: 1, view });
+                    entries.push_back(Entry {
+                        id: (boot_id, number),
+                        place,
+                        content: Content::Open(Box::new(view), 1),
+                    });
                 }
             }
         }
@@ -118,12 +138,15 @@ impl Queue {
             return Some(view);
         }
         if let Some(at) = shared {
-            self.entries[at].join(&view.1);
+            self.entries[at].content.join(&view.1);
         } else {
-            if may_share {
+            let content = if may_share {
                 self.open.insert(AuditDraft { values: None, ..view.1.clone() }, self.count);
-            }
-            self.entries.push_back(Entry { id, place: self.places.end, reads: 1, view });
+                Content::Open(Box::new(view), 1)
+            } else {
+                Content::Closed(encode_sized(&view, USUAL_BYTES).into())
+            };
+            self.entries.push_back(Entry { id, place: self.places.end, content });
             self.count += 1;
         }
         self.places.end += 1;
@@ -136,21 +159,23 @@ impl Queue {
         let number = self.open.get(draft).copied();
         draft.values = values;
         let at = self.entries.len() - (self.count - number?) as usize;
-        self.entries[at].has_room().then_some(at)
+        self.entries[at].content.has_room().then_some(at)
     }
 
     /// Returns the next entries for the audit log.
     pub(super) fn batch(&mut self, node: NodeId) -> Option<Batch> {
         self.open.clear();
         let (boot_id, first) = self.entries.front()?.id;
-        let mut size_bytes = 0;
-        let fits = |(entry, number): &(&Entry, u64)| {
-            let has_room = size_bytes < BATCH_BYTES;
-            size_bytes += listed(&entry.view.1).map_or(0, str::len);
-            has_room && entry.id == (boot_id, *number)
-        };
-        let entries = self.entries.iter().zip(first..).take(BATCH_MAX).take_while(fits);
-        Some(Batch { node, boot_id, first, drafts: entries.map(|(entry, _)| entry.view.clone()).collect() })
+        let (mut drafts, mut size_bytes) = (Vec::new(), 0);
+        for (entry, number) in self.entries.iter().zip(first..).take(BATCH_MAX) {
+            if size_bytes >= BATCH_BYTES || entry.id != (boot_id, number) {
+                break;
+            }
+            let encoded = entry.content.encoded();
+            size_bytes += encoded.len();
+            drafts.push(encoded);
+        }
+        Some(Batch { node, boot_id, first, drafts })
     }
 
     /// Forgets the entries of the last batch, which the audit log has now.
@@ -184,8 +209,12 @@ mod tests {
         (0, AuditDraft { user, request_id, values, ..AuditDraft::new(audit::Action::RecordQuery) })
     }
 
-    fn keys((_, draft): &View) -> Vec<String> {
-        serde_json::from_str(listed(draft).unwrap()).unwrap()
+    fn draft(encoded: &Bytes) -> AuditDraft {
+        decode::<View>(encoded).unwrap().1
+    }
+
+    fn keys(encoded: &Bytes) -> Vec<String> {
+        serde_json::from_str(listed(&draft(encoded)).unwrap()).unwrap()
     }
 
     #[test]
@@ -225,7 +254,7 @@ mod tests {
         fn take(&mut self, batch: &Batch) {
             let next = if self.next.0 == batch.boot_id { self.next.1 } else { 0 };
             for (view, _) in batch.drafts.iter().zip(batch.first..).filter(|(_, number)| *number >= next) {
-                self.reads.extend(keys(view).into_iter().map(|key| (view.1.user.clone().unwrap(), key)));
+                self.reads.extend(keys(view).into_iter().map(|key| (draft(view).user.unwrap(), key)));
             }
             self.next = (batch.boot_id, next.max(batch.first + batch.drafts.len() as u64));
         }
