@@ -1,9 +1,10 @@
 //! The memory allocator of the program.
 
-use libmimalloc_sys::{mi_option_set, mi_option_t};
+mod recycle;
 
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+pub use recycle::Recycling;
+
+use libmimalloc_sys::{mi_option_set, mi_option_t};
 
 /// The number of mimalloc's option `purge_delay`, which the crate does not name.
 const PURGE_DELAY: mi_option_t = 15;

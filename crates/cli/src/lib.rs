@@ -3,6 +3,7 @@
 pub mod access;
 pub mod account;
 pub mod alerts;
+pub mod allocator;
 pub mod audit;
 pub mod background;
 pub mod backup;

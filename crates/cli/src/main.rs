@@ -1,13 +1,11 @@
 //! `holdfast`: the only program of the platform.
 
-mod allocator;
-
 use clap::{CommandFactory as _, Parser, Subcommand};
 use cli::backup::zone;
 use cli::{
-    access, account, alerts, audit, backup, cluster, detection, dev, erasures, escalation, events, incidents, init,
-    keys, notices, pipeline, programs, records, remote, renew, restore, retention, rules, soc, tables, tenants,
-    tickets, users,
+    access, account, alerts, allocator, audit, backup, cluster, detection, dev, erasures, escalation, events,
+    incidents, init, keys, notices, pipeline, programs, records, remote, renew, restore, retention, rules, soc, tables,
+    tenants, tickets, users,
 };
 use node::birth::Said;
 use node::config::Config;
@@ -170,6 +168,9 @@ enum AuditCommand {
         resource: Option<String>,
     },
 }
+
+#[global_allocator]
+static ALLOCATOR: allocator::Recycling = allocator::Recycling;
 
 fn main() -> ExitCode {
     allocator::configure();
