@@ -9,7 +9,6 @@ pub use report::{Report, Row};
 use crate::draft::AuditDraft;
 use crate::forget::ForgetCommand;
 use crate::snapshot::SnapshotCommand;
-use bytes::Bytes;
 use model::{
     EvolvedFields, FieldId, Hlc, Index, Merge, NodeId, PartitionId, Record, RegionId, Stamp, TableId, TenantId, Value,
     VersionVector,
@@ -97,10 +96,8 @@ pub struct Views {
     pub boot_id: u64,
     /// The number of the first read, counted from the start of the process.
     pub first: u64,
-    /// The entries, in order, each an encoded pair of the read's time in milliseconds and its [`AuditDraft`].
-    ///
-    /// Hundreds of decoded drafts would be thousands of pieces of memory, none of them in the processor's cache.
-    pub drafts: Vec<Bytes>,
+    /// The entries, in order, each with the time of the read in milliseconds.
+    pub drafts: Vec<(u64, AuditDraft)>,
 }
 
 /// Work on the indexes of a table. New variants go last.

@@ -2,10 +2,9 @@
 
 use crate::command::{Outcome, Views};
 use crate::data::{Step, stored};
-use crate::draft::AuditDraft;
 use crate::keys;
 use model::Hlc;
-use model::codec::{decode, encode};
+use model::codec::encode;
 use std::io;
 
 /// The delay from which on an entry has the time of its read. Before, it has that of the log, whose order matters to
@@ -19,13 +18,9 @@ impl Step<'_> {
         let known: Option<(u64, u64)> = self.view.get(keys::META, &key)?.as_deref().map(stored).transpose()?;
         let next = known.filter(|(boot_id, _)| *boot_id == views.boot_id).map_or(0, |(_, next)| next);
         let now = self.audit_time();
-        for (encoded, number) in views.drafts.iter().zip(views.first..).filter(|(_, number)| *number >= next) {
-            let Ok((at_ms, draft)) = decode::<(u64, AuditDraft)>(encoded) else {
-                tracing::error!(node = %views.node, number, "the audit log entry of a read cannot be decoded");
-                continue;
-            };
+        for ((at_ms, draft), _) in views.drafts.iter().zip(views.first..).filter(|(_, number)| *number >= next) {
             let is_late = at_ms.saturating_add(LATE_MS) < now.wall_ms();
-            self.state.log_writer.record(self.view, &draft, if is_late { Hlc::new(at_ms, 0) } else { now });
+            self.state.log_writer.record(self.view, draft, if is_late { Hlc::new(*at_ms, 0) } else { now });
         }
         let end = next.max(views.first + views.drafts.len() as u64);
         self.view.put(keys::META, key, encode(&(views.boot_id, end)));

@@ -4,7 +4,6 @@ use crate::command::{Command, Outcome, Views};
 use crate::draft::AuditDraft;
 use crate::tests::Bed;
 use model::NodeId;
-use model::codec::encode;
 
 #[test]
 fn each_read_is_written_once_however_often_it_arrives() {
@@ -12,7 +11,7 @@ fn each_read_is_written_once_however_often_it_arrives() {
     let mut send = |boot_id: u64, first: u64, count: u64| {
         let view = |number: u64| {
             let resource = Some(format!("{boot_id}.{number}"));
-            encode(&(number, AuditDraft { resource, ..AuditDraft::new(audit::Action::RecordView) })).into()
+            (number, AuditDraft { resource, ..AuditDraft::new(audit::Action::RecordView) })
         };
         let drafts = (first..first + count).map(view).collect();
         let views = Views { node: NodeId::new(1), boot_id, first, drafts };
@@ -32,18 +31,8 @@ fn each_read_is_written_once_however_often_it_arrives() {
 fn a_read_that_is_written_long_after_it_has_its_own_time() {
     let mut bed = Bed::new(1);
     let at_ms = [bed.wall_ms - 60_000, bed.wall_ms - 50];
-    let drafts = at_ms.map(|at_ms| encode(&(at_ms, AuditDraft::new(audit::Action::RecordView))).into()).into();
+    let drafts = at_ms.map(|at_ms| (at_ms, AuditDraft::new(audit::Action::RecordView))).into();
     bed.apply(&[Command::Views(Views { node: NodeId::new(1), boot_id: 1, first: 0, drafts })]);
     let times: Vec<u64> = bed.leaves().iter().map(|leaf| leaf.time_ms).collect();
     assert_eq!(times, [at_ms[0], bed.wall_ms]);
-}
-
-#[test]
-fn a_read_that_cannot_be_decoded_does_not_cost_the_others() {
-    let mut bed = Bed::new(1);
-    let whole = encode(&(bed.wall_ms, AuditDraft::new(audit::Action::RecordView)));
-    let drafts = vec![whole.clone().into(), whole[..5].to_vec().into(), whole.into()];
-    let views = Command::Views(Views { node: NodeId::new(1), boot_id: 1, first: 0, drafts });
-    assert_eq!(bed.apply(&[views.clone(), views]), [Outcome::Noted, Outcome::Noted]);
-    assert_eq!(bed.leaves().len(), 2);
 }

@@ -17,10 +17,10 @@ use api::core::Answer;
 use api::problem::{Problem, Unavailable};
 use futures::future::join_all;
 use journal::Journal;
-use machine::command::{Command, Outcome, Views as Batch};
+use machine::command::Outcome;
 use machine::draft::AuditDraft;
 use machine::entry::Edition;
-use model::codec::{decode, encode};
+use model::codec::decode;
 use model::entropy::Entropy;
 use model::{GroupId, NodeId, SessionId, TableId, TenantId};
 use parking_lot::Mutex;
@@ -128,9 +128,9 @@ impl Views {
     }
 
     /// Forgets the first entries, which were committed at a Raft log index.
-    fn forget(&self, batch: &Batch, index: u64, now: Duration) {
+    fn forget(&self, count: usize, index: u64, now: Duration) {
         let mut unwritten = self.unwritten.lock();
-        unwritten.queue.forget(batch);
+        unwritten.queue.forget(count);
         (unwritten.since, unwritten.committed) = (now, Some(index));
         let written = unwritten.queue.written();
         drop(unwritten);
@@ -183,13 +183,10 @@ impl Node {
     async fn write_views(&self, group: GroupId) -> Answer<()> {
         let DataGroup { views, proposer, .. } = &self.data[&group];
         let Some(batch) = views.unwritten.lock().queue.batch(self.place.id) else { return Ok(()) };
-        let urgency = if batch.drafts.len() < PROMPT_MIN { Urgency::Patient } else { Urgency::Prompt };
-        let command = Command::Views(batch);
-        let done = proposer.propose_as(urgency, command.tenant(), encode(&command).into()).await.map_err(failed)?;
+        let urgency = if batch.count < PROMPT_MIN { Urgency::Patient } else { Urgency::Prompt };
+        let done = proposer.propose_as(urgency, TenantId::PLATFORM, batch.command.into()).await.map_err(failed)?;
         decode::<Outcome>(&done.result).map_err(|_| failed(ProposeFailed::Unknown))?;
-        if let Command::Views(batch) = &command {
-            views.forget(batch, done.index, self.world.clock.monotonic());
-        }
+        views.forget(batch.count, done.index, self.world.clock.monotonic());
         Ok(())
     }
 }

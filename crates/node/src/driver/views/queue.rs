@@ -5,12 +5,12 @@
 //! until a batch is made: an entry that may have been sent never changes.
 
 use super::journal::Journal;
-use bytes::Bytes;
-use machine::command::Views as Batch;
+use machine::command::{Command, Views};
 use machine::draft::AuditDraft;
 use model::NodeId;
-use model::codec::{decode, encode_sized};
+use model::codec::{decode, encode, encode_sized};
 use model::limit::PAGE_RECORDS_MAX;
+use std::borrow::Cow;
 use std::collections::btree_map::Entry as Place;
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -40,7 +40,15 @@ enum Content {
     /// An entry that may take more reads, and the number of those that it has.
     Open(Box<View>, usize),
     /// An encoded [`View`]. The memory of its draft serves the next request while it is still in the processor's cache.
-    Closed(Bytes),
+    Closed(Vec<u8>),
+}
+
+/// The first entries of a queue, for the audit log.
+pub(super) struct Batch {
+    /// The number of entries.
+    pub(super) count: usize,
+    /// An encoded [`Command::Views`].
+    pub(super) command: Vec<u8>,
 }
 
 /// The entries that the audit log lacks: those that earlier processes left, then those of this one.
@@ -74,10 +82,10 @@ impl Content {
         *reads < PAGE_RECORDS_MAX && listed(&view.1).is_some_and(|list| list.len() < LIST_BYTES)
     }
 
-    fn encoded(&self) -> Bytes {
+    fn encoded(&self) -> Cow<'_, [u8]> {
         match self {
             Self::Open(view, _) => encode_sized(view, USUAL_BYTES).into(),
-            Self::Closed(bytes) => bytes.clone(),
+            Self::Closed(bytes) => bytes.into(),
         }
     }
 }
@@ -144,7 +152,7 @@ impl Queue {
                 self.open.insert(AuditDraft { values: None, ..view.1.clone() }, self.count);
                 Content::Open(Box::new(view), 1)
             } else {
-                Content::Closed(encode_sized(&view, USUAL_BYTES).into())
+                Content::Closed(encode_sized(&view, USUAL_BYTES))
             };
             self.entries.push_back(Entry { id, place: self.places.end, content });
             self.count += 1;
@@ -175,12 +183,17 @@ impl Queue {
             size_bytes += encoded.len();
             drafts.push(encoded);
         }
-        Some(Batch { node, boot_id, first, drafts })
+        // The drafts end the command, and a list is encoded as its length and its items. Each piece has a version byte.
+        let empty = encode(&Command::Views(Views { node, boot_id, first, drafts: Vec::new() }));
+        let length = encode(&drafts.len());
+        let mut pieces = vec![&empty[..empty.len() - 1], &length[1..]];
+        pieces.extend(drafts.iter().map(|draft| &draft[1..]));
+        Some(Batch { count: drafts.len(), command: pieces.concat() })
     }
 
-    /// Forgets the entries of the last batch, which the audit log has now.
-    pub(super) fn forget(&mut self, batch: &Batch) {
-        self.entries.drain(..batch.drafts.len());
+    /// Forgets the `count` entries of the last batch, which the audit log has now.
+    pub(super) fn forget(&mut self, count: usize) {
+        self.entries.drain(..count);
         // Later reads of these entries may stay in the journal. After a restart the log recognises their numbers.
         let needed = self.entries.front().map_or(self.places.end, |first| first.place);
         if let Err(error) = self.journal.remove(needed - self.places.start) {
@@ -209,12 +222,26 @@ mod tests {
         (0, AuditDraft { user, request_id, values, ..AuditDraft::new(audit::Action::RecordQuery) })
     }
 
-    fn draft(encoded: &Bytes) -> AuditDraft {
-        decode::<View>(encoded).unwrap().1
+    fn views(batch: &Batch) -> Views {
+        let Ok(Command::Views(views)) = decode(&batch.command) else { panic!("not a batch of reads") };
+        views
     }
 
-    fn keys(encoded: &Bytes) -> Vec<String> {
-        serde_json::from_str(listed(&draft(encoded)).unwrap()).unwrap()
+    fn keys((_, draft): &View) -> Vec<String> {
+        serde_json::from_str(listed(draft).unwrap()).unwrap()
+    }
+
+    #[test]
+    fn a_batch_has_the_bytes_of_its_command() {
+        // A length from 128 on takes two bytes.
+        for count in [1, 127, 128, BATCH_MAX] {
+            let mut queue = start(&MemoryJournals::default(), 7);
+            let drafts: Vec<View> =
+                (0..count).map(|at| read(&at.to_string(), "a", (at % 2 == 0).then_some("1"))).collect();
+            drafts.iter().for_each(|view| assert!(queue.add(view.clone()).is_none()));
+            let command = Command::Views(Views { node: NODE, boot_id: 7, first: 0, drafts });
+            assert_eq!(queue.batch(NODE).unwrap().command, encode(&command));
+        }
     }
 
     #[test]
@@ -227,7 +254,7 @@ mod tests {
         }
         queue.batch(NODE);
         queue.add(read("ann", "e", None));
-        let lists: Vec<_> = queue.batch(NODE).unwrap().drafts.iter().map(keys).collect();
+        let lists: Vec<_> = views(&queue.batch(NODE).unwrap()).drafts.iter().map(keys).collect();
         assert_eq!(lists, [vec!["a", "]\""], vec!["b"], vec!["d"], vec!["e"]]);
     }
 
@@ -238,7 +265,8 @@ mod tests {
             for _ in 0..expect.iter().sum() {
                 queue.add(read("ann", &"k".repeat(key_bytes), None));
             }
-            let counts: Vec<usize> = queue.batch(NODE).unwrap().drafts.iter().map(|view| keys(view).len()).collect();
+            let counts: Vec<usize> =
+                views(&queue.batch(NODE).unwrap()).drafts.iter().map(|view| keys(view).len()).collect();
             assert_eq!(counts, expect);
         }
     }
@@ -252,9 +280,10 @@ mod tests {
 
     impl Log {
         fn take(&mut self, batch: &Batch) {
+            let batch = views(batch);
             let next = if self.next.0 == batch.boot_id { self.next.1 } else { 0 };
             for (view, _) in batch.drafts.iter().zip(batch.first..).filter(|(_, number)| *number >= next) {
-                self.reads.extend(keys(view).into_iter().map(|key| (draft(view).user.unwrap(), key)));
+                self.reads.extend(keys(view).into_iter().map(|key| (view.1.user.clone().unwrap(), key)));
             }
             self.next = (batch.boot_id, next.max(batch.first + batch.drafts.len() as u64));
         }
@@ -277,7 +306,7 @@ mod tests {
                         sent = queue.batch(NODE).filter(|_| choice > 0);
                         sent.iter().for_each(|batch| log.take(batch));
                     }
-                    3 | 4 => sent.take().iter().for_each(|batch| queue.forget(batch)),
+                    3 | 4 => sent.take().iter().for_each(|batch| queue.forget(batch.count)),
                     _ => {
                         // Long keys make batches end before the queue does.
                         let (user, key) = (choice.to_string(), format!("{number}{}", "k".repeat(LIST_BYTES / 2)));
@@ -288,7 +317,7 @@ mod tests {
             }
             while let Some(batch) = queue.batch(NODE) {
                 log.take(&batch);
-                queue.forget(&batch);
+                queue.forget(batch.count);
             }
             log.reads.sort();
             answered.sort();
