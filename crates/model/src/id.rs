@@ -132,15 +132,15 @@ impl fmt::Debug for Origin {
     }
 }
 
-/// A random id as 32 hexadecimal digits. Each request needs several, and `{:032x}` takes many times as long.
+/// A random id as 32 hexadecimal digits. Each request needs several, and this spares the formatter and its padding.
 pub struct Hex([u8; 32]);
 
 impl Hex {
     /// Returns the digits of an id, in lower case.
     pub fn of(id: u128) -> Self {
-        let bytes = id.to_be_bytes();
-        let half = |at: usize| if at.is_multiple_of(2) { bytes[at / 2] >> 4 } else { bytes[at / 2] & 0xF };
-        Self(std::array::from_fn(|at| b"0123456789abcdef"[usize::from(half(at))]))
+        let mut digits = [0; 32];
+        hex::encode_to_slice(id.to_be_bytes(), &mut digits).expect("there are two digits for each byte");
+        Self(digits)
     }
     /// Returns the digits as text.
     pub fn as_str(&self) -> &str {
