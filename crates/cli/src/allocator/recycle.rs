@@ -87,6 +87,13 @@ struct Stacks([Stack; CLASSES]);
 
 impl Drop for Stacks {
     fn drop(&mut self) {
+        self.clear();
+    }
+}
+
+impl Stacks {
+    /// Gives all blocks back to mimalloc.
+    fn clear(&self) {
         let sizes = (ALIGN..=KEPT_BYTES).step_by(ALIGN);
         for class in sizes.filter_map(|size| Class::of(Layout::from_size_align(size, ALIGN).ok()?)) {
             while let Some(block) = self.0[class.index].pop(class) {
@@ -155,13 +162,19 @@ unsafe impl GlobalAlloc for Recycling {
 mod tests {
     use super::*;
     use proptest::prelude::*;
-    use std::hint::black_box;
-
-    #[global_allocator]
-    static ALLOCATOR: Recycling = Recycling;
 
     fn layout(size: usize, align: usize) -> Layout {
         Layout::from_size_align(size, align).unwrap()
+    }
+
+    /// Allocates blocks of these sizes, frees them in the same order, and returns their addresses.
+    fn used(sizes: impl IntoIterator<Item = usize>) -> Vec<usize> {
+        // SAFETY: each block is freed once, with its own layout.
+        unsafe {
+            let blocks: Vec<_> = sizes.into_iter().map(|size| (Recycling.alloc(layout(size, 1)), size)).collect();
+            blocks.iter().for_each(|(block, size)| Recycling.dealloc(*block, layout(*size, 1)));
+            blocks.iter().map(|(block, _)| block.addr()).collect()
+        }
     }
 
     fn kept_bytes() -> usize {
@@ -182,32 +195,37 @@ mod tests {
 
     #[test]
     fn the_block_that_was_freed_last_comes_first() {
-        let (first, second) = black_box((vec![1_u8; 100], vec![2_u8; 100]));
-        let address = second.as_ptr().addr();
-        drop((first, second));
-        let next = black_box(vec![3_u8; 99]);
-        assert_eq!(next.as_ptr().addr(), address);
+        let before = used([100, 100]);
+        assert_eq!(used([99, 99]), [before[1], before[0]]);
     }
 
     #[test]
-    fn a_thread_keeps_a_bounded_amount() {
-        drop(black_box((1..2 * KEPT_BYTES).step_by(7).map(|size| vec![1_u8; size]).collect::<Vec<_>>()));
+    fn a_thread_keeps_a_bounded_amount_and_can_give_all_back() {
+        used((1..2 * KEPT_BYTES).step_by(7));
         assert!((KEPT_BYTES..=CLASSES * KEPT_BYTES).contains(&kept_bytes()), "{}", kept_bytes());
+        STACKS.with(Stacks::clear);
+        assert_eq!(kept_bytes(), 0);
     }
 
     #[test]
     #[expect(clippy::disallowed_methods, reason = "the end of a thread is what is tested")]
-    fn a_thread_can_allocate_while_it_ends() {
-        struct Last(std::sync::mpsc::Sender<Vec<u8>>);
+    fn a_thread_can_allocate_after_its_stacks_are_gone() {
+        struct Last(std::sync::mpsc::Sender<(bool, Vec<usize>)>);
         impl Drop for Last {
             fn drop(&mut self) {
-                self.0.send(vec![7; 200]).unwrap();
+                self.0.send((STACKS.try_with(|_| ()).is_err(), used([100]))).unwrap();
             }
         }
         thread_local!(static LAST: Cell<Option<Last>> = const { Cell::new(None) });
         let (sender, receiver) = std::sync::mpsc::channel();
-        std::thread::spawn(|| LAST.set(Some(Last(sender)))).join().unwrap();
-        assert_eq!(receiver.recv().unwrap(), [7; 200]);
+        let work = || {
+            // Thread-local values are dropped in the reverse order of their first use.
+            LAST.set(Some(Last(sender)));
+            used([100]);
+        };
+        std::thread::spawn(work).join().unwrap();
+        let (are_gone, addresses) = receiver.recv().unwrap();
+        assert!(are_gone && addresses[0] != 0);
     }
 
     /// A block that is filled with one byte.
