@@ -20,7 +20,7 @@ mod user_tests;
 use crate::apply::{OUTDATED, WRITTEN};
 use crate::data::{invalid, stored};
 use crate::entry::{Edition, Effects, Entry};
-use crate::evaluate::{EFFECTS_BYTES_MAX, Prepare, Prepared, edition};
+use crate::evaluate::{EFFECTS_BYTES_MAX, Prepare, Prepared, edition, stored_edition};
 use crate::log_writer::AuditLogWriter;
 use crate::view::View;
 use crate::{grant, keys};
@@ -78,6 +78,8 @@ pub struct Control {
     pub rotations: BTreeMap<u64, Arc<Rotation>>,
     /// The erasures of deleted tenants.
     deleted: BTreeMap<TenantId, u64>,
+    /// The edition that all nodes of all regions support, for good. Its commands and messages may be sent to any node.
+    pub edition: Edition,
     /// The version number, increased by every change. Caches of derived values use it as a key.
     pub version: u64,
 }
@@ -194,7 +196,7 @@ impl ControlMachine {
     /// Returns whether no node of the first release is in the cluster any more, for good. Commands that it does not know
     /// may be proposed only then.
     pub fn is_past_first(&self) -> io::Result<bool> {
-        crate::index::is_past_first(&*self.space)
+        Ok(stored_edition(&*self.space)? > Edition::First)
     }
 
     /// The state store, for reading the audit log.
@@ -218,6 +220,7 @@ impl ControlMachine {
         for (key, value) in self.space.scan(keys::DATA, Bound::Unbounded, Bound::Unbounded, false, usize::MAX)? {
             control.take(&key, &value)?;
         }
+        control.edition = stored_edition(&*self.space)?;
         control.version = self.control.load().version + 1;
         self.control.store(Arc::new(control));
         self.log_writer.lock().reload(&*self.space)
@@ -445,6 +448,7 @@ impl consensus::Machine for ControlMachine {
         batch.put(keys::META, keys::META_POSITION, position(commands.len()));
         self.space.write(batch)?;
         if !commands.is_empty() {
+            control.edition = stored_edition(&*self.space)?;
             control.version += 1;
             self.control.store(Arc::new(control));
             self.changed.send_modify(|count| *count += 1);

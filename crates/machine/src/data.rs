@@ -335,7 +335,7 @@ impl Step<'_> {
         let last = self.state.values.scalars.hlc;
         self.state.values.scalars.hlc = match self.edition {
             Edition::First => stamp::next(last, self.wall_ms),
-            Edition::Second => stamp::after(last, seen, self.wall_ms),
+            Edition::Second | Edition::Third => stamp::after(last, seen, self.wall_ms),
         };
         self.state.values.scalars.hlc
     }
@@ -351,7 +351,7 @@ impl Step<'_> {
         let last = self.state.values.scalars.hlc;
         match self.edition {
             Edition::First => last.max(Hlc::new(self.wall_ms, 0)),
-            Edition::Second => stamp::believed(last, self.wall_ms),
+            Edition::Second | Edition::Third => stamp::believed(last, self.wall_ms),
         }
     }
 

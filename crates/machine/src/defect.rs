@@ -33,4 +33,28 @@ pub enum Defect {
     JoinBlind,
     /// Deletions are forgotten before all regions have them.
     DeletionForgotten,
+    /// Tenants and tables are destroyed when a node's own copy of the control plane says that their time is over.
+    Undecided,
+    /// A crashed node applies the last entry of the control plane only once a leader has confirmed it.
+    CommitForgotten,
+    /// An erasure deletes the records that the home region has when it begins, whenever they were written.
+    ErasedOnce,
+    /// Records expire without waiting for the writes of other regions.
+    ExpiryEarly,
+    /// A snapshot skips the records after a large one that shrinks while it is sent, and is not verified.
+    SnapshotSkips,
+    /// A page is read from the live state in several steps.
+    PageTorn,
+    /// A follower that waits keeps the description of the table from before it began to wait.
+    FeedOutdated,
+    /// Each page of a query chooses its index anew.
+    IndexRechosen,
+    /// A transaction that lacks stock is committed in a region that has it.
+    TransactionMoved,
+    /// A unique index is checked while it is still incomplete.
+    UniqueEarly,
+    /// A region that has lost its disks does not inherit its earlier stock.
+    StockOrphaned,
+    /// Stock is deleted, and counters are set, against the totals that one region sees.
+    CounterBlind,
 }

@@ -24,11 +24,23 @@ pub enum Edition {
     /// are removed, reads and rewritten records are limited in size, and a clock that was far ahead has no effect once
     /// the leader's clock is right.
     Second,
+    /// Data is destroyed only after a decision of the control plane, regions hand stock to each other, and a write checks
+    /// the constraints of its table from the moment at which they were added.
+    Third,
 }
 
 impl Edition {
     /// The newest edition that this program supports.
-    pub const NEWEST: Self = Self::Second;
+    pub const NEWEST: Self = Self::Third;
+
+    /// Returns the newest edition that this program shares with one whose newest edition has this number, from 0.
+    pub const fn up_to(number: u8) -> Self {
+        match number {
+            0 => Self::First,
+            1 => Self::Second,
+            _ => Self::NEWEST,
+        }
+    }
 }
 
 /// The first byte of encoded effects. Encoded commands begin with [`codec::VERSION`].

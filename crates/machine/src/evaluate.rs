@@ -75,15 +75,15 @@ pub trait Prepare: Send + Sync + 'static {
     fn prepare(&self, base: u64, entry: Entry) -> io::Result<Prepared>;
 }
 
-/// Returns the edition for an entry, given the newest one that all nodes are known to support. Once the log has effects,
-/// it stays with them: a node of the first release cannot follow any more, and one that is silent is none.
+/// Returns the edition for an entry, given the newest one that all nodes are known to support. A group never goes back to
+/// an earlier edition: an older node cannot follow any more, and one that is silent is none.
 pub(super) fn edition(known: Edition, space: &dyn StateStore) -> io::Result<Edition> {
-    match known {
-        Edition::First => {
-            Ok(space.get(keys::META, keys::META_EDITION)?.as_deref().map(stored).transpose()?.unwrap_or(known))
-        }
-        known => Ok(known),
-    }
+    if known == Edition::NEWEST { Ok(known) } else { Ok(known.max(stored_edition(space)?)) }
+}
+
+/// Returns the edition that a group has reached.
+pub(super) fn stored_edition(space: &dyn StateStore) -> io::Result<Edition> {
+    Ok(space.get(keys::META, keys::META_EDITION)?.as_deref().map(stored).transpose()?.unwrap_or_default())
 }
 
 /// The reason why an evaluation has to be repeated. Contains the place of the command.

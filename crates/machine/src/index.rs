@@ -9,6 +9,7 @@ use crate::command::{IndexCommand, Outcome};
 use crate::copy::Copying;
 use crate::data::{DataMachine, Step, stored};
 use crate::entry::Edition;
+use crate::evaluate::stored_edition;
 use crate::keys;
 use crate::page::PAGE_BYTES;
 use crate::view::View;
@@ -99,14 +100,8 @@ impl DataMachine {
     /// Returns whether no node of the first release is in the group any more, for good. Commands that it does not know
     /// may be proposed only then.
     pub fn is_past_first(&self) -> io::Result<bool> {
-        is_past_first(&*self.space)
+        Ok(stored_edition(&*self.space)? > Edition::First)
     }
-}
-
-/// See [`DataMachine::is_past_first`].
-pub(super) fn is_past_first(space: &dyn StateStore) -> io::Result<bool> {
-    let edition: Option<Edition> = space.get(keys::META, keys::META_EDITION)?.as_deref().map(stored).transpose()?;
-    Ok(edition.is_some_and(|edition| edition > Edition::First))
 }
 
 impl Step<'_> {

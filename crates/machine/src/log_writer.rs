@@ -62,7 +62,7 @@ impl AuditLogWriter {
     pub fn advance(&mut self, edition: Edition, leader_wall_ms: u64) -> Hlc {
         self.hlc = match edition {
             Edition::First => stamp::next(self.hlc, leader_wall_ms),
-            Edition::Second => stamp::after(self.hlc, Hlc::ZERO, leader_wall_ms),
+            Edition::Second | Edition::Third => stamp::after(self.hlc, Hlc::ZERO, leader_wall_ms),
         };
         self.hlc
     }

@@ -135,7 +135,7 @@ fn parts_of_commands_keep_their_numbers() {
         TableChange::SetCombineReads(true),
     ];
     assert_eq!(changes.map(number), [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10]);
-    assert_eq!([Edition::First, Edition::Second].map(number), [0, 1]);
+    assert_eq!([Edition::First, Edition::Second, Edition::Third].map(number), [0, 1, 2]);
 }
 
 #[test]

@@ -259,6 +259,8 @@ actions! {
     ClusterMember = "cluster.member",
     /// The first session key and administrator of a cluster were created.
     ClusterBootstrap = "cluster.bootstrap",
+    /// All nodes run a version with a newer edition, which the cluster uses from now on.
+    ClusterUpgrade = "cluster.upgrade",
     /// A setting, key or rule of the platform was changed.
     ConfigUpdate = "config.update",
 }

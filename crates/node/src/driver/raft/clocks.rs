@@ -33,7 +33,9 @@ const ANSWER_WAIT: Duration = Duration::from_secs(1);
 /// most the allowed skew.
 const TRUSTED_MS: u64 = SKEW_MS_MAX / 2;
 /// The content of the request. No other request to [`Service::Status`] has the same content.
-const QUESTION: &str = "What time is it?";
+const QUESTION: &str = "What time is it, and which edition do you read?";
+/// The request of nodes of the second edition, which cannot decode an answer that names a later one.
+const QUESTION_OF_SECOND: &str = "What time is it?";
 
 /// The answer of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,8 +44,8 @@ struct Told {
     wall_ms: u64,
     /// The time on which the node has agreed with others, if any have answered.
     agreed_ms: Option<u64>,
-    /// The newest format of log entries that the node can read.
-    edition: Edition,
+    /// The number of the newest edition that the node can read. It may be one that this program does not know.
+    edition: u8,
 }
 
 /// The clocks of all nodes.
@@ -108,7 +110,7 @@ impl Clocks {
     pub fn edition(&self, nodes: &[NodeId]) -> Edition {
         let heard = self.heard.lock();
         let reads = |node: &NodeId| heard.get(node).map_or(Edition::First, |(_, edition)| *edition);
-        nodes.iter().map(reads).min().unwrap_or(Edition::NEWEST).min(Edition::NEWEST)
+        nodes.iter().map(reads).min().unwrap_or(Edition::NEWEST)
     }
 
     /// Waits until the other nodes were asked once, since a leader that has just started may have a wrong clock.
@@ -118,9 +120,12 @@ impl Clocks {
 
     /// Answers another node, or returns `None` if the request is a different one.
     pub fn answer(&self, question: &[u8]) -> Option<Bytes> {
-        decode::<String>(question).ok().filter(|asked| asked == QUESTION)?;
-        let agreed_ms = self.compared().map(|(agreed_ms, _)| agreed_ms);
-        Some(encode(&Told { wall_ms: self.own.wall_ms(), agreed_ms, edition: Edition::NEWEST }).into())
+        let (wall_ms, agreed_ms) = (self.own.wall_ms(), self.compared().map(|(agreed_ms, _)| agreed_ms));
+        match decode::<String>(question).ok()?.as_str() {
+            QUESTION => Some(encode(&Told { wall_ms, agreed_ms, edition: Edition::NEWEST as u8 }).into()),
+            QUESTION_OF_SECOND => Some(encode(&Told { wall_ms, agreed_ms, edition: Edition::Second as u8 }).into()),
+            _ => None,
+        }
     }
 
     fn is_trusted(ahead_ms: i64) -> bool {
@@ -133,7 +138,7 @@ impl Clocks {
         let now = |offset: i64| u64::try_from(offset.saturating_add(now_ms)).unwrap_or(0);
         let (mut heard, mut history) = (self.heard.lock(), Vec::new());
         for (node, at_ms, told) in answers {
-            heard.insert(node, (signed(told.wall_ms).saturating_sub(at_ms), told.edition));
+            heard.insert(node, (signed(told.wall_ms).saturating_sub(at_ms), Edition::up_to(told.edition)));
             history.extend(told.agreed_ms.map(|agreed_ms| now(signed(agreed_ms).saturating_sub(at_ms))));
         }
         if heard.is_empty() {
@@ -156,19 +161,27 @@ impl Clocks {
         }
     }
 
+    /// Returns a node's answer with the local time that it refers to.
+    async fn ask(&self, world: &World, node: NodeId) -> Option<(NodeId, i64, Told)> {
+        for question in [QUESTION, QUESTION_OF_SECOND] {
+            let before_ms = self.monotonic_ms();
+            match world.link.call(node, Service::Status, encode(question).into(), ANSWER_WAIT).await {
+                Err(LinkError::Refused(_)) => {}
+                answer => {
+                    let told = decode(&answer.ok()?).ok()?;
+                    return Some((node, i64::midpoint(before_ms, self.monotonic_ms()), told));
+                }
+            }
+        }
+        self.went_back(node);
+        None
+    }
+
     /// Asks the other nodes until the node stops.
     pub async fn run(self: Arc<Self>, world: World, others: Vec<NodeId>) {
         let (mut rounds, mut fault) = (0, None);
         loop {
-            let asking = others.iter().map(|node| async {
-                let before_ms = self.monotonic_ms();
-                let answer = world.link.call(*node, Service::Status, encode(QUESTION).into(), ANSWER_WAIT).await;
-                if matches!(answer, Err(LinkError::Refused(_))) {
-                    self.went_back(*node);
-                }
-                let told: Told = decode(&answer.ok()?).ok()?;
-                Some((*node, i64::midpoint(before_ms, self.monotonic_ms()), told))
-            });
+            let asking = others.iter().map(|node| self.ask(&world, *node));
             self.hear(futures::future::join_all(asking).await.into_iter().flatten());
             self.asked.send_replace(true);
             let was = std::mem::replace(&mut fault, self.fault());
@@ -237,7 +250,7 @@ mod tests {
     fn told(clocks: &Clocks, all: &[(u64, u64)]) {
         let at_ms = clocks.monotonic_ms();
         let answer = |(node, wall_ms): &(u64, u64)| {
-            (NodeId::new(*node), at_ms, Told { wall_ms: *wall_ms, agreed_ms: None, edition: Edition::NEWEST })
+            (NodeId::new(*node), at_ms, Told { wall_ms: *wall_ms, agreed_ms: None, edition: Edition::NEWEST as u8 })
         };
         clocks.hear(all.iter().map(answer));
     }
@@ -280,7 +293,11 @@ mod tests {
         // The time on which the other node has agreed before outweighs that.
         let clocks = Clocks::new(Arc::clone(&hands) as Arc<dyn Clock>);
         let (wall_ms, agreed_ms) = (NOON_MS - 2 * HOUR_MS, Some(NOON_MS));
-        clocks.hear([(NodeId::new(2), clocks.monotonic_ms(), Told { wall_ms, agreed_ms, edition: Edition::NEWEST })]);
+        clocks.hear([(
+            NodeId::new(2),
+            clocks.monotonic_ms(),
+            Told { wall_ms, agreed_ms, edition: Edition::NEWEST as u8 },
+        )]);
         assert_eq!(clocks.wall_ms(), NOON_MS);
     }
 
@@ -294,7 +311,7 @@ mod tests {
         assert_eq!(clocks.edition(&others), Edition::First);
         told(&clocks, &[(3, 0)]);
         assert_eq!(clocks.edition(&others), Edition::NEWEST);
-        let old = Told { wall_ms: 0, agreed_ms: None, edition: Edition::First };
+        let old = Told { wall_ms: 0, agreed_ms: None, edition: 0 };
         clocks.hear([(NodeId::new(3), 0, old)]);
         assert_eq!(clocks.edition(&others), Edition::First);
         told(&clocks, &[(3, 0)]);
@@ -306,8 +323,10 @@ mod tests {
     fn only_its_own_question_is_answered() {
         let clocks = Clocks::new(Arc::new(Hands::default()));
         let answer = clocks.answer(&encode(QUESTION)).unwrap();
-        let told = Told { wall_ms: 0, agreed_ms: None, edition: Edition::NEWEST };
+        let told = Told { wall_ms: 0, agreed_ms: None, edition: Edition::NEWEST as u8 };
         assert_eq!(decode::<Told>(&answer), Ok(told));
+        let of_second = decode::<(u64, Option<u64>, Edition)>(&clocks.answer(&encode(QUESTION_OF_SECOND)).unwrap());
+        assert_eq!(of_second, Ok((0, None, Edition::Second)));
         assert!([&b""[..], b"\x01\x00\x00", b"\x01\x03abc"].iter().all(|other| clocks.answer(other).is_none()));
     }
 }

@@ -3,6 +3,7 @@
 pub mod anchor;
 pub mod batch;
 pub mod clocks;
+pub mod edition;
 pub mod log_clock;
 pub mod proposer;
 pub mod queue;

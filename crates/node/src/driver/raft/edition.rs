@@ -1,0 +1,35 @@
+//! Begins a new edition for the whole cluster once every node supports it.
+//!
+//! A group takes an edition with its next entry, and the control group may have none for weeks. Work that spans regions
+//! waits for the control group's edition, so its leader writes an entry for this purpose.
+
+use crate::node::Node;
+use machine::control::ControlCommand;
+use machine::draft::AuditDraft;
+use machine::entry::Edition;
+use model::NodeId;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The interval at which the editions of the nodes are compared.
+const COMPARE_EVERY: Duration = Duration::from_millis(500);
+
+/// Runs until the cluster has the newest edition. Acts only while this node leads the control group.
+pub async fn run(node: Arc<Node>) {
+    let others: Vec<NodeId> =
+        node.cluster.nodes().map(|(_, other)| other.id).filter(|other| *other != node.place.id).collect();
+    while node.control().edition < Edition::NEWEST {
+        tokio::time::sleep(COMPARE_EVERY).await;
+        let (control, supported) = (node.control(), node.clocks.edition(&others));
+        if node.control.group.is_leader() && !control.keys.is_empty() && supported > control.edition {
+            let draft = AuditDraft {
+                resource: Some(format!("editions/{}", supported as u8 + 1)),
+                node: node.place.id,
+                ..AuditDraft::new(audit::Action::ClusterUpgrade)
+            };
+            if let Err(error) = node.propose_control(&ControlCommand::Note(draft)).await {
+                tracing::debug!(%error, "the new edition has not begun; this is retried");
+            }
+        }
+    }
+}
