@@ -14,6 +14,7 @@ use super::{disk, stream_file};
 use encryption::Files;
 use std::fs::{self, File};
 use std::io;
+use std::ops::Range;
 use std::path::Path;
 
 const BLOCK_BYTES: usize = 32 << 10;
@@ -22,7 +23,8 @@ const HEADER_BYTES: usize = 7;
 const PAGE_BYTES: usize = 4 << 10;
 /// The unit that a disk overwrites atomically.
 const SECTOR_BYTES: usize = 512;
-/// Minimum run of zeros at the edge of a page that counts as unwritten; a shorter run may be data.
+/// Minimum run of zeros at the edge of a page that counts as unwritten; a shorter run may be data, and counts
+/// only at the ends of a record.
 const ZEROS_MIN: usize = 16;
 /// The same minimum at the start of a record, where fewer zeros may be the beginning of a header.
 const HEADER_ZEROS_MIN: usize = 4;
@@ -185,7 +187,9 @@ fn unfinished(bytes: &[u8], stored: &[u8], page_bytes: usize, at: usize, keep: u
             fits_its_block && length > rest.len() && !holds_at_some_length(sum, kind, rest)
         }
     };
-    let was_never_finished = reaches_behind_the_end || has_unwritten_page(stored, page_bytes, at);
+    let was_never_finished = reaches_behind_the_end
+        || has_unwritten_page(stored, page_bytes, at)
+        || lacks_an_edge(bytes, stored, page_bytes, at);
     // If another write starts after it, this one had been synced. Later MIDDLE and LAST records may belong to this
     // write.
     let begins = |record: Record| matches!(record.kind, FULL | FIRST);
@@ -215,6 +219,27 @@ fn has_unwritten_page(bytes: &[u8], page_bytes: usize, at: usize) -> bool {
         from = to;
     }
     false
+}
+
+/// Returns whether the record at `at` has only zeros in its first or its last page, however few of its bytes lie there.
+fn lacks_an_edge(bytes: &[u8], stored: &[u8], page_bytes: usize, at: usize) -> bool {
+    let Some((header, rest)) = bytes[at..].split_first_chunk::<HEADER_BYTES>() else { return false };
+    let (sum, length, kind) = parse(header);
+    if rest.get(..length).is_none_or(|payload| holds_at_some_length(sum, kind, payload)) {
+        return false;
+    }
+    let end = at + HEADER_BYTES + length;
+    let edges =
+        [at..(at + 1).next_multiple_of(page_bytes).min(end), ((end - 1) / page_bytes * page_bytes).max(at)..end];
+    let is_unwritten = |edge: &Range<usize>| stored[edge.clone()].iter().all(|byte| *byte == 0);
+    let unwritten: Vec<usize> = edges.into_iter().filter(is_unwritten).flatten().collect();
+    let [only] = unwritten[..] else { return !unwritten.is_empty() };
+    // A single zero is often data. It was not written only if another value in its place makes the record valid.
+    let mut record = bytes[at..end].to_vec();
+    (0..=u8::MAX).any(|value| {
+        record[only - at] = value;
+        Record::at(&record, 0).is_some()
+    })
 }
 
 #[cfg(test)]

@@ -66,6 +66,63 @@ fn a_write_over_zeros_may_stop_within_its_header() {
     }
 }
 
+/// Writes a record after one of `before` bytes, and loses each combination of its pages. `key` encrypts the file, which
+/// then has zeros ahead.
+fn check_lost_pages(before: usize, size: usize, key: Option<&[u8]>) {
+    let (mut file, ends) = file_of(&[content(before, 1), content(size, 2)]);
+    let (keep, end) = (ends[0], ends[1]);
+    let room = BLOCK_BYTES - keep % BLOCK_BYTES;
+    let begin = if room < HEADER_BYTES { keep + room } else { keep };
+    let page_bytes = if key.is_some() { SECTOR_BYTES } else { PAGE_BYTES };
+    let mut whole = file.clone();
+    if let Some(key) = key {
+        whole.iter_mut().zip(key).for_each(|(byte, key)| *byte ^= key);
+        whole.resize(end + SECTOR_BYTES, 0);
+        file.extend(&key[end..end + SECTOR_BYTES]);
+    }
+    let pages = begin / page_bytes..end.div_ceil(page_bytes);
+    for lost in 1..1_u32 << pages.len() {
+        let (mut bytes, mut stored) = (file.clone(), whole.clone());
+        for page in pages.clone().filter(|page| lost >> (page - pages.start) & 1 == 1) {
+            for at in (page * page_bytes).max(begin)..((page + 1) * page_bytes).min(end) {
+                (bytes[at], stored[at]) = (key.map_or(0, |key| key[at]), 0);
+            }
+        }
+        let found = examine(&bytes, &stored, key.is_some());
+        let is_cut = [Tail::Torn { keep }, Tail::Prefilled { keep }].contains(&found);
+        assert!(is_cut || stored == whole, "{found:?} of {begin}..{end} without the pages {lost:b}");
+    }
+}
+
+#[test]
+fn a_write_may_lack_any_of_its_sectors_wherever_it_begins_and_ends() {
+    let mut key = vec![0; 2 * BLOCK_BYTES];
+    blake3::Hasher::new().finalize_xof().fill(&mut key);
+    for shift in 1..=SECTOR_BYTES {
+        // The larger sizes leave a few bytes in both the first and the last sector.
+        for size in [1, 3, 100, 507, 509, 511, 1_020] {
+            check_lost_pages(shift, size, Some(&key));
+            check_lost_pages(BLOCK_BYTES - HEADER_BYTES - shift, size, Some(&key));
+        }
+    }
+}
+
+#[test]
+fn a_plain_write_may_lack_any_of_its_pages_wherever_it_begins_and_ends() {
+    for shift in 1..=PAGE_BYTES {
+        check_lost_pages(shift, 3, None);
+        check_lost_pages(shift, 100, None);
+    }
+}
+
+#[test]
+fn a_last_byte_that_is_zero_and_alone_in_its_page_does_not_hide_a_flipped_bit() {
+    let (mut file, _) = file_of(&[[content(PAGE_BYTES - HEADER_BYTES, 1), vec![0]].concat()]);
+    assert_eq!(file[PAGE_BYTES..], [0]);
+    file[100] ^= 4;
+    assert_eq!(examine(&file, &file, false), Tail::Damaged { at: 0 });
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
