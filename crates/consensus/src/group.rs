@@ -75,7 +75,8 @@ struct Inner {
 }
 
 impl Group {
-    /// Opens the log and the applied position, checks that they fit, and joins the group.
+    /// Opens the log and the applied position, checks that they fit, applies the entries that are known to be committed,
+    /// and joins the group.
     pub async fn start(
         options: GroupOptions,
         log: Arc<dyn Log>,
@@ -85,7 +86,8 @@ impl Group {
         let group = options.group;
         let config = options.config().validate();
         let config = config.map_err(|error| StartError::Options { group, reason: error.to_string() })?;
-        let store = LogStore::open(group, log)?;
+        let mut store = LogStore::open(group, log)?;
+        store.syncs_commits = options.syncs_commits && !options.plant_commit_forgotten;
         let (state, applied) =
             StateMachine::open(Arc::clone(&machine)).map_err(|source| StartError::Disk { group, source })?;
         store.check_reaches(state.applied())?;

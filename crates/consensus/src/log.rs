@@ -36,6 +36,8 @@ const READ_BYTES: usize = 4 * 1024 * 1024;
 #[derive(Clone)]
 pub(crate) struct LogStore {
     shared: Arc<Shared>,
+    /// See [`crate::GroupOptions::syncs_commits`].
+    pub syncs_commits: bool,
 }
 
 struct Shared {
@@ -77,7 +79,7 @@ impl LogStore {
             #[cfg(test)]
             on_disk_read: Mutex::new(Box::new(|| ())),
         };
-        Ok(Self { shared: Arc::new(shared) })
+        Ok(Self { shared: Arc::new(shared), syncs_commits: false })
     }
 
     /// Returns an error if committed or purged entries are missing from both the log and the state.
@@ -113,6 +115,22 @@ impl LogStore {
         self.shared.appended_bytes.store(0, Ordering::Relaxed);
     }
 
+    /// Writes the committed position if it is still `before`, so that no entries came to take it along. Returns the
+    /// position for the next call.
+    pub fn save_resting_commit(&self, before: Option<LogId>) -> Option<LogId> {
+        let (committed, is_unsaved) = {
+            let tail = self.shared.tail.lock();
+            (tail.committed, tail.is_committed_unsaved)
+        };
+        if let Some(resting) = committed.filter(|_| is_unsaved && committed == before) {
+            self.write_behind(vec![self.meta_write(COMMITTED, &resting)], true);
+            // A later position may have been written first.
+            let mut tail = self.shared.tail.lock();
+            tail.is_committed_unsaved = tail.committed != committed;
+        }
+        committed
+    }
+
     /// Submits writes and waits until they are durable.
     async fn write(&self, writes: Vec<LogWrite>) -> io::Result<()> {
         let (sender, receiver) = oneshot::channel();
@@ -128,11 +146,11 @@ impl LogStore {
     }
 
     /// Submits writes without waiting. Losing them in a crash does no harm.
-    fn write_behind(&self, writes: Vec<LogWrite>) {
+    fn write_behind(&self, writes: Vec<LogWrite>, sync: bool) {
         let group = self.shared.group;
         self.shared.log.submit(
             writes,
-            false,
+            sync,
             Box::new(move |result| {
                 if let Err(error) = result {
                     tracing::error!(%group, %error, "a write to the log failed");
@@ -289,10 +307,13 @@ impl RaftLogStorage<Types> for LogStore {
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         let Some(committed) = committed else { return Ok(()) };
-        // The committed position only speeds up a restart, so it is written with the next entries and not by itself.
+        if self.syncs_commits {
+            // openraft applies the entries when this returns. They were submitted earlier, so the sync covers them.
+            self.write(vec![self.meta_write(COMMITTED, &committed)]).await?;
+        }
         let mut tail = self.shared.tail.lock();
         tail.committed = Some(committed);
-        tail.is_committed_unsaved = true;
+        tail.is_committed_unsaved = !self.syncs_commits;
         Ok(())
     }
 
@@ -362,7 +383,10 @@ impl RaftLogStorage<Types> for LogStore {
         }
         let group = self.shared.group;
         // Writes the position first: if only that survives a crash, the old entries are ignored.
-        self.write_behind(vec![self.meta_write(PURGED, &upto), LogWrite::PurgeUpto { group, upto: upto.index() }]);
+        self.write_behind(
+            vec![self.meta_write(PURGED, &upto), LogWrite::PurgeUpto { group, upto: upto.index() }],
+            false,
+        );
         Ok(())
     }
 }

@@ -78,6 +78,12 @@ pub struct GroupOptions {
     /// Size in bytes of entries kept in the log after a checkpoint, so that a follower needs no snapshot after a short
     /// outage. All of them are read at each start.
     pub keep_bytes: u64,
+    /// Whether the committed position is synced before entries are applied, so that a restarted node has all that it had
+    /// applied without asking a leader. Costs a sync for each commit. Otherwise the position is written with the next
+    /// entries, or within two heartbeats.
+    pub syncs_commits: bool,
+    /// **For tests only.** Writes the committed position with the next entries only.
+    pub plant_commit_forgotten: bool,
     /// **For tests only.** Lets a restarted leader continue without an election. This loses acknowledged writes if it
     /// crashed before its own sync.
     pub plant_leader_restore: bool,
@@ -96,6 +102,8 @@ impl GroupOptions {
             checkpoint_entries: 20_000,
             checkpoint_bytes: 128 * 1024 * 1024,
             keep_bytes: 64 * 1024 * 1024,
+            syncs_commits: false,
+            plant_commit_forgotten: false,
             plant_leader_restore: false,
             plant_early_votes: false,
         }

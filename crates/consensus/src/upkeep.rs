@@ -82,11 +82,16 @@ pub(crate) async fn watch_over(
     let lease = Duration::from_millis(options.timing.election_max_ms);
     let (mut asked_at, mut purged_at, mut checkpoints) = (None, None, JoinSet::new());
     let mut led_since: Option<(u64, Instant)> = None;
-    let (mut has_timer, mut leads) = (true, false);
+    let (mut has_timer, mut leads, mut committed) = (true, false, None);
     loop {
         let alive = tokio::select! {
             biased;
-            _ = beats.tick() => !leads || raft.trigger().heartbeat().await.is_ok(),
+            _ = beats.tick() => {
+                if !options.plant_commit_forgotten {
+                    committed = store.save_resting_commit(committed);
+                }
+                !leads || raft.trigger().heartbeat().await.is_ok()
+            }
             changed = applied.changed() => changed.is_ok(),
             changed = metrics.changed() => changed.is_ok(),
         };

@@ -181,6 +181,8 @@ impl Groups<'_> {
         let options = GroupOptions {
             timing,
             first_beat: tokio::time::Instant::now() + world.until_beat(Duration::from_millis(timing.heartbeat_ms)),
+            syncs_commits: id == GroupId::CONTROL,
+            plant_commit_forgotten: self.start.defect == Some(Defect::CommitForgotten),
             plant_leader_restore: self.start.defect == Some(Defect::LeaderRestored),
             ..GroupOptions::new(id, self.place.id)
         };

@@ -92,3 +92,14 @@ async fn a_region_that_has_forgotten_its_own_changes_is_found_out() {
     assert!(machines.node(1).forgotten.get().is_none());
     machines.stop().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_restarts_alone_has_the_last_change_of_the_control_plane() {
+    let mut machines = Machines::start(&[1, 1, 1]).await;
+    let disk = machines.kill(1).await;
+    machines.kill(2).await;
+    machines.kill(3).await;
+    machines.begin(1, disk, Disk::Kept).await.unwrap();
+    assert!(machines.node(1).control().tenant("stays").is_some());
+    machines.stop().await;
+}
