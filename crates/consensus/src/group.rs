@@ -1,7 +1,7 @@
 //! A Raft group on this node: starting it, proposing commands, reading, and changing its members.
 
 use crate::error::{ChangeError, ProposeError, StartError};
-use crate::fresh::{Asker, Lease, Voting};
+use crate::fresh::{Asker, Lease};
 use crate::gate::Gate;
 use crate::load::Commits;
 use crate::log::LogStore;
@@ -13,6 +13,7 @@ use crate::state::StateMachine;
 use crate::status::{GroupStatus, Pulse, Role};
 use crate::types::{Command, LogId, Raft, Types};
 use crate::upkeep::{Watched, watch_over};
+use crate::voting::Voting;
 use bytes::Bytes;
 use model::{GroupId, NodeId};
 use openraft::async_runtime::watch::WatchReceiver;
@@ -61,8 +62,8 @@ struct Inner {
     machine: Arc<dyn Machine>,
     gate: Arc<Gate>,
     lanes: Arc<Lanes>,
-    lease: Lease,
-    voting: Voting,
+    lease: Arc<Lease>,
+    voting: Arc<Voting>,
     asker: Asker,
     commits: Arc<Commits>,
     applied: watch::Receiver<Option<u64>>,
@@ -95,12 +96,18 @@ impl Group {
         let gate = Arc::new(Gate::default());
         let shipping = Arc::new(AtomicUsize::new(0));
         let factory = Factory::new(&options, Arc::clone(&link), Arc::clone(&gate), Arc::clone(&shipping));
-        let commits = Arc::clone(&factory.commits);
-        let (lease, voting) = (Lease::new(&options), Voting::new(&options, last_at_start.is_some()));
+        let (commits, lease) = (Arc::clone(&factory.commits), Arc::clone(&factory.lease));
+        let voting = Arc::new(Voting::new(&options, last_at_start.is_some(), store.lease_ms()?));
         let raft = Raft::new(options.node.get(), Arc::new(config), factory, store.clone(), state).await;
         let raft = raft.map_err(|error| StartError::Refused { group, reason: error.to_string() })?;
         let (sender, pulse) = watch::channel(pulse(&raft));
         let mut tasks = JoinSet::new();
+        tasks.spawn({
+            let (voting, raft, store) = (Arc::clone(&voting), raft.clone(), store.clone());
+            async move {
+                futures::join!(voting.store_lease(&store), voting.begin_campaigns(&raft));
+            }
+        });
         let lanes = Arc::new(Lanes::default());
         let watched = Watched {
             lanes: Arc::clone(&lanes),

@@ -20,6 +20,7 @@ mod state;
 mod status;
 mod types;
 mod upkeep;
+mod voting;
 mod wire;
 
 pub use error::{ChangeError, ProposeError, StartError};

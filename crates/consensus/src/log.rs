@@ -28,6 +28,7 @@ use tokio::sync::oneshot;
 /// Names of the values stored beside the entries.
 pub(crate) const VOTE: &str = "vote";
 const COMMITTED: &str = "committed";
+const LEASE: &str = "lease";
 pub(crate) const PURGED: &str = "purged";
 /// Maximum number of bytes per read from disk.
 const READ_BYTES: usize = 4 * 1024 * 1024;
@@ -113,6 +114,16 @@ impl LogStore {
     /// Resets the counter after a checkpoint was requested.
     pub fn reset_appended_bytes(&self) {
         self.shared.appended_bytes.store(0, Ordering::Relaxed);
+    }
+
+    /// Returns the stored length of the leases that this node grants, or 0 if there is none.
+    pub fn lease_ms(&self) -> Result<u64, StartError> {
+        Ok(meta(self.shared.group, &*self.shared.log, LEASE)?.unwrap_or(0))
+    }
+
+    /// Stores that length, and waits until it is durable.
+    pub async fn save_lease_ms(&self, lease_ms: u64) -> io::Result<()> {
+        self.write(vec![self.meta_write(LEASE, &lease_ms)]).await
     }
 
     /// Writes the committed position if it is still `before`, so that no entries came to take it along. Returns the

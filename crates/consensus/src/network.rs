@@ -3,6 +3,7 @@
 //! Appends are pipelined: several are in flight at once, numbered so that the follower handles them in order. Every
 //! call has a timeout.
 
+use crate::fresh::Lease;
 use crate::gate::Gate;
 use crate::load::{Commits, Load, answers, load};
 use crate::log::size_of_entry;
@@ -26,6 +27,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 use storage::Checkpoint;
+use tokio::time::Instant;
 use transport::{FrameStream, Link, LinkError, Service};
 
 /// Creates a [`Network`] for each other member.
@@ -38,6 +40,7 @@ pub(crate) struct Factory {
     sessions: Arc<AtomicU64>,
     shipping: Arc<AtomicUsize>,
     pub commits: Arc<Commits>,
+    pub lease: Arc<Lease>,
 }
 
 impl Factory {
@@ -53,6 +56,7 @@ impl Factory {
             sessions: Arc::new(AtomicU64::new(0)),
             shipping,
             commits: Arc::default(),
+            lease: Arc::new(Lease::new(options)),
         }
     }
 
@@ -67,6 +71,7 @@ impl Factory {
             sessions: pipelined.then(|| Arc::clone(&self.sessions)),
             shipping: Arc::clone(&self.shipping),
             commits: Arc::clone(&self.commits),
+            lease: Arc::clone(&self.lease),
             conflicts: AtomicU32::new(0),
         }
     }
@@ -96,6 +101,7 @@ pub(crate) struct Network {
     sessions: Option<Arc<AtomicU64>>,
     shipping: Arc<AtomicUsize>,
     commits: Arc<Commits>,
+    lease: Arc<Lease>,
     /// Number of consecutive appends that conflicted with the follower's log.
     conflicts: AtomicU32,
 }
@@ -123,17 +129,50 @@ impl Network {
         NodeId::new(self.target)
     }
 
-    async fn ask(&self, question: Question, action: RPCTypes, deadline: Duration) -> Result<Answer, Failure> {
+    async fn call(&self, request: &Request, deadline: Duration) -> Result<Bytes, LinkError> {
         const HEAD_BYTES: usize = 128;
-        let size_bytes = match &question {
-            Question::Append { request, .. } => request.entries.iter().map(size_of_entry).sum(),
+        let size_bytes = match &request.body {
+            Question::Append { request, .. } | Question::AppendForLease { request, .. } => {
+                request.entries.iter().map(size_of_entry).sum()
+            }
             _ => 0,
         };
-        let request = Request { group: self.group, body: question };
-        let request = Bytes::from(codec::encode_sized(&request, HEAD_BYTES + size_bytes));
-        let answer = self.link.call(self.to(), Service::Raft, request, deadline).await;
+        let request = Bytes::from(codec::encode_sized(request, HEAD_BYTES + size_bytes));
+        self.link.call(self.to(), Service::Raft, request, deadline).await
+    }
+
+    async fn ask(&self, question: Question, action: RPCTypes, deadline: Duration) -> Result<Answer, Failure> {
+        let answer = self.call(&Request { group: self.group, body: question }, deadline).await;
+        self.decoded(answer, action, deadline)
+    }
+
+    fn decoded(
+        &self,
+        answer: Result<Bytes, LinkError>,
+        action: RPCTypes,
+        deadline: Duration,
+    ) -> Result<Answer, Failure> {
         let bytes = answer.map_err(|error| self.failure(&error, action, deadline))?;
         codec::decode(&bytes).map_err(|error| NetworkError::new(&error).into())
+    }
+
+    /// Sends an append with the question for the follower's lease, and without it if the follower refuses that.
+    async fn ask_for_lease(
+        &self,
+        request: AppendEntriesRequest<Types>,
+        order: Option<Order>,
+        deadline: Duration,
+    ) -> Result<Answer, Failure> {
+        let asked = Request { group: self.group, body: Question::AppendForLease { order, request } };
+        match (self.call(&asked, deadline).await, asked.body) {
+            (Err(LinkError::Refused(_)), Question::AppendForLease { order, request }) => {
+                // A node that is starting refuses both.
+                let answer = self.ask(Question::Append { order, request }, RPCTypes::AppendEntries, deadline).await?;
+                self.lease.refused_by(self.target);
+                Ok(answer)
+            }
+            (answer, _) => self.decoded(answer, RPCTypes::AppendEntries, deadline),
+        }
     }
 
     fn failure(&self, error: &LinkError, action: RPCTypes, timeout: Duration) -> Failure {
@@ -153,8 +192,20 @@ impl Network {
             return Err(Unreachable::from_string("this leader hears no quorum and keeps silent").into());
         }
         self.commits.announced.fetch_max(request.leader_commit.map_or(0, |commit| commit.index()), Ordering::SeqCst);
-        match self.ask(Question::Append { order, request }, RPCTypes::AppendEntries, deadline).await? {
+        let (term, sent) = (request.vote.leader_id().term, Instant::now());
+        let answer = if self.lease.asks(self.target) {
+            self.ask_for_lease(request, order, deadline).await?
+        } else {
+            self.ask(Question::Append { order, request }, RPCTypes::AppendEntries, deadline).await?
+        };
+        match answer {
             Answer::Append(response) => Ok(response),
+            Answer::AppendWithLease { response, lease_ms } => {
+                if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
+                    self.lease.grant(self.target, term, sent, lease_ms);
+                }
+                Ok(response)
+            }
             other => Err(mismatch(&other)),
         }
     }

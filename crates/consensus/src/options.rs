@@ -48,7 +48,7 @@ pub struct Timing {
     pub heartbeat_ms: u64,
     /// The shortest election timeout.
     pub election_min_ms: u64,
-    /// The longest election timeout, and the duration of the leader's lease.
+    /// The longest election timeout, and the length of the lease that this node grants its leader.
     pub election_max_ms: u64,
     /// Timeout of a proposal. After it the outcome is unknown.
     pub propose_ms: u64,
@@ -124,6 +124,8 @@ impl GroupOptions {
             replication_lag_threshold: self.checkpoint_entries.saturating_mul(2),
             // A restarted leader may have lost unsynced entries, so it must win a new election.
             enable_leader_restore: Some(self.plant_leader_restore),
+            // Switched on by `Voting::begin_campaigns`.
+            enable_elect: false,
             enable_pre_vote: Some(true),
             // Retries an unreachable follower at least every half second.
             backoff: "50ms 100ms 200ms ...500ms".to_owned(),

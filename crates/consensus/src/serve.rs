@@ -2,11 +2,11 @@
 //!
 //! A request that claims to come from another node than the one in the peer's certificate is refused.
 
-use crate::fresh::Voting;
 use crate::group::Group;
 use crate::options::{SNAPSHOT_IDLE, SNAPSHOT_WORD};
 use crate::shipment::{Shipment, blocking, is_acceptable};
 use crate::types::{Raft, Snapshot, Types, Vote};
+use crate::voting::Voting;
 use crate::wire::{Answer, Offer, Order, Piece, Question, Receipt, Request};
 use bytes::Bytes;
 use futures::poll;
@@ -85,13 +85,10 @@ pub(crate) async fn answer(
     }
     let answer = match request.body {
         Question::Vote(_) | Question::PreVote(_) if !voting.is_open() => return None,
-        Question::Append { order, request } => {
-            let response = append(raft, lanes, peer, order, request).await?;
-            // Counts as contact with the leader even if the entries conflict, unless there is a newer leader.
-            if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
-                *lanes.heard.lock() = Some(Instant::now());
-            }
-            Answer::Append(response)
+        Question::Append { order, request } => Answer::Append(follow(raft, lanes, peer, order, request).await?),
+        Question::AppendForLease { order, request } => {
+            let response = follow(raft, lanes, peer, order, request).await?;
+            Answer::AppendWithLease { response, lease_ms: voting.lease_ms() }
         }
         Question::Vote(request) => Answer::Vote(raft.vote(request).await.ok()?),
         Question::PreVote(request) => Answer::PreVote(raft.pre_vote(request).await.ok()?),
@@ -103,7 +100,7 @@ pub(crate) async fn answer(
 
 fn speaks_for_itself(question: &Question, peer: &Peer) -> bool {
     let vote = match question {
-        Question::Append { request, .. } => {
+        Question::Append { request, .. } | Question::AppendForLease { request, .. } => {
             // openraft relies on consecutive entries without checking them.
             let mut expected = request.prev_log_id.map_or(0, |previous| previous.index() + 1);
             let consecutive = request.entries.iter().all(|entry| {
@@ -125,6 +122,21 @@ fn speaks_for_itself(question: &Question, peer: &Peer) -> bool {
 
 fn vote_is_of(vote: &Vote, peer: &Peer) -> bool {
     vote.leader_id().voted_for == peer.node.get()
+}
+
+async fn follow(
+    raft: &Raft,
+    lanes: &Lanes,
+    peer: &Peer,
+    order: Option<Order>,
+    request: AppendEntriesRequest<Types>,
+) -> Option<AppendEntriesResponse<Types>> {
+    let response = append(raft, lanes, peer, order, request).await?;
+    // Counts as contact with the leader even if the entries conflict, unless there is a newer leader.
+    if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
+        *lanes.heard.lock() = Some(Instant::now());
+    }
+    Some(response)
 }
 
 async fn append(

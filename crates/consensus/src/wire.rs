@@ -31,6 +31,11 @@ pub(crate) enum Question {
     Transfer(TransferLeaderRequest<Types>),
     /// Asks the leader up to which entry a linearizable read must see the log.
     ReadIndex,
+    /// An append whose answer states the follower's lease. Earlier versions refuse it.
+    AppendForLease {
+        order: Option<Order>,
+        request: AppendEntriesRequest<Types>,
+    },
 }
 
 /// The position of an append among the pipelined ones.
@@ -52,6 +57,11 @@ pub(crate) enum Answer {
     Transfer(TransferLeaderResponse<Types>),
     /// The index, or `None` if the node does not lead or its lease is over.
     ReadIndex(Option<u64>),
+    /// The follower helps no other node to lead for `lease_ms`, unless it knows a higher vote.
+    AppendWithLease {
+        response: AppendEntriesResponse<Types>,
+        lease_ms: u64,
+    },
 }
 
 /// The first frame of a snapshot.

@@ -4,9 +4,10 @@
 mod support;
 
 use bytes::Bytes;
-use consensus::GroupOptions;
+use consensus::{GroupOptions, Timing};
+use model::NodeId;
 use std::time::Duration;
-use support::{GROUP, World, node};
+use support::{GROUP, World, node, nodes};
 
 #[tokio::test(start_paused = true)]
 async fn whoever_has_applied_the_read_index_sees_every_acknowledged_write() {
@@ -63,4 +64,69 @@ async fn a_leader_that_was_replaced_gives_no_read_index() {
         }
     }
     panic!("a restarted node that votes at once must make reads stale");
+}
+
+fn slow(node: NodeId) -> GroupOptions {
+    let timing = Timing { election_min_ms: 3_000, election_max_ms: 4_000, ..Timing::default() };
+    GroupOptions { timing, ..GroupOptions::new(GROUP, node) }
+}
+
+/// Founds a group in which all nodes have long timeouts. Returns the leader and the followers.
+async fn slow_world() -> (World, u64, Vec<u64>) {
+    let mut world = World::new(4);
+    world.options = slow;
+    world.found(&[1, 2, 3]).await;
+    world.write("first").await;
+    world.settle().await;
+    world.options = |node| GroupOptions::new(GROUP, node);
+    let leader = world.leader().await;
+    (world, leader, (1..=3).filter(|number| *number != leader).collect())
+}
+
+async fn restart(world: &mut World, numbers: &[u64]) {
+    for number in numbers {
+        world.crash(*number).await;
+        world.start(*number).await.unwrap();
+    }
+}
+
+fn cut_off(world: &World, leader: u64, others: &[u64]) {
+    world.network.partition(&[node(leader)], &Vec::from_iter(nodes(others)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_with_longer_timeouts_counts_on_the_lease_of_its_followers() {
+    let (mut world, leader, others) = slow_world().await;
+    restart(&mut world, &others).await;
+    tokio::time::sleep(Duration::from_secs(10)).await;
+    assert_eq!(world.leader().await, leader);
+    assert!(world.lives[&leader].group.read_index().await.is_some());
+    cut_off(&world, leader, &others);
+    world.write_among(&others, "later".into()).await;
+    assert_eq!(world.lives[&leader].group.read_index().await, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_that_restarts_with_shorter_timeouts_keeps_the_lease_that_it_granted() {
+    let (mut world, leader, others) = slow_world().await;
+    cut_off(&world, leader, &others);
+    restart(&mut world, &others).await;
+    assert!(world.lives[&leader].group.read_index().await.is_some());
+    world.write_among(&others, "later".into()).await;
+    assert_eq!(world.lives[&leader].group.read_index().await, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn followers_of_earlier_versions_replicate_but_grant_no_lease() {
+    let mut world = World::new(4);
+    world.earlier = [1, 2, 3].into();
+    world.found(&[1, 2, 3]).await;
+    world.write("first").await;
+    world.assert_equal().await;
+    let leader = world.leader().await;
+    assert_eq!(world.lives[&leader].group.read_index().await, None);
+    world.earlier.clear();
+    restart(&mut world, &[leader % 3 + 1]).await;
+    tokio::time::sleep(Duration::from_secs(10)).await;
+    assert!(world.lives[&leader].group.read_index().await.is_some(), "a majority has the new version");
 }

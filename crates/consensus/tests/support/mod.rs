@@ -17,6 +17,7 @@ use tokio::time::Instant;
 use transport::{FrameStream, Handler, Link, MemoryNetwork, Peer, Service};
 
 pub const GROUP: GroupId = GroupId::new(3);
+const LAST_RELEASED_QUESTION: u8 = 4;
 
 pub fn node(number: u64) -> NodeId {
     NodeId::new(number)
@@ -31,19 +32,26 @@ pub fn peer(number: u64) -> Peer {
 }
 
 /// Passes incoming calls to the group.
-struct Router(Group);
+struct Router {
+    group: Group,
+    is_earlier: bool,
+}
 
 #[async_trait]
 impl Handler for Router {
     async fn call(&self, peer: &Peer, service: Service, request: Bytes) -> Option<Bytes> {
         assert_eq!(service, Service::Raft);
         assert_eq!(group_of(&request), Some(GROUP));
-        self.0.handle_call(peer, request).await
+        // The number of the variant follows the version and the group.
+        if self.is_earlier && request[2] > LAST_RELEASED_QUESTION {
+            return None;
+        }
+        self.group.handle_call(peer, request).await
     }
     async fn stream(&self, peer: &Peer, service: Service, mut stream: Box<dyn FrameStream>) {
         assert_eq!(service, Service::Snapshot);
         let Ok(Some(first)) = stream.receive().await else { return };
-        self.0.handle_stream(peer, first, stream).await;
+        self.group.handle_stream(peer, first, stream).await;
     }
 }
 
@@ -64,6 +72,8 @@ pub struct World {
     pub lives: BTreeMap<u64, Life>,
     pub disks: BTreeMap<u64, MemoryEngine>,
     pub options: fn(NodeId) -> GroupOptions,
+    /// The nodes that start like earlier versions, which refuse the question for their lease.
+    pub earlier: BTreeSet<u64>,
 }
 
 impl World {
@@ -75,6 +85,7 @@ impl World {
             lives: BTreeMap::new(),
             disks: BTreeMap::new(),
             options: |node| GroupOptions::new(GROUP, node),
+            earlier: BTreeSet::new(),
         }
     }
 
@@ -102,7 +113,7 @@ impl World {
         let syncing = tokio::spawn(sync_now_and_then(engine.clone(), number));
         let journal = Journal::open(&engine);
         let group = Group::start((self.options)(node(number)), engine.log(), link.clone(), journal.clone()).await?;
-        link.serve(Arc::new(Router(group.clone())));
+        link.serve(Arc::new(Router { group: group.clone(), is_earlier: self.earlier.contains(&number) }));
         self.groups.lock().insert(number, group.clone());
         self.lives.insert(number, Life { group, journal, engine, syncing });
         Ok(())
