@@ -15,11 +15,10 @@ use crate::types::{Command, LogId, Raft, Types};
 use crate::upkeep::{Watched, watch_over};
 use crate::voting::Voting;
 use bytes::Bytes;
+use futures::future::OptionFuture;
 use model::{GroupId, NodeId};
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::errors::{
-    ChangeMembershipError, ClientWriteError, Fatal, ForwardReason, ForwardToLeader, InitializeError, RaftError,
-};
+use openraft::errors::{ClientWriteError, Fatal, ForwardReason, ForwardToLeader, InitializeError, RaftError};
 use openraft::{EmptyNode, RaftMetrics, ServerState};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,6 +33,9 @@ use transport::{FrameStream, Link, Peer};
 
 /// Pause between two proposals to a new leader that no quorum has answered yet.
 const NEW_LEADER_WAIT: Duration = Duration::from_millis(5);
+
+/// Pause between two looks at the log in [`Group::caught_up`].
+const CAUGHT_UP_WAIT: Duration = Duration::from_millis(20);
 
 /// Number of steps of a wait in [`awake`]. If the process was suspended, at most one step counts as waited.
 const AWAKE_STEPS: u32 = 10;
@@ -104,8 +106,10 @@ impl Group {
         let mut tasks = JoinSet::new();
         tasks.spawn({
             let (voting, raft, store) = (Arc::clone(&voting), raft.clone(), store.clone());
+            let campaigns = !options.has_lost_log;
             async move {
-                futures::join!(voting.store_lease(&store), voting.begin_campaigns(&raft));
+                let campaigning = OptionFuture::from(campaigns.then(|| voting.begin_campaigns(&raft)));
+                futures::join!(voting.store_lease(&store), campaigning);
             }
         });
         let lanes = Arc::new(Lanes::default());
@@ -341,16 +345,18 @@ impl Group {
         }
     }
 
-    /// Adds a learner and waits until it has nearly caught up. Works on the leader only.
-    pub async fn add_learner(&self, node: NodeId) -> Result<(), ChangeError> {
-        self.inner.raft.add_learner(node.get(), EmptyNode {}, true).await.map(|_| ()).map_err(refusal)
-    }
-
-    /// Makes exactly these nodes the voters, through a joint configuration. New voters must be learners already.
-    /// Omitted nodes leave the group. Works on the leader only.
-    pub async fn change_members(&self, voters: &BTreeSet<NodeId>) -> Result<(), ChangeError> {
-        let voters: BTreeSet<u64> = voters.iter().map(|node| node.get()).collect();
-        self.inner.raft.change_membership(voters, false).await.map(|_| ()).map_err(refusal)
+    /// Ends [`GroupOptions::has_lost_log`], after the group has taken this node in again. Waits until its log has what a
+    /// leader has called committed, because a leader of an earlier version promotes it before that. Has no timeout.
+    pub async fn caught_up(&self) {
+        let mut wanted = None;
+        while !self.has_stopped() {
+            wanted = wanted.or_else(|| self.inner.lanes.committed());
+            let last = self.inner.raft.metrics().borrow_watched().last_log_index;
+            if wanted.is_some() && last >= wanted {
+                return self.inner.voting.begin_campaigns(&self.inner.raft).await;
+            }
+            tokio::time::sleep(CAUGHT_UP_WAIT).await;
+        }
     }
 
     /// Asks another voter to take over leadership. Watch [`Group::changes`] for the outcome. Works on the leader only.
@@ -409,24 +415,8 @@ async fn awake(time: Duration) {
     }
 }
 
-fn leader(forward: &ForwardToLeader<Types>) -> Option<NodeId> {
+pub(crate) fn leader(forward: &ForwardToLeader<Types>) -> Option<NodeId> {
     forward.leader_id.map(NodeId::new)
-}
-
-fn refusal(error: RaftError<Types, ClientWriteError<Types>>) -> ChangeError {
-    match error {
-        RaftError::APIError(ClientWriteError::ForwardToLeader(forward)) => {
-            ChangeError::NotLeader { leader: leader(&forward) }
-        }
-        RaftError::APIError(ClientWriteError::ChangeMembershipError(
-            ChangeMembershipError::InProgress(_) | ChangeMembershipError::UncommittedLeaderLog(_),
-        )) => ChangeError::Busy,
-        RaftError::APIError(ClientWriteError::ChangeMembershipError(error)) => {
-            ChangeError::Refused { reason: error.to_string() }
-        }
-        RaftError::APIError(_) => ChangeError::Unknown,
-        RaftError::Fatal(_) => ChangeError::Stopped,
-    }
 }
 
 fn role(metrics: &RaftMetrics<Types>) -> Role {

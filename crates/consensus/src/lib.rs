@@ -10,6 +10,7 @@ mod group;
 mod load;
 mod log;
 mod machine;
+mod members;
 mod network;
 mod options;
 mod restored;

@@ -82,6 +82,9 @@ pub struct GroupOptions {
     /// applied without asking a leader. Costs a sync for each commit. Otherwise the position is written with the next
     /// entries, or within two heartbeats.
     pub syncs_commits: bool,
+    /// Whether this node was a member and has lost its log. It then starts no election before [`crate::Group::caught_up`]:
+    /// a part of the log may name it as the only voter. A restart before that must set this again.
+    pub has_lost_log: bool,
     /// **For tests only.** Writes the committed position with the next entries only.
     pub plant_commit_forgotten: bool,
     /// **For tests only.** Lets a restarted leader continue without an election. This loses acknowledged writes if it
@@ -103,6 +106,7 @@ impl GroupOptions {
             checkpoint_bytes: 128 * 1024 * 1024,
             keep_bytes: 64 * 1024 * 1024,
             syncs_commits: false,
+            has_lost_log: false,
             plant_commit_forgotten: false,
             plant_leader_restore: false,
             plant_early_votes: false,

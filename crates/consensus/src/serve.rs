@@ -14,6 +14,7 @@ use model::{GroupId, NodeId, codec};
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::Poll;
 use std::time::Duration;
 use storage::StateStore;
@@ -26,11 +27,12 @@ const ORDER_WAIT: Duration = Duration::from_millis(20);
 /// Maximum number of members whose append order is tracked.
 const LANES_MAX: usize = 64;
 
-/// The order of each peer's appends, and the time of the last append from a leader.
+/// The order of each peer's appends, the time of the last append from a leader, and the highest commit named in one.
 #[derive(Default)]
 pub(crate) struct Lanes {
     lanes: Mutex<BTreeMap<NodeId, watch::Sender<Lane>>>,
     heard: Mutex<Option<Instant>>,
+    committed: AtomicU64,
 }
 
 /// The next expected append of a peer.
@@ -53,6 +55,11 @@ impl Lanes {
     /// Returns the time of the last contact with a leader.
     pub fn heard(&self) -> Option<Instant> {
         *self.heard.lock()
+    }
+
+    /// Returns the highest index that a leader has called committed.
+    pub fn committed(&self) -> Option<u64> {
+        Some(self.committed.load(Ordering::SeqCst)).filter(|index| *index > 0)
     }
 
     /// Waits up to [`ORDER_WAIT`] until the preceding appends have been accepted.
@@ -131,6 +138,7 @@ async fn follow(
     order: Option<Order>,
     request: AppendEntriesRequest<Types>,
 ) -> Option<AppendEntriesResponse<Types>> {
+    lanes.committed.fetch_max(request.leader_commit.map_or(0, |commit| commit.index()), Ordering::SeqCst);
     let response = append(raft, lanes, peer, order, request).await?;
     // Counts as contact with the leader even if the entries conflict, unless there is a newer leader.
     if !matches!(response, AppendEntriesResponse::HigherVote(_)) {

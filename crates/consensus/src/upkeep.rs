@@ -4,6 +4,7 @@ use crate::gate::{Gate, is_silent};
 use crate::group::{pulse, quorum_age};
 use crate::log::LogStore;
 use crate::machine::Machine;
+use crate::members::abandoned_step;
 use crate::options::{GroupOptions, SNAPSHOT_KEEP_BYTES};
 use crate::serve::Lanes;
 use crate::shipment::blocking;
@@ -81,6 +82,7 @@ pub(crate) async fn watch_over(
     beats.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
     let lease = Duration::from_millis(options.timing.election_max_ms);
     let (mut asked_at, mut purged_at, mut checkpoints) = (None, None, JoinSet::new());
+    let mut steps = JoinSet::new();
     let mut led_since: Option<(u64, Instant)> = None;
     let (mut has_timer, mut leads, mut committed) = (true, false, None);
     loop {
@@ -89,6 +91,9 @@ pub(crate) async fn watch_over(
             _ = beats.tick() => {
                 if !options.plant_commit_forgotten {
                     committed = store.save_resting_commit(committed);
+                }
+                if let Some(step) = abandoned_step(raft).filter(|_| leads && steps.is_empty()) {
+                    steps.spawn(step);
                 }
                 !leads || raft.trigger().heartbeat().await.is_ok()
             }
@@ -134,7 +139,7 @@ pub(crate) async fn watch_over(
             asked_at = last_applied;
             store.reset_appended_bytes();
         }
-        while checkpoints.try_join_next().is_some() {}
+        while checkpoints.try_join_next().or_else(|| steps.try_join_next()).is_some() {}
     }
     gate.set(false);
     sender.send_modify(|pulse| pulse.role = Role::Stopped);

@@ -122,9 +122,9 @@ async fn a_new_node_gets_a_snapshot_and_replaces_an_old_one() {
     let status = world.lives[&leader].group.status();
     assert!(status.purged.is_some_and(|purged| purged > 100), "the log was never purged: {status:?}");
     let group = world.lives[&leader].group.clone();
-    group.add_learner(node(4)).await.unwrap();
+    group.add_voter(node(4)).await.unwrap();
     let stay: Vec<u64> = (1..=4).filter(|number| *number != gone).collect();
-    group.change_members(&nodes(&stay)).await.unwrap();
+    group.remove_member(node(gone)).await.unwrap();
     assert_eq!(group.status().voters, nodes(&stay));
     world.write("after").await;
     assert_eq!(world.assert_equal().await.len(), 301);
@@ -445,8 +445,7 @@ async fn a_group_begins_with_a_restored_state_and_gives_it_to_nodes_that_join() 
     for number in [2, 3] {
         world.start(number).await.unwrap();
         let group = world.lives[&1].group.clone();
-        group.add_learner(node(number)).await.unwrap();
-        group.change_members(&nodes(&(1..=number).collect::<Vec<_>>())).await.unwrap();
+        group.add_voter(node(number)).await.unwrap();
     }
     world.crash(1).await;
     world.write("without the first").await;

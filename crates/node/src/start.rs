@@ -101,6 +101,8 @@ pub enum Disk {
     /// Empty, because the cluster is new.
     New,
     /// Empty, because the data was lost. Each group must remove the node and add it again before it counts as a member.
+    /// If the node stops before [`Running::come_back`] has returned, its next start is the same, with an empty disk
+    /// again; or [`Disk::Begun`], once [`Keep`] was called.
     Lost(Keep),
     /// Incomplete data of a region that starts over after losing its disks.
     Begun,
@@ -160,6 +162,8 @@ struct Groups<'a> {
     region: Region,
     place: &'a NodeConfig,
     clocks: Arc<Clocks>,
+    /// Whether the next groups have to take this node in again.
+    has_lost_log: bool,
     tasks: &'a mut JoinSet<()>,
 }
 
@@ -181,6 +185,7 @@ impl Groups<'_> {
         let options = GroupOptions {
             timing,
             first_beat: tokio::time::Instant::now() + world.until_beat(Duration::from_millis(timing.heartbeat_ms)),
+            has_lost_log: self.has_lost_log,
             syncs_commits: id == GroupId::CONTROL,
             plant_commit_forgotten: self.start.defect == Some(Defect::CommitForgotten),
             plant_leader_restore: self.start.defect == Some(Defect::LeaderRestored),
@@ -264,13 +269,15 @@ impl Running {
         let mut tasks = JoinSet::new();
         let others = described.nodes().map(|(_, node)| node.id).filter(|node| *node != place.id).collect();
         tasks.spawn(Arc::clone(&clocks).run(start.world.clone(), others));
+        let (region, has_lost_log) = (region.clone(), comeback.is_some());
         let mut groups =
-            Groups { start: &start, region: region.clone(), place, clocks: Arc::clone(&clocks), tasks: &mut tasks };
+            Groups { start: &start, region, place, clocks: Arc::clone(&clocks), has_lost_log, tasks: &mut tasks };
         let control = groups.control().await?;
         router.add(control.group.clone());
         let is_first = matches!(disk, Disk::New);
         let back = lacks(disk, comeback, &control, &mut groups.region).await?;
         let region = groups.region.clone();
+        groups.has_lost_log = matches!(back, Back::Returns(_));
         if matches!(back, Back::Begins) {
             // The other nodes of the region rejoin from this node, once it has all data.
             (0..described.groups).map(GroupId::new).for_each(|group| router.gate(group, Gate::Closed));
@@ -380,8 +387,8 @@ impl Running {
         match &self.back {
             Back::Whole => return,
             Back::Returns(comeback) => {
-                for group in self.node.data.keys() {
-                    comeback.data(*group).await;
+                for data in self.node.data.values() {
+                    comeback.data(&data.group).await;
                 }
             }
             Back::Begins => {

@@ -2,8 +2,9 @@
 //!
 //! Such a node has forgotten which log entries it acknowledged and how it voted. If a group has a majority without the
 //! node, it removes the node, sends it all data, and only then makes it a voter again. Until the group has removed it,
-//! the node ignores all Raft messages; while it receives the data, it ignores requests for its vote. The control group
-//! can regain a lost majority ([`way`]). A region that lost all its disks starts anew ([`region`]).
+//! the node ignores all Raft messages; while it receives the data, it ignores requests for its vote and starts no
+//! election. The control group can regain a lost majority ([`way`]). A region that lost all its disks starts anew
+//! ([`region`]).
 
 mod region;
 mod way;
@@ -121,6 +122,8 @@ pub struct Comeback {
     /// The router that answers the other nodes.
     pub router: Arc<Router>,
     refusing: Mutex<BTreeMap<NodeId, Instant>>,
+    /// The groups that have removed this node, each with the leader that did it.
+    left: Mutex<BTreeMap<GroupId, NodeId>>,
 }
 
 impl Comeback {
@@ -135,7 +138,15 @@ impl Comeback {
         for group in (0..cluster.groups).map(GroupId::new).chain([GroupId::CONTROL]) {
             router.gate(group, Gate::Closed);
         }
-        Self { cluster, region: region.clone(), place: place.clone(), link, router, refusing: Mutex::default() }
+        Self {
+            cluster,
+            region: region.clone(),
+            place: place.clone(),
+            link,
+            router,
+            refusing: Mutex::default(),
+            left: Mutex::default(),
+        }
     }
 
     /// Rejoins the control group, which everything else needs.
@@ -159,32 +170,48 @@ impl Comeback {
             }
             tokio::time::sleep(PAUSE).await;
         }
+        // The group counts on this node's vote from now on, also to elect the leader that the next step needs.
+        self.router.gate(GroupId::CONTROL, Gate::Lending);
         self.record(control).await;
+        control.group.caught_up().await;
         self.router.gate(GroupId::CONTROL, Gate::Open);
         tracing::info!(group = "control", "this node is back in the group");
         Ok(())
     }
 
     /// Rejoins a data group whose region has kept its data.
-    pub async fn data(&self, group: GroupId) {
-        let near = self.near();
+    pub async fn data(&self, raft: &Group) {
+        let (group, near) = (raft.id(), self.near());
         let mut patience = Patience::default();
         while !self.is_taken_in(group, &near).await {
             patience.tell(&format!("group {} has no majority without this node, or no leader yet", group.name()));
             tokio::time::sleep(PAUSE).await;
         }
         self.router.gate(group, Gate::Open);
+        raft.caught_up().await;
         tracing::info!(group = group.name(), "this node is back in the group");
     }
 
     /// Leaves the group and joins it again. Returns `false` if no leader has done both.
     async fn is_taken_in(&self, group: GroupId, others: &BTreeSet<NodeId>) -> bool {
-        self.router.gate(group, Gate::Closed);
-        if !self.is_done(Ask { group, step: Step::Leave }, others).await {
-            return false;
-        }
+        // It leaves only once: after a promotion whose answer was lost, the group may have no majority without it.
+        let left = self.left.lock().get(&group).copied();
+        let remover = match left {
+            Some(remover) => remover,
+            None => {
+                self.router.gate(group, Gate::Closed);
+                let Some(remover) = self.done_by(Ask { group, step: Step::Leave }, others).await else { return false };
+                self.left.lock().insert(group, remover);
+                remover
+            }
+        };
         self.router.gate(group, Gate::Learning);
-        self.is_done(Ask { group, step: Step::Return }, others).await
+        if self.done_by(Ask { group, step: Step::Return }, others).await.is_some() {
+            return true;
+        }
+        // The next leader may need this node's vote. The log of the remover names it as a voter only after a promotion.
+        let said = self.look(group, &[remover].into()).await;
+        said.values().any(|standing| !standing.has_lost && standing.voters.contains(&self.place.id))
     }
 
     /// Helps a group without a majority to elect a leader by adding an empty log. Returns whether that succeeded. See
@@ -261,15 +288,15 @@ impl Comeback {
         said
     }
 
-    /// Finds the leader and lets it carry out a request. Returns `false` if no node has done so.
-    async fn is_done(&self, ask: Ask, others: &BTreeSet<NodeId>) -> bool {
+    /// Finds the leader and lets it carry out a request. Returns the node that has done so, if any.
+    async fn done_by(&self, ask: Ask, others: &BTreeSet<NodeId>) -> Option<NodeId> {
         let request = Bytes::from(encode(&ask));
         let (mut hint, mut turn) = (None, others.iter().cycle());
         for _ in 0..=2 * others.len() {
-            let Some(to) = hint.take().or_else(|| turn.next().copied()) else { return false };
+            let to = hint.take().or_else(|| turn.next().copied())?;
             let answer = self.link.call(to, Service::Status, request.clone(), STEP_WAIT).await;
             match answer.ok().and_then(|bytes| decode::<Answer>(&bytes).ok()) {
-                Some(Answer::Done) => return true,
+                Some(Answer::Done) => return Some(to),
                 Some(Answer::NotLeader(leader)) => hint = leader.filter(|id| *id != self.place.id && *id != to),
                 Some(Answer::Failed(reason)) => {
                     tracing::info!(group = ask.group.name(), step = ?ask.step, reason, "the leader refused this step");
@@ -278,7 +305,7 @@ impl Comeback {
                 Some(Answer::Stands(_) | Answer::Reports(_)) | None => {}
             }
         }
-        false
+        None
     }
 
     fn others(&self, counts: impl Fn(&Region) -> bool) -> BTreeSet<NodeId> {
@@ -343,27 +370,15 @@ fn has_majority_without(status: &GroupStatus, node: NodeId) -> bool {
 
 async fn change(group: &Group, node: NodeId, step: Step) -> Answer {
     let status = group.status();
-    let mut voters = status.voters.clone();
     let changed = match step {
         Step::Begin if status.is_led => return Answer::Failed("the group has a majority".into()),
         Step::Begin => group.begin_again_with(node).await,
-        Step::Leave if !voters.contains(&node) && !status.learners.contains(&node) => Ok(()),
         // Without a majority, the change could be neither completed nor undone.
         Step::Leave if !has_majority_without(&status, node) => {
             return Answer::Failed("the group has no majority without this node".into());
         }
-        Step::Leave => {
-            voters.remove(&node);
-            group.change_members(&voters).await
-        }
-        Step::Return if voters.contains(&node) => Ok(()),
-        Step::Return => match group.add_learner(node).await {
-            Ok(()) => {
-                voters.insert(node);
-                group.change_members(&voters).await
-            }
-            Err(error) => Err(error),
-        },
+        Step::Leave => group.remove_member(node).await,
+        Step::Return => group.add_voter(node).await,
         Step::Look | Step::Report => return Answer::Failed("that changes nothing".into()),
     };
     match changed {

@@ -103,3 +103,16 @@ async fn a_node_that_restarts_alone_has_the_last_change_of_the_control_plane() {
     assert!(machines.node(1).control().tenant("stays").is_some());
     machines.stop().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn nodes_that_come_back_together_are_all_voters() {
+    let mut machines = Machines::start(&[5]).await;
+    machines.write(1, "acme", "before").await;
+    machines.come_back(&[4, 5]).await;
+    let node = machines.node(1);
+    for group in node.data.values().map(|data| &data.group).chain([&node.control.group]) {
+        until("all five vote", async || (group.status().voters.len() == 5).then_some(())).await;
+    }
+    machines.everywhere(&["before"]).await;
+    machines.stop().await;
+}
