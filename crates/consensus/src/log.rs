@@ -236,7 +236,11 @@ fn missing(index: u64) -> io::Error {
     io::Error::new(io::ErrorKind::NotFound, format!("entry {index} is missing"))
 }
 
-fn meta<T: DeserializeOwned>(group: GroupId, log: &dyn Log, key: &'static str) -> Result<Option<T>, StartError> {
+pub(crate) fn meta<T: DeserializeOwned>(
+    group: GroupId,
+    log: &dyn Log,
+    key: &'static str,
+) -> Result<Option<T>, StartError> {
     let bytes = log.meta(group, key).map_err(|source| StartError::Disk { group, source })?;
     let decode = |bytes: Vec<u8>| {
         codec::decode(&bytes).map_err(|_| StartError::Damaged {

@@ -31,10 +31,15 @@ pub fn peer(number: u64) -> Peer {
     Peer { node: node(number), region: RegionId::new(1), zone: "data".to_owned() }
 }
 
+/// The answers that promised more than was on disk.
+type Broken = Arc<parking_lot::Mutex<Vec<String>>>;
+
 /// Passes incoming calls to the group.
 struct Router {
     group: Group,
     is_earlier: bool,
+    engine: MemoryEngine,
+    broken: Broken,
 }
 
 #[async_trait]
@@ -46,7 +51,9 @@ impl Handler for Router {
         if self.is_earlier && request[2] > LAST_RELEASED_QUESTION {
             return None;
         }
-        self.group.handle_call(peer, request).await
+        let answer = self.group.handle_call(peer, request.clone()).await?;
+        self.broken.lock().extend(consensus::broken_promise(&request, &answer, &*self.engine.log()));
+        Some(answer)
     }
     async fn stream(&self, peer: &Peer, service: Service, mut stream: Box<dyn FrameStream>) {
         assert_eq!(service, Service::Snapshot);
@@ -74,6 +81,7 @@ pub struct World {
     pub options: fn(NodeId) -> GroupOptions,
     /// The nodes that start like earlier versions, which refuse the question for their lease.
     pub earlier: BTreeSet<u64>,
+    broken: Broken,
 }
 
 impl World {
@@ -86,6 +94,7 @@ impl World {
             disks: BTreeMap::new(),
             options: |node| GroupOptions::new(GROUP, node),
             earlier: BTreeSet::new(),
+            broken: Broken::default(),
         }
     }
 
@@ -113,7 +122,12 @@ impl World {
         let syncing = tokio::spawn(sync_now_and_then(engine.clone(), number));
         let journal = Journal::open(&engine);
         let group = Group::start((self.options)(node(number)), engine.log(), link.clone(), journal.clone()).await?;
-        link.serve(Arc::new(Router { group: group.clone(), is_earlier: self.earlier.contains(&number) }));
+        link.serve(Arc::new(Router {
+            group: group.clone(),
+            is_earlier: self.earlier.contains(&number),
+            engine: engine.clone(),
+            broken: self.broken.clone(),
+        }));
         self.groups.lock().insert(number, group.clone());
         self.lives.insert(number, Life { group, journal, engine, syncing });
         Ok(())
@@ -189,6 +203,7 @@ impl World {
     /// Checks that all running nodes have the same commands in the same order at the same indices.
     pub async fn assert_equal(&self) -> Vec<(u64, Vec<u8>)> {
         self.settle().await;
+        assert_eq!(*self.broken.lock(), Vec::<String>::new());
         let mut lives = self.lives.values();
         let first = lives.next().unwrap().journal.commands();
         lives.for_each(|life| assert_eq!(life.journal.commands(), first));
