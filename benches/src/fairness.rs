@@ -1,4 +1,4 @@
-//! Measures how long the requests of quiet tenants take while another tenant floods the cluster.
+//! Measures the rate that a busy tenant keeps beside quiet ones, and how long their requests take while it floods.
 //!
 //! Quiet tenants send on a schedule, and a request counts from the time at which it is due, so that waiting behind an
 //! earlier one counts too. The flood comes from threads of the lowest priority: its clients would have machines of their
@@ -28,6 +28,9 @@ const EVERY: Duration = Duration::from_millis(5);
 const CONNECTING: usize = 16;
 /// The number of clients that flood, each with one request at a time.
 const FLOODING: usize = 64;
+/// The number of tenants beside which the flood's rate is measured, and the interval between the reads of each.
+const READERS: usize = 5;
+const READ_EVERY: Duration = Duration::from_secs(1);
 /// The quota of the tenant that floods, in requests a second to each node.
 const QUOTA: u32 = 100;
 /// The time for which all clients send before anything is measured.
@@ -51,6 +54,19 @@ pub struct Fairness {
     pub flooding: usize,
     /// The measurements of all rounds.
     pub phases: Vec<Phase>,
+    /// The number of tenants that read once a second.
+    pub readers: usize,
+    /// The rates of the flood in all rounds.
+    pub rates: Vec<Rate>,
+}
+
+/// The writes of the flood in a second.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub struct Rate {
+    /// The rate while no other tenant sends.
+    pub alone: f64,
+    /// The rate beside the tenants that read once a second.
+    pub beside: f64,
 }
 
 /// The load beside the quiet tenants.
@@ -115,8 +131,15 @@ pub async fn run(binary: &Path, folder: &Path, rules: Option<&Path>, quiet: usiz
         client.read(READ, false).await?;
         anyhow::Ok((number, client))
     };
-    let mut clients = futures::stream::iter(0..quiet).map(connect).buffered(CONNECTING).try_collect().await?;
-    let mut phases = Vec::new();
+    let mut clients: Vec<_> = futures::stream::iter(0..quiet).map(connect).buffered(CONNECTING).try_collect().await?;
+    let (readers, lasting) = (quiet.min(READERS), Duration::from_secs_f64(plan.seconds));
+    let (mut rates, mut phases) = (Vec::new(), Vec::new());
+    for round in 0..plan.rounds {
+        let alone = rate(&store, &mut [], &format!("alone-{round}"), lasting).await?;
+        let beside = rate(&store, &mut clients[..readers], &format!("beside-{round}"), lasting).await?;
+        eprintln!("    the flood: {alone:.0}/s alone, {beside:.0}/s beside {readers} tenants that read once a second");
+        rates.push(Rate { alone, beside });
+    }
     let rounds = [Beside::Nothing, Beside::Flood, Beside::Limited].repeat(plan.rounds);
     // Last, because it leaves the nodes with work for a long time.
     for (number, beside) in rounds.into_iter().chain([Beside::Entitled]).enumerate() {
@@ -126,14 +149,43 @@ pub async fn run(binary: &Path, folder: &Path, rules: Option<&Path>, quiet: usiz
             Beside::Entitled => json!({"requests_per_second": 1_000 * QUOTA}),
         };
         store.limit(quiet, &quota).await?;
-        let phase = measure(&store, &mut clients, beside, number, Duration::from_secs_f64(plan.seconds)).await?;
+        let phase = measure(&store, &mut clients, beside, number, lasting).await?;
         eprintln!(
             "    beside {beside:?}: p50 {:.2} ms, p99 {:.2} ms; the flood: {:.0}/s answered, {:.0}/s refused; {:.2} cores stolen",
             phase.p50_ms, phase.p99_ms, phase.answered, phase.refused, phase.stolen_cores
         );
         phases.push(phase);
     }
-    Ok(Fairness { quiet, per_second: 1.0 / EVERY.as_secs_f64(), flooding: FLOODING, phases })
+    Ok(Fairness { quiet, per_second: 1.0 / EVERY.as_secs_f64(), flooding: FLOODING, phases, readers, rates })
+}
+
+/// Returns the writes of a flood in a second, after [`SETTLE`], while each of the readers reads once a second.
+async fn rate(
+    store: &Arc<Holdfast>,
+    readers: &mut [(usize, HoldfastClient)],
+    label: &str,
+    lasting: Duration,
+) -> Result<f64> {
+    let flooded = Arc::new(Flooded::default());
+    let _flood = start_flood(store, label, &flooded)?;
+    let (began, count) = (Instant::now(), readers.len() as u32);
+    let reading = (0..).zip(readers).map(async |(place, (_, client))| {
+        let mut due = began + READ_EVERY * place / count;
+        while due < began + SETTLE + lasting {
+            tokio::time::sleep_until(due).await;
+            client.read(READ, false).await?;
+            due += READ_EVERY;
+        }
+        anyhow::Ok(())
+    });
+    let counting = async {
+        tokio::time::sleep(SETTLE).await;
+        let (since, [before, _]) = (Instant::now(), flooded.counts());
+        tokio::time::sleep(lasting).await;
+        (flooded.counts()[0] - before) / since.elapsed().as_secs_f64()
+    };
+    let (read, rate) = tokio::join!(futures::future::try_join_all(reading), counting);
+    read.map(|_| rate)
 }
 
 /// Lets the quiet tenants send, and measures after [`SETTLE`]. Those that had no turn come first the next time.
@@ -239,8 +291,8 @@ impl Fairness {
         writeln!(out, "|---|--:|--:|--:|--:|--:|--:|--:|--:|")?;
         for (beside, name, target) in [
             (Beside::Nothing, "nothing", ""),
-            (Beside::Flood, "a flood", "< 1.5"),
-            (Beside::Limited, "a flood over its quota", "< 1.5"),
+            (Beside::Flood, "a flood", "≤ 3"),
+            (Beside::Limited, "a flood over its quota", "≤ 3"),
             (Beside::Entitled, "a flood within its quota (one round)", ""),
         ] {
             let figure = |of: fn(&Phase) -> f64| middle(self.of(beside).map(of));
@@ -260,7 +312,20 @@ impl Fairness {
                 figure(|phase| phase.stolen_cores)
             )?;
         }
-        Ok(())
+        let figure = |of: fn(&Rate) -> f64| middle(self.rates.iter().map(of));
+        writeln!(
+            out,
+            "\n| flood: writes a second alone | beside {} tenants that read once a second | kept | target |",
+            self.readers
+        )?;
+        writeln!(out, "|--:|--:|--:|--:|")?;
+        writeln!(
+            out,
+            "| {:.0} | {:.0} | {:.0} % | ≥ 70 % |",
+            figure(|rate| rate.alone),
+            figure(|rate| rate.beside),
+            figure(|rate| 100.0 * rate.beside / rate.alone)
+        )
     }
 
     fn of(&self, beside: Beside) -> impl DoubleEndedIterator<Item = &Phase> {

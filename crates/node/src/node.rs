@@ -1,6 +1,5 @@
 //! A node: its groups with their state machines, and the shared state that request handlers use.
 
-use crate::driver::raft::batch::Urgency;
 use crate::driver::raft::proposer::{ProposeFailed, Proposer};
 use crate::driver::refusals::Refusals;
 use crate::driver::views::Views;
@@ -114,8 +113,6 @@ pub struct Node {
     pub(crate) piped: std::sync::OnceLock<crate::intake::Piped>,
     /// The traffic of tenants that have a quota.
     pub(crate) usage: crate::handlers::quota::Usage,
-    /// The turns of requests for records, which large tenants wait for while the node is busy.
-    pub(crate) turns: crate::handlers::turns::Turns,
     /// The ids of the next requests.
     pub(crate) request_ids: Mutex<Vec<u128>>,
     /// The permissions that were used lately.
@@ -165,19 +162,18 @@ impl Node {
 
     /// Sends a command to a data group and returns its outcome.
     pub async fn propose(&self, group: GroupId, command: &Command) -> Result<Outcome, ProposeFailed> {
-        self.propose_for(command.tenant(), Urgency::Prompt, group, command).await
+        self.propose_for(command.tenant(), group, command).await
     }
 
-    /// Does the same as [`Node::propose`], in the turn of a tenant and with an urgency.
+    /// Does the same as [`Node::propose`], in the turn of a tenant.
     pub(crate) async fn propose_for(
         &self,
         tenant: TenantId,
-        urgency: Urgency,
         group: GroupId,
         command: &Command,
     ) -> Result<Outcome, ProposeFailed> {
         let group = self.data.get(&group).expect("a node has every data group of its region");
-        let done = group.proposer.propose_as(urgency, tenant, encode_sized(command, COMMAND_BYTES).into()).await?;
+        let done = group.proposer.propose(tenant, encode_sized(command, COMMAND_BYTES).into()).await?;
         decode(&done.result).map_err(|_| ProposeFailed::Unknown)
     }
 
@@ -256,7 +252,7 @@ impl Node {
     pub(crate) async fn record(&self, tenant: TenantId, draft: AuditDraft) -> Answer<()> {
         let group = self.cluster.group(tenant);
         // Boxed, because most requests never get here, and each would copy the memory for it.
-        let note = async move { self.propose_for(tenant, Urgency::Prompt, group, &Command::Note(draft)).await };
+        let note = async move { self.propose_for(tenant, group, &Command::Note(draft)).await };
         Box::pin(note).await.map(|_| ()).map_err(failed)
     }
 }

@@ -321,7 +321,6 @@ impl Running {
             piped: std::sync::OnceLock::new(),
             usage: Default::default(),
             uses: Default::default(),
-            turns: Default::default(),
             request_ids: Default::default(),
             patterns: Default::default(),
             history: Mutex::default(),

@@ -5,6 +5,7 @@ mod bed;
 mod calls;
 mod comeback;
 mod cut_off;
+mod fairness;
 mod incidents;
 mod logins;
 mod machines;

@@ -2,14 +2,13 @@
 //!
 //! Before a session gets the first record of a table from this node, the audit log says that it reads this table here.
 //! Its further reads are answered at once, and their entries follow in batches, within [`GATHER`] and the time of a
-//! commit, which a small batch shares with other commands. Until then they are in a [journal] on this node's disk,
+//! commit. Until then they are in a [journal] on this node's disk,
 //! which survives the end of the process. After a power cut the last ones may be missing, and the entry about the
 //! session and the table remains. So whatever dies, nobody has seen anything that is not on record.
 
 pub mod journal;
 mod queue;
 
-use crate::driver::raft::batch::Urgency;
 use crate::driver::raft::proposer::ProposeFailed;
 use crate::node::{DataGroup, Node};
 use crate::problems::{RETRY_AFTER, failed};
@@ -33,8 +32,6 @@ use tokio::sync::{Notify, watch};
 
 /// The time in which reads are gathered for one batch.
 const GATHER: Duration = Duration::from_millis(100);
-/// The number of entries that are worth a log entry of their own. Fewer wait for one that is needed anyway.
-const PROMPT_MIN: usize = 32;
 /// The maximum number of entries that are not written yet. At the bound, further reads wait.
 const UNWRITTEN_MAX: u64 = 8_192;
 /// The age of the oldest unwritten entry from which on further reads wait.
@@ -183,8 +180,7 @@ impl Node {
     async fn write_views(&self, group: GroupId) -> Answer<()> {
         let DataGroup { views, proposer, .. } = &self.data[&group];
         let Some(batch) = views.unwritten.lock().queue.batch(self.place.id) else { return Ok(()) };
-        let urgency = if batch.count < PROMPT_MIN { Urgency::Patient } else { Urgency::Prompt };
-        let done = proposer.propose_as(urgency, TenantId::PLATFORM, batch.command.into()).await.map_err(failed)?;
+        let done = proposer.propose(TenantId::PLATFORM, batch.command.into()).await.map_err(failed)?;
         decode::<Outcome>(&done.result).map_err(|_| failed(ProposeFailed::Unknown))?;
         views.forget(batch.count, done.index, self.world.clock.monotonic());
         Ok(())

@@ -46,7 +46,6 @@ mod session;
 mod table;
 mod tag;
 pub(crate) mod ticket;
-pub(crate) mod turns;
 mod user;
 pub(crate) mod verification;
 pub(crate) mod wait;

@@ -100,11 +100,6 @@ impl Usage {
         })
     }
 
-    /// Returns whether requests are waiting for the quota.
-    fn has_waiting(&self, now: Duration, tenant: TenantId, quota: Quota) -> bool {
-        self.with(now, tenant, quota, |balance| balance.requests < 0.0)
-    }
-
     /// Counts the bytes of a request and its answer.
     pub(super) fn spend(&self, now: Duration, tenant: TenantId, quota: Quota, bytes: u64) {
         self.with(now, tenant, quota, |balance| balance.bytes -= bytes as f64);
@@ -137,12 +132,6 @@ impl Node {
         tokio::time::sleep(REFUSED_AFTER).await;
         let detail = format!("the tenant's quota is used up: its users may send {limit} to each node");
         Err(Problem::OverQuota { detail, retry_after })
-    }
-
-    /// Returns whether a tenant sends more than its quota allows, so that it gains nothing from a quick answer.
-    pub(super) fn waits_for_quota(&self, tenant: TenantId) -> bool {
-        let quota = self.control().quotas.get(&tenant).copied();
-        quota.is_some_and(|quota| self.usage.has_waiting(self.world.clock.monotonic(), tenant, quota))
     }
 
     /// See [`api::core::Admin::change_tenant`].
@@ -207,7 +196,6 @@ mod tests {
         let (usage, quota) = (Usage::default(), Quota { requests_per_second: Some(4), bytes_per_second: None });
         let waits: Vec<_> = (0..9).map_while(|_| usage.admit(at(0), TENANT, quota).ok()).collect();
         assert_eq!(waits, [0, 0, 0, 0, 250, 500].map(at));
-        assert_eq!([499, 501].map(|ms| usage.has_waiting(at(ms), TENANT, quota)), [true, false]);
     }
 
     #[test]

@@ -216,7 +216,6 @@ impl Node {
             let read = ReadCommand { tenant, table, select, draft };
             return Box::pin(self.find_in(home, read, seen.unwrap_or_default())).await;
         }
-        let _turn = self.take_turn(tenant).await;
         self.catch_up(tenant, options.token.as_deref()).await?;
         let (data, has_views) = (self.data_of(tenant), self.edition() >= Edition::Second);
         if matches!(options.level, Level::Linearizable | Level::Home) {

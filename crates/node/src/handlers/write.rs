@@ -122,7 +122,6 @@ impl Node {
         view: Option<AuditDraft>,
     ) -> Answer<(Done, Vec<Option<Record>>)> {
         self.check_durability(tenant, write.durability)?;
-        let turn = self.take_turn(tenant.id).await;
         let home = changes.iter().any(|change| change.is_strong).then(|| home::of(self, tenant));
         let is_ignored = self.data_of(tenant.id).machine.has(Defect::HomeIgnored);
         let home = home.filter(|home| *home != self.region.id && !is_ignored);
@@ -155,8 +154,7 @@ impl Node {
             Some(home) => self.commit_in(tenant, home, command, write).await?,
             None => {
                 self.catch_up(tenant.id, write.token.as_deref()).await?;
-                let urgency = self.urgency(tenant.id, turn.as_ref());
-                let outcome = self.propose_for(tenant.id, urgency, self.cluster.group(tenant.id), &command).await;
+                let outcome = self.propose_for(tenant.id, self.cluster.group(tenant.id), &command).await;
                 let outcome = outcome.map_err(failed)?;
                 self.take_elsewhere(tenant, command, outcome, write).await?
             }

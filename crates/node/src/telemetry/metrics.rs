@@ -15,7 +15,7 @@ pub struct Metrics {
     pub requests: IntCounterVec,
     /// Response times, by method and route.
     pub request_seconds: HistogramVec,
-    /// The total time that requests of large tenants waited for their turn while this node was busy.
+    /// The total time that requests waited for the quota of their tenant.
     pub turn_wait_seconds: Counter,
     /// Commands that this node executed, by group and kind.
     pub commands: IntCounterVec,
@@ -119,7 +119,7 @@ impl Metrics {
             ),
             turn_wait_seconds: Counter::with_opts(Opts::new(
                 "holdfast_turn_wait_seconds_total",
-                "How long requests of large tenants waited for their turn while this node was busy.",
+                "How long requests waited until the quota of their tenant allowed them.",
             ))
             .expect("the name is well formed"),
             commands: counter("holdfast_commands_total", "Commands executed by this node, which usually leads their group.", &["group", "kind"]),

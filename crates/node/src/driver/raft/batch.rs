@@ -4,7 +4,6 @@ use crate::driver::raft::proposer::{COMMAND_BYTES_MAX, ProposeFailed};
 use crate::driver::raft::queue::Exit;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
@@ -12,19 +11,6 @@ use tokio::time::{Instant, timeout_at};
 pub(super) const BATCH_COMMANDS_MAX: usize = 512;
 /// An entry takes no more commands once they have this many bytes.
 const BATCH_BYTES_MAX: usize = 2 * 1024 * 1024;
-/// The time for which patient commands wait for a prompt one: on their node, and again on the leader.
-const PATIENCE: Duration = Duration::from_millis(50);
-/// The number of patient commands that are worth an entry of their own.
-const PATIENT_MAX: usize = 16;
-
-/// Whether a command may wait for others. The order of the variants is part of the wire format.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Urgency {
-    /// It goes into the next entry.
-    Prompt,
-    /// It joins an entry that is needed anyway, so that prompt commands seldom wait behind one of its own.
-    Patient,
-}
 
 /// The log index of commands that were carried out, and one result for each.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -42,18 +28,12 @@ pub(super) struct PendingCommands {
     pub(super) commands: Vec<Bytes>,
     /// Whether another node forwarded the commands. If the leader is not here, that node looks for it again.
     pub(super) is_forwarded: bool,
-    pub(super) urgency: Urgency,
     pub(super) reply: oneshot::Sender<Answer>,
 }
 
 impl PendingCommands {
     fn size_bytes(&self) -> usize {
         self.commands.iter().map(Bytes::len).sum()
-    }
-
-    /// Returns the number of commands that must not wait.
-    pub(super) fn prompt(&self) -> usize {
-        if self.urgency == Urgency::Prompt { self.commands.len() } else { 0 }
     }
 }
 
@@ -62,43 +42,33 @@ impl PendingCommands {
 pub(super) struct Batch {
     pending: Vec<PendingCommands>,
     commands: usize,
-    prompt: usize,
     size_bytes: usize,
 }
 
 impl Batch {
     pub(super) fn push(&mut self, pending: PendingCommands) {
         self.commands += pending.commands.len();
-        self.prompt += pending.prompt();
         self.size_bytes += pending.size_bytes();
         self.pending.push(pending);
     }
 
-    /// Returns the number of commands that must not wait.
-    pub(super) fn prompt(&self) -> usize {
-        self.prompt
+    /// Returns the number of commands.
+    pub(super) fn count(&self) -> usize {
+        self.commands
     }
 
-    pub(super) fn urgency(&self) -> Urgency {
-        if self.prompt == 0 && self.commands < PATIENT_MAX { Urgency::Patient } else { Urgency::Prompt }
-    }
-
-    /// Adds what is queued, and waits for more while that is worth it: for a prompt command if all are patient, and for
-    /// `siblings`, a number of prompt commands until a time. Returns the queued batch that did not fit.
+    /// Adds what is queued, and waits for `siblings`: a number of commands until a time. Returns the queued batch that
+    /// did not fit.
     pub(super) async fn gather(
         &mut self,
         waiting: &mut Exit<PendingCommands>,
         siblings: Option<(usize, Instant)>,
     ) -> Option<PendingCommands> {
-        let began = Instant::now();
         while !self.is_full() {
             let next = match waiting.try_next() {
                 Some(next) => next,
                 None => {
-                    let until = match self.urgency() {
-                        Urgency::Patient => began + PATIENCE,
-                        Urgency::Prompt => siblings.filter(|(count, _)| self.prompt < *count)?.1,
-                    };
+                    let (_, until) = siblings.filter(|(count, _)| self.commands < *count)?;
                     // A timer that is over already would still wait for the next millisecond.
                     if Instant::now() >= until {
                         return None;
@@ -164,17 +134,17 @@ impl Batch {
 mod tests {
     use super::*;
     use crate::driver::raft::queue::{Lane, queue};
-    use Urgency::{Patient, Prompt};
+    use std::time::Duration;
 
     /// Returns the number of commands in a batch and the milliseconds until it leaves, if commands arrive at these times.
-    async fn gathered(arrivals: &[(u64, Urgency)], siblings: Option<(usize, u64)>) -> (usize, u128) {
+    async fn gathered(arrivals: &[u64], siblings: Option<(usize, u64)>) -> (usize, u128) {
         let ((entrance, mut waiting), began) = (queue(), Instant::now());
         let at = |ms| began + Duration::from_millis(ms);
         let arrive = async {
-            for (ms, urgency) in arrivals.iter().copied() {
+            for ms in arrivals.iter().copied() {
                 tokio::time::sleep_until(at(ms)).await;
                 let reply = oneshot::channel().0;
-                let pending = PendingCommands { commands: vec![Bytes::new()], is_forwarded: false, urgency, reply };
+                let pending = PendingCommands { commands: vec![Bytes::new()], is_forwarded: false, reply };
                 assert!(entrance.push(Lane::Nodes, pending).is_ok());
             }
         };
@@ -189,19 +159,10 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn patient_commands_wait_for_a_prompt_one_which_waits_for_none() {
-        assert_eq!(gathered(&[(0, Prompt), (1, Patient)], None).await, (1, 0));
-        assert_eq!(gathered(&[(0, Patient), (3, Patient), (7, Prompt), (8, Patient)], None).await, (3, 7));
-        assert_eq!(gathered(&[(0, Patient), (49, Patient), (51, Prompt)], None).await, (2, 50));
-        let many: Vec<_> = (0..20).map(|ms| (ms, Patient)).collect();
-        assert_eq!(gathered(&many, None).await, (16, 15));
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn siblings_are_waited_for_until_they_are_there_or_their_time_is_over() {
-        let arrivals = [(0, Prompt), (1, Patient), (2, Prompt), (3, Prompt)];
-        assert_eq!(gathered(&arrivals, Some((2, 4))).await, (3, 2));
-        assert_eq!(gathered(&arrivals, Some((9, 4))).await, (4, 4));
+    async fn only_siblings_are_waited_for_until_they_are_there_or_their_time_is_over() {
+        assert_eq!(gathered(&[0, 1, 2, 3], None).await, (1, 0));
+        assert_eq!(gathered(&[0, 1, 2, 3], Some((3, 4))).await, (3, 2));
+        assert_eq!(gathered(&[0, 1, 2, 3], Some((9, 4))).await, (4, 4));
     }
 
     #[test]
@@ -209,12 +170,7 @@ mod tests {
         let mut batch = Batch::default();
         let mut answers = [1, 3, 1].map(|count| {
             let (reply, answer) = oneshot::channel();
-            batch.push(PendingCommands {
-                commands: vec![Bytes::new(); count],
-                is_forwarded: count > 1,
-                urgency: Urgency::Prompt,
-                reply,
-            });
+            batch.push(PendingCommands { commands: vec![Bytes::new(); count], is_forwarded: count > 1, reply });
             answer
         });
         batch.answer(Placed { index: 7, results: vec![Bytes::from_static(b"a"), Bytes::from_static(b"b")] });

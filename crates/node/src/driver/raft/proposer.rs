@@ -3,7 +3,7 @@
 //! Commands that arrive while a batch is being sent form the next one. Under load, hundreds of commands share one log
 //! entry, one round trip and one sync. The content of commands is opaque here.
 
-use crate::driver::raft::batch::{Answer, BATCH_COMMANDS_MAX, Batch, PendingCommands, Placed, Urgency};
+use crate::driver::raft::batch::{Answer, BATCH_COMMANDS_MAX, Batch, PendingCommands, Placed};
 use crate::driver::raft::clocks::Clocks;
 use crate::driver::raft::queue::{Entrance, Exit, Lane, Refused, queue};
 use crate::world::World;
@@ -12,7 +12,7 @@ use consensus::{Group, ProposeError};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use machine::Defect;
-use machine::entry::{Edition, Entry};
+use machine::entry::Entry;
 use machine::evaluate::Prepare;
 use model::codec::{decode, encode};
 use model::{GroupId, NodeId, TenantId};
@@ -71,23 +71,19 @@ pub struct Forwarded {
     /// The group that the commands are for.
     pub group: GroupId,
     commands: Vec<Bytes>,
-    urgency: Urgency,
 }
 
 impl Forwarded {
-    /// Encodes the request. The first release knows no urgency, so the usual one is left out.
     fn encode(&self) -> Vec<u8> {
-        match self.urgency {
-            Urgency::Prompt => encode(&(self.group, &self.commands)),
-            other => encode(&(self.group, &self.commands, other)),
-        }
+        encode(&(self.group, &self.commands))
     }
 
     /// Decodes the request of another node, or returns `None` if it is invalid.
     pub fn decode(request: &[u8]) -> Option<Self> {
-        let prompt = decode(request).map(|(group, commands)| (group, commands, Urgency::Prompt));
-        let (group, commands, urgency): (_, Vec<Bytes>, _) = prompt.or_else(|_| decode(request)).ok()?;
-        (commands.len() <= BATCH_COMMANDS_MAX).then_some(Self { group, commands, urgency })
+        // The second release adds a byte to commands that may wait.
+        let marked = |_| decode(request).map(|(group, commands, _): (_, _, u8)| (group, commands));
+        let (group, commands): (_, Vec<Bytes>) = decode(request).or_else(marked).ok()?;
+        (commands.len() <= BATCH_COMMANDS_MAX).then_some(Self { group, commands })
     }
 }
 
@@ -116,23 +112,18 @@ impl Proposer {
 
     /// Carries out a command, and returns the state machine's answer. Commands of a tenant wait behind its own ones only.
     pub async fn propose(&self, tenant: TenantId, command: Bytes) -> Result<Done, ProposeFailed> {
-        self.propose_as(Urgency::Prompt, tenant, command).await
-    }
-
-    /// Does the same as [`Proposer::propose`], with another urgency.
-    pub async fn propose_as(&self, urgency: Urgency, tenant: TenantId, command: Bytes) -> Result<Done, ProposeFailed> {
         // In a batch, an oversized command would make the others fail too.
         if command.len() > COMMAND_BYTES_MAX {
             return Err(ProposeFailed::TooLarge);
         }
-        let Placed { index, results } = self.carry(vec![command], Lane::Tenant(tenant), urgency).await?;
+        let Placed { index, results } = self.carry(vec![command], Lane::Tenant(tenant)).await?;
         let result = results.into_iter().next().ok_or(ProposeFailed::Unknown)?;
         Ok(Done { index, result })
     }
 
-    async fn carry(&self, commands: Vec<Bytes>, from: Lane, urgency: Urgency) -> Answer {
+    async fn carry(&self, commands: Vec<Bytes>, from: Lane) -> Answer {
         let (reply, answer) = oneshot::channel();
-        let pending = PendingCommands { commands, is_forwarded: from == Lane::Nodes, urgency, reply };
+        let pending = PendingCommands { commands, is_forwarded: from == Lane::Nodes, reply };
         self.queue.push(from, pending).map_err(|refused| match refused {
             Refused::Full => ProposeFailed::Busy,
             Refused::Closed => ProposeFailed::Stopped,
@@ -144,7 +135,7 @@ impl Proposer {
     /// Carries out commands that another node forwarded, if this node leads. They share entries with this node's own.
     pub async fn answer_forwarded(&self, group: &Group, forwarded: Forwarded) -> Bytes {
         let answer = if group.is_leader() {
-            self.carry(forwarded.commands, Lane::Nodes, forwarded.urgency).await
+            self.carry(forwarded.commands, Lane::Nodes).await
         } else {
             Err(ProposeFailed::NoLeader)
         };
@@ -197,7 +188,7 @@ impl BatchSender {
     /// do not wait for the leader's answer, so that their commands are there when the next entry begins.
     async fn run(self, mut waiting: Exit<PendingCommands>) {
         let mut sent = FuturesUnordered::new();
-        // The number of prompt commands in the previous batch, and the time at which it was sent.
+        // The number of commands in the previous batch, and the time at which it was sent.
         let (mut answered, mut sent_at) = (0, Instant::now());
         // The number of callers when that batch ended, and the time until which they are waited for.
         let mut expected = (0, sent_at);
@@ -207,7 +198,7 @@ impl BatchSender {
             let is_leader = self.group.leader() == Some(self.local);
             if sent.len() >= if is_leader { 1 } else { SENT_MAX } {
                 sent.next().await;
-                let queued = waiting.sum(PendingCommands::prompt);
+                let queued = waiting.sum(|pending| pending.commands.len());
                 expected = (answered + queued, Instant::now() + sent_at.elapsed().min(LINGER_MAX));
                 continue;
             }
@@ -236,7 +227,7 @@ impl BatchSender {
                     }
                 };
             }
-            (answered, sent_at) = (batch.prompt(), Instant::now());
+            (answered, sent_at) = (batch.count(), Instant::now());
             sent.push(self.deliver(batch));
         }
     }
@@ -256,7 +247,7 @@ impl BatchSender {
             }
             let attempt = match leader {
                 Some(leader) if leader == self.local => self.propose_here(commands).await,
-                Some(leader) => self.forward(leader, commands, batch.urgency()).await,
+                Some(leader) => self.forward(leader, commands).await,
                 None => Err(ProposeFailed::NoLeader),
             };
             match attempt {
@@ -277,9 +268,8 @@ impl BatchSender {
     }
 
     /// Sends commands to a leader on another node. Gives up as soon as the group has a new leader.
-    async fn forward(&self, leader: NodeId, commands: Vec<Bytes>, urgency: Urgency) -> Answer {
-        let urgency = if self.clocks.edition(&[leader]) == Edition::First { Urgency::Prompt } else { urgency };
-        let request = Forwarded { group: self.id, commands, urgency }.encode();
+    async fn forward(&self, leader: NodeId, commands: Vec<Bytes>) -> Answer {
+        let request = Forwarded { group: self.id, commands }.encode();
         let call = self.world.link.call(leader, Service::Propose, request.into(), ANSWER_WAIT);
         tokio::pin!(call);
         let mut changes = self.group.changes();
@@ -344,11 +334,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn prompt_commands_are_forwarded_as_in_the_first_release() {
-        let forwarded = |urgency| Forwarded { group: GroupId::new(5), commands: vec!["ab".into()], urgency };
-        assert_eq!(forwarded(Urgency::Prompt).encode(), [1, 5, 1, 2, b'a', b'b']);
-        for urgency in [Urgency::Prompt, Urgency::Patient] {
-            assert_eq!(Forwarded::decode(&forwarded(urgency).encode()), Some(forwarded(urgency)));
+    fn commands_are_forwarded_as_by_both_releases() {
+        let forwarded = Forwarded { group: GroupId::new(5), commands: vec!["ab".into()] };
+        assert_eq!(forwarded.encode(), [1, 5, 1, 2, b'a', b'b']);
+        for request in [&[1, 5, 1, 2, b'a', b'b'][..], &[1, 5, 1, 2, b'a', b'b', 1]] {
+            assert_eq!(Forwarded::decode(request).as_ref(), Some(&forwarded));
         }
     }
 

@@ -1,0 +1,66 @@
+//! Tests of a busy tenant beside quiet ones. Time is virtual, so they show all waiting, and nothing of processors.
+
+use super::machines::Machines;
+use crate::Node;
+use futures::future::join_all;
+use machine::command::Command;
+use machine::draft::AuditDraft;
+use model::{GroupId, NodeId, TenantId};
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+use transport::{Conditions, Leg};
+
+const GROUP: GroupId = GroupId::new(0);
+const LASTING: Duration = Duration::from_secs(1);
+
+/// A network on which a commit takes 20 ms.
+struct Slow;
+impl Conditions for Slow {
+    fn leg(&self, _: NodeId, _: NodeId) -> Leg {
+        Leg { delay: Duration::from_millis(10), ..Leg::default() }
+    }
+}
+
+/// Commits a command in the turn of a tenant, and returns the time that this took.
+async fn commit(node: &Node, tenant: u64) -> Duration {
+    let (began, command) = (Instant::now(), Command::Note(AuditDraft::new(audit::Action::TableOpen)));
+    node.propose_for(TenantId::new(tenant), GROUP, &command).await.unwrap();
+    began.elapsed()
+}
+
+/// Returns the number of commands that 64 clients of one tenant commit.
+async fn busy(node: &Node) -> usize {
+    let end = Instant::now() + LASTING;
+    let client = async |_| {
+        let mut count = 0;
+        while Instant::now() < end {
+            commit(node, 100).await;
+            count += 1;
+        }
+        count
+    };
+    join_all((0..64).map(client)).await.into_iter().sum()
+}
+
+/// Returns the longest latency of five tenants that send one command each.
+async fn quiet(node: &Node) -> Duration {
+    let tenant = async |number: u64| {
+        sleep(Duration::from_millis(173 * number)).await;
+        commit(node, number).await
+    };
+    join_all((1..=5).map(tenant)).await.into_iter().max().unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_busy_tenant_keeps_its_rate_and_quiet_ones_wait_for_one_entry() {
+    let machines = Machines::start(&[3]).await;
+    machines.network.set_conditions(Slow);
+    let leader = machines.node(1).data[&GROUP].group.leader().unwrap().get();
+    for node in [leader, leader % 3 + 1].map(|id| machines.node(id)) {
+        let (alone, calm) = (busy(node).await, quiet(node).await);
+        let (beside, longest) = tokio::join!(busy(node), quiet(node));
+        assert!(beside * 10 >= alone * 7, "{beside} commands beside others, {alone} alone");
+        assert!(longest <= calm * 3, "{longest:?} beside a busy tenant, {calm:?} without");
+    }
+    machines.stop().await;
+}
