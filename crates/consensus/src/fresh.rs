@@ -4,7 +4,7 @@
 //! The leader knows the index while its lease lasts. A follower that answers an append states for how long it helps no
 //! other node to lead, and keeps its word over a restart ([`crate::voting`]). The lease lasts while a quorum is bound in
 //! this way, so the settings of the nodes need not be equal. A leader that hands over its leadership gives its lease up
-//! first ([`Lease::end`]).
+//! first ([`Lease::end`]). If the followers state too short a lease or none, a round of heartbeats confirms the leader.
 
 use crate::options::GroupOptions;
 use crate::types::{LogId, Types};
@@ -70,7 +70,7 @@ impl Lease {
     }
 
     /// Returns whether a majority of the voters is bound now: during a change of members, of both the old and the new.
-    fn is_granted(&self, metrics: &RaftMetrics<Types>) -> bool {
+    pub fn is_granted(&self, metrics: &RaftMetrics<Types>) -> bool {
         let (granted, now) = (self.granted.lock(), Instant::now());
         let lasts = |(term, until): &(u64, Instant)| *term == metrics.current_term && now < *until;
         let is_bound = |id: &&u64| **id == metrics.id || granted.get(*id).is_some_and(lasts);
@@ -86,15 +86,15 @@ impl Lease {
         self.ended_in.fetch_max(term, Ordering::SeqCst);
     }
 
-    /// Returns the last applied index if the lease lasts: no other node can lead the group now, and this node has applied
-    /// everything that earlier leaders have acknowledged.
+    /// Returns the last applied index if this node leads, hears a quorum, has not given its lease up, and has applied
+    /// everything that earlier leaders have acknowledged. Another node may lead too, unless [`Lease::is_granted`].
     pub fn applied(&self, metrics: &RaftMetrics<Types>) -> Option<u64> {
         let term = metrics.current_term;
         let last = metrics.last_applied.as_ref().filter(|last| term_of(last) == term)?;
         let leads = metrics.running_state.is_ok() && metrics.state == ServerState::Leader;
         let is_heard = || crate::group::quorum_age(metrics).is_some_and(|age| age < self.longest);
         let is_held = leads && self.ended_in.load(Ordering::SeqCst) < term && (is_alone(metrics) || is_heard());
-        (is_held && self.is_granted(metrics)).then(|| last.index())
+        is_held.then(|| last.index())
     }
 }
 

@@ -19,7 +19,7 @@ use futures::future::OptionFuture;
 use model::{GroupId, NodeId};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, Fatal, ForwardReason, ForwardToLeader, InitializeError, RaftError};
-use openraft::{EmptyNode, RaftMetrics, ServerState};
+use openraft::{EmptyNode, RaftMetrics, ReadPolicy, ServerState};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -221,25 +221,39 @@ impl Group {
     /// Returns a log index for a linearizable read: a node that has applied it sees every command that was acknowledged
     /// before this call. Returns `None` if the leader cannot tell now, or does not know the question.
     pub async fn read_index(&self) -> Option<u64> {
-        if self.is_leader() { self.leased_index() } else { self.inner.asker.ask().await }
+        if self.is_leader() { self.confirmed_index().await } else { self.inner.asker.ask().await }
     }
 
     /// Returns the read index for a follower, which then learns of that commit without delay.
-    pub(crate) fn read_index_for(&self, follower: NodeId) -> Option<u64> {
-        self.leased_index().inspect(|index| self.inner.commits.hurry(follower, *index))
+    pub(crate) async fn read_index_for(&self, follower: NodeId) -> Option<u64> {
+        self.confirmed_index().await.inspect(|index| self.inner.commits.hurry(follower, *index))
     }
 
-    /// Returns the read index if this node leads and its lease lasts.
-    fn leased_index(&self) -> Option<u64> {
+    /// Returns the read index if this node leads, by its lease or else by the answers of a quorum.
+    async fn confirmed_index(&self) -> Option<u64> {
+        let (index, is_leased) = self.led_index()?;
+        if is_leased {
+            return Some(index);
+        }
+        // Takes a longest election timeout at most. Boxed, which keeps the future of every read small.
+        Box::pin(self.inner.raft.get_read_linearizer(ReadPolicy::ReadIndex)).await.ok()?;
+        self.led_index().map(|(index, _)| index)
+    }
+
+    /// Returns the read index if this node believes that it leads, and whether its lease proves that.
+    fn led_index(&self) -> Option<(u64, bool)> {
         // Read before the lease is checked, so that nothing acknowledged by then is missing.
         let applied = self.applied();
         let metrics = self.inner.raft.metrics();
-        let own = self.inner.lease.applied(&metrics.borrow_watched())?;
+        let (own, is_leased) = {
+            let metrics = metrics.borrow_watched();
+            (self.inner.lease.applied(&metrics)?, self.inner.lease.is_granted(&metrics))
+        };
         let applied = own.max(applied?);
         let (changed, announced) =
             (self.inner.machine.last_change(), self.inner.commits.announced.load(Ordering::SeqCst));
         // A follower may have shown an entry already of which this node does not know yet what it changes.
-        Some(changed.unwrap_or(applied).max(if announced > applied { announced } else { 0 }))
+        Some((changed.unwrap_or(applied).max(if announced > applied { announced } else { 0 }), is_leased))
     }
 
     pub(crate) fn raft(&self) -> &Raft {

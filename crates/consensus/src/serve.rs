@@ -100,7 +100,7 @@ pub(crate) async fn answer(
         Question::Vote(request) => Answer::Vote(raft.vote(request).await.ok()?),
         Question::PreVote(request) => Answer::PreVote(raft.pre_vote(request).await.ok()?),
         Question::Transfer(request) => Answer::Transfer(raft.handle_transfer_leader(request).await.ok()?),
-        Question::ReadIndex => Answer::ReadIndex(group.read_index_for(peer.node)),
+        Question::ReadIndex => Answer::ReadIndex(group.read_index_for(peer.node).await),
     };
     Some(codec::encode(&answer).into())
 }
