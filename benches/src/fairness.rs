@@ -169,7 +169,7 @@ async fn rate(
     let flooded = Arc::new(Flooded::default());
     let _flood = start_flood(store, label, &flooded)?;
     let (began, count) = (Instant::now(), readers.len() as u32);
-    let reading = (0..).zip(readers).map(async |(place, (_, client))| {
+    let reading = (0_u32..).zip(readers).map(async |(place, (_, client))| {
         let mut due = began + READ_EVERY * place / count;
         while due < began + SETTLE + lasting {
             tokio::time::sleep_until(due).await;

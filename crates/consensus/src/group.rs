@@ -1,4 +1,4 @@
-//! A Raft group on this node: starting it, proposing commands, reading, and changing its members.
+//! A Raft group on this node: starting it, proposing commands, and reading.
 
 use crate::error::{ChangeError, ProposeError, StartError};
 use crate::fresh::{Asker, Lease};

@@ -2,9 +2,9 @@
 //!
 //! Before a session gets the first record of a table from this node, the audit log says that it reads this table here.
 //! Its further reads are answered at once, and their entries follow in batches, within [`GATHER`] and the time of a
-//! commit. Until then they are in a [journal] on this node's disk,
-//! which survives the end of the process. After a power cut the last ones may be missing, and the entry about the
-//! session and the table remains. So whatever dies, nobody has seen anything that is not on record.
+//! commit. Until then they are in a [journal] on this node's disk, which survives the end of the process. After a power
+//! cut the last ones may be missing, and the entry about the session and the table remains. So whatever dies, nobody has
+//! seen anything that is not on record.
 
 pub mod journal;
 mod queue;

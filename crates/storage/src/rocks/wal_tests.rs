@@ -83,7 +83,7 @@ fn check_lost_pages(before: usize, size: usize, key: Option<&[u8]>) {
     let pages = begin / page_bytes..end.div_ceil(page_bytes);
     for lost in 1..1_u32 << pages.len() {
         let (mut bytes, mut stored) = (file.clone(), whole.clone());
-        for page in pages.clone().filter(|page| lost >> (page - pages.start) & 1 == 1) {
+        for page in pages.clone().filter(|page| (lost >> (page - pages.start)) & 1 == 1) {
             for at in (page * page_bytes).max(begin)..((page + 1) * page_bytes).min(end) {
                 (bytes[at], stored[at]) = (key.map_or(0, |key| key[at]), 0);
             }

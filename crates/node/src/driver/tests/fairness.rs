@@ -31,8 +31,8 @@ async fn commit(node: &Node, tenant: u64) -> Duration {
 /// Returns the number of commands that 64 clients of one tenant commit.
 async fn busy(node: &Node) -> usize {
     let end = Instant::now() + LASTING;
-    let client = async |_| {
-        let mut count = 0;
+    let client = async |_: u32| {
+        let mut count = 0_usize;
         while Instant::now() < end {
             commit(node, 100).await;
             count += 1;
