@@ -236,6 +236,10 @@ impl StateStore for Chunked {
         Ok(Self::over(self.inner.frozen()?, self.logs))
     }
 
+    fn snapshot(&self) -> io::Result<Arc<dyn StateStore>> {
+        Ok(Self::over(self.inner.snapshot()?, self.logs))
+    }
+
     fn install(&self) -> io::Result<Box<dyn Install>> {
         self.inner.install()
     }

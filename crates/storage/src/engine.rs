@@ -142,6 +142,12 @@ pub trait StateStore: Send + Sync + 'static {
     /// Returns the current state for reading, however long that takes: later writes do not change it. Writes to it fail.
     fn frozen(&self) -> io::Result<Arc<dyn StateStore>>;
 
+    /// Does the same as [`StateStore::frozen`] for the time of one request: it costs no more than a read, but the engine
+    /// keeps every row that is replaced meanwhile.
+    fn snapshot(&self) -> io::Result<Arc<dyn StateStore>> {
+        self.frozen()
+    }
+
     /// Starts to replace the whole content with a checkpoint from another node.
     fn install(&self) -> io::Result<Box<dyn Install>>;
 

@@ -40,6 +40,7 @@ pub fn check_all<B: Bed>(mut fresh: impl FnMut() -> B) {
     a_checkpoint_is_frozen_and_can_be_installed(&mut fresh());
     a_broken_checkpoint_changes_nothing(&mut fresh());
     a_frozen_state_stays_as_it_was_and_takes_no_writes(&mut fresh());
+    a_snapshot_outlasts_writes_and_a_checkpoint(&mut fresh());
     files_that_are_here_already_need_not_be_sent(&mut fresh());
     names_that_are_paths_are_refused(&mut fresh());
 }
@@ -314,6 +315,29 @@ fn a_frozen_state_stays_as_it_was_and_takes_no_writes<B: Bed>(bed: &mut B) {
     assert!(frozen.write(batch).is_err(), "a frozen state takes no writes");
     drop(frozen);
     assert_eq!(all(&*space, DATA).len(), 3, "the state itself goes on");
+}
+
+fn a_snapshot_outlasts_writes_and_a_checkpoint<B: Bed>(bed: &mut B) {
+    let (space, other) = (open(bed, "g0"), open(bed, "g1"));
+    put(&*space, DATA, (0..100).map(|key| (key, "old")));
+    let keys: Vec<Vec<u8>> = (0..=100_u32).map(|key| key.to_be_bytes().to_vec()).collect();
+    let read = |store: &dyn StateStore| {
+        let each: Vec<_> = keys.iter().map(|key| store.get(DATA, key).expect("a row")).collect();
+        (each, store.get_many(DATA, &keys, usize::MAX).expect("rows"), all(store, DATA), all(store, META))
+    };
+    let (before, snapshot) = (read(&*space), space.snapshot().expect("a snapshot"));
+    let mut batch = Batch::default();
+    batch.delete_range(DATA, keys[10].clone(), keys[20].clone());
+    batch.put(META, "key", "value");
+    space.write(batch.clone()).expect("the space takes writes");
+    put(&*space, DATA, [(1, "new"), (100, "new")]);
+    // This fills an engine's cache with the new rows, and the snapshot must not put the old ones there.
+    let after = read(&*space);
+    assert!(after != before && read(&*snapshot) == before && read(&*space) == after);
+    assert!(snapshot.write(batch).is_err(), "a snapshot takes no writes");
+    put(&*other, DATA, [(1, "other")]);
+    ship(&*other.checkpoint().expect("a checkpoint"), space.install().expect("an install")).expect("it is installed");
+    assert!(read(&*snapshot) == before && read(&*space) == read(&*other));
 }
 
 fn a_broken_checkpoint_changes_nothing<B: Bed>(bed: &mut B) {

@@ -145,6 +145,28 @@ fn deleted_rows_and_purged_entries_are_in_no_file_after_a_compaction() {
 }
 
 #[test]
+fn a_compaction_waits_for_snapshots_that_see_deleted_rows() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let engine = open(directory.path(), Files::plain()).expect("it opens");
+    let space = write(&engine, 1);
+    let older = std::cell::Cell::new(Some(space.snapshot().expect("a snapshot")));
+    let mut batch = Batch::default();
+    batch.delete(ROWS, format!("{MARK} 1"));
+    space.write(batch).expect("writable");
+    // The snapshot outlives the first question, which would be followed by the first piece of the compaction.
+    let (asked, newer) = (std::cell::Cell::new(0), std::cell::OnceCell::new());
+    let goes_on = || {
+        newer.get_or_init(|| space.snapshot().expect("a snapshot"));
+        if asked.replace(asked.get() + 1) == 1 {
+            older.take();
+        }
+        true
+    };
+    engine.compact_spaces(&[], &goes_on).expect("compacted");
+    assert_eq!(marked(&directory.path().join("spaces")), Vec::<String>::new());
+}
+
+#[test]
 fn no_file_loses_its_key_in_rotations_beside_writes_and_checkpoints() {
     const WRITES: u64 = 40;
     let directory = tempfile::tempdir().expect("a directory");

@@ -21,6 +21,8 @@ impl RocksEngine {
     pub fn compact_spaces(&self, except: &[&str], goes_on: &dyn Fn() -> bool) -> io::Result<Vec<PathBuf>> {
         let (spaces, mut outdated) = (self.spaces.lock().clone(), Vec::new());
         for (name, space) in spaces {
+            // RocksDB writes a deleted row again as long as a snapshot can see it.
+            space.readers().wait_for_present(goes_on)?;
             space.flush()?;
             let number = space.generation().number;
             for family in space.keyspaces().iter().filter(|family| !except.contains(family)) {

@@ -136,7 +136,7 @@ impl Install for RocksInstall {
         space.strike("moving to a checkpoint of", generation::point_to(&space.directory, number))?;
         fresh.directory.keep();
         generation.directory.remove_later();
-        let old = std::mem::replace(&mut *generation, fresh);
+        let old = std::mem::replace(&mut *generation, Arc::new(fresh));
         drop(generation);
         drop(old);
         Ok(())

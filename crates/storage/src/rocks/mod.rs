@@ -15,6 +15,7 @@ mod merge;
 mod options;
 mod rewrite;
 mod row_cache;
+mod snapshot;
 mod space;
 mod stream_file;
 mod threads;

@@ -6,6 +6,7 @@ use super::error::{OpenError, Part, io_error};
 use super::generation::{self, Generation};
 use super::install::RocksInstall;
 use super::options::{READ_AT_RANDOM, Shared};
+use super::snapshot::{Readers, RocksSnapshot};
 use crate::batch::{Batch, Update};
 use crate::engine::{Checkpoint, Install, Keyspace, StateStore};
 use parking_lot::{RwLock, RwLockReadGuard};
@@ -30,8 +31,11 @@ pub(super) struct Core {
     pub(super) directory: PathBuf,
     pub(super) part: Part,
     pub(super) keyspaces: Vec<&'static str>,
-    /// Reads and writes take the read lock; only installing a checkpoint takes the write lock.
-    pub(super) generation: RwLock<Generation>,
+    /// Reads and writes take the read lock; only installing a checkpoint takes the write lock. A snapshot keeps its
+    /// generation open without the lock.
+    pub(super) generation: RwLock<Arc<Generation>>,
+    /// The open snapshots.
+    pub(super) readers: Readers,
     /// Declared after the database, so that the directory lock is released last.
     pub(super) shared: Arc<Shared>,
     /// The number of the next directory; never reused while the process runs.
@@ -66,7 +70,8 @@ impl RocksSpace {
             part,
             keyspaces: keyspaces.to_vec(),
             shared,
-            generation: RwLock::new(generation),
+            generation: RwLock::new(Arc::new(generation)),
+            readers: Readers::default(),
             next_number: AtomicU64::new(number + 1),
             is_frozen: false,
         })))
@@ -77,8 +82,12 @@ impl RocksSpace {
     }
 
     /// Returns the open database. Installing a checkpoint waits until the guard is dropped.
-    pub(super) fn generation(&self) -> RwLockReadGuard<'_, Generation> {
+    pub(super) fn generation(&self) -> RwLockReadGuard<'_, Arc<Generation>> {
         self.0.generation.read()
+    }
+
+    pub(super) fn readers(&self) -> &Readers {
+        &self.0.readers
     }
 }
 
@@ -93,7 +102,7 @@ fn check_keyspaces(keyspaces: &[&'static str]) -> io::Result<()> {
 }
 
 impl Core {
-    fn name_of(&self, keyspace: Keyspace) -> io::Result<&'static str> {
+    pub(super) fn name_of(&self, keyspace: Keyspace) -> io::Result<&'static str> {
         let name = self.keyspaces.get(usize::from(keyspace.0)).copied();
         name.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "the space has no such keyspace"))
     }
@@ -111,7 +120,7 @@ impl Core {
     /// Returns an error if the store takes no writes.
     fn check(&self) -> io::Result<()> {
         if self.is_frozen {
-            return Err(io::Error::new(io::ErrorKind::ReadOnlyFilesystem, "this state is frozen"));
+            return Err(read_only());
         }
         self.shared.check()
     }
@@ -149,35 +158,8 @@ impl StateStore for RocksSpace {
         limit: usize,
         bytes_max: usize,
     ) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
-        let name = self.0.name_of(keyspace)?;
-        let (lower, upper) = (lower_bound(from), upper_bound(to));
-        let mut found = Vec::new();
-        if upper.as_ref().is_some_and(|upper| lower >= *upper) {
-            return Ok(found);
-        }
-        let mut options = ReadOptions::default();
-        options.set_iterate_lower_bound(lower);
-        if let Some(upper) = upper {
-            options.set_iterate_upper_bound(upper);
-        }
-        let generation = self.0.generation.read();
-        let mut rows = generation.db.raw_iterator_cf_opt(&generation.family(name), options);
-        if reverse {
-            rows.seek_to_last()
-        } else {
-            rows.seek_to_first()
-        }
-        let mut size_bytes = 0;
-        while found.len() < limit
-            && size_bytes < bytes_max
-            && let Some((key, value)) = rows.item()
-        {
-            size_bytes += value.len();
-            found.push((key.to_vec(), value.to_vec()));
-            if reverse { rows.prev() } else { rows.next() }
-        }
-        rows.status().map_err(io_error)?;
-        Ok(found)
+        let rows = Scan { from, to, reverse, limit, bytes_max };
+        rows.of(&self.0.generation.read(), self.0.name_of(keyspace)?, ReadOptions::default())
     }
 
     fn write(&self, batch: Batch) -> io::Result<()> {
@@ -185,7 +167,7 @@ impl StateStore for RocksSpace {
         for (keyspace, _, _) in batch.writes() {
             self.0.name_of(keyspace)?;
         }
-        let generation: RwLockReadGuard<'_, Generation> = self.0.generation.read();
+        let generation = self.0.generation.read();
         let families: Vec<_> = self.0.keyspaces.iter().map(|name| generation.family(name)).collect();
         let mut writes = WriteBatch::with_capacity_bytes(batch.as_bytes().len() + BATCH_HEAD_BYTES);
         for (keyspace, key, update) in batch.writes() {
@@ -225,11 +207,16 @@ impl StateStore for RocksSpace {
             directory: self.0.directory.clone(),
             part: self.0.part.clone(),
             keyspaces: self.0.keyspaces.clone(),
-            generation: RwLock::new(frozen),
+            generation: RwLock::new(Arc::new(frozen)),
+            readers: Readers::default(),
             shared: Arc::clone(&self.0.shared),
             next_number: AtomicU64::new(0),
             is_frozen: true,
         }))))
+    }
+
+    fn snapshot(&self) -> io::Result<Arc<dyn StateStore>> {
+        Ok(Arc::new(RocksSnapshot::of(Arc::clone(&self.0))))
     }
 
     fn install(&self) -> io::Result<Box<dyn Install>> {
@@ -246,6 +233,58 @@ impl StateStore for RocksSpace {
         };
         self.0.keyspaces.iter().map(size_of).sum()
     }
+}
+
+/// The parameters of [`StateStore::scan_within`].
+pub(super) struct Scan<'a> {
+    pub(super) from: Bound<&'a [u8]>,
+    pub(super) to: Bound<&'a [u8]>,
+    pub(super) reverse: bool,
+    pub(super) limit: usize,
+    pub(super) bytes_max: usize,
+}
+
+impl Scan<'_> {
+    /// Reads the rows from a keyspace.
+    pub(super) fn of(
+        self,
+        generation: &Generation,
+        keyspace: &str,
+        mut options: ReadOptions,
+    ) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
+        let Self { from, to, reverse, limit, bytes_max } = self;
+        let (lower, upper) = (lower_bound(from), upper_bound(to));
+        let mut found = Vec::new();
+        if upper.as_ref().is_some_and(|upper| lower >= *upper) {
+            return Ok(found);
+        }
+        options.set_iterate_lower_bound(lower);
+        if let Some(upper) = upper {
+            options.set_iterate_upper_bound(upper);
+        }
+        let mut rows = generation.db.raw_iterator_cf_opt(&generation.family(keyspace), options);
+        if reverse {
+            rows.seek_to_last()
+        } else {
+            rows.seek_to_first()
+        }
+        let mut size_bytes = 0;
+        while found.len() < limit
+            && size_bytes < bytes_max
+            && let Some((key, value)) = rows.item()
+        {
+            size_bytes += value.len();
+            found.push((key.to_vec(), value.to_vec()));
+            if reverse { rows.prev() } else { rows.next() }
+        }
+        rows.status().map_err(io_error)?;
+        Ok(found)
+    }
+}
+
+/// Returns the error of a write to an earlier state.
+pub(super) fn read_only() -> io::Error {
+    io::Error::new(io::ErrorKind::ReadOnlyFilesystem, "this state is frozen")
 }
 
 /// Returns the first key inside the range.

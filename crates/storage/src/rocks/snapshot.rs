@@ -1,0 +1,147 @@
+//! The state of a store at one moment, for the reads of one request.
+//!
+//! Never uses the row cache, which has the present rows.
+
+use super::error::io_error;
+use super::generation::Generation;
+use super::space::{Core, Scan, read_only};
+use crate::batch::Batch;
+use crate::engine::{Checkpoint, Install, Keyspace, StateStore};
+use parking_lot::{Condvar, Mutex};
+use rocksdb::{ReadOptions, Snapshot};
+use std::collections::BTreeSet;
+use std::io;
+use std::ops::Bound;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The interval at which a wait for snapshots asks whether it should go on.
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+
+self_cell::self_cell!(
+    /// A snapshot with its database, which stays open even if a checkpoint replaces it.
+    struct Held {
+        owner: Arc<Generation>,
+        #[covariant]
+        dependent: Snapshot,
+    }
+);
+
+/// The open snapshots of a state store.
+#[derive(Default)]
+pub(super) struct Readers {
+    /// The number of the next snapshot, and those of the open ones.
+    open: Mutex<(u64, BTreeSet<u64>)>,
+    closed: Condvar,
+}
+
+impl Readers {
+    /// Waits until the snapshots that are open now are closed, while `goes_on`.
+    pub(super) fn wait_for_present(&self, goes_on: &dyn Fn() -> bool) -> io::Result<()> {
+        let next = self.open.lock().0;
+        loop {
+            let mut open = self.open.lock();
+            if open.1.first().is_none_or(|oldest| *oldest >= next) {
+                return Ok(());
+            }
+            self.closed.wait_for(&mut open, LOOK_EVERY);
+            drop(open);
+            if !goes_on() {
+                return Err(io::ErrorKind::Interrupted.into());
+            }
+        }
+    }
+}
+
+/// The entry of a snapshot among the open ones.
+struct Reader {
+    space: Arc<Core>,
+    number: u64,
+}
+
+impl Reader {
+    fn of(space: Arc<Core>) -> Self {
+        let mut open = space.readers.open.lock();
+        let number = open.0;
+        open.0 += 1;
+        open.1.insert(number);
+        drop(open);
+        Self { space, number }
+    }
+}
+
+impl Drop for Reader {
+    fn drop(&mut self) {
+        self.space.readers.open.lock().1.remove(&self.number);
+        self.space.readers.closed.notify_all();
+    }
+}
+
+/// A snapshot. The order of the parts matters: RocksDB's snapshot is released before it stops counting as open.
+#[derive(Clone)]
+pub(super) struct RocksSnapshot(Arc<(Held, Reader)>);
+
+impl RocksSnapshot {
+    pub(super) fn of(space: Arc<Core>) -> Self {
+        let reader = Reader::of(space);
+        let generation = Arc::clone(&reader.space.generation.read());
+        Self(Arc::new((Held::new(generation, |generation| generation.db.snapshot()), reader)))
+    }
+
+    /// Returns the database, the name of a keyspace in it, and the options with which it is read.
+    fn place(&self, keyspace: Keyspace) -> io::Result<(&Generation, &'static str, ReadOptions)> {
+        let ((held, reader), mut options) = (&*self.0, ReadOptions::default());
+        options.set_snapshot(held.borrow_dependent());
+        Ok((held.borrow_owner().as_ref(), reader.space.name_of(keyspace)?, options))
+    }
+}
+
+impl StateStore for RocksSnapshot {
+    fn get(&self, keyspace: Keyspace, key: &[u8]) -> io::Result<Option<Vec<u8>>> {
+        let (generation, name, options) = self.place(keyspace)?;
+        let found = generation.db.get_pinned_cf_opt(&generation.family(name), key, &options).map_err(io_error)?;
+        Ok(found.map(|value| value.to_vec()))
+    }
+
+    fn get_many(&self, keyspace: Keyspace, keys: &[Vec<u8>], bytes_max: usize) -> io::Result<Vec<Option<Vec<u8>>>> {
+        crate::many::as_needed(keys, bytes_max, &|key| self.get(keyspace, key))
+    }
+
+    fn scan_within(
+        &self,
+        keyspace: Keyspace,
+        from: Bound<&[u8]>,
+        to: Bound<&[u8]>,
+        reverse: bool,
+        limit: usize,
+        bytes_max: usize,
+    ) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
+        let (generation, name, options) = self.place(keyspace)?;
+        Scan { from, to, reverse, limit, bytes_max }.of(generation, name, options)
+    }
+
+    fn write(&self, _: Batch) -> io::Result<()> {
+        Err(read_only())
+    }
+
+    fn flush(&self) -> io::Result<()> {
+        Err(read_only())
+    }
+
+    fn checkpoint(&self) -> io::Result<Arc<dyn Checkpoint>> {
+        Err(read_only())
+    }
+
+    fn frozen(&self) -> io::Result<Arc<dyn StateStore>> {
+        Ok(Arc::new(self.clone()))
+    }
+
+    fn install(&self) -> io::Result<Box<dyn Install>> {
+        Err(read_only())
+    }
+
+    /// A snapshot has no files of its own.
+    fn size_bytes(&self) -> u64 {
+        0
+    }
+}
