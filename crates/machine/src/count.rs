@@ -1,19 +1,21 @@
 //! Counting records without reading them, where an index allows it.
 
 use crate::command::IndexRange;
-use crate::data::{DataMachine, stored};
+use crate::data::stored;
 use crate::index::record_of;
 use crate::keys;
-use crate::view::View;
+use crate::page::PAGE_BYTES;
+use crate::reader::Reader;
 use model::index::after_all;
 use model::{Record, TableId, TenantId};
 use replication::evolve::seen;
 use std::io;
 use std::ops::Bound;
-use std::sync::Arc;
 
 /// The number of rows that are read at once. Between them, the caller may end the count.
 const ROWS_AT_ONCE: usize = 10_000;
+/// The size of records in bytes after which the caller may end the count too.
+const BYTES_AT_ONCE: usize = 16 * PAGE_BYTES;
 
 impl IndexRange {
     /// Returns whether a stored record fulfils all conditions.
@@ -23,9 +25,9 @@ impl IndexRange {
     }
 }
 
-impl DataMachine {
+impl Reader {
     /// Counts the existing records of a table, or those that a range of an index describes. Returns `None` if `goes_on`
-    /// ended it. The result is that of no single moment if records change meanwhile.
+    /// ended it.
     pub fn count(
         &self,
         tenant: TenantId,
@@ -33,7 +35,7 @@ impl DataMachine {
         range: Option<&IndexRange>,
         goes_on: impl Fn() -> bool,
     ) -> io::Result<Option<u64>> {
-        let view = View::new(Arc::clone(&self.space));
+        let view = self.view();
         let (keyspace, first, end) = match range {
             None => (keys::DATA, keys::record(tenant, table, ""), keys::table_end(tenant, table)),
             Some(range) => {
@@ -45,7 +47,7 @@ impl DataMachine {
                 (keys::DUTY, [&start[..], &range.from].concat(), end)
             }
         };
-        let (mut count, mut seen) = (0, 0);
+        let (mut count, mut rows, mut size_bytes) = (0, 0, 0);
         for row in view.rows(keyspace, Bound::Included(&first), Bound::Excluded(&end), ROWS_AT_ONCE) {
             let (row, value) = row?;
             let counts = match range {
@@ -53,15 +55,18 @@ impl DataMachine {
                 Some(range) if range.conditions.is_empty() => true,
                 Some(range) => {
                     let key = record_of(&row, &value).unwrap_or_default();
-                    let record = view.get(keys::DATA, &keys::record(tenant, table, key))?;
-                    let record: Option<Record> = record.as_deref().map(stored).transpose()?;
+                    let (record, record_bytes) = self.record(tenant, table, key)?.unzip();
+                    size_bytes += record_bytes.unwrap_or(0);
                     record.is_some_and(|record| range.holds(&record))
                 }
             };
             count += u64::from(counts);
-            seen += 1;
-            if seen % ROWS_AT_ONCE == 0 && !goes_on() {
-                return Ok(None);
+            (rows, size_bytes) = (rows + 1, size_bytes + value.len());
+            if rows >= ROWS_AT_ONCE || size_bytes >= BYTES_AT_ONCE {
+                if !goes_on() {
+                    return Ok(None);
+                }
+                (rows, size_bytes) = (0, 0);
             }
         }
         Ok(Some(count))

@@ -4,7 +4,6 @@
 //! hashes, audit log entry and applied log index. Nothing here reads a clock or the control plane, because all replicas
 //! must reach the same result from the same entry.
 
-use crate::Defect;
 use crate::command::{Command, Outcome, Refusal};
 use crate::dedup::Recent;
 use crate::draft::AuditDraft;
@@ -14,6 +13,7 @@ use crate::keys;
 use crate::log_writer::AuditLogWriter;
 use crate::values::{Applied, ProgressOfRegions, Values, Vectors};
 use crate::view::View;
+use crate::{Defect, Sizes};
 use model::codec::{CodecError, decode, encode};
 use model::{GroupId, Hlc, Origin, PartitionId, Record, TableId, TenantId, VersionVector};
 use parking_lot::Mutex;
@@ -96,6 +96,7 @@ pub struct DataMachine {
     /// See [`consensus::Machine::last_change`]; 0 until the first entry after a start or a snapshot is applied.
     pub(super) last_change: AtomicU64,
     defect: Option<Defect>,
+    pub(super) sizes: Sizes,
 }
 
 /// The context for applying one entry.
@@ -155,6 +156,7 @@ impl DataMachine {
             applying: AtomicU64::new(0),
             last_change: AtomicU64::new(0),
             defect: None,
+            sizes: Sizes::default(),
         })
     }
 
@@ -162,6 +164,12 @@ impl DataMachine {
     #[must_use]
     pub fn planted(self, defect: Option<Defect>) -> Self {
         Self { defect, ..self }
+    }
+
+    /// Sets other sizes than the default ones.
+    #[must_use]
+    pub fn sized(self, sizes: Sizes) -> Self {
+        Self { sizes, ..self }
     }
 
     /// Whether this artificial defect is set.

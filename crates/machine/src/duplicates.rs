@@ -1,8 +1,10 @@
 //! Finding records that have the same values, in the order of an index.
 
-use crate::data::{DataMachine, stored};
+use crate::data::stored;
 use crate::index::{derived, record_of};
 use crate::keys;
+use crate::page::PAGE_BYTES;
+use crate::reader::Reader;
 use crate::unique::long;
 use crate::view::View;
 use model::index::{after_all, value_of};
@@ -11,7 +13,6 @@ use replication::evolve::seen;
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Bound;
-use std::sync::Arc;
 
 /// The highest number of keys that are listed for the same values.
 pub const KEYS_MAX: usize = 100;
@@ -35,10 +36,10 @@ struct Alike {
     next: Vec<u8>,
 }
 
-impl DataMachine {
+impl Reader {
     /// Returns records that have the same values in the fields of an index, unless one is null. Begins at the place
-    /// `after` of an earlier answer, and ends after `limit` groups, or once `goes_on` says so. Also returns the place at
-    /// which there may be more.
+    /// `after` of an earlier answer, and ends after `limit` groups, at the size limit of a page, or once `goes_on` says so.
+    /// Also returns the place at which there may be more.
     pub fn duplicates(
         &self,
         tenant: TenantId,
@@ -48,19 +49,20 @@ impl DataMachine {
         limit: usize,
         goes_on: impl Fn() -> bool,
     ) -> io::Result<(Vec<Same>, Option<Vec<u8>>)> {
-        let view = View::new(Arc::clone(&self.space));
+        let view = self.view();
         let evolved = derived(&view, tenant, table)?.evolved;
         let all = keys::index_entries(tenant, table, index.id);
         let end = after_all(all.clone()).unwrap_or_default();
-        let (mut from, mut found) = ([&all, after].concat(), Vec::new());
+        let (mut from, mut found, mut size_bytes) = ([&all, after].concat(), Vec::new(), 0);
         while from < end {
-            if found.len() >= limit || !goes_on() {
+            if found.len() >= limit || size_bytes >= PAGE_BYTES || !goes_on() {
                 return Ok((found, Some(from.split_off(all.len()))));
             }
             let Alike { keys, next } = alike(&view, &from, &end)?;
             let more = keys.len() > KEYS_MAX;
             for (values, mut keys) in same(&view, (tenant, table), index, &evolved, keys)? {
                 keys.truncate(KEYS_MAX);
+                size_bytes += values.iter().map(Value::size_bytes).chain(keys.iter().map(String::len)).sum::<usize>();
                 found.push(Same { values, keys, more });
             }
             from = next;

@@ -54,6 +54,23 @@ fn a_page_that_ends_by_size_holds_back_what_depends_on_the_rest() {
     assert_eq!(pages, [64, 7, 0]);
 }
 
+#[test]
+fn no_change_is_passed_over_after_a_clock_that_was_ahead() {
+    let (mut first, mut second) = (Bed::new(1), Bed::new(2));
+    let put = |bed: &mut Bed, key: &str| {
+        let change = OperationChange::Put(vec![(NAME, Merge::Lww, text("x"))]);
+        bed.one(Command::Transact(transact(TENANT, key, Condition::Nothing, change)));
+    };
+    let right_ms = first.wall_ms;
+    first.wall_ms += 400 * 86_400_000;
+    put(&mut first, "ahead");
+    first.wall_ms = right_ms;
+    put(&mut first, "right");
+    second.one(first.exchange());
+    put(&mut second, "after both");
+    assert_eq!(follow(&second, &mut VersionVector::new(), 100), 3);
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
     #[test]

@@ -5,6 +5,9 @@
 use crate::Defect;
 use crate::data::{DataMachine, Step, stored};
 use crate::keys;
+use crate::look::is_cut;
+use crate::page::PAGE_BYTES;
+use crate::reader::Reader;
 use model::codec::encode;
 use model::{Hlc, Record, TableId, TenantId};
 use std::io;
@@ -54,8 +57,28 @@ impl Step<'_> {
     }
 }
 
+impl Reader {
+    /// Returns the versions of a record that began at `until` or before, newest first: at most `limit`, and not more than
+    /// the size limit of a page. Also returns whether there may be more.
+    pub fn versions(
+        &self,
+        tenant: TenantId,
+        table: TableId,
+        key: &str,
+        until: Hlc,
+        limit: usize,
+    ) -> io::Result<(Vec<Version>, bool)> {
+        let prefix = keys::versions(tenant, table, key);
+        let (from, to) = (keys::version(&prefix, until), keys::version(&prefix, Hlc::ZERO));
+        let (from, to) = (Bound::Included(from.as_slice()), Bound::Included(to.as_slice()));
+        let rows = self.space.scan_within(keys::HISTORY, from, to, false, limit, PAGE_BYTES)?;
+        let versions = rows.iter().map(|(row, value)| Ok((keys::began(row), stored(value)?)));
+        Ok((versions.collect::<io::Result<_>>()?, is_cut(&rows, limit, PAGE_BYTES)))
+    }
+}
+
 impl DataMachine {
-    /// Returns the versions of a record that began at `until` or before, newest first: at most `limit`.
+    /// Returns the first page of [`Reader::versions`].
     pub fn versions(
         &self,
         tenant: TenantId,
@@ -64,9 +87,6 @@ impl DataMachine {
         until: Hlc,
         limit: usize,
     ) -> io::Result<Vec<Version>> {
-        let prefix = keys::versions(tenant, table, key);
-        let (from, to) = (keys::version(&prefix, until), keys::version(&prefix, Hlc::ZERO));
-        let rows = self.space.scan(keys::HISTORY, Bound::Included(&from), Bound::Included(&to), false, limit)?;
-        rows.iter().map(|(row, value)| Ok((keys::began(row), stored(value)?))).collect()
+        Ok(self.reader(tenant.partition(self.partitions))?.versions(tenant, table, key, until, limit)?.0)
     }
 }

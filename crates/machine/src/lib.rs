@@ -27,6 +27,7 @@ pub mod log_writer;
 pub mod look;
 pub mod moment;
 pub mod page;
+pub mod reader;
 pub mod rebuild;
 pub mod snapshot;
 pub mod transact;
@@ -36,6 +37,7 @@ pub mod view;
 mod views;
 
 pub use defect::Defect;
+pub use snapshot::Sizes;
 
 #[cfg(test)]
 mod bound_tests;
@@ -57,6 +59,8 @@ mod forget_tests;
 mod index_tests;
 #[cfg(test)]
 mod lease_tests;
+#[cfg(test)]
+mod reader_tests;
 #[cfg(test)]
 mod rebuild_tests;
 #[cfg(test)]

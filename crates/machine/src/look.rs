@@ -1,15 +1,16 @@
 //! Reads of a data group's state by other parts of the node: changes for other regions, hashes, conflicts, events.
 
-use crate::Defect;
 use crate::command::Lease;
 use crate::data::{DataMachine, stored};
 use crate::keys;
 use crate::page::PAGE_BYTES;
-use model::{Hlc, Origin, PartitionId, Stamp, TenantId, VersionVector};
+use crate::reader::Reader;
+use model::{Hlc, Origin, PartitionId, TenantId, VersionVector};
 use replication::{Change, Conflict, convergence};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::ops::Bound;
+use storage::StateStore;
 
 /// The highest number of leased tasks of a region.
 pub const DUTIES_MAX: usize = 1_024;
@@ -43,44 +44,17 @@ impl DataMachine {
         backwards: bool,
         limit: usize,
     ) -> io::Result<(Vec<Change>, bool)> {
-        let key = |sequence| keys::change(partition, origin, sequence);
-        let (at, first, last) = (at.map(key), key(0), key(u64::MAX));
-        let at = at.as_ref().map(|key| &key[..]);
-        let (from, to) = if backwards { (Bound::Included(&first[..]), at) } else { (at, Bound::Included(&last[..])) };
-        let rows = self.space.scan_within(keys::CHANGE, from, to, backwards, limit, CHANGES_BYTES)?;
-        let more = is_cut(&rows, limit, CHANGES_BYTES);
-        Ok((rows.iter().map(|(_, value)| stored(value)).collect::<io::Result<_>>()?, more))
+        changes_from(&*self.space, partition, origin, at, backwards, limit)
     }
 
-    /// Returns changes of a partition that a reader has not seen, in causal order, and what the reader has seen after them:
-    /// at most `limit` changes. There may be more, unless there are none. Returns `None` if some are not in the log any more.
+    /// Does the same as [`Reader::changes_beyond`] with the present state.
     pub fn changes_beyond(
         &self,
         partition: PartitionId,
         seen: &VersionVector,
         limit: usize,
     ) -> io::Result<Option<(Vec<Change>, VersionVector)>> {
-        let (mut found, mut complete_until) = (Vec::new(), None::<Stamp>);
-        for (origin, last) in self.vector(partition).iter() {
-            let from = seen.get(origin);
-            if from >= last {
-                continue;
-            }
-            let (changes, more) = self.changes_from(partition, origin, Bound::Excluded(from), false, limit)?;
-            if changes.first().is_none_or(|first| first.header.sequence > from + 1) && !self.has(Defect::GapIgnored) {
-                return Ok(None);
-            }
-            // Changes of other origins that come after the last one read here may depend on those not read.
-            let end = changes.last().filter(|_| more).map(|change| change.header.stamp());
-            complete_until = complete_until.into_iter().chain(end).min();
-            found.extend(changes);
-        }
-        found.sort_by_key(|change| change.header.stamp());
-        found.retain(|change| complete_until.is_none_or(|until| change.header.stamp() <= until));
-        found.truncate(limit);
-        let mut seen = seen.clone();
-        found.iter().for_each(|change| seen.raise(change.header.origin, change.header.sequence));
-        Ok(Some((found, seen)))
+        self.reader(partition)?.changes_beyond(seen, limit)
     }
 
     /// Returns the convergence hashes of a partition, by bucket.
@@ -176,7 +150,57 @@ impl DataMachine {
     }
 }
 
+impl Reader {
+    /// Returns the changes that a follower has not seen, in causal order, and what it has seen after them: at most `limit`
+    /// changes. There may be more, unless there are none. Returns `None` if some are not in the log any more.
+    pub fn changes_beyond(
+        &self,
+        seen: &VersionVector,
+        limit: usize,
+    ) -> io::Result<Option<(Vec<Change>, VersionVector)>> {
+        let mut origins: Vec<(VecDeque<Change>, bool)> = Vec::new();
+        for (origin, _) in self.vector().iter().filter(|(origin, last)| seen.get(*origin) < *last) {
+            let from = seen.get(origin);
+            let at = Bound::Excluded(from);
+            let (changes, more) = changes_from(&*self.space, self.partition, origin, at, false, limit)?;
+            if changes.first().is_none_or(|first| first.header.sequence > from + 1) && !self.ignores_gaps {
+                return Ok(None);
+            }
+            origins.push((changes.into(), more));
+        }
+        let (mut found, mut seen) = (Vec::new(), seen.clone());
+        // Changes of other origins may depend on those that were not read.
+        while found.len() < limit && !origins.iter().any(|(changes, more)| changes.is_empty() && *more) {
+            // Time stamps alone are not in causal order after a clock that was ahead.
+            let rank = |change: &Change| (!seen.covers(&change.header.deps), change.header.stamp());
+            let queues = origins.iter_mut().map(|(changes, _)| changes).filter(|changes| !changes.is_empty());
+            let next = queues.min_by_key(|changes| changes.front().map(rank));
+            let Some(change) = next.and_then(VecDeque::pop_front) else { break };
+            seen.raise(change.header.origin, change.header.sequence);
+            found.push(change);
+        }
+        Ok(Some((found, seen)))
+    }
+}
+
+fn changes_from(
+    space: &dyn StateStore,
+    partition: PartitionId,
+    origin: Origin,
+    at: Bound<u64>,
+    backwards: bool,
+    limit: usize,
+) -> io::Result<(Vec<Change>, bool)> {
+    let key = |sequence| keys::change(partition, origin, sequence);
+    let (at, first, last) = (at.map(key), key(0), key(u64::MAX));
+    let at = at.as_ref().map(|key| &key[..]);
+    let (from, to) = if backwards { (Bound::Included(&first[..]), at) } else { (at, Bound::Included(&last[..])) };
+    let rows = space.scan_within(keys::CHANGE, from, to, backwards, limit, CHANGES_BYTES)?;
+    let more = is_cut(&rows, limit, CHANGES_BYTES);
+    Ok((rows.iter().map(|(_, value)| stored(value)).collect::<io::Result<_>>()?, more))
+}
+
 /// Whether a scan may have ended because of its limits.
-fn is_cut(rows: &[(Vec<u8>, Vec<u8>)], limit: usize, bytes_max: usize) -> bool {
+pub(super) fn is_cut(rows: &[(Vec<u8>, Vec<u8>)], limit: usize, bytes_max: usize) -> bool {
     rows.len() >= limit || rows.iter().map(|(_, value)| value.len()).sum::<usize>() >= bytes_max
 }

@@ -5,12 +5,12 @@ use crate::data::{DataMachine, Step, stored};
 use crate::entry::Edition;
 use crate::index::{self, Phase};
 use crate::keys;
+use crate::reader::Reader;
 use crate::view::View;
 use model::index::after_all;
-use model::{Record, TableId, TenantId};
+use model::{FieldState, Record, Stamp, TableId, TenantId, VersionVector};
 use std::io;
 use std::ops::Bound;
-use std::sync::Arc;
 
 /// The stored size in bytes at which a page ends, after the current record.
 pub const PAGE_BYTES: usize = 1024 * 1024;
@@ -181,14 +181,49 @@ impl Step<'_> {
 }
 
 impl DataMachine {
-    /// Reads records of this node without the log. They may be outdated. The error is of the kind `NotFound` if the read
-    /// needs an index that is not there.
+    /// Reads records of this node without the log, with the vector of the same moment. They may be outdated. The error is
+    /// of the kind `NotFound` if the read needs an index that is not there.
     pub fn read_local(&self, tenant: TenantId, table: TableId, select: &Select) -> io::Result<Found> {
-        let view = View::new(Arc::clone(&self.space));
-        // Get the vector first, so that the records are at least as new as the vector says.
-        let vector = self.vector(tenant.partition(self.partitions));
-        let question = Question { tenant, table, select, edition: Edition::NEWEST, is_wanted: true, is_listed: false };
-        let page = question.answer(&view)?;
-        Ok(Found { records: page.records, more: page.more, vector })
+        let partition = tenant.partition(self.partitions);
+        if let Select::Key(key) = select {
+            // One row needs no snapshot, which would bypass the row cache, unless it has changed since the vector was read.
+            let vector = self.vector(partition);
+            let row = self.space.get(keys::DATA, &keys::record(tenant, table, key))?;
+            let record: Option<Record> = row.as_deref().map(stored).transpose()?;
+            if record.as_ref().is_none_or(|record| is_within(record, &vector)) {
+                let records = record.filter(Record::exists).map(|record| (key.clone(), record)).into_iter().collect();
+                return Ok(Found { records, more: None, vector });
+            }
+        }
+        self.reader(partition)?.read(tenant, table, select)
     }
+}
+
+impl Reader {
+    /// Reads records, like [`DataMachine::read_local`].
+    pub fn read(&self, tenant: TenantId, table: TableId, select: &Select) -> io::Result<Found> {
+        let question = Question { tenant, table, select, edition: Edition::NEWEST, is_wanted: true, is_listed: false };
+        let page = question.answer(&self.view())?;
+        Ok(Found { records: page.records, more: page.more, vector: self.vector() })
+    }
+
+    /// Returns a record, which may be deleted, with its stored size in bytes.
+    pub fn record(&self, tenant: TenantId, table: TableId, key: &str) -> io::Result<Option<(Record, usize)>> {
+        let row = self.space.get(keys::DATA, &keys::record(tenant, table, key))?;
+        row.map(|row| Ok((stored(&row)?, row.len()))).transpose()
+    }
+}
+
+/// Returns whether a record is known to have the effects of these changes only.
+fn is_within(record: &Record, vector: &VersionVector) -> bool {
+    let has = |stamp: &Stamp| stamp.sequence <= vector.get(stamp.origin);
+    let is_field_within = |state: &FieldState| match state {
+        FieldState::Register { stamp, .. } => has(stamp),
+        FieldState::Extreme { candidates } => candidates.keys().all(has),
+        // A deletion that is older than another one subtracts without leaving its stamp.
+        FieldState::Counter { added, removed, stamp } => {
+            removed.is_empty() && has(stamp) && added.iter().all(|(of, tally)| tally.sequence <= vector.get(*of))
+        }
+    };
+    record.tombstone.as_ref().is_none_or(has) && record.fields.values().all(is_field_within)
 }

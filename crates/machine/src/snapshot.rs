@@ -3,6 +3,13 @@
 //! A snapshot is sent in pieces while both regions take writes, and can be resumed at any of them. Each piece is joined
 //! with the records that are here, so that newer writes of this region stay. Once all pieces are joined, the region
 //! counts as having the changes that the other one had when the first piece was read, and pulls those after them.
+//!
+//! A record that a piece lacks counts as deleted if the source had seen it. So no piece is joined before it is verified.
+
+mod source;
+mod verify;
+
+pub use verify::{Summary, Unsound};
 
 use crate::command::{IdempotencyRow, Outcome, Written};
 use crate::data::{DataMachine, Step, stored};
@@ -11,17 +18,29 @@ use model::codec::encode;
 use model::{FieldId, Hlc, Origin, PartitionId, Record, RegionId, TableId, Tenant, TenantId, VersionVector};
 use replication::join::{Copy, Place, join};
 use replication::{Conflict, Position, Side, stamp};
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Bound;
 use storage::Keyspace;
 
-/// The stored size at which a piece ends, in bytes. A larger record is sent in several pieces.
-const PIECE_BYTES: usize = if cfg!(test) { 4 << 10 } else { 512 << 10 };
 /// The highest number of rows in a piece.
 const PIECE_ROWS: usize = 1_000;
+/// The first and the last field that a record can have.
+const ALL_FIELDS: (FieldId, FieldId) = (FieldId::new(0), FieldId::new(u16::MAX));
+
+/// Sizes that tests lower, so that small records take the ways of large ones. Nodes need not agree on them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Sizes {
+    /// The stored size at which a piece of a snapshot ends, in bytes: 1 or more. A larger record is sent in several pieces.
+    pub piece_bytes: usize,
+}
+
+impl Default for Sizes {
+    fn default() -> Self {
+        Self { piece_bytes: if cfg!(test) { 4 << 10 } else { 512 << 10 } }
+    }
+}
 
 /// The last applied change of each origin.
 pub type Positions = BTreeMap<Origin, Position>;
@@ -38,7 +57,7 @@ pub struct Cursor {
 }
 
 /// The parts of a snapshot, in their order. New variants go last.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 enum Stage {
     #[default]
     Records,
@@ -172,61 +191,17 @@ impl DataMachine {
         }
     }
 
-    /// Reads the piece of a snapshot at a place, and returns it with the next place. The last piece is empty.
-    pub fn piece(&self, partition: PartitionId, scope: &Scope, at: &Cursor) -> io::Result<(Piece, Option<Cursor>)> {
-        // Read first, so that the rows are at least as new.
-        let positions = self.applied.lock().values.positions.get(&partition).cloned().unwrap_or_default();
-        let end_of = |tenant: TenantId| (tenant.get() + 1).to_be_bytes().to_vec();
-        let all = (FieldId::default(), FieldId::new(u16::MAX));
-        let Some(tenant) = scope.tenants.iter().copied().find(|tenant| end_of(*tenant) > at.key) else {
-            if let Some(stage) = at.stage.next() {
-                return self.piece(partition, scope, &Cursor { stage, ..Cursor::default() });
-            }
-            let content = Content::Conflicts(Vec::new());
-            let (keys, minima) = Default::default();
-            return Ok((Piece { partition, positions, keys, fields: all, content, minima }, None));
-        };
-        let from = at.key.clone().max(tenant.get().to_be_bytes().to_vec());
-        let (keyspace, mut end) = (at.stage.keyspace(), end_of(tenant));
-        let range = (Bound::Included(from.as_slice()), Bound::Excluded(end.as_slice()));
-        let mut rows = self.space.scan_within(keyspace, range.0, range.1, false, PIECE_ROWS, PIECE_BYTES)?;
-        let size_bytes: usize = rows.iter().map(|(_, value)| value.len()).sum();
-        if rows.len() > 1 && rows.last().is_some_and(|(_, value)| value.len() > PIECE_BYTES) {
-            end = rows.pop().map(|(key, _)| key).unwrap_or_default();
-        } else if rows.len() >= PIECE_ROWS || size_bytes >= PIECE_BYTES {
-            end = rows.last().map(|(key, _)| after(key)).unwrap_or_default();
-        }
-        let mut next = Cursor { stage: at.stage, key: end.clone(), field: FieldId::default() };
-        let mut fields = all;
-        let content = match at.stage {
-            Stage::Requests => Content::Requests(rows.into_iter().filter_map(request).collect()),
-            Stage::Conflicts => Content::Conflicts(decoded(rows)?),
-            Stage::Records => {
-                let mut records: BTreeMap<Vec<u8>, Record> = decoded(rows)?;
-                if size_bytes > PIECE_BYTES && records.len() == 1 || at.field > FieldId::default() {
-                    (end, fields) = (after(&from), (at.field, part(&mut records, at.field)));
-                    if fields.1 < FieldId::new(u16::MAX) {
-                        next = Cursor { key: from.clone(), field: FieldId::new(fields.1.get() + 1), ..next };
-                    }
-                }
-                Content::Records(records)
-            }
-        };
-        let minima = scope.minima.get(&tenant).cloned().unwrap_or_default();
-        Ok((Piece { partition, positions, keys: (from, end), fields, content, minima }, Some(next)))
-    }
-
     /// Takes from a piece what a command can join at once: a part of its keys, if this region has many records between
     /// them. Returns the rest.
     pub fn split(&self, piece: &mut Piece) -> io::Result<Option<Piece>> {
         let Content::Records(records) = &mut piece.content else { return Ok(None) };
         let (from, to) = (Bound::Included(piece.keys.0.as_slice()), Bound::Excluded(piece.keys.1.as_slice()));
-        let ours = self.space.scan_within(keys::DATA, from, to, false, PIECE_ROWS + 1, PIECE_BYTES)?;
+        let ours = self.space.scan_within(keys::DATA, from, to, false, PIECE_ROWS + 1, self.sizes.piece_bytes)?;
         let Some((cut, _)) = ours.last().filter(|(key, _)| ours.len() > 1 && *key > piece.keys.0) else {
             return Ok(None);
         };
         let size_bytes: usize = ours.iter().map(|(_, row)| row.len()).sum();
-        if ours.len() <= PIECE_ROWS && size_bytes < PIECE_BYTES {
+        if ours.len() <= PIECE_ROWS && size_bytes < self.sizes.piece_bytes {
             return Ok(None);
         }
         let rest = records.split_off(cut);
@@ -244,38 +219,9 @@ impl DataMachine {
     }
 }
 
-fn decoded<T: DeserializeOwned, C: FromIterator<(Vec<u8>, T)>>(rows: Vec<(Vec<u8>, Vec<u8>)>) -> io::Result<C> {
-    rows.into_iter().map(|(key, row)| Ok((key, stored(&row)?))).collect()
-}
-
 /// Returns the first key after this one.
 fn after(key: &[u8]) -> Vec<u8> {
     [key, &[0]].concat()
-}
-
-/// Leaves the part of a large record that begins with a field. Returns the last field that the part covers.
-fn part(records: &mut BTreeMap<Vec<u8>, Record>, from: FieldId) -> FieldId {
-    records.split_off(&records.keys().next().map(|key| after(key)).unwrap_or_default());
-    let Some(record) = records.values_mut().next() else { return FieldId::new(u16::MAX) };
-    record.fields = record.fields.split_off(&from);
-    let (mut size_bytes, mut last) = (0, None);
-    for (id, state) in &record.fields {
-        size_bytes += encode(state).len();
-        if size_bytes > PIECE_BYTES && last.is_some() {
-            break;
-        }
-        last = Some(*id);
-    }
-    let has_more = last.is_some_and(|last| record.fields.last_key_value().is_some_and(|(id, _)| *id > last));
-    let Some(last) = last.filter(|_| has_more) else { return FieldId::new(u16::MAX) };
-    record.fields.split_off(&FieldId::new(last.get() + 1));
-    last
-}
-
-/// Returns the result of a request. Other rows belong to one, and have a key with a slash.
-fn request((key, row): (Vec<u8>, Vec<u8>)) -> Option<(Vec<u8>, Written, Hlc)> {
-    let row: IdempotencyRow = stored(&row).ok().filter(|_| !key.get(8..).unwrap_or_default().contains(&b'/'))?;
-    Some((key, row.written, row.hlc))
 }
 
 /// Returns the changes whose effects were joined completely. `tenants` are those of the partition, `here` is this region.

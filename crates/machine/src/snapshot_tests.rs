@@ -1,10 +1,12 @@
 //! Tests of snapshots: a region that lacks changes which are gone ends with the same records as the others.
 
+use crate::Defect;
 use crate::command::{Command, Condition, OperationChange, Outcome};
 use crate::forget::ForgetCommand;
-use crate::snapshot::{Cursor, Scope, SnapshotCommand, Transfer, adoptable};
-use crate::tests::{Bed, COUNT, NAME, TENANT, text, transact};
-use model::{FieldId, Merge, Origin, RegionId, Tenant, Value, VersionVector};
+use crate::keys;
+use crate::snapshot::{Content, Cursor, Scope, SnapshotCommand, Transfer, Unsound, adoptable};
+use crate::tests::{Bed, COUNT, NAME, TABLE, TENANT, text, transact};
+use model::{FieldId, Hlc, Merge, Origin, RegionId, Tenant, Value, VersionVector};
 use proptest::prelude::*;
 use replication::{Digest, Position};
 use std::collections::BTreeSet;
@@ -45,8 +47,10 @@ fn send(from: &mut Bed, to: &mut Bed, mut meanwhile: impl FnMut(&mut Bed, &mut B
     let mut transfer = Transfer::begin(to.machine.vector(partition));
     let mut joined = 0;
     while let Some(at) = &transfer.next {
-        let (mut piece, next) = from.machine.piece(partition, &scope, at).unwrap();
-        if transfer.positions.is_empty() {
+        let (mut piece, told, summary) = from.machine.piece(partition, &scope, at).unwrap();
+        let next = piece.verify(at, Some(summary)).unwrap();
+        assert_eq!(next, told);
+        if *at == Cursor::default() {
             transfer.positions.clone_from(&piece.positions);
         }
         while let Some(rest) = to.machine.split(&mut piece).unwrap() {
@@ -105,6 +109,94 @@ fn a_region_that_lacks_removed_changes_gets_records_of_any_size_and_keeps_its_ow
     assert_eq!(other.value(TENANT, "large", FieldId::new(19)), Some(text(&"x".repeat(4 << 10))));
 }
 
+/// Returns a change that makes a record as large as four pieces.
+fn large() -> OperationChange {
+    let fields = (10..14).map(|id| (FieldId::new(id), Merge::Lww, text(&"x".repeat(4 << 10))));
+    OperationChange::Upsert { set: fields.collect(), increment: Vec::new() }
+}
+
+/// Removes what is left of a deleted record.
+fn forget(bed: &mut Bed, key: &str) {
+    let (partition, before) = (TENANT.partition(4), Hlc::from_bits(u64::MAX));
+    let (stable, records) = (bed.machine.vector(partition), vec![keys::record(TENANT, TABLE, key)]);
+    bed.one(Command::Forget(ForgetCommand::Deletions { partition, stable, before, records }));
+}
+
+#[test]
+fn no_record_is_skipped_when_a_large_one_changes_between_its_parts() {
+    let changes: [fn(&mut Bed); 3] = [
+        |bed| write(bed, ["big".to_owned()], &OperationChange::Delete),
+        |bed| put(bed, "before it", "new"),
+        |bed| write(bed, ["before it".to_owned()], &large()),
+    ];
+    for (change, moment) in changes.iter().flat_map(|change| (1..6).map(move |moment| (change, moment))) {
+        let (mut one, mut other) = (Bed::new(1), Bed::new(2));
+        write(&mut one, ["big".to_owned()], &large());
+        write(&mut one, (0..9).map(|number| format!("k{number}")), &upsert("small"));
+        truncate(&mut one);
+        let mut pieces = 0;
+        send(&mut one, &mut other, |one, _| {
+            pieces += 1;
+            if pieces == moment {
+                change(one);
+            }
+        });
+        exchange(&mut one, &mut other);
+        assert_equal(&one, &other);
+    }
+}
+
+#[test]
+fn a_forgotten_deletion_right_before_a_large_record_is_noticed() {
+    let (mut one, mut other) = (Bed::new(1), Bed::new(2));
+    let name = OperationChange::Put(vec![(NAME, Merge::Lww, text("gone"))]);
+    write(&mut one, ["a".to_owned()], &name);
+    exchange(&mut one, &mut other);
+    write(&mut one, ["a".to_owned()], &OperationChange::Delete);
+    forget(&mut one, "a");
+    write(&mut one, ["big".to_owned()], &large());
+    truncate(&mut one);
+    send(&mut one, &mut other, |_, _| {});
+    assert_equal(&one, &other);
+}
+
+#[test]
+fn a_piece_that_skips_or_lacks_something_is_refused() {
+    let mut one = Bed::new(1);
+    one.machine = one.machine.planted(Some(Defect::SnapshotSkips));
+    write(&mut one, ["big".to_owned()], &large());
+    write(&mut one, (0..9).map(|number| format!("k{number}")), &upsert("small"));
+    let scope = Scope { tenants: BTreeSet::from([TENANT]), ..Scope::default() };
+    let piece = |bed: &Bed, at: &Cursor| bed.machine.piece(TENANT.partition(4), &scope, at).unwrap();
+    let at_large = piece(&one, &Cursor::default()).1.unwrap();
+    let (mut part, inside, summary) = piece(&one, &at_large);
+    let inside = inside.unwrap();
+    assert_eq!(part.verify(&inside, Some(summary)), Err(Unsound::Gap));
+    let Content::Records(records) = &mut part.content else { panic!("records come first") };
+    records.values_mut().for_each(|record| record.fields.clear());
+    assert_eq!(part.verify(&at_large, Some(summary)), Err(Unsound::Differs { sent: 1, stored: 1 }));
+
+    write(&mut one, ["big".to_owned()], &OperationChange::Delete);
+    let (mut rest, _, summary) = piece(&one, &inside);
+    assert_eq!(rest.verify(&inside, Some(summary)), Err(Unsound::Differs { sent: 1, stored: 10 }));
+    // Without a summary, the receiver goes on after the record that it got, whatever the source says.
+    let next = rest.verify(&inside, None).unwrap().unwrap();
+    assert!(matches!(piece(&one, &next).0.content, Content::Records(records) if records.len() == 9));
+}
+
+#[test]
+fn a_large_record_that_an_older_source_sends_beyond_its_range_is_asked_for_again() {
+    let mut one = Bed::new(1);
+    write(&mut one, ["big".to_owned()], &large());
+    let scope = Scope { tenants: BTreeSet::from([TENANT]), ..Scope::default() };
+    let piece = |at: &Cursor| one.machine.piece(TENANT.partition(4), &scope, at).unwrap();
+    let (before, at_large, _) = piece(&Cursor::default());
+    let (mut old, ..) = piece(at_large.as_ref().unwrap());
+    old.keys = (before.keys.0.clone(), [&before.keys.0[..], &[0]].concat());
+    assert_eq!(old.verify(&Cursor::default(), None), Ok(at_large));
+    assert_eq!(old, before);
+}
+
 #[test]
 fn a_conflict_is_listed_once_whether_its_winner_came_before_a_snapshot_or_during_it() {
     for is_before in [true, false] {
@@ -159,11 +251,12 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
     #[test]
     fn regions_are_equal_after_a_snapshot(
-        steps in proptest::collection::vec((0..2_usize, 0..12_u8, 0..4_u8), 1..80), at in 0..80_usize,
+        steps in proptest::collection::vec((0..2_usize, 0..12_u8, 0..5_u8), 1..80), at in 0..80_usize,
     ) {
         let mut beds = [Bed::new(1), Bed::new(2)];
         let act = |bed: &mut Bed, key: u8, what: u8| match what {
             0 => write(bed, [format!("k{key}")], &OperationChange::Delete),
+            1 => write(bed, [format!("k{key}")], &large()),
             _ => put(bed, &format!("k{key}"), &format!("{what}")),
         };
         let (before, after) = steps.split_at(at.min(steps.len()));

@@ -124,6 +124,7 @@ async fn start(folder: &Path) -> Result<Running> {
         disk: Disk::New,
         bootstrap: Some((SessionKey::generate(KeyId::FIRST, &SystemEntropy), account)),
         defect: None,
+        sizes: machine::Sizes::default(),
     };
     Ok(Running::start(start).await?)
 }

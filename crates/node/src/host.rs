@@ -224,6 +224,7 @@ fn start(
         disk: disk(config, cluster, &prepared.birth),
         bootstrap: prepared.bootstrap.take(),
         defect: None,
+        sizes: machine::Sizes::default(),
     })
 }
 

@@ -92,6 +92,8 @@ pub struct Start {
     pub bootstrap: Option<(SessionKey, Account)>,
     /// **For tests only.** A defect that is planted in this node.
     pub defect: Option<Defect>,
+    /// **For tests only.** Other sizes than the default ones.
+    pub sizes: machine::Sizes,
 }
 
 /// The state of a node's disk at the start.
@@ -227,7 +229,7 @@ impl Groups<'_> {
         let space = self.start.world.engine.space(&format!("data-{}", id.get()), &KEYSPACES)?;
         let log_writer = AuditLogWriter::new(Arc::clone(cluster), self.region.name.as_str(), id);
         let machine = DataMachine::open(id, self.region.origin(), cluster.partitions, space, log_writer, observer)?;
-        let machine = Arc::new(machine.planted(self.start.defect));
+        let machine = Arc::new(machine.planted(self.start.defect).sized(self.start.sizes));
         let group = self.consensus(id, Arc::clone(&machine) as Arc<dyn consensus::Machine>, 1).await?;
         let proposer = self.proposer(&group, id, Arc::clone(&machine) as Arc<dyn Prepare>);
         let others = self.region.nodes.iter().map(|node| node.id).filter(|node| *node != self.place.id).collect();

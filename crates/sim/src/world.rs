@@ -205,6 +205,7 @@ impl World {
             disk: if first { start::Disk::New } else { start::Disk::Kept },
             bootstrap: first.then(|| setup::bootstrap(self.seed)),
             defect: self.plant.and_then(Plant::defect),
+            sizes: machine::Sizes::default(),
         };
         let (tell_end, ended) = watch::channel(false);
         match Running::start(start).await {

@@ -85,6 +85,7 @@ pub(crate) struct Furniture {
     pub(crate) addresses: Option<Arc<Addresses>>,
     pub(crate) sinks: Vec<Arc<dyn Sink>>,
     pub(crate) bootstrap: Option<(SessionKey, Account)>,
+    pub(crate) defect: Option<machine::Defect>,
 }
 
 /// The running node.
@@ -129,7 +130,8 @@ impl Bed {
             journals: Arc::new(MemoryJournals::default()),
             disk: Disk::New,
             bootstrap: with.bootstrap,
-            defect: None,
+            defect: with.defect,
+            sizes: machine::Sizes::default(),
         };
         let running = Running::start(start).await.unwrap();
         Self { node: Arc::clone(&running.node), rules, running }

@@ -1,15 +1,18 @@
 //! Snapshots of partitions between regions, for a region that lacks changes which are not in the change log any more:
 //! after it was away for long, or lost all its disks.
 //!
-//! The receiver asks for one piece after the other and joins each through its own log. It stores its progress with the
-//! piece, so that the next leader of the group continues there, with any node of the other region.
+//! The receiver asks for one piece after the other and joins each through its own log, once it has verified it. It
+//! stores its progress with the piece, so that the next leader of the group continues there, with any node of the
+//! other region.
 
 use crate::driver::home::nodes_of;
 use crate::driver::raft::proposer::ProposeFailed;
 use crate::node::Node;
 use bytes::Bytes;
+use machine::Defect;
 use machine::command::Command;
-use machine::snapshot::{Cursor, Piece, Positions, Scope, SnapshotCommand, Transfer, adoptable};
+use machine::entry::Edition;
+use machine::snapshot::{Cursor, Piece, Positions, Scope, SnapshotCommand, Summary, Transfer, Unsound, adoptable};
 use model::codec::{decode, encode};
 use model::{FieldId, GroupId, Merge, PartitionId, RegionId, TableId, Tenant, TenantId, VersionVector};
 use serde::{Deserialize, Serialize};
@@ -38,6 +41,9 @@ pub enum SnapshotFailed {
     /// No node of the other region has sent the next piece.
     #[error("the other region sends no more of it now")]
     Silent,
+    /// The nodes that answered sent pieces that failed verification.
+    #[error("a piece was not joined: {0}")]
+    Unsound(#[from] Unsound),
     /// The snapshot lacks tenants whose data is in other regions only.
     #[error("the rest is in regions that have sent no snapshot yet")]
     Incomplete,
@@ -52,23 +58,33 @@ struct Request {
     seen: VersionVector,
 }
 
+/// A wish that follows a request from the third edition on. New variants go last.
+#[derive(Serialize, Deserialize)]
+enum Wish {
+    /// The answer ends with a [`Summary`].
+    Summary,
+}
+
 fn vector(positions: &Positions) -> VersionVector {
     positions.iter().map(|(origin, position)| (*origin, position.sequence)).collect()
 }
 
 /// Answers a node of another region, or refuses it.
 pub async fn answer(node: &Arc<Node>, peer: &Peer, request: &[u8]) -> Option<Bytes> {
-    let Request { partition, at, seen } = decode(request).ok()?;
+    let wishing = decode::<(Request, Wish)>(request).map(|(request, wish)| (request, Some(wish)));
+    let (Request { partition, at, seen }, wish) = wishing.or_else(|_| decode(request).map(|old| (old, None))).ok()?;
     let machine = Arc::clone(&node.data.get(&partition.group(node.cluster.groups))?.machine);
     if !machine.vector(partition).covers(&seen) {
         return None;
     }
     let scope = scope(node, partition, peer.region)?;
     let piece = machine.piece(partition, &scope, &at);
-    piece
-        .inspect_err(|error| tracing::error!(%error, %partition, "a snapshot cannot be read"))
-        .ok()
-        .map(|piece| encode(&piece).into())
+    let (piece, next, summary) =
+        piece.inspect_err(|error| tracing::error!(%error, %partition, "a snapshot cannot be read")).ok()?;
+    Some(Bytes::from(match wish {
+        Some(Wish::Summary) => encode(&(piece, next, summary)),
+        None => encode(&(piece, next)),
+    }))
 }
 
 /// Returns what another region may get of a partition, or `None` while a tenant with records is unknown here.
@@ -117,8 +133,9 @@ pub async fn fetch(node: &Node, from: RegionId, partition: PartitionId) -> Resul
         _ => Transfer::begin(machine.vector(partition)),
     };
     while let Some(at) = transfer.next.clone() {
+        let is_first = at == Cursor::default();
         let (mut piece, next) = ask(node, from, &Request { partition, at, seen: vector(&transfer.positions) }).await?;
-        if transfer.positions.is_empty() {
+        if is_first {
             transfer.positions.clone_from(&piece.positions);
         }
         while let Some(rest) = machine.split(&mut piece)? {
@@ -171,19 +188,31 @@ async fn adopt(node: &Node, group: GroupId, from: RegionId, partition: Partition
     }
 }
 
-/// Asks the nodes of a region in turn for a piece.
+/// Asks the nodes of a region in turn for a piece, until one passes verification. Returns it with the place after it.
 async fn ask(node: &Node, region: RegionId, request: &Request) -> Result<(Piece, Option<Cursor>), SnapshotFailed> {
-    let bytes = Bytes::from(encode(request));
+    let has_summary = node.control().edition >= Edition::Third;
+    let bytes = Bytes::from(if has_summary { encode(&(request, Wish::Summary)) } else { encode(request) });
+    let read = |answer: &[u8]| match has_summary {
+        true => decode::<(Piece, Option<Cursor>, Summary)>(answer).map(|(piece, next, sum)| (piece, next, Some(sum))),
+        false => decode(answer).map(|(piece, next)| (piece, next, None)),
+    };
+    let mut failure = SnapshotFailed::Silent;
     for to in nodes_of(node, region) {
         let answer = node.world.link.call(to, Service::Pull, bytes.clone(), PIECE_WAIT).await;
-        let piece = answer.and_then(|answer| decode(&answer).map_err(|_| LinkError::Refused(to)));
-        match piece {
-            Ok((piece, next)) if is_sound(node, &piece, request.partition) => return Ok((piece, next)),
-            Ok(_) => tracing::warn!(%to, "a node of another region sent a piece that was not asked for"),
+        match answer.and_then(|answer| read(&answer).map_err(|_| LinkError::Refused(to))) {
+            Ok((piece, ..)) if !is_sound(node, &piece, request.partition) => {
+                tracing::warn!(%to, "a node of another region sent a piece that was not asked for");
+            }
+            Ok((piece, next, _)) if node.home().machine.has(Defect::SnapshotSkips) => return Ok((piece, next)),
+            // The place that the source names is not used: older ones skip records with it.
+            Ok((mut piece, _, summary)) => match piece.verify(&request.at, summary) {
+                Ok(next) => return Ok((piece, next)),
+                Err(error) => failure = error.into(),
+            },
             Err(error) => tracing::debug!(%error, "a piece of a snapshot was not sent"),
         }
     }
-    Err(SnapshotFailed::Silent)
+    Err(failure)
 }
 
 /// The receiver enforces data residency too: a piece has data of one tenant only, which may be here.

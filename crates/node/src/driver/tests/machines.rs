@@ -118,6 +118,7 @@ impl Machines {
             disk: begins,
             bootstrap,
             defect: None,
+            sizes: machine::Sizes::default(),
         }
     }
 

@@ -1,0 +1,52 @@
+//! Reads of one request, all from one snapshot of storage.
+//!
+//! A reader never sees a later write, and never asks the values in memory: they belong to another moment.
+
+use crate::data::{DataMachine, stored};
+use crate::index::{IndexState, derived};
+use crate::snapshot::Positions;
+use crate::view::View;
+use crate::{Defect, keys};
+use model::{Origin, PartitionId, RegionId, TableId, TenantId, VersionVector};
+use std::io;
+use std::ops::Bound;
+use std::sync::Arc;
+use storage::StateStore;
+
+/// A partition at one moment. The engine keeps replaced rows for it, so it must not live while its request waits.
+pub struct Reader {
+    pub(super) space: Arc<dyn StateStore>,
+    pub(super) partition: PartitionId,
+    /// The last applied change of each origin.
+    pub(super) positions: Positions,
+    pub(super) ignores_gaps: bool,
+}
+
+impl DataMachine {
+    /// Returns a partition as it is now.
+    pub fn reader(&self, partition: PartitionId) -> io::Result<Reader> {
+        let space = if self.has(Defect::PageTorn) { Arc::clone(&self.space) } else { self.space.snapshot()? };
+        let key = |number| keys::chain(partition, Origin::new(RegionId::new(number), number));
+        let (from, to) = (key(0), key(u16::MAX));
+        let rows = space.scan(keys::META, Bound::Included(&from), Bound::Included(&to), false, usize::MAX)?;
+        let rows = rows.iter().filter_map(|(key, row)| Some((keys::parse_chain(key)?.1, row)));
+        let positions = rows.map(|(origin, row)| Ok((origin, stored(row)?))).collect::<io::Result<Positions>>()?;
+        Ok(Reader { space, partition, positions, ignores_gaps: self.has(Defect::GapIgnored) })
+    }
+}
+
+impl Reader {
+    /// The changes that had been applied.
+    pub fn vector(&self) -> VersionVector {
+        self.positions.iter().map(|(origin, position)| (*origin, position.sequence)).collect()
+    }
+
+    /// Returns the indexes of a table.
+    pub fn indexes(&self, tenant: TenantId, table: TableId) -> io::Result<Vec<IndexState>> {
+        Ok(derived(&self.view(), tenant, table)?.indexes)
+    }
+
+    pub(super) fn view(&self) -> View {
+        View::new(Arc::clone(&self.space))
+    }
+}

@@ -1,0 +1,114 @@
+//! Reading the pieces of a snapshot. Records change between two pieces, so a place never relies on what was there.
+
+use super::{ALL_FIELDS, Content, Cursor, PIECE_ROWS, Piece, Scope, Stage, Summary, after};
+use crate::Defect;
+use crate::command::{IdempotencyRow, Written};
+use crate::data::{DataMachine, stored};
+use crate::look::is_cut;
+use crate::reader::Reader;
+use model::codec::encode;
+use model::{FieldId, Hlc, PartitionId, Record, TenantId};
+use serde::de::DeserializeOwned;
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::Bound;
+
+type Rows = Vec<(Vec<u8>, Vec<u8>)>;
+
+impl DataMachine {
+    /// Reads the piece of a snapshot at a place. Returns it with the next place, and with a summary of the records between
+    /// the two places. The last piece is empty.
+    pub fn piece(
+        &self,
+        partition: PartitionId,
+        scope: &Scope,
+        at: &Cursor,
+    ) -> io::Result<(Piece, Option<Cursor>, Summary)> {
+        let reader = self.reader(partition)?;
+        let (piece, next) = self.piece_of(&reader, scope, at)?;
+        let summary = Summary::between(&reader, scope, at, next.as_ref())?;
+        Ok((piece, next, summary))
+    }
+
+    fn piece_of(&self, reader: &Reader, scope: &Scope, at: &Cursor) -> io::Result<(Piece, Option<Cursor>)> {
+        let (partition, positions) = (reader.partition, reader.positions.clone());
+        let Some(tenant) = scope.tenants.iter().copied().find(|tenant| end_of(*tenant) > at.key) else {
+            if let Some(stage) = at.stage.next() {
+                return self.piece_of(reader, scope, &Cursor { stage, ..Cursor::default() });
+            }
+            let content = Content::Conflicts(Vec::new());
+            let (keys, minima) = Default::default();
+            return Ok((Piece { partition, positions, keys, fields: ALL_FIELDS, content, minima }, None));
+        };
+        let from = at.key.clone().max(tenant.get().to_be_bytes().to_vec());
+        let (mut rows, scanned) = self.rows_of_piece(reader, at.stage, &from, end_of(tenant))?;
+        let (mut end, mut fields) = (scanned.clone(), ALL_FIELDS);
+        let content = match at.stage {
+            Stage::Requests => Content::Requests(rows.into_iter().filter_map(request).collect()),
+            Stage::Conflicts => Content::Conflicts(decoded(rows)?),
+            Stage::Records => {
+                fields.0 = if from == at.key { at.field } else { ALL_FIELDS.0 };
+                let is_large = rows.first().is_some_and(|(_, row)| row.len() > self.sizes.piece_bytes);
+                let is_part = is_large || fields.0 > ALL_FIELDS.0;
+                if is_part {
+                    // The record may have become small, or be gone.
+                    rows.retain(|(key, _)| *key == from);
+                    end = after(&from);
+                }
+                let mut records: BTreeMap<Vec<u8>, Record> = decoded(rows)?;
+                if let Some(record) = records.values_mut().next().filter(|_| is_part) {
+                    fields.1 = part(record, fields.0, self.sizes.piece_bytes);
+                }
+                Content::Records(records)
+            }
+        };
+        let minima = scope.minima.get(&tenant).cloned().unwrap_or_default();
+        let piece = Piece { partition, positions, keys: (from, end), fields, content, minima };
+        let mut next = piece.next();
+        if self.has(Defect::SnapshotSkips) && fields.1 == ALL_FIELDS.1 {
+            next = Some(Cursor { stage: at.stage, key: scanned, field: ALL_FIELDS.0 });
+        }
+        Ok((piece, next))
+    }
+
+    /// Returns the next rows, and the end of the range in which there are no others. A row that is larger than a piece
+    /// comes only if its key is `from`, and alone.
+    fn rows_of_piece(&self, reader: &Reader, stage: Stage, from: &[u8], end: Vec<u8>) -> io::Result<(Rows, Vec<u8>)> {
+        let (start, stop, piece_bytes) = (Bound::Included(from), Bound::Excluded(&end[..]), self.sizes.piece_bytes);
+        let mut rows = reader.space.scan_within(stage.keyspace(), start, stop, false, PIECE_ROWS, piece_bytes)?;
+        if let Some((large, _)) = rows.pop_if(|(key, row)| row.len() > piece_bytes && key.as_slice() != from) {
+            return Ok((rows, large));
+        }
+        let last = rows.last().filter(|_| is_cut(&rows, PIECE_ROWS, piece_bytes));
+        let end = last.map_or(end, |(key, _)| after(key));
+        Ok((rows, end))
+    }
+}
+
+/// Returns the first key after those of a tenant.
+pub(super) fn end_of(tenant: TenantId) -> Vec<u8> {
+    (tenant.get() + 1).to_be_bytes().to_vec()
+}
+
+fn decoded<T: DeserializeOwned, C: FromIterator<(Vec<u8>, T)>>(rows: Rows) -> io::Result<C> {
+    rows.into_iter().map(|(key, row)| Ok((key, stored(&row)?))).collect()
+}
+
+/// Leaves the part of a large record that begins with a field. Returns the last field that the part covers.
+fn part(record: &mut Record, from: FieldId, piece_bytes: usize) -> FieldId {
+    record.fields = record.fields.split_off(&from);
+    let mut size_bytes = 0;
+    let beyond = record.fields.iter().enumerate().find(|(place, (_, state))| {
+        size_bytes += encode(*state).len();
+        size_bytes > piece_bytes && *place > 0
+    });
+    let Some(beyond) = beyond.map(|(_, (id, _))| *id) else { return ALL_FIELDS.1 };
+    record.fields.split_off(&beyond);
+    FieldId::new(beyond.get() - 1)
+}
+
+/// Returns the result of a request. Other rows belong to one, and have a key with a slash.
+fn request((key, row): (Vec<u8>, Vec<u8>)) -> Option<(Vec<u8>, Written, Hlc)> {
+    let row: IdempotencyRow = stored(&row).ok().filter(|_| !key.get(8..).unwrap_or_default().contains(&b'/'))?;
+    Some((key, row.written, row.hlc))
+}
