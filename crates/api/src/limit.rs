@@ -10,8 +10,8 @@ pub const STRANGERS_BODY_BYTES_MAX: usize = 8 * 1024;
 pub const HEADER_BYTES_MAX: usize = 32 * 1024;
 /// The size limit of a session token for `Holdfast-Session`, in bytes.
 pub const TOKEN_BYTES_MAX: usize = 8 * 1024;
-/// The size limit of a page token, in bytes.
-pub const PAGE_TOKEN_BYTES_MAX: usize = 4 * 1024;
+/// The size limit of a page token, in bytes. That of the longest entry of an index has about 13,000.
+pub const PAGE_TOKEN_BYTES_MAX: usize = 16 * 1024;
 /// The highest number of entity tags in one `If-Match`.
 pub const ETAGS_MAX: usize = 16;
 /// The highest number of other regions that a write may wait for.

@@ -15,7 +15,8 @@ pub(crate) struct Seal {
 }
 
 impl Seal {
-    /// Creates a seal for the list of `route` with `parameters`, whose order matters.
+    /// Creates a seal for the list of `route` with `parameters`, whose order matters. The name of the route has a
+    /// number once the form of its positions has changed, so that no version of the program misreads those of another.
     pub(crate) fn new(core: &dyn Core, session: &Session, route: &str, parameters: &[Option<&str>]) -> Self {
         let mut context = session.user().get().to_be_bytes().to_vec();
         for part in std::iter::once(&Some(route)).chain(parameters) {

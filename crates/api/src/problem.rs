@@ -115,9 +115,10 @@ pub enum Problem {
         /// A session token without the lost writes, to continue with.
         repaired: String,
     },
-    /// 410: changes after a follower's position are not kept any more.
+    /// 410: changes after a follower's position are not kept any more, or it is of an earlier table of this name.
     #[error(
-        "changes after this position are not kept any more: read the records, and follow from the position of that answer"
+        "changes after this position are not kept any more, or the table is another one: read the records, and follow \
+         from the position of that answer"
     )]
     ChangesGone,
     /// 412.

@@ -39,7 +39,8 @@ pub(crate) struct FollowQuery {
     #[serde(default, deserialize_with = "crate::number::some_whole")]
     #[param(maximum = 20)]
     wait: Option<u64>,
-    /// The highest number of changes to return: 1 to 500, default 100. A transaction is never divided.
+    /// The highest number of transactions to return: 1 to 500, default 100. An answer ends with the one that brings it to
+    /// 1 MiB. A transaction is divided only if its records have more than 16 MiB.
     #[serde(default, deserialize_with = "crate::number::some_whole")]
     #[param(minimum = 1, maximum = 500)]
     limit: Option<usize>,
@@ -55,7 +56,8 @@ pub(crate) struct FollowQuery {
 ///
 /// Send the `Holdfast-Session` of the previous answer to get the changes after it; that of a read or write begins there.
 /// Without one, the answer has no changes, and the token for those to come. The token works in every region. With
-/// `Accept: text/event-stream`, changes come as server-sent events; clients connect again by themselves.
+/// `Accept: text/event-stream`, changes come as server-sent events named `change`, followed by one named `position`;
+/// clients connect again by themselves.
 #[utoipa::path(get, path = "/v1/tenants/{tenant}/tables/{table}/changes", tag = "records",
     security(("session" = [])), params(TenantDoc, TableDoc, FollowQuery, FollowHeaderDoc),
     responses((status = 200, headers(("Holdfast-Session" = String)),
@@ -91,6 +93,7 @@ fn events(list: &ChangeList, token: &str) -> Result<Bytes, Problem> {
         // JSON has no line breaks, which would divide the data.
         text.extend([b"event: change\ndata: ", &*serialised(change)?, b"\n\n"].concat());
     }
-    text.extend(format!("id: {token}\n\n").into_bytes());
+    // Some clients drop the id of a block without data. The name keeps the event from listeners for changes.
+    text.extend(format!("event: position\nid: {token}\ndata: {{\"more\":{}}}\n\n", list.more).into_bytes());
     Ok(text.into())
 }

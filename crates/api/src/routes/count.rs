@@ -33,7 +33,7 @@ pub(crate) struct CountQuery {
 
 /// Count the records of a table
 ///
-/// Records that are written meanwhile may be counted or not.
+/// The number is that of one moment, which the `Holdfast-Session` of the answer names.
 #[utoipa::path(get, path = "/v1/tenants/{tenant}/tables/{table}/count", tag = "records",
     security(("session" = [])),
     params(TenantDoc, TableDoc, CountQuery, ReadHeaderDoc),

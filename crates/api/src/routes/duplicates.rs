@@ -33,7 +33,7 @@ pub(crate) struct DuplicatesQuery {
     #[param(minimum = 1, maximum = 500)]
     limit: Option<usize>,
     /// The `next_page_token` of the previous page.
-    #[param(max_length = 4096)]
+    #[param(max_length = 16384)]
     page_token: Option<String>,
 }
 
@@ -51,7 +51,7 @@ async fn duplicates(
     Query(query): Query<DuplicatesQuery>,
 ) -> Result<Response, Problem> {
     let parameters = [Some(at.tenant.as_str()), Some(&at.table), Some(&query.fields)];
-    let seal = Seal::new(&*api.core, &who.session, "duplicates", &parameters);
+    let seal = Seal::new(&*api.core, &who.session, "duplicates/2", &parameters);
     let page = page(&seal, query.limit, query.page_token.as_deref())?;
     let fields: Vec<String> = query.fields.split(',').map(str::to_owned).collect();
     let mut list = api.core.duplicates(&who.caller, &who.session, &at.tenant, &at.table, &fields, &page).await?;

@@ -51,7 +51,7 @@ pub(crate) struct VersionList {
 /// List the versions of a record
 ///
 /// Only tables with `history_days` keep earlier versions. The times are those at which the changes took effect in this
-/// region.
+/// region, so a page token works only here. A page ends with the version that brings it to 1 MiB.
 #[utoipa::path(get, path = "/v1/tenants/{tenant}/tables/{table}/records/{key}/versions", tag = "records",
     security(("session" = [])),
     params(TenantDoc, TableDoc, RecordDoc, VersionsQuery, ReadHeaderDoc),
@@ -65,7 +65,7 @@ async fn record_versions(
 ) -> Result<Response, Problem> {
     let options = read_options(None, None, query.values, head.token)?;
     let parameters = [Some(at.tenant.as_str()), Some(&at.table), Some(&at.key)];
-    let seal = Seal::new(&*api.core, &who.session, "versions", &parameters);
+    let seal = Seal::new(&*api.core, &who.session, "versions/2", &parameters);
     let page = Page { after: seal.open(query.page_token.as_deref())?, limit: page_limit(query.limit)? };
     let read = api.core.versions(&who.caller, &who.session, &at, &page, &options).await?;
     let next_page_token = read.value.next.map(|after| seal.seal(&after));

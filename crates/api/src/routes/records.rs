@@ -91,7 +91,8 @@ pub(crate) struct RangeQuery {
     #[param(minimum = 1, maximum = 500)]
     limit: Option<usize>,
     /// The `next_page_token` of the previous page. All other parameters except `limit` and `values` must be the same.
-    #[param(max_length = 4096)]
+    /// If the table, the index or a field that the list names has been replaced since, the token is refused.
+    #[param(max_length = 16384)]
     page_token: Option<String>,
 }
 
@@ -344,12 +345,8 @@ async fn query_records(
     }
     let options = read_options(query.level, query.fields.as_deref(), query.values, head.token)?;
     let parameters = [Some(at.tenant.as_str()), Some(&at.table), query.from.as_deref(), query.to.as_deref()];
-    let parameters = [&parameters[..], &[query.prefix.as_deref(), query.fields.as_deref()]].concat();
-    // Tokens of lists by keys stay valid when a new version is installed.
-    let by_fields = [query.filter.as_deref(), query.order.as_deref()];
-    let by_fields = if by_fields == [None; 2] { &[][..] } else { &by_fields[..] };
-    let parameters = [&parameters[..], by_fields].concat();
-    let seal = Seal::new(&*api.core, &who.session, "records", &parameters);
+    let others = [query.prefix.as_deref(), query.fields.as_deref(), query.filter.as_deref(), query.order.as_deref()];
+    let seal = Seal::new(&*api.core, &who.session, "records/2", &[parameters, others].concat());
     let (order, descending) = match query.order.as_deref().map(|order| order.split_once(' ').unwrap_or((order, "asc")))
     {
         None => (None, false),

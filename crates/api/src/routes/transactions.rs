@@ -225,7 +225,7 @@ async fn conflicts(
     InTenant(tenant): InTenant,
     Query(query): Query<ConflictQuery>,
 ) -> Result<Response, Problem> {
-    let seal = Seal::new(&*api.core, &who.session, "conflicts", &[Some(&tenant)]);
+    let seal = Seal::new(&*api.core, &who.session, "conflicts/2", &[Some(&tenant)]);
     let page = page(&seal, query.limit, query.page_token.as_deref())?;
     let values = query.values.unwrap_or_default();
     let mut list = api.core.conflicts(&who.caller, &who.session, &tenant, &page, values).await?;

@@ -289,6 +289,8 @@ pub struct ChangeView {
 pub struct ChangeList {
     /// The changes. If there are none, nothing has changed in the time waited, or only what the session may not see.
     pub changes: Vec<ChangeView>,
+    /// Whether the node has later changes already, which may be of this table: ask again at once.
+    pub more: bool,
 }
 
 /// The durability that a write reached.

@@ -397,7 +397,7 @@ async fn changes_are_followed_from_answer_to_answer_and_as_events() {
     let client = Client::new();
     let changes = "/v1/tenants/acme/tables/calls/changes";
     let begun = client.get(changes).await;
-    assert_eq!((begun.json(), begun.header("holdfast-session")), (json!({"changes": []}), "+"));
+    assert_eq!((begun.json(), begun.header("holdfast-session")), (json!({"changes": [], "more": false}), "+"));
     let next = client.send("GET", &format!("{changes}?limit=1&wait=0"), &[("holdfast-session", "+")], "").await;
     assert_eq!((next.json()["changes"][0]["key"].clone(), next.header("holdfast-session")), (json!("k\n"), "++"));
     let accept = ("accept", "text/event-stream");
@@ -405,7 +405,8 @@ async fn changes_are_followed_from_answer_to_answer_and_as_events() {
     assert_eq!(events.header("content-type"), "text/event-stream");
     let text = String::from_utf8(events.bytes.to_vec()).unwrap();
     let blocks: Vec<&str> = text.split_terminator("\n\n").collect();
-    assert_eq!((blocks.len(), blocks[3]), (4, "id: 5+"), "{text}");
+    // The id is in a block with data: `eventsource` of npm drops other blocks.
+    assert_eq!((blocks.len(), blocks[3]), (4, "event: position\nid: 5+\ndata: {\"more\":false}"), "{text}");
     let data = blocks[1].strip_prefix("event: change\ndata: ").unwrap();
     assert_eq!(serde_json::from_str::<Value>(data).unwrap()["id"], "1.0-0-0");
     assert_eq!(client.get(&format!("{changes}?wait=21")).await.status, 422);

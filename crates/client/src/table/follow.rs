@@ -63,7 +63,8 @@ impl Changes {
     /// Waits for the next change. After an error it can be called again, and misses nothing.
     ///
     /// # Errors
-    /// As [`Cluster::send`].
+    /// As [`Cluster::send`]. The type `changes-gone` means that the records have to be read again: the changes are not kept
+    /// any more, or another table has the name.
     pub async fn next(&mut self) -> Result<Change, Error> {
         loop {
             while let Some(change) = self.page.pop_front() {

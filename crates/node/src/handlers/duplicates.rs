@@ -1,13 +1,18 @@
 //! Lists of records with the same values, for those who want to make these unique.
 
+use super::cursor::{Basis, bind, entry_of, unbind};
+use super::find::{check_kept, named};
+use super::recheck::Reading;
+use super::resolve::Target;
+use super::wait::aside;
 use crate::node::Node;
 use crate::problems::internal;
 use api::core::Answer;
 use api::problem::Problem;
-use api::types::{Caller, Duplicate, DuplicateList, Page};
-use identity::{Action, Session};
-use machine::index::Phase;
+use api::types::{Duplicate, DuplicateList, Page};
+use machine::index::{IndexState, Phase};
 use model::{FieldId, Index, Value};
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,50 +23,64 @@ impl Node {
     /// See [`api::core::Reads::duplicates`].
     pub(super) async fn list_duplicates(
         &self,
-        caller: &Caller,
-        session: &Session,
-        (tenant, table): (&str, &str),
+        reading: &Reading<'_>,
         names: &[String],
         page: &Page,
     ) -> Answer<DuplicateList> {
-        let target = self.target(caller, session, Action::RecordRead, tenant, table).await?;
-        let id = |name: &String| {
-            let field = target.table.field(name).map(|field| field.id);
-            field.ok_or_else(|| Problem::invalid("fields", format!("there is no field '{name}'")))
-        };
-        let fields: Vec<FieldId> = names.iter().map(id).collect::<Answer<_>>()?;
-        let is_it = |index: &&Index| {
-            index.fields.len() == fields.len() && index.fields.iter().all(|field| fields.contains(field))
-        };
-        let described = target.details.as_ref().and_then(|details| details.indexes.iter().find(is_it)).cloned();
-        let index = described.ok_or_else(|| {
-            let index = serde_json::json!({"add_indexes": [names]});
-            let path = format!("/v1/tenants/{tenant}/tables/{table}");
-            Problem::conflict(format!("this needs an index on these fields; PATCH {path} with {index} adds one"))
-        })?;
-        let machine = Arc::clone(&self.data_of(target.tenant.id).machine);
+        let Reading { caller, session, target, .. } = reading;
         let (tenant, table) = (target.tenant.id, target.table.id);
-        let states = machine.indexes(tenant, table).map_err(|error| internal("the indexes cannot be read", &error))?;
-        if !states.iter().any(|state| state.index.id == index.id && state.phase == Phase::Ready) {
-            return Err(Problem::conflict("the index on these fields is being built; the table says when it is ready"));
-        }
-        let after = page.after.as_deref().map(hex::decode).transpose();
-        let after = after.map_err(|_| Problem::invalid("page_token", "not one of ours"))?.unwrap_or_default();
-        let wanted: Vec<_> = target.table.fields.iter().filter(|field| fields.contains(&field.id)).cloned().collect();
+        let bases = [Basis::table(target), named(target, names.iter())];
+        let after = page.after.as_deref().map(|bound| unbind(&bases, bound).and_then(entry_of));
+        let (kept, after) = after.transpose()?.unzip();
+        let index = index_on(target, names, kept)?;
+        // A search that is refused is not in the audit log.
+        check_ready(self.data_of(tenant).machine.indexes(tenant, table), index)?;
+        let is_named = |id: &FieldId| index.fields.contains(id);
+        let wanted: Vec<_> = target.table.fields.iter().filter(|field| is_named(&field.id)).cloned().collect();
         let resource = format!("{}*", target.resource(""));
         let draft = self.view_note(caller, session, audit::Action::RecordQuery, resource, &wanted);
         self.recorded(tenant, draft).await?;
+        let reader = self.reader(tenant)?;
+        check_ready(reader.indexes(tenant, table), index)?;
         let (clock, limit, of) = (Arc::clone(&self.world.clock), page.limit, index.clone());
-        let until = clock.monotonic() + SEARCH_WAIT;
-        let work = move || machine.duplicates(tenant, table, &of, &after, limit, || clock.monotonic() < until);
-        let found = tokio::task::spawn_blocking(work).await.map_err(|error| internal("a search ended", &error))?;
-        let (found, next) = found.map_err(|error| internal("duplicates cannot be read", &error))?;
+        let (until, after) = (clock.monotonic() + SEARCH_WAIT, after.unwrap_or_default());
+        let found = aside(move || reader.duplicates(tenant, table, &of, &after, limit, || clock.monotonic() < until));
+        let (found, next) = found.await?.map_err(|error| internal("duplicates cannot be read", &error))?;
         let name = |id: &FieldId| target.table.field_by_id(*id).map(|field| field.name.clone()).unwrap_or_default();
         let duplicates = found.into_iter().map(|same| Duplicate {
             fields: index.fields.iter().map(name).zip(same.values.iter().map(Value::to_json)).collect(),
             keys: same.keys,
             more: same.more,
         });
-        Ok(DuplicateList { duplicates: duplicates.collect(), next: next.map(hex::encode) })
+        let next = next.map(|next| bind(&bases, &format!("{} {}", index.id, hex::encode(next))));
+        Ok(DuplicateList { duplicates: duplicates.collect(), next })
+    }
+}
+
+/// Returns an index on these fields in any order: `kept`, if the list has had pages before.
+fn index_on<'a>(target: &'a Target, names: &[String], kept: Option<u16>) -> Answer<&'a Index> {
+    let id = |name: &String| {
+        let field = target.table.field(name).map(|field| field.id);
+        field.ok_or_else(|| Problem::invalid("fields", format!("there is no field '{name}'")))
+    };
+    let fields: Vec<FieldId> = names.iter().map(id).collect::<Answer<_>>()?;
+    kept.map_or(Ok(()), |kept| check_kept(target, kept))?;
+    let is_it = |index: &&Index| {
+        kept.is_none_or(|kept| index.id == kept)
+            && index.fields.len() == fields.len()
+            && index.fields.iter().all(|field| fields.contains(field))
+    };
+    target.details.as_ref().and_then(|details| details.indexes.iter().find(is_it)).ok_or_else(|| {
+        let index = serde_json::json!({"add_indexes": [names]});
+        let path = format!("/v1/tenants/{}/tables/{}", target.tenant.name, target.table.name);
+        Problem::conflict(format!("this needs an index on these fields; PATCH {path} with {index} adds one"))
+    })
+}
+
+fn check_ready(states: io::Result<Vec<IndexState>>, index: &Index) -> Answer<()> {
+    let states = states.map_err(|error| internal("the indexes cannot be read", &error))?;
+    match states.iter().any(|state| state.index.id == index.id && state.phase == Phase::Ready) {
+        true => Ok(()),
+        false => Err(Problem::conflict("the index on these fields is being built; the table says when it is ready")),
     }
 }

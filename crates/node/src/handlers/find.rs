@@ -1,17 +1,28 @@
 //! Finding records by the values of their fields: selects the index that serves a list.
 
+use super::cursor::{Basis, outdated};
 use super::resolve::Target;
 use api::core::Answer;
 use api::problem::{Problem, Violation};
 use api::types::{Condition as Requested, KeyRange};
-use machine::command::{IndexRange, Select};
+use machine::command::IndexRange;
+use machine::control::table::TableDetails;
 use machine::index::{IndexState, Phase};
+use model::codec::encode;
 use model::index::{Compare, Condition, TEXT_BYTES_MAX, after_all, append, append_kind, append_prefix};
 use model::{Field, FieldId, FieldKind, Value};
 
-/// Returns the range of the index that fits a list best. A list that no index serves would read the whole table, so it is
-/// refused.
-pub(super) fn by_index(target: &Target, indexes: &[IndexState], range: &KeyRange) -> Answer<Select> {
+/// The number of hexadecimal digits by which the fields of a list are recognised.
+const BASIS_DIGITS: usize = 16;
+
+/// Returns the range of the index that fits a list best, or of `kept`, the index of its earlier pages. A list that no index
+/// serves would read the whole table, so it is refused.
+pub(super) fn by_index(
+    target: &Target,
+    indexes: &[IndexState],
+    range: &KeyRange,
+    kept: Option<u16>,
+) -> Answer<IndexRange> {
     let conditions = conditions(target, &range.filter)?;
     let field = |name: &String| {
         target.table.field(name).ok_or_else(|| Problem::invalid("order", format!("there is no field '{name}'")))
@@ -21,27 +32,45 @@ pub(super) fn by_index(target: &Target, indexes: &[IndexState], range: &KeyRange
     // After a change of a field's type, its indexes are others.
     let described = target.details.as_ref().map_or(&[][..], |details| &details.indexes);
     let is_present = |state: &IndexState| described.iter().any(|index| index.id == state.index.id);
+    kept.map_or(Ok(()), |kept| check_kept(target, kept))?;
     let best = indexes
         .iter()
         .filter(fitting)
         .filter(|state| state.phase == Phase::Ready && is_present(state))
+        .filter(|state| kept.is_none_or(|kept| state.index.id == kept))
         .max_by_key(|state| fit(&state.index.fields, &conditions, order));
     let Some(IndexState { index, .. }) = best else {
-        let is_coming = indexes.iter().filter(fitting).any(|state| state.phase != Phase::Dropped);
+        let is_coming = kept.is_some() || indexes.iter().filter(fitting).any(|state| state.phase != Phase::Dropped);
         return Err(unserved(target, &conditions, order, is_coming));
     };
-    let after = range.after.as_deref().map(hex::decode).transpose();
     let (from, to) = bounds(&index.fields, &conditions);
-    Ok(Select::Index(IndexRange {
+    Ok(IndexRange {
         index: index.id,
         from,
         to,
-        after: after.map_err(|_| Problem::invalid("page_token", "not one of ours"))?,
+        after: None,
         descending: range.descending,
         conditions,
         evolved: target.evolved().clone(),
         limit: u32::try_from(range.limit).unwrap_or(u32::MAX),
-    }))
+    })
+}
+
+/// Refuses to go on with a list whose index is gone. One that this node has not heard of yet is still to come.
+pub(super) fn check_kept(target: &Target, kept: u16) -> Answer<()> {
+    let is_gone =
+        |details: &TableDetails| kept < details.next_index && details.indexes.iter().all(|one| one.id != kept);
+    match target.details.as_deref().is_some_and(is_gone) {
+        true => Err(outdated("the index of this list was dropped, or built anew for another type")),
+        false => Ok(()),
+    }
+}
+
+/// Returns the basis of a list that names fields: which fields these are, and their types.
+pub(super) fn named<'a>(target: &Target, names: impl Iterator<Item = &'a String>) -> Basis {
+    let fields: Vec<_> = names.map(|name| target.table.field(name).map(|field| (field.id, field.kind))).collect();
+    let id = blake3::hash(&encode(&fields)).to_hex()[..BASIS_DIGITS].to_owned();
+    Basis { id, otherwise: "a field that this list names was renamed, retired or hidden, or has another type" }
 }
 
 /// Leaves out the conditions that all entries of a range fulfil, so that its records need not be read.

@@ -2,116 +2,210 @@
 //!
 //! A follower's position is a session token, so that it continues after any read or write, and in any region.
 
+use super::cursor::Position;
 use super::read::{view, wanted};
+use super::recheck::{DESCRIPTION_WAIT, Reading, last_field};
 use super::resolve::Target;
+use super::wait::reach;
 use crate::node::Node;
-use crate::problems::internal;
+use crate::problems::{RETRY_AFTER, internal};
 use api::core::Answer;
-use api::problem::Problem;
-use api::types::{Caller, ChangeList, ChangeView, Follow, Read, ReadOptions};
-use identity::{Action, Session};
-use machine::command::Select;
+use api::problem::{Problem, Unavailable};
+use api::types::{ChangeList, ChangeView, Follow, Read, ReadOptions};
+use machine::Defect;
 use machine::draft::AuditDraft;
-use model::{Field, VersionVector};
+use machine::entry::Edition;
+use machine::page::PAGE_BYTES;
+use machine::reader::Reader;
+use model::{Field, FieldId};
 use replication::{Change, Op, OpKind};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout, timeout_at};
 
-/// The interval at which a waiting follower notices that the node is stopping.
+/// The interval at which a waiting follower notices that the node is stopping, or that it may not follow any more.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// The time for which a request passes over changes of other tables, unless it waits longer. Then it says `more`.
+const SEARCH_WAIT: Duration = Duration::from_secs(10);
+/// The least number of changes that are read at once, since most may be of other tables.
+const CHANGES_AT_ONCE: usize = 100;
+/// The size in bytes from which on the rest of a transaction comes with the next answer.
+const TRANSACTION_BYTES: usize = 16 * PAGE_BYTES;
+/// The size of a change without its key, names and record, in bytes.
+const CHANGE_BYTES: usize = 128;
+
+/// The changes after a position, from one snapshot of storage.
+struct Step {
+    changes: Vec<ChangeView>,
+    size_bytes: usize,
+    at: Position,
+    rest: Rest,
+}
+
+/// The changes that this node has after a step.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Rest {
+    Nothing,
+    More,
+    /// The next one writes a field that this node's copy of the control plane does not have yet.
+    Undescribed,
+}
 
 impl Node {
     pub(super) async fn follow(
         &self,
-        caller: &Caller,
-        session: &Session,
-        (tenant, table): (&str, &str),
+        mut reading: Reading<'_>,
         follow: &Follow,
         options: &ReadOptions,
     ) -> Answer<Read<ChangeList>> {
-        let target = self.target(caller, session, Action::RecordRead, tenant, table).await?;
-        let wanted = wanted(&target, options)?;
-        let (machine, partition) = (&self.data_of(target.tenant.id).machine, self.cluster.partition(target.tenant.id));
-        let Some(token) = &options.token else {
-            let token = self.sign(target.tenant.id, machine.vector(partition))?;
-            return Ok(Read { value: ChangeList::default(), token });
+        let (tenant, table) = (reading.target.tenant.id, reading.target.table.id);
+        let (data, partition, began) = (self.data_of(tenant), self.cluster.partition(tenant), Instant::now());
+        let mut at = match &options.token {
+            Some(token) => self.position_in(&reading.target, token)?,
+            None => {
+                wanted(&reading.target, options)?;
+                let now = Position { seen: data.machine.vector(partition), begun: None };
+                return Ok(Read { value: ChangeList::default(), token: self.sign_position(&reading.target, now)? });
+            }
         };
-        let mut seen = self.seen_by(target.tenant.id, token)?;
-        let until = Instant::now() + follow.wait;
-        let mut applied = machine.changes();
-        let mut changes = Vec::new();
+        // A follower that does not wait has no other chance to see a write that was acknowledged just now.
+        if follow.wait.is_zero()
+            && self.edition() >= Edition::Second
+            && let Some(index) = data.group.read_index().await
+        {
+            reach(data, index).await?;
+        }
+        let (pending, until) = (data.machine.vector(partition), began + follow.wait);
+        let (mut applied, mut described) = (data.machine.changes(), self.control.machine.changes());
         loop {
             applied.mark_unchanged();
-            let (found, after) = machine
-                .changes_beyond(partition, &seen, follow.limit)
-                .map_err(|error| internal("the change log cannot be read", &error))?
-                .ok_or(Problem::ChangesGone)?;
-            seen = after;
-            let is_end = found.is_empty();
-            for change in found.iter().filter(|change| change.header.tenant == target.tenant.id) {
-                changes.extend(self.views(&target, &wanted, options, change)?);
+            described.mark_unchanged();
+            let step = self.recorded_step(&reading, &at, follow.limit, options).await;
+            if !data.machine.has(Defect::FeedOutdated) && !reading.holds().await? {
+                if reading.target.table.id != table {
+                    return Err(Problem::ChangesGone);
+                }
+                continue;
             }
-            let is_over = Instant::now() >= until || self.stopping.load(Ordering::Relaxed);
-            if !changes.is_empty() || is_over {
-                break;
+            let Step { changes, at: next, rest, .. } = step?;
+            let is_searched = rest == Rest::Nothing || next.seen.covers(&pending) || began.elapsed() >= SEARCH_WAIT;
+            let is_over = Instant::now() >= until && is_searched && rest != Rest::Undescribed;
+            if !changes.is_empty() || is_over || self.stopping.load(Ordering::Relaxed) {
+                let value = ChangeList { changes, more: rest != Rest::Nothing };
+                return Ok(Read { value, token: self.sign_position(&reading.target, next)? });
             }
-            // Changes of other tables and tenants are passed over without a pause.
-            if is_end {
-                let _ = tokio::time::timeout_at(until.min(Instant::now() + LOOK_EVERY), applied.changed()).await;
+            at = next;
+            match rest {
+                Rest::More => tokio::task::yield_now().await,
+                Rest::Nothing => _ = timeout_at(until.min(Instant::now() + LOOK_EVERY), applied.changed()).await,
+                Rest::Undescribed if began.elapsed() >= follow.wait.max(DESCRIPTION_WAIT) => {
+                    let detail =
+                        "the next change has a field that this node does not know yet: ask again, or ask another";
+                    return Err(Problem::unavailable(Unavailable::Timeout, detail, RETRY_AFTER));
+                }
+                Rest::Undescribed => _ = timeout(LOOK_EVERY, described.changed()).await,
             }
         }
-        self.answer(caller, session, &target, &wanted, changes, seen).await
     }
 
-    /// Records what the follower sees, and answers.
-    async fn answer(
+    /// Takes a step, and records what the follower sees in it.
+    async fn recorded_step(
         &self,
-        caller: &Caller,
-        session: &Session,
-        target: &Target,
-        wanted: &[Field],
-        changes: Vec<ChangeView>,
-        seen: VersionVector,
-    ) -> Answer<Read<ChangeList>> {
-        if !changes.is_empty() {
-            let records: Vec<String> = changes.iter().map(|change| format!("{}@{}", change.key, change.id)).collect();
+        reading: &Reading<'_>,
+        at: &Position,
+        limit: usize,
+        options: &ReadOptions,
+    ) -> Answer<Step> {
+        let Reading { caller, session, target, .. } = reading;
+        let wanted = wanted(target, options)?;
+        let step = self.next_changes(&Follower { target, wanted: &wanted, options }, at, limit)?;
+        if !step.changes.is_empty() {
+            let records: Vec<String> = step.changes.iter().map(|one| format!("{}@{}", one.key, one.id)).collect();
             let resource = format!("tenants/{}/tables/{}/changes", target.tenant.name, target.table.name);
-            let draft = self.view_note(caller, session, audit::Action::RecordQuery, resource, wanted);
+            let draft = self.view_note(caller, session, audit::Action::RecordQuery, resource, &wanted);
             let values = Some((None, serde_json::to_string(&records).ok()));
             self.record(target.tenant.id, AuditDraft { values, ..draft }).await?;
         }
-        Ok(Read { value: ChangeList { changes }, token: self.sign(target.tenant.id, seen)? })
+        Ok(step)
     }
 
-    /// Returns those of a transaction's changes that concern the table and that the session may see.
-    fn views(
-        &self,
-        target: &Target,
-        wanted: &[Field],
-        options: &ReadOptions,
-        change: &Change,
-    ) -> Answer<Vec<ChangeView>> {
-        let (header, machine) = (&change.header, &self.data_of(target.tenant.id).machine);
-        let ops = change.body().map_or(&[][..], |body| &body.ops);
-        let mut views = Vec::new();
-        for (at, op) in ops.iter().enumerate().filter(|(_, op)| op.table == target.table.id) {
+    /// Reads the next changes: at most `limit` transactions, up to the one that brings them to the size of a page.
+    fn next_changes(&self, follower: &Follower<'_>, at: &Position, limit: usize) -> Answer<Step> {
+        let tenant = follower.target.tenant.id;
+        let machine = &self.data_of(tenant).machine;
+        let mut step = Step { changes: Vec::new(), size_bytes: 0, at: at.clone(), rest: Rest::Nothing };
+        if at.seen.covers(&machine.vector(self.cluster.partition(tenant))) {
+            return Ok(step);
+        }
+        let reader = self.reader(tenant)?;
+        let (found, _) = reader
+            .changes_beyond(&at.seen, limit.max(CHANGES_AT_ONCE))
+            .map_err(|error| internal("the change log cannot be read", &error))?
+            .ok_or(Problem::ChangesGone)?;
+        let (last_field, mut count) = (last_field(follower.target), 0);
+        for change in &found {
+            if follower.ops(change).any(|(_, op)| writes_beyond(op, last_field)) && !machine.has(Defect::FeedOutdated) {
+                return Ok(Step { rest: Rest::Undescribed, ..step });
+            }
+            let before = step.changes.len();
+            self.add_change(&mut step, &reader, follower, change)?;
+            count += usize::from(step.changes.len() > before);
+            if count >= limit || step.size_bytes >= PAGE_BYTES {
+                break;
+            }
+        }
+        let is_end = found.is_empty() || step.at.seen.covers(&reader.vector());
+        Ok(Step { rest: if is_end { Rest::Nothing } else { Rest::More }, ..step })
+    }
+
+    /// Adds those of a transaction's changes that concern the table and that the session may see.
+    fn add_change(&self, step: &mut Step, reader: &Reader, follower: &Follower<'_>, change: &Change) -> Answer<()> {
+        let (Follower { target, wanted, options }, header) = (follower, &change.header);
+        let begun =
+            step.at.begun.take_if(|(origin, sequence, _)| (*origin, *sequence) == (header.origin, header.sequence));
+        let (first, full_bytes) = (begun.map_or(0, |(.., op)| op), step.size_bytes + TRANSACTION_BYTES);
+        for (at, op) in follower.ops(change).filter(|(at, _)| *at >= first) {
             let Some(changed) = changed(target, wanted, op) else { continue };
-            let found = machine.read_local(target.tenant.id, op.table, &Select::Key(op.key.clone()));
-            let found = found.map_err(|error| internal("a record cannot be read", &error))?;
-            let record =
-                found.records.first().and_then(|(key, record)| view(target, wanted, options.values, key, record));
-            views.push(ChangeView {
+            if step.size_bytes >= full_bytes && self.has_positions() {
+                step.at.begun = Some((header.origin, header.sequence, at));
+                return Ok(());
+            }
+            let found = reader.record(target.tenant.id, op.table, &op.key);
+            let (record, record_bytes) = found.map_err(|error| internal("a record cannot be read", &error))?.unzip();
+            let names_bytes: usize = changed.iter().map(String::len).sum();
+            step.size_bytes += CHANGE_BYTES + op.key.len() + names_bytes + record_bytes.unwrap_or(0);
+            step.changes.push(ChangeView {
                 id: format!("{}-{}-{at}", header.origin, header.sequence),
                 key: op.key.clone(),
                 region: self.region_name(header.origin.region),
                 changed_ms: header.hlc.wall_ms(),
                 changed,
-                record,
+                record: record.and_then(|record| view(target, wanted, options.values, &op.key, &record)),
             });
         }
-        Ok(views)
+        step.at.seen.raise(header.origin, header.sequence);
+        Ok(())
     }
+}
+
+/// The part of a table that a follower sees.
+struct Follower<'a> {
+    target: &'a Target,
+    wanted: &'a [Field],
+    options: &'a ReadOptions,
+}
+
+impl Follower<'_> {
+    /// Returns the operations of a change that concern the table, with their numbers.
+    fn ops<'a>(&self, change: &'a Change) -> impl Iterator<Item = (u16, &'a Op)> {
+        let body = change.body().filter(|_| change.header.tenant == self.target.tenant.id);
+        let table = self.target.table.id;
+        (0..).zip(body.map_or(&[][..], |body| &body.ops)).filter(move |(_, op)| op.table == table)
+    }
+}
+
+fn writes_beyond(op: &Op, last: FieldId) -> bool {
+    matches!(&op.kind, OpKind::Upsert { fields } if fields.iter().any(|(written, _)| *written > last))
 }
 
 /// Returns the names of the written fields, or `None` if the follower sees none of them.

@@ -2,23 +2,25 @@
 //!
 //! Each is in the audit log first. Once this node has applied that entry, its own state is recent enough to answer from.
 
+use super::cursor::{Basis, bind, foreign, unbind};
 use super::find::{by_index, covered};
 use super::read::{view, wanted};
+use super::recheck::Reading;
 use super::resolve::Target;
-use super::wait::reach;
+use super::wait::{aside, reach};
 use crate::node::Node;
 use crate::problems::{RETRY_AFTER, failed, internal};
 use api::core::Answer;
 use api::problem::{Problem, Unavailable};
-use api::types::{
-    Caller, KeyRange, Page, Read, ReadOptions, RecordAt, RecordCount, RecordView, VersionPage, VersionView,
-};
-use identity::{Action, Session};
-use machine::command::{Command, IndexRange, Select};
+use api::types::{KeyRange, Page, Read, ReadOptions, RecordCount, RecordView, VersionPage, VersionView};
+use machine::command::{Command, IndexRange};
 use machine::draft::AuditDraft;
-use machine::index::Phase;
+use machine::history::Version;
+use machine::index::{IndexState, Phase};
+use machine::reader::Reader;
 use model::codec::encode;
 use model::{Hlc, TenantId};
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,39 +35,31 @@ impl Node {
         reach(data, done.index).await
     }
 
+    /// Returns the tenant's partition as it is now.
+    pub(super) fn reader(&self, tenant: TenantId) -> Answer<Reader> {
+        let reader = self.data_of(tenant).machine.reader(self.cluster.partition(tenant));
+        reader.map_err(|error| internal("the state cannot be read", &error))
+    }
+
     /// See [`api::core::Reads::count`].
     pub(super) async fn count_records(
         &self,
-        caller: &Caller,
-        session: &Session,
-        (tenant, table): (&str, &str),
+        reading: &Reading<'_>,
         range: &KeyRange,
         options: &ReadOptions,
     ) -> Answer<Read<RecordCount>> {
-        let target = self.target(caller, session, Action::RecordRead, tenant, table).await?;
+        let Reading { caller, session, target, .. } = reading;
         let (id, table) = (target.tenant.id, target.table.id);
         self.catch_up(id, options.token.as_deref()).await?;
-        let data = self.data_of(id);
-        let indexes = data.machine.indexes(id, table);
-        let indexes = indexes.map_err(|error| internal("the indexes cannot be read", &error))?;
-        let found = if range.filter.is_empty() {
-            // Any index has each record once, in fewer bytes than the record.
-            let any = indexes.iter().find(|state| state.phase == Phase::Ready);
-            any.map(|state| IndexRange { index: state.index.id, ..IndexRange::default() })
-        } else {
-            match by_index(&target, &indexes, range)? {
-                Select::Index(range) => Some(covered(&indexes, range)),
-                _ => None,
-            }
-        };
+        // A count that is refused is not in the audit log.
+        counted(target, self.data_of(id).machine.indexes(id, table), range)?;
         let resource = format!("{}*", target.resource(""));
         let draft = self.view_note(caller, session, audit::Action::RecordQuery, resource, &[]);
         self.recorded(id, draft).await?;
-        let (machine, clock) = (Arc::clone(&data.machine), Arc::clone(&self.world.clock));
+        let (reader, clock) = (self.reader(id)?, Arc::clone(&self.world.clock));
+        let (found, vector) = (counted(target, reader.indexes(id, table), range)?, reader.vector());
         let until = clock.monotonic() + COUNT_WAIT;
-        let vector = machine.vector(self.cluster.partition(id));
-        let work = move || machine.count(id, table, found.as_ref(), || clock.monotonic() < until);
-        let count = tokio::task::spawn_blocking(work).await.map_err(|error| internal("a count ended", &error))?;
+        let count = aside(move || reader.count(id, table, found.as_ref(), || clock.monotonic() < until)).await?;
         match count.map_err(|error| internal("records cannot be counted", &error))? {
             Some(count) => Ok(Read { value: RecordCount { count }, token: self.sign(id, vector)? }),
             None => {
@@ -78,14 +72,13 @@ impl Node {
     /// Returns a record as it was at a time in this region.
     pub(super) async fn record_at(
         &self,
-        (caller, session): (&Caller, &Session),
-        target: &Target,
+        reading: &Reading<'_>,
         key: &str,
         at_ms: u64,
         options: &ReadOptions,
     ) -> Answer<Read<RecordView>> {
-        let versions = self.versions_of((caller, session), target, key, Hlc::new(at_ms, u16::MAX), 1, options).await?;
-        if versions.value.versions.is_empty() && !keeps_versions(target) {
+        let versions = self.versions_of(reading, key, Hlc::new(at_ms, u16::MAX), 1, options).await?;
+        if versions.value.versions.is_empty() && !keeps_versions(&reading.target) {
             let message = "this table keeps no earlier versions; its 'history_days' would";
             return Err(Problem::invalid("at", message));
         }
@@ -96,56 +89,72 @@ impl Node {
     /// See [`api::core::Reads::versions`].
     pub(super) async fn record_versions(
         &self,
-        caller: &Caller,
-        session: &Session,
-        at: &RecordAt,
+        reading: &Reading<'_>,
+        key: &str,
         page: &Page,
         options: &ReadOptions,
     ) -> Answer<Read<VersionPage>> {
-        let target = self.target(caller, session, Action::RecordRead, &at.tenant, &at.table).await?;
-        let until = match page.after.as_deref().map(str::parse::<u64>) {
-            None => Hlc::from_bits(u64::MAX),
-            Some(Ok(last)) => Hlc::from_bits(last.saturating_sub(1)),
-            Some(Err(_)) => return Err(Problem::invalid("page_token", "not one of ours")),
-        };
-        self.versions_of((caller, session), &target, &at.key, until, page.limit, options).await
+        let bases = [Basis::table(&reading.target), Basis::region(self)];
+        let last = page.after.as_deref().map(|bound| unbind(&bases, bound)).transpose()?;
+        let last: Option<u64> = last.map(str::parse).transpose().map_err(|_| foreign())?;
+        let until = Hlc::from_bits(last.map_or(u64::MAX, |last| last.saturating_sub(1)));
+        let mut read = self.versions_of(reading, key, until, page.limit, options).await?;
+        read.value.next = read.value.next.map(|last| bind(&bases, &last));
+        Ok(read)
     }
 
     async fn versions_of(
         &self,
-        (caller, session): (&Caller, &Session),
-        target: &Target,
+        reading: &Reading<'_>,
         key: &str,
         until: Hlc,
         limit: usize,
         options: &ReadOptions,
     ) -> Answer<Read<VersionPage>> {
-        let (id, table) = (target.tenant.id, target.table.id);
-        let wanted = wanted(target, options)?;
+        let Reading { caller, session, target, .. } = reading;
+        let (id, wanted) = (target.tenant.id, wanted(target, options)?);
         self.catch_up(id, options.token.as_deref()).await?;
         let draft = self.view_note(caller, session, audit::Action::RecordView, target.resource(key), &wanted);
         self.recorded(id, draft).await?;
-        let machine = &self.data_of(id).machine;
-        let vector = machine.vector(self.cluster.partition(id));
-        let unreadable = |error| internal("versions cannot be read", &error);
-        let mut found = Vec::new();
-        if keeps_versions(target) {
-            found = machine.versions(id, table, key, until, limit).map_err(unreadable)?;
+        let reader = self.reader(id)?;
+        let (found, vector) = (versions(&reader, target, key, until, limit), reader.vector());
+        drop(reader);
+        let (found, more) = found.map_err(|error| internal("versions cannot be read", &error))?;
+        if found.iter().any(|(_, record)| reading.lacks_field_of(record)) {
+            Box::pin(reading.wait_for_description()).await;
         }
-        if found.is_empty() {
-            // A record that did not change since the table keeps versions has its present one only.
-            let present = machine.read_local(id, table, &Select::Key(key.to_owned())).map_err(unreadable)?;
-            let began = |record: &model::Record| record.version().hlc;
-            found.extend(present.records.into_iter().map(|(_, record)| (began(&record), record)));
-            found.retain(|(began, _)| *began <= until);
-        }
-        let next = found.last().filter(|_| found.len() == limit).map(|(began, _)| began.bits().to_string());
+        let next = found.last().filter(|_| more).map(|(began, _)| began.bits().to_string());
         let versions = found.iter().map(|(began, record)| VersionView {
             began_ms: began.wall_ms(),
             record: view(target, &wanted, options.values, key, record),
         });
         Ok(Read { value: VersionPage { versions: versions.collect(), next }, token: self.sign(id, vector)? })
     }
+}
+
+/// Returns the entries of an index that are counted; none if the records themselves are.
+fn counted(target: &Target, indexes: io::Result<Vec<IndexState>>, range: &KeyRange) -> Answer<Option<IndexRange>> {
+    let indexes = indexes.map_err(|error| internal("the indexes cannot be read", &error))?;
+    if range.filter.is_empty() {
+        // Any index has each record once, in fewer bytes than the record.
+        let any = indexes.iter().find(|state| state.phase == Phase::Ready);
+        return Ok(any.map(|state| IndexRange { index: state.index.id, ..IndexRange::default() }));
+    }
+    Ok(Some(covered(&indexes, by_index(target, &indexes, range, None)?)))
+}
+
+/// Returns a page of a record's versions, and whether there may be more.
+fn versions(reader: &Reader, target: &Target, key: &str, until: Hlc, limit: usize) -> io::Result<(Vec<Version>, bool)> {
+    let (tenant, table) = (target.tenant.id, target.table.id);
+    if keeps_versions(target) {
+        let (kept, more) = reader.versions(tenant, table, key, until, limit)?;
+        if !kept.is_empty() || !reader.versions(tenant, table, key, Hlc::from_bits(u64::MAX), 1)?.0.is_empty() {
+            return Ok((kept, more));
+        }
+    }
+    // A record that did not change since the table keeps versions has its present one only.
+    let present = reader.record(tenant, table, key)?.map(|(record, _)| (record.version().hlc, record));
+    Ok((present.into_iter().filter(|(began, record)| record.exists() && *began <= until).collect(), false))
 }
 
 fn keeps_versions(target: &Target) -> bool {

@@ -1,6 +1,8 @@
 //! Reads: records, ranges of keys, conflicts, and the durability of writes.
 
-use super::find::by_index;
+use super::cursor::{Basis, Position, bind, entry_of, foreign, unbind};
+use super::find::{by_index, named};
+use super::recheck::Reading;
 use super::resolve::Target;
 use super::tag;
 use super::wait::reach;
@@ -15,7 +17,8 @@ use api::types::{
     ReadOptions, RecordAt, RecordCount, RecordPage, RecordView, ValueForm, VersionPage,
 };
 use identity::{Action, Session};
-use machine::command::{Command, Found, Outcome, Read as ReadCommand, Select};
+use machine::Defect;
+use machine::command::{Command, Found, IndexRange, Outcome, Read as ReadCommand, Select};
 use machine::draft::AuditDraft;
 use machine::entry::Edition;
 use model::codec::{CodecError, decode, encode};
@@ -36,17 +39,16 @@ impl api::core::Reads for Node {
     ) -> Answer<Read<RecordView>> {
         let span = trace::continued(tracing::debug_span!("read", node = %self.place.name), caller.trace);
         let work = async {
-            let target = self.target(caller, session, Action::RecordRead, &at.tenant, &at.table).await?;
-            if let Some(at_ms) = options.at_ms {
-                return Box::pin(self.record_at((caller, session), &target, &at.key, at_ms, options)).await;
+            let mut reading = Reading::begin(self, caller, session, &at.tenant, &at.table).await?;
+            loop {
+                let answer = match options.at_ms {
+                    Some(at_ms) => Box::pin(self.record_at(&reading, &at.key, at_ms, options)).await,
+                    None => self.read_one(&reading, &at.key, options).await,
+                };
+                if reading.holds().await? {
+                    return answer;
+                }
             }
-            let wanted = wanted(&target, options)?;
-            let draft = self.view_note(caller, session, audit::Action::RecordView, target.resource(&at.key), &wanted);
-            let found = self.find(&target, Select::Key(at.key.clone()), options, draft).await?;
-            let view =
-                found.records.iter().find_map(|(key, record)| view(&target, &wanted, options.values, key, record));
-            let value = view.ok_or(Problem::not_found("record"))?;
-            Ok(Read { value, token: self.sign(target.tenant.id, found.vector)? })
         };
         work.instrument(span).await
     }
@@ -62,15 +64,13 @@ impl api::core::Reads for Node {
     ) -> Answer<Read<RecordPage>> {
         let span = trace::continued(tracing::debug_span!("query", node = %self.place.name), caller.trace);
         let work = async {
-            let target = self.target(caller, session, Action::RecordRead, tenant, table).await?;
-            let wanted = wanted(&target, options)?;
-            let resource = format!("{}*", target.resource(range.prefix.as_deref().unwrap_or("")));
-            let draft = self.view_note(caller, session, audit::Action::RecordQuery, resource, &wanted);
-            let found = self.find(&target, self.select(&target, range)?, options, draft).await?;
-            let view = |(key, record): &(String, Record)| view(&target, &wanted, options.values, key, record);
-            let records = found.records.iter().filter_map(view).collect();
-            let value = RecordPage { records, more: found.more };
-            Ok(Read { value, token: self.sign(target.tenant.id, found.vector)? })
+            let mut reading = Reading::begin(self, caller, session, tenant, table).await?;
+            loop {
+                let answer = self.read_page(&reading, range, options).await;
+                if reading.holds().await? {
+                    return answer;
+                }
+            }
         };
         work.instrument(span).await
     }
@@ -84,7 +84,13 @@ impl api::core::Reads for Node {
         range: &KeyRange,
         options: &ReadOptions,
     ) -> Answer<Read<RecordCount>> {
-        self.count_records(caller, session, (tenant, table), range, options).await
+        let mut reading = Reading::begin(self, caller, session, tenant, table).await?;
+        loop {
+            let answer = self.count_records(&reading, range, options).await;
+            if reading.holds().await? {
+                return answer;
+            }
+        }
     }
 
     async fn versions(
@@ -95,7 +101,13 @@ impl api::core::Reads for Node {
         page: &Page,
         options: &ReadOptions,
     ) -> Answer<Read<VersionPage>> {
-        self.record_versions(caller, session, at, page, options).await
+        let mut reading = Reading::begin(self, caller, session, &at.tenant, &at.table).await?;
+        loop {
+            let answer = self.record_versions(&reading, &at.key, page, options).await;
+            if reading.holds().await? {
+                return answer;
+            }
+        }
     }
 
     async fn duplicates(
@@ -107,7 +119,13 @@ impl api::core::Reads for Node {
         fields: &[String],
         page: &Page,
     ) -> Answer<DuplicateList> {
-        self.list_duplicates(caller, session, (tenant, table), fields, page).await
+        let mut reading = Reading::begin(self, caller, session, tenant, table).await?;
+        loop {
+            let answer = self.list_duplicates(&reading, fields, page).await;
+            if reading.holds().await? {
+                return answer;
+            }
+        }
     }
 
     async fn changes(
@@ -119,7 +137,7 @@ impl api::core::Reads for Node {
         follow: &Follow,
         options: &ReadOptions,
     ) -> Answer<Read<ChangeList>> {
-        self.follow(caller, session, (tenant, table), follow, options).await
+        self.follow(Reading::begin(self, caller, session, tenant, table).await?, follow, options).await
     }
 
     async fn conflicts(
@@ -131,17 +149,14 @@ impl api::core::Reads for Node {
         values: ValueForm,
     ) -> Answer<ConflictList> {
         let tenant = self.own_tenant(caller, session, tenant).await?;
-        let after = page
-            .after
-            .as_deref()
-            .map(hex::decode)
-            .transpose()
-            .map_err(|_| Problem::invalid("page_token", "not one of ours"))?;
+        let bases = [Basis::region(self)];
+        let after = page.after.as_deref().map(|bound| unbind(&bases, bound)).transpose()?;
+        let after = after.map(hex::decode).transpose().map_err(|_| foreign())?;
         let machine = &self.data_of(tenant.id).machine;
         let (rows, more) = machine
             .conflicts(tenant.id, after.as_deref(), page.limit)
             .map_err(|error| internal("the conflict list cannot be read", &error))?;
-        let next = rows.last().filter(|_| more).map(|(id, _)| hex::encode(id));
+        let next = rows.last().filter(|_| more).map(|(id, _)| bind(&bases, &hex::encode(id)));
         let capability = self.capability(session);
         let conflicts: Vec<ConflictView> = rows
             .iter()
@@ -195,14 +210,55 @@ impl Node {
         AuditDraft { resource: Some(resource), fields, ..self.draft(caller, session, action) }
     }
 
-    /// Returns the selection of a list: a range of keys, or of an index.
-    fn select(&self, target: &Target, range: &KeyRange) -> Answer<Select> {
-        if range.filter.is_empty() && range.order.is_none() {
-            return Ok(select(range));
+    async fn read_one(&self, reading: &Reading<'_>, key: &str, options: &ReadOptions) -> Answer<Read<RecordView>> {
+        let Reading { caller, session, target, .. } = reading;
+        let wanted = wanted(target, options)?;
+        let draft = self.view_note(caller, session, audit::Action::RecordView, target.resource(key), &wanted);
+        let found = self.find(target, Select::Key(key.to_owned()), options, draft).await?;
+        if found.records.iter().any(|(_, record)| reading.lacks_field_of(record)) {
+            Box::pin(reading.wait_for_description()).await;
         }
-        let indexes = self.data_of(target.tenant.id).machine.indexes(target.tenant.id, target.table.id);
+        let view = found.records.iter().find_map(|(key, record)| view(target, &wanted, options.values, key, record));
+        let value = view.ok_or(Problem::not_found("record"))?;
+        Ok(Read { value, token: self.sign(target.tenant.id, found.vector)? })
+    }
+
+    async fn read_page(
+        &self,
+        reading: &Reading<'_>,
+        range: &KeyRange,
+        options: &ReadOptions,
+    ) -> Answer<Read<RecordPage>> {
+        let Reading { caller, session, target, .. } = reading;
+        let bases =
+            [Basis::table(target), named(target, range.filter.iter().map(|one| &one.field).chain(&range.order))];
+        let after = range.after.as_deref().map(|bound| unbind(&bases, bound)).transpose()?;
+        let wanted = wanted(target, options)?;
+        let resource = format!("{}*", target.resource(range.prefix.as_deref().unwrap_or("")));
+        let draft = self.view_note(caller, session, audit::Action::RecordQuery, resource, &wanted);
+        let select = self.select(target, range, after)?;
+        let index = if let Select::Index(range) = &select { format!("{} ", range.index) } else { String::new() };
+        let found = self.find(target, select, options, draft).await?;
+        if found.records.iter().any(|(_, record)| reading.lacks_field_of(record)) {
+            Box::pin(reading.wait_for_description()).await;
+        }
+        let view = |(key, record): &(String, Record)| view(target, &wanted, options.values, key, record);
+        let records = found.records.iter().filter_map(view).collect();
+        let value = RecordPage { records, more: found.more.map(|last| bind(&bases, &(index + &last))) };
+        Ok(Read { value, token: self.sign_position(target, Position { seen: found.vector, begun: None })? })
+    }
+
+    /// Returns the selection of a list after a place: a range of keys, or of an index.
+    fn select(&self, target: &Target, range: &KeyRange, after: Option<&str>) -> Answer<Select> {
+        if range.filter.is_empty() && range.order.is_none() {
+            return Ok(select(range, after));
+        }
+        let machine = &self.data_of(target.tenant.id).machine;
+        let indexes = machine.indexes(target.tenant.id, target.table.id);
         let indexes = indexes.map_err(|error| internal("the indexes cannot be read", &error))?;
-        by_index(target, &indexes, range)
+        let (kept, after) = after.map(entry_of).transpose()?.unzip();
+        let kept = kept.filter(|_| !machine.has(Defect::IndexRechosen));
+        Ok(Select::Index(IndexRange { after, ..by_index(target, &indexes, range, kept)? }))
     }
 
     /// Reads with the requested consistency level. The read is on record when this returns.
@@ -345,7 +401,7 @@ pub(super) fn view(
     Some(RecordView { key: key.to_owned(), etag: tag::of(version), updated_ms: version.hlc.wall_ms(), fields })
 }
 
-fn select(range: &KeyRange) -> Select {
+fn select(range: &KeyRange, after: Option<&str>) -> Select {
     let prefix = range.prefix.as_deref().unwrap_or("");
     let from = range.from.as_deref().unwrap_or("").max(prefix).to_owned();
     let end = after_prefix(prefix);
@@ -353,7 +409,7 @@ fn select(range: &KeyRange) -> Select {
         (Some(to), Some(end)) => Some(to.min(end)),
         (to, end) => to.or(end),
     };
-    Select::Range { from, to, after: range.after.clone(), limit: u32::try_from(range.limit).unwrap_or(u32::MAX) }
+    Select::Range { from, to, after: after.map(str::to_owned), limit: u32::try_from(range.limit).unwrap_or(u32::MAX) }
 }
 
 /// Returns the end of the range of keys that begin with `prefix`.

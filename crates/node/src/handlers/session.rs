@@ -2,6 +2,7 @@
 
 use super::credentials::NewPassword;
 use super::program::owner_of;
+use super::recheck::Checked;
 use crate::logins::Honoured;
 use crate::node::Node;
 use crate::problems::{RETRY_AFTER, failed_in_control, starting};
@@ -52,30 +53,15 @@ impl api::core::Sessions for Node {
     }
 
     async fn authenticate(&self, caller: &Caller) -> Answer<Session> {
-        let token = caller.bearer.as_deref().ok_or(Problem::unauthenticated())?;
-        let keys = self.session_keys().ok_or_else(starting)?;
-        let (control, now_ms) = (self.control(), self.world.clock.wall_ms());
-        let stands = |session: model::SessionId| {
-            let key = Select::Key(session.to_string());
-            // If the revocations cannot be read, treat the session as revoked.
-            self.platform_records(platform::REVOCATIONS, &key).is_ok_and(|found| found.records.is_empty())
-        };
-        let of_person = || {
-            let account = |user| control.standing(user, now_ms);
-            keys.verify(token, caller.address, now_ms, |session| !stands(session), account)
-        };
-        match self.program_session(caller, token, stands).unwrap_or_else(of_person) {
-            Ok(session) => {
-                if let Some(problem) = self.unconfirmed(&session) {
-                    let draft = self.draft(caller, &session, audit::Action::SessionRefused);
-                    return Err(self.refuse_unconfirmed(caller, session.account(), draft, problem).await);
-                }
-                self.within_quota(caller, &session).await?;
-                caller.traffic.bear(session.tenant());
-                Ok(session)
-            }
-            Err(error) => Err(self.refuse_session(caller, &error).await),
+        let mut session = self.verified(caller).await?;
+        // Only a quota makes a request wait here.
+        let checked = self.control().quotas.contains_key(&session.tenant()).then(|| Checked::now(self));
+        self.within_quota(caller, &session).await?;
+        if checked.is_some_and(|checked| checked.is_outdated(self)) {
+            session = Box::pin(self.verified(caller)).await?;
         }
+        caller.traffic.bear(session.tenant());
+        Ok(session)
     }
 
     async fn logout(&self, caller: &Caller, session: &Session) -> Answer<()> {
@@ -146,6 +132,32 @@ impl api::core::Sessions for Node {
 }
 
 impl Node {
+    /// Returns the session of a caller as it stands now. Counts for no quota, so that a request may ask again.
+    pub(super) async fn verified(&self, caller: &Caller) -> Answer<Session> {
+        let token = caller.bearer.as_deref().ok_or(Problem::unauthenticated())?;
+        let keys = self.session_keys().ok_or_else(starting)?;
+        let (control, now_ms) = (self.control(), self.world.clock.wall_ms());
+        let stands = |session: model::SessionId| {
+            let key = Select::Key(session.to_string());
+            // If the revocations cannot be read, treat the session as revoked.
+            self.platform_records(platform::REVOCATIONS, &key).is_ok_and(|found| found.records.is_empty())
+        };
+        let of_person = || {
+            let account = |user| control.standing(user, now_ms);
+            keys.verify(token, caller.address, now_ms, |session| !stands(session), account)
+        };
+        match self.program_session(caller, token, stands).unwrap_or_else(of_person) {
+            Ok(session) => {
+                if let Some(problem) = self.unconfirmed(&session) {
+                    let draft = self.draft(caller, &session, audit::Action::SessionRefused);
+                    return Err(self.refuse_unconfirmed(caller, session.account(), draft, problem).await);
+                }
+                Ok(session)
+            }
+            Err(error) => Err(self.refuse_session(caller, &error).await),
+        }
+    }
+
     /// Creates the audit draft of a login that has not succeeded yet.
     pub(super) fn login_draft(&self, caller: &Caller, account: Option<&Account>, method: &str) -> AuditDraft {
         AuditDraft {

@@ -1,15 +1,17 @@
 //! Bounded waiting: for changes that a session has seen, and for the durability of writes in other regions.
 
+use super::cursor::TABLE_FOLLOWS;
 use crate::driver::raft::proposer::ProposeFailed;
 use crate::node::{DataGroup, Node};
 use crate::problems::{RETRY_AFTER, failed, internal, starting};
 use api::core::Answer;
 use api::problem::{Missing, Problem, Unavailable};
-use api::types::{Durability, Durable};
-use identity::VectorToken;
+use api::types::{Caller, Durability, Durable};
+use identity::{Session, VectorToken};
 use machine::data::DataMachine;
 use model::{RegionId, Stamp, Tenant, TenantId, VersionVector};
 use std::time::Duration;
+use tokio::runtime::{Handle, RuntimeFlavor};
 
 /// The time that a read or write waits for changes that its session has seen.
 const SEEN_WAIT: Duration = Duration::from_secs(2);
@@ -27,7 +29,8 @@ impl Node {
     /// Returns the version vector in a session token.
     pub(crate) fn seen_by(&self, tenant: TenantId, token: &str) -> Answer<VersionVector> {
         let keys = self.session_keys().ok_or_else(starting)?;
-        VectorToken::verify(token, &keys, &self.cluster.name, tenant)
+        let signed = token.split_once(TABLE_FOLLOWS).map_or(token, |(signed, _)| signed);
+        VectorToken::verify(signed, &keys, &self.cluster.name, tenant)
             .map_err(|error| Problem::invalid("Holdfast-Session", error.to_string()))
     }
 
@@ -38,14 +41,37 @@ impl Node {
         if self.has_seen(tenant, &wanted, SEEN_WAIT).await {
             return Ok(());
         }
-        let (machine, partition) = (&self.data_of(tenant).machine, self.cluster.partition(tenant));
-        let known = machine.vector(partition);
-        let missing = wanted
+        Err(Problem::Behind { missing: self.missing(tenant, &wanted), retry_after: RETRY_AFTER })
+    }
+
+    /// Does the same for a write that was made for this session and these tables. If they have changed during the wait,
+    /// it is answered as if it had not waited, and the client sends it again.
+    pub(super) async fn catch_up_to_write(
+        &self,
+        caller: &Caller,
+        session: &Session,
+        tenant: &Tenant,
+        token: Option<&str>,
+    ) -> Answer<()> {
+        let Some(token) = token else { return Ok(()) };
+        let missing = self.missing(tenant.id, &self.seen_by(tenant.id, token)?);
+        if missing.is_empty() {
+            return Ok(());
+        }
+        Box::pin(self.catch_up(tenant.id, Some(token))).await?;
+        let is_same = Box::pin(self.verified(caller)).await?.account() == session.account()
+            && self.control().tenants.get(&tenant.id).is_some_and(|now| now.tables == tenant.tables);
+        if is_same { Ok(()) } else { Err(Problem::Behind { missing, retry_after: RETRY_AFTER }) }
+    }
+
+    /// Returns those of some changes that this node lacks.
+    fn missing(&self, tenant: TenantId, wanted: &VersionVector) -> Vec<Missing> {
+        let known = self.data_of(tenant).machine.vector(self.cluster.partition(tenant));
+        wanted
             .iter()
             .filter(|(origin, sequence)| known.get(*origin) < *sequence)
             .map(|(origin, wanted)| Missing { origin: origin.to_string(), wanted, known: known.get(origin) })
-            .collect();
-        Err(Problem::Behind { missing, retry_after: RETRY_AFTER })
+            .collect()
     }
 
     /// Waits until this node has these changes, and returns whether it has.
@@ -110,6 +136,14 @@ pub(crate) async fn reach(data: &DataGroup, index: u64) -> Answer<()> {
             RETRY_AFTER,
         )),
     }
+}
+
+/// Does long work on a thread of its own. The simulator has only one, and stays deterministic.
+pub(super) async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Answer<T> {
+    if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
+        return Ok(work());
+    }
+    tokio::task::spawn_blocking(work).await.map_err(|error| internal("a long read ended", &error))
 }
 
 /// Waits for a condition that depends on the state machine. Checks it after every applied batch.

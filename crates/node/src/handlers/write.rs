@@ -153,7 +153,7 @@ impl Node {
         let (command, mut outcome) = match home {
             Some(home) => self.commit_in(tenant, home, command, write).await?,
             None => {
-                self.catch_up(tenant.id, write.token.as_deref()).await?;
+                self.catch_up_to_write(caller, session, tenant, write.token.as_deref()).await?;
                 let outcome = self.propose_for(tenant.id, self.cluster.group(tenant.id), &command).await;
                 let outcome = outcome.map_err(failed)?;
                 self.take_elsewhere(tenant, command, outcome, write).await?

@@ -473,6 +473,8 @@ class ChangeList(TypedDict):
 
     changes: list[ChangeView]
     """The changes. If there are none, nothing has changed in the time waited, or only what the session may not see."""
+    more: bool
+    """Whether the node has later changes already, which may be of this table: ask again at once."""
 
 
 class ChangePassword(TypedDict):

@@ -133,7 +133,10 @@ impl api::core::Reads for Fake {
             record: None,
         };
         let count = if token.is_empty() { 0 } else { follow.limit.min(2) };
-        Ok(Read { value: ChangeList { changes: (0..count).map(change).collect() }, token: format!("{token}+") })
+        Ok(Read {
+            value: ChangeList { changes: (0..count).map(change).collect(), more: false },
+            token: format!("{token}+"),
+        })
     }
     async fn count(
         &self,

@@ -1,0 +1,164 @@
+//! A test environment for reads: one node in memory, with a tenant, its table `people`, and an agent who is logged in.
+
+use super::bed::{PASSWORD, until};
+use crate::Node;
+use crate::driver::bed::{Bed, Counted, Furniture};
+use api::core::{Answer, Reads as _, Sessions as _, Writes as _};
+use api::types::{
+    Caller, Change, ChangeList, Follow, Login, Operation, Precondition, Read, ReadOptions, Traffic, WriteOptions,
+};
+use identity::password::{Cost, PasswordHash};
+use identity::token::KeyId;
+use identity::{Account, Grant, Role, Session, SessionKey};
+use machine::Defect;
+use machine::control::table::TableChange;
+use machine::control::{ControlCommand, ControlOutcome};
+use machine::draft::AuditDraft;
+use machine::entry::Edition;
+use machine::index::Phase;
+use model::{FieldKind, Index, Merge, Table, TenantId, UserId};
+use serde_json::Value;
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+use std::time::Duration;
+
+pub(super) const ACME: &str = "acme";
+pub(super) const PEOPLE: &str = "people";
+
+pub(super) struct Shop {
+    pub(super) node: Arc<Node>,
+    pub(super) tenant: TenantId,
+    pub(super) caller: Caller,
+    pub(super) session: Session,
+    _bed: Bed,
+}
+
+pub(super) fn draft() -> AuditDraft {
+    AuditDraft::new(audit::Action::TableUpdate)
+}
+
+pub(super) fn text_field(name: &str) -> TableChange {
+    TableChange::AddField(name.into(), FieldKind::Text, Merge::Lww)
+}
+
+pub(super) fn names(names: &[&str]) -> Vec<String> {
+    names.iter().map(|name| (*name).to_owned()).collect()
+}
+
+fn account(login: &str, tenant: TenantId, role: Role) -> Account {
+    Account {
+        id: UserId::new(0),
+        login: identity::Login::parse(login).unwrap(),
+        person: login.into(),
+        tenant,
+        grants: [Grant::whole(role)].into(),
+        password: PasswordHash::new(PASSWORD, Cost::Cheap, &Counted::default()),
+        totp: None,
+        totp_last: None,
+        must_change: false,
+        disabled: false,
+        epoch: 1,
+    }
+}
+
+impl Shop {
+    pub(super) async fn start(defect: Option<Defect>) -> Self {
+        let key = SessionKey::generate(KeyId::FIRST, &Counted::default());
+        let bootstrap = Some((key, account("carol", TenantId::PLATFORM, Role::Soc)));
+        let bed = Bed::furnished(Furniture { bootstrap, defect, ..Furniture::default() }).await;
+        let node = Arc::clone(&bed.node);
+        until("the cluster is set up", async || {
+            let control = node.control();
+            (!control.keys.is_empty() && control.edition == Edition::NEWEST).then_some(())
+        })
+        .await;
+        let (name, allowed_regions) = (ACME.into(), vec![node.region.id]);
+        let create = ControlCommand::CreateTenant { name, allowed_regions, continuity_class: 1, draft: draft() };
+        node.propose_control(&create).await.unwrap();
+        let tenant = node.control().tenant(ACME).unwrap().id;
+        let account = account("ann", tenant, Role::Agent);
+        node.propose_control(&ControlCommand::CreateUser { account, draft: draft() }).await.unwrap();
+        let address = Ipv4Addr::LOCALHOST.into();
+        let mut caller = Caller { address, request: 7, trace: None, bearer: None, traffic: Traffic::default() };
+        let login = || Login { login: "ann".into(), password: PASSWORD.into(), totp: None };
+        let token = until("ann logs in", async || node.login(&caller, login()).await.ok()).await.token;
+        caller.bearer = Some(token);
+        let session = node.authenticate(&caller).await.unwrap();
+        let shop = Self { node, tenant, caller, session, _bed: bed };
+        shop.create(PEOPLE).await;
+        shop
+    }
+
+    fn people(&self) -> Table {
+        self.node.control().tenants[&self.tenant].table(PEOPLE).unwrap().clone()
+    }
+
+    /// Carries out a command about a table, and waits until the indexes of `people` are ready.
+    async fn control(&self, command: ControlCommand) {
+        let done = self.node.propose_control(&command).await.unwrap();
+        assert!(matches!(done, ControlOutcome::Table(_)), "{done:?}");
+        let Some(table) = self.node.control().tenants[&self.tenant].table(PEOPLE).map(|table| table.id) else { return };
+        let details = self.node.control().details(self.tenant, table).unwrap();
+        until("the indexes are ready", async || {
+            let derived = self.node.data_of(self.tenant).machine.derived(self.tenant, table).unwrap();
+            let ready = derived.indexes.iter().filter(|state| state.phase == Phase::Ready);
+            let is_built = |index: &Index| ready.clone().any(|state| state.index == *index);
+            (details.indexes.iter().all(is_built) && derived.history_days == details.history_days).then_some(())
+        })
+        .await;
+    }
+
+    /// Creates a table with the fields `name`, `city` and `age`, an index on `city`, and earlier versions.
+    pub(super) async fn create(&self, name: &str) {
+        let age = TableChange::AddField("age".into(), FieldKind::Int, Merge::Lww);
+        let (index, history) = (TableChange::AddIndex(names(&["city"])), TableChange::SetHistory(1));
+        let changes = vec![text_field("name"), text_field("city"), age, index, history];
+        self.control(ControlCommand::MakeTable { tenant: self.tenant, name: name.into(), changes, draft: draft() })
+            .await;
+    }
+
+    pub(super) async fn change(&self, changes: Vec<TableChange>) {
+        let (tenant, Table { id: table, version, .. }) = (self.tenant, self.people());
+        self.control(ControlCommand::ChangeTable { tenant, table, version, changes, draft: draft() }).await;
+    }
+
+    /// Drops `people`, and creates another table of that name.
+    pub(super) async fn replace(&self) {
+        self.control(ControlCommand::DropTable { tenant: self.tenant, table: self.people().id, draft: draft() }).await;
+        self.create(PEOPLE).await;
+    }
+
+    /// Makes the same change to some records in one transaction, and returns the session token.
+    pub(super) async fn write(
+        &self,
+        table: &str,
+        keys: &[String],
+        change: Change,
+        token: Option<String>,
+    ) -> Answer<String> {
+        let operation = |key: &String| Operation {
+            table: table.into(),
+            key: key.clone(),
+            precondition: Precondition::Unstated,
+            change: Some(change.clone()),
+        };
+        let (operations, options) =
+            (keys.iter().map(operation).collect(), WriteOptions { token, ..Default::default() });
+        Ok(self.node.transact(&self.caller, &self.session, ACME, operations, &options).await?.token)
+    }
+
+    pub(super) async fn put(&self, table: &str, key: &str, fields: Value) -> String {
+        self.write(table, &[key.into()], Change::Put(serde_json::from_value(fields).unwrap()), None).await.unwrap()
+    }
+
+    /// Asks for the changes of `people`.
+    pub(super) async fn follow(&self, token: Option<&str>, wait_s: u64) -> Answer<Read<ChangeList>> {
+        let follow = Follow { wait: Duration::from_secs(wait_s), limit: 100 };
+        let options = ReadOptions { token: token.map(str::to_owned), ..ReadOptions::default() };
+        self.node.changes(&self.caller, &self.session, ACME, PEOPLE, &follow, &options).await
+    }
+
+    pub(super) async fn position(&self) -> String {
+        self.follow(None, 0).await.unwrap().token
+    }
+}

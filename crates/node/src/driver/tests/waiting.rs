@@ -1,0 +1,124 @@
+//! Tests of requests that wait while tables, rights and sessions change.
+
+use super::shop::{ACME, PEOPLE, Shop, draft, text_field};
+use api::core::{Reads as _, Sessions as _};
+use api::problem::Problem;
+use api::types::{Change, ReadOptions, RecordAt};
+use identity::Account;
+use machine::Defect;
+use machine::command::{Command, Condition, OperationChange, Outcome, record};
+use machine::control::ControlCommand;
+use machine::control::erasure::ErasureChange;
+use machine::control::table::TableChange;
+use model::{FieldId, Merge, TableId, Value};
+use serde_json::json;
+
+impl Shop {
+    /// Writes a field of `ann`, as another node does that may know more than this one.
+    async fn write_elsewhere(&self, field: u16) {
+        let set = vec![(FieldId::new(field), Merge::Lww, Value::Text("new".into()))];
+        let mut transact = record(TableId::new(1), "ann".into(), Condition::Nothing, Vec::new(), draft());
+        transact.tenant = self.tenant;
+        transact.operations[0].change = OperationChange::Upsert { set, increment: Vec::new() };
+        let done = self.node.propose_and_see(self.node.cluster.group(self.tenant), &Command::Transact(transact)).await;
+        assert!(matches!(done, Ok(Outcome::Written(_))), "{done:?}");
+    }
+
+    /// Returns the token of a session that has seen the next write.
+    fn ahead(&self) -> Option<String> {
+        let (node, origin) = (&self.node, self.node.region.origin());
+        let mut vector = node.data_of(self.tenant).machine.vector(node.cluster.partition(self.tenant));
+        vector.raise(origin, vector.get(origin) + 1);
+        Some(node.sign(self.tenant, vector).unwrap())
+    }
+}
+
+fn ann() -> RecordAt {
+    RecordAt { tenant: ACME.into(), table: PEOPLE.into(), key: "ann".into() }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_waiting_follower_gets_a_field_that_is_added_meanwhile() {
+    for defect in [None, Some(Defect::FeedOutdated)] {
+        let shop = Shop::start(defect).await;
+        let position = shop.position().await;
+        let (read, ()) = tokio::join!(biased; shop.follow(Some(&position), 20), async {
+            shop.change(vec![text_field("email")]).await;
+            shop.put(PEOPLE, "ann", json!({"email": "a@example.org"})).await;
+        });
+        let changed: Vec<_> = read.unwrap().value.changes.into_iter().map(|change| change.changed).collect();
+        assert_eq!(changed == [["email"]], defect.is_none(), "{changed:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_field_that_arrives_before_its_description_is_waited_for() {
+    let shop = Shop::start(None).await;
+    let (position, at, options) = (shop.position().await, ann(), ReadOptions::default());
+    shop.write_elsewhere(4).await;
+    assert!(matches!(shop.follow(Some(&position), 0).await, Err(Problem::Unavailable { .. })));
+    let read = shop.node.get_record(&shop.caller, &shop.session, &at, &options);
+    let (followed, read, ()) =
+        tokio::join!(biased; shop.follow(Some(&position), 0), read, shop.change(vec![text_field("email")]));
+    assert_eq!(followed.unwrap().value.changes[0].changed, ["email"]);
+    assert_eq!(read.unwrap().value.fields["email"], "new");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_waiting_follower_is_told_that_its_table_is_gone() {
+    let shop = Shop::start(None).await;
+    let position = shop.position().await;
+    let (read, ()) = tokio::join!(biased; shop.follow(Some(&position), 20), shop.replace());
+    assert!(matches!(read, Err(Problem::ChangesGone | Problem::NotFound { what: "table" })), "{read:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn nothing_is_shown_or_written_after_a_wait_in_which_the_session_has_ended() {
+    for end in ["logout", "account", "tenant"] {
+        let shop = Shop::start(None).await;
+        let Shop { node, caller, session, .. } = &shop;
+        let (position, at, keys) = (shop.position().await, ann(), ["bob".to_owned()]);
+        let options = ReadOptions { token: shop.ahead(), ..ReadOptions::default() };
+        let meanwhile = async {
+            let epoch = session.account().epoch + 1;
+            let account = Account { disabled: true, epoch, ..Account::clone(session.account()) };
+            let erase = ControlCommand::Erase { change: ErasureChange::Tenant(shop.tenant), draft: draft() };
+            match end {
+                "logout" => node.logout(caller, session).await.unwrap(),
+                "account" => drop(node.propose_control(&ControlCommand::UpdateUser { account, draft: draft() }).await),
+                _ => drop(node.propose_control(&erase).await),
+            }
+            shop.write_elsewhere(1).await;
+        };
+        let put = Change::Put([("age".to_owned(), json!(1))].into());
+        let (followed, read, written, ()) = tokio::join!(
+            biased;
+            shop.follow(Some(&position), 20),
+            node.get_record(caller, session, &at, &options),
+            shop.write(PEOPLE, &keys, put, shop.ahead()),
+            meanwhile
+        );
+        for problem in [followed.err(), read.err(), written.err()] {
+            assert!(matches!(problem, Some(Problem::Unauthenticated(_))), "{end}: {problem:?}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_field_that_is_retired_during_a_wait_is_neither_shown_nor_written() {
+    let shop = Shop::start(None).await;
+    shop.put(PEOPLE, "ann", json!({"age": 7})).await;
+    let (at, keys, options) = (ann(), ["bob".to_owned()], ReadOptions { token: shop.ahead(), ..Default::default() });
+    let put = Change::Put([("age".to_owned(), json!(1))].into());
+    let (read, written, ()) = tokio::join!(
+        biased;
+        shop.node.get_record(&shop.caller, &shop.session, &at, &options),
+        shop.write(PEOPLE, &keys, put, shop.ahead()),
+        async {
+            shop.change(vec![TableChange::RetireField("age".into())]).await;
+            shop.write_elsewhere(1).await;
+        }
+    );
+    assert_eq!(read.unwrap().value.fields.into_keys().collect::<Vec<_>>(), ["name"]);
+    assert!(matches!(written, Err(Problem::Behind { .. })), "{written:?}");
+}

@@ -1,0 +1,116 @@
+//! Checking a request again after it has waited. Sessions end, rights shrink and tables change meanwhile.
+//!
+//! An answer never leaves that was made with a description or with rights that this node knows to be outdated.
+
+use super::resolve::Target;
+use crate::node::Node;
+use crate::problems::RETRY_AFTER;
+use api::core::Answer;
+use api::problem::{Problem, Unavailable};
+use api::types::Caller;
+use identity::{Action, Session};
+use model::{FieldId, Record};
+use std::borrow::Cow;
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// The time for which a check counts if nothing is written: sessions and access also end by the clock.
+const CHECK_LASTS: Duration = Duration::from_millis(100);
+/// The number of times in a row that a read is repeated because its table has changed. Then it is answered with `503`.
+const REPEATS_MAX: u8 = 3;
+/// The time for which a request waits for the description of a field that records have already.
+pub(super) const DESCRIPTION_WAIT: Duration = Duration::from_secs(2);
+
+/// The moment of a check. Telling whether it is outdated costs far less than checking again.
+pub(super) struct Checked {
+    control_version: u64,
+    /// Logouts are records of the platform.
+    platform: watch::Receiver<()>,
+    at: Duration,
+}
+
+impl Checked {
+    pub(super) fn now(node: &Node) -> Self {
+        let (platform, at) = (node.home().machine.platform_changes(), node.world.clock.monotonic());
+        Self { control_version: node.control().version, platform, at }
+    }
+
+    pub(super) fn is_outdated(&self, node: &Node) -> bool {
+        node.control().version != self.control_version
+            || self.platform.has_changed().unwrap_or(true)
+            || node.world.clock.monotonic() >= self.at + CHECK_LASTS
+    }
+}
+
+/// A request that reads a table. It makes its answer, and makes it again unless [`Reading::holds`].
+pub(super) struct Reading<'a> {
+    pub(super) caller: &'a Caller,
+    pub(super) session: Cow<'a, Session>,
+    pub(super) target: Target,
+    node: &'a Node,
+    checked: Checked,
+    repeats: u8,
+}
+
+impl<'a> Reading<'a> {
+    /// Checks that a session may read a table.
+    pub(super) async fn begin(
+        node: &'a Node,
+        caller: &'a Caller,
+        session: &'a Session,
+        tenant: &str,
+        table: &str,
+    ) -> Answer<Self> {
+        let checked = Checked::now(node);
+        let target = node.target(caller, session, Action::RecordRead, tenant, table).await?;
+        Ok(Self { caller, session: Cow::Borrowed(session), target, node, checked, repeats: 0 })
+    }
+
+    /// Returns whether the session still sees the table as `target` said; if not, `target` is up to date afterwards. The
+    /// error is the one that a new request would get.
+    pub(super) async fn holds(&mut self) -> Answer<bool> {
+        if self.checked.is_outdated(self.node) && !Box::pin(self.check_again()).await? {
+            self.repeats += 1;
+            let detail = "the table keeps changing while it is read: ask again";
+            let too_often = || Problem::unavailable(Unavailable::Timeout, detail, RETRY_AFTER);
+            return if self.repeats > REPEATS_MAX { Err(too_often()) } else { Ok(false) };
+        }
+        self.repeats = 0;
+        Ok(true)
+    }
+
+    /// Returns whether a record has a field that was added after the table was described.
+    pub(super) fn lacks_field_of(&self, record: &Record) -> bool {
+        let is_shown = |id: &FieldId| self.target.table.fields.last().is_some_and(|last| *id <= last.id);
+        record.fields.last_key_value().is_some_and(|(id, _)| !is_shown(id) && *id > last_field(&self.target))
+    }
+
+    /// Waits until this node has a later description of the table, for a limited time. Records and descriptions come
+    /// through different groups, and an answer without the new field would pass for complete.
+    pub(super) async fn wait_for_description(&self) {
+        let (Target { tenant, table, .. }, mut changes) = (&self.target, self.node.control.machine.changes());
+        let is_it = |known: &model::Table| (known.id, known.version) == (table.id, table.version);
+        let is_same = || self.node.control().tenants.get(&tenant.id).is_some_and(|now| now.tables.iter().any(is_it));
+        let changed = async { while is_same() && changes.changed().await.is_ok() {} };
+        let _ = tokio::time::timeout(DESCRIPTION_WAIT, changed).await;
+    }
+
+    async fn check_again(&mut self) -> Answer<bool> {
+        self.checked = Checked::now(self.node);
+        self.session = Cow::Owned(self.node.verified(self.caller).await?);
+        let (tenant, table) = (&self.target.tenant.name, &self.target.table.name);
+        let now = self.node.target(self.caller, &self.session, Action::RecordRead, tenant, table).await?;
+        let before = std::mem::replace(&mut self.target, now);
+        let now = &self.target;
+        Ok(before.table == now.table && before.mask == now.mask && before.details == now.details)
+    }
+}
+
+/// Returns the highest id that a field of the table has had, hidden ones included. Later fields get higher ones.
+pub(super) fn last_field(target: &Target) -> FieldId {
+    let whole = target.tenant.tables.iter().filter(|table| table.id == target.table.id);
+    let retired = target.details.iter().flat_map(|details| &details.retired);
+    let fields = whole.flat_map(|table| &table.fields).chain(retired).map(|field| field.id);
+    let places = target.evolved().values().flat_map(|field| &field.places).map(|place| place.id);
+    fields.chain(places).max().unwrap_or_default()
+}
