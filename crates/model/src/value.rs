@@ -451,6 +451,17 @@ mod tests {
 
     proptest! {
         #[test]
+        fn floats_keep_their_bits_also_in_lists_and_maps(any in -EXACT_MAX..EXACT_MAX, small in -1.0..1.0_f64, bits: u64) {
+            for number in [any, small, -0.0, f64::from_bits(bits)].into_iter().filter(|number| number.is_finite()) {
+                let Ok(Value::Float(found)) = read(Kind::Float, &format!("{number:?}")) else { panic!("{number}") };
+                prop_assert_eq!(found.to_bits(), number.to_bits());
+            }
+            for (kind, json) in [(Kind::List, json!([any, small])), (Kind::Map, json!({"a": any, "b": [small]}))] {
+                prop_assert_eq!(read(kind, &json.to_string()).unwrap().to_json(), json);
+            }
+        }
+
+        #[test]
         fn what_is_written_is_read_again(number: i64) {
             for (kind, value) in [(Kind::Int, Value::Int(number)), (Kind::Time, Value::Time(number))] {
                 prop_assert_eq!(Value::from_json(kind, &value.to_json()), Ok(value.clone()));
