@@ -16,8 +16,8 @@ use std::sync::Arc;
 pub struct Origins(Arc<[HeaderValue]>);
 
 /// Response headers that pages may read, in addition to those that are always readable.
-const EXPOSED: &str =
-    "etag, location, retry-after, www-authenticate, holdfast-session, holdfast-request, idempotency-replayed";
+const EXPOSED: &str = "etag, location, retry-after, www-authenticate, holdfast-session, holdfast-request, idempotency-replayed, \
+     holdfast-warning";
 const METHODS: &str = "GET, HEAD, POST, PUT, PATCH, DELETE";
 /// The time in seconds for which a browser may cache the permission: the longest that browsers accept.
 const REMEMBERED: &str = "7200";

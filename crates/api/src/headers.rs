@@ -57,6 +57,16 @@ pub(crate) struct WriteHeaderDoc {
     prefer: String,
 }
 
+/// The preference for an answer with a body, for the OpenAPI document.
+#[derive(IntoParams)]
+#[into_params(parameter_in = Header)]
+#[allow(dead_code, reason = "only its description is used")]
+pub(crate) struct PreferDoc {
+    /// `return=representation` asks for `200` with a body instead of `204`.
+    #[param(rename = "Prefer", required = false, example = "return=representation")]
+    prefer: String,
+}
+
 /// The idempotency key of a request that does not write records, for the OpenAPI document.
 #[derive(IntoParams)]
 #[into_params(parameter_in = Header)]
@@ -311,8 +321,8 @@ fn idempotency_key(headers: &HeaderMap) -> Result<Option<String>, Problem> {
     Ok(Some(key.to_owned()))
 }
 
-/// Returns whether the client prefers the record as an answer.
-fn wants_record(headers: &HeaderMap) -> bool {
+/// Returns whether the client prefers an answer with a body, such as the record that it wrote.
+pub(crate) fn wants_representation(headers: &HeaderMap) -> bool {
     let values = headers.get_all(PREFER).iter().filter_map(|value| value.to_str().ok());
     let mut preferences = values.flat_map(|value| value.split(',')).filter_map(|one| one.split(';').next());
     preferences.any(|one| one.replace(['"', ' '], "").eq_ignore_ascii_case("return=representation"))
@@ -338,7 +348,7 @@ impl WriteHeaders {
         let durability = single(headers, &DURABILITY)?.map(durability).transpose()?.unwrap_or_default();
         let idempotency_key = idempotency_key(headers)?;
         let token = session_token(headers)?;
-        let returns = wants_record(headers);
+        let returns = wants_representation(headers);
         let options = WriteOptions { durability, idempotency_key, fingerprint: None, token, returns };
         Ok(Self { options })
     }

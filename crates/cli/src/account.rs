@@ -98,7 +98,10 @@ pub async fn run(command: &AccountCommand) -> anyhow::Result<()> {
         }
         AccountCommand::Password { remote, new, second_totp } => {
             let change = json!({"current": remote.password()?, "new": new, "totp": second_totp});
-            remote.session().await?.ask(Method::PUT, "/v1/me/password", Some(change)).await?;
+            let changed = remote.session().await?.ask_for_body(Method::PUT, "/v1/me/password", &change).await?;
+            for warning in changed["warnings"].as_array().into_iter().flatten() {
+                eprintln!("holdfast: warning: {}", text(warning));
+            }
             println!("The password is changed. All sessions have ended.");
             Ok(())
         }

@@ -158,6 +158,12 @@ impl Client {
         Ok(self.send(path, request).await?.json().unwrap_or_default())
     }
 
+    /// Does the same as [`Client::ask`], and asks for a body where the route has none by default.
+    pub async fn ask_for_body(&self, method: Method, path: &str, body: &Value) -> anyhow::Result<Value> {
+        let request = Request::new(method, path).json(body).header("prefer", "return=representation");
+        Ok(self.send(path, request).await?.json().unwrap_or_default())
+    }
+
     /// Sends a GET request. Returns `None` if the resource does not exist.
     pub async fn find(&self, path: &str) -> anyhow::Result<Option<Value>> {
         match self.get(path).await {

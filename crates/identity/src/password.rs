@@ -104,9 +104,9 @@ pub enum Violation {
     /// The password is, but for a few characters, one that others chose and that was leaked.
     #[error("it is known from leaks")]
     Leaked,
-    /// The password is like the current one, or one before it.
-    #[error("it must not be like an earlier one: change at least a third of it")]
-    LikeEarlier,
+    /// The password is the current one, or one before it.
+    #[error("it must not be the current one or an earlier one")]
+    Reused,
 }
 
 /// Checks a new password against profile `tom`. The error lists every violated rule, in order.
@@ -130,6 +130,8 @@ pub fn check_policy(password: &str, login: &str) -> Result<(), Vec<Violation>> {
 }
 
 /// Returns whether a new password is so similar to the one before that whoever knows that one can guess it.
+///
+/// This is no [`Violation`]: the first release accepted such passwords, and scripts set them.
 pub fn is_like(new: &str, current: &str) -> bool {
     let plain = |text: &str| text.chars().take(BYTES_MAX).flat_map(char::to_lowercase).collect::<Vec<_>>();
     let (new, current) = (plain(new), plain(current));

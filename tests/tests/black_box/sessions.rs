@@ -50,6 +50,30 @@ async fn passwords_codes_and_first_logins_follow_the_rules() {
 }
 
 #[tokio::test]
+async fn a_password_like_the_one_before_is_accepted_with_a_warning() {
+    const WARNING: &str = "like the one before";
+    let Some(bed) = Bed::start("eu", "1").await else { return };
+    let anyone = bed.client("eu-1");
+    let petra = json!({"login": "petra", "person": "Petra", "password": GIVEN, "grants": [{"role": "auditor"}]});
+    people::first(&bed, &anyone).await.post("/v1/users", petra).await.is(201);
+    let change = async |current: &str, new: &str, prefer: &str| {
+        let ask = login(&anyone, "petra", current, None).await.ask(Method::PUT, "/v1/me/password");
+        ask.header("prefer", prefer).json(&json!({"current": current, "new": new})).send().await
+    };
+    let [second, third, fourth] = ["2", "3", "4"].map(|digit| GIVEN.replace('7', digit));
+    change(GIVEN, GIVEN, "return=minimal").await.problem(422, "invalid");
+    assert!(change(GIVEN, &second, "return=minimal").await.is(204).header("holdfast-warning").contains(WARNING));
+    let warned = change(&second, &third, "return=representation").await.is(200).json();
+    assert!(warned["warnings"][0].as_str().unwrap().contains(WARNING), "{warned}");
+
+    let (api, authority) = (anyone.base(), bed.path("ca.pem"));
+    let line = format!("account password --api {api} --ca {authority} --login petra --password {third} --new {fourth}");
+    let output = crate::bed::holdfast(&line.split(' ').collect::<Vec<_>>());
+    assert!(output.status.success() && String::from_utf8_lossy(&output.stderr).contains(WARNING), "{output:?}");
+    assert_eq!(change(&fourth, CHOSEN, "return=representation").await.is(200).json(), json!({"warnings": []}));
+}
+
+#[tokio::test]
 async fn a_failed_login_tells_nothing_and_ten_lock_the_account() {
     let Some(bed) = Bed::start("eu", "1").await else { return };
     let anyone = bed.client("eu-1");

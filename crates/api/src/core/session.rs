@@ -1,7 +1,7 @@
 //! Operations on sessions.
 
 use super::Answer;
-use crate::types::{Caller, ChangePassword, ChangeSecondFactor, LoggedIn, Login, Me, RecoveryCodes};
+use crate::types::{Caller, ChangePassword, ChangeSecondFactor, LoggedIn, Login, Me, PasswordChanged, RecoveryCodes};
 use identity::Session;
 
 /// Login, authentication and logout, and the password of the session's own user.
@@ -19,7 +19,12 @@ pub trait Sessions {
     /// Ends the session: on this node immediately, elsewhere after replication.
     async fn logout(&self, caller: &Caller, session: &Session) -> Answer<()>;
     /// Changes the password of the session's own user. Earlier sessions become void.
-    async fn change_password(&self, caller: &Caller, session: &Session, request: ChangePassword) -> Answer<()>;
+    async fn change_password(
+        &self,
+        caller: &Caller,
+        session: &Session,
+        request: ChangePassword,
+    ) -> Answer<PasswordChanged>;
     /// Enrols a second factor for the session's own user, or replaces it. Earlier sessions become void.
     async fn change_second_factor(
         &self,

@@ -2,14 +2,18 @@
 
 use crate::extract::{Anyone, Json, NoQuery, StrangersJson, Who};
 use crate::guard::Api;
+use crate::headers::{PREFERENCE_APPLIED, PreferDoc, wants_representation};
 use crate::problem::Problem;
 use crate::routes::{empty, json};
-use crate::types::{ChangePassword, ChangeSecondFactor, LoggedIn, Login, Me, RecoveryCodes};
+use crate::types::{ChangePassword, ChangeSecondFactor, LoggedIn, Login, Me, PasswordChanged, RecoveryCodes};
 use axum::extract::State;
 use axum::response::Response;
-use http::StatusCode;
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
+
+/// A warning in an answer that has no body.
+const WARNING: HeaderName = HeaderName::from_static("holdfast-warning");
 
 pub(crate) fn router() -> OpenApiRouter<Api> {
     OpenApiRouter::new()
@@ -51,17 +55,30 @@ async fn me(State(api): State<Api>, who: Who, _: NoQuery) -> Result<Response, Pr
 
 /// Change the password of the current user
 ///
-/// Ends all sessions of the user, including this one.
+/// Ends all sessions of the user, including this one. A password that is like the current one is accepted with a
+/// warning.
 #[utoipa::path(put, path = "/v1/me/password", tag = "sessions", request_body = ChangePassword,
-    security(("session" = [])), responses((status = 204)))]
+    security(("session" = [])), params(PreferDoc),
+    responses((status = 200, body = PasswordChanged), (status = 204, headers(("Holdfast-Warning" = String)))))]
 async fn change_password(
     State(api): State<Api>,
     who: Who,
     _: NoQuery,
+    headers: HeaderMap,
     request: Json<ChangePassword>,
 ) -> Result<Response, Problem> {
-    api.core.change_password(&who.caller, &who.session, request.value).await?;
-    Ok(empty(StatusCode::NO_CONTENT))
+    let changed = api.core.change_password(&who.caller, &who.session, request.value).await?;
+    if wants_representation(&headers) {
+        let mut response = json(StatusCode::OK, &changed)?;
+        response.headers_mut().insert(PREFERENCE_APPLIED, HeaderValue::from_static("return=representation"));
+        return Ok(response);
+    }
+    // Clients of earlier releases expect 204.
+    let mut response = empty(StatusCode::NO_CONTENT);
+    for warning in changed.warnings.iter().filter_map(|warning| HeaderValue::from_str(warning).ok()) {
+        response.headers_mut().append(WARNING, warning);
+    }
+    Ok(response)
 }
 
 /// Enrol a second factor for the current user, or replace it

@@ -46,12 +46,19 @@ pub struct LoggedIn {
 pub struct ChangePassword {
     /// The current password.
     pub current: String,
-    /// The new password: at least 12 characters of four classes, neither known from leaks nor like an earlier one.
+    /// The new password: at least 12 characters of four classes, neither known from leaks nor an earlier one.
     #[schema(min_length = 12, max_length = 256, example = "Better-Zebra-9-Stapler")]
     pub new: String,
     /// The six-digit one-time code, for users with a second factor.
     #[serde(default)]
     pub totp: Option<String>,
+}
+
+/// The result of a change of one's own password.
+#[derive(Clone, Debug, Serialize, ToSchema)]
+pub struct PasswordChanged {
+    /// The weaknesses of the new password, for its user. It is in force all the same.
+    pub warnings: Vec<String>,
 }
 
 /// A second factor for one's own user.

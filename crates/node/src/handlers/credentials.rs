@@ -298,8 +298,8 @@ impl Node {
     pub(super) async fn hash_password(&self, new: NewPassword<'_>) -> Answer<PasswordHash> {
         let NewPassword { given, login, at, current, earlier } = new;
         let mut broken = password::check_policy(&given, login).err().unwrap_or_default();
-        if current.is_some_and(|current| password::is_like(&given, current)) {
-            broken.push(password::Violation::LikeEarlier);
+        if current == Some(given.as_str()) {
+            broken.push(password::Violation::Reused);
         }
         let refuse = |broken: &[password::Violation]| {
             let violations = broken.iter().map(|rule| Violation { at: at.into(), message: rule.to_string() }).collect();
@@ -314,7 +314,7 @@ impl Node {
                 return Err(password::Violation::Leaked);
             }
             if earlier.iter().any(|hash| password::verify(&given, Some(hash), cost)) {
-                return Err(password::Violation::LikeEarlier);
+                return Err(password::Violation::Reused);
             }
             Ok(PasswordHash::new(&given, cost, &*entropy))
         };

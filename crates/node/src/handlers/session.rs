@@ -8,7 +8,8 @@ use crate::node::Node;
 use crate::problems::{RETRY_AFTER, failed_in_control, starting};
 use api::core::Answer;
 use api::problem::{Problem, Unauthenticated, Unavailable};
-use api::types::{Caller, ChangePassword, ChangeSecondFactor, LoggedIn, Login, Me, RecoveryCodes};
+use api::types::{Caller, ChangePassword, ChangeSecondFactor, LoggedIn, Login, Me, PasswordChanged, RecoveryCodes};
+use identity::password::is_like;
 use identity::totp::TotpSecret;
 use identity::{Account, Profile, RecoveryCode, Session, SessionError};
 use machine::command::{Condition, Select};
@@ -19,6 +20,8 @@ use std::sync::Arc;
 
 /// The only field of the table of revoked sessions.
 const UNTIL_MS: FieldId = FieldId::new(1);
+/// The warning about a new password that differs little from the one before.
+const SIMILAR: &str = "the new password is like the one before, so whoever knows that one can guess it";
 
 fn changed_meanwhile() -> Problem {
     Problem::conflict("the account has changed in the meantime; log in again")
@@ -70,7 +73,12 @@ impl api::core::Sessions for Node {
         self.keep(platform::REVOCATIONS, session.id().to_string(), Condition::Nothing, set, Vec::new(), draft).await
     }
 
-    async fn change_password(&self, caller: &Caller, session: &Session, request: ChangePassword) -> Answer<()> {
+    async fn change_password(
+        &self,
+        caller: &Caller,
+        session: &Session,
+        request: ChangePassword,
+    ) -> Answer<PasswordChanged> {
         let account = Arc::clone(session.account());
         let login = account.login.as_str();
         let draft = self.draft(caller, session, audit::Action::PasswordChange);
@@ -81,12 +89,14 @@ impl api::core::Sessions for Node {
         }
         // Check the new password before the one-time code, which can be used only once.
         let earlier = self.control().profile(account.id).earlier.clone();
+        let warnings = Vec::from_iter(is_like(&request.new, &request.current).then(|| SIMILAR.to_owned()));
         let current = Some(&*request.current);
         let new = NewPassword { given: request.new, login, at: "new", current, earlier };
         let password = self.hash_password(new).await?;
         self.second_factor_again(&attempt, session, request.totp.as_deref()).await?;
         let changed = Account { password, must_change: false, ..self.next_account(session)? };
-        self.keep_own(&ControlCommand::UpdateUser { account: changed, draft }).await
+        self.keep_own(&ControlCommand::UpdateUser { account: changed, draft }).await?;
+        Ok(PasswordChanged { warnings })
     }
 
     async fn change_second_factor(

@@ -483,7 +483,7 @@ class ChangePassword(TypedDict):
     current: str
     """The current password."""
     new: str
-    """The new password: at least 12 characters of four classes, neither known from leaks nor like an earlier one."""
+    """The new password: at least 12 characters of four classes, neither known from leaks nor an earlier one."""
     totp: NotRequired[str | None]
     """The six-digit one-time code, for users with a second factor."""
 
@@ -2003,6 +2003,13 @@ class PasskeyView(TypedDict):
     """The id."""
     name: str
     """The name."""
+
+
+class PasswordChanged(TypedDict):
+    """The result of a change of one's own password."""
+
+    warnings: list[str]
+    """The weaknesses of the new password, for its user. It is in force all the same."""
 
 
 class Patch(TypedDict):

@@ -155,8 +155,8 @@ impl api::core::Sessions for Fake {
     async fn logout(&self, _: &Caller, _: &Session) -> Answer<()> {
         self.trip()
     }
-    async fn change_password(&self, _: &Caller, _: &Session, _: ChangePassword) -> Answer<()> {
-        self.trip()
+    async fn change_password(&self, _: &Caller, _: &Session, _: ChangePassword) -> Answer<PasswordChanged> {
+        self.trip().map(|()| PasswordChanged { warnings: Vec::new() })
     }
     async fn change_second_factor(&self, _: &Caller, _: &Session, _: ChangeSecondFactor) -> Answer<RecoveryCodes> {
         self.trip()?;

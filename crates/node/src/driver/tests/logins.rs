@@ -249,7 +249,7 @@ async fn everybody_can_have_a_second_factor_and_recover_from_its_loss() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_new_password_is_neither_like_the_old_one_nor_an_earlier_one() {
+async fn a_new_password_is_neither_the_old_one_nor_an_earlier_one() {
     let bed = Bed::start(Vec::new()).await;
     let totp = bed.person("ann").await;
     let change = async |current: &str, new: &str| {
@@ -265,7 +265,6 @@ async fn a_new_password_is_neither_like_the_old_one_nor_an_earlier_one() {
     };
     let (second, third) = ("Better-Zebra-9-Stapler", "Quiet-Harbour-Lamp-71");
     assert_eq!(change(RIGHT, RIGHT).await, "invalid", "the one that somebody else chose");
-    assert_eq!(change(RIGHT, "Unlikely-horse-9-battery").await, "invalid");
     assert_eq!(change(RIGHT, second).await, "in");
     assert_eq!(change(second, third).await, "in");
     assert_eq!(change(third, RIGHT).await, "invalid", "it was the one before the last");

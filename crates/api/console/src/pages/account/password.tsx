@@ -7,8 +7,9 @@ import { Form, Input, Submit } from "../../ui/form";
 
 async function change({ current = "", chosen = "", repeated, totp }: Params) {
   if (chosen !== repeated) throw new Error("The two new passwords differ.");
-  await api.PUT("/v1/me/password", { body: { current, new: chosen, totp } });
-  setToken(null, "The password is changed. Log in with the new one.");
+  const { response } = await api.PUT("/v1/me/password", { body: { current, new: chosen, totp } });
+  const warning = response.headers.get("holdfast-warning");
+  setToken(null, `The password is changed. Log in with the new one.${warning ? ` Warning: ${warning}.` : ""}`);
 }
 
 export const PasswordForm = ({ hasCode }: { hasCode: boolean }) => (
