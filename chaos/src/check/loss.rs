@@ -36,18 +36,14 @@ pub fn missing<'a>(history: &'a [Operation], held: &BTreeSet<String>) -> Vec<&'a
     history.iter().filter(is_missing).collect()
 }
 
-/// Checks the records that all regions write: every region has the same value, and a client wrote it.
+/// Checks the records that all regions write: every region has the same value, its write was not refused, and no later
+/// write in the same region replaced it.
 pub fn check_hot(history: &[Operation], found: &BTreeMap<String, BTreeMap<String, Option<u64>>>) -> Finding {
     let mut finding = Finding::new("one last writer");
-    let mut written: BTreeMap<&str, BTreeSet<u64>> = BTreeMap::new();
-    let mut acknowledged = BTreeSet::new();
+    let mut writes: BTreeMap<&str, BTreeMap<u64, &Operation>> = BTreeMap::new();
     for operation in history {
-        let Act::HotWrite { key, value } = &operation.act else { continue };
-        if operation.outcome != Outcome::Failed {
-            written.entry(key).or_default().insert(*value);
-        }
-        if operation.is_ok() {
-            acknowledged.insert(key.as_str());
+        if let Act::HotWrite { key, value } = &operation.act {
+            writes.entry(key).or_default().insert(*value, operation);
         }
     }
     let mut everywhere: BTreeMap<&str, BTreeSet<Option<u64>>> = BTreeMap::new();
@@ -55,14 +51,8 @@ pub fn check_hot(history: &[Operation], found: &BTreeMap<String, BTreeMap<String
         for (key, value) in values {
             finding.examined += 1;
             everywhere.entry(key).or_default().insert(*value);
-            match value {
-                Some(value) if !written.get(key.as_str()).is_some_and(|written| written.contains(value)) => {
-                    finding.violate(|| format!("{key} is {value} in {region}, which nobody wrote"));
-                }
-                None if acknowledged.contains(key.as_str()) => {
-                    finding.violate(|| format!("{key} is unset in {region}, though writes were acknowledged"));
-                }
-                _ => {}
+            if let Some(why) = objection(*value, writes.get(key.as_str()).unwrap_or(&BTreeMap::new())) {
+                finding.violate(|| format!("{key} in {region} is {why}"));
             }
         }
     }
@@ -70,6 +60,24 @@ pub fn check_hot(history: &[Operation], found: &BTreeMap<String, BTreeMap<String
         finding.violate(|| format!("{key} differs between regions: {values:?}"));
     }
     finding
+}
+
+/// Returns the reason why a value cannot be the last one of a record with these writes, by their values.
+fn objection(last: Option<u64>, writes: &BTreeMap<u64, &Operation>) -> Option<String> {
+    let mut acknowledged = writes.iter().filter(|(_, write)| write.is_ok());
+    let Some(last) = last else {
+        return acknowledged.next().map(|(value, _)| format!("unset, though {value} was acknowledged"));
+    };
+    let Some(write) = writes.get(&last) else { return Some(format!("{last}, which nobody wrote")) };
+    match write.outcome {
+        Outcome::Failed => Some(format!("{last}, whose write was refused")),
+        // It may have taken effect at any later time.
+        Outcome::Unknown => None,
+        // Between regions the clocks decide, which need not follow real time.
+        Outcome::Ok => acknowledged
+            .find(|(_, later)| later.served == write.served && later.invoked_us > write.completed_us)
+            .map(|(value, _)| format!("{last}, which {value} replaced in the same region")),
+    }
 }
 
 #[cfg(test)]
@@ -117,6 +125,19 @@ mod tests {
         let history = [hot(1, Outcome::Ok), hot(2, Outcome::Unknown)];
         assert!(check_hot(&history, &values(&[("eu", Some(1)), ("us", Some(1))])).holds());
         assert!(check_hot(&history, &values(&[("eu", Some(2)), ("us", Some(2))])).holds());
+    }
+
+    #[test]
+    fn a_value_that_a_later_write_of_its_region_replaced_is_rejected() {
+        let holds = |first: Outcome, later: Operation| {
+            check_hot(&[hot(1, first), later], &values(&[("eu", Some(1)), ("us", Some(1))])).holds()
+        };
+        let later = |outcome| Operation { invoked_us: 3, completed_us: 4, ..hot(2, outcome) };
+        assert!(!holds(Outcome::Ok, later(Outcome::Ok)));
+        assert!(holds(Outcome::Ok, Operation { invoked_us: 2, ..later(Outcome::Ok) }), "they overlap");
+        assert!(holds(Outcome::Ok, Operation { served: Some(1), ..later(Outcome::Ok) }), "in another region");
+        assert!(holds(Outcome::Ok, later(Outcome::Unknown)) && holds(Outcome::Ok, later(Outcome::Failed)));
+        assert!(holds(Outcome::Unknown, later(Outcome::Ok)), "the first may have arrived last");
     }
 
     #[test]
