@@ -3,6 +3,7 @@
 //! Each checker has tests that feed it invalid histories, and rejects every one.
 
 pub mod audit;
+pub mod bank;
 pub mod convergence;
 pub mod counter;
 pub mod loss;

@@ -6,8 +6,10 @@ mod outage;
 mod proof;
 mod store;
 mod summary;
+mod transfers;
 
 use crate::access::Pass;
+use crate::bank::Statement;
 use crate::check::audit::Expected;
 use crate::cluster::Lab;
 use crate::measure::{Loss, Recovery};
@@ -73,6 +75,8 @@ struct Tour {
     /// The operations that must be in the audit log.
     kept: Vec<Expected>,
     outages: Vec<Outage>,
+    /// The result of the transfers during the outages.
+    transfers: Option<Statement>,
     steps: Vec<Step>,
     from_ms: u64,
     syslog: SocketAddr,
@@ -169,6 +173,7 @@ pub async fn run(binary: &Path, options: &Options) -> Result<()> {
                 agents: Vec::new(),
                 kept: Vec::new(),
                 outages: Vec::new(),
+                transfers: None,
                 steps: Vec::new(),
                 log: options.log.clone(),
                 shortfalls: Vec::new(),
@@ -232,13 +237,15 @@ async fn walk(mut tour: Tour, options: &Options, began: Instant) -> Result<()> {
 
 async fn steps(tour: &mut Tour, began: Instant) -> Result<()> {
     let step = tour.begin("A tenant, a table, users; writes in each region, read in the others");
-    store::step(tour).await?;
+    let manager = store::step(tour).await?;
+    let mut bank = transfers::open(tour, &manager).await?;
     tour.end(step);
     let step = tour.begin("A node that leads is killed while clients write");
-    outage::leader(tour).await?;
+    outage::leader(tour, &mut bank).await?;
     tour.end(step);
     let step = tour.begin("A whole region is killed, and returns");
-    outage::region(tour).await?;
+    outage::region(tour, &mut bank).await?;
+    transfers::judge(tour, &bank).await?;
     tour.end(step);
     let step = tour.begin("Attacks: failed logins here, and a log of another machine");
     detect::step(tour).await?;

@@ -5,6 +5,7 @@
 //! a directory behind unasked, and never count a fault that had no effect.
 
 pub mod access;
+pub mod bank;
 pub mod check;
 pub mod client;
 pub mod cluster;

@@ -1,6 +1,7 @@
 //! Steps 2 and 3: outages under load. First a leader is killed, then a whole region.
 
-use super::{Outage, Tour, ms};
+use super::{Outage, Tour, ms, transfers};
+use crate::bank::Bank;
 use crate::check;
 use crate::client::Endpoint;
 use crate::cluster::READY_WITHIN;
@@ -37,7 +38,7 @@ fn us(origin: Instant, at: Instant) -> u64 {
     u64::try_from(at.saturating_duration_since(origin).as_micros()).unwrap_or(u64::MAX)
 }
 
-async fn begin(tour: &Tour, run: u64) -> Result<Load> {
+async fn begin(tour: &Tour, bank: &mut Bank, run: u64) -> Result<Load> {
     let settings = Settings {
         table: tour.table(),
         token: tour.agents[0].token.clone(),
@@ -46,6 +47,8 @@ async fn begin(tour: &Tour, run: u64) -> Result<Load> {
     };
     prepare(&tour.site, &settings, run).await?;
     let load = Load::start(&tour.site, settings, run);
+    bank.start_transfers();
+    bank.start_pages();
     tokio::time::sleep(BASELINE).await;
     Ok(load)
 }
@@ -58,9 +61,9 @@ async fn held(tour: &Tour, run: u64, region: usize, prefix: &str) -> Result<BTre
 }
 
 /// Runs step 2: kills a leader.
-pub(super) async fn leader(tour: &mut Tour) -> Result<()> {
+pub(super) async fn leader(tour: &mut Tour, bank: &mut Bank) -> Result<()> {
     const RUN: u64 = 2;
-    let load = begin(tour, RUN).await?;
+    let load = begin(tour, bank, RUN).await?;
     let led =
         probe::leader(&tour.site, 0, &tour.group, None).await.context("the tenant's group has no leader in eu")?;
     let struck = tour.lab.kill(std::slice::from_ref(&led.node))?;
@@ -77,7 +80,7 @@ pub(super) async fn leader(tour: &mut Tour) -> Result<()> {
     tour.lab.ready(READY_WITHIN).await?;
     tokio::time::sleep(SETTLE).await;
     let (origin, end) = (load.origin(), Instant::now());
-    let history = load.stop().await;
+    let (history, pages) = tokio::join!(load.stop(), bank.stop());
     let mut watch = Watch {
         struck: 0,
         fault_us: us(origin, struck),
@@ -100,17 +103,18 @@ pub(super) async fn leader(tour: &mut Tour) -> Result<()> {
         after(&outage)
     ));
     tell(tour, &outage, &watch);
+    transfers::tell(tour, &pages, &(struck..returned));
     tour.outages.push(outage);
     Ok(())
 }
 
 /// Runs step 3: kills a region.
-pub(super) async fn region(tour: &mut Tour) -> Result<()> {
+pub(super) async fn region(tour: &mut Tour, bank: &mut Bank) -> Result<()> {
     const RUN: u64 = 3;
     let struck_region = tour.site.regions.len() - 1;
     let name = tour.site.regions[struck_region].clone();
     let nodes = tour.lab.nodes_of(&name);
-    let load = begin(tour, RUN).await?;
+    let load = begin(tour, bank, RUN).await?;
     let struck = tour.lab.kill(&nodes)?;
     let survived = held(tour, RUN, 0, &format!("{name}-")).await?;
     tokio::time::sleep_until((struck + OUTAGE).into()).await;
@@ -120,7 +124,7 @@ pub(super) async fn region(tour: &mut Tour) -> Result<()> {
     let ready = returned.elapsed();
     tokio::time::sleep(SETTLE).await;
     let (origin, end) = (load.origin(), Instant::now());
-    let history = load.stop().await;
+    let (history, pages) = tokio::join!(load.stop(), bank.stop());
     let endpoints: Vec<&Endpoint> = tour.site.endpoints.iter().collect();
     let (replicas, took) = probe::converge(&tour.site, &endpoints, CONVERGE_WITHIN).await?;
     let mut watch = Watch {
@@ -158,6 +162,7 @@ pub(super) async fn region(tour: &mut Tour) -> Result<()> {
     judge_replicas(tour, &finding);
     tour.measured("hashes", replicas.values().next());
     tell(tour, &outage, &watch);
+    transfers::tell(tour, &pages, &(struck..returned));
     tour.outages.push(outage);
     Ok(())
 }

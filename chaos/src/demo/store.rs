@@ -1,6 +1,7 @@
 //! Step 1: the store. Shows the control plane, sessions, replication, merging per field, and conflicts.
 
 use super::{TABLE, TENANT, Tour, ms};
+use crate::access::Pass;
 use crate::client::{Answer, Endpoint, call};
 use crate::tenancy::{AGENT, MANAGER, Person};
 use anyhow::{Context as _, Result, bail};
@@ -29,16 +30,18 @@ const CHEN: Person = Person {
     password: "Heron-44-Monsoon",
 };
 
-pub(super) async fn step(tour: &mut Tour) -> Result<()> {
+/// Runs the step. Returns the session of the tenant's administrator.
+pub(super) async fn step(tour: &mut Tour) -> Result<Pass> {
     tour.keep_login(tour.site.admin.request.clone());
-    people(tour).await?;
+    let manager = people(tour).await?;
     tour.site.everywhere(&tour.agents[0].clone(), TENANT, TABLE).await?;
     everywhere(tour).await?;
     different_fields(tour).await?;
-    same_field(tour).await
+    same_field(tour).await?;
+    Ok(manager)
 }
 
-async fn people(tour: &mut Tour) -> Result<()> {
+async fn people(tour: &mut Tour) -> Result<Pass> {
     let (tenant, created) = tour.site.create_tenant(TENANT, 1).await?;
     tour.group = tour.lab.description().group(tenant).get().to_string();
     tour.keep(created.request, &["tenant.create"], "success", None);
@@ -61,7 +64,7 @@ async fn people(tour: &mut Tour) -> Result<()> {
     tour.agents.remove(0);
     tour.say(format!("tenant {TENANT} in all regions, of class 1; table {TABLE} with text, int and counter fields"));
     tour.say("tessa (tenant-admin, with one-time codes), olga, boris and chen (agents): created, passwords changed, logged in");
-    Ok(())
+    Ok(manager)
 }
 
 /// Writes a record in each region and reads it in all others with the writer's token.

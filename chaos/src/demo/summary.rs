@@ -29,6 +29,9 @@ pub(super) fn step(tour: &mut Tour, elapsed: Duration) {
     for row in aligned(&rows) {
         tour.say(row);
     }
+    if let Some(line) = tour.transfers.as_ref().map(ToString::to_string) {
+        tour.say(line);
+    }
     let breached: Vec<&str> = tour
         .outages
         .iter()
@@ -73,6 +76,7 @@ pub(super) fn write(tour: &Tour, path: &Path, elapsed: Duration) -> Result<()> {
         "seconds": elapsed.as_secs_f64(),
         "steps": tour.steps,
         "outages": tour.outages,
+        "transfers": tour.transfers,
         "shortfalls": tour.shortfalls,
         "cluster": tour.lab.description(),
         "directory": tour.lab.directory(),

@@ -1,0 +1,116 @@
+//! The clients of a bank. They only record what they were told, and judge nothing.
+
+use super::{ACCOUNT_COUNT, ACCOUNTS, RECEIPTS, Rules, Shared, TOTAL, account};
+use crate::check::bank::{Page, Transfer};
+use crate::client::{CALL_WITHIN, Endpoint, call};
+use crate::cluster::POLL;
+use crate::history::Outcome;
+use crate::workload::mix;
+use holdfast_client::{Failure, Method, Request};
+use serde_json::{Value, json};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+/// The pause of a client between two transfers, or two pages.
+const PAUSE: Duration = Duration::from_millis(50);
+/// The time from the start of a transfer until its client gives up.
+const TRANSFER_WITHIN: Duration = Duration::from_secs(10);
+/// The largest amount of an ordinary transfer.
+const AMOUNT_MAX: u64 = 400;
+/// Of so many transfers under constraints, one overdraws its account and one repeats a number.
+const BROKEN_EACH: u64 = 10;
+/// The levels at which pages are read, in turn.
+const LEVELS: [&str; 2] = ["linearizable", "local"];
+
+impl Shared {
+    fn is_running(&self) -> bool {
+        !self.is_stopping.load(Ordering::Relaxed)
+    }
+
+    /// Returns the node of a region whose turn it is.
+    fn node(&self, region: usize, turn: usize) -> &Endpoint {
+        let nodes: Vec<&Endpoint> = self.endpoints.iter().filter(|endpoint| endpoint.region == region).collect();
+        nodes[turn % nodes.len()]
+    }
+
+    /// Transfers until the bank stops. Returns the transfers, each with whether a node accepted or refused it.
+    pub(super) async fn transfer_in(self: Arc<Self>, region: usize) -> Vec<(Transfer, bool)> {
+        let mut transfers = Vec::new();
+        while self.is_running() {
+            let mut transfer = self.draw();
+            let is_answered = self.carry_out(&mut transfer, region, transfers.len()).await;
+            transfers.push((transfer, is_answered));
+            tokio::time::sleep(PAUSE).await;
+        }
+        transfers
+    }
+
+    fn draw(&self) -> Transfer {
+        let number = self.number.fetch_add(1, Ordering::Relaxed);
+        let draw = mix(number);
+        let (from, step) = (draw % ACCOUNT_COUNT, 1 + (draw >> 16) % (ACCOUNT_COUNT - 1));
+        let amount = (1 + (draw >> 32) % AMOUNT_MAX).cast_signed();
+        let (serial, amount) = match (self.rules, number % BROKEN_EACH) {
+            (Rules::Constrained, 0) => (number, TOTAL + 1),
+            (Rules::Constrained, 2) => (number - 1, amount),
+            _ => (number, amount),
+        };
+        let (receipt, from, to) = (format!("t-{number:07}"), account(from), account(from + step));
+        Transfer { receipt, serial, from, to, amount, outcome: Outcome::Failed }
+    }
+
+    /// Tries the nodes of a region, from the one with this number on, and notes the outcome. Returns whether one has
+    /// accepted the transfer or refused it for a rule.
+    async fn carry_out(&self, transfer: &mut Transfer, region: usize, first: usize) -> bool {
+        let (request, deadline) = (self.request(transfer), Instant::now() + TRANSFER_WITHIN);
+        for turn in first.. {
+            match self.client.send(self.node(region, turn), &request).await.map(|answer| answer.status) {
+                Ok(200..300) => {
+                    transfer.outcome = Outcome::Ok;
+                    return true;
+                }
+                Ok(425 | 429) | Err(Failure::NotSent { .. }) => {}
+                Ok(500..) | Err(Failure::Lost(_)) => transfer.outcome = Outcome::Unknown,
+                // An earlier attempt that was lost may still take effect, so its outcome stays.
+                Ok(status) => return status == 409,
+            }
+            if Instant::now() >= deadline {
+                break;
+            }
+            tokio::time::sleep(POLL).await;
+        }
+        false
+    }
+
+    fn request(&self, Transfer { receipt, serial, from, to, amount, .. }: &Transfer) -> Request {
+        let add = |key: &str, amount: i64| json!({"op": "patch", "table": ACCOUNTS, "key": key, "increment": {"balance": amount}, "if_match": "*"});
+        let put = json!({"op": "put", "table": RECEIPTS, "key": receipt, "fields": {"serial": serial}});
+        let body = json!({"operations": [add(from, -amount), add(to, *amount), put]});
+        let request = call(Method::POST, self.transactions(), &self.token).json(&body);
+        request.header("idempotency-key", receipt).within(CALL_WITHIN)
+    }
+
+    /// Reads pages from the nodes of a region in turn until the bank stops. Returns them with their times.
+    pub(super) async fn read_in(self: Arc<Self>, region: usize) -> Vec<(Instant, Page)> {
+        let (mut pages, mut turn) = (Vec::new(), 0);
+        while self.is_running() {
+            let page = self.page(self.node(region, turn), LEVELS[turn % LEVELS.len()]).await;
+            turn += 1;
+            pages.extend(page.map(|page| (Instant::now(), page)));
+            tokio::time::sleep(PAUSE).await;
+        }
+        pages
+    }
+
+    /// Reads all accounts in one request; `None` if the node does not answer it.
+    pub(super) async fn page(&self, endpoint: &Endpoint, level: &str) -> Option<Page> {
+        let request = call(Method::GET, format!("{}/records?level={level}", self.table(ACCOUNTS)), &self.token);
+        let answer = self.client.send(endpoint, &request.within(CALL_WITHIN)).await.ok()?;
+        // A record without a balance is left out, which the checker finds.
+        let balance =
+            |record: &Value| Some((record["key"].as_str()?.to_owned(), record["fields"]["balance"].as_i64()?));
+        let balances = answer.body["records"].as_array()?.iter().filter_map(balance).collect();
+        Some(Page { node: endpoint.node.clone(), balances })
+    }
+}

@@ -1,0 +1,160 @@
+//! Transfers between accounts are whole: no page shows a part of one, and in the end each has counted once or not at
+//! all.
+
+use super::Finding;
+use crate::history::Outcome;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Balances by account.
+pub type Balances = BTreeMap<String, i64>;
+
+/// A transaction that moves an amount from one account to another, and creates a receipt.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Transfer {
+    /// The key of the receipt, used once.
+    pub receipt: String,
+    /// The number on the receipt, which a unique index may guard.
+    pub serial: u64,
+    /// The account that pays.
+    pub from: String,
+    /// The account that is paid.
+    pub to: String,
+    /// The amount.
+    pub amount: i64,
+    /// The outcome, as the client knows it.
+    pub outcome: Outcome,
+}
+
+/// All accounts as one answer showed them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Page {
+    /// The node that answered.
+    pub node: String,
+    /// The balances.
+    pub balances: Balances,
+}
+
+/// The final state of a region.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Books {
+    /// The balances.
+    pub balances: Balances,
+    /// The keys of the receipts.
+    pub receipts: BTreeSet<String>,
+}
+
+/// Checks that every page has all accounts, with the sum that they had when they were opened.
+pub fn check_pages(opening: &Balances, pages: &[Page]) -> Finding {
+    let mut finding = Finding::new("each page has the whole sum");
+    let total: i64 = opening.values().sum();
+    for Page { node, balances } in pages {
+        finding.examined += 1;
+        let sum: i64 = balances.values().sum();
+        if sum != total || !balances.keys().eq(opening.keys()) {
+            finding.violate(|| format!("{node} showed {sum} in {} accounts, instead of {total}", balances.len()));
+        }
+    }
+    finding
+}
+
+/// Checks each region's receipts against the outcomes, and its balances against its receipts.
+pub fn check_books(opening: &Balances, transfers: &[Transfer], found: &BTreeMap<String, Books>) -> Finding {
+    let mut finding = Finding::new("each transfer counts once or not at all");
+    for (region, books) in found {
+        let (mut balances, mut unclaimed) = (opening.clone(), books.receipts.clone());
+        for Transfer { receipt, from, to, amount, outcome, .. } in transfers {
+            finding.examined += 1;
+            let has_counted = unclaimed.remove(receipt);
+            if has_counted {
+                *balances.entry(from.clone()).or_default() -= amount;
+                *balances.entry(to.clone()).or_default() += amount;
+            }
+            match (outcome, has_counted) {
+                (Outcome::Ok, false) => {
+                    finding.violate(|| format!("{receipt} was acknowledged and is not in {region}"))
+                }
+                (Outcome::Failed, true) => finding.violate(|| format!("{receipt} was refused and is in {region}")),
+                _ => {}
+            }
+        }
+        if !unclaimed.is_empty() {
+            finding.violate(|| format!("{region} has receipts that nobody wrote: {unclaimed:?}"));
+        }
+        if balances != books.balances {
+            finding.violate(|| format!("{region} has {:?}, and its receipts give {balances:?}", books.balances));
+        }
+    }
+    finding
+}
+
+/// Checks that no balance was below zero, and that no two receipts have the same number.
+pub fn check_constraints(transfers: &[Transfer], pages: &[Page], found: &BTreeMap<String, Books>) -> Finding {
+    let mut finding = Finding::new("no account overdrawn, no number used twice");
+    let at_end = found.iter().map(|(region, books)| (region, &books.balances));
+    for (place, balances) in pages.iter().map(|page| (&page.node, &page.balances)).chain(at_end) {
+        for (account, balance) in balances.iter().filter(|(_, balance)| **balance < 0) {
+            finding.violate(|| format!("{place} showed {balance} for {account}"));
+        }
+    }
+    for (region, books) in found {
+        let mut serials = BTreeSet::new();
+        for transfer in transfers.iter().filter(|transfer| books.receipts.contains(&transfer.receipt)) {
+            finding.examined += 1;
+            if !serials.insert(transfer.serial) {
+                finding.violate(|| format!("{region} has two receipts with the number {}", transfer.serial));
+            }
+        }
+    }
+    finding
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn balances(a: i64, b: i64) -> Balances {
+        Balances::from([("a".into(), a), ("b".into(), b)])
+    }
+    fn page(balances: Balances) -> Page {
+        Page { node: "eu-1".into(), balances }
+    }
+    fn transfer(receipt: &str, amount: i64, outcome: Outcome) -> Transfer {
+        Transfer { receipt: receipt.into(), serial: 1, from: "a".into(), to: "b".into(), amount, outcome }
+    }
+    fn books(balances: Balances, receipts: &[&str]) -> BTreeMap<String, Books> {
+        let receipts = receipts.iter().map(|key| (*key).to_owned()).collect();
+        BTreeMap::from([("eu".into(), Books { balances, receipts })])
+    }
+
+    #[test]
+    fn a_page_with_a_wrong_sum_is_rejected() {
+        let holds = |shown| check_pages(&balances(10, 10), &[page(balances(10, 10)), page(shown)]).holds();
+        assert!(holds(balances(7, 13)));
+        assert!(!holds(balances(7, 10)), "half a transfer");
+        assert!(!holds(Balances::from([("a".into(), 20)])), "an account is missing");
+    }
+
+    #[test]
+    fn a_lost_a_doubled_and_a_refused_transfer_are_rejected() {
+        let transfers =
+            [transfer("ok", 1, Outcome::Ok), transfer("open", 2, Outcome::Unknown), transfer("no", 4, Outcome::Failed)];
+        let holds =
+            |a, b, receipts| check_books(&balances(10, 10), &transfers, &books(balances(a, b), receipts)).holds();
+        assert!(holds(9, 11, &["ok"]) && holds(7, 13, &["ok", "open"]));
+        assert!(!holds(10, 10, &[]), "lost");
+        assert!(!holds(8, 12, &["ok"]), "counted twice, though the sum is right");
+        assert!(!holds(9, 10, &["ok"]), "a wrong sum");
+        assert!(!holds(5, 15, &["ok", "no"]), "refused");
+        assert!(!holds(9, 11, &["ok", "ghost"]), "a receipt from nowhere");
+    }
+
+    #[test]
+    fn an_overdraft_and_a_number_used_twice_are_rejected() {
+        let transfers = [transfer("one", 1, Outcome::Ok), transfer("two", 1, Outcome::Unknown)];
+        let holds = |shown, end, receipts| check_constraints(&transfers, &[page(shown)], &books(end, receipts)).holds();
+        assert!(holds(balances(0, 2), balances(0, 2), &["one"]));
+        assert!(!holds(balances(-1, 3), balances(0, 2), &["one"]));
+        assert!(!holds(balances(0, 2), balances(-1, 3), &["one"]));
+        assert!(!holds(balances(0, 2), balances(0, 2), &["one", "two"]));
+    }
+}
