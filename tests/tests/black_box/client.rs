@@ -102,6 +102,12 @@ impl Ask {
         Ok(Answer { status, headers, text: answer.text().await? })
     }
 
+    /// Sends a request that must succeed, and returns a body that is no text.
+    pub async fn bytes(self) -> Vec<u8> {
+        let answer = self.request.send().await.and_then(reqwest::Response::error_for_status);
+        answer.expect("the request succeeds").bytes().await.expect("the body arrives").into()
+    }
+
     /// Sends the request to a node that must answer.
     pub async fn send(self) -> Answer {
         self.try_send().await.expect("the node answers")

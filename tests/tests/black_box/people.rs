@@ -72,7 +72,8 @@ pub async fn person(admin: &Client, name: &str, tenant: &str, grants: Value) -> 
     login(&anyone, name, CHOSEN, next(&mut codes).await).await
 }
 
-async fn next(codes: &mut Option<Codes>) -> Option<String> {
+/// Returns the next code of a person who has a second factor.
+pub async fn next(codes: &mut Option<Codes>) -> Option<String> {
     match codes {
         Some(codes) => Some(codes.next().await),
         None => None,

@@ -1,0 +1,98 @@
+//! The commands of the releases' READMEs, run by bash against this program.
+//!
+//! They run word for word, but on free ports, and with waits where a README says "a moment later".
+
+use super::{DATA, faketime, stored};
+use crate::bed::{ATTEMPTS, Bed, binary, said};
+use std::os::unix::fs::symlink;
+use std::path::Path;
+use tempfile::TempDir;
+
+/// The time limit of all commands of a README, in seconds.
+const WITHIN_S: &str = "120";
+
+/// The output of a README's commands.
+struct Typed {
+    text: String,
+    /// The method and status of each request to the API.
+    requests: Vec<String>,
+}
+
+/// Runs commands in a folder that looks like a built checkout. Returns `None` if a node found its port taken.
+fn type_in(commands: &str) -> Option<Typed> {
+    let (checkout, program) = (TempDir::new().unwrap(), binary().unwrap().canonicalize().unwrap());
+    let inside = |path: &str| checkout.path().join(path);
+    symlink(Path::new("../cluster").canonicalize().unwrap(), inside("cluster")).unwrap();
+    symlink(program.parent().unwrap(), inside("release")).unwrap();
+    let reader = std::fs::read_to_string(format!("{DATA}/reader.sh")).unwrap();
+    std::fs::write(inside("typed.sh"), reader + commands).unwrap();
+    let mut bash = faketime();
+    bash.args(["-f", "+0", "timeout", WITHIN_S, "bash", "typed.sh"]).current_dir(checkout.path());
+    // An installed `holdfast` must not be found first.
+    let path = format!("{}:{}", inside("release").display(), std::env::var("PATH").unwrap());
+    let output = bash.env("CARGO_TARGET_DIR", checkout.path()).env("PATH", path).output();
+    let output = output.expect("faketime is installed, as by ./dev test");
+    let (text, log) = (said(&output), std::fs::read_to_string(inside("try/log")).unwrap_or_default());
+    if !output.status.success() && (text.contains("in use") || log.contains("in use")) {
+        return None;
+    }
+    assert!(output.status.success(), "{}:\n{text}\n{log}", output.status);
+    let asked = text.lines().filter_map(|line| line.split_once("asked ")?.1.rsplit_once(" https://"));
+    Some(Typed { requests: asked.map(|(request, _)| request.to_owned()).collect(), text })
+}
+
+/// Puts a line before the only one that begins with a text.
+fn insert(commands: &str, line: &str, before: &str) -> String {
+    let before = format!("\n{before}");
+    assert_eq!(commands.matches(&before).count(), 1, "{before}");
+    commands.replace(&before, &format!("\n{line}{before}"))
+}
+
+impl Typed {
+    /// Checks that the requests before the five guesses of a password were answered so, and that texts were shown.
+    fn went(&self, requests: &str, shown: &[&str]) {
+        let wanted: Vec<&str> = requests.split(", ").chain(["POST 401"; 5]).collect();
+        assert_eq!(self.requests, wanted, "{}", self.text);
+        for text in shown {
+            assert!(self.text.contains(text), "{text} is not in:\n{}", self.text);
+        }
+    }
+}
+
+#[test]
+fn the_first_release_s_readme_works() {
+    if binary().is_none() {
+        return;
+    }
+    let attempt = |_| {
+        let free = Bed::described(&["--regions", "eu", "--nodes", "1"]).unwrap();
+        let (_, node) = free.cluster.node_named("eu-1").unwrap();
+        let (mut commands, mut edits) = (stored("259cb90", "readme.sh"), String::new());
+        for (port, address) in (7_400..).zip([&node.link, &node.api, &node.metrics]) {
+            commands = commands.replace(&format!("127.0.0.1:{port}"), &address.to_string());
+            edits +=
+                &format!("grep -q :{port} try/cluster.toml; sed -i s/127.0.0.1:{port}/{address}/ try/cluster.toml\n");
+        }
+        let commands = insert(&commands, &edits, "holdfast start");
+        let wait = r#"shows 'Brute force' holdfast alerts list --api $API --ca try/ca.pem --token "$ADA""#;
+        type_in(&insert(&commands, wait, "holdfast alerts list"))
+    };
+    (0..ATTEMPTS).find_map(attempt).expect("a node has started").went(
+        "POST 201, POST 201, POST 201, POST 201, POST 201, PUT 204, POST 201, POST 201, \
+         POST 201, PUT 204, POST 201, PUT 201, PATCH 200, GET 200, GET 200",
+        &[r#""city":"Basel","name":"Grace","visits":1"#, r#""action":"record.patch""#, "Brute force"],
+    );
+}
+
+#[test]
+fn the_second_release_s_readme_works() {
+    if binary().is_none() {
+        return;
+    }
+    let commands = insert(&stored("27d2cf5c", "readme.sh"), r#"shows '"ready":true' ask $TABLE"#, "ask -G");
+    let commands = insert(&commands, "shows 'Brute force' holdfast alerts list", "holdfast alerts list");
+    (0..ATTEMPTS).find_map(|_| type_in(&commands)).expect("a node has started").went(
+        "GET 200, PATCH 200, GET 200, PUT 201, PATCH 200, GET 200, PATCH 200, GET 200, GET 200, GET 200",
+        &[r#""city":"Basel","name":"Barbara","visits":1"#, r#""user":"acme-billing""#, "Brute force"],
+    );
+}
