@@ -1,5 +1,6 @@
 //! Runs a scenario once: prepare, measure the baseline, inject the fault, check its effect, heal, settle, judge.
 
+use crate::bank::{Bank, Rules};
 use crate::check::{self, Finding, audit::Expected};
 use crate::client::Endpoint;
 use crate::cluster::{Lab, READY_WITHIN};
@@ -83,6 +84,7 @@ pub struct Stage {
     pub site: Arc<Site>,
     /// The settings of the load.
     pub settings: Settings,
+    manager: Pass,
     agent: Pass,
     group: String,
     from_ms: u64,
@@ -115,7 +117,12 @@ impl Stage {
         };
         prepare(&site, &settings, RUN).await?;
         let group = lab.description().group(tenant).get().to_string();
-        Ok(Self { site, settings, agent, group, from_ms })
+        Ok(Self { site, settings, manager: manager.pass, agent, group, from_ms })
+    }
+
+    /// Opens a bank in the tenant.
+    pub async fn bank(&self, rules: Rules) -> Result<Bank> {
+        Bank::open(&self.site, TENANT, &self.manager, &self.agent, rules).await
     }
 }
 

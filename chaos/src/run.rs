@@ -31,7 +31,7 @@ pub struct Line {
 const USAGE: &str =
     "chaos [--binary PATH] SCENARIO [--short] [--runs N] [--rate N] [--keep] [--reports DIR] [--cluster DIR]
        chaos [--binary PATH] takeovers [--kills N] [--keep] [--report FILE]
-       chaos [--binary PATH] upgrade --from PATH [--keep]
+       chaos [--binary PATH] upgrade --from PATH [--transfers] [--keep]
        chaos [--binary PATH] demo [--keep] [--log FILE] [--report FILE]
        chaos list";
 

@@ -1,15 +1,20 @@
 //! Upgrades: replaces the nodes of a region one by one by another version while clients read, write and send events.
 //!
-//! The region goes back to the old version before its last node is upgraded, because only until then it can. Clients
-//! try another node when theirs is stopped; no request may fail for good.
+//! The region goes back to the old version before its last node is upgraded, which must work. Then the new edition must
+//! begin, and the old version must not serve any more. Clients try another node when theirs is stopped; no request may
+//! fail for good.
 
-use crate::cluster::{Lab, READY_WITHIN};
+use crate::bank::{Rules, Statement};
+use crate::client::call;
+use crate::cluster::{Lab, POLL, READY_WITHIN};
 use crate::doors::{Forcing, House, Judged};
 use crate::drill::{Stage, examine};
 use crate::history::Tally;
+use crate::tenancy::Site;
 use crate::{check::Finding, place, probe, workload::Load};
 use anyhow::{Context as _, Result};
 use clap::Parser;
+use holdfast_client::Method;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -21,6 +26,10 @@ const STOPPED_WITHIN: Duration = Duration::from_secs(30);
 const PHASE: Duration = Duration::from_secs(3);
 /// The time until replicas must be equal after the load.
 const CONVERGE_WITHIN: Duration = Duration::from_secs(60);
+/// The time until the new edition must have begun, once all nodes run the new version.
+const EDITION_WITHIN: Duration = Duration::from_secs(30);
+/// The time that the old version gets to become ready after that, unless it ends.
+const REFUSED_FOR: Duration = Duration::from_secs(20);
 
 /// Options of the drill.
 #[derive(Parser, Debug)]
@@ -31,6 +40,9 @@ pub struct Upgrade {
     /// Operations per second.
     #[arg(long, default_value_t = 200)]
     rate: u32,
+    /// Add transactions that move stock and write a unique index. The old program must have both.
+    #[arg(long)]
+    transfers: bool,
     /// Keep the nodes' files and logs even if all is well.
     #[arg(long)]
     keep: bool,
@@ -42,13 +54,17 @@ struct Outcome {
     /// The number of operations that a client had to try again.
     repeated: usize,
     judged: Judged,
+    transfers: Option<Statement>,
     findings: Vec<Finding>,
 }
 
 impl Outcome {
     fn is_good(&self) -> bool {
         let Tally { failed, unknown, .. } = self.tally;
-        failed + unknown == 0 && self.judged.findings.is_empty() && self.findings.iter().all(Finding::holds)
+        failed + unknown == 0
+            && self.transfers.as_ref().is_none_or(|transfers| transfers.unanswered == 0)
+            && self.judged.findings.is_empty()
+            && self.findings.iter().all(Finding::holds)
     }
 }
 
@@ -57,17 +73,20 @@ pub async fn run(binary: &Path, options: &Upgrade) -> Result<bool> {
     let from = place::binary(Some(&options.from))?;
     let directory = place::scratch("upgrade")?;
     let mut house = House::create(&from, &directory, "upgrade").await?;
-    let outcome = perform(&mut house, &from, binary, options.rate).await;
+    let outcome = perform(&mut house, &from, binary, options).await;
     let is_good = outcome.as_ref().is_ok_and(Outcome::is_good);
     if options.keep || !is_good {
         house.lab.keep_files();
         println!("  the nodes' files and logs are kept in {}", directory.display());
     }
-    let Outcome { tally, repeated, judged, findings } = outcome?;
+    let Outcome { tally, repeated, judged, transfers, findings } = outcome?;
     println!(
         "  {} operations: {} failed, {} unknown, {repeated} tried again; {judged}",
         tally.operations, tally.failed, tally.unknown
     );
+    if let Some(transfers) = transfers {
+        println!("  {transfers}; {} without an answer", transfers.unanswered);
+    }
     judged.findings.iter().for_each(|finding| println!("  VIOLATION {finding}"));
     for finding in findings {
         let state = if finding.holds() { "holds" } else { "VIOLATED" };
@@ -77,29 +96,101 @@ pub async fn run(binary: &Path, options: &Upgrade) -> Result<bool> {
     Ok(is_good)
 }
 
-async fn perform(house: &mut House, from: &Path, to: &Path, rate: u32) -> Result<Outcome> {
-    let stage = Stage::set(&mut house.lab, rate).await?;
+async fn perform(house: &mut House, from: &Path, to: &Path, options: &Upgrade) -> Result<Outcome> {
+    let stage = Stage::set(&mut house.lab, options.rate).await?;
+    let mut bank = if options.transfers { Some(stage.bank(Rules::Constrained).await?) } else { None };
     let forcing = Forcing::start(&stage.site);
     let load = Load::start(&stage.site, stage.settings.clone(), RUN);
+    if let Some(bank) = &mut bank {
+        bank.start_transfers();
+    }
     tokio::time::sleep(PHASE).await;
     let nodes = house.lab.nodes_of("eu");
     let (last, first) = nodes.split_last().context("a region without nodes")?;
     let there = first.iter().map(|node| (node, to));
     let back = first.iter().map(|node| (node, from));
-    for (node, version) in there.clone().chain(back).chain(there).chain([(last, to)]) {
+    for (node, version) in there.clone().chain(back).chain(there) {
         replace(&mut house.lab, node, version).await?;
         tokio::time::sleep(PHASE).await;
     }
+    let edition = finish(&mut house.lab, &stage.site, last, to).await?;
+    // Pages of earlier releases can show a part of a transaction.
+    if let Some(bank) = &mut bank {
+        bank.start_pages();
+    }
+    tokio::time::sleep(PHASE).await;
+    let refusal = try_going_back(&mut house.lab, last, from, to).await?;
+    tokio::time::sleep(PHASE).await;
     let history = load.stop().await;
+    if let Some(bank) = &mut bank {
+        bank.stop().await;
+    }
     let judged = forcing.judge(house).await?;
     let all: Vec<_> = stage.site.endpoints.iter().collect();
     let (replicas, _) = probe::converge(&stage.site, &all, CONVERGE_WITHIN).await?;
-    let (findings, _) = examine(&stage, &history, &replicas).await?;
+    let (mut findings, _) = examine(&stage, &history, &replicas).await?;
+    let transfers = match &bank {
+        Some(bank) => Some(bank.judge(&stage.site).await?),
+        None => None,
+    };
+    findings.extend(transfers.iter().flat_map(|transfers| transfers.findings.clone()).chain([edition, refusal]));
     let repeated = history.iter().filter(|operation| operation.error.is_some()).count();
     for operation in history.iter().filter(|operation| !operation.is_ok()).take(3) {
         println!("  {:?} {:?}: {:?}", operation.outcome, operation.act, operation.error);
     }
-    Ok(Outcome { tally: Tally::of(&history), repeated, judged, findings })
+    Ok(Outcome { tally: Tally::of(&history), repeated, judged, transfers, findings })
+}
+
+/// Replaces the last node, and checks that the new edition begins then and not before.
+async fn finish(lab: &mut Lab, site: &Site, last: &str, to: &Path) -> Result<Finding> {
+    let mut finding = Finding { examined: 1, ..Finding::new("the new edition begins with the last node") };
+    if let Some(edition) = edition(site).await? {
+        finding.violate(|| format!("{edition} began while {last} ran the old version"));
+    }
+    replace(lab, last, to).await?;
+    let began = Instant::now();
+    while began.elapsed() < EDITION_WITHIN {
+        if let Some(edition) = edition(site).await? {
+            println!("  {edition} began after {:.1} s", began.elapsed().as_secs_f64());
+            return Ok(finding);
+        }
+        tokio::time::sleep(POLL).await;
+    }
+    finding.violate(|| format!("the audit log has no cluster.upgrade after {EDITION_WITHIN:?}"));
+    Ok(finding)
+}
+
+/// Returns the edition that the audit log says the cluster was upgraded to, if any.
+async fn edition(site: &Site) -> Result<Option<String>> {
+    let call = call(Method::GET, "/v1/audit/entries?action=cluster.upgrade&log=control-65535", &site.admin.token);
+    let answer = site.client.must(site.front(), &call).await?;
+    Ok(answer.body["entries"][0]["event"]["resource"].as_str().map(str::to_owned))
+}
+
+/// Checks that a node does not serve with the old version any more, and gives it the new one again.
+async fn try_going_back(lab: &mut Lab, name: &str, from: &Path, to: &Path) -> Result<Finding> {
+    let mut finding = Finding { examined: 1, ..Finding::new("the old version does not serve in the new edition") };
+    let names = [name.to_owned()];
+    lab.node(name)?.stop(STOPPED_WITHIN).await?;
+    lab.node(name)?.install(from)?;
+    lab.restart(&names)?;
+    let mut ready = lab.ready(REFUSED_FOR).await;
+    // It may stop only at the first entry that it cannot read.
+    if ready.is_ok() {
+        tokio::time::sleep(PHASE).await;
+        ready = lab.ready(Duration::ZERO).await;
+    }
+    match ready {
+        Ok(()) => finding.violate(|| format!("{name} is ready with {}", from.display())),
+        Err(why) => println!("  {name}: refuses {}: {}", from.display(), why.to_string().lines().last().unwrap_or("")),
+    }
+    if lab.node(name)?.is_started() {
+        lab.kill(&names)?;
+    }
+    lab.node(name)?.install(to)?;
+    lab.restart(&names)?;
+    lab.ready(READY_WITHIN).await?;
+    Ok(finding)
 }
 
 /// Stops a node, installs another version, and waits until the node is ready.

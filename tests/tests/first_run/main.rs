@@ -23,10 +23,11 @@ case "$1" in
     echo "   Compiling everything"
     if [ -e "$HOME/hang" ]; then sleep 1000 & echo $! >"$HOME/sleeper"; wait; fi
     if [ -e "$HOME/broken" ]; then echo "error: $(cat "$HOME/broken")"; exit 101; fi
-    mkdir -p "$CARGO_TARGET_DIR/debug"
+    case "$*" in *"--profile release"*) built=$CARGO_TARGET_DIR/release ;; *) built=$CARGO_TARGET_DIR/debug ;; esac
+    mkdir -p "$built"
     for program in holdfast chaos; do
-      printf '#!/bin/bash\necho "%s ran with: $*"\n' "$program" >"$CARGO_TARGET_DIR/debug/$program"
-      chmod +x "$CARGO_TARGET_DIR/debug/$program"
+      printf '#!/bin/bash\necho "%s ran with: $*"\n' "$program" >"$built/$program"
+      chmod +x "$built/$program"
     done ;;
 esac
 "#;
@@ -69,9 +70,13 @@ impl Machine {
     }
 
     fn start(&self, arguments: &[&str]) -> Child {
+        self.start_program(&self.path("checkout/dev"), arguments)
+    }
+
+    fn start_program(&self, program: &str, arguments: &[&str]) -> Child {
         // Tests that run in the background may ignore some signals, and their child processes would inherit that.
         let mut command = Command::new("env");
-        command.args(["--default-signal=INT,HUP,TERM", &self.path("checkout/dev")]);
+        command.args(["--default-signal=INT,HUP,TERM", program]).current_dir(self.path("checkout"));
         let path = format!("{}:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", self.path("bin"));
         command.args(arguments).env_clear().env("PATH", path).env("HOME", self.path("home"));
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
@@ -110,6 +115,51 @@ fn the_first_demo_builds_everything_and_runs_the_second_builds_nothing_twice() {
     assert_eq!(code, Some(0), "{text}");
     assert!(!text.contains("building RocksDB"), "{text}");
     assert_eq!(machine.calls().matches("cargo metadata").count(), 1);
+}
+
+#[test]
+fn the_lines_of_the_releases_readmes_build_and_find_the_program() {
+    let machine = Machine::new();
+    let bash = |lines: &str| {
+        let script = format!("set -e; export HOLDFAST_LAY_OUT=no\n{lines}");
+        said(machine.start_program("bash", &["-c", &script]).wait_with_output().unwrap())
+    };
+    for (release, last) in [("259cb90", "holdfast init"), ("27d2cf5c", "./dev demo")] {
+        let readme = fs::read_to_string(format!("tests/black_box/released/{release}/readme.sh")).unwrap();
+        let is_wanted = |line: &&str| ["./dev ", "PATH=", last].iter().any(|begin| line.starts_with(begin));
+        let (tests, lines): (Vec<&str>, Vec<&str>) =
+            readme.lines().filter(is_wanted).partition(|line| line.starts_with("./dev test"));
+        let (code, text) = bash(&lines.join("\n"));
+        assert_eq!(code, Some(0), "{text}");
+        assert!(text.contains("holdfast ran with: ") && text.contains("chaos ran with: demo"), "{text}");
+        // No substitute runs tests, so this one ends with the build.
+        fs::write(machine.path("home/broken"), "far enough").unwrap();
+        let (_, text) = bash(&tests.join("\n"));
+        assert!(text.contains("building all programs and tests") && text.contains("far enough"), "{text}");
+        fs::remove_file(machine.path("home/broken")).unwrap();
+    }
+}
+
+#[test]
+fn an_upgrade_goes_from_each_release_or_from_one() {
+    let machine = Machine::new();
+    for release in ["259cb90", "27d2cf5c"] {
+        let folder = machine.path(&format!("home/.cache/holdfast/released-{release}"));
+        fs::create_dir_all(&folder).unwrap();
+        fs::copy(machine.path("bin/rustc"), format!("{folder}/holdfast")).unwrap();
+    }
+    let (code, text) = machine.run(&["upgrade", "--keep"]);
+    assert_eq!(code, Some(0), "{text}");
+    assert!(
+        text.contains("259cb90/holdfast --keep") && text.contains("27d2cf5c/holdfast --transfers --keep"),
+        "{text}"
+    );
+    let (code, text) = machine.run(&["upgrade", "--keep", "--release", "27d2cf5c"]);
+    assert!(code == Some(0) && text.contains("--transfers --keep\n") && !text.contains("259cb90"), "{text}");
+    for wrong in [&["upgrade", "--release", "main"][..], &["upgrade", "--release"]] {
+        let (code, text) = machine.run(wrong);
+        assert!(code == Some(1) && text.contains("259cb90 27d2cf5c"), "{text}");
+    }
 }
 
 #[test]
