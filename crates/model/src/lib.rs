@@ -6,6 +6,7 @@
 pub mod address;
 pub mod cluster;
 pub mod codec;
+pub mod counter;
 pub mod decimal;
 pub mod entropy;
 pub mod evolve;

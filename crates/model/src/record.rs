@@ -1,5 +1,6 @@
 //! Stored records: each field has the state that its merge rule needs.
 
+use crate::counter::{Account, Tallies};
 use crate::{FieldId, Hlc, Origin, Value};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -12,15 +13,6 @@ pub struct Stamp {
     /// The origin of the change.
     pub origin: Origin,
     /// The sequence number of the change for its partition and origin.
-    pub sequence: u64,
-}
-
-/// One origin's part of a counter.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct Tally {
-    /// The sum of all increments by this origin.
-    pub total: i64,
-    /// The sequence of the last change included in `total`.
     pub sequence: u64,
 }
 
@@ -40,12 +32,12 @@ pub enum FieldState {
         /// The candidates, never empty.
         candidates: BTreeMap<Stamp, Value>,
     },
-    /// Increments per origin, minus those that a deletion had seen.
+    /// Increments by account, minus those that a deletion or a new value had seen.
     Counter {
-        /// The total increments per origin.
-        added: BTreeMap<Origin, Tally>,
-        /// The totals per origin that deletions had seen and therefore subtract.
-        removed: BTreeMap<Origin, Tally>,
+        /// The totals.
+        added: Tallies,
+        /// The totals that deletions and new values had seen and therefore subtract.
+        removed: Tallies,
         /// The stamp of the latest increment.
         stamp: Stamp,
     },
@@ -72,18 +64,17 @@ impl FieldState {
             }
         }
     }
-    /// Returns the remaining total of a counter per origin, after deletions. The sum may exceed the 64-bit range,
+    /// Returns the remaining total of a counter by account, after deletions. The sum may exceed the 64-bit range,
     /// because regions count independently. Readers then see the nearest limit of the range.
-    pub fn parts(&self) -> impl Iterator<Item = (Origin, i64)> {
+    pub fn parts(&self) -> impl Iterator<Item = (Account, i64)> {
         let tallies = match self {
             Self::Counter { added, removed, .. } => Some((added, removed)),
             Self::Register { .. } | Self::Extreme { .. } => None,
         };
         tallies.into_iter().flat_map(|(added, removed)| {
-            let total = |all: &BTreeMap<Origin, Tally>, origin| all.get(origin).map_or(0, |tally| tally.total);
-            let origins = added.keys().chain(removed.keys().filter(|origin| !added.contains_key(*origin)));
-            // Totals continue after a deletion and wrap around at 2^64.
-            origins.map(move |origin| (*origin, total(added, origin).wrapping_sub(total(removed, origin))))
+            let of = |all: &Tallies, account| all.get(account).copied().unwrap_or_default();
+            let accounts = added.keys().chain(removed.keys().filter(|account| !added.contains_key(*account)));
+            accounts.map(move |account| (*account, account.left(of(added, account), of(removed, account))))
         })
     }
 }

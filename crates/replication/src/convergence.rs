@@ -4,7 +4,8 @@
 //! readers cannot see (tombstones, hidden fields, history of counters) is not part of a digest.
 
 use crate::Digest;
-use model::{FieldId, FieldState, Origin, Record, Stamp, TableId, TenantId, Value, codec};
+use model::counter::Account;
+use model::{FieldId, FieldState, Record, Stamp, TableId, TenantId, Value, codec};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -76,8 +77,8 @@ pub fn bucket(tenant: TenantId, table: TableId, key: &str) -> u16 {
 enum CanonicalField<'a> {
     Register(&'a Value, Stamp),
     Extreme(&'a BTreeMap<Stamp, Value>),
-    /// The remaining total per origin after deletions.
-    Counter(BTreeMap<Origin, i64>, Stamp),
+    /// The remaining total by account after deletions.
+    Counter(BTreeMap<Account, i64>, Stamp),
 }
 
 /// Encodes a record identically in all regions with the same history. Returns `None` if readers see no record.

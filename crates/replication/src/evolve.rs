@@ -6,7 +6,7 @@
 
 use crate::merge::add_candidate;
 use crate::op::FieldWrite;
-use model::record::Tally;
+use model::counter::{Account, Tally};
 use model::{Evolved, EvolvedFields, FieldId, FieldState, Merge, Record, Stamp, Value, limit};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -62,17 +62,24 @@ fn joined(stamp: Stamp, value: Value, own: Option<FieldState>, merge: Merge) -> 
             add_candidate(&mut fields, stamp, id, &value, merge);
             fields.remove(&id).expect("it was merged into")
         }
+        (Merge::Counter, Some(own)) if was_set_after(&own, stamp) => own,
         (Merge::Counter, own) => {
             let (mut added, removed, latest) = match own {
                 Some(FieldState::Counter { added, removed, stamp }) => (added, removed, stamp),
                 _ => (BTreeMap::new(), BTreeMap::new(), Stamp::default()),
             };
             // The region that wrote the value has it as its part.
-            let tally = added.entry(stamp.origin).or_insert(Tally { total: 0, sequence: stamp.sequence });
+            let tally = added.entry(Account::Own(stamp.origin)).or_insert(Tally { total: 0, sequence: stamp.sequence });
             tally.total = tally.total.wrapping_add(if let Value::Int(number) = value { number } else { 0 });
             FieldState::Counter { added, removed, stamp: latest.max(stamp) }
         }
     }
+}
+
+/// Returns whether a counter got a new value after a write, which that value replaces.
+fn was_set_after(state: &FieldState, write: Stamp) -> bool {
+    let FieldState::Counter { added, .. } = state else { return false };
+    added.get(&Account::Base).is_some_and(|base| base.sequence > write.hlc.bits())
 }
 
 /// Puts the writes of changed fields where their values belong now. A value of before that is replaced does not stay in

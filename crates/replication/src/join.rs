@@ -4,7 +4,8 @@
 //! lacks although it had seen the change that wrote it was removed there, and any other is new to it.
 
 use crate::conflict::{Conflict, Side};
-use crate::merge::{Tallies, add_candidate, bury};
+use crate::merge::{add_candidate, bury, raise};
+use model::counter::Tallies;
 use model::{FieldId, FieldState, Merge, Record, Stamp, TableId, TenantId, Value, VersionVector};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -101,18 +102,10 @@ fn candidates(state: Option<&FieldState>) -> BTreeMap<Stamp, Value> {
 
 fn join_counters(ours: Option<&FieldState>, theirs: Option<&FieldState>) -> FieldState {
     let (mut added, mut removed, mut latest) = (Tallies::new(), Tallies::new(), Stamp::default());
-    let newest = |known: &mut Tallies, tallies: &Tallies| {
-        for (origin, tally) in tallies {
-            let known = known.entry(*origin).or_default();
-            if tally.sequence > known.sequence {
-                *known = *tally;
-            }
-        }
-    };
     for state in [ours, theirs].into_iter().flatten() {
         if let FieldState::Counter { added: more, removed: less, stamp } = state {
-            newest(&mut added, more);
-            newest(&mut removed, less);
+            raise(&mut added, more);
+            raise(&mut removed, less);
             latest = latest.max(*stamp);
         }
     }

@@ -6,7 +6,8 @@
 //! - `lww`: the greatest stamp (HLC, origin, sequence) wins.
 //! - `max`, `min`: the most extreme value that no deletion removed. Later, less extreme values are kept in case a
 //!   deletion removes it.
-//! - `counter`: a running total per origin. A deletion subtracts the totals that its writer had seen, and no others.
+//! - `counter`: a running total per account. A deletion or a new value subtracts the totals that its writer had seen, and
+//!   no others; of concurrent values the later one counts.
 //! - deletion: the greatest stamp is kept as the tombstone. A field is visible if its stamp is later.
 //!   Other values are dropped at once, except for counters, whose totals continue.
 //!
@@ -15,8 +16,8 @@
 
 use crate::conflict::{Conflict, Side};
 use crate::op::{FieldWrite, Op, OpKind};
-use model::record::Tally;
-use model::{FieldId, FieldState, Merge, Origin, Record, Stamp, TenantId, Value, VersionVector};
+use model::counter::{Account, Tallies, Tally};
+use model::{FieldId, FieldState, Merge, Record, Stamp, TenantId, Value, VersionVector};
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
@@ -64,8 +65,8 @@ pub struct Merged {
     pub touched: Vec<FieldChange>,
 }
 
-/// Completes a local operation with the current state of the record; the result goes into the change. A deletion gets
-/// the counter values that it observes. A `max` or `min` that does not exceed the current value is removed.
+/// Completes a local operation with the current state of the record; the result goes into the change. A deletion or a
+/// counter's new value gets the totals that it observes. A `max` or `min` that does not exceed the current value is removed.
 #[must_use]
 pub fn observe(old: Option<&Record>, op: Op) -> Op {
     let Some(old) = old else { return op };
@@ -77,6 +78,13 @@ pub fn observe(old: Option<&Record>, op: Op) -> Op {
                 }
                 _ => true,
             });
+            for (id, write) in &mut fields {
+                if let (FieldWrite::Reset { observed, .. }, Some(FieldState::Counter { added, .. })) =
+                    (write, old.fields.get(id))
+                {
+                    observed.clone_from(added);
+                }
+            }
             OpKind::Upsert { fields }
         }
         OpKind::Delete { .. } => {
@@ -86,6 +94,7 @@ pub fn observe(old: Option<&Record>, op: Op) -> Op {
             });
             OpKind::Delete { observed: counters.collect() }
         }
+        purge @ OpKind::Purge { .. } => purge,
     };
     Op { kind, ..op }
 }
@@ -106,6 +115,10 @@ pub fn merge(old: Option<&Record>, writer: Writer<'_>, op: &Op) -> Merged {
         OpKind::Delete { observed } => {
             conflicts.extend(conflicts_of_delete(&before, writer, op));
             merge_delete(&mut record, writer.stamp, observed);
+            before.visible().map(|(id, _)| id).collect()
+        }
+        OpKind::Purge { until, observed } => {
+            merge_delete(&mut record, *until, observed);
             before.visible().map(|(id, _)| id).collect()
         }
     };
@@ -138,14 +151,40 @@ fn merge_field(record: &mut Record, stamp: Stamp, id: FieldId, write: &FieldWrit
         }
         FieldWrite::Increment { by } => {
             let (added, _, latest) = counter(&mut record.fields, id);
-            let tally = added.entry(stamp.origin).or_default();
-            // The total includes each change of the origin once, however often it arrives.
-            if stamp.sequence > tally.sequence {
-                tally.total = tally.total.wrapping_add(*by);
-                tally.sequence = stamp.sequence;
+            enter(added, Account::Own(stamp.origin), stamp, *by);
+            *latest = stamp.max(*latest);
+        }
+        FieldWrite::Reset { to, observed, is_new } => {
+            let (added, removed, latest) = counter(&mut record.fields, id);
+            raise(removed, observed);
+            match is_new {
+                true => enter(added, Account::Own(stamp.origin), stamp, *to),
+                false => {
+                    added.entry(Account::Base).or_default().raise(Tally { total: *to, sequence: stamp.hlc.bits() })
+                }
             }
             *latest = stamp.max(*latest);
         }
+        FieldWrite::Hand { to, amount } => {
+            let (added, ..) = counter(&mut record.fields, id);
+            enter(added, Account::Own(stamp.origin), stamp, amount.wrapping_neg());
+            enter(added, Account::Handed(stamp.origin, *to), stamp, *amount);
+        }
+    }
+}
+
+/// Adds to an account. Its total includes each change of its writer once, however often it arrives.
+fn enter(added: &mut Tallies, account: Account, stamp: Stamp, amount: i64) {
+    let tally = added.entry(account).or_default();
+    if stamp.sequence > tally.sequence {
+        *tally = Tally { total: tally.total.wrapping_add(amount), sequence: stamp.sequence };
+    }
+}
+
+/// Takes the newer tally of each account.
+pub(crate) fn raise(known: &mut Tallies, tallies: &Tallies) {
+    for (account, tally) in tallies {
+        known.entry(*account).or_default().raise(*tally);
     }
 }
 
@@ -174,15 +213,10 @@ pub(crate) fn add_candidate(
     }
 }
 
-fn merge_delete(record: &mut Record, stamp: Stamp, observed: &BTreeMap<FieldId, BTreeMap<Origin, Tally>>) {
+fn merge_delete(record: &mut Record, stamp: Stamp, observed: &BTreeMap<FieldId, Tallies>) {
     for (id, tallies) in observed {
         let (_, removed, _) = counter(&mut record.fields, *id);
-        for (origin, tally) in tallies {
-            let known = removed.entry(*origin).or_default();
-            if tally.sequence > known.sequence {
-                *known = *tally;
-            }
-        }
+        raise(removed, tallies);
     }
     record.tombstone = record.tombstone.max(Some(stamp));
     bury(&mut record.fields, record.tombstone.expect("it was just set"));
@@ -199,8 +233,6 @@ pub(crate) fn bury(fields: &mut BTreeMap<FieldId, FieldState>, tombstone: Stamp)
         FieldState::Counter { .. } => true,
     });
 }
-
-pub(crate) type Tallies = BTreeMap<Origin, Tally>;
 
 /// Returns the counter with this id. Replaces any other kind of field.
 fn counter(fields: &mut BTreeMap<FieldId, FieldState>, id: FieldId) -> (&mut Tallies, &mut Tallies, &mut Stamp) {

@@ -2,8 +2,8 @@
 //!
 //! Each operation contains the merge rules of its fields, so a region can apply it without the table's schema.
 
-use model::record::Tally;
-use model::{FieldId, Merge, Origin, TableId, Value, limit};
+use model::counter::Tallies;
+use model::{FieldId, Merge, RegionId, Stamp, TableId, Value, limit};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,7 +29,15 @@ pub enum OpKind {
     /// Deletes the record.
     Delete {
         /// The counter values that the delete observed and therefore subtracts. Filled in by [`crate::observe`].
-        observed: BTreeMap<FieldId, BTreeMap<Origin, Tally>>,
+        observed: BTreeMap<FieldId, Tallies>,
+    },
+    /// Deletes what the record had up to a change. Unlike a deletion it spares later writes that its writer had not seen,
+    /// and it conflicts with none. Third edition.
+    Purge {
+        /// The last change that goes.
+        until: Stamp,
+        /// The totals of counters that go.
+        observed: BTreeMap<FieldId, Tallies>,
     },
 }
 
@@ -48,6 +56,22 @@ pub enum FieldWrite {
         /// The increment, which may be negative.
         by: i64,
     },
+    /// Sets a counter. Increments that the writer had not seen are added to the value. Third edition.
+    Reset {
+        /// The value.
+        to: i64,
+        /// The totals that the value replaces. Filled in by [`crate::observe`].
+        observed: Tallies,
+        /// Whether readers saw no counter before. The value then adds to concurrent ones, as that of any new counter.
+        is_new: bool,
+    },
+    /// Hands stock to another region. Neither the counter's value nor its version changes. Third edition.
+    Hand {
+        /// The region.
+        to: RegionId,
+        /// The amount.
+        amount: i64,
+    },
 }
 
 /// An error that rejects the operations of a transaction.
@@ -65,7 +89,7 @@ pub enum OpError {
         /// The index of the operation, from 0.
         index: usize,
     },
-    /// Two operations refer to one record after folding, or a record is written after its deletion in one transaction.
+    /// Two operations refer to one record.
     #[error("operation {index}: this record already has an operation in the transaction")]
     Repeated {
         /// The index of the operation, from 0.
@@ -96,9 +120,16 @@ impl Op {
     pub fn weight(&self) -> usize {
         let content: usize = match &self.kind {
             OpKind::Upsert { fields } => fields.iter().map(|(_, write)| write.weight()).sum(),
-            OpKind::Delete { observed } => observed.values().map(|tallies| 8 + tallies.len() * 24).sum(),
+            OpKind::Delete { observed } | OpKind::Purge { observed, .. } => {
+                observed.values().map(|tallies| 8 + tallies.len() * 24).sum()
+            }
         };
         self.key.len() + 16 + content
+    }
+    /// Returns whether the operation only hands stock to other regions, which no reader can see.
+    pub fn is_handover(&self) -> bool {
+        let is_hand = |(_, write): &(FieldId, FieldWrite)| matches!(write, FieldWrite::Hand { .. });
+        matches!(&self.kind, OpKind::Upsert { fields } if fields.first().is_some_and(is_hand))
     }
     /// Creates an operation that writes fields.
     pub fn upsert(table: TableId, key: impl Into<String>, fields: Vec<(FieldId, FieldWrite)>) -> Self {
@@ -114,42 +145,8 @@ impl FieldWrite {
     fn weight(&self) -> usize {
         match self {
             Self::Set { value, .. } => value.size_bytes() + 8,
-            Self::Increment { .. } => 12,
-        }
-    }
-}
-
-/// Combines a client's operations into at most one per record, in the order of first mention.
-///
-/// Later writes of a field replace earlier ones, increments are added up, and a delete replaces earlier writes. A write
-/// after a delete of the same record is an error, because both would have the same stamp and neither would win.
-pub fn fold(ops: Vec<Op>) -> Result<Vec<Op>, OpError> {
-    let mut folded: Vec<Op> = Vec::with_capacity(ops.len());
-    let mut places: BTreeMap<(TableId, String), usize> = BTreeMap::new();
-    for (index, op) in ops.into_iter().enumerate() {
-        let Some(&place) = places.get(&(op.table, op.key.clone())) else {
-            places.insert((op.table, op.key.clone()), folded.len());
-            folded.push(op);
-            continue;
-        };
-        match (&mut folded[place].kind, op.kind) {
-            (OpKind::Upsert { fields }, OpKind::Upsert { fields: later }) => fold_fields(fields, later),
-            (kind @ OpKind::Upsert { .. }, delete @ OpKind::Delete { .. }) => *kind = delete,
-            (OpKind::Delete { .. }, OpKind::Delete { .. }) => {}
-            (OpKind::Delete { .. }, OpKind::Upsert { .. }) => return Err(OpError::Repeated { index }),
-        }
-    }
-    Ok(folded)
-}
-
-fn fold_fields(fields: &mut Vec<(FieldId, FieldWrite)>, later: Vec<(FieldId, FieldWrite)>) {
-    for (id, write) in later {
-        match (fields.iter_mut().find(|(known, _)| *known == id), write) {
-            (Some((_, FieldWrite::Increment { by })), FieldWrite::Increment { by: more }) => {
-                *by = by.wrapping_add(more)
-            }
-            (Some((_, known)), write) => *known = write,
-            (None, write) => fields.push((id, write)),
+            Self::Increment { .. } | Self::Hand { .. } => 12,
+            Self::Reset { observed, .. } => 12 + observed.len() * 24,
         }
     }
 }
@@ -170,7 +167,7 @@ pub fn check(ops: &[Op]) -> Result<(), OpError> {
         match &op.kind {
             OpKind::Upsert { fields } => check_fields(index, fields)?,
             OpKind::Delete { observed } if observed.len() > limit::FIELDS_MAX => return Err(OpError::Fields { index }),
-            OpKind::Delete { .. } => {}
+            OpKind::Delete { .. } | OpKind::Purge { .. } => {}
         }
     }
     Ok(())
@@ -187,7 +184,7 @@ fn check_fields(index: usize, fields: &[(FieldId, FieldWrite)]) -> Result<(), Op
             FieldWrite::Set { value, .. } if value.size_bytes() > limit::VALUE_BYTES_MAX => {
                 return Err(OpError::Value { index });
             }
-            FieldWrite::Set { .. } | FieldWrite::Increment { .. } => {}
+            _ => {}
         }
     }
     Ok(())

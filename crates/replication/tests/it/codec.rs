@@ -2,7 +2,7 @@
 
 use crate::world::{World, steps};
 use proptest::prelude::*;
-use replication::op::{check, fold};
+use replication::op::check;
 use replication::wire::{Answer, Ask};
 use replication::{Change, Digest, FieldWrite, Op, OpError, merge};
 
@@ -56,16 +56,11 @@ fn a_withheld_change_says_nothing_of_its_content() {
 }
 
 #[test]
-fn operations_on_one_record_fold_into_one() {
+fn operations_that_other_regions_could_not_merge_are_refused() {
     use model::{FieldId, Merge, TableId, Value};
     let (table, field) = (TableId::new(1), FieldId::new(1));
     let set = |n| vec![(field, FieldWrite::Set { value: Value::Int(n), merge: Merge::Lww })];
-    let add = |by| vec![(field, FieldWrite::Increment { by })];
     let upsert = |fields| Op::upsert(table, "k", fields);
-    assert_eq!(fold(vec![upsert(set(1)), upsert(set(2))]), Ok(vec![upsert(set(2))]));
-    assert_eq!(fold(vec![upsert(add(1)), upsert(add(2))]), Ok(vec![upsert(add(3))]));
-    assert_eq!(fold(vec![upsert(set(1)), Op::delete(table, "k")]), Ok(vec![Op::delete(table, "k")]));
-    assert_eq!(fold(vec![Op::delete(table, "k"), upsert(set(1))]), Err(OpError::Repeated { index: 1 }));
     assert_eq!(check(&[upsert(set(1)), upsert(set(2))]), Err(OpError::Repeated { index: 1 }));
     assert_eq!(check(&[Op::delete(table, "")]), Err(OpError::Key { index: 0 }));
     let counter = vec![(field, FieldWrite::Set { value: Value::Int(1), merge: Merge::Counter })];
@@ -80,6 +75,9 @@ fn variants_keep_their_numbers() {
     assert_eq!(encode(&(OpKind::Upsert { fields: vec![] }, OpKind::Delete { observed: [].into() })), [1, 0, 0, 1, 0]);
     let set = FieldWrite::Set { value: Value::Null, merge: Merge::Max };
     assert_eq!(encode(&(set, FieldWrite::Increment { by: 1 })), [1, 0, 0, 2, 1, 2]);
+    let reset = FieldWrite::Reset { to: 1, observed: [].into(), is_new: false };
+    assert_eq!(encode(&(reset, FieldWrite::Hand { to: RegionId::new(7), amount: 1 })), [1, 2, 2, 0, 0, 3, 7, 2]);
+    assert_eq!(encode(&OpKind::Purge { until: Default::default(), observed: [].into() })[1], 2);
     let body = Body { request_id: None, trace: None, ops: vec![] };
     assert_eq!(encode(&(Content::Body(body), Content::Withheld(Digest::ZERO)))[..6], [1, 0, 0, 0, 0, 1]);
     // `Pull` would show in the numbers of the others.

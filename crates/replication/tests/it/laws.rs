@@ -71,7 +71,7 @@ fn counters_are_exact(merge: MergeFn) -> impl Fn(&[Step], &[usize]) -> Result<()
                     .any(|(other, op)| matches!(op.kind, OpKind::Delete { .. }) && had_seen(other, header.stamp()));
                 let added = fields.iter().filter_map(|(_, write)| match write {
                     FieldWrite::Increment { by } => Some(*by),
-                    FieldWrite::Set { .. } => None,
+                    _ => None,
                 });
                 expected += if taken { 0 } else { added.sum::<i64>() };
             }
@@ -107,7 +107,7 @@ fn conflicts_are_exact(merge: MergeFn) -> impl Fn(&[Step], &[usize]) -> Result<(
                 op.key == key
                     && match &op.kind {
                         OpKind::Upsert { fields } => fields.iter().any(|(id, _)| *id == field),
-                        OpKind::Delete { .. } => true,
+                        OpKind::Delete { .. } | OpKind::Purge { .. } => true,
                     }
             };
             let knowingly = world.changes.iter().flatten().any(|change| {
@@ -151,6 +151,7 @@ fn clock_ordered(old: Option<&Record>, writer: Writer<'_>, op: &Op) -> Merged {
 fn double_counting(old: Option<&Record>, writer: Writer<'_>, op: &Op) -> Merged {
     let mut merged = merge(old, writer, op);
     let OpKind::Upsert { fields } = &op.kind else { return merged };
+    let account = model::counter::Account::Own(writer.stamp.origin);
     for (id, write) in fields {
         let (FieldWrite::Increment { by }, Some(FieldState::Counter { added, .. })) =
             (write, merged.record.fields.get_mut(id))
@@ -159,12 +160,12 @@ fn double_counting(old: Option<&Record>, writer: Writer<'_>, op: &Op) -> Merged 
         };
         let counted = old.and_then(|record| record.fields.get(id)).is_some_and(|state| match state {
             FieldState::Counter { added, .. } => {
-                added.get(&writer.stamp.origin).is_some_and(|tally| tally.sequence >= writer.stamp.sequence)
+                added.get(&account).is_some_and(|tally| tally.sequence >= writer.stamp.sequence)
             }
             _ => false,
         });
         if counted {
-            added.entry(writer.stamp.origin).or_default().total += by;
+            added.entry(account).or_default().total += by;
         }
     }
     merged
