@@ -3,12 +3,16 @@
 //! Everything in a command was decided before it was proposed, except what depends on the state.
 
 mod report;
+mod write;
 
 pub use report::{Report, Row};
+pub use write::{Deferral, EvolvedTables, Exact, KnownTable, KnownTables, Write};
 
 use crate::draft::AuditDraft;
+use crate::fence::Fence;
 use crate::forget::ForgetCommand;
 use crate::snapshot::SnapshotCommand;
+use crate::stock::Handover;
 use model::{
     EvolvedFields, FieldId, Hlc, Index, Merge, NodeId, PartitionId, Record, RegionId, Stamp, TableId, TenantId, Value,
     VersionVector,
@@ -73,6 +77,12 @@ pub enum Command {
     Snapshot(SnapshotCommand),
     /// Removes what is not needed any more.
     Forget(ForgetCommand),
+    /// A transaction of one tenant, with the constraints of its tables. Third edition.
+    Write(Write),
+    /// Refuses writes from now on that do not know of a decision. Third edition.
+    Fence(TenantId, Fence),
+    /// Hands stock to another region. Third edition.
+    Hand(Handover),
 }
 
 impl Command {
@@ -81,7 +91,8 @@ impl Command {
         match self {
             Self::Transact(transact) => transact.tenant,
             Self::Read(read) => read.tenant,
-            Self::Exact(exact) => exact.transact.tenant,
+            Self::Exact(Exact { transact, .. }) | Self::Write(Write { transact, .. }) => transact.tenant,
+            Self::Fence(tenant, _) | Self::Hand(Handover { tenant, .. }) => *tenant,
             _ => TenantId::PLATFORM,
         }
     }
@@ -123,6 +134,8 @@ pub enum IndexCommand {
         /// The table.
         table: TableId,
     },
+    /// A `Define` of this version of the table. It changes nothing after one of a later version. Third edition.
+    Versioned(u32, Box<IndexCommand>),
 }
 
 /// Work on the copy of a table: begins it, or copies some more records.
@@ -132,7 +145,7 @@ pub struct CopyCommand {
     pub tenant: TenantId,
     /// The table that is copied.
     pub from: TableId,
-    /// The new table; `None` once it is there.
+    /// The new table. Earlier editions send `None` once it is there.
     pub to: Option<TableId>,
     /// The fields to copy, with their merge rules and names.
     pub fields: BTreeMap<FieldId, (Merge, String)>,
@@ -217,22 +230,6 @@ pub struct Transact {
     /// The trace that the transaction belongs to, if it is recorded.
     pub trace: Option<replication::Trace>,
 }
-
-/// A transaction with further checks, or with an answer that has the records.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Exact {
-    /// The transaction.
-    pub transact: Transact,
-    /// The counters that must not fall below zero.
-    pub floors: BTreeSet<(TableId, FieldId)>,
-    /// The fields whose type or merge rule was changed, as the caller knows them.
-    pub evolved: EvolvedTables,
-    /// The audit draft of reading the records that the transaction leaves, if the caller gets them.
-    pub view: Option<AuditDraft>,
-}
-
-/// The changed fields of several tables.
-pub type EvolvedTables = BTreeMap<TableId, EvolvedFields>;
 
 /// Returns a transaction on one record of the platform.
 pub fn record(
@@ -409,6 +406,12 @@ pub enum Outcome {
     Crowded,
     /// The transaction is durable in this region. Contains the record of each operation that the transaction left.
     WrittenAs(Written, Vec<Option<Record>>),
+    /// The transaction cannot be judged yet. Nothing was changed or recorded.
+    Deferred(Deferral),
+    /// The fence stands. Every write that passed before it is among these changes.
+    Reached(VersionVector),
+    /// Stock was handed over with these changes. The flag tells whether it is all that was asked for.
+    Handed(VersionVector, bool),
 }
 
 /// Transactions of a report that were refused.

@@ -7,6 +7,7 @@ pub mod access;
 mod begin;
 mod command;
 mod copy;
+pub mod destroy;
 pub mod erasure;
 mod evolve;
 pub mod platform;
@@ -28,16 +29,17 @@ use access::AccessBook;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use consensus::Committed;
+use destroy::Discarded;
 use erasure::Erasure;
 use identity::access::Concept;
 use identity::{Account, Profile, SessionKey};
 use model::cluster::Cluster;
 use model::codec::{decode, encode};
-use model::{Hlc, Quota, RegionId, Table, TableId, Tenant, TenantId, UserId};
+use model::{Hlc, Quota, RegionId, Table, TableId, Tenant, TenantId, UserId, VersionVector};
 use parking_lot::Mutex;
 use retention::Retention;
 use rotation::Rotation;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Bound;
 use std::sync::Arc;
@@ -78,6 +80,10 @@ pub struct Control {
     pub rotations: BTreeMap<u64, Arc<Rotation>>,
     /// The erasures of deleted tenants.
     deleted: BTreeMap<TenantId, u64>,
+    /// The tenants and tables whose destruction is decided.
+    destroyed: BTreeSet<Discarded>,
+    /// The changes that a region had made when it fenced off the data of an erasure, by erasure and region.
+    fenced: BTreeMap<(u64, RegionId), VersionVector>,
     /// The edition that all nodes of all regions support, for good. Its commands and messages may be sent to any node.
     pub edition: Edition,
     /// The version number, increased by every change. Caches of derived values use it as a key.
@@ -114,6 +120,7 @@ impl Control {
     /// Takes an object from its row.
     fn take(&mut self, key: &[u8], value: &[u8]) -> io::Result<()> {
         match key.first() {
+            Some(b'E') => self.edition = stored(value)?,
             Some(b'p') => self.retention.take(value)?,
             Some(b't') => self.keep_tenant(stored(value)?),
             Some(b'u') => self.keep_user(stored(value)?),
@@ -144,6 +151,8 @@ impl Control {
                 let (id, erasure) = stored(value)?;
                 self.keep_erasure(id, erasure);
             }
+            Some(b'e') => self.destroyed.extend([stored::<Discarded>(value)?]),
+            Some(b'f') => self.fenced.extend([stored::<((u64, RegionId), VersionVector)>(value)?]),
             Some(b'z') => {
                 let (id, rotation) = stored(value)?;
                 self.rotations.insert(id, rotation);
@@ -300,6 +309,7 @@ impl ControlMachine {
                 let regions: Vec<RegionId> = self.cluster.regions.iter().map(|region| region.id).collect();
                 (erasure::change(control, view, change, hlc.wall_ms(), &regions), draft)
             }
+            ControlCommand::Destroy { data, draft } => (destroy::decide(control, view, data, hlc.wall_ms()), draft),
             ControlCommand::Rotate { change, draft } => (rotation::change(control, view, change, hlc.wall_ms()), draft),
             ControlCommand::Truncate { before, draft } => {
                 (ControlOutcome::Noted, draft.with_first(log_writer.truncate(view, before)))
@@ -429,6 +439,11 @@ impl Prepare for ControlMachine {
         let mut view = View::new(Arc::clone(&self.space));
         let outcomes = self.execute_all(&entry, &mut control, &mut view, &mut log_writer);
         view.put(keys::META, keys::META_EDITION, encode(&entry.edition));
+        // The second release would follow any effects and lead by its own rules, but it stops at a row that it does not
+        // know.
+        if entry.edition > control.edition.max(Edition::Second) {
+            view.put(keys::DATA, b"E", encode(&entry.edition));
+        }
         if view.size_bytes() > EFFECTS_BYTES_MAX {
             return Ok(Prepared::commands(&entry));
         }

@@ -4,8 +4,9 @@
 //! transactions. If one changes before its turn comes, what it was is set aside for the copy.
 
 use crate::Defect;
-use crate::command::{Condition, CopyCommand, OperationChange, Outcome, RecordOperation, Transact};
+use crate::command::{Condition, CopyCommand, Deferral, OperationChange, Outcome, RecordOperation, Transact};
 use crate::data::{DataMachine, Step, stored};
+use crate::entry::Edition;
 use crate::index::derived;
 use crate::keys;
 use crate::page::PAGE_BYTES;
@@ -78,10 +79,15 @@ impl Step<'_> {
         Ok(())
     }
 
-    /// Begins a copy, goes on with it, or forgets it once the new table is there.
+    /// Begins a copy, or goes on with it. A whole copy is remembered, so that a leader who does not know yet that it is
+    /// finished does not make it again.
     pub(super) fn copy(&mut self, command: CopyCommand) -> io::Result<Outcome> {
         let (tenant, from) = (command.tenant, command.from);
         let mut derived = crate::index::Derived::clone(&*self.derived(tenant, from)?);
+        let is_past = derived.copying.as_ref().zip(command.to).is_some_and(|(copying, to)| to < copying.to);
+        if self.is_closed(tenant)? || is_past && self.edition >= Edition::Third {
+            return Ok(Outcome::Deferred(Deferral::Outdated));
+        }
         // A whole copy leaves nothing aside.
         derived.copying = match (derived.copying.take().filter(|copying| Some(copying.to) == command.to), command.to) {
             (_, None) => None,
@@ -156,7 +162,7 @@ impl Step<'_> {
             draft: command.draft.clone(),
             trace: None,
         };
-        let outcome = self.transact(transact, &Default::default(), &Default::default())?;
+        let outcome = self.transact(transact, &Default::default())?;
         assert!(matches!(outcome, Outcome::Written(_)), "nothing restricts the new table yet: {outcome:?}");
         Ok(())
     }

@@ -8,9 +8,11 @@ use crate::command::{Command, Outcome, Refusal};
 use crate::dedup::Recent;
 use crate::draft::AuditDraft;
 use crate::entry::Edition;
+use crate::fence::Fences;
 use crate::index::Derived;
 use crate::keys;
 use crate::log_writer::AuditLogWriter;
+use crate::transact::Rules;
 use crate::values::{Applied, ProgressOfRegions, Values, Vectors};
 use crate::view::View;
 use crate::{Defect, Sizes};
@@ -19,8 +21,8 @@ use model::{GroupId, Hlc, Origin, PartitionId, Record, TableId, TenantId, Versio
 use parking_lot::Mutex;
 use replication::{Change, Conflict, Op, Position, Writer, convergence, merge, stamp};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
@@ -59,6 +61,8 @@ pub(super) struct State {
     sums: BTreeMap<(PartitionId, u16), convergence::Sum>,
     /// The indexes and settings of the tables used so far.
     pub(super) derived: BTreeMap<(TenantId, TableId), Arc<Derived>>,
+    /// The fences of the tables used so far.
+    pub(super) fences: BTreeMap<(TenantId, TableId), Fences>,
     /// The identities of recent events, for deduplication; `None` until events arrive.
     pub(super) recent: Option<Recent>,
     /// The audit log writer.
@@ -133,6 +137,7 @@ impl DataMachine {
             begun: Begun::default(),
             sums: BTreeMap::new(),
             derived: BTreeMap::new(),
+            fences: BTreeMap::new(),
             recent: None,
             log_writer,
         };
@@ -190,6 +195,7 @@ impl DataMachine {
         state.values = self.applied.lock().values.clone();
         state.sums.clear();
         state.derived.clear();
+        state.fences.clear();
         state.recent = None;
         state.basis = Basis::Applied;
         Ok(())
@@ -289,7 +295,8 @@ pub(super) fn invalid(error: CodecError) -> io::Error {
 impl Step<'_> {
     pub(super) fn execute(&mut self, command: Command) -> io::Result<Outcome> {
         let kind = match &command {
-            Command::Transact(_) => "transact",
+            Command::Write(write) if write.is_exact() => "exact",
+            Command::Transact(_) | Command::Write(_) => "transact",
             Command::Read(_) => "read",
             Command::Note(_) => "note",
             Command::Foreign { .. } => "foreign",
@@ -304,10 +311,12 @@ impl Step<'_> {
             Command::Copy(_) => "copy",
             Command::Snapshot(_) => "snapshot",
             Command::Forget(_) => "forget",
+            Command::Fence(..) => "fence",
+            Command::Hand(_) => "hand",
         };
         self.machine.observer.command(self.machine.group, kind);
         match command {
-            Command::Transact(transact) => self.transact(transact, &BTreeSet::new(), &BTreeMap::new()),
+            Command::Transact(transact) => self.transact(transact, &Rules::default()),
             Command::Read(read) => self.read(read),
             Command::Note(draft) => {
                 self.record(&draft);
@@ -325,6 +334,9 @@ impl Step<'_> {
             Command::Copy(copy) => self.copy(copy),
             Command::Snapshot(command) => self.snapshot(command),
             Command::Forget(command) => self.forget(command),
+            Command::Write(write) => self.constrained(write),
+            Command::Fence(tenant, fence) => self.fence(tenant, fence),
+            Command::Hand(handover) => self.hand(handover),
         }
     }
 

@@ -51,7 +51,7 @@ pub enum Defect {
     IndexRechosen,
     /// A transaction that lacks stock is committed in a region that has it.
     TransactionMoved,
-    /// A unique index is checked while it is still incomplete.
+    /// A unique index is acknowledged before all regions know it, and checked while it is still incomplete.
     UniqueEarly,
     /// A region that has lost its disks does not inherit its earlier stock.
     StockOrphaned,

@@ -190,3 +190,33 @@ fn an_erasure_begins_again_in_a_restored_cluster() {
     assert!(again.regions.is_empty() && again.deleted.is_none());
     assert!(control.tenant("acme").is_some());
 }
+
+#[test]
+fn a_restore_or_a_hold_comes_before_the_decision_to_destroy_or_is_too_late() {
+    let mut plane = Plane::new();
+    let ControlOutcome::Tenant(acme) = plane.create("acme") else { panic!("there is none") };
+    let (tenant, draft) = (acme.id, || AuditDraft::new(audit::Action::TableDelete));
+    let fields = vec![("n".to_owned(), model::FieldKind::Int, model::Merge::Lww)];
+    plane.apply(&ControlCommand::CreateTable { tenant, name: "t".into(), fields, draft: draft() });
+    let retain = |change| ControlCommand::Retain { changes: vec![change], draft: draft() };
+    let data = crate::control::destroy::Discarded::Table(tenant, TABLE);
+    let destroys =
+        |plane: &mut Plane| plane.apply(&ControlCommand::Destroy { data, draft: draft() }) == ControlOutcome::Noted;
+    let restore = ControlCommand::RestoreTable { tenant, name: "t".into(), draft: draft() };
+    let drop = ControlCommand::DropTable { tenant, table: TABLE, draft: draft() };
+
+    plane.apply(&drop);
+    assert!(!destroys(&mut plane), "its time is not over");
+    plane.apply(&retain(RetentionChange::Hold(tenant, Some("file 7".into()))));
+    plane.wall_ms += Kept::DroppedTables.default_ms() + 1;
+    assert!(!destroys(&mut plane), "it is held");
+    assert!(matches!(plane.apply(&restore), ControlOutcome::Table(_)));
+    plane.apply(&retain(RetentionChange::Hold(tenant, None)));
+    assert!(!destroys(&mut plane), "it was restored");
+
+    plane.apply(&drop);
+    plane.wall_ms += Kept::DroppedTables.default_ms() + 1;
+    assert!(destroys(&mut plane) && plane.machines[1].control().is_destroyed(data));
+    plane.apply(&retain(RetentionChange::Time(Kept::DroppedTables, u64::MAX)));
+    assert_eq!(plane.apply(&restore), ControlOutcome::Missing, "a longer time brings no half of it back");
+}

@@ -1,26 +1,34 @@
 //! Transactions whose answer has the records that they leave, so that a caller knows the number that its increment led to.
 
-use crate::command::{Exact, IDEMPOTENCY_KEPT_MS, Outcome, Refusal};
+use crate::command::{Exact, IDEMPOTENCY_KEPT_MS, Outcome, Refusal, Transact, Write};
 use crate::data::{Step, stored};
 use crate::draft::AuditDraft;
 use crate::keys;
 use crate::page::PAGE_BYTES;
+use crate::transact::Rules;
 use model::codec::encode;
 use model::{FieldId, Record, TableId, TenantId};
 use std::io;
 
+/// Returns the key of a row that belongs to the result of a request with an idempotency key.
+fn row_of(transact: &Transact, part: &str) -> Option<Vec<u8>> {
+    transact.idempotency.as_ref().map(|known| keys::idempotency(transact.tenant, &format!("{}/{part}", known.key)))
+}
+
 impl Step<'_> {
-    /// Executes a transaction. The records are left out if they are large, or if another region executed it.
+    /// Executes a transaction of the third edition.
+    pub(super) fn constrained(&mut self, write: Write) -> io::Result<Outcome> {
+        let Write { transact, tables, home, has_asked, view } = write;
+        self.returning(transact, &Rules { tables, home: Some(home), has_asked }, view)
+    }
+
+    /// Executes a transaction of the second edition.
     pub(super) fn exact(&mut self, exact: Exact) -> io::Result<Outcome> {
         let Exact { transact, floors, evolved, view } = exact;
-        let tenant = transact.tenant;
-        let places: Vec<(TableId, String)> =
-            transact.operations.iter().map(|operation| (operation.table, operation.key.clone())).collect();
-        // A repeated request gets the same records, whatever they are by now.
-        let row_of = |part| {
-            transact.idempotency.as_ref().map(|known| keys::idempotency(tenant, &format!("{}/{part}", known.key)))
-        };
-        let (row, below) = (row_of("records"), row_of("below-zero"));
+        let mut rules = Rules::default();
+        floors.into_iter().for_each(|(table, field)| rules.tables.entry(table).or_default().floors.extend([field]));
+        evolved.into_iter().for_each(|(table, fields)| rules.tables.entry(table).or_default().evolved = fields);
+        let below = row_of(&transact, "below-zero");
         // Another region may have taken from the counter instead. It recognises the request only if it is asked again.
         if let Some(below) = &below
             && let Some(bytes) = self.view.get(keys::IDEMPOTENCY, below)?
@@ -32,11 +40,22 @@ impl Step<'_> {
                 return Ok(Outcome::Refused(refusal));
             }
         }
-        let outcome = self.transact(transact, &floors, &evolved)?;
+        let outcome = self.returning(transact, &rules, view)?;
         if let (Outcome::Refused(Refusal::BelowZero(operation, field)), Some(below)) = (&outcome, below) {
             self.view.put(keys::IDEMPOTENCY, below, encode(&(self.wall_ms, operation, field)));
         }
-        let (Outcome::Written(written), Some(mut draft)) = (&outcome, view) else { return Ok(outcome) };
+        Ok(outcome)
+    }
+
+    /// Executes a transaction. The records are left out if they are large, or if another region executed it.
+    fn returning(&mut self, transact: Transact, rules: &Rules, view: Option<AuditDraft>) -> io::Result<Outcome> {
+        let Some(mut draft) = view else { return self.transact(transact, rules) };
+        // A repeated request gets the same records, whatever they are by now.
+        let (tenant, row) = (transact.tenant, row_of(&transact, "records"));
+        let places: Vec<(TableId, String)> =
+            transact.operations.iter().map(|operation| (operation.table, operation.key.clone())).collect();
+        let outcome = self.transact(transact, rules)?;
+        let Outcome::Written(written) = &outcome else { return Ok(outcome) };
         let records: Vec<Option<Record>> = if written.replayed {
             let Some(bytes) = row.map(|row| self.view.get(keys::IDEMPOTENCY, &row)).transpose()?.flatten() else {
                 return Ok(outcome);

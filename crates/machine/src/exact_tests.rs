@@ -100,7 +100,7 @@ fn a_request_that_was_refused_for_want_of_stock_stays_refused_here() {
 #[test]
 fn earlier_versions_are_kept_for_as_long_as_the_table_says() {
     let mut bed = Bed::new(1);
-    bed.wall_ms = 10 * 86_400_000;
+    (bed.wall_ms, bed.edition) = (10 * 86_400_000, crate::entry::Edition::Second);
     bed.one(Command::Transact(put("a", &[(COUNT, Value::Int(0))])));
     define(&mut bed, Vec::new(), 2);
     let mut began = vec![bed.machine.hlc()];

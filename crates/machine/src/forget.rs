@@ -48,12 +48,14 @@ pub enum ForgetCommand {
         /// The keys.
         records: Vec<Vec<u8>>,
     },
-    /// Deletes records whose time is over. This is a change like any other, for all regions.
+    /// Deletes records of a table or tenant that takes no more writes. This is a change like any other, for all regions.
     Records(Expired),
     /// Removes what is left of erased data.
     Erase(EraseCommand),
     /// Removes the entries of the audit log before this one.
     Entries(u64, AuditDraft),
+    /// Deletes records whose time is over, in all regions, and spares writes that come meanwhile. Third edition.
+    Expire(Expired),
 }
 
 /// Records of a table whose time is over.
@@ -109,6 +111,7 @@ impl Step<'_> {
                 }
             }
             ForgetCommand::Records(expired) => self.expire(expired)?,
+            ForgetCommand::Expire(expired) => self.purge_expired(expired)?,
             ForgetCommand::Erase(command) => return self.erase(command),
             ForgetCommand::Entries(before, draft) => {
                 let first = self.state.log_writer.truncate(self.view, before);

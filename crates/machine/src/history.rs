@@ -4,6 +4,7 @@
 
 use crate::Defect;
 use crate::data::{DataMachine, Step, stored};
+use crate::entry::Edition;
 use crate::keys;
 use crate::look::is_cut;
 use crate::page::PAGE_BYTES;
@@ -20,9 +21,13 @@ const DAY_MS: u64 = 24 * 3600 * 1000;
 /// A version of a record, and the time at which it began in this region.
 pub type Version = (Hlc, Record);
 
+fn shown(record: &Record) -> impl Iterator<Item = impl PartialEq> {
+    record.visible().map(|(field, state)| (field, state.stamp(), state.value()))
+}
+
 impl Step<'_> {
-    /// Keeps the new version of a record, and removes those that are older than the table keeps. `old` is kept too if it
-    /// is not there yet, because the table did not keep versions when it was written.
+    /// Keeps the new version of a record. `old` is kept too if it is not there yet, because
+    /// the table did not keep versions when it was written.
     pub(super) fn keep_version(
         &mut self,
         tenant: TenantId,
@@ -32,7 +37,9 @@ impl Step<'_> {
         new: &Record,
     ) -> io::Result<()> {
         let days = self.derived(tenant, table)?.history_days;
-        if days == 0 {
+        let is_third = self.edition >= Edition::Third;
+        // Stock that moves between regions, for one, changes nothing that readers see.
+        if days == 0 || is_third && old.is_some_and(|old| shown(old).eq(shown(new))) {
             return Ok(());
         }
         let now = self.state.values.scalars.hlc;
@@ -41,12 +48,18 @@ impl Step<'_> {
         }
         let prefix = keys::versions(tenant, table, key);
         let end = keys::version(&prefix, Hlc::ZERO);
-        if let Some(old) = old
-            && self.view.scan(keys::HISTORY, Bound::Included(&prefix), Bound::Included(&end), 1)?.is_empty()
-        {
-            self.view.put(keys::HISTORY, keys::version(&prefix, old.version().hlc), encode(old));
+        let newest = self.view.scan(keys::HISTORY, Bound::Included(&prefix), Bound::Included(&end), 1)?;
+        let mut last = newest.first().map(|(row, _)| keys::began(row));
+        if let Some(old) = old.filter(|_| last.is_none()) {
+            self.view.put(keys::HISTORY, keys::version(&prefix, *last.insert(old.version().hlc)), encode(old));
         }
-        self.view.put(keys::HISTORY, keys::version(&prefix, now), encode(new));
+        // A change of another region need not advance the clock, and would take the row of the version before it.
+        let began = last.filter(|_| is_third).map_or(now, |last| now.max(Hlc::from_bits(last.bits() + 1)));
+        self.view.put(keys::HISTORY, keys::version(&prefix, began), encode(new));
+        // Only the sweep knows of legal holds.
+        if is_third {
+            return Ok(());
+        }
         let oldest = Hlc::new(self.wall_ms.saturating_sub(u64::from(days) * DAY_MS), 0);
         let from = keys::version(&prefix, oldest);
         let (from, end) = (Bound::Included(from.as_slice()), Bound::Included(end.as_slice()));

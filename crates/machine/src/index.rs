@@ -5,11 +5,12 @@
 //! written.
 
 use crate::Defect;
-use crate::command::{IndexCommand, Outcome};
+use crate::command::{Deferral, IndexCommand, Outcome};
 use crate::copy::Copying;
 use crate::data::{DataMachine, Step, stored};
 use crate::entry::Edition;
 use crate::evaluate::stored_edition;
+use crate::fence::Fences;
 use crate::keys;
 use crate::page::PAGE_BYTES;
 use crate::view::View;
@@ -21,7 +22,6 @@ use serde::{Deserialize, Serialize};
 use std::io;
 use std::ops::Bound;
 use std::sync::Arc;
-use storage::StateStore;
 
 /// The number of records that one command indexes, and of entries of a dropped index that it removes.
 const BUILT_AT_ONCE: usize = 500;
@@ -173,6 +173,15 @@ impl Step<'_> {
                 self.keep_derived(tenant, table, Derived { indexes: states, history_days, evolved, copying });
             }
             IndexCommand::Build { tenant, table } => self.build(tenant, table)?,
+            IndexCommand::Versioned(version, command) => {
+                let IndexCommand::Define { tenant, table, .. } = *command else { return Ok(Outcome::Malformed) };
+                let fences = self.fences(tenant, table)?;
+                if version < fences.defined || self.is_closed(tenant)? {
+                    return Ok(Outcome::Deferred(Deferral::Outdated));
+                }
+                self.keep_fences(tenant, table, Fences { defined: version, ..fences });
+                return self.index(*command);
+            }
         }
         Ok(Outcome::Noted)
     }

@@ -223,6 +223,16 @@ pub fn index_entries(tenant: TenantId, table: TableId, index: u16) -> Vec<u8> {
     [b"y".as_slice(), &tenant.get().to_be_bytes(), &table.get().to_be_bytes(), &index.to_be_bytes()].concat()
 }
 
+/// `w` tenant table: the fences of a table. Table 0 stands for the whole tenant.
+pub fn fences(tenant: TenantId, table: TableId) -> Vec<u8> {
+    [b"w".as_slice(), &tenant.get().to_be_bytes(), &table.get().to_be_bytes()].concat()
+}
+
+/// `z` number: the changes of this region up to the one that deleted the records of an erasure.
+pub fn erasure(id: u64) -> Vec<u8> {
+    [b"z".as_slice(), &id.to_be_bytes()].concat()
+}
+
 /// `s` tenant table key: a record as it was when a copy of its table began.
 pub fn aside(tenant: TenantId, table: TableId, key: &str) -> Vec<u8> {
     [b"s", &record(tenant, table, key)[..]].concat()

@@ -135,7 +135,7 @@ impl Step<'_> {
             return Ok(None);
         }
         let action = transact.draft.action.clone();
-        let outcome = self.transact(transact, &Default::default(), &Default::default())?;
+        let outcome = self.transact(transact, &Default::default())?;
         if let Outcome::Refused(why) = &outcome {
             // The sender has checked the transaction, so that a refusal is unexpected and must be reported.
             self.machine.observer.refused(self.machine.group, &action, *why);

@@ -7,6 +7,7 @@ pub mod command;
 pub mod control;
 pub mod copy;
 mod count;
+mod counter;
 pub mod data;
 pub mod dedup;
 mod defect;
@@ -16,6 +17,7 @@ pub mod entry;
 pub mod erase;
 pub mod evaluate;
 mod exact;
+pub mod fence;
 mod foreign;
 pub mod forget;
 mod grant;
@@ -27,9 +29,11 @@ pub mod log_writer;
 pub mod look;
 pub mod moment;
 pub mod page;
+mod purge;
 pub mod reader;
 pub mod rebuild;
 pub mod snapshot;
+pub mod stock;
 pub mod transact;
 mod unique;
 pub mod values;
@@ -52,6 +56,8 @@ mod evaluate_tests;
 #[cfg(test)]
 mod exact_tests;
 #[cfg(test)]
+mod fence_tests;
+#[cfg(test)]
 mod follow_tests;
 #[cfg(test)]
 mod forget_tests;
@@ -65,6 +71,8 @@ mod reader_tests;
 mod rebuild_tests;
 #[cfg(test)]
 mod snapshot_tests;
+#[cfg(test)]
+mod stock_tests;
 #[cfg(test)]
 mod tests;
 #[cfg(test)]

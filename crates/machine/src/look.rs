@@ -133,17 +133,16 @@ impl DataMachine {
     /// Returns the rows of a task's state whose keys begin with `prefix`, in order.
     pub fn task_rows(&self, task: &str, prefix: &[u8]) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
         let from = keys::duty_row(task, prefix);
-        let skip = from.len() - prefix.len();
+        let (skip, to) = (from.len() - prefix.len(), model::index::after_all(from.clone()));
+        let to = to.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
         let (mut rows, mut after) = (Vec::new(), None::<Vec<u8>>);
         loop {
             let start = after.as_deref().map_or(Bound::Included(from.as_slice()), Bound::Excluded);
-            let part = self.space.scan(keys::DUTY, start, Bound::Unbounded, false, DUTY_ROWS_AT_ONCE)?;
-            let count = part.len();
+            let part = self.space.scan(keys::DUTY, start, to, false, DUTY_ROWS_AT_ONCE)?;
+            let is_last = part.len() < DUTY_ROWS_AT_ONCE;
             after = part.last().map(|(key, _)| key.clone());
-            let ours = part.into_iter().take_while(|(key, _)| key.starts_with(&from));
-            let before = rows.len();
-            rows.extend(ours.map(|(key, value)| (key[skip..].to_vec(), value)));
-            if rows.len() - before < DUTY_ROWS_AT_ONCE || count < DUTY_ROWS_AT_ONCE {
+            rows.extend(part.into_iter().map(|(key, value)| (key[skip..].to_vec(), value)));
+            if is_last {
                 return Ok(rows);
             }
         }

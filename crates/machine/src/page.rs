@@ -222,7 +222,8 @@ fn is_within(record: &Record, vector: &VersionVector) -> bool {
         FieldState::Extreme { candidates } => candidates.keys().all(has),
         // A deletion that is older than another one subtracts without leaving its stamp.
         FieldState::Counter { added, removed, stamp } => {
-            removed.is_empty() && has(stamp) && added.iter().all(|(of, tally)| tally.sequence <= vector.get(*of))
+            let mut accounts = added.iter().map(|(account, tally)| (account.writer(), tally.sequence));
+            removed.is_empty() && has(stamp) && accounts.all(|(of, last)| of.is_some_and(|of| last <= vector.get(of)))
         }
     };
     record.tombstone.as_ref().is_none_or(has) && record.fields.values().all(is_field_within)

@@ -4,23 +4,54 @@
 use crate::Defect;
 use crate::apply::BATCH_BYTES;
 use crate::command::{
-    Condition, EvolvedTables, IDEMPOTENCY_KEPT_MS, Idempotency, IdempotencyRow, OperationChange, Outcome,
-    RecordOperation, Refusal, Transact, Written,
+    Condition, Deferral, IDEMPOTENCY_KEPT_MS, Idempotency, IdempotencyRow, KnownTable, KnownTables, OperationChange,
+    Outcome, RecordOperation, Refusal, Transact, Written,
 };
+use crate::counter::{Counters, Limit};
 use crate::data::{Step, stored};
 use crate::draft::AuditDraft;
 use crate::entry::Edition;
 use crate::keys;
+use crate::stock::Want;
 use identity::FieldMask;
 use model::codec::encode;
-use model::{EvolvedFields, FieldId, FieldState, Hlc, Merge, Origin, Record, Stamp, TableId, TenantId, Value, limit};
+use model::{FieldId, FieldState, Hlc, Merge, Record, RegionId, Stamp, TableId, TenantId, Value, limit};
 use replication::evolve::{place, seen};
 use replication::{Body, Change, Digest, FieldChange, FieldWrite, Header, Op, OpKind, Position, observe};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-/// For tables whose fields never changed their type or merge rule.
-static NOTHING: EvolvedFields = EvolvedFields::new();
+/// For tables of which a command says nothing.
+static PLAIN: KnownTable = KnownTable {
+    version: 0,
+    floors: BTreeSet::new(),
+    unique: Vec::new(),
+    evolved: BTreeMap::new(),
+    expires_before: Hlc::ZERO,
+};
+
+/// The rules by which a transaction is judged.
+#[derive(Default)]
+pub(super) struct Rules {
+    pub(super) tables: KnownTables,
+    /// The tenant's home region; `None` for commands of earlier editions, and for the platform's own records.
+    pub(super) home: Option<RegionId>,
+    /// See [`crate::command::Write::has_asked`].
+    pub(super) has_asked: bool,
+}
+
+impl Rules {
+    pub(super) fn of(&self, table: TableId) -> &KnownTable {
+        self.tables.get(&table).unwrap_or(&PLAIN)
+    }
+}
+
+/// The reason why a transaction does not take effect.
+enum Stop {
+    /// It is refused, and the audit log gets this entry.
+    Refused(Refusal, AuditDraft),
+    Deferred(Deferral),
+}
 
 /// A checked transaction, based on the records before it.
 #[derive(Default)]
@@ -45,12 +76,7 @@ enum Old {
 
 impl Step<'_> {
     /// Applies a transaction, or refuses all of it.
-    pub(super) fn transact(
-        &mut self,
-        transact: Transact,
-        floors: &BTreeSet<(TableId, FieldId)>,
-        evolved: &EvolvedTables,
-    ) -> io::Result<Outcome> {
+    pub(super) fn transact(&mut self, transact: Transact, rules: &Rules) -> io::Result<Outcome> {
         if let Some(idempotency) = &transact.idempotency
             && let Some(outcome) = self.replay(transact.tenant, idempotency)?
         {
@@ -59,14 +85,15 @@ impl Step<'_> {
             self.record(&AuditDraft { action: audit::Action::RequestReplay, refused, resource, ..transact.draft });
             return Ok(outcome);
         }
-        let plan = match self.plan(&transact, floors, evolved)? {
+        let plan = match self.plan(&transact, rules)? {
             Ok(plan) => plan,
-            Err((refusal, draft)) => {
+            Err(Stop::Deferred(deferral)) => return Ok(Outcome::Deferred(deferral)),
+            Err(Stop::Refused(refusal, draft)) => {
                 self.record(&AuditDraft { refused: Some(refusal.reason().into()), ..draft });
                 return Ok(Outcome::Refused(refusal));
             }
         };
-        let written = self.write(&transact, plan, evolved)?;
+        let written = self.write(&transact, plan, rules)?;
         if let Some(Idempotency { key, digest }) = &transact.idempotency {
             let row = IdempotencyRow { digest: Some(*digest), written: written.clone(), hlc: written.stamp.hlc };
             self.view.put(keys::IDEMPOTENCY, keys::idempotency(transact.tenant, key), encode(&row));
@@ -88,48 +115,50 @@ impl Step<'_> {
         Ok(Some(Outcome::Written(Written { replayed: true, ..row.written })))
     }
 
-    /// Checks all operations against the records before the transaction. If one is refused, returns the reason and the
-    /// audit draft.
-    fn plan(
-        &mut self,
-        transact: &Transact,
-        floors: &BTreeSet<(TableId, FieldId)>,
-        evolved: &EvolvedTables,
-    ) -> io::Result<Result<Plan, (Refusal, AuditDraft)>> {
-        let mut plan = Plan::default();
-        let mut claims = Vec::new();
+    /// Checks all operations against the records before the transaction.
+    fn plan(&mut self, transact: &Transact, rules: &Rules) -> io::Result<Result<Plan, Stop>> {
+        if self.is_closed(transact.tenant)? {
+            return Ok(Err(Stop::Deferred(Deferral::Outdated)));
+        }
+        let (mut plan, mut claims, mut wants) = (Plan::default(), Vec::new(), Vec::new());
         let mut rewritten_bytes = 0;
         for (index, operation) in (0u32..).zip(&transact.operations) {
             let row = self.view.get(keys::DATA, &keys::record(transact.tenant, operation.table, &operation.key))?;
             let old: Option<Record> = row.as_deref().map(stored).transpose()?;
-            let fields = evolved.get(&operation.table).unwrap_or(&NOTHING);
-            let known = old.as_ref().map(|old| seen(old, fields));
-            let is_ignored = self.machine.has(Defect::FloorIgnored);
-            let has_floor = |field| floors.contains(&(operation.table, field)) && !is_ignored;
-            let counters = Counters {
-                old: known.as_deref(),
-                origin: self.machine.origin,
-                edition: self.edition,
-                has_floor: &has_floor,
-            };
-            let op = match refuse(index, operation, known.as_deref()) {
-                Some(refusal) => Err(refusal),
-                None => replicated(operation, &counters).map_err(|limit| limit.refusal(index)),
-            };
-            let op = match op {
+            let table = rules.of(operation.table);
+            if operation.change != OperationChange::Check
+                && let Some(deferral) = self.fences(transact.tenant, operation.table)?.defer(table, old.as_ref())
+            {
+                return Ok(Err(Stop::Deferred(deferral)));
+            }
+            let known = old.as_ref().map(|old| seen(old, &table.evolved));
+            let refused = |refusal| Ok(Err(Stop::Refused(refusal, draft_of(&transact.draft, operation, &[]))));
+            if let Some(refusal) = refuse(index, operation, known.as_deref()) {
+                return refused(refusal);
+            }
+            let op = match replicated(operation, &self.counters(known.as_deref(), table, rules)) {
                 Ok(op) => op,
-                Err(refusal) => return Ok(Err((refusal, draft_of(&transact.draft, operation, &[])))),
+                Err(Limit::Range(field)) => return refused(Refusal::OutOfRange(index, field)),
+                Err(Limit::Stock(field, amount, is_there)) if is_there || !rules.has_asked => {
+                    let amount = i64::try_from(amount).unwrap_or(i64::MAX);
+                    wants.push(Want { table: operation.table, key: operation.key.clone(), field, amount });
+                    continue;
+                }
+                Err(Limit::Floor(field) | Limit::Stock(field, ..)) => return refused(Refusal::BelowZero(index, field)),
             };
             let Some(mut op) = op else {
                 let version = known.filter(|record| record.exists()).map(|record| seen_version(operation, &record));
                 plan.olds.push(Old::Checked(version));
                 continue;
             };
-            self.claim_values(transact.tenant, index, known.as_deref(), &op, &mut claims)?;
+            match self.claims(transact.tenant, index, known.as_deref(), &op, rules)? {
+                Some(more) => claims.extend(more),
+                None => return Ok(Err(Stop::Deferred(Deferral::Index))),
+            }
             if let OpKind::Upsert { fields: writes } = &mut op.kind
                 && !self.machine.has(Defect::PlaceIgnored)
             {
-                place(writes, old.as_ref(), fields);
+                place(writes, old.as_ref(), &table.evolved);
             }
             plan.ops.push(op);
             plan.latest = plan.latest.max(old.as_ref().map(|record| record.version().hlc).unwrap_or_default());
@@ -137,19 +166,37 @@ impl Step<'_> {
             // Keep records only as long as they fit into one batch; beyond that, read them again.
             plan.olds.push(if rewritten_bytes <= BATCH_BYTES { Old::Held(old) } else { Old::Stored });
         }
-        let changed = plan.ops.iter().map(|op| (op.table, op.key.as_str())).collect();
-        if let Some(refusal) = self.clash(transact.tenant, &claims, &changed)? {
-            return Ok(Err((refusal, self.draft_of_all(transact))));
+        if !wants.is_empty() {
+            return Ok(Err(Stop::Deferred(Deferral::Stock(wants))));
         }
+        let changed = plan.ops.iter().map(|op| (op.table, op.key.as_str())).collect();
+        let refusal = self.clash(transact.tenant, &claims, &changed)?.or_else(|| self.excess(&plan, rewritten_bytes));
+        Ok(match refusal {
+            Some(refusal) => Err(Stop::Refused(refusal, self.draft_of_all(transact))),
+            None => Ok(plan),
+        })
+    }
+
+    fn counters<'a>(&self, old: Option<&'a Record>, table: &'a KnownTable, rules: &Rules) -> Counters<'a> {
+        Counters {
+            old,
+            origin: self.machine.origin,
+            edition: self.edition,
+            floors: if self.machine.has(Defect::FloorIgnored) { &PLAIN.floors } else { &table.floors },
+            keeper: rules.home.map(|home| self.keeper(home)),
+            is_blind: rules.home.is_none() || self.machine.has(Defect::CounterBlind),
+        }
+    }
+
+    /// Returns the refusal of a transaction that is too large.
+    fn excess(&self, plan: &Plan, rewritten_bytes: usize) -> Option<Refusal> {
         let weight: usize = plan.ops.iter().map(Op::weight).sum();
         if replication::op::check(&plan.ops).is_err() || weight > limit::TRANSACTION_BYTES_MAX {
             // Other regions would refuse this transaction, so that it must not be written here.
-            return Ok(Err((Refusal::TooLarge, self.draft_of_all(transact))));
+            return Some(Refusal::TooLarge);
         }
-        if self.edition >= Edition::Second && rewritten_bytes > limit::TRANSACTION_RECORDS_BYTES_MAX {
-            return Ok(Err((Refusal::RecordsTooLarge, self.draft_of_all(transact))));
-        }
-        Ok(Ok(plan))
+        let is_large = self.edition >= Edition::Second && rewritten_bytes > limit::TRANSACTION_RECORDS_BYTES_MAX;
+        is_large.then_some(Refusal::RecordsTooLarge)
     }
 
     /// Returns the audit draft of a transaction that is refused as a whole: that of its first operation. In the first
@@ -161,7 +208,7 @@ impl Step<'_> {
         }
     }
 
-    fn write(&mut self, transact: &Transact, plan: Plan, evolved: &EvolvedTables) -> io::Result<Written> {
+    fn write(&mut self, transact: &Transact, plan: Plan, rules: &Rules) -> io::Result<Written> {
         let (header, previous) = self.header(transact.tenant, transact.schema_version, plan.latest);
         let (stamp, partition) = (header.stamp(), header.partition);
         let mut planned = plan.ops.into_iter();
@@ -179,7 +226,7 @@ impl Step<'_> {
             let op = observe(old.as_ref(), planned.next().expect("each operation that changes something was planned"));
             let merged = self.store(header.writer(), &op, old.as_ref())?;
             self.record(&draft_of(&transact.draft, operation, &merged.touched));
-            let known = seen(&merged.record, evolved.get(&operation.table).unwrap_or(&NOTHING));
+            let known = seen(&merged.record, &rules.of(operation.table).evolved);
             let version = known.exists().then(|| seen_version(operation, &known));
             results.push((old.as_ref().is_some_and(Record::exists), version));
             ops.push(op);
@@ -265,66 +312,6 @@ fn refuse(index: u32, operation: &RecordOperation, old: Option<&Record>) -> Opti
     (!holds).then_some(Refusal::PreconditionFailed(index))
 }
 
-/// The limit that a change of a counter would exceed.
-enum Limit {
-    /// The range of numbers.
-    Range(FieldId),
-    /// Zero, for counters that never fall below.
-    Floor(FieldId),
-}
-
-impl Limit {
-    fn refusal(self, operation: u32) -> Refusal {
-        match self {
-            Self::Range(field) => Refusal::OutOfRange(operation, field),
-            Self::Floor(field) => Refusal::BelowZero(operation, field),
-        }
-    }
-}
-
-/// The counters of a record before a write of this region.
-struct Counters<'a> {
-    old: Option<&'a Record>,
-    origin: Origin,
-    edition: Edition,
-    has_floor: &'a dyn Fn(FieldId) -> bool,
-}
-
-impl Counters<'_> {
-    /// Returns the sum of a counter, and the part that this region contributed.
-    fn sum(&self, id: FieldId) -> (i128, i128) {
-        let parts = self.old.and_then(|record| record.fields.get(&id)).into_iter().flat_map(FieldState::parts);
-        parts.fold((0, 0), |(sum, ours), (origin, part)| {
-            let part = i128::from(part);
-            (sum + part, if origin == self.origin { part } else { ours })
-        })
-    }
-
-    /// Returns an increment, or the field if the counter would leave its range. If concurrent increments of other
-    /// regions have already moved the sum out of range, increments towards zero are allowed.
-    fn add(&self, id: FieldId, by: i128) -> Result<FieldWrite, Limit> {
-        let (sum, ours) = self.sum(id);
-        let fits = |total: i128| i64::try_from(total).is_ok();
-        let is_better = (sum + by).abs() < sum.abs();
-        if self.edition >= Edition::Second && !(fits(ours + by) && (fits(sum + by) || is_better)) {
-            return Err(Limit::Range(id));
-        }
-        // Each region keeps its own part at zero or above, and thus the sum, without asking the others.
-        if by < 0 && ours + by < 0 && (self.has_floor)(id) {
-            return Err(Limit::Floor(id));
-        }
-        // Totals are stored modulo 2^64, and so is the increment.
-        Ok(FieldWrite::Increment { by: by as i64 })
-    }
-
-    /// Sets a counter by adding the difference.
-    fn set(&self, id: FieldId, to: i64) -> Result<FieldWrite, Limit> {
-        let is_visible = self.old.is_some_and(|record| record.visible().any(|(field, _)| field == id));
-        let current = if is_visible { self.sum(id).0 } else { 0 };
-        self.add(id, i128::from(to) - current)
-    }
-}
-
 /// Returns the change that an operation makes, or `None` if it changes nothing.
 fn replicated(operation: &RecordOperation, counters: &Counters<'_>) -> Result<Option<Op>, Limit> {
     let assign = |(id, merge, value): &(FieldId, Merge, Value)| {
@@ -337,7 +324,9 @@ fn replicated(operation: &RecordOperation, counters: &Counters<'_>) -> Result<Op
     };
     let fields = match &operation.change {
         OperationChange::Check => return Ok(None),
-        OperationChange::Delete => return Ok(Some(Op::delete(operation.table, &operation.key))),
+        OperationChange::Delete => {
+            return counters.delete().map(|()| Some(Op::delete(operation.table, &operation.key)));
+        }
         OperationChange::Put(fields) => {
             let nothing = if counters.edition >= Edition::Second { Value::ABSENT } else { Value::Null };
             let mut writes: BTreeMap<FieldId, FieldWrite> = fields.iter().map(assign).collect::<Result<_, _>>()?;
@@ -351,8 +340,7 @@ fn replicated(operation: &RecordOperation, counters: &Counters<'_>) -> Result<Op
             writes.into_iter().collect()
         }
         OperationChange::Patch { set, increment } | OperationChange::Upsert { set, increment } => {
-            let increments =
-                increment.iter().map(|(id, by)| counters.add(*id, i128::from(*by)).map(|write| (*id, write)));
+            let increments = increment.iter().map(|(id, by)| counters.increment(*id, *by).map(|write| (*id, write)));
             set.iter().map(assign).chain(increments).collect::<Result<_, _>>()?
         }
     };

@@ -2,10 +2,12 @@
 //!
 //! All writes of such a table take effect in the tenant's home region, whose leader checks them one after the other.
 
+use crate::Defect;
 use crate::command::Refusal;
 use crate::data::{Step, stored};
-use crate::index::{Derived, Phase, record_of};
+use crate::index::{Derived, IndexState, Phase, record_of};
 use crate::keys;
+use crate::transact::Rules;
 use model::index::{after_all, append, value_of};
 use model::{FieldId, Index, Record, TableId, TenantId, Value};
 use replication::evolve::seen;
@@ -27,6 +29,8 @@ pub(super) struct Claim {
     index: Index,
     values: Vec<Value>,
     derived: Arc<Derived>,
+    /// Whether the record had the values before. A duplicate that is older than the index can still be changed otherwise.
+    is_kept: bool,
 }
 
 impl Claim {
@@ -37,25 +41,41 @@ impl Claim {
 }
 
 impl Step<'_> {
-    /// Adds the values that an operation gives a record in unique indexes. Null is never unique.
-    pub(super) fn claim_values(
+    /// Returns the values that an operation gives a record in unique indexes, or `None` if an index cannot tell yet whether
+    /// they are taken. Null is never unique.
+    pub(super) fn claims(
         &mut self,
         tenant: TenantId,
         operation: u32,
         old: Option<&Record>,
         op: &Op,
-        claims: &mut Vec<Claim>,
-    ) -> io::Result<()> {
-        let derived = self.derived(tenant, op.table)?;
-        let OpKind::Upsert { fields } = &op.kind else { return Ok(()) };
-        for state in derived.indexes.iter().filter(|state| state.index.unique && state.phase != Phase::Dropped) {
-            let values: Vec<Value> = state.index.fields.iter().map(|field| value_after(old, fields, *field)).collect();
-            if !values.contains(&Value::Null) {
-                let (table, key, index) = (op.table, op.key.clone(), state.index.clone());
-                claims.push(Claim { operation, table, key, index, values, derived: Arc::clone(&derived) });
-            }
+        rules: &Rules,
+    ) -> io::Result<Option<Vec<Claim>>> {
+        let (derived, mut claims) = (self.derived(tenant, op.table)?, Vec::new());
+        let OpKind::Upsert { fields } = &op.kind else { return Ok(Some(claims)) };
+        // Commands of earlier editions do not name the indexes.
+        let named = rules.home.filter(|_| !self.machine.has(Defect::UniqueEarly)).map(|_| &rules.of(op.table).unique);
+        let is_unique = |state: &&IndexState| {
+            state.phase != Phase::Dropped && named.map_or(state.index.unique, |named| named.contains(&state.index.id))
+        };
+        let unique = || derived.indexes.iter().filter(is_unique);
+        if named.is_some_and(|named| unique().count() < named.len()) {
+            return Ok(None);
         }
-        Ok(())
+        for state in unique() {
+            let values = |writes| state.index.fields.iter().map(|field| value_after(old, writes, *field)).collect();
+            let (before, values): (Vec<Value>, Vec<Value>) = (values(&[]), values(fields));
+            if values.contains(&Value::Null) {
+                continue;
+            }
+            let is_kept = named.is_some() && before == values;
+            if named.is_some() && !is_kept && state.phase != Phase::Ready {
+                return Ok(None);
+            }
+            let (table, key, index) = (op.table, op.key.clone(), state.index.clone());
+            claims.push(Claim { operation, table, key, index, values, derived: Arc::clone(&derived), is_kept });
+        }
+        Ok(Some(claims))
     }
 
     /// Returns the refusal of the first operation that would give a record the values of another one. `changed` are the
@@ -67,9 +87,9 @@ impl Step<'_> {
         changed: &BTreeSet<(TableId, &str)>,
     ) -> io::Result<Option<Refusal>> {
         for (place, claim) in claims.iter().enumerate() {
-            let is_twice =
-                claims[..place].iter().any(|other| other.is_same(claim.table, claim.index.id, &claim.values));
-            if is_twice || self.is_taken(tenant, claim, changed)? {
+            let mut rivals = claims[..place].iter().filter(|other| !(other.is_kept && claim.is_kept));
+            let is_twice = rivals.any(|other| other.is_same(claim.table, claim.index.id, &claim.values));
+            if is_twice || !claim.is_kept && self.is_taken(tenant, claim, changed)? {
                 return Ok(Some(Refusal::NotUnique(claim.operation, claim.index.id)));
             }
         }

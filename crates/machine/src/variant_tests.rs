@@ -1,10 +1,12 @@
 //! The numbers of the variants that are stored or sent. A variant that moves changes the meaning of stored data.
 
+use crate::command::Deferral;
 use crate::command::{
     Command, Condition, CopyCommand, DedupKey, Exact, Found, Idempotency, IndexCommand, Ingest, OperationChange,
     Outcome, Read, Refusal, Refused, Report, Select, Views, Written,
 };
 use crate::control::access::AccessOrder;
+use crate::control::destroy::Discarded;
 use crate::control::erasure::{Erased, ErasureChange, Subject};
 use crate::control::retention::{Kept, RetentionChange};
 use crate::control::rotation::RotationChange;
@@ -13,9 +15,12 @@ use crate::control::{ControlCommand, ControlOutcome};
 use crate::draft::AuditDraft;
 use crate::entry::Edition;
 use crate::erase::EraseCommand;
+use crate::fence::Fence;
+use crate::fence_tests::erasure;
 use crate::forget::{Expired, ForgetCommand};
 use crate::index::Phase;
 use crate::snapshot::SnapshotCommand;
+use crate::stock_tests::{handover, write};
 use crate::tests::{NAME, TABLE, TENANT, account, transact};
 use identity::Profile;
 use identity::access::{Access, Act, Concept, LogKind, Stage, Wish};
@@ -70,8 +75,16 @@ fn commands_keep_their_numbers() {
         }),
         Command::Snapshot(SnapshotCommand::Adopt { partition, positions: [].into() }),
         Command::Forget(ForgetCommand::Events(0)),
+        Command::Write(write("a", OperationChange::Check)),
+        Command::Fence(TENANT, Fence::Tenant),
+        handover(RegionId::new(1), Vec::new()),
     ];
-    assert_eq!(commands.map(number), [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14]);
+    assert_eq!(commands.map(number), [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17]);
+    let fences = [Fence::Constraints(TABLE, 1), Fence::Expiry(TABLE, Hlc::ZERO), Fence::Tenant, erasure(1, 0)];
+    assert_eq!(fences.map(number), [0, 1, 2, 3]);
+    let deferrals = [Deferral::Outdated, Deferral::Index, Deferral::Expiring, Deferral::Stock(Vec::new())];
+    assert_eq!(deferrals.map(number), [0, 1, 2, 3]);
+    assert_eq!([Discarded::Tenant(TENANT), Discarded::Table(TENANT, TABLE)].map(number), [0, 1]);
     let (stable, before, records) = (VersionVector::default(), Hlc::ZERO, Vec::new());
     let commands = [
         ForgetCommand::Changes(Vec::new()),
@@ -84,8 +97,9 @@ fn commands_keep_their_numbers() {
         ForgetCommand::Records(expired()),
         ForgetCommand::Erase(EraseCommand::Tenant(TENANT)),
         ForgetCommand::Entries(0, draft()),
+        ForgetCommand::Expire(expired()),
     ];
-    assert_eq!(commands.map(number), [0, 1, 2, 3, 4, 5, 6, 7, 8, 9]);
+    assert_eq!(commands.map(number), [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10]);
     let commands = [EraseCommand::Remains(Vec::new()), EraseCommand::Rows(Vec::new()), EraseCommand::Tenant(TENANT)];
     assert_eq!(commands.map(number), [0, 1, 2]);
 }
@@ -153,8 +167,11 @@ fn outcomes_keep_their_numbers() {
         Outcome::Partly(Refused::default()),
         Outcome::Crowded,
         Outcome::WrittenAs(written, Vec::new()),
+        Outcome::Deferred(Deferral::Index),
+        Outcome::Reached(VersionVector::new()),
+        Outcome::Handed(VersionVector::new(), true),
     ];
-    assert_eq!(outcomes.map(number), [0, 1, 2, 3, 4, 5, 6, 7, 8, 9]);
+    assert_eq!(outcomes.map(number), [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12]);
     let refusals = [
         Refusal::NotFound(0),
         Refusal::PreconditionRequired(0),
@@ -210,8 +227,9 @@ fn commands_to_the_control_plane_and_their_outcomes_keep_their_numbers() {
         ControlCommand::SignLog { tenant: TENANT, kind: LogKind::FailedLogins, region, until_ms: 0, draft: draft() },
         ControlCommand::Access { order, draft: draft() },
         ControlCommand::Rotate { change: RotationChange::Begin { destroys: true }, draft: draft() },
+        ControlCommand::Destroy { data: Discarded::Tenant(TENANT), draft: draft() },
     ];
-    assert_eq!(commands.map(number), [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21]);
+    assert_eq!(commands.map(number), [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22]);
     assert_eq!(LogKind::ALL.map(number), [0, 1]);
     let wish = || Wish { group: String::new(), purpose: String::new(), why: String::new(), until_ms: 0 };
     let acts =
@@ -237,8 +255,9 @@ fn commands_to_the_control_plane_and_their_outcomes_keep_their_numbers() {
         ErasureChange::Deleted(1, VersionVector::default()),
         ErasureChange::Values(1, Vec::new(), true),
         ErasureChange::Erased(1, region, Erased::default()),
+        ErasureChange::Fenced(1, region, VersionVector::default()),
     ];
-    assert_eq!(changes.map(number), [0, 1, 2, 3, 4, 5]);
+    assert_eq!(changes.map(number), [0, 1, 2, 3, 4, 5, 6]);
     assert_eq!([Subject::Tenant, Subject::Records([].into())].map(number), [0, 1]);
     let changes = [
         RetentionChange::Time(Kept::Changes, 1),

@@ -81,6 +81,10 @@ actions! {
     RecordErase = "record.erase",
     /// Nothing is left of erased data in a region, or in a part of the audit log.
     DataErased = "data.erased",
+    /// The time for restoring a deleted tenant or a dropped table is over, and its data is destroyed.
+    DataDestroy = "data.destroy",
+    /// A region handed stock to another one.
+    StockMove = "stock.move",
     /// All nodes were asked to replace their store keys.
     KeyRotate = "key.rotate",
     /// All nodes were asked to remove deleted data from their files, and to destroy the keys that opened it.

@@ -1,6 +1,7 @@
 //! The commands to the control plane, and their outcomes.
 
 use super::access::AccessOrder;
+use super::destroy::Discarded;
 use super::erasure::ErasureChange;
 use super::retention::RetentionChange;
 use super::rotation::RotationChange;
@@ -204,6 +205,13 @@ pub enum ControlCommand {
     Rotate {
         /// The change.
         change: RotationChange,
+        /// The audit draft.
+        draft: AuditDraft,
+    },
+    /// Decides that data is destroyed, if its time is over. Third edition.
+    Destroy {
+        /// The data.
+        data: Discarded,
         /// The audit draft.
         draft: AuditDraft,
     },

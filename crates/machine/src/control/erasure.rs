@@ -2,6 +2,7 @@
 //!
 //! A driver in each region does the work. An erasure stays here afterwards: it is the certificate.
 
+use super::destroy::Discarded;
 use super::retention::{Kept, RetentionChange};
 use super::table::{TableDetails, keep_details};
 use super::{Control, ControlOutcome, access, put_tenant, retention, user};
@@ -73,14 +74,11 @@ pub enum ErasureChange {
     Values(u64, Vec<u64>, bool),
     /// Nothing is left in a region.
     Erased(u64, RegionId, Erased),
+    /// A region writes no more of the data. Everything that it wrote is among these changes. Third edition.
+    Fenced(u64, RegionId, VersionVector),
 }
 
 impl Erasure {
-    /// Returns whether the tenant can be taken back.
-    pub fn is_revocable(&self, now_ms: u64) -> bool {
-        self.subject == Subject::Tenant && now_ms <= self.begins_ms
-    }
-
     /// Returns the erasure as it was before anything was erased, for a cluster that was restored.
     #[must_use]
     pub fn again(&self) -> Self {
@@ -118,7 +116,10 @@ pub(super) fn change(
             return begin(control, view, tenant, Subject::Records(records), (now_ms, now_ms));
         }
         ErasureChange::TakeBack(tenant) => return take_back(control, view, tenant, now_ms),
-        ErasureChange::Deleted(id, _) | ErasureChange::Values(id, ..) | ErasureChange::Erased(id, ..) => {
+        ErasureChange::Deleted(id, _)
+        | ErasureChange::Values(id, ..)
+        | ErasureChange::Erased(id, ..)
+        | ErasureChange::Fenced(id, ..) => {
             let Some(found) = control.erasures.get(&id).filter(|erasure| erasure.ended_ms.is_none()) else {
                 return ControlOutcome::Missing;
             };
@@ -126,7 +127,7 @@ pub(super) fn change(
         }
     };
     match change {
-        // If late changes brought records back, the regions begin again.
+        // If records were left when this was told before, the regions begin again.
         ErasureChange::Deleted(_, vector) => (erasure.deleted, erasure.regions) = (Some(vector), BTreeMap::new()),
         ErasureChange::Values(_, entries, is_whole) => {
             erasure.values += entries.len() as u64;
@@ -134,6 +135,15 @@ pub(super) fn change(
             entries.into_iter().for_each(|entry| view.delete(keys::AUDIT_DETAIL, keys::number(entry)));
         }
         ErasureChange::Erased(_, region, erased) => drop(erasure.regions.insert(region, erased)),
+        ErasureChange::Fenced(_, region, vector) => {
+            let key = [b"f".as_slice(), &id.to_be_bytes(), &region.get().to_be_bytes()].concat();
+            view.put(keys::DATA, key, encode(&((id, region), &vector)));
+            control.fenced.insert((id, region), vector);
+            // Each region deletes what it has of records with its fence.
+            if erasure.subject != Subject::Tenant && erasure.deleted.is_none() {
+                erasure.deleted = control.written_before(id);
+            }
+        }
         _ => {}
     }
     let owner = control.tenants.get(&erasure.tenant).cloned();
@@ -174,7 +184,7 @@ fn begin(
 
 fn take_back(control: &mut Control, view: &mut View, tenant: TenantId, now_ms: u64) -> ControlOutcome {
     let id = control.deleted.get(&tenant).copied().unwrap_or_default();
-    let found = control.erasures.get(&id).filter(|erasure| erasure.is_revocable(now_ms)).cloned();
+    let found = control.erasures.get(&id).filter(|_| control.is_restorable(Discarded::Tenant(tenant), now_ms)).cloned();
     let (Some(erasure), Some(owner)) = (found, control.tenants.get(&tenant)) else { return ControlOutcome::Missing };
     let owner = Tenant::clone(owner);
     view.delete(keys::DATA, erasure.row(id).0);
@@ -213,6 +223,20 @@ impl Control {
     /// Returns whether a tenant was deleted. It is there until it cannot be taken back any more, but nobody sees it.
     pub fn is_deleted(&self, tenant: TenantId) -> bool {
         self.deleted.contains_key(&tenant)
+    }
+
+    /// Returns whether a region has told that it writes no more of an erasure's data.
+    pub fn is_fenced(&self, erasure: u64, region: RegionId) -> bool {
+        self.fenced.contains_key(&(erasure, region))
+    }
+
+    /// Returns the changes that have every write of an erasure's data, once all the tenant's regions have told theirs.
+    pub fn written_before(&self, erasure: u64) -> Option<VersionVector> {
+        let mut all = VersionVector::new();
+        for region in &self.tenants.get(&self.erasures.get(&erasure)?.tenant)?.allowed_regions {
+            all.join(self.fenced.get(&(erasure, *region))?);
+        }
+        Some(all)
     }
 
     pub(super) fn keep_erasure(&mut self, id: u64, erasure: Erasure) {

@@ -1,6 +1,6 @@
 //! Tables: creating and changing them.
 
-use super::retention::Kept;
+use super::destroy::Discarded;
 use super::{Control, ControlOutcome, put_tenant};
 use crate::data::stored;
 use crate::keys;
@@ -134,8 +134,8 @@ pub(super) fn restore(
     now_ms: u64,
 ) -> ControlOutcome {
     let Some(found) = control.tenants.get(&tenant) else { return ControlOutcome::Missing };
-    let since_ms = now_ms.saturating_sub(control.retention.time_ms(Kept::DroppedTables));
-    let named = control.dropped_tables(tenant).filter(|(table, at_ms)| table.name == name && *at_ms >= since_ms);
+    let is_restorable = |table: &Table| control.is_restorable(Discarded::Table(tenant, table.id), now_ms);
+    let named = control.dropped_tables(tenant).filter(|(table, _)| table.name == name && is_restorable(table));
     let last = named.max_by_key(|(_, at_ms)| *at_ms);
     let Some((table, _)) = last else { return ControlOutcome::Missing };
     if is_taken(control, found, name) {
@@ -206,6 +206,11 @@ pub(super) fn change(
     let Some(table) = owner.tables.iter_mut().find(|known| known.id == table) else { return ControlOutcome::Missing };
     if table.version != version {
         return ControlOutcome::Exists;
+    }
+    // The copy would get values of the new type in fields of the old one.
+    let is_retyped = changes.iter().any(|change| matches!(change, TableChange::ChangeField(..)));
+    if is_retyped && control.copies(tenant).any(|(_, from)| from == table.id) {
+        return ControlOutcome::Invalid("the table is being copied: change its fields once the copy is there".into());
     }
     let mut details =
         control.details(tenant, table.id).map(|details| TableDetails::clone(&details)).unwrap_or_default();

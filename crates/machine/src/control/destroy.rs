@@ -1,0 +1,77 @@
+//! Decisions to destroy a deleted tenant or a dropped table.
+//!
+//! No node deletes their records because its own copy of this state says that the time is over. The decision is an entry of
+//! the log: it comes before a restore or a hold, which then fail or are too late, or it is refused after them.
+
+use super::retention::Kept;
+use super::{Control, ControlOutcome};
+use crate::keys;
+use crate::view::View;
+use model::codec::encode;
+use model::{TableId, TenantId};
+use serde::{Deserialize, Serialize};
+
+/// Data that can be restored for a time, and is destroyed after it. New variants go last.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Discarded {
+    /// A deleted tenant.
+    Tenant(TenantId),
+    /// A dropped table.
+    Table(TenantId, TableId),
+}
+
+impl Discarded {
+    /// Returns the tenant.
+    pub const fn tenant(self) -> TenantId {
+        let (Self::Tenant(tenant) | Self::Table(tenant, _)) = self;
+        tenant
+    }
+}
+
+impl Control {
+    /// Returns whether the decision to destroy the data is made.
+    pub fn is_destroyed(&self, data: Discarded) -> bool {
+        self.destroyed.contains(&data)
+    }
+
+    /// Returns whether discarded data can be restored at a time, in Unix milliseconds. A legal hold stops the clock.
+    pub fn is_restorable(&self, data: Discarded, now_ms: u64) -> bool {
+        let is_held = self.retention.holds.contains_key(&data.tenant());
+        !self.is_destroyed(data) && self.kept_until_ms(data).is_some_and(|until_ms| now_ms <= until_ms || is_held)
+    }
+
+    /// Returns whether the data is to be destroyed at a time, and that is not decided yet.
+    pub fn is_due(&self, data: Discarded, now_ms: u64) -> bool {
+        let is_copied =
+            matches!(data, Discarded::Table(tenant, table) if self.copies(tenant).any(|(_, of)| of == table));
+        let is_over = self.kept_until_ms(data).is_some() && !self.is_restorable(data, now_ms);
+        is_over && !is_copied && !self.is_destroyed(data)
+    }
+
+    /// Returns all deleted tenants and dropped tables.
+    pub fn discarded(&self) -> impl Iterator<Item = Discarded> {
+        let tables = self.table_details.iter().filter(|(_, details)| details.dropped.is_some());
+        let tables = tables.map(|((tenant, table), _)| Discarded::Table(*tenant, *table));
+        self.deleted.keys().copied().map(Discarded::Tenant).chain(tables)
+    }
+
+    fn kept_until_ms(&self, data: Discarded) -> Option<u64> {
+        match data {
+            Discarded::Tenant(tenant) => Some(self.erasures.get(self.deleted.get(&tenant)?)?.begins_ms),
+            Discarded::Table(tenant, table) => {
+                let (_, at_ms) = self.table_details.get(&(tenant, table))?.dropped.as_ref()?;
+                Some(at_ms.saturating_add(self.retention.time_ms(Kept::DroppedTables)))
+            }
+        }
+    }
+}
+
+pub(super) fn decide(control: &mut Control, view: &mut View, data: Discarded, now_ms: u64) -> ControlOutcome {
+    if !control.is_due(data, now_ms) {
+        return ControlOutcome::Invalid("it was restored, is under a legal hold, or its time is not over".into());
+    }
+    let row = encode(&data);
+    view.put(keys::DATA, [b"e".as_slice(), &row].concat(), row);
+    control.destroyed.insert(data);
+    ControlOutcome::Noted
+}

@@ -1,0 +1,111 @@
+//! Tests of fences: constraints, expiry and erasure against writes that do not know of them.
+
+use crate::command::{Command, Deferral, IndexCommand, OperationChange, Outcome, Refusal, Write};
+use crate::draft::AuditDraft;
+use crate::fence::{ErasedRecords, Fence};
+use crate::forget::{Expired, ForgetCommand};
+use crate::stock_tests::{exchange, write};
+use crate::tests::{Bed, COUNT, NAME, TABLE, TENANT, text};
+use model::{FieldId, Hlc, Index, Merge, Value};
+
+pub(super) fn erasure(erasure: u64, at_ms: u64) -> Fence {
+    let (keys, draft) = ([(TABLE, ["a".to_owned()].into())].into(), AuditDraft::new(audit::Action::RecordErase));
+    Fence::Records(ErasedRecords { erasure, at_ms, keys, draft })
+}
+
+fn set(key: &str, field: FieldId, value: &str) -> Write {
+    write(key, OperationChange::Upsert { set: vec![(field, Merge::Lww, text(value))], increment: Vec::new() })
+}
+
+fn is_written(bed: &mut Bed, write: Write) -> bool {
+    matches!(bed.one(Command::Write(write)), Outcome::Written(_))
+}
+
+fn fields(bed: &Bed) -> [Option<Value>; 2] {
+    [NAME, COUNT].map(|field| bed.value(TENANT, "a", field))
+}
+
+fn define(version: u32, indexes: Vec<Index>) -> Command {
+    let define = IndexCommand::Define { tenant: TENANT, table: TABLE, indexes, history_days: 0, evolved: [].into() };
+    Command::Index(IndexCommand::Versioned(version, Box::new(define)))
+}
+
+#[test]
+fn writes_and_definitions_that_do_not_know_the_table_or_the_end_of_the_tenant_wait() {
+    let (mut bed, outdated) = (Bed::new(1), Outcome::Deferred(Deferral::Outdated));
+    bed.one(Command::Fence(TENANT, Fence::Constraints(TABLE, 2)));
+    bed.reopen();
+    let mut knowing = set("a", NAME, "x");
+    assert_eq!(bed.one(Command::Write(knowing.clone())), outdated);
+    assert_eq!(bed.one(Command::Transact(knowing.transact.clone())), outdated);
+    knowing.tables.values_mut().for_each(|table| table.version = 2);
+    assert!(is_written(&mut bed, knowing.clone()));
+    assert_eq!([3, 2].map(|version| bed.one(define(version, Vec::new()))), [Outcome::Noted, outdated.clone()]);
+    bed.one(Command::Fence(TENANT, Fence::Tenant));
+    assert_eq!(bed.one(Command::Write(knowing)), outdated);
+}
+
+#[test]
+fn a_unique_value_waits_for_its_index_and_an_earlier_duplicate_can_be_changed() {
+    let mut bed = Bed::new(1);
+    assert!(["a", "b"].into_iter().all(|key| is_written(&mut bed, set(key, NAME, "ann"))));
+    let unique = |mut write: Write| {
+        write.tables.values_mut().for_each(|table| table.unique = vec![4]);
+        write
+    };
+    let claim = || Command::Write(unique(set("c", NAME, "ann")));
+    assert_eq!(bed.one(claim()), Outcome::Deferred(Deferral::Index));
+    bed.one(define(1, vec![Index { id: 4, fields: vec![NAME], unique: true }]));
+    assert_eq!(bed.one(claim()), Outcome::Deferred(Deferral::Index));
+    bed.one(Command::Index(IndexCommand::Build { tenant: TENANT, table: TABLE }));
+    assert_eq!(bed.one(claim()), Outcome::Refused(Refusal::NotUnique(0, 4)));
+    assert!(is_written(&mut bed, unique(set("a", COUNT, "other field"))));
+}
+
+#[test]
+fn a_record_whose_time_is_over_takes_no_writes_and_its_key_can_be_used_again() {
+    let mut beds = [Bed::new(1), Bed::new(2)];
+    assert!(is_written(&mut beds[0], set("a", NAME, "old")));
+    exchange(&mut beds);
+    beds.iter_mut().for_each(|bed| bed.wall_ms += 10_000);
+    let before = Hlc::new(beds[0].wall_ms - 5_000, 0);
+    beds[1].one(Command::Fence(TENANT, Fence::Expiry(TABLE, before)));
+    let mut late = set("a", COUNT, "late");
+    late.tables.values_mut().for_each(|table| table.expires_before = before);
+    assert_eq!(beds[1].one(Command::Write(late.clone())), Outcome::Deferred(Deferral::Expiring));
+    let (keys, draft) = (vec!["a".to_owned()], AuditDraft::new(audit::Action::RecordExpire));
+    let expired = Expired { tenant: TENANT, table: TABLE, schema_version: 1, keys, before, draft };
+    beds[0].one(Command::Forget(ForgetCommand::Expire(expired)));
+    exchange(&mut beds);
+    assert!(is_written(&mut beds[1], late));
+    assert_eq!(fields(&beds[1]), [None, Some(text("late"))]);
+}
+
+#[test]
+fn a_region_that_learns_late_of_an_erasure_erases_what_it_wrote_meanwhile() {
+    let mut beds = [Bed::new(1), Bed::new(2)];
+    assert!(is_written(&mut beds[0], set("a", NAME, "person")));
+    exchange(&mut beds);
+    let fence = Command::Fence(TENANT, erasure(1, beds[0].wall_ms + 1));
+    beds[0].one(fence.clone());
+    beds[1].wall_ms += 5_000;
+    assert!(is_written(&mut beds[1], set("a", COUNT, "unaware")));
+    exchange(&mut beds);
+    beds[1].one(fence);
+    exchange(&mut beds);
+    assert_eq!(beds.each_ref().map(fields), [[None, None], [None, None]]);
+}
+
+#[test]
+fn a_record_that_gets_an_erased_key_stays() {
+    let mut beds = [Bed::new(1), Bed::new(2)];
+    assert!(is_written(&mut beds[0], set("a", NAME, "person")));
+    exchange(&mut beds);
+    let fence = Command::Fence(TENANT, erasure(1, beds[1].wall_ms + 1));
+    beds[1].one(fence.clone());
+    assert!(is_written(&mut beds[1], set("a", COUNT, "another")));
+    beds[0].wall_ms += 5_000;
+    beds.iter_mut().for_each(|bed| drop(bed.one(fence.clone())));
+    exchange(&mut beds);
+    assert_eq!(beds.each_ref().map(fields), [[None, Some(text("another"))], [None, Some(text("another"))]]);
+}

@@ -1,0 +1,118 @@
+//! Stock: counters that never fall below zero.
+//!
+//! A region takes only from the accounts that it holds, so the sum stays at zero or above without any agreement. A region
+//! that holds too little asks the others, and each hands some over with a change of its own.
+
+use crate::Defect;
+use crate::command::{EvolvedTables, Outcome};
+use crate::data::Step;
+use crate::draft::AuditDraft;
+use model::counter::Account;
+use model::{FieldId, FieldState, Origin, RegionId, TableId, TenantId};
+use replication::evolve::{place, seen};
+use replication::{FieldWrite, Op};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::io;
+
+/// Stock that a transaction lacks in its region.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Want {
+    /// The table.
+    pub table: TableId,
+    /// The key of the record.
+    pub key: String,
+    /// The counter.
+    pub field: FieldId,
+    /// The missing amount.
+    pub amount: i64,
+}
+
+/// The request of another region for stock. Carrying it out twice only moves more.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Handover {
+    /// The tenant.
+    pub tenant: TenantId,
+    /// The region that asks.
+    pub to: RegionId,
+    /// The tenant's home region.
+    pub home: RegionId,
+    /// The number of the tenant's regions. A region hands over its share for each of them at least, so that it is not asked
+    /// for every unit.
+    pub regions: u16,
+    /// The stock, at most one counter of each record.
+    pub wants: Vec<Want>,
+    /// The fields whose type or merge rule was changed.
+    pub evolved: EvolvedTables,
+    /// The audit draft.
+    pub draft: AuditDraft,
+}
+
+/// The stock of a counter as one region sees it.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Stock {
+    /// The sum of this region's accounts.
+    pub(super) held: i128,
+    /// The stock of the other regions.
+    pub(super) elsewhere: i128,
+    /// The amount by which other regions took more than they held, before the counter had a minimum. Each region leaves
+    /// enough to cover it.
+    pub(super) debts: i128,
+}
+
+/// A region that takes and hands over stock.
+#[derive(Clone, Copy)]
+pub(super) struct Keeper {
+    origin: Origin,
+    home: RegionId,
+    inherits: bool,
+}
+
+impl Keeper {
+    pub(super) fn stock(self, state: Option<&FieldState>) -> Stock {
+        let is_orphan = |account: &Account| matches!(account, Account::Own(of) if !self.inherits && of.region == self.origin.region && *of != self.origin);
+        let mut held: BTreeMap<RegionId, i128> = BTreeMap::new();
+        for (account, left) in state.into_iter().flat_map(FieldState::parts).filter(|(of, _)| !is_orphan(of)) {
+            *held.entry(account.holder(self.home)).or_default() += i128::from(left);
+        }
+        Stock {
+            held: held.remove(&self.origin.region).unwrap_or(0),
+            elsewhere: held.values().filter(|held| **held > 0).sum(),
+            debts: -held.values().filter(|held| **held < 0).sum::<i128>(),
+        }
+    }
+}
+
+impl Step<'_> {
+    pub(super) fn keeper(&self, home: RegionId) -> Keeper {
+        Keeper { origin: self.machine.origin, home, inherits: !self.machine.has(Defect::StockOrphaned) }
+    }
+
+    pub(super) fn hand(&mut self, handover: Handover) -> io::Result<Outcome> {
+        let Handover { tenant, to, home, regions, wants, evolved, draft } = handover;
+        let (keeper, unchanged) = (self.keeper(home), BTreeMap::new());
+        let may_hand = to != self.machine.origin.region && !self.is_closed(tenant)?;
+        let (mut ops, mut is_all) = (Vec::new(), true);
+        for Want { table, key, field, amount: wanted } in wants {
+            let (old, evolved) = (self.load(tenant, table, &key)?, evolved.get(&table).unwrap_or(&unchanged));
+            let held = old.as_ref().map_or(0, |old| keeper.stock(seen(old, evolved).fields.get(&field)).held);
+            let held = if may_hand { i64::try_from(held.max(0)).unwrap_or(i64::MAX) } else { 0 };
+            let amount = held.min(wanted.max(held / i64::from(regions.max(1))));
+            is_all &= amount >= wanted;
+            if amount > 0 {
+                let mut writes = vec![(field, FieldWrite::Hand { to, amount })];
+                place(&mut writes, None, evolved);
+                ops.push(Op::upsert(table, key, writes));
+            }
+        }
+        if replication::op::check(&ops).is_err() {
+            return Ok(Outcome::Malformed);
+        }
+        if !ops.is_empty() {
+            let count = serde_json::json!({ "records": ops.len() }).to_string();
+            self.change(tenant, 1, ops)?;
+            self.record(&AuditDraft { values: Some((None, Some(count))), ..draft });
+        }
+        Ok(Outcome::Handed(self.state.values.vector(tenant.partition(self.machine.partitions)), is_all))
+    }
+}
