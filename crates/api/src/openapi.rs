@@ -13,7 +13,7 @@ use axum::Router;
 use bytes::Bytes;
 use http::Uri;
 use serde::Serialize;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use utoipa::openapi::schema::{Object, Schema};
 use utoipa::openapi::security::{HttpAuthScheme, HttpBuilder, SecurityScheme};
 use utoipa::openapi::{OpenApi, Ref, RefOr};
@@ -150,8 +150,12 @@ pub fn document() -> OpenApi {
 /// Returns the router of the whole API, which calls `core`. Web pages of `origins` may call it too. Requests need a
 /// [`crate::Peer`] among their extensions.
 pub fn router(core: Arc<dyn Core>, origins: Origins) -> Router {
-    let (router, document) = described().split_for_parts();
-    let document = Bytes::from(finished(document).to_json().expect("the document has only strings for keys"));
+    // The simulator starts many nodes in one process.
+    static DESCRIBED: LazyLock<(Router<Api>, Bytes)> = LazyLock::new(|| {
+        let (router, document) = described().split_for_parts();
+        (router, Bytes::from(finished(document).to_json().expect("the document has only strings for keys")))
+    });
+    let (router, document) = DESCRIBED.clone();
     let api = Arc::new(Shared { core, origins, document });
     let shared = Arc::clone(&api);
     router

@@ -236,7 +236,7 @@ impl Group {
             return Some(index);
         }
         // Takes a longest election timeout at most. Boxed, which keeps the future of every read small.
-        Box::pin(self.inner.raft.get_read_linearizer(ReadPolicy::ReadIndex)).await.ok()?;
+        let _confirmed = Box::pin(self.inner.raft.get_read_linearizer(ReadPolicy::ReadIndex)).await.ok()?;
         self.led_index().map(|(index, _)| index)
     }
 

@@ -223,8 +223,8 @@ fn start(
         journals: Arc::new(DiskJournals { folder: config.data.join("reads"), files: files.clone() }),
         disk: disk(config, cluster, &prepared.birth),
         bootstrap: prepared.bootstrap.take(),
-        defect: None,
         sizes: machine::Sizes::default(),
+        defect: prepared.defect,
     })
 }
 

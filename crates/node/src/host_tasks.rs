@@ -19,7 +19,7 @@ const RECOVERY_WAIT: Duration = Duration::from_secs(5);
 
 /// Waits until this node's state contains everything that its logs had. After [`RECOVERY_WAIT`] the node serves what it
 /// has, because without a quorum the wait would not end.
-pub(crate) async fn recover(node: &Node) {
+pub async fn recover(node: &Node) {
     let groups = node.data.values().map(|data| &data.group).chain([&node.control.group]);
     let all = futures::future::join_all(groups.map(|group| async move { (group.id(), group.recovered().await) }));
     if tokio::time::timeout(RECOVERY_WAIT, all).await.is_err() {

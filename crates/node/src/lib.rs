@@ -31,6 +31,7 @@ pub mod start;
 pub mod telemetry;
 pub mod world;
 
+pub use host_tasks::recover;
 pub use node::Node;
 pub use start::{Running, Start, StartFailed};
 pub use world::World;

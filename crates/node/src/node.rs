@@ -142,6 +142,17 @@ impl Node {
         self.control.machine.control()
     }
 
+    /// Returns the present time in Unix milliseconds, once this node has every change that the control plane has made
+    /// until then; `None` if no majority confirms that. Data whose time was over by then is under no hold that this node
+    /// does not know.
+    pub(crate) async fn confirmed_now(&self) -> Option<u64> {
+        // Until then this node goes by its own clock.
+        self.clocks.asked().await;
+        let (now_ms, group) = (self.world.clock.wall_ms(), &self.control.group);
+        let confirmed = async { group.wait_applied(group.read_index().await?).await.ok() };
+        tokio::time::timeout(SEE_WAIT, confirmed).await.ok().flatten().map(|_| now_ms)
+    }
+
     /// Returns the group that holds a tenant.
     pub fn data_of(&self, tenant: TenantId) -> &DataGroup {
         self.data.get(&self.cluster.group(tenant)).expect("a node has every data group of its region")

@@ -42,6 +42,8 @@ pub struct Prepared {
     pub cluster: Cluster,
     /// Warnings that do not prevent the start.
     pub concerns: Vec<String>,
+    /// **For tests only.** A defect to plant. No file and no flag of the program sets it.
+    pub defect: Option<machine::Defect>,
     pub(crate) birth: Birth,
     pub(crate) bootstrap: Option<(identity::SessionKey, identity::Account)>,
     pub(crate) audit_key: SigningKey,
@@ -117,6 +119,7 @@ impl Prepared {
             config,
             cluster,
             concerns,
+            defect: None,
             birth,
             bootstrap,
             audit_key,

@@ -45,8 +45,8 @@ use pipeline::sink::Sink;
 use pipeline::transform::enrich::Addresses;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
@@ -57,6 +57,9 @@ const CONTROL_SLOWER: u64 = 4;
 const AUDIT_PAGES_MAX: usize = 2;
 /// The time limit for handing over leadership, and for other last steps, before a node stops.
 const HANDOVER_WAIT: Duration = Duration::from_millis(500);
+
+/// The built-in policies, checked once for all nodes of a simulation.
+static POLICY: LazyLock<Arc<Policy>> = LazyLock::new(|| Arc::new(Policy::builtin()));
 
 /// The parameters of a node's start.
 pub struct Start {
@@ -326,7 +329,7 @@ impl Running {
             request_ids: Default::default(),
             patterns: Default::default(),
             history: Mutex::default(),
-            policy: Arc::new(Policy::builtin()),
+            policy: Arc::clone(&POLICY),
             capabilities: Mutex::default(),
             session_keys: Mutex::default(),
             incidents: tokio::sync::Mutex::default(),

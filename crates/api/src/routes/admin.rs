@@ -140,9 +140,11 @@ async fn table(State(api): State<Api>, who: Who, at: InTable, _: NoQuery) -> Res
 /// Change a table
 ///
 /// Clients go on reading and writing meanwhile. A new index is built in the background in each region; until it is
-/// `ready`, lists of records do not use it.
+/// `ready`, lists of records do not use it. After `200`, a new constraint holds in every region.
 #[utoipa::path(patch, path = "/v1/tenants/{tenant}/tables/{table}", tag = "tables", request_body = TableChanges,
-    security(("session" = [])), params(TenantDoc, TableDoc), responses((status = 200, body = TableView)))]
+    security(("session" = [])), params(TenantDoc, TableDoc), responses((status = 200, body = TableView),
+    (status = 202, body = TableView, description = "The table is changed, but `pending_regions` may still accept writes \
+        that break its new constraints. Repeat the request to learn when they do not.")))]
 async fn change_table(
     State(api): State<Api>,
     who: Who,
@@ -154,7 +156,7 @@ async fn change_table(
         return Err(Problem::invalid("body", "nothing to change"));
     }
     let changed = api.core.change_table(&who.caller, &who.session, &at.tenant, &at.table, request.value).await?;
-    json(StatusCode::OK, &changed)
+    json(if changed.pending_regions.is_empty() { StatusCode::OK } else { StatusCode::ACCEPTED }, &changed)
 }
 
 /// Drop a table

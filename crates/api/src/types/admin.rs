@@ -432,6 +432,9 @@ pub struct TableView {
     pub history_days: u16,
     /// Whether a session's reads by key share entries of the audit log, as the records of a query do.
     pub combine_reads: bool,
+    /// In the response to a change: the regions that may not enforce its constraints yet.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub pending_regions: Vec<String>,
 }
 
 /// A list of tables.

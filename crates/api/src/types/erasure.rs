@@ -40,6 +40,9 @@ pub struct ErasureView {
     pub backups_until_ms: Option<u64>,
     /// The regions that have to erase it.
     pub regions: Vec<ErasedRegion>,
+    /// In the response to a request to erase records: the regions that may still show them, and erase them later.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub pending_regions: Vec<String>,
 }
 
 /// The progress of an erasure in a region.

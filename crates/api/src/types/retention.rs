@@ -39,6 +39,10 @@ pub struct TableRetention {
     /// The number of days after the last change of a record; none keeps records until somebody deletes them.
     #[schema(minimum = 1, maximum = 36500)]
     pub days: Option<u64>,
+    /// The time in seconds instead of `days`. Only clusters for development accept less than a day.
+    #[schema(minimum = 1)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub seconds: Option<u64>,
 }
 
 /// A legal hold.

@@ -87,7 +87,7 @@ pub fn after(node: &Node, place: u64) -> io::Result<(Vec<ChangeLogEntry>, u64)> 
             let OpKind::Upsert { fields } = &op.kind else { return None };
             let set = fields.iter().filter_map(|(id, write)| match write {
                 FieldWrite::Set { value, .. } => Some((*id, value.clone())),
-                FieldWrite::Increment { .. } => None,
+                _ => None,
             });
             Some(ChangeLogEntry { at_ms, table: op.table, key: op.key.clone(), fields: set.collect() })
         })

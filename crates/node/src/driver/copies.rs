@@ -3,13 +3,14 @@
 //! The leader of the tenant's group in its home region does it, piece by piece, so that writes go on in between. Another
 //! leader goes on where it stopped.
 
-use crate::driver::home;
 use crate::driver::raft::proposer::ProposeFailed;
+use crate::driver::{home, purge};
 use crate::handlers::wait::until;
 use crate::node::Node;
 use machine::command::{Command, CopyCommand, Outcome};
 use machine::control::ControlCommand;
 use machine::draft::AuditDraft;
+use machine::keys;
 use model::{Table, TableId, Tenant};
 use std::io;
 use std::sync::Arc;
@@ -54,8 +55,17 @@ async fn copy(node: &Node, owner: &Tenant, table: &Table, from: TableId) -> Resu
         let copying = data.machine.copying(owner.id, from)?;
         Ok(copying.is_some_and(|copying| copying.to == table.id && copying.is_whole))
     };
+    if data.machine.copying(owner.id, from)?.is_none_or(|copying| copying.to != table.id) {
+        // A region that has lost its disks gets back the records that it had copied, but not their moment.
+        let is_current = node.confirmed_now().await.is_some();
+        if !is_current || node.control().copies(owner.id).all(|(copy, _)| copy.id != table.id) {
+            return Ok(());
+        }
+        let rows = (keys::record(owner.id, table.id, ""), keys::table_end(owner.id, table.id));
+        purge::delete_all::<CopyError>(node, owner.id, rows, &draft(node, owner, table)).await?;
+    }
     while !is_whole()? {
-        go_on(node, owner, table, from, Some(table.id)).await?;
+        go_on(node, owner, table, from).await?;
     }
     let (partition, others) = (node.cluster.partition(owner.id), node.other_regions(owner));
     let written = data.machine.vector(partition);
@@ -69,21 +79,15 @@ async fn copy(node: &Node, owner: &Tenant, table: &Table, from: TableId) -> Resu
     .await;
     let draft = draft(node, owner, table);
     node.propose_control(&ControlCommand::FinishCopy { tenant: owner.id, table: table.id, draft }).await?;
-    go_on(node, owner, table, from, None).await
+    Ok(())
 }
 
-async fn go_on(
-    node: &Node,
-    owner: &Tenant,
-    table: &Table,
-    from: TableId,
-    to: Option<TableId>,
-) -> Result<(), CopyError> {
+async fn go_on(node: &Node, owner: &Tenant, table: &Table, from: TableId) -> Result<(), CopyError> {
     let details = node.control().details(owner.id, from).unwrap_or_default();
     let command = Command::Copy(CopyCommand {
         tenant: owner.id,
         from,
-        to,
+        to: Some(table.id),
         fields: table.fields.iter().map(|field| (field.id, (field.merge, field.name.clone()))).collect(),
         evolved: details.evolved.clone(),
         schema_version: table.version,

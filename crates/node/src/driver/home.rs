@@ -1,8 +1,9 @@
 //! Commands that take effect in another region than the one that was asked: writes of strong tables, which are all made in
-//! the tenant's home region, and reads of what it has.
+//! the tenant's home region, reads of what it has, requests for stock, and fences.
 //!
-//! Both regions must be allowed to hold the tenant's data.
+//! Both regions must be allowed to hold the tenant's data, unless the command is a fence, which has none.
 
+use crate::driver::commit;
 use crate::driver::raft::proposer::ProposeFailed;
 use crate::node::Node;
 use machine::command::{Command, Outcome};
@@ -75,29 +76,29 @@ pub(in crate::driver) fn nodes_of(node: &Node, region: RegionId) -> Vec<NodeId> 
 /// Answers a node of another region, or refuses it.
 pub async fn answer(node: &Node, peer: &Peer, request: &[u8]) -> Option<Vec<u8>> {
     let Request { command, seen } = decode(request).ok()?;
-    let tenant = match &command {
-        Command::Transact(_) | Command::Read(_) | Command::Exact(_) => command.tenant(),
-        _ => return None,
+    let (control, tenant) = (node.control(), command.tenant());
+    let owner =
+        control.tenants.get(&tenant).filter(|owner| tenant != TenantId::PLATFORM && owner.allows(node.region.id))?;
+    let is_allowed = match &command {
+        Command::Transact(_) | Command::Read(_) | Command::Exact(_) | Command::Write(_) => owner.allows(peer.region),
+        Command::Hand(handover) => handover.to == peer.region && owner.allows(peer.region),
+        Command::Fence(..) => true,
+        _ => false,
     };
-    let control = node.control();
-    let owner = control.tenants.get(&tenant).filter(|_| tenant != TenantId::PLATFORM)?;
-    if !owner.allows(peer.region) || !owner.allows(node.region.id) {
+    if !is_allowed {
         return None;
     }
-    Some(encode(&carry_out(node, tenant, &command, &seen).await))
+    Some(encode(&carry_out(node, command, &seen).await.map(|outcome| encode(&outcome))))
 }
 
-async fn carry_out(
-    node: &Node,
-    tenant: TenantId,
-    command: &Command,
-    seen: &VersionVector,
-) -> Result<Vec<u8>, HomeFailed> {
+/// Carries out a command in this region, once it has the changes `seen`.
+pub async fn carry_out(node: &Node, mut command: Command, seen: &VersionVector) -> Result<Outcome, HomeFailed> {
+    let tenant = command.tenant();
     if !node.has_seen(tenant, seen, SEEN_WAIT).await {
         return Err(HomeFailed::Behind);
     }
-    let done = node.data_of(tenant).proposer.propose(tenant, encode(command).into()).await;
-    done.map(|done| done.result.to_vec()).map_err(HomeFailed::Group)
+    let outcome = node.propose(node.cluster.group(tenant), &command).await.map_err(HomeFailed::Group)?;
+    commit::complete(node, &mut command, outcome).await.map_err(HomeFailed::Group)
 }
 
 /// Returns the region in which the strong tables of a tenant are written.

@@ -5,10 +5,11 @@
 
 use crate::driver::raft::proposer::ProposeFailed;
 use crate::node::{DataGroup, Node};
-use machine::command::{Command, IndexCommand};
+use machine::command::{Command, IndexCommand, Outcome};
 use machine::control::table::TableDetails;
+use machine::entry::Edition;
 use machine::index::{Derived, IndexState, Phase};
-use model::{GroupId, TableId, TenantId};
+use model::{GroupId, Table, TableId, TenantId};
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
@@ -16,6 +17,8 @@ use std::time::Duration;
 
 /// The interval at which a change of leaders is noticed, and failed work is tried again.
 const TICK: Duration = Duration::from_secs(2);
+/// The number of commands for one table after which the others have their turn.
+const STEPS_AT_ONCE: usize = 16;
 
 /// The reason why indexes could not be worked on.
 #[derive(Debug, thiserror::Error)]
@@ -35,9 +38,10 @@ pub async fn run(node: Arc<Node>) {
             node.data.iter().filter(|(_, data)| data.group.is_leader()).map(|(group, _)| *group).collect();
         let now = (node.control().version, led);
         if !now.1.is_empty() && done.as_ref() != Some(&now) {
-            match bring_all(&node, &now.1).await {
-                Ok(true) => done = Some(now),
-                Ok(false) => {}
+            match step_all(&node, &now.1).await {
+                Ok(Left::Nothing) => done = Some(now),
+                Ok(Left::Steps) => continue,
+                Ok(Left::Waiting) => {}
                 Err(error) => tracing::warn!(%error, "indexes are not up to date; this is tried again"),
             }
         }
@@ -45,40 +49,56 @@ pub async fn run(node: Arc<Node>) {
     }
 }
 
-/// Returns whether nothing was left for later.
-async fn bring_all(node: &Node, led: &BTreeSet<GroupId>) -> Result<bool, IndexError> {
-    let control = node.control();
-    let mut is_all = true;
-    for ((tenant, table), details) in &control.table_details {
-        let data = node.data_of(*tenant);
-        let is_here = control.tenants.get(tenant).is_some_and(|tenant| tenant.allows(node.region.id));
-        let is_here = is_here && !control.is_deleted(*tenant);
-        // The records of a copy are complete before anything is derived from them.
-        if !is_here || details.copying.is_some() || !led.contains(&data.group.id()) {
-            continue;
-        }
-        // A node of the first release does not know these commands. A node that leads no more may lead again before this
-        // is noticed.
-        if data.group.is_leader() && data.machine.is_past_first()? {
-            bring(node, data, *tenant, *table, details).await?;
-        } else {
-            is_all = false;
-        }
-    }
-    Ok(is_all)
+/// The work that a round leaves.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Left {
+    Nothing,
+    Waiting,
+    Steps,
 }
 
-async fn bring(
+/// Takes a few steps for each table, so that a large one does not hold up the others.
+async fn step_all(node: &Node, led: &BTreeSet<GroupId>) -> Result<Left, IndexError> {
+    let control = node.control();
+    let mut left = Left::Nothing;
+    for ((tenant, table), details) in &control.table_details {
+        let data = node.data_of(*tenant);
+        let Some(owner) = control.tenants.get(tenant).filter(|owner| owner.allows(node.region.id)) else { continue };
+        // The records of a copy are complete before anything is derived from them.
+        if control.is_deleted(*tenant) || details.copying.is_some() || !led.contains(&data.group.id()) {
+            continue;
+        }
+        let mut known = owner.tables.iter().chain(details.dropped.iter().map(|(dropped, _)| dropped));
+        let Some(table) = known.find(|known| known.id == *table) else { continue };
+        // A node of the first release does not know these commands. A node that leads no more may lead again before this
+        // is noticed.
+        let may_work = data.group.is_leader() && data.machine.is_past_first()?;
+        left = left.max(if may_work { step(node, data, *tenant, table, details).await? } else { Left::Waiting });
+    }
+    Ok(left)
+}
+
+async fn step(
     node: &Node,
     data: &DataGroup,
     tenant: TenantId,
-    table: TableId,
+    table: &Table,
     details: &TableDetails,
-) -> Result<(), IndexError> {
-    while let Some(command) = next(tenant, table, &data.machine.derived(tenant, table)?, details) {
-        node.propose_and_see(data.group.id(), &Command::Index(command)).await?;
+) -> Result<Left, IndexError> {
+    for _ in 0..STEPS_AT_ONCE {
+        let command = match next(tenant, table.id, &data.machine.derived(tenant, table.id)?, details) {
+            None => return Ok(Left::Nothing),
+            Some(define @ IndexCommand::Define { .. }) if node.control().edition >= Edition::Third => {
+                IndexCommand::Versioned(table.version, Box::new(define))
+            }
+            Some(command) => command,
+        };
+        // An earlier leader knew a later version of the table than this node does.
+        if node.propose_and_see(data.group.id(), &Command::Index(command)).await? != Outcome::Noted {
+            return Ok(Left::Waiting);
+        }
     }
-    Ok(())
+    Ok(Left::Steps)
 }
 
 /// Returns the next step towards what the table describes.

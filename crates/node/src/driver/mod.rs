@@ -8,14 +8,17 @@ pub mod backup;
 #[cfg(test)]
 pub(crate) mod bed;
 pub mod change_log;
+pub mod commit;
 pub mod copies;
 pub mod detection;
 pub mod erasure;
+pub mod fence;
 pub mod home;
 pub mod incidents;
 pub mod indexes;
 pub(crate) mod keys;
 pub mod leases;
+mod purge;
 pub mod raft;
 pub mod refusals;
 pub mod replication;

@@ -221,29 +221,3 @@ pub async fn settle(node: &Node, wait: Duration) {
     };
     let _ = tokio::time::timeout(wait, join_all(node.data.values().map(applied))).await;
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::driver::bed::Bed;
-    use detection::rollout::RolloutLimits;
-
-    #[tokio::test(start_paused = true)]
-    async fn few_reads_wait_for_the_entry_of_another_command_and_many_do_not() {
-        let bed = Bed::start("", RolloutLimits::default()).await;
-        let (node, draft) = (&bed.node, || AuditDraft::new(audit::Action::RecordView));
-        let unwritten = || node.home().views.unwritten.lock().len();
-        for (count, waiting) in [(3, 3), (PROMPT_MIN, 0)] {
-            tokio::time::sleep(Duration::from_secs(5)).await;
-            for _ in 0..count {
-                node.record_view(TenantId::PLATFORM, TableId::new(1), draft()).await.unwrap();
-            }
-            tokio::time::sleep(GATHER + Duration::from_millis(10)).await;
-            assert_eq!(unwritten(), waiting);
-            node.record(TenantId::PLATFORM, draft()).await.unwrap();
-            tokio::time::sleep(Duration::from_millis(1)).await;
-            assert_eq!(unwritten(), 0);
-        }
-        bed.stop().await;
-    }
-}

@@ -15,6 +15,7 @@ use api::types::{
 };
 use identity::totp::TotpSecret;
 use identity::{Account, AccountError, Action, Grant, Login, Role, Session};
+use machine::control::destroy::Discarded;
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
 use model::{FieldId, Table, TableId, Tenant, TenantId, UserId};
@@ -226,7 +227,9 @@ impl api::core::Admin for Node {
         self.viewed(caller, session, &format!("tenants/{tenant}/tables")).await?;
         let may_restore = capability.permits(Action::TableManage, owner.id).is_ok();
         let details = self.control();
-        let dropped = details.dropped_tables(owner.id).filter(|_| may_restore);
+        let now_ms = self.world.clock.wall_ms();
+        let is_restorable = |table| may_restore && details.is_restorable(Discarded::Table(owner.id, table), now_ms);
+        let dropped = details.dropped_tables(owner.id).filter(|(table, _)| is_restorable(table.id));
         let dropped = dropped.map(|(table, dropped_ms)| DroppedTable { name: table.name.clone(), dropped_ms });
         let copies = details.copies(owner.id).filter(|_| may_restore);
         let copying = copies.map(|(copy, from)| self.copy_view(&owner, copy, from)).collect::<Answer<_>>()?;

@@ -1,6 +1,7 @@
 //! Requests for the audit log: entries, tiles and checkpoints.
 
 use super::resolve::ABSENT;
+use super::wait::aside;
 use crate::driver::views;
 use crate::node::Node;
 use crate::problems::internal;
@@ -90,7 +91,7 @@ impl api::core::Audit for Node {
             drop(turn);
             list
         };
-        tokio::task::spawn_blocking(read).await.map_err(|error| internal("the audit log could not be read", &error))?
+        aside(read).await?
     }
 
     async fn audit_logs(&self, caller: &Caller, session: &Session) -> Answer<AuditLogs> {

@@ -7,10 +7,11 @@ use api::core::Answer;
 use api::problem::{Problem, Violation};
 use api::types::{Change, Fields, Patch, Precondition};
 use identity::{Action, Session};
-use machine::command::{Condition, OperationChange, RecordOperation};
-use model::{EvolvedFields, Field, FieldId, FieldRule, Merge, TableId, Value};
+use machine::command::{Condition, KnownTable, OperationChange, RecordOperation};
+use model::{Field, FieldId, FieldRule, Hlc, Merge, TableId, Value};
 use parking_lot::Mutex;
 use regex::Regex;
+use replication::stamp::SKEW_MS_MAX;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -58,12 +59,9 @@ pub(super) struct Reference {
 pub(super) struct Converted {
     pub operation: RecordOperation,
     pub references: Vec<Reference>,
-    /// The counters that must not fall below zero.
-    pub floors: Vec<FieldId>,
     /// Whether the write takes effect in the tenant's home region.
     pub is_strong: bool,
-    /// The fields of the table whose type or merge rule was changed.
-    pub evolved: EvolvedFields,
+    pub table: KnownTable,
 }
 
 /// Reads one change, and collects its faults.
@@ -85,8 +83,8 @@ impl Node {
         session: &Session,
         target: &Target,
         key: &str,
-        change: Option<Change>,
-        precondition: Precondition,
+        change: Option<&Change>,
+        precondition: &Precondition,
         at: &str,
     ) -> Answer<Converted> {
         let is_put = matches!(change, Some(Change::Put(_)));
@@ -96,8 +94,8 @@ impl Node {
         let change = match change {
             None => OperationChange::Check,
             Some(Change::Delete) => OperationChange::Delete,
-            Some(Change::Put(fields)) => OperationChange::Put(reading.put(&fields)),
-            Some(Change::Patch(patch)) => reading.patched(&patch),
+            Some(Change::Put(fields)) => OperationChange::Put(reading.put(fields)),
+            Some(Change::Patch(patch)) => reading.patched(patch),
         };
         let Reading { mut violations, references, .. } = reading;
         let capability = self.capability(session);
@@ -110,7 +108,7 @@ impl Node {
         if !violations.is_empty() {
             return Err(Problem::Invalid { violations });
         }
-        let stamps = |tags: Vec<api::types::Etag>| tags.iter().filter_map(tag::parse).collect();
+        let stamps = |tags: &[api::types::Etag]| tags.iter().filter_map(tag::parse).collect();
         let condition = match precondition {
             Precondition::Unstated if is_put => Condition::BeAbsentOrStated,
             Precondition::Unstated => Condition::Nothing,
@@ -122,11 +120,27 @@ impl Node {
         let resource = target.resource(key);
         let (seen, names, table) = (target.seen(), target.names(), target.table.id);
         let operation = RecordOperation { table, key: key.to_owned(), condition, seen, change, resource, names };
-        let fields = target.table.fields.iter();
-        let floors = fields.filter(|field| target.rule(field.id).is_some_and(|rule| rule.is_floor(field.merge)));
-        let floors = floors.map(|field| field.id).collect();
         let is_strong = target.details.as_ref().is_some_and(|details| details.is_strong);
-        Ok(Converted { operation, references, floors, is_strong, evolved: target.evolved().clone() })
+        Ok(Converted { operation, references, is_strong, table: self.known_table(target) })
+    }
+
+    /// Returns the constraints of a table, also those on fields that the session may not see.
+    fn known_table(&self, target: &Target) -> KnownTable {
+        let (tenant, table, control) = (target.tenant.id, target.table.id, self.control());
+        let fields = target.tenant.tables.iter().filter(|known| known.id == table).flat_map(|known| &known.fields);
+        let floors = fields.filter(|field| target.rule(field.id).is_some_and(|rule| rule.is_floor(field.merge)));
+        let indexes = target.details.iter().flat_map(|details| &details.indexes);
+        let kept_ms =
+            control.retention.tables.get(&(tenant, table)).filter(|_| !control.retention.holds.contains_key(&tenant));
+        // The clock of the home region may be ahead of this one.
+        let before = |kept_ms: &u64| Hlc::new((self.world.clock.wall_ms() + SKEW_MS_MAX).saturating_sub(*kept_ms), 0);
+        KnownTable {
+            version: target.table.version,
+            floors: floors.map(|field| field.id).collect(),
+            unique: indexes.filter(|index| index.unique).map(|index| index.id).collect(),
+            evolved: target.evolved().clone(),
+            expires_before: kept_ms.map(before).unwrap_or_default(),
+        }
     }
 }
 

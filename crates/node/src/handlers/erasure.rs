@@ -1,12 +1,16 @@
 //! Requests to erase tenants and records.
 
 use super::table::described;
+use crate::driver::erasure::fence_of;
+use crate::driver::fence;
+use crate::driver::raft::proposer::ProposeFailed;
 use crate::node::Node;
-use crate::problems::{failed_in_control, internal};
+use crate::problems::failed_in_control;
 use api::core::Answer;
 use api::problem::{Problem, Violation};
 use api::types::{Caller, ErasedRegion, ErasureList, ErasureView, NewErasure, TenantView};
 use identity::{Action, Session};
+use machine::Defect;
 use machine::control::erasure::{Erasure, ErasureChange, Subject};
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
@@ -99,12 +103,22 @@ impl Node {
         match self.propose_control(&ControlCommand::Erase { change, draft }).await.map_err(failed_in_control)? {
             ControlOutcome::Erasure(id) => {
                 let begun = self.control().erasures.get(&id).cloned();
-                let begun = begun.ok_or_else(|| internal("an erasure is not here yet", &id))?;
-                Ok(self.erasure_view(id, &begun, false))
+                let begun = begun.ok_or_else(|| failed_in_control(ProposeFailed::Unknown))?;
+                let pending_regions = self.delete_at_once(id, &begun).await;
+                Ok(ErasureView { pending_regions, ..self.erasure_view(id, &begun, false) })
             }
             ControlOutcome::Invalid(reason) => Err(Problem::conflict(reason)),
             _ => Err(Problem::not_found("tenant")),
         }
+    }
+
+    /// Has the regions delete the records of an erasure before its response. Returns those that will do so later.
+    async fn delete_at_once(&self, id: u64, erasure: &Erasure) -> Vec<String> {
+        let is_wanted = erasure.subject != Subject::Tenant && !self.home().machine.has(Defect::ErasedOnce);
+        let owner = self.control().tenants.get(&erasure.tenant).cloned();
+        let Some(owner) = owner.filter(|_| is_wanted) else { return Vec::new() };
+        let pending = fence::raise(self, &owner, fence_of(self, id, erasure)).await;
+        pending.into_iter().map(|region| self.region_name(region)).collect()
     }
 
     fn erasure_view(&self, id: u64, erasure: &Erasure, with_keys: bool) -> ErasureView {
@@ -140,6 +154,7 @@ impl Node {
             ended_ms: erasure.ended_ms,
             backups_until_ms: until.filter(|_| erasure.ended_ms.is_some()),
             regions: owner.iter().flat_map(|owner| erasure.expected(owner, &all)).map(region).collect(),
+            pending_regions: Vec::new(),
         }
     }
 }

@@ -200,7 +200,7 @@ impl Follower<'_> {
     fn ops<'a>(&self, change: &'a Change) -> impl Iterator<Item = (u16, &'a Op)> {
         let body = change.body().filter(|_| change.header.tenant == self.target.tenant.id);
         let table = self.target.table.id;
-        (0..).zip(body.map_or(&[][..], |body| &body.ops)).filter(move |(_, op)| op.table == table)
+        (0..).zip(body.map_or(&[][..], |body| &body.ops)).filter(move |(_, op)| op.table == table && !op.is_handover())
     }
 }
 

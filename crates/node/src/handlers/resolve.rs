@@ -162,13 +162,16 @@ impl Node {
     ) -> Answer<Target> {
         let tenant = self.own_tenant(caller, session, tenant).await?;
         self.resident(&tenant)?;
+        // The fields and their details have to be of one version.
+        let control = self.control();
+        let tenant = control.tenants.get(&tenant.id).map_or(tenant, Arc::clone);
         let Some(found) = tenant.table(table) else { return Err(Problem::not_found("table")) };
         let capability = self.capability(session);
         match capability.allows(action, found.id) {
             Ok(mask) => {
                 self.uses.note(session, action, Resource::Table(tenant.id, found.id));
                 let table = mask.table(found).into_owned();
-                let details = self.control().details(tenant.id, found.id);
+                let details = control.details(tenant.id, found.id);
                 Ok(Target { tenant, table, mask, details })
             }
             Err(denied) => {

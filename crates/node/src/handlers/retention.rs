@@ -66,7 +66,8 @@ impl Node {
         let table = |((tenant, table), ms): (&(TenantId, model::TableId), &u64)| {
             let tenant = control.tenants.get(tenant)?;
             let table = tenant.tables.iter().find(|known| known.id == *table)?;
-            Some(TableView { tenant: tenant.name.clone(), table: table.name.clone(), days: Some(ms / DAY_MS) })
+            let (days, seconds) = (Some(ms.div_ceil(DAY_MS)), (ms % DAY_MS > 0).then_some(ms / 1_000));
+            Some(TableView { tenant: tenant.name.clone(), table: table.name.clone(), days, seconds })
         };
         let hold = |(tenant, reason): (&TenantId, &String)| {
             let tenant = control.tenants.get(tenant)?;
@@ -99,15 +100,18 @@ impl Node {
             });
             take(format!("logs.{name}"), change);
         }
-        for (place, TableView { tenant, table, days }) in request.tables.into_iter().enumerate() {
+        for (place, TableView { tenant, table, days, seconds }) in request.tables.into_iter().enumerate() {
             let owner = control.tenant(&tenant).filter(|owner| owner.id != TenantId::PLATFORM);
             let found: Option<(TenantId, &Table)> = owner.and_then(|owner| Some((owner.id, owner.table(&table)?)));
-            let change = match (found, days) {
+            let least_ms = self.least_ms(Kept::DroppedTables);
+            let ms =
+                seconds.map(|seconds| seconds.saturating_mul(1_000)).or(days.map(|days| days.saturating_mul(DAY_MS)));
+            let change = match (found, ms) {
                 (None, _) => Err(format!("there is no table '{table}' of '{tenant}'")),
-                (Some(_), Some(days)) if !(1..=DAYS_MAX).contains(&days) => Err(format!("1 to {DAYS_MAX} days")),
-                (Some((tenant, table)), days) => {
-                    Ok(RetentionChange::Table(tenant, table.id, days.map(|days| days * DAY_MS)))
+                (Some(_), Some(ms)) if !(least_ms..=DAYS_MAX * DAY_MS).contains(&ms) => {
+                    Err(format!("1 to {DAYS_MAX} days"))
                 }
+                (Some((tenant, table)), ms) => Ok(RetentionChange::Table(tenant, table.id, ms)),
             };
             take(format!("tables[{place}]"), change);
         }

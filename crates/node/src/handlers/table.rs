@@ -1,14 +1,17 @@
 //! Requests on tables: their fields with rules, and their indexes.
 
+use crate::driver::fence;
 use crate::node::Node;
 use crate::problems::{failed_in_control, internal};
 use api::core::Answer;
 use api::problem::{Problem, Violation};
 use api::types::{Caller, FieldSpec, IndexView, NewTable, TableChanges, TableView};
 use identity::{Action, Session};
+use machine::Defect;
 use machine::control::table::TableChange;
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
+use machine::fence::Fence;
 use machine::index::Phase;
 use model::index::INDEXES_MAX;
 use model::limit::FIELDS_MAX;
@@ -90,9 +93,22 @@ impl Node {
         self.needs_new_nodes()?;
         let Some(known) = owner.table(table) else { return Err(Problem::not_found("table")) };
         let draft = changed(self.draft(caller, session, audit::Action::TableUpdate), resource, &changes);
+        let has_constraints = changes.strong == Some(true)
+            || !changes.add_unique_indexes.is_empty()
+            || !changes.change_fields.is_empty()
+            || changes
+                .add_fields
+                .iter()
+                .any(|field| field.required || field.default.is_some() || field.minimum.is_some());
+        let has_constraints = has_constraints && !self.home().machine.has(Defect::UniqueEarly);
         let (id, version, changes) = (known.id, known.version, self.table_changes(&owner, changes)?);
         let command = ControlCommand::ChangeTable { tenant: owner.id, table: id, version, changes, draft };
         match self.propose_control(&command).await.map_err(failed_in_control)? {
+            ControlOutcome::Table(table) if has_constraints => {
+                let pending = fence::raise(self, &owner, Fence::Constraints(table.id, table.version)).await;
+                let pending_regions = pending.into_iter().map(|region| self.region_name(region)).collect();
+                Ok(TableView { pending_regions, ..self.table_view(owner.id, &table)? })
+            }
             ControlOutcome::Table(table) => self.table_view(owner.id, &table),
             ControlOutcome::Exists => Err(Problem::conflict("the table has changed in the meantime: look again")),
             ControlOutcome::Missing => Err(Problem::not_found("table")),
@@ -270,6 +286,7 @@ impl Node {
             strong: details.is_strong,
             history_days: details.history_days,
             combine_reads: details.combines_reads,
+            pending_regions: Vec::new(),
         })
     }
 }

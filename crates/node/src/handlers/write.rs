@@ -3,6 +3,7 @@
 use super::change::{Converted, Reference};
 use super::read::view as view_of;
 use super::tag;
+use crate::driver::commit;
 use crate::driver::home::{self, HomeFailed};
 use crate::node::Node;
 use crate::problems::{RETRY_AFTER, abroad, failed, internal};
@@ -16,14 +17,24 @@ use api::types::{
 use identity::{Action, Session};
 use machine::Defect;
 use machine::command::{
-    Command, Condition, EvolvedTables, Exact, Idempotency, OperationChange, Outcome, RecordOperation, Refusal,
-    Transact, Written as Done,
+    Command, Condition, Deferral, Exact, Idempotency, KnownTables, OperationChange, Outcome, RecordOperation, Refusal,
+    Transact, Write, Written as Done,
 };
 use machine::control::table::names;
 use machine::draft::AuditDraft;
+use machine::entry::Edition;
 use model::{FieldId, Record, RegionId, Tenant, limit};
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 use tracing::Instrument as _;
+
+/// The time that a node has to learn of a constraint that its region enforces already.
+const OUTDATED_WAIT: Duration = Duration::from_secs(2);
+/// The time that a write in the home region has to arrive in the region that was asked, whose reads then see it.
+const ARRIVAL_WAIT: Duration = Duration::from_secs(1);
+
+/// A durable transaction, and the records that it leaves if the caller gets them.
+type Committed = (Done, Vec<Option<Record>>);
 
 #[async_trait::async_trait]
 impl api::core::Writes for Node {
@@ -38,21 +49,27 @@ impl api::core::Writes for Node {
     ) -> Answer<Written> {
         let span = trace::continued(tracing::debug_span!("write", node = %self.place.name), caller.trace);
         let work = async {
-            let target = self.target(caller, session, action_of(&change), &at.tenant, &at.table).await?;
-            let mut operations = Vec::with_capacity(1);
-            if matches!(precondition, Precondition::ExistsOtherwise(_)) {
-                operations.push(self.converted(session, &target, &at.key, None, Precondition::Exists, "")?);
-            }
-            operations.push(self.converted(session, &target, &at.key, Some(change), precondition, "")?);
-            let readable = match write.returns {
-                true => Some(self.target(caller, session, Action::RecordRead, &at.tenant, &at.table).await?),
-                false => None,
+            let (target, readable, (done, records)) = loop {
+                let known = self.control().version;
+                let target = self.target(caller, session, action_of(&change), &at.tenant, &at.table).await?;
+                let mut operations = Vec::with_capacity(1);
+                if matches!(precondition, Precondition::ExistsOtherwise(_)) {
+                    operations.push(self.converted(session, &target, &at.key, None, &Precondition::Exists, "")?);
+                }
+                operations.push(self.converted(session, &target, &at.key, Some(&change), &precondition, "")?);
+                let readable = match write.returns {
+                    true => Some(self.target(caller, session, Action::RecordRead, &at.tenant, &at.table).await?),
+                    false => None,
+                };
+                let view = readable.as_ref().map(|readable| {
+                    let (resource, fields) = (readable.resource(&at.key), &readable.table.fields);
+                    self.view_note(caller, session, audit::Action::RecordView, resource, fields)
+                });
+                match self.commit(caller, session, &target.tenant, operations, write, view).await? {
+                    Some(committed) => break (target, readable, committed),
+                    None => self.learn_more(known).await?,
+                }
             };
-            let view = readable.as_ref().map(|readable| {
-                let (resource, fields) = (readable.resource(&at.key), &readable.table.fields);
-                self.view_note(caller, session, audit::Action::RecordView, resource, fields)
-            });
-            let (done, records) = self.commit(caller, session, &target.tenant, operations, write, view).await?;
             let (existed, version) = done.operations.last().copied().unwrap_or((false, None));
             let record =
                 records.last().and_then(Option::as_ref).zip(readable.as_ref()).and_then(|(record, readable)| {
@@ -80,21 +97,27 @@ impl api::core::Writes for Node {
     ) -> Answer<Transacted> {
         let span = trace::continued(tracing::debug_span!("transact", node = %self.place.name), caller.trace);
         let work = async {
-            let owner = self.own_tenant(caller, session, tenant).await?;
-            let mut operations = Vec::with_capacity(requested.len());
-            let mut touched = BTreeSet::new();
-            for (index, request) in requested.into_iter().enumerate() {
-                let action = request.change.as_ref().map_or(Action::RecordRead, action_of);
-                let target = self.target(caller, session, action, tenant, &request.table).await?;
-                let at = format!("operations[{index}]");
-                if !touched.insert((target.table.id, request.key.clone())) {
-                    return Err(Problem::invalid(at, "this record already has an operation in the transaction"));
+            let (owner, (done, _)) = loop {
+                let known = self.control().version;
+                let owner = self.own_tenant(caller, session, tenant).await?;
+                let mut operations = Vec::with_capacity(requested.len());
+                let mut touched = BTreeSet::new();
+                for (index, request) in requested.iter().enumerate() {
+                    let action = request.change.as_ref().map_or(Action::RecordRead, action_of);
+                    let target = self.target(caller, session, action, tenant, &request.table).await?;
+                    let at = format!("operations[{index}]");
+                    if !touched.insert((target.table.id, &request.key)) {
+                        return Err(Problem::invalid(at, "this record already has an operation in the transaction"));
+                    }
+                    let (change, precondition) = (request.change.as_ref(), &request.precondition);
+                    operations.push(self.converted(session, &target, &request.key, change, precondition, &at)?);
                 }
-                let (change, precondition) = (request.change, request.precondition);
-                operations.push(self.converted(session, &target, &request.key, change, precondition, &at)?);
-            }
-            let is_check = operations.iter().all(|one| one.operation.change == OperationChange::Check);
-            let (done, _) = self.commit(caller, session, &owner, operations, write, None).await?;
+                match self.commit(caller, session, &owner, operations, write, None).await? {
+                    Some(committed) => break (owner, committed),
+                    None => self.learn_more(known).await?,
+                }
+            };
+            let is_check = requested.iter().all(|request| request.change.is_none());
             let results =
                 done.operations.iter().map(|(_, version)| OperationResult { etag: version.map(tag::of) }).collect();
             // A transaction of checks writes nothing, so that there is no durability to wait for.
@@ -111,69 +134,93 @@ impl api::core::Writes for Node {
 }
 
 impl Node {
-    /// Commits a transaction. Returns the records that it leaves if `view` is the audit draft of reading them.
+    /// Commits a transaction. Returns the records that it leaves if `view` is the audit draft of reading them, and nothing
+    /// if the transaction was built from an outdated description of its tables.
     async fn commit(
         &self,
         caller: &Caller,
         session: &Session,
         tenant: &Tenant,
-        changes: Vec<Converted>,
+        mut changes: Vec<Converted>,
         write: &WriteOptions,
         view: Option<AuditDraft>,
-    ) -> Answer<(Done, Vec<Option<Record>>)> {
+    ) -> Answer<Option<Committed>> {
         self.check_durability(tenant, write.durability)?;
-        let home = changes.iter().any(|change| change.is_strong).then(|| home::of(self, tenant));
-        let is_ignored = self.data_of(tenant.id).machine.has(Defect::HomeIgnored);
-        let home = home.filter(|home| *home != self.region.id && !is_ignored);
-        let floors: BTreeSet<_> =
-            changes.iter().flat_map(|one| one.floors.iter().map(|field| (one.operation.table, *field))).collect();
-        let evolved: EvolvedTables = changes
-            .iter()
-            .filter(|one| !one.evolved.is_empty())
-            .map(|one| (one.operation.table, one.evolved.clone()))
-            .collect();
-        let (mut operations, references) = with_references(tenant, changes);
+        let (home, machine) = (home::of(self, tenant), &self.data_of(tenant.id).machine);
+        let is_strong = changes.iter().any(|change| change.is_strong) && !machine.has(Defect::HomeIgnored);
+        let tables: KnownTables =
+            changes.iter_mut().map(|one| (one.operation.table, std::mem::take(&mut one.table))).collect();
+        let (operations, references) = with_references(tenant, changes);
         let count = operations.len() - references.len();
         let transact = Transact {
             tenant: tenant.id,
             schema_version: tenant.tables.iter().map(|table| table.version).max().unwrap_or(0),
-            operations: std::mem::take(&mut operations),
-            idempotency: write.idempotency_key.clone().map(|key| idempotency(session, &key, write)),
+            operations,
+            idempotency: write.idempotency_key.as_ref().map(|key| idempotency(session, key, write)),
             draft: self.draft(caller, session, audit::Action::OF_EACH_RECORD),
             trace: trace::current(),
         };
-        // A node of the first release does not know exact transactions. Its tables have no floors.
-        let is_past = || self.control.machine.is_past_first().unwrap_or(false);
-        let view = view.filter(|_| is_past());
-        let command = if floors.is_empty() && evolved.is_empty() && view.is_none() {
-            Command::Transact(transact)
+        let has_asked = tenant.allowed_regions.len() == 1;
+        let mut command = self.in_edition(Write { transact, tables, home, has_asked, view });
+        let mut outcome = if is_strong && home != self.region.id {
+            Box::pin(self.commit_in(tenant, home, &command, write)).await?
         } else {
-            Command::Exact(Exact { transact, floors, evolved, view })
+            self.catch_up_to_write(caller, session, tenant, write.token.as_deref()).await?;
+            let outcome = self.propose_for(tenant.id, self.cluster.group(tenant.id), &command).await;
+            outcome.map_err(failed)?
         };
-        let (command, mut outcome) = match home {
-            Some(home) => self.commit_in(tenant, home, command, write).await?,
-            None => {
-                self.catch_up_to_write(caller, session, tenant, write.token.as_deref()).await?;
-                let outcome = self.propose_for(tenant.id, self.cluster.group(tenant.id), &command).await;
-                let outcome = outcome.map_err(failed)?;
-                self.take_elsewhere(tenant, command, outcome, write).await?
-            }
-        };
-        if let Outcome::Written(done) | Outcome::WrittenAs(done, _) = &mut outcome {
-            done.operations.truncate(count);
+        if matches!(outcome, Outcome::Deferred(_)) && (!is_strong || home == self.region.id) {
+            outcome = Box::pin(commit::complete(self, &mut command, outcome)).await.map_err(failed)?;
         }
-        let (Command::Transact(transact) | Command::Exact(Exact { transact, .. })) = command else {
+        let moves = match &outcome {
+            Outcome::Refused(Refusal::BelowZero(..)) => matches!(command, Command::Exact(_)) && !is_strong,
+            Outcome::Deferred(Deferral::Stock(_)) => machine.has(Defect::TransactionMoved),
+            _ => false,
+        };
+        if moves {
+            outcome = Box::pin(self.take_elsewhere(tenant, &command, outcome, write)).await?;
+        }
+        let (Command::Transact(transact)
+        | Command::Exact(Exact { transact, .. })
+        | Command::Write(Write { transact, .. })) = command
+        else {
             unreachable!("it was made above")
         };
-        match outcome {
-            Outcome::Written(done) => Ok((done, Vec::new())),
-            Outcome::WrittenAs(done, mut records) => {
-                records.truncate(count);
-                Ok((done, records))
-            }
-            Outcome::Refused(refusal) => Err(self.refused(tenant, refusal, &transact.operations, &references)),
-            other => Err(internal("a transaction came to something else", &format!("{other:?}"))),
+        let (mut done, mut records) = match outcome {
+            Outcome::Written(done) => (done, Vec::new()),
+            Outcome::WrittenAs(done, records) => (done, records),
+            Outcome::Refused(refusal) => return Err(self.refused(tenant, refusal, &transact.operations, &references)),
+            Outcome::Deferred(Deferral::Outdated) => return Ok(None),
+            Outcome::Deferred(deferral) => return Err(deferred(&deferral)),
+            other => return Err(internal("a transaction came to something else", &format!("{other:?}"))),
+        };
+        done.operations.truncate(count);
+        records.truncate(count);
+        Ok(Some((done, records)))
+    }
+
+    /// Returns the command for a transaction that every node of the cluster knows.
+    fn in_edition(&self, mut write: Write) -> Command {
+        match self.control().edition {
+            Edition::Third => return Command::Write(write),
+            // The first release has no floors, and no answers with records.
+            Edition::First => write.view = None,
+            Edition::Second => {}
         }
+        if !write.is_exact() {
+            return Command::Transact(write.transact);
+        }
+        let Write { transact, tables, view, .. } = write;
+        let floors = tables.iter().flat_map(|(id, table)| table.floors.iter().map(|field| (*id, *field))).collect();
+        let evolved = tables.into_iter().map(|(id, table)| (id, table.evolved)).collect();
+        Command::Exact(Exact { transact, floors, evolved, view })
+    }
+
+    /// Waits until this node's copy of the control plane is newer than this version.
+    async fn learn_more(&self, known: u64) -> Answer<()> {
+        let mut changes = self.control.machine.changes();
+        let learned = tokio::time::timeout(OUTDATED_WAIT, changes.wait_for(|_| self.control().version > known));
+        if matches!(learned.await, Ok(Ok(_))) { Ok(()) } else { Err(deferred(&Deferral::Outdated)) }
     }
 
     /// Commits a transaction in another region.
@@ -181,46 +228,39 @@ impl Node {
         &self,
         tenant: &Tenant,
         region: RegionId,
-        command: Command,
+        command: &Command,
         write: &WriteOptions,
-    ) -> Answer<(Command, Outcome)> {
+    ) -> Answer<Outcome> {
         let seen = write.token.as_deref().map(|token| self.seen_by(tenant.id, token)).transpose()?.unwrap_or_default();
-        home::ask(self, region, command, seen).await.map_err(|error| abroad(error, &self.region_name(region)))
+        let asked = home::ask(self, region, command.clone(), seen).await;
+        let (_, outcome) = asked.map_err(|error| abroad(error, &self.region_name(region)))?;
+        if let Outcome::Written(done) | Outcome::WrittenAs(done, _) = &outcome {
+            self.has_seen(tenant.id, &done.vector, ARRIVAL_WAIT).await;
+        }
+        Ok(outcome)
     }
 
-    /// Takes from a counter in another region if this region's part of it is too small. Each region keeps its part at zero
-    /// or above, so that none has to ask the others as long as it has enough.
+    /// Commits a transaction in a region that has enough stock. The second edition cannot move stock.
     async fn take_elsewhere(
         &self,
         tenant: &Tenant,
-        mut command: Command,
+        command: &Command,
         refused: Outcome,
         write: &WriteOptions,
-    ) -> Answer<(Command, Outcome)> {
-        if !matches!(refused, Outcome::Refused(Refusal::BelowZero(..))) {
-            return Ok((command, refused));
-        }
-        let mut unasked = None;
+    ) -> Answer<Outcome> {
+        let seen = write.token.as_deref().map(|token| self.seen_by(tenant.id, token)).transpose()?.unwrap_or_default();
+        let mut refused = Ok(refused);
         for region in self.other_regions(tenant) {
-            let seen = write.token.as_deref().map(|token| self.seen_by(tenant.id, token)).transpose()?;
-            match home::ask(self, region, command.clone(), seen.unwrap_or_default()).await {
-                Ok((_, Outcome::Refused(_))) => {}
-                Err(HomeFailed::Unreachable | HomeFailed::Behind) => unasked = Some(self.region_name(region)),
-                Ok((asked, outcome)) => {
-                    command = asked;
-                    return Ok((command, outcome));
+            match home::ask(self, region, command.clone(), seen.clone()).await {
+                Ok((_, Outcome::Refused(_) | Outcome::Deferred(_))) => {}
+                Ok((_, outcome)) => return Ok(outcome),
+                Err(HomeFailed::Unreachable | HomeFailed::Behind) => {
+                    refused = Err(deferred(&Deferral::Stock(Vec::new())))
                 }
                 Err(error) => return Err(abroad(error, &self.region_name(region))),
             }
         }
-        if let Some(region) = unasked {
-            let detail = format!(
-                "a counter has too little left here to stay above zero, and region {region}, which may have more, cannot \
-                 be asked now; nothing was done"
-            );
-            return Err(Problem::unavailable(Unavailable::NoQuorum, detail, RETRY_AFTER));
-        }
-        Ok((command, refused))
+        refused
     }
 
     fn refused(
@@ -246,6 +286,16 @@ impl Node {
         let place = is_several(&operations[..count]).then_some(place as usize);
         Problem::conflict(format!("another record has the same {names}, which must be unique")).of_operation(place)
     }
+}
+
+fn deferred(deferral: &Deferral) -> Problem {
+    let why = match deferral {
+        Deferral::Outdated => "this node has not learned of the last change of the table yet",
+        Deferral::Index => "a unique index of the table is being built; the table says when it is ready",
+        Deferral::Expiring => "the record's time is over, and the home region has not deleted it yet",
+        Deferral::Stock(_) => "this needs stock that another region holds or may hold, and it has not been handed over",
+    };
+    Problem::unavailable(Unavailable::NoQuorum, format!("{why}; nothing was done"), RETRY_AFTER)
 }
 
 /// Adds checks that the records exist which the changes refer to, unless the transaction writes them itself.
@@ -309,7 +359,7 @@ fn refused(refusal: Refusal, operations: &[RecordOperation]) -> Problem {
         Refusal::BelowZero(index, field) => {
             let name = operations.get(index as usize).and_then(|operation| operation.names.get(&field));
             let name = name.map_or("the counter", String::as_str);
-            let message = format!("'{name}' would fall below zero, or no region has that much of it left");
+            let message = format!("'{name}' would fall below zero");
             Problem::conflict(message).of_operation(of(index))
         }
         Refusal::NotUnique(..) => Problem::conflict("another record has the same values"),

@@ -173,6 +173,8 @@ fn erase_again(source: &Source, control: &Arc<dyn StateStore>, folder: &Path) ->
             _ => batch.delete(keys::DATA, key),
         }
     }
+    // The fences of the regions name changes that the restored moment may not have.
+    batch.delete_range(keys::DATA, b"f", b"g");
     let last = scratch::latest(source, folder)?;
     for (id, erasure) in last.erasures.iter().filter(|(id, _)| !ended.contains(id)) {
         let (key, row) = erasure.again().row(*id);

@@ -145,7 +145,7 @@ impl api::core::Retention for Fake {
         self.trip()?;
         let changes =
             LogRetention { name: "changes".into(), seconds: 86400, default_seconds: 86400, least_seconds: 3600 };
-        let table = TableRetention { tenant: "acme".into(), table: "calls".into(), days: Some(365) };
+        let table = TableRetention { tenant: "acme".into(), table: "calls".into(), days: Some(365), seconds: None };
         let hold = LegalHold { tenant: "acme".into(), reason: Some("file 7".into()) };
         Ok(RetentionView { logs: vec![changes], tables: vec![table], holds: vec![hold] })
     }

@@ -161,6 +161,7 @@ pub fn ticket(id: &str) -> TicketView {
 
 pub fn table(name: &str) -> TableView {
     TableView {
+        pending_regions: Vec::new(),
         id: 1,
         name: name.into(),
         version: 1,
@@ -261,6 +262,7 @@ pub fn erasure(tenant: &str, whole: bool) -> ErasureView {
         backups_until_ms: Some(9),
     };
     ErasureView {
+        pending_regions: Vec::new(),
         id: 1,
         tenant: tenant.into(),
         whole,

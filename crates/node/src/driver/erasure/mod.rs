@@ -1,22 +1,30 @@
 //! Erases deleted tenants, and records of persons, from everything that a region has.
 //!
-//! The tenant's home region deletes the records by changes like any other, so that regions stay equal. Once a region has
-//! these changes, the leader of the tenant's group removes there what the deletions leave: earlier versions, conflicts,
-//! answers to requests, and the old and new values in the audit log. Changes leave in their time. Then the leader tells the
-//! control plane, where the erasure is kept as a certificate.
+//! Each region of the tenant first raises a fence, after which it writes no more of the data, and tells the control plane
+//! which changes came before. The records of a person go with that fence; those of a tenant are deleted by its home region
+//! once it has all these changes. Then the leader of the tenant's group removes in each region what the deletions leave:
+//! earlier versions, conflicts, answers to requests, and the old and new values in the audit log. Changes leave in their
+//! time. At last the leader tells the control plane, where the erasure is kept as a certificate.
 
 mod records;
 mod values;
 
 use crate::driver::backup::Destination;
-use crate::driver::home;
 use crate::driver::raft::proposer::ProposeFailed;
+use crate::driver::retention::is_destroyed;
+use crate::driver::{home, purge};
 use crate::event_log::Taken;
 use crate::node::{DataGroup, Node};
+use machine::Defect;
+use machine::command::{Command, Outcome};
 use machine::control::ControlCommand;
+use machine::control::destroy::Discarded;
 use machine::control::erasure::{Erased, Erasure, ErasureChange, Subject};
 use machine::draft::AuditDraft;
+use machine::entry::Edition;
 use machine::erase::EraseCommand;
+use machine::fence::{ErasedRecords, Fence};
+use machine::keys;
 use model::{PartitionId, Tenant, TenantId, VersionVector};
 use std::collections::BTreeMap;
 use std::io;
@@ -27,8 +35,6 @@ use std::time::Duration;
 const TICK: Duration = Duration::from_secs(1);
 /// The pause while there is nothing to erase.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
-/// A tenant's data stays for this part of the time in which the tenant can be taken back, for a request that was in time.
-const LATE_PART: u64 = 24;
 const DAY_MS: u64 = 24 * 3600 * 1000;
 
 /// The reason why an erasure does not go on. It is tried again.
@@ -43,11 +49,12 @@ pub(crate) enum ErasureError {
 /// The progress of the leader of a tenant's group with one erasure. Another leader begins again.
 #[derive(Default)]
 struct Progress {
-    /// The deletions that this progress is about.
+    /// The changes of this region before its fence, until they are told.
+    fenced: Option<VersionVector>,
+    /// The changes up to the deletion of a tenant's last record, until they are told.
+    deleting: Option<VersionVector>,
+    /// The deletions that `values` is about.
     deleted: Option<VersionVector>,
-    /// The changes that any region had when all had the deletions. Everything that was written without knowing of them is
-    /// among these.
-    coming: Option<VersionVector>,
     /// The number of removed old and new values, once all are removed.
     values: Option<u64>,
 }
@@ -58,9 +65,9 @@ pub async fn run(node: Arc<Node>) {
     let mut progress: BTreeMap<u64, Progress> = BTreeMap::new();
     loop {
         let control = node.control();
-        let due = control.erasures.iter().filter(|(_, erasure)| is_due(&node, erasure));
-        let due: Vec<(u64, Arc<Erasure>)> = due.map(|(id, erasure)| (*id, Arc::clone(erasure))).collect();
-        progress.retain(|id, _| due.iter().any(|(known, _)| known == id));
+        let mut due = control.erasures.clone();
+        due.retain(|_, erasure| is_due(&node, erasure));
+        progress.retain(|id, _| due.contains_key(id));
         for (id, erasure) in &due {
             let Some(owner) = control.tenants.get(&erasure.tenant) else { continue };
             let work = Work { node: &node, id: *id, erasure, owner, data: node.data_of(owner.id) };
@@ -75,10 +82,24 @@ pub async fn run(node: Arc<Node>) {
 
 /// Returns whether data has to leave now.
 fn is_due(node: &Node, erasure: &Erasure) -> bool {
-    let late_ms = (erasure.begins_ms - erasure.at_ms) / LATE_PART;
-    erasure.ended_ms.is_none()
-        && erasure.begins_ms + late_ms <= node.world.clock.wall_ms()
-        && !node.control().retention.holds.contains_key(&erasure.tenant)
+    let is_decided = erasure.subject != Subject::Tenant || is_destroyed(node, Discarded::Tenant(erasure.tenant));
+    erasure.ended_ms.is_none() && is_decided && node.control().edition >= Edition::Third
+}
+
+/// Returns the fence of an erasure.
+pub(crate) fn fence_of(node: &Node, id: u64, erasure: &Erasure) -> Fence {
+    let Subject::Records(keys) = &erasure.subject else { return Fence::Tenant };
+    let draft = draft(node, id, erasure.tenant, audit::Action::RecordErase);
+    Fence::Records(ErasedRecords { erasure: id, at_ms: erasure.at_ms, keys: keys.clone(), draft })
+}
+
+fn draft(node: &Node, id: u64, tenant: TenantId, action: audit::Action) -> AuditDraft {
+    AuditDraft {
+        tenant: node.tenant_name(tenant),
+        resource: Some(format!("erasures/{id}")),
+        node: node.place.id,
+        ..AuditDraft::new(action)
+    }
 }
 
 /// An erasure on this node.
@@ -92,28 +113,31 @@ struct Work<'a> {
 
 impl Work<'_> {
     async fn go_on(&self, progress: &mut Progress) -> Result<(), ErasureError> {
+        // The fence of an erasure that came before a hold stands nevertheless: clients may use the keys again.
+        let is_leader = self.data.group.is_leader();
+        if is_leader && !self.fence(progress).await? || self.node.control().retention.holds.contains_key(&self.owner.id)
+        {
+            return Ok(());
+        }
         if !self.erasure.has_all_values && self.node.control.group.is_leader() {
             self.forget_values_of_control().await?;
         }
-        if !self.data.group.is_leader() || !self.data.machine.is_past_first()? {
+        if !is_leader || self.erasure.regions.contains_key(&self.node.region.id) {
             return Ok(());
         }
-        if self.is_home() && self.erasure.deleted.is_none() {
-            return self.delete_records().await;
+        if self.erasure.subject == Subject::Tenant && self.is_home() && !self.delete_tenant(progress).await? {
+            return Ok(());
         }
         let Some(deleted) = self.erasure.deleted.as_ref().filter(|deleted| self.vector().covers(deleted)) else {
             return Ok(());
         };
-        if self.erasure.regions.contains_key(&self.node.region.id) {
-            return Ok(());
-        }
         if progress.deleted.as_ref() != Some(deleted) {
             *progress = Progress { deleted: Some(deleted.clone()), ..Progress::default() };
         }
         let values = match progress.values {
             Some(values) if self.is_empty()? => values,
             _ => {
-                if !self.forget_rest(deleted, progress).await? {
+                if !self.forget_rest(deleted).await? {
                     return Ok(());
                 }
                 *progress.values.insert(self.forget_values().await?)
@@ -130,6 +154,76 @@ impl Work<'_> {
             Erased { at_ms: now_ms, values, backups_until_ms },
         ))
         .await
+    }
+
+    /// Raises this region's fence and tells the control plane. Returns whether that is done.
+    async fn fence(&self, progress: &mut Progress) -> Result<bool, ErasureError> {
+        let here = self.node.region.id;
+        if let Subject::Records(records) = &self.erasure.subject
+            && self.data.machine.has(Defect::ErasedOnce)
+        {
+            if self.is_home() && self.erasure.deleted.is_none() {
+                for (table, keys) in records {
+                    for key in keys {
+                        let row = keys::record(self.owner.id, *table, key);
+                        self.delete((row.clone(), [row, vec![0]].concat())).await?;
+                    }
+                }
+                self.tell(ErasureChange::Deleted(self.id, self.vector())).await?;
+            }
+            return Ok(true);
+        }
+        // An earlier edition has deleted the records if they are deleted without this fence.
+        let is_deleted = self.erasure.subject != Subject::Tenant && self.erasure.deleted.is_some();
+        if is_deleted || !self.owner.allows(here) || self.node.control().is_fenced(self.id, here) {
+            return Ok(true);
+        }
+        if progress.fenced.is_none() {
+            let command = Command::Fence(self.owner.id, fence_of(self.node, self.id, self.erasure));
+            if let Outcome::Reached(changes) = self.node.propose(self.data.group.id(), &command).await? {
+                progress.fenced = Some(changes);
+            }
+        }
+        // All regions will wait for these changes, so they must outlive this one's disks.
+        let is_safe = |changes: &VersionVector| self.node.cluster.regions.len() == 1 || self.having(changes) > 0;
+        if let Some(changes) = progress.fenced.clone().filter(is_safe) {
+            self.tell(ErasureChange::Fenced(self.id, here, changes)).await?;
+        }
+        Ok(false)
+    }
+
+    /// Deletes a tenant's records, once all its writes are here. Returns whether the control plane knows of the deletions.
+    async fn delete_tenant(&self, progress: &mut Progress) -> Result<bool, ErasureError> {
+        if !self.node.control().written_before(self.id).is_some_and(|written| self.vector().covers(&written)) {
+            return Ok(false);
+        }
+        if progress.deleting.is_none() {
+            let id = self.owner.id.get();
+            let had_any = self.delete((id.to_be_bytes().into(), (id + 1).to_be_bytes().into())).await?;
+            if !had_any && self.erasure.deleted.is_some() {
+                return Ok(true);
+            }
+            progress.deleting = Some(self.vector());
+        }
+        // A snapshot from a region that lacks the deletions would bring counters back.
+        let others = self.node.cluster.regions.len() - 1;
+        if let Some(changes) = progress.deleting.take_if(|changes| self.having(changes) == others) {
+            self.tell(ErasureChange::Deleted(self.id, changes)).await?;
+        }
+        Ok(false)
+    }
+
+    async fn delete(&self, rows: (Vec<u8>, Vec<u8>)) -> Result<bool, ErasureError> {
+        let draft = draft(self.node, self.id, self.owner.id, audit::Action::RecordErase);
+        purge::delete_all(self.node, self.owner.id, rows, &draft).await
+    }
+
+    /// Returns the number of other regions that have these changes.
+    fn having(&self, changes: &VersionVector) -> usize {
+        let (progress, nothing) = (self.data.machine.progress(), VersionVector::new());
+        let others = self.node.cluster.regions.iter().filter(|region| region.id != self.node.region.id);
+        let known = others.map(|region| progress.get(&region.id).and_then(|all| all.get(&self.partition())));
+        known.filter(|known| known.unwrap_or(&nothing).covers(changes)).count()
     }
 
     /// Returns whether this region deletes the records for all.
@@ -156,11 +250,11 @@ impl Work<'_> {
     }
 
     /// Removes what deleted records leave. Returns whether nothing of it is there any more.
-    async fn forget_rest(&self, deleted: &VersionVector, progress: &mut Progress) -> Result<bool, ErasureError> {
+    async fn forget_rest(&self, deleted: &VersionVector) -> Result<bool, ErasureError> {
         match &self.erasure.subject {
-            Subject::Records(records) => self.forget_traces(records).await?,
+            Subject::Records(records) => self.forget_traces(records, deleted).await?,
             Subject::Tenant => {
-                if !self.is_everywhere(deleted, progress) || !self.forget_remains().await? {
+                if !self.forget_remains().await? {
                     return Ok(false);
                 }
                 if self.has_more()? {
@@ -169,23 +263,6 @@ impl Work<'_> {
             }
         }
         Ok(true)
-    }
-
-    /// Returns whether all regions have the deletions, and this one has everything that was written without knowing of
-    /// them. A record that came later would appear again where its deletion is forgotten.
-    fn is_everywhere(&self, deleted: &VersionVector, progress: &mut Progress) -> bool {
-        if progress.coming.is_none() {
-            let known = self.data.machine.progress();
-            let others = self.node.cluster.regions.iter().filter(|region| region.id != self.node.region.id);
-            let mut anywhere = VersionVector::new();
-            for region in others {
-                let vector = known.get(&region.id).and_then(|partitions| partitions.get(&self.partition()));
-                let Some(vector) = vector.filter(|vector| vector.covers(deleted)) else { return false };
-                anywhere.join(vector);
-            }
-            progress.coming = Some(anywhere);
-        }
-        progress.coming.as_ref().is_some_and(|coming| self.vector().covers(coming))
     }
 
     /// Returns whether the region still has events that the tenant may have sent.
@@ -197,18 +274,9 @@ impl Work<'_> {
     }
 
     async fn tell(&self, change: ErasureChange) -> Result<(), ErasureError> {
-        let draft = self.draft(audit::Action::DataErased);
+        let draft = draft(self.node, self.id, self.owner.id, audit::Action::DataErased);
         self.node.propose_control(&ControlCommand::Erase { change, draft }).await?;
         Ok(())
-    }
-
-    fn draft(&self, action: audit::Action) -> AuditDraft {
-        AuditDraft {
-            tenant: Some(self.owner.name.clone()),
-            resource: Some(format!("erasures/{}", self.id)),
-            node: self.node.place.id,
-            ..AuditDraft::new(action)
-        }
     }
 }
 
@@ -223,4 +291,5 @@ pub(crate) fn is_erased(node: &Node, tenant: TenantId) -> bool {
     let control = node.control();
     let mut erasures = control.erasures.values().filter(|erasure| erasure.tenant == tenant);
     erasures.any(|erasure| erasure.subject == Subject::Tenant && (erasure.ended_ms.is_some() || is_due(node, erasure)))
+        && !control.retention.holds.contains_key(&tenant)
 }

@@ -1,13 +1,12 @@
-//! The records of an erasure, and what their deletions leave.
+//! The rows that the deletions of an erasure leave.
 
 use super::{ErasureError, Work};
 use machine::command::Command;
-use machine::control::erasure::{ErasureChange, Subject};
 use machine::erase::EraseCommand;
-use machine::forget::{Expired, ForgetCommand};
+use machine::forget::ForgetCommand;
 use machine::keys;
 use model::codec::decode;
-use model::{Hlc, Record, TableId, limit};
+use model::{FieldState, Hlc, Record, Stamp, TableId, VersionVector};
 use replication::Conflict;
 use serde::de::DeserializeOwned;
 use std::collections::{BTreeMap, BTreeSet};
@@ -57,65 +56,8 @@ impl Work<'_> {
         Ok(())
     }
 
-    /// Deletes the records in all regions.
-    pub(super) async fn delete_records(&self) -> Result<(), ErasureError> {
-        match &self.erasure.subject {
-            Subject::Records(records) => {
-                for (table, keys) in records {
-                    self.delete(*table, keys.iter().cloned().collect()).await?;
-                }
-            }
-            Subject::Tenant => drop(self.delete_all().await?),
-        }
-        self.tell(ErasureChange::Deleted(self.id, self.vector())).await
-    }
-
-    /// Deletes all records of the tenant. Returns whether there were any.
-    async fn delete_all(&self) -> Result<bool, ErasureError> {
-        let (mut range, mut has_any) = (self.of_tenant(keys::DATA), false);
-        loop {
-            let rows = self.next(&mut range).await?;
-            if rows.is_empty() {
-                return Ok(has_any);
-            }
-            let mut existing: BTreeMap<TableId, Vec<String>> = BTreeMap::new();
-            for (row, record) in &rows {
-                if stored::<Record>(record)?.exists() {
-                    let (_, table, key) = keys::parse_record(row);
-                    existing.entry(table).or_default().push(key.to_owned());
-                }
-            }
-            has_any |= !existing.is_empty();
-            for (table, keys) in existing {
-                self.delete(table, keys).await?;
-            }
-        }
-    }
-
-    async fn delete(&self, table: TableId, keys: Vec<String>) -> Result<(), ErasureError> {
-        let known = self.owner.tables.iter().find(|known| known.id == table);
-        for keys in keys.chunks(limit::TRANSACTION_OPERATIONS_MAX) {
-            let expired = Expired {
-                tenant: self.owner.id,
-                table,
-                schema_version: known.map_or(1, |table| table.version),
-                keys: keys.to_vec(),
-                before: Hlc::from_bits(u64::MAX),
-                draft: self.draft(audit::Action::RecordErase),
-            };
-            let command = Command::Forget(ForgetCommand::Records(expired));
-            self.node.propose_and_see(self.data.group.id(), &command).await?;
-        }
-        Ok(())
-    }
-
     /// Removes the rows of a tenant's deleted records. Returns whether no row is left.
     pub(super) async fn forget_remains(&self) -> Result<bool, ErasureError> {
-        // Changes of a region that was away may have brought records back.
-        if self.is_home() && self.delete_all().await? {
-            self.tell(ErasureChange::Deleted(self.id, self.vector())).await?;
-            return Ok(false);
-        }
         let (mut range, mut is_empty) = (self.of_tenant(keys::DATA), true);
         loop {
             let rows = self.next(&mut range).await?;
@@ -128,21 +70,31 @@ impl Work<'_> {
     }
 
     /// Removes earlier versions and conflicts of records, and the answers to the tenant's requests, which may have them.
+    /// Those of a new record with the same key stay: it has nothing of the changes `deleted`.
     pub(super) async fn forget_traces(
         &self,
         records: &BTreeMap<TableId, BTreeSet<String>>,
+        deleted: &VersionVector,
     ) -> Result<(), ErasureError> {
+        let is_erased = |stamp: Stamp| stamp.sequence <= deleted.get(stamp.origin);
+        // The value of a counter or an extreme may be older than its stamp.
+        let has_erased = |version: Record| {
+            let is_old =
+                |state: &FieldState| !matches!(state, FieldState::Register { stamp, .. } if !is_erased(*stamp));
+            !version.exists() || version.visible().any(|(_, state)| is_old(state))
+        };
         for (table, keys) in records {
             for key in keys {
                 let from = keys::versions(self.owner.id, *table, key);
                 let to = [keys::version(&from, Hlc::ZERO), vec![0]].concat();
                 let versions = Range { keyspace: keys::HISTORY, from: Bound::Included(from), to };
-                self.forget_rows(versions, |_, _| Ok(true)).await?;
+                self.forget_rows(versions, |_, row| stored(row).map(has_erased)).await?;
             }
         }
         let is_of = |row: &[u8]| {
             let conflict: Conflict = stored(row)?;
-            Ok(records.get(&conflict.table).is_some_and(|keys| keys.contains(&conflict.key)))
+            let is_named = records.get(&conflict.table).is_some_and(|keys| keys.contains(&conflict.key));
+            Ok(is_named && (is_erased(conflict.loser.stamp) || is_erased(conflict.winner.stamp)))
         };
         self.forget_rows(self.of_tenant(keys::CONFLICT), |_, row| is_of(row)).await?;
         let answers = self.of_tenant(keys::IDEMPOTENCY);

@@ -18,18 +18,26 @@ const COMPARE_EVERY: Duration = Duration::from_millis(500);
 pub async fn run(node: Arc<Node>) {
     let others: Vec<NodeId> =
         node.cluster.nodes().map(|(_, other)| other.id).filter(|other| *other != node.place.id).collect();
-    while node.control().edition < Edition::NEWEST {
-        tokio::time::sleep(COMPARE_EVERY).await;
-        let (control, supported) = (node.control(), node.clocks.edition(&others));
-        if node.control.group.is_leader() && !control.keys.is_empty() && supported > control.edition {
+    // The edition of a cluster that was set up before this version.
+    let mut earlier = None;
+    while node.control().edition < Edition::NEWEST || earlier.is_some() && node.control.group.is_leader() {
+        let control = node.control();
+        if !control.keys.is_empty() {
+            earlier.get_or_insert(control.edition);
+        }
+        // Any other entry may have taken the edition by now. Operators wait for this one.
+        let supported = node.clocks.edition(&others).max(control.edition);
+        if node.control.group.is_leader() && earlier.is_some_and(|earlier| supported > earlier) {
             let draft = AuditDraft {
                 resource: Some(format!("editions/{}", supported as u8 + 1)),
                 node: node.place.id,
                 ..AuditDraft::new(audit::Action::ClusterUpgrade)
             };
-            if let Err(error) = node.propose_control(&ControlCommand::Note(draft)).await {
-                tracing::debug!(%error, "the new edition has not begun; this is retried");
+            match node.propose_control(&ControlCommand::Note(draft)).await {
+                Ok(_) => earlier = None,
+                Err(error) => tracing::debug!(%error, "the new edition has not begun; this is retried"),
             }
         }
+        tokio::time::sleep(COMPARE_EVERY).await;
     }
 }

@@ -119,6 +119,8 @@ impl Handler for Router {
             },
             Service::Home => {
                 let node = self.running().filter(|node| node.region.id != peer.region)?;
+                // A region that starts over would judge by a part of its data.
+                node.data.keys().all(|group| !self.has_lost(*group)).then_some(())?;
                 home::answer(&node, peer, &request).await.map(Bytes::from)
             }
             Service::Pull => {

@@ -1,6 +1,6 @@
 //! Truncates audit logs: entries whose time is over leave with their old and new values. Their hashes stay.
 
-use super::{RetentionError, over};
+use super::{RetentionError, over_at};
 use crate::node::{DataGroup, Node};
 use audit::AuditEvent;
 use audit::tile::WIDTH;
@@ -13,33 +13,33 @@ use machine::log_writer::first_entry;
 use std::io;
 use storage::StateStore;
 
-pub(super) async fn forget(node: &Node, data: &DataGroup) -> Result<(), RetentionError> {
+pub(super) async fn forget(node: &Node, data: &DataGroup, now_ms: u64) -> Result<(), RetentionError> {
     let control = node.control();
     // An entry may be about any tenant of the group.
     if control.retention.holds.keys().any(|tenant| node.cluster.group(*tenant) == data.group.id()) {
         return Ok(());
     }
     let size = data.machine.audit_head().0;
-    if let Some(before) = outdated(node, &*data.machine.read_space(), size)? {
+    if let Some(before) = outdated(node, &*data.machine.read_space(), size, now_ms)? {
         super::forget(node, data, ForgetCommand::Entries(before, draft(node))).await?;
     }
     Ok(())
 }
 
-pub(super) async fn forget_of_control(node: &Node) -> Result<(), RetentionError> {
+pub(super) async fn forget_of_control(node: &Node, now_ms: u64) -> Result<(), RetentionError> {
     let machine = &node.control.machine;
     if !node.control().retention.holds.is_empty() {
         return Ok(());
     }
-    if let Some(before) = outdated(node, &*machine.read_space(), machine.audit_head().0)? {
+    if let Some(before) = outdated(node, &*machine.read_space(), machine.audit_head().0, now_ms)? {
         node.propose_control(&ControlCommand::Truncate { before, draft: draft(node) }).await?;
     }
     Ok(())
 }
 
 /// Returns the first entry that is kept, if a whole bundle before it can go. Entries are nearly in the order of their times.
-fn outdated(node: &Node, space: &dyn StateStore, size: u64) -> io::Result<Option<u64>> {
-    let (since_ms, first) = (over(node, Kept::AuditLog).wall_ms(), first_entry(space)?);
+fn outdated(node: &Node, space: &dyn StateStore, size: u64, now_ms: u64) -> io::Result<Option<u64>> {
+    let (since_ms, first) = (over_at(node, Kept::AuditLog, now_ms).wall_ms(), first_entry(space)?);
     let (mut low, mut high) = (first, size.saturating_sub(1));
     while low < high {
         let middle = low + (high - low) / 2;

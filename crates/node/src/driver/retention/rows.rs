@@ -1,7 +1,7 @@
 //! Removes the results of requests whose idempotency keys are over, and old conflicts.
 
 use super::records::Sweep;
-use super::{RetentionError, forget as remove, over};
+use super::{RetentionError, forget as remove, over_at};
 use crate::node::{DataGroup, Node};
 use machine::control::retention::Kept;
 use machine::forget::ForgetCommand;
@@ -13,7 +13,7 @@ const ROWS: usize = 1_000;
 /// The time that one round spends on results of requests.
 const WORK: Duration = Duration::from_secs(2);
 
-pub(super) async fn forget(node: &Node, data: &DataGroup, sweep: &mut Sweep) -> Result<(), RetentionError> {
+pub(super) async fn forget_requests(node: &Node, data: &DataGroup, sweep: &mut Sweep) -> Result<(), RetentionError> {
     let (now_ms, until) = (node.world.clock.wall_ms(), Instant::now() + WORK);
     loop {
         let (requests, next) = data.machine.outdated_requests(&sweep.request, now_ms, ROWS)?;
@@ -23,11 +23,14 @@ pub(super) async fn forget(node: &Node, data: &DataGroup, sweep: &mut Sweep) -> 
         let is_end = next.is_none();
         sweep.request = next.unwrap_or_default();
         if is_end || Instant::now() >= until {
-            break;
+            return Ok(());
         }
         tokio::task::yield_now().await;
     }
-    let (control, before) = (node.control(), over(node, Kept::Conflicts));
+}
+
+pub(super) async fn forget_conflicts(node: &Node, data: &DataGroup, now_ms: u64) -> Result<(), RetentionError> {
+    let (control, before) = (node.control(), over_at(node, Kept::Conflicts, now_ms));
     let is_here =
         |tenant| node.cluster.group(tenant) == data.group.id() && !control.retention.holds.contains_key(&tenant);
     for tenant in control.tenants.keys().copied().filter(|tenant| is_here(*tenant)) {

@@ -1,0 +1,34 @@
+//! Has the control plane decide that deleted tenants and dropped tables are destroyed, once their time is over.
+
+use super::RetentionError;
+use crate::node::Node;
+use machine::Defect;
+use machine::control::ControlCommand;
+use machine::control::destroy::Discarded;
+use machine::draft::AuditDraft;
+
+pub(super) async fn destroy(node: &Node, now_ms: u64) -> Result<(), RetentionError> {
+    let control = node.control();
+    let due: Vec<Discarded> = control.discarded().filter(|data| control.is_due(*data, now_ms)).collect();
+    for data in due {
+        let name = node.tenant_name(data.tenant()).unwrap_or_default();
+        let is_it = |id| data == Discarded::Table(data.tenant(), id);
+        let table = control.dropped_tables(data.tenant()).find(|(table, _)| is_it(table.id));
+        let table = table.map(|(table, _)| format!("/tables/{}", table.name)).unwrap_or_default();
+        let draft = AuditDraft {
+            resource: Some(format!("tenants/{name}{table}")),
+            tenant: Some(name),
+            node: node.place.id,
+            ..AuditDraft::new(audit::Action::DataDestroy)
+        };
+        node.propose_control(&ControlCommand::Destroy { data, draft }).await?;
+    }
+    Ok(())
+}
+
+/// Returns whether this node may destroy a deleted tenant or a dropped table.
+pub(crate) fn is_destroyed(node: &Node, data: Discarded) -> bool {
+    let control = node.control();
+    let is_assumed = node.home().machine.has(Defect::Undecided) && control.is_due(data, node.world.clock.wall_ms());
+    control.is_destroyed(data) || is_assumed
+}

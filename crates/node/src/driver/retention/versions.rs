@@ -1,0 +1,96 @@
+//! Removes versions of records that are older than their table keeps them.
+
+use super::records::{Rows, WORK, is_end, record, rows};
+use super::{RetentionError, forget, is_destroyed};
+use crate::node::{DataGroup, Node};
+use machine::control::destroy::Discarded;
+use machine::forget::ForgetCommand;
+use machine::keys;
+use model::{Hlc, TableId, TenantId};
+use std::io;
+use tokio::time::Instant;
+
+const DAY_MS: u64 = 24 * 3600 * 1000;
+
+/// The progress of a pass through all versions.
+#[derive(Default)]
+pub(super) struct Pass {
+    /// The last row that was looked at.
+    after: Option<Vec<u8>>,
+    /// The record of that row, if one of its versions was valid when the kept time began.
+    reached: Option<Vec<u8>>,
+}
+
+pub(super) async fn sweep(node: &Node, data: &DataGroup, pass: &mut Pass, now_ms: u64) -> Result<(), RetentionError> {
+    let until = Instant::now() + WORK;
+    loop {
+        let control = node.control();
+        let days = |tenant, table| {
+            let is_kept = !is_destroyed(node, Discarded::Table(tenant, table));
+            let details = control.details(tenant, table).filter(|_| is_kept);
+            let is_held = control.retention.holds.contains_key(&tenant);
+            (!is_held).then(|| details.map_or(0, |details| details.history_days))
+        };
+        let rows = rows(data, keys::HISTORY, (pass.after.as_deref().unwrap_or(b"v"), Some(b"w")))?;
+        let versions = pass.outdated(&rows, now_ms, days)?;
+        if !versions.is_empty() {
+            forget(node, data, ForgetCommand::Versions(versions)).await?;
+        }
+        if pass.after.is_none() || Instant::now() >= until {
+            return Ok(());
+        }
+        tokio::task::yield_now().await;
+    }
+}
+
+impl Pass {
+    /// Returns the outdated ones of the next rows. The first version of a record before the kept time stays, because it was
+    /// valid when that time began. `days` is `None` under a legal hold.
+    fn outdated(
+        &mut self,
+        rows: &Rows,
+        now_ms: u64,
+        days: impl Fn(TenantId, TableId) -> Option<u16>,
+    ) -> io::Result<Vec<Vec<u8>>> {
+        let mut outdated = Vec::new();
+        for (row, value) in rows {
+            let (versions, _) = row.split_at(row.len().saturating_sub(8));
+            let (tenant, table, _) = keys::parse_record(&row[1..13]);
+            let Some(days) = days(tenant, table) else { continue };
+            if keys::began(row) >= Hlc::new(now_ms.saturating_sub(u64::from(days) * DAY_MS), 0) {
+                continue;
+            }
+            let is_first = self.reached.as_deref() != Some(versions);
+            if is_first {
+                self.reached = Some(versions.to_vec());
+            }
+            if !is_first || days == 0 || !record(value)?.exists() {
+                outdated.push(row.clone());
+            }
+        }
+        match rows.last().filter(|_| !is_end(rows)) {
+            Some((row, _)) => self.after = Some(row.clone()),
+            None => *self = Self::default(),
+        }
+        Ok(outdated)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use model::{FieldId, FieldState, Record, Value};
+
+    #[test]
+    fn the_version_that_was_valid_when_the_kept_time_began_survives_every_pass() {
+        let state = FieldState::Register { value: Value::Int(1), stamp: Default::default() };
+        let value = model::codec::encode(&Record { fields: [(FieldId::new(1), state)].into(), tombstone: None });
+        let versions = keys::versions(TenantId::new(1), TableId::new(1), "only");
+        let row = |day: u64| (keys::version(&versions, Hlc::new(day * DAY_MS, 0)), value.clone());
+        let mut pass = Pass::default();
+        let mut outdated = |rows: Rows, days| pass.outdated(&rows, 10 * DAY_MS, |_, _| days).unwrap();
+        assert_eq!(outdated(vec![row(10), row(5), row(4)], Some(1)), [row(4).0]);
+        assert!(outdated(vec![row(10), row(5)], Some(1)).is_empty());
+        assert!(outdated(vec![row(10), row(5), row(4)], None).is_empty(), "a hold keeps all");
+    }
+}
