@@ -1,0 +1,73 @@
+//! The cluster under test, as a client on one address sees it.
+
+use serde_json::Value;
+
+/// A node, by the position of its region and its position there.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Node {
+    /// The position of the region.
+    pub region: usize,
+    /// The position in the region.
+    pub index: usize,
+}
+
+/// An HTTP request.
+#[derive(Clone, Debug)]
+pub struct Request {
+    /// The method.
+    pub method: &'static str,
+    /// The path with its query, encoded.
+    pub path: String,
+    /// The headers.
+    pub headers: Vec<(&'static str, String)>,
+    /// The JSON body, if there is one.
+    pub body: Option<Value>,
+}
+
+/// An HTTP response.
+#[derive(Clone, Debug)]
+pub struct Response {
+    /// The status code.
+    pub status: u16,
+    /// The header `Holdfast-Session`.
+    pub session: Option<String>,
+    /// The body if it is JSON, else null.
+    pub body: Value,
+}
+
+/// The fate of a request.
+#[derive(Debug)]
+pub enum Sent {
+    /// The node responded.
+    Answered(Response),
+    /// There was no connection.
+    NotSent,
+    /// No response came.
+    Lost,
+}
+
+/// The credentials of the platform's first administrator.
+#[derive(Clone)]
+pub struct Administrator {
+    /// The login.
+    pub login: String,
+    /// The password.
+    pub password: String,
+    /// The secret of the second factor in base32.
+    pub totp: String,
+}
+
+/// A cluster for development, whose nodes may come and go.
+#[async_trait::async_trait]
+pub trait Cluster: Send + Sync + 'static {
+    /// Returns the names of the regions, each with its number of nodes.
+    fn regions(&self) -> Vec<(String, usize)>;
+    /// Sends a request once, within a time limit.
+    async fn send(&self, node: Node, request: &Request) -> Sent;
+    /// Returns the true time in Unix milliseconds.
+    fn unix_ms(&self) -> u64;
+    /// Returns the one-time code of a secret at a time.
+    fn code(&self, secret: &str, unix_ms: u64) -> String;
+    /// Takes a line for those who follow a run.
+    fn note(&self, line: &str);
+}

@@ -1,0 +1,58 @@
+//! The reference model of the public API, and the seeded workload that holds a cluster against it.
+//!
+//! It is written from `docs/consistency.md` and `docs/reference/data-model.md`, speaks JSON over [`Cluster`], and depends
+//! on no crate of the product. The simulator and the drills both run it; they own the faults.
+//!
+//! Read `model::record` first: it says what a read may return, given what clients were told. [`Swarm`] chooses the features
+//! of a run, and [`Workload`] drives it.
+
+mod cluster;
+mod model;
+mod random;
+mod route;
+mod swarm;
+mod workload;
+
+pub use cluster::{Administrator, Cluster, Node, Request, Response, Sent};
+pub use random::Random;
+pub use route::Route;
+pub use swarm::{Feature, Swarm};
+pub use workload::{Report, Settings, Workload};
+
+/// A guarantee. Each violation names one, and each planted bug the one that must catch it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Check {
+    /// Reads and preconditions see every acknowledged write that they must see, and no value that is gone.
+    Records,
+    /// A counter is the value that it was set to, plus its increments.
+    Counters,
+    /// Stock never falls below zero, and all that exists can be taken.
+    Stock,
+    /// A page or a copy has all of a transaction or nothing.
+    Atomicity,
+    /// Unique values, new keys of strong tables and entity tags go to one write.
+    Uniqueness,
+    /// Pages and counts have every record that matches, once and in order.
+    Pages,
+    /// A follower gets every change once.
+    Feed,
+    /// Versions, conflicts and the audit log have what was written.
+    History,
+    /// Erased data is gone, and so are records whose time is over.
+    Removal,
+    /// A node never forgets a change of tables or rights, and discarded data comes back in time.
+    Control,
+    /// Data stays within its tenant, its regions and the caller's rights.
+    Access,
+    /// All regions end with the same records.
+    Convergence,
+    /// A request gets a response that the documentation allows, and a healthy cluster serves.
+    Service,
+}
+
+impl Check {
+    /// Returns the word with which a violation begins.
+    pub fn name(self) -> String {
+        format!("{self:?}").to_lowercase()
+    }
+}

@@ -1,0 +1,31 @@
+//! Sets of writes.
+
+use super::WriteId;
+
+/// The writes that somebody has certainly seen.
+#[derive(Clone, Debug, Default)]
+pub struct Seen(Vec<u64>);
+
+impl Seen {
+    pub fn has(&self, write: WriteId) -> bool {
+        self.0.get(write / 64).is_some_and(|bits| (bits >> (write % 64)) & 1 == 1)
+    }
+
+    pub fn insert(&mut self, write: WriteId) {
+        self.0.resize(self.0.len().max(write / 64 + 1), 0);
+        self.0[write / 64] |= 1 << (write % 64);
+    }
+
+    pub fn join(&mut self, other: &Self) {
+        self.0.resize(self.0.len().max(other.0.len()), 0);
+        self.0.iter_mut().zip(&other.0).for_each(|(ours, theirs)| *ours |= theirs);
+    }
+}
+
+impl FromIterator<WriteId> for Seen {
+    fn from_iter<I: IntoIterator<Item = WriteId>>(writes: I) -> Self {
+        let mut seen = Self::default();
+        writes.into_iter().for_each(|write| seen.insert(write));
+        seen
+    }
+}

@@ -1,0 +1,126 @@
+//! A table: its description as clients last got it, and the writes of its records.
+
+use super::Presence;
+use super::record::Entry;
+use crate::Node;
+use serde_json::Value;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// The purpose of a table.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Role {
+    /// Fields of all types and merge rules, and every operation.
+    #[default]
+    Notes,
+    /// Balances with a constant sum.
+    Bank,
+    /// A counter with a minimum.
+    Stock,
+    /// A unique field. Records are never deleted.
+    Seats,
+}
+
+/// The merge rule of a field.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Rule {
+    Lww,
+    Counter,
+    /// A counter with a minimum of zero.
+    Stock,
+    Max,
+    Min,
+}
+
+/// Returns the part of a field's name that stays when the workload renames it.
+pub fn stem(name: &str) -> &str {
+    name.split('_').next().unwrap_or(name)
+}
+
+/// Returns the merge rule of a field. `score` begins as `lww`, which a counter that is only set cannot be told from.
+pub fn rule(stem: &str) -> Rule {
+    match stem {
+        "hits" | "score" | "balance" => Rule::Counter,
+        "units" => Rule::Stock,
+        "peak" => Rule::Max,
+        "low" => Rule::Min,
+        _ => Rule::Lww,
+    }
+}
+
+/// A constraint that is added while clients write.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Constraint {
+    #[default]
+    Absent,
+    Requested,
+    /// A response has said that it holds.
+    Holds,
+}
+
+/// A table.
+#[derive(Debug, Default)]
+pub struct Table {
+    pub name: String,
+    pub role: Role,
+    /// The newest description that any node has shown.
+    pub view: Value,
+    /// The version that each node has shown last.
+    pub versions: BTreeMap<Node, u64>,
+    /// The highest version on which a change was asked for.
+    pub changed_from: u64,
+    /// For notes and seats, that the table is strong; for stock, its minimum.
+    pub constraint: Constraint,
+    /// The time after which unchanged records expire.
+    pub lifetime: Option<Duration>,
+    pub presence: Presence,
+    /// Whether it was created while the clients were writing.
+    pub is_late: bool,
+    /// Whether a copy of it was asked for, which an erasure of its records does not reach.
+    pub is_copied: bool,
+    /// The fields whose retirement was asked for.
+    pub retired: Vec<String>,
+    pub records: BTreeMap<String, Vec<Entry>>,
+}
+
+impl Table {
+    pub fn version(&self) -> u64 {
+        self.view["version"].as_u64().unwrap_or(0)
+    }
+
+    /// Returns the version of the table if a node is known to have it, and no change is under way.
+    pub fn settled(&self, node: Node) -> Option<u64> {
+        self.versions.get(&node).copied().filter(|known| *known == self.version() && *known > self.changed_from)
+    }
+
+    /// Returns the descriptions of the fields.
+    pub fn fields(&self) -> &[Value] {
+        self.view["fields"].as_array().map_or(&[], Vec::as_slice)
+    }
+
+    /// Returns the names of the fields.
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        self.fields().iter().filter_map(|field| field["name"].as_str())
+    }
+
+    /// Returns the present name of a field.
+    pub fn name_of(&self, of: &str) -> Option<&str> {
+        self.names().find(|name| stem(name) == of)
+    }
+
+    /// Returns whether nobody has asked to retire a field.
+    pub fn is_staying(&self, field: &str) -> bool {
+        self.retired.iter().all(|retired| retired != field)
+    }
+
+    /// Takes the description that a node shows. Returns the later version that it had shown before, if it had.
+    pub fn describe(&mut self, node: Node, view: &Value, before: Option<u64>) -> Option<u64> {
+        let version = view["version"].as_u64().unwrap_or(0);
+        if version > self.version() {
+            self.view = view.clone();
+        }
+        let known = self.versions.entry(node).or_default();
+        *known = version.max(*known);
+        before.filter(|before| *before > version)
+    }
+}

@@ -1,0 +1,114 @@
+//! The routes that the workload uses. It cannot send a request to any other.
+
+use crate::Request;
+use serde_json::Value;
+use std::fmt::Display;
+
+macro_rules! routes {
+    ($($name:ident = $method:literal $path:literal,)*) => {
+        /// An operation of the OpenAPI document.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub enum Route {
+            $(#[doc = concat!("`", $method, " ", $path, "`")] $name,)*
+        }
+
+        impl Route {
+            /// Every route of the workload.
+            pub const ALL: &[Self] = &[$(Self::$name,)*];
+
+            /// Returns the method and the path as the OpenAPI document has them.
+            pub const fn operation(self) -> (&'static str, &'static str) {
+                match self {
+                    $(Self::$name => ($method, $path),)*
+                }
+            }
+        }
+    };
+}
+
+routes! {
+    LogIn = "POST" "/v1/sessions",
+    ChangePassword = "PUT" "/v1/me/password",
+    CreateUser = "POST" "/v1/users",
+    CreateProgram = "POST" "/v1/programs",
+    ChangeProgram = "PATCH" "/v1/programs/{program}",
+    CreateTenant = "POST" "/v1/tenants",
+    DeleteTenant = "DELETE" "/v1/tenants/{tenant}",
+    RestoreTenant = "POST" "/v1/tenants/{tenant}/restore",
+    Retain = "PATCH" "/v1/retention",
+    Erase = "POST" "/v1/tenants/{tenant}/erasures",
+    Erasures = "GET" "/v1/erasures",
+    Tables = "GET" "/v1/tenants/{tenant}/tables",
+    CreateTable = "POST" "/v1/tenants/{tenant}/tables",
+    Table = "GET" "/v1/tenants/{tenant}/tables/{table}",
+    ChangeTable = "PATCH" "/v1/tenants/{tenant}/tables/{table}",
+    DropTable = "DELETE" "/v1/tenants/{tenant}/tables/{table}",
+    RestoreTable = "POST" "/v1/tenants/{tenant}/tables/{table}/restore",
+    CopyTable = "POST" "/v1/tenants/{tenant}/tables/{table}/copy",
+    Get = "GET" "/v1/tenants/{tenant}/tables/{table}/records/{key}",
+    Put = "PUT" "/v1/tenants/{tenant}/tables/{table}/records/{key}",
+    Patch = "PATCH" "/v1/tenants/{tenant}/tables/{table}/records/{key}",
+    Delete = "DELETE" "/v1/tenants/{tenant}/tables/{table}/records/{key}",
+    Transact = "POST" "/v1/tenants/{tenant}/transactions",
+    List = "GET" "/v1/tenants/{tenant}/tables/{table}/records",
+    Count = "GET" "/v1/tenants/{tenant}/tables/{table}/count",
+    Duplicates = "GET" "/v1/tenants/{tenant}/tables/{table}/duplicates",
+    Versions = "GET" "/v1/tenants/{tenant}/tables/{table}/records/{key}/versions",
+    Changes = "GET" "/v1/tenants/{tenant}/tables/{table}/changes",
+    Conflicts = "GET" "/v1/tenants/{tenant}/conflicts",
+    Durability = "GET" "/v1/tenants/{tenant}/durability",
+    AuditEntries = "GET" "/v1/audit/entries",
+    Convergence = "GET" "/v1/cluster/convergence",
+}
+
+/// A request to a route.
+#[derive(Clone, Debug)]
+pub struct Call {
+    pub route: Route,
+    pub request: Request,
+}
+
+impl Route {
+    /// Returns a request with these values for the parameters of the path, in order.
+    pub(crate) fn call(self, values: &[&str]) -> Call {
+        let ((method, template), mut values) = (self.operation(), values.iter());
+        let fill = |part: &str| match part.starts_with('{') {
+            true => encoded(values.next().expect("each parameter of the path has a value")),
+            false => part.to_owned(),
+        };
+        let path = template.split('/').map(fill).collect::<Vec<_>>().join("/");
+        Call { route: self, request: Request { method, path, headers: Vec::new(), body: None } }
+    }
+}
+
+impl Call {
+    pub fn query(mut self, name: &str, value: impl Display) -> Self {
+        let separator = if self.request.path.contains('?') { '&' } else { '?' };
+        self.request.path += &format!("{separator}{name}={}", encoded(&value.to_string()));
+        self
+    }
+
+    /// Asks for the page after the one that had this token, or for the first one.
+    pub fn page(self, token: Option<&str>) -> Self {
+        token.into_iter().fold(self, |call, token| call.query("page_token", token))
+    }
+
+    pub fn header(mut self, name: &'static str, value: impl Display) -> Self {
+        self.request.headers.push((name, value.to_string()));
+        self
+    }
+
+    pub fn bearer(self, token: &str) -> Self {
+        self.header("authorization", format_args!("Bearer {token}"))
+    }
+
+    pub fn json(mut self, body: Value) -> Self {
+        self.request.body = Some(body);
+        self
+    }
+}
+
+fn encoded(text: &str) -> String {
+    let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.~".contains(&byte);
+    text.bytes().map(|byte| if plain(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") }).collect()
+}

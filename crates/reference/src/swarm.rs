@@ -1,0 +1,109 @@
+//! The features of one run. Each seed has a few of them, so that rare pairs meet more often than in a run that has all
+//! (Groce and others, Swarm Testing, 2012).
+
+use crate::Random;
+use std::time::Duration;
+
+/// A part of the workload.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Feature {
+    /// Records are deleted.
+    Deletes,
+    /// Counters are incremented and set.
+    Counters,
+    /// Records are large, and shrink again.
+    Large,
+    /// Transactions write several records.
+    Transactions,
+    /// Writes wait for other regions.
+    Durability,
+    /// Lists, filters and counts.
+    Pages,
+    /// Versions, conflicts and the audit log are read.
+    History,
+    /// Changes are followed.
+    Feed,
+    /// Amounts move between accounts, whose sum is read.
+    Bank,
+    /// Stock is added and taken.
+    Stock,
+    /// Seats are sold, each once.
+    Seats,
+    /// Tables become strong.
+    Strong,
+    /// Fields are added, renamed, retired and retyped.
+    Fields,
+    /// Indexes are added and dropped.
+    Indexes,
+    /// Tables are copied.
+    Copies,
+    /// Tables are dropped and restored.
+    Drops,
+    /// A tenant is deleted and restored.
+    Leavers,
+    /// Records expire.
+    Expiry,
+    /// Legal holds are placed and ended.
+    Holds,
+    /// Records are erased.
+    Erasures,
+    /// Secrets that reach some fields are used and revoked.
+    Secrets,
+    /// Changes that a region lacks are kept so briefly that it needs snapshots.
+    Snapshots,
+}
+
+/// Every feature, with the percentage of seeds that have it.
+const FEATURES: [(Feature, u64); 22] = [
+    (Feature::Deletes, 60),
+    (Feature::Counters, 50),
+    (Feature::Large, 30),
+    (Feature::Transactions, 50),
+    (Feature::Durability, 40),
+    (Feature::Pages, 50),
+    (Feature::History, 40),
+    (Feature::Feed, 40),
+    (Feature::Bank, 35),
+    (Feature::Stock, 45),
+    (Feature::Seats, 40),
+    (Feature::Strong, 25),
+    (Feature::Fields, 35),
+    (Feature::Indexes, 35),
+    (Feature::Copies, 25),
+    (Feature::Drops, 30),
+    (Feature::Leavers, 25),
+    (Feature::Expiry, 30),
+    (Feature::Holds, 30),
+    (Feature::Erasures, 30),
+    (Feature::Secrets, 30),
+    (Feature::Snapshots, 40),
+];
+
+/// The features and the retention times of a seed.
+#[derive(Clone, Debug)]
+pub struct Swarm {
+    /// The seed.
+    pub seed: u64,
+    /// The features that are switched on.
+    pub features: Vec<Feature>,
+    /// The time for which dropped tables and deleted tenants can be restored.
+    pub discarded: Duration,
+    /// The time after which records expire.
+    pub lifetime: Duration,
+}
+
+impl Swarm {
+    /// Draws the features of a seed.
+    pub fn new(seed: u64) -> Self {
+        let mut random = Random::new(seed, 0x5a42);
+        let features =
+            FEATURES.into_iter().filter(|(_, percent)| random.percent(*percent)).map(|(one, _)| one).collect();
+        let (discarded, lifetime) = (random.between(3, 7), random.between(5, 9));
+        Self { seed, features, discarded: Duration::from_secs(discarded), lifetime: Duration::from_secs(lifetime) }
+    }
+
+    /// Returns whether a feature is switched on.
+    pub fn has(&self, feature: Feature) -> bool {
+        self.features.contains(&feature)
+    }
+}

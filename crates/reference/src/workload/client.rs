@@ -1,0 +1,287 @@
+//! A client of a tenant: it moves between regions with its session, and sends one request at a time.
+
+use super::{Answer, Run, Tenant};
+use crate::model::seen::Seen;
+use crate::model::table::Role;
+use crate::model::{Model, Presence};
+use crate::route::Call;
+use crate::{Check, Feature, Node, Random, Response, Route};
+use parking_lot::MutexGuard;
+use std::sync::Arc;
+
+/// A client.
+pub struct Client {
+    pub(super) run: Arc<Run>,
+    tenant: usize,
+    pub random: Random,
+    /// The position of the region that it asks.
+    pub region: usize,
+    /// The session token, and the writes that it covers.
+    pub session: Option<(String, Seen)>,
+    /// The number of losses of regions before the session began.
+    losses: u64,
+}
+
+/// The level of a read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Level {
+    Linearizable,
+    Session,
+    Local,
+    Home,
+}
+
+/// The state of the model when a request was sent.
+#[derive(Clone, Debug)]
+pub struct Moment {
+    pub node: Node,
+    pub table: usize,
+    /// The region whose acknowledged writes the request must see, if it must see any.
+    pub region: Option<usize>,
+    /// The writes that the request's region or session has certainly applied.
+    pub applied: Seen,
+    /// These, and the writes that the region has shown.
+    pub seen: Seen,
+    settled: Option<u64>,
+    presence: [Presence; 2],
+    losses: u64,
+}
+
+impl Moment {
+    /// Returns whether the response can be judged: no region was lost meanwhile, and the table was not discarded.
+    pub fn stands(&self, model: &Model) -> bool {
+        let presence = [model.presence, model.tables[self.table].presence];
+        self.is_whole(model) && presence == self.presence && presence.iter().all(|one| !one.is_in_doubt)
+    }
+
+    /// Leaves out the writes that the region has only shown.
+    #[must_use]
+    pub fn applied_only(mut self) -> Self {
+        self.seen = self.applied.clone();
+        self
+    }
+
+    /// Returns the moment for records that may have other fields than the table: those of a copy.
+    #[must_use]
+    pub fn unsettled(self) -> Self {
+        Self { settled: None, region: None, ..self }
+    }
+
+    /// Returns whether no region was lost meanwhile.
+    pub fn is_whole(&self, model: &Model) -> bool {
+        model.losses == self.losses
+    }
+
+    /// Returns whether the node had the table's present description all the time.
+    pub fn is_settled(&self, model: &Model) -> bool {
+        self.settled.is_some() && model.tables[self.table].settled(self.node) == self.settled
+    }
+}
+
+impl Client {
+    pub(super) fn new(run: &Arc<Run>, tenant: usize, random: Random) -> Self {
+        let mut client = Self { run: Arc::clone(run), tenant, random, region: 0, session: None, losses: 0 };
+        client.roam();
+        client
+    }
+
+    pub(super) fn tenant(&self) -> &Tenant {
+        &self.run.tenants[self.tenant]
+    }
+
+    pub fn model(&self) -> MutexGuard<'_, Model> {
+        self.tenant().model.lock()
+    }
+
+    pub fn has(&self, feature: Feature) -> bool {
+        self.run.swarm.has(feature)
+    }
+
+    /// Returns whether this is the tenant that may be deleted.
+    pub const fn may_leave(&self) -> bool {
+        self.tenant == 1
+    }
+
+    /// Moves to any region of the tenant.
+    pub fn roam(&mut self) {
+        let regions = &self.run.tenants[self.tenant].regions;
+        self.region = regions[self.random.index(regions.len())];
+    }
+
+    /// Returns any node of the client's region.
+    pub fn node(&mut self) -> Node {
+        Node { region: self.region, index: self.random.index(self.run.regions[self.region].1) }
+    }
+
+    /// Waits between these numbers of milliseconds. Returns whether the run goes on.
+    pub async fn pause(&mut self, from_ms: u64, to_ms: u64) -> bool {
+        tokio::time::sleep(self.random.millis(from_ms, to_ms)).await;
+        !self.run.is_over()
+    }
+
+    /// Returns any table with a role that is not known to be gone.
+    pub fn table(&mut self, role: Role) -> Option<usize> {
+        let model = self.run.tenants[self.tenant].model.lock();
+        let is_wanted = |table: &usize| model.tables[*table].role == role;
+        let (discarded, present): (Vec<usize>, Vec<usize>) =
+            (0..model.tables.len()).filter(is_wanted).partition(|table| model.tables[*table].presence.is_in_doubt);
+        // Nodes that have not heard of a drop go on writing.
+        let tables =
+            if present.is_empty() || !discarded.is_empty() && self.random.percent(20) { discarded } else { present };
+        self.random.pick(&tables).copied()
+    }
+
+    /// Returns a request to a route of a table. `key` fills the last parameter, if the route has one.
+    pub fn call(&self, route: Route, table: usize, key: &str) -> Call {
+        let name = self.model().tables[table].name.clone();
+        route.call(&[self.tenant().name, &name, key])
+    }
+
+    /// Completes a request for records with the client's tokens.
+    pub fn as_agent(&self, call: Call) -> Call {
+        let call = call.bearer(&self.tenant().agent);
+        self.session.iter().fold(call, |call, (token, _)| call.header("holdfast-session", token))
+    }
+
+    /// Notes the state before a request that must see what a region has acknowledged, and the session's writes.
+    pub fn moment(&mut self, node: Node, table: usize, region: Option<usize>) -> Moment {
+        let model = self.run.tenants[self.tenant].model.lock();
+        if std::mem::replace(&mut self.losses, model.losses) != model.losses {
+            self.session = None;
+        }
+        let mut applied = region.map(|region| model.applied(region)).unwrap_or_default();
+        self.session.iter().for_each(|(_, seen)| applied.join(seen));
+        let mut seen = applied.clone();
+        region.and_then(|region| model.shown.get(&region)).into_iter().for_each(|shown| seen.join(shown));
+        let (settled, presence) = (model.tables[table].settled(node), [model.presence, model.tables[table].presence]);
+        Moment { node, table, region, applied, seen, settled, presence, losses: model.losses }
+    }
+
+    pub fn level(&mut self) -> Level {
+        let levels = [Level::Linearizable, Level::Linearizable, Level::Session, Level::Local, Level::Home];
+        levels[self.random.index(levels.len())]
+    }
+
+    /// Sends a read. Returns its response if that says something about records. A level of `None` is the default of a
+    /// route that has no others.
+    pub async fn read(
+        &mut self,
+        node: Node,
+        table: usize,
+        level: Option<Level>,
+        call: Call,
+    ) -> Option<(Moment, Response)> {
+        let region = match level.unwrap_or(Level::Linearizable) {
+            Level::Linearizable => Some(node.region),
+            Level::Home => Some(self.tenant().regions[0]),
+            Level::Session | Level::Local => None,
+        };
+        let moment = self.moment(node, table, region);
+        // The level `session` needs a token.
+        let level =
+            level.map(|level| if level == Level::Session && self.session.is_none() { Level::Local } else { level });
+        let call = level.into_iter().fold(call, |call, level| call.query("level", format!("{level:?}").to_lowercase()));
+        let call = self.as_agent(call);
+        match self.run.ask(node, &call).await {
+            Answer::Done(response) => {
+                self.learn(&moment, &moment.applied, &response);
+                Some((moment, response))
+            }
+            Answer::Refused(response) if self.is_hidden(&moment, &call, &response) => None,
+            Answer::Refused(response) => Some((moment, response)),
+            Answer::Unavailable | Answer::Unknown => {
+                self.give_way();
+                None
+            }
+        }
+    }
+
+    /// Takes the session token of a response that has seen these writes.
+    pub fn learn(&mut self, moment: &Moment, seen: &Seen, response: &Response) {
+        let mut model = self.run.tenants[self.tenant].model.lock();
+        if moment.is_whole(&model) {
+            moment.region.into_iter().for_each(|region| model.apply(region, seen));
+            self.session = response.session.clone().map(|token| (token, seen.clone())).or(self.session.take());
+        }
+    }
+
+    /// Goes on elsewhere or without the session now and then, as a client would whose requests fail.
+    pub fn give_way(&mut self) {
+        match self.random.below(4) {
+            0 => self.roam(),
+            1 => self.session = None,
+            _ => {}
+        }
+    }
+
+    /// Returns whether a refusal says that the table or the tenant is not there, and judges it.
+    pub fn is_hidden(&self, moment: &Moment, call: &Call, response: &Response) -> bool {
+        let is_missing = response.status == 404 && matches!(response.body["object"].as_str(), Some("table" | "tenant"));
+        if !is_missing && response.status != 401 {
+            return false;
+        }
+        let model = self.model();
+        // A transaction may name any table.
+        let is_named = |table: &usize| *table == moment.table || call.route == Route::Transact;
+        let is_discarded =
+            (0..model.tables.len()).filter(is_named).any(|table| model.tables[table].presence.discards > 0);
+        if model.presence.discards == 0 && !(is_missing && is_discarded) {
+            let (node, request) = (self.run.name(moment.node), &call.request);
+            self.run
+                .violation(Check::Control, &format!("{node} has forgotten: {} got {}", request.path, response.body));
+        }
+        true
+    }
+
+    /// Sends requests for records until the run is over.
+    pub async fn work(mut self) {
+        let pause_ms = u64::try_from(self.run.settings.pause.as_millis()).unwrap_or(0);
+        while self.pause(0, 2 * pause_ms).await {
+            if self.random.percent(12) {
+                self.roam();
+            }
+            match self.random.below(100) {
+                0..30 => self.write_notes().await,
+                30..45 => self.get().await,
+                45..50 => self.swap().await,
+                50..62 if self.has(Feature::Stock) => self.trade().await,
+                62..72 if self.has(Feature::Seats) => self.sell().await,
+                72..78 if self.has(Feature::Pages) => self.scan().await,
+                78..81 if self.has(Feature::Pages) => self.count().await,
+                81..86 if self.has(Feature::History) => self.look_back().await,
+                86..88 if self.has(Feature::Durability) => self.confirm().await,
+                88..94 => self.describe_any().await,
+                94 => self.trespass().await,
+                _ => {}
+            }
+        }
+    }
+
+    /// Asks where the session's writes are durable.
+    async fn confirm(&mut self) {
+        let node = self.node();
+        let moment = self.moment(node, 0, None);
+        let call = self.as_agent(Route::Durability.call(&[self.tenant().name]));
+        if self.session.is_some()
+            && let Answer::Done(response) = self.run.ask(node, &call).await
+        {
+            let mut model = self.model();
+            let regions = self.run.positions(&response.body["durable_in"]);
+            if moment.is_whole(&model) {
+                regions.into_iter().for_each(|region| model.apply(region, &moment.applied));
+            }
+        }
+    }
+
+    /// Asks for the records of the other tenant, or in a region that may not have them.
+    async fn trespass(&mut self) {
+        let (other, nodes) = (&self.run.tenants[1 - self.tenant], self.run.nodes(0..self.run.regions.len()));
+        let node = nodes[self.random.index(nodes.len())];
+        let owner = if self.tenant().regions.contains(&node.region) { other } else { self.tenant() };
+        let call = Route::List.call(&[owner.name, "notes"]).bearer(&self.tenant().agent);
+        if let Answer::Done(_) = self.run.ask(node, &call).await {
+            let (node, by) = (self.run.name(node), self.tenant().name);
+            self.run.violation(Check::Access, &format!("{node} shows the records of {} to {by}", owner.name));
+        }
+    }
+}

@@ -1,0 +1,198 @@
+//! Draws writes: keys, values of every type, and the transactions of bank, stock and seats.
+
+use super::client::Client;
+use super::setup::UNITS;
+use super::write::{Condition, Operation};
+use crate::Feature;
+use crate::model::record::{Change, Effect, Effects};
+use crate::model::table::{Constraint, Role, Rule, rule, stem};
+use serde_json::{Value, json};
+
+/// The number of keys in a table of notes. A few of them get most writes, so that the others rest.
+pub const NOTE_KEYS: u64 = 20;
+const HOT_KEYS: u64 = 3;
+/// The number of items in stock.
+pub const ITEMS: u64 = 3;
+/// The values of the field `group`.
+pub const GROUPS: [&str; 2] = ["Basel", "Zürich"];
+/// The value of a `tag` until its write has a number.
+pub const TAG: Value = Value::Null;
+/// The time for which clients compete for the same few seats, in milliseconds.
+const SEAT_MS: u128 = 400;
+
+/// Returns the key of a note. Keys have what paths and their order may trip over.
+pub fn note_key(number: u64) -> String {
+    format!("{}{number:02}", ["k", "k/", "ü "][number as usize % 3])
+}
+
+fn tagged(mut fields: Effects) -> Effects {
+    fields.insert("tag".into(), Effect::Set(TAG));
+    fields
+}
+
+fn one(field: &str, effect: Effect) -> Effects {
+    [(field.to_owned(), effect)].into()
+}
+
+impl Client {
+    pub fn key(&mut self) -> String {
+        let keys = if self.random.percent(80) { HOT_KEYS } else { NOTE_KEYS };
+        note_key(self.random.below(keys))
+    }
+
+    /// Draws a value for a field with this description.
+    pub fn value(&mut self, field: &Value) -> Value {
+        let (name, number) = (stem(field["name"].as_str().unwrap_or_default()), self.random.draw());
+        let is_large = self.has(Feature::Large) && self.random.percent(70);
+        let size = if is_large { self.run.settings.large_bytes / 16 } else { 1 };
+        match (name, field["kind"].as_str().unwrap_or_default()) {
+            ("group", _) => json!(GROUPS[number as usize % GROUPS.len()]),
+            ("rank" | "hits" | "score" | "peak" | "low", _) => json!(number % 100),
+            _ if self.random.percent(5) => Value::Null,
+            ("body" | "blob", _) => json!(format!("{number:016x}").repeat(size)),
+            (_, "bool") => json!(number.is_multiple_of(2)),
+            (_, "int") => json!(number as i64),
+            (_, "float") => json!(number as f64 / 1e19),
+            (_, "time") => json!(number % 4_000_000_000_000),
+            (_, "date") => json!(format!("{}-{:02}-{:02}", 1900 + number % 200, 1 + number % 12, 1 + number % 28)),
+            (_, "decimal") => json!(format!("{}.{:02}", number % 1_000_000, number % 100)),
+            (_, "list") => json!([number % 1_000, "a\"\n", [null, true]]),
+            (_, "map") => json!({"ä": number % 1_000, "": {"b": 0.1}}),
+            _ => json!(format!("t\u{0}😀{number}")),
+        }
+    }
+
+    /// Draws some fields of a note. All have a tag, which no other write has.
+    pub fn fields(&mut self, table: usize, is_put: bool) -> Effects {
+        let (described, mut fields) = (self.model().tables[table].fields().to_vec(), Effects::new());
+        for field in &described {
+            let name = stem(field["name"].as_str().unwrap_or_default());
+            let percent = match name {
+                "group" | "rank" if is_put => 90,
+                "body" | "blob" if self.has(Feature::Large) => 50,
+                _ if rule(name) == Rule::Counter => 35 * u64::from(self.has(Feature::Counters)),
+                _ => 12,
+            };
+            if self.random.percent(percent) {
+                let adds = !is_put && field["merge"] == "counter" && self.random.percent(70);
+                let by = self.random.between(0, 12) as i64 - 3;
+                fields.insert(name.to_owned(), if adds { Effect::Add(by) } else { Effect::Set(self.value(field)) });
+            }
+        }
+        tagged(fields)
+    }
+
+    /// Writes a note, or several in a transaction.
+    pub async fn write_notes(&mut self) {
+        let count = if self.has(Feature::Transactions) && self.random.percent(30) { 3 } else { 1 };
+        let mut operations: Vec<Operation> = Vec::new();
+        for _ in 0..count {
+            let (Some(table), key) = (self.table(Role::Notes), self.key()) else { return };
+            let (change, condition) = match self.random.below(20) {
+                0..2 if self.has(Feature::Deletes) => (Change::Delete, Condition::Exists),
+                2..4 => (Change::Put(self.fields(table, true)), Condition::Absent),
+                4..6 => (Change::Put(self.fields(table, true)), Condition::Exists),
+                6..9 => (Change::Put(self.fields(table, true)), Condition::Any),
+                _ => (Change::Patch(self.fields(table, false)), Condition::Exists),
+            };
+            if operations.iter().all(|other| (other.table, &other.key) != (table, &key)) {
+                operations.push(Operation::new(table, &key, change, condition));
+            }
+        }
+        self.write(operations).await;
+    }
+
+    /// Reads a record, and changes it unless somebody else has.
+    pub async fn swap(&mut self) {
+        let seats = self.table(Role::Seats).filter(|_| self.random.percent(50));
+        let Some(table) = seats.or_else(|| self.table(Role::Notes)) else { return };
+        let key = if seats.is_some() { format!("o{}", self.seat().saturating_sub(3)) } else { self.key() };
+        let Some(tag) = self.get_record(table, &key).await else { return };
+        let change = Change::Patch(tagged(Effects::new()));
+        self.write(vec![Operation::new(table, &key, change, Condition::Matches(tag))]).await;
+    }
+
+    /// Draws a change of the stock. Until the minimum holds, clients take no more than there was at the beginning.
+    fn stock(&mut self, table: usize, item: u64, may_add: bool) -> Option<Operation> {
+        let (key, amount) = (format!("i{item}"), self.random.between(1, 9) as i64);
+        let holds = self.model().tables[table].constraint == Constraint::Holds;
+        let units = |effect| tagged(one("units", effect));
+        let (change, condition) = match self.random.below(20) {
+            0..2 if holds && may_add && self.has(Feature::Deletes) => (Change::Delete, Condition::Exists),
+            2..5 if holds && may_add => (Change::Put(units(Effect::Set(json!(amount)))), Condition::Any),
+            5..11 if may_add => (Change::Patch(units(Effect::Add(amount))), Condition::Exists),
+            _ if holds || self.taken(table, &key) + amount <= UNITS => {
+                (Change::Patch(units(Effect::Add(-amount))), Condition::Exists)
+            }
+            _ => return None,
+        };
+        Some(Operation::new(table, &key, change, condition))
+    }
+
+    /// Returns all that clients have asked to take of an item.
+    fn taken(&self, table: usize, key: &str) -> i64 {
+        let model = self.model();
+        let taken = model.tables[table].records.get(key).into_iter().flatten().map(|entry| match &entry.change {
+            Change::Patch(fields) => {
+                if let Some(Effect::Add(by)) = fields.get("units") {
+                    -by
+                } else {
+                    0
+                }
+            }
+            _ => 0,
+        });
+        taken.filter(|taken| *taken > 0).sum()
+    }
+
+    /// Changes the stock of one or two items.
+    pub async fn trade(&mut self) {
+        let Some(table) = self.table(Role::Stock) else { return };
+        let (first, count) = (self.random.below(ITEMS), 1 + u64::from(self.random.percent(25)));
+        let operations = (first..first + count).filter_map(|item| self.stock(table, item % ITEMS, true)).collect();
+        self.write(operations).await;
+    }
+
+    fn seat(&mut self) -> u64 {
+        (self.run.now().as_millis() / SEAT_MS) as u64 + self.random.below(2)
+    }
+
+    /// Sells a seat, with or without taking stock for it.
+    pub async fn sell(&mut self) {
+        let Some(table) = self.table(Role::Seats) else { return };
+        // An order that replaced a concurrent one would free its seat.
+        let is_strong = self.model().tables[table].constraint == Constraint::Holds;
+        let key = match is_strong && self.random.percent(50) {
+            true => format!("o{}", self.seat()),
+            false => format!("x{}", self.random.draw()),
+        };
+        let order = Change::Put(tagged(one("seat", Effect::Set(json!(format!("s{}", self.seat()))))));
+        let (stock, item) = (self.table(Role::Stock).filter(|_| self.random.percent(50)), self.random.below(ITEMS));
+        let taken = stock.and_then(|stock| self.stock(stock, item, false));
+        self.write([Operation::new(table, &key, order, Condition::Absent)].into_iter().chain(taken).collect()).await;
+    }
+
+    /// Moves amounts between the first and the last accounts, or reads their sum, until the run is over.
+    pub async fn bank(mut self, transfers: bool) {
+        let Some(table) = self.table(Role::Bank) else { return };
+        let accounts = self.model().tables[table].records.len() as u64;
+        let pause_ms = u64::try_from(self.run.settings.pause.as_millis()).unwrap_or(0);
+        self.region = 0;
+        while self.pause(0, if transfers { 2 * pause_ms } else { pause_ms * accounts / 8 }).await {
+            if self.random.percent(5) {
+                self.roam();
+            }
+            if !transfers {
+                self.audit_bank(table).await;
+                continue;
+            }
+            let (amount, places) =
+                (self.random.between(0, 40) as i64 - 20, [self.random.below(4), self.random.below(4)]);
+            let add = |account: u64, by| {
+                let change = Change::Patch(one("balance", Effect::Add(by)));
+                Operation::new(table, &format!("a{account:03}"), change, Condition::Exists)
+            };
+            self.write(vec![add(places[0], amount), add(accounts - 1 - places[1], -amount)]).await;
+        }
+    }
+}

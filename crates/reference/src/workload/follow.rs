@@ -1,0 +1,155 @@
+//! A follower of a table's changes, who moves between regions and now and then stays away.
+
+use super::client::{Client, Level, Moment};
+use super::{Answer, items};
+use crate::model::record::{Change, Effect};
+use crate::model::table::{Rule, rule, stem};
+use crate::{Check, Node, Response, Route};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The table that is followed.
+const TABLE: usize = 0;
+/// Stands for a deletion among the fields of changes.
+const DELETED: &str = "";
+
+/// The changes since a follower began.
+struct Followed {
+    token: String,
+    /// The first write that was sent after the beginning.
+    first: usize,
+    losses: u64,
+    ids: BTreeSet<String>,
+    /// The number of changes, by key and field.
+    counts: BTreeMap<(String, String), usize>,
+}
+
+/// A follower.
+pub struct Follower {
+    client: Client,
+    followed: Option<Followed>,
+}
+
+impl Follower {
+    pub const fn new(client: Client) -> Self {
+        Self { client, followed: None }
+    }
+
+    /// Follows until the run is over.
+    pub async fn follow(mut self) -> Self {
+        loop {
+            let longest_ms = if self.client.random.percent(3) { 6_000 } else { 20 };
+            if !self.client.pause(0, longest_ms).await {
+                return self;
+            }
+            if self.client.random.percent(5) {
+                self.client.roam();
+            }
+            let node = self.client.node();
+            let losses = self.client.model().losses;
+            self.followed.take_if(|followed| followed.losses != losses);
+            match () {
+                () if self.followed.is_none() => self.begin(node, losses).await,
+                () if self.client.random.percent(15) => self.catch_up(node).await,
+                () => drop(self.poll(node, 2).await),
+            }
+        }
+    }
+
+    /// Begins at the position of a list.
+    async fn begin(&mut self, node: Node, losses: u64) {
+        let call = self.client.call(Route::List, TABLE, "").query("limit", 1);
+        let listed = self.client.read(node, TABLE, Some(Level::Linearizable), call).await;
+        let Some(token) = listed.and_then(|(_, response)| response.session) else {
+            self.client.pause(100, 500).await;
+            return;
+        };
+        let first = self.client.model().writes.len();
+        self.followed = Some(Followed { token, first, losses, ids: BTreeSet::new(), counts: BTreeMap::new() });
+    }
+
+    /// Asks for changes. Returns their number.
+    async fn poll(&mut self, node: Node, wait_seconds: u64) -> Option<usize> {
+        let (client, token) = (&mut self.client, &self.followed.as_ref()?.token);
+        let call = client
+            .call(Route::Changes, TABLE, "")
+            .query("wait", wait_seconds)
+            .query("limit", client.random.between(1, 40));
+        let call = call.bearer(&client.tenant().agent).header("holdfast-session", token);
+        client.session = None;
+        let moment = client.moment(node, TABLE, None);
+        match client.run.ask(node, &call).await {
+            Answer::Done(response) => return Some(self.take(&moment, &response)),
+            Answer::Refused(response) if response.status == 410 => self.followed = None,
+            Answer::Refused(response) if !client.is_hidden(&moment, &call, &response) => {
+                client.run.unexpected(node, &call, &response);
+            }
+            _ => {}
+        }
+        self.client.give_way();
+        self.client.pause(100, 500).await;
+        None
+    }
+
+    fn take(&mut self, moment: &Moment, response: &Response) -> usize {
+        let (changes, Some(followed)) = (items(response, "changes"), &mut self.followed) else { return 0 };
+        followed.token = response.session.clone().unwrap_or_default();
+        for change in changes {
+            let key = change["key"].as_str().unwrap_or_default();
+            if !followed.ids.insert(change["id"].to_string()) {
+                self.client.complain(Check::Feed, moment, key, &format!("change {} comes twice", change["id"]));
+            }
+            let names = change["changed"].as_array().into_iter().flatten().filter_map(|name| name.as_str());
+            let mut fields: Vec<&str> = names.map(stem).collect();
+            fields.extend(fields.is_empty().then_some(DELETED));
+            for field in fields {
+                *followed.counts.entry((key.to_owned(), field.to_owned())).or_default() += 1;
+            }
+            self.client.judge_record(moment, key, Some(&change["record"]).filter(|record| !record.is_null()));
+        }
+        changes.len()
+    }
+
+    /// Takes all changes that a node has, and checks that they are all that its region has acknowledged.
+    pub async fn catch_up(&mut self, node: Node) {
+        let call = self.client.call(Route::Get, TABLE, "none");
+        let Some((moment, _)) = self.client.read(node, TABLE, Some(Level::Linearizable), call).await else { return };
+        loop {
+            match self.poll(node, 0).await {
+                Some(0) => break,
+                Some(_) => {}
+                None => return,
+            }
+        }
+        let (Some(followed), model) = (&self.followed, self.client.model()) else { return };
+        let table = &model.tables[TABLE];
+        let mut expected: BTreeMap<(String, String), usize> = BTreeMap::new();
+        for (key, entries) in table.records.iter().filter(|_| followed.losses == model.losses) {
+            for entry in entries.iter().filter(|entry| entry.write >= followed.first && moment.applied.has(entry.write))
+            {
+                let fields = match &entry.change {
+                    Change::Delete => vec![DELETED],
+                    Change::Put(fields) | Change::Patch(fields) => {
+                        // An extreme that is not exceeded does not change.
+                        let changes = |(field, effect): &(&String, &Effect)| {
+                            (rule(field) == Rule::Lww || matches!(effect, Effect::Add(_))) && table.is_staying(field)
+                        };
+                        fields.iter().filter(changes).map(|(field, _)| field.as_str()).collect()
+                    }
+                };
+                fields.into_iter().for_each(|field| *expected.entry((key.clone(), field.to_owned())).or_default() += 1);
+            }
+        }
+        drop(model);
+        let got = |place| followed.counts.get(place).copied().unwrap_or(0);
+        if let Some((place, count)) = expected.iter().find(|(place, count)| got(*place) < **count) {
+            let why = format!("a follower got {} of {count} changes of '{}'", got(place), place.1);
+            self.client.complain(Check::Feed, &moment, &place.0, &why);
+        }
+    }
+
+    /// Checks the follower in a cluster at rest.
+    pub async fn finish(mut self) {
+        let node = self.client.node();
+        self.catch_up(node).await;
+    }
+}

@@ -1,0 +1,154 @@
+//! Reads of the past: versions, conflicts, and the values in the audit log.
+
+use super::client::{Client, Moment};
+use super::{Answer, items, next_page};
+use crate::model::record::is_same;
+use crate::model::table::{Role, Rule, rule, stem};
+use crate::{Check, Node, Response, Route};
+use serde_json::Value;
+use std::collections::BTreeSet;
+
+/// Returns the tags among the values of records.
+fn tags<'a>(records: impl Iterator<Item = &'a Value>) -> BTreeSet<String> {
+    records.filter_map(|fields| fields["tag"].as_str()).map(str::to_owned).collect()
+}
+
+impl Client {
+    /// Reads something about the past of any record.
+    pub async fn look_back(&mut self) {
+        let (node, key) = (self.node(), self.key());
+        let Some(table) = self.table(Role::Notes) else { return };
+        match self.random.below(4) {
+            0 => drop(self.conflicts(node).await),
+            1 => drop(self.audited(node, table, &key).await),
+            _ => drop(self.versions(node, table, &key).await),
+        }
+    }
+
+    /// Reads all versions of a record, and one of them by its time. Returns their tags.
+    pub async fn versions(&mut self, node: Node, table: usize, key: &str) -> Option<BTreeSet<String>> {
+        let call = self.call(Route::Versions, table, key).query("limit", self.random.between(5, 60));
+        let (mut first, mut token, mut versions) = (None::<Moment>, None, Vec::new());
+        loop {
+            let (moment, response) = self.read(node, table, None, call.clone().page(token.as_deref())).await?;
+            (response.status == 200).then_some(())?;
+            versions.extend_from_slice(items(&response, "versions"));
+            first.get_or_insert(moment);
+            token = next_page(&response);
+            if token.is_none() {
+                break;
+            }
+        }
+        let (moment, found) = (first?, tags(versions.iter().map(|version| &version["record"]["fields"])));
+        self.judge_past(&moment, key, &found, "its versions");
+        let began = self.random.pick(&versions).and_then(|version| version["began_ms"].as_u64());
+        if let Some(began) = began {
+            let call = self.call(Route::Get, table, key).query("at", began);
+            let (moment, response) = self.read(node, table, None, call).await?;
+            let fields = response.body["fields"].as_object().into_iter().flatten();
+            fields.for_each(|(name, value)| self.judge_written(&moment, key, name, value, "a version"));
+        }
+        Some(found)
+    }
+
+    /// Reads the entries of the audit log about a record. Returns the tags in their old and new values.
+    pub async fn audited(&mut self, node: Node, table: usize, key: &str) -> Option<BTreeSet<String>> {
+        // An entry is found at a node once that has applied it.
+        let (moment, _) = self.read(node, table, None, self.call(Route::Get, table, key)).await?;
+        let name = self.model().tables[table].name.clone();
+        let mut found = BTreeSet::new();
+        for action in ["record.put", "record.patch", "record.delete"] {
+            let call = Route::AuditEntries.call(&[]).bearer(&self.tenant().auditor).query("limit", 500);
+            let (call, mut token) = (call.query("table", &name).query("key", key).query("action", action), None);
+            loop {
+                let Answer::Done(response) = self.run.ask(node, &call.clone().page(token.as_deref())).await else {
+                    return None;
+                };
+                let details = items(&response, "entries").iter().map(|entry| &entry["detail"]);
+                found.extend(tags(details.flat_map(|detail| [&detail["old"], &detail["new"]])));
+                token = next_page(&response);
+                if token.is_none() {
+                    break;
+                }
+            }
+        }
+        self.judge_past(&moment, key, &found, "the audit log");
+        Some(found)
+    }
+
+    /// Checks that a region's past of a record has the tags of that region's writes, and none that nobody wrote.
+    fn judge_past(&self, moment: &Moment, key: &str, found: &BTreeSet<String>, place: &str) {
+        let model = self.model();
+        let written: Vec<_> = model.writers(moment.table, key, "tag").collect();
+        let is_erased =
+            model.erasures.iter().any(|one| one.table == moment.table && one.keys.iter().any(|of| of == key));
+        // A table that is created while the clients write keeps its first versions once its regions know that it does.
+        let is_kept = moment.stands(&model) && !is_erased && model.losses == 0 && !model.tables[moment.table].is_late;
+        let is_here =
+            |write| is_kept && moment.applied.has(write) && model.writes[write].region == Some(moment.node.region);
+        let missing =
+            written.iter().find(|(write, tag)| is_here(*write) && tag.as_str().is_some_and(|tag| !found.contains(tag)));
+        let missing = missing.map(|(_, tag)| format!("{tag} is not in {place}"));
+        let made_up = found.iter().find(|tag| written.iter().all(|(_, value)| value != tag));
+        let wrong = missing.or(made_up.map(|tag| format!("nobody wrote {tag}, which is in {place}")));
+        drop(model);
+        wrong.into_iter().for_each(|why| self.complain(Check::History, moment, key, &why));
+    }
+
+    /// Checks that somebody wrote a value of an `lww` field.
+    fn judge_written(&self, moment: &Moment, key: &str, name: &str, value: &Value, place: &str) {
+        let is_written =
+            self.model().writers(moment.table, key, stem(name)).any(|(_, of)| is_same(Some(of), Some(value)));
+        if rule(stem(name)) == Rule::Lww && !value.is_null() && !is_written {
+            self.complain(Check::History, moment, key, &format!("nobody wrote the '{name}' of {place}"));
+        }
+    }
+
+    /// Reads the conflicts of the tenant. Returns the tags among their values.
+    pub async fn conflicts(&mut self, node: Node) -> Option<BTreeSet<String>> {
+        let call = Route::Conflicts.call(&[self.tenant().name]).bearer(&self.tenant().agent).query("limit", 500);
+        let (mut found, mut token) = (BTreeSet::new(), None);
+        loop {
+            let Answer::Done(response) = self.run.ask(node, &call.clone().page(token.as_deref())).await else {
+                return None;
+            };
+            found.extend(self.judge_conflicts(node, &response));
+            token = next_page(&response);
+            if token.is_none() {
+                return Some(found);
+            }
+        }
+    }
+
+    fn judge_conflicts(&mut self, node: Node, response: &Response) -> Vec<String> {
+        let mut tags = Vec::new();
+        for conflict in items(response, "conflicts") {
+            let table = self.model().tables.iter().position(|table| conflict["table"] == table.name);
+            let (Some(table), Some(key), Some(name)) = (table, conflict["key"].as_str(), conflict["field"].as_str())
+            else {
+                continue;
+            };
+            let moment = self.moment(node, table, None);
+            let values = [&conflict["lost"], &conflict["won"]];
+            values.iter().for_each(|value| self.judge_written(&moment, key, name, value, "a conflict"));
+            if name == "tag" {
+                tags.extend(values.iter().filter_map(|value| value.as_str()).map(str::to_owned));
+                let model = self.model();
+                let write =
+                    |tag| model.writers(table, key, "tag").find(|(_, value)| *value == tag).map(|(write, _)| write);
+                let is_ordered =
+                    write(values[0]).zip(write(values[1])).is_some_and(|(lost, won)| model.writes[lost].saw.has(won));
+                drop(model);
+                if is_ordered {
+                    self.complain(
+                        Check::History,
+                        &moment,
+                        key,
+                        &format!("{} lost to a write that it had seen", values[0]),
+                    );
+                }
+            }
+        }
+        tags
+    }
+}

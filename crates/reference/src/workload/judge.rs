@@ -1,0 +1,94 @@
+//! Reads of single records, and the judgement of any record in a response.
+
+use super::client::{Client, Moment};
+use crate::model::table::{Constraint, Role, stem};
+use crate::{Check, Route};
+use serde_json::Value;
+use std::collections::BTreeMap;
+
+impl Client {
+    /// Reports a violation that concerns a record.
+    pub fn complain(&self, check: Check, moment: &Moment, key: &str, why: &str) {
+        let model = self.model();
+        let writes = model.history(moment.table, key, &moment.seen, self.run.now()).describe();
+        let (node, tenant, table) = (self.run.name(moment.node), self.tenant().name, &model.tables[moment.table].name);
+        self.run.violation(check, &format!("{node} {tenant}/{table}/{key}: {why}; its last writes: {writes}"));
+    }
+
+    /// Judges a record with all its fields, or its absence.
+    pub fn judge_record(&self, moment: &Moment, key: &str, record: Option<&Value>) {
+        let (mut model, now) = (self.model(), self.run.now());
+        if !moment.stands(&model) {
+            return;
+        }
+        let (table, history) = (&model.tables[moment.table], model.history(moment.table, key, &moment.seen, now));
+        let fields = record.and_then(|record| record["fields"].as_object()).into_iter().flatten();
+        let mut fields: BTreeMap<&str, Option<&Value>> =
+            fields.map(|(name, value)| (stem(name), Some(value))).collect();
+        let is_settled = moment.is_settled(&model);
+        let retired = fields.keys().find(|field| is_settled && table.name_of(field).is_none()).copied();
+        // A node that is behind or ahead lacks a field that comes and goes.
+        for field in table.names().map(stem).filter(|field| is_settled || !field.starts_with("extra")) {
+            fields.entry(field).or_default();
+        }
+        let is_erased =
+            model.erasures.iter().any(|one| one.table == moment.table && one.keys.iter().any(|of| of == key));
+        let units = fields.get("units").copied().flatten().and_then(Value::as_i64);
+        // Until all regions have erased a record, the takings of one may show without the stock that they came from.
+        let may_be_negative = table.constraint != Constraint::Holds || is_erased && !self.run.is_over();
+        let judged = match (record, retired) {
+            (None, _) if history.may_be_absent() => Ok(Vec::new()),
+            (None, _) => Err((Check::Records, "it is missing".to_owned())),
+            (Some(_), _) if !history.may_exist() => Err((Check::Records, "it exists".to_owned())),
+            (Some(_), Some(field)) => Err((Check::Access, format!("the retired field '{field}' shows"))),
+            _ if units.is_some_and(|units| units < 0) && !may_be_negative => {
+                Err((Check::Stock, format!("{units:?} are left")))
+            }
+            _ => fields.iter().map(|(field, found)| history.judge(field, *found)).collect(),
+        };
+        let tag = fields.get("tag").copied().flatten();
+        let is_tag_of =
+            |write| model.writers(moment.table, key, "tag").any(|(by, value)| by == write && Some(value) == tag);
+        match judged {
+            Ok(writes) => {
+                // Only a write of one record is certain to be there whole: a snapshot brings a large one in parts.
+                let is_whole = !self.may_join(&model);
+                let shown = writes.into_iter().flatten().filter(|write| is_whole && is_tag_of(*write)).collect();
+                drop(history);
+                moment.region.into_iter().for_each(|region| model.shown.entry(region).or_default().join(&shown));
+            }
+            Err((check, why)) => {
+                let is_left = history.erased().any(is_tag_of) || history.erased().count() > 0 && !history.may_exist();
+                let check = if is_left && record.is_some() { Check::Removal } else { check };
+                drop(history);
+                drop(model);
+                self.complain(check, moment, key, &why);
+            }
+        }
+    }
+
+    /// Returns whether a region may be joining a snapshot, during which it can show a part of a transaction.
+    pub fn may_join(&self, model: &crate::model::Model) -> bool {
+        self.has(crate::Feature::Snapshots) || model.losses > 0
+    }
+
+    /// Reads any record at any level.
+    pub async fn get(&mut self) {
+        let stock = self.table(Role::Stock).filter(|_| self.random.percent(30));
+        let Some(table) = stock.or_else(|| self.table(Role::Notes)) else { return };
+        let key = if stock.is_some() { format!("i{}", self.random.below(super::draw::ITEMS)) } else { self.key() };
+        self.get_record(table, &key).await;
+    }
+
+    /// Reads a record, and returns its entity tag.
+    pub async fn get_record(&mut self, table: usize, key: &str) -> Option<String> {
+        let (node, level, call) = (self.node(), self.level(), self.call(Route::Get, table, key));
+        let (moment, response) = self.read(node, table, Some(level), call.clone()).await?;
+        match response.status {
+            200 => self.judge_record(&moment, key, Some(&response.body)),
+            404 => self.judge_record(&moment, key, None),
+            _ => self.run.unexpected(node, &call, &response),
+        }
+        response.body["etag"].as_str().map(str::to_owned)
+    }
+}

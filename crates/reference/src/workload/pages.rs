@@ -1,0 +1,214 @@
+//! Lists over several pages, counts, and the sum of the bank.
+
+use super::client::{Client, Level, Moment};
+use super::draw::GROUPS;
+use super::setup::BALANCE;
+use super::{items, next_page};
+use crate::model::record::History;
+use crate::model::table::Role;
+use crate::route::Call;
+use crate::{Check, Route};
+use serde_json::Value;
+use std::collections::BTreeMap;
+
+/// The records of a list, and their order.
+#[derive(Clone, Copy, Debug)]
+pub enum Query {
+    /// Those whose keys begin with this, by key.
+    Prefix(&'static str),
+    /// Those of a group, in any order.
+    Group(&'static str),
+    /// Those of this rank or a higher one, by rank; descending if the flag is set.
+    Rank(i64, bool),
+}
+
+impl Query {
+    fn filter(self, call: Call) -> Call {
+        match self {
+            Self::Prefix(_) => call,
+            Self::Group(group) => call.query("filter", format_args!("group = \"{group}\"")),
+            Self::Rank(least, _) => call.query("filter", format_args!("rank >= {least}")),
+        }
+    }
+
+    pub fn of(self, call: Call) -> Call {
+        match self {
+            Self::Prefix("") | Self::Group(_) => self.filter(call),
+            Self::Prefix(prefix) => call.query("prefix", prefix),
+            Self::Rank(_, descends) => self.filter(call).query("order", if descends { "rank desc" } else { "rank" }),
+        }
+    }
+
+    const fn field(self) -> &'static str {
+        if matches!(self, Self::Group(_)) { "group" } else { "rank" }
+    }
+
+    fn matches(self, key: &str, value: Option<&Value>) -> bool {
+        match self {
+            Self::Prefix(prefix) => key.starts_with(prefix),
+            Self::Group(group) => value.is_some_and(|value| value == group),
+            Self::Rank(least, _) => value.and_then(Value::as_i64).is_some_and(|rank| rank >= least),
+        }
+    }
+
+    /// Returns whether a record must match, and whether it may.
+    fn judge(self, key: &str, history: &History<'_>) -> (bool, bool) {
+        let values = history.values(self.field());
+        let matching = values.iter().filter(|value| self.matches(key, value.map(|(_, value)| value))).count();
+        (matching == values.len() && !history.may_be_absent(), matching > 0 && history.may_exist())
+    }
+
+    fn is_in_order(self, one: &Value, next: &Value) -> bool {
+        let rank = |record: &Value| record["fields"]["rank"].as_i64();
+        match self {
+            Self::Prefix(_) => one["key"].as_str() < next["key"].as_str(),
+            Self::Group(_) => true,
+            Self::Rank(_, false) => rank(one) <= rank(next),
+            Self::Rank(_, true) => rank(one) >= rank(next),
+        }
+    }
+}
+
+fn key_of(record: &Value) -> &str {
+    record["key"].as_str().unwrap_or_default()
+}
+
+impl Client {
+    fn query(&mut self) -> Query {
+        match self.random.below(5) {
+            0 => Query::Prefix(["", "k", "k/", "ü"][self.random.index(4)]),
+            1 => Query::Rank(self.random.below(70) as i64, self.random.percent(50)),
+            _ => Query::Group(GROUPS[self.random.index(GROUPS.len())]),
+        }
+    }
+
+    /// Reads a list in small pages, with pauses in which records, indexes and the region change.
+    pub async fn scan(&mut self) {
+        let Some(table) = self.table(Role::Notes) else { return };
+        let (query, limit, level) = (self.query(), self.random.between(2, 6), self.level());
+        let call = query.of(self.call(Route::List, table, "")).query("limit", limit);
+        let (mut first, mut token, mut records) = (None::<Moment>, None, Vec::new());
+        loop {
+            let node = self.node();
+            let page = call.clone().page(token.as_deref());
+            // A refusal ends the list openly: its index is not ready, or is gone.
+            let Some((moment, response)) = self.read(node, table, Some(level), page).await else { return };
+            match response.status {
+                200 => records.extend_from_slice(items(&response, "records")),
+                400 | 409 | 410 | 422 => return,
+                _ => return self.run.unexpected(node, &call, &response),
+            }
+            items(&response, "records")
+                .iter()
+                .for_each(|record| self.judge_record(&moment, key_of(record), Some(record)));
+            // Later pages see what the session has seen, not what one region has shown.
+            let first = first.get_or_insert(moment.applied_only());
+            token = next_page(&response);
+            if token.is_none() {
+                return self.judge_list(first, query, &records, false);
+            }
+            self.pause(0, 300).await;
+            if self.random.percent(10) {
+                self.roam();
+            }
+        }
+    }
+
+    /// Checks that a list has every record that matched all the time, once and in order. A record that changes may move
+    /// past the cursor of an index, unless the list is of one moment.
+    pub fn judge_list(&self, moment: &Moment, query: Query, records: &[Value], is_one_page: bool) {
+        let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+        records.iter().for_each(|record| *counts.entry(key_of(record)).or_default() += 1);
+        let is_wrong = |record: &&Value| !query.matches(key_of(record), record["fields"].get(query.field()));
+        let mut wrong = records.iter().find(is_wrong).map(|record| (key_of(record).to_owned(), "does not match"));
+        let mut pairs = records.windows(2).filter(|pair| !query.is_in_order(&pair[0], &pair[1]));
+        wrong = wrong.or(pairs.next().map(|pair| (key_of(&pair[1]).to_owned(), "is out of order")));
+        let model = self.model();
+        let mut check = Check::Pages;
+        for key in model.tables[moment.table].records.keys().filter(|_| moment.stands(&model)) {
+            let history = model.history(moment.table, key, &moment.seen, self.run.now());
+            let stays = is_one_page || matches!(query, Query::Prefix(_)) || history.is_at_rest();
+            match counts.get(key.as_str()) {
+                None if stays && query.judge(key, &history).0 => {
+                    wrong = Some((key.clone(), "is missing"));
+                    // No cursor or index has a part in a list of all keys.
+                    check = if is_one_page && matches!(query, Query::Prefix("")) { Check::Records } else { check };
+                }
+                Some(2..) if stays => wrong = Some((key.clone(), "comes twice")),
+                _ => {}
+            }
+        }
+        drop(model);
+        if let Some((key, what)) = wrong {
+            self.complain(check, moment, &key, &format!("it {what} in {query:?}"));
+        }
+    }
+
+    /// Counts records, or lists those that share a value.
+    pub async fn count(&mut self) {
+        let Some(table) = self.table(Role::Notes) else { return };
+        if self.random.percent(25) {
+            return self.duplicates(table).await;
+        }
+        let query = Some(self.query()).filter(|query| !matches!(query, Query::Prefix(_))).unwrap_or(Query::Prefix(""));
+        let (node, call) = (self.node(), query.filter(self.call(Route::Count, table, "")));
+        let Some((moment, response)) = self.read(node, table, None, call).await else { return };
+        let (Some(count), model) = (response.body["count"].as_u64(), self.model()) else { return };
+        let (mut least, mut most) = (0, 0);
+        for key in model.tables[table].records.keys() {
+            let (must, may) = query.judge(key, &model.history(table, key, &moment.seen, self.run.now()));
+            (least, most) = (least + u64::from(must), most + u64::from(may));
+        }
+        if moment.stands(&model) && !(least..=most).contains(&count) {
+            let (node, table) = (self.run.name(node), &model.tables[table].name);
+            self.run.violation(
+                Check::Pages,
+                &format!("{node} counts {count} in {table} for {query:?}, not {least} to {most}"),
+            );
+        }
+    }
+
+    async fn duplicates(&mut self, table: usize) {
+        // The route takes no session.
+        self.session = None;
+        let (node, call) = (self.node(), self.call(Route::Duplicates, table, "").query("fields", "group"));
+        let Some((moment, response)) = self.read(node, table, None, call).await else { return };
+        for same in items(&response, "duplicates") {
+            for key in same["keys"].as_array().into_iter().flatten().filter_map(Value::as_str) {
+                let model = self.model();
+                let judged =
+                    model.history(table, key, &moment.seen, self.run.now()).judge("group", same["fields"].get("group"));
+                let wrong = judged.err().filter(|_| moment.stands(&model));
+                drop(model);
+                if let Some((_, why)) = wrong {
+                    self.complain(Check::Pages, &moment, key, &format!("among the duplicates {why}"));
+                }
+            }
+        }
+    }
+
+    /// Reads all accounts in one page, by key or by balance.
+    pub async fn audit_bank(&mut self, table: usize) {
+        let call = self.call(Route::List, table, "").query("limit", 500);
+        let call = if self.random.percent(70) { call.query("order", "balance") } else { call };
+        let (node, level) = (self.node(), [Level::Linearizable, Level::Local][self.random.index(2)]);
+        let Some((moment, response)) = self.read(node, table, Some(level), call).await else { return };
+        if response.status == 200 && next_page(&response).is_none() && !self.may_join(&self.model()) {
+            self.judge_sum(&moment, items(&response, "records"));
+        }
+    }
+
+    /// Checks that accounts have all the money of the bank.
+    pub fn judge_sum(&self, moment: &Moment, accounts: &[Value]) {
+        let count = self.model().tables[moment.table].records.len();
+        let sum: i64 = accounts.iter().filter_map(|account| account["fields"]["balance"].as_i64()).sum();
+        if (accounts.len(), sum) != (count, count as i64 * BALANCE) {
+            let why = format!(
+                "{} shows {} of {count} accounts, with {sum} together",
+                self.run.name(moment.node),
+                accounts.len()
+            );
+            self.run.violation(Check::Atomicity, &why);
+        }
+    }
+}

@@ -1,0 +1,76 @@
+//! Programs that may read two fields, and lose their secrets. A node that has refused a secret never takes it again.
+
+use super::client::Client;
+use super::{Answer, items};
+use crate::{Check, Feature, Node, Route};
+use serde_json::json;
+use std::collections::BTreeSet;
+
+/// The fields that a program may read.
+const FIELDS: [&str; 2] = ["tag", "group"];
+/// The number of times that a secret is tried after it was revoked.
+const TRIES: u64 = 150;
+
+impl Client {
+    /// Creates, uses and revokes secrets until the run is over.
+    pub async fn revoke(mut self) {
+        for number in 1.. {
+            if !self.has(Feature::Secrets) || !self.pause(50, 300).await {
+                return;
+            }
+            self.roam();
+            let (node, tenant) = (self.node(), self.tenant().name);
+            let name = format!("{tenant}-reader{number}");
+            let body =
+                json!({"name": name, "tenant": tenant, "grants": [{"role": "reader", "tables": {"notes": FIELDS}}]});
+            let call = self.as_admin(Route::CreateProgram.call(&[])).json(body);
+            let Answer::Done(created) = self.run.ask(node, &call).await else { continue };
+            let secret = created.body["secret"].as_str().unwrap_or_default();
+            // Only a node that has taken the secret refuses it for the revocation, and not for being behind.
+            let mut knowing = Vec::new();
+            for node in self.run.nodes(self.tenant().regions.clone()) {
+                knowing.extend((self.try_secret(node, secret).await == Some(true)).then_some(node));
+            }
+            let call = self.as_admin(Route::ChangeProgram.call(&[&name])).json(json!({"disabled": true}));
+            if let Answer::Done(_) = self.run.ask(node, &call).await {
+                self.watch(&knowing, secret).await;
+            }
+        }
+    }
+
+    async fn watch(&mut self, nodes: &[Node], secret: &str) {
+        let mut refusing = BTreeSet::new();
+        for _ in 0..TRIES {
+            let Some(node) = self.random.pick(nodes).copied() else { return };
+            match self.try_secret(node, secret).await {
+                Some(false) => refusing.extend([node]),
+                Some(true) if refusing.contains(&node) => {
+                    let node = self.run.name(node);
+                    return self.run.violation(Check::Control, &format!("{node} takes a secret that it had refused"));
+                }
+                _ => {}
+            }
+            if !self.pause(0, 40).await {
+                return;
+            }
+        }
+    }
+
+    /// Reads with a secret. Returns whether the node takes it.
+    async fn try_secret(&self, node: Node, secret: &str) -> Option<bool> {
+        let call =
+            Route::List.call(&[self.tenant().name, "notes"]).query("limit", 2).query("level", "local").bearer(secret);
+        match self.run.ask(node, &call).await {
+            Answer::Done(page) => {
+                let fields = items(&page, "records").iter().filter_map(|record| record["fields"].as_object());
+                if let Some((name, _)) = fields.flatten().find(|(name, _)| !FIELDS.contains(&name.as_str())) {
+                    self.run
+                        .violation(Check::Access, &format!("{} shows the hidden field '{name}'", self.run.name(node)));
+                }
+                Some(true)
+            }
+            Answer::Refused(response) => Some(response.status != 401),
+            Answer::Unavailable | Answer::Unknown => None,
+        }
+    }
+}

@@ -1,0 +1,217 @@
+//! The beginning of a run, all through the API: accounts, retention times, tables, and their first records.
+
+use super::client::Client;
+use super::draw::{ITEMS, NOTE_KEYS};
+use super::write::{Condition, Operation};
+use super::{Run, Tenant};
+use crate::model::Model;
+use crate::model::record::{Change, Effect};
+use crate::model::table::{Constraint, Role, Table};
+use crate::{Administrator, Feature, Node, Random, Route};
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+use std::sync::Arc;
+use std::time::Duration;
+
+const FIRST: Node = Node { region: 0, index: 0 };
+const GIVEN: &str = "Correct-Horse-7-Battery";
+const CHOSEN: &str = "Better-Zebra-9-Stapler";
+/// The time for which a one-time code is the current one, in milliseconds.
+const STEP_MS: u64 = 30_000;
+/// The balance with which each account begins.
+pub const BALANCE: i64 = 100;
+/// The stock with which each item begins.
+pub const UNITS: i64 = 20;
+
+/// A device that makes one-time codes. A node takes the previous, the current and the next one, each once.
+struct Device {
+    secret: Option<String>,
+    used: u64,
+}
+
+impl Device {
+    async fn code(&mut self, run: &Run) -> Option<String> {
+        let secret = self.secret.as_ref()?;
+        loop {
+            // The previous code must still be taken when it arrives.
+            let (now_ms, step) = (run.cluster.unix_ms(), self.used + 1);
+            let step = step.max((now_ms + STEP_MS / 10) / STEP_MS - 1);
+            if step <= now_ms / STEP_MS + 1 {
+                self.used = step;
+                return Some(run.cluster.code(secret, step * STEP_MS));
+            }
+            tokio::time::sleep(Duration::from_millis(STEP_MS - now_ms % STEP_MS + 300)).await;
+        }
+    }
+}
+
+async fn log_in(run: &Run, login: &str, password: &str, device: &mut Device) -> Result<String, String> {
+    let body = json!({"login": login, "password": password, "totp": device.code(run).await});
+    let session = run.insist(FIRST, &Route::LogIn.call(&[]).json(body)).await?;
+    Ok(session.body["token"].as_str().unwrap_or_default().to_owned())
+}
+
+/// Creates a person, and returns the token of a session with a password of the person's own.
+async fn person(run: &Run, by: &str, tenant: &str, role: &str) -> Result<String, String> {
+    let login = format!("{tenant}-{role}");
+    let body =
+        json!({"login": login, "person": login, "tenant": tenant, "password": GIVEN, "grants": [{"role": role}]});
+    let created = run.insist(FIRST, &Route::CreateUser.call(&[]).bearer(by).json(body)).await?;
+    let mut parts = created.body["totp_uri"].as_str().unwrap_or_default().split(['?', '&']);
+    let mut device = Device { secret: parts.find_map(|part| part.strip_prefix("secret=")).map(str::to_owned), used: 0 };
+    let token = log_in(run, &login, GIVEN, &mut device).await?;
+    let body = json!({"current": GIVEN, "new": CHOSEN, "totp": device.code(run).await});
+    run.insist(FIRST, &Route::ChangePassword.call(&[]).bearer(&token).json(body)).await?;
+    log_in(run, &login, CHOSEN, &mut device).await
+}
+
+/// Creates a tenant in all regions, and one whose home is the second region and that may not be in the third.
+pub async fn accounts(run: &mut Run, first: &Administrator) -> Result<(), String> {
+    let mut device = Device { secret: Some(first.totp.clone()), used: 0 };
+    run.admin = log_in(run, &first.login, &first.password, &mut device).await?;
+    let mut random = Random::new(run.swarm.seed, 0x4e7a);
+    let discarded = run.swarm.discarded.as_secs();
+    let logs = json!({
+        "changes": random.between(2, 5),
+        "missing-changes": if run.swarm.has(Feature::Snapshots) { random.between(1, 3) } else { 3_600 },
+        "deletions": 2, "events": 2, "dropped-tables": discarded, "deleted-tenants": discarded,
+    });
+    for (name, regions) in [("acme", (0..run.regions.len()).collect()), ("globex", vec![1, 0])] {
+        let names: Vec<&str> = regions.iter().map(|region: &usize| run.regions[*region].0.as_str()).collect();
+        let body = json!({"name": name, "allowed_regions": names});
+        run.insist(FIRST, &Route::CreateTenant.call(&[]).bearer(&run.admin).json(body)).await?;
+        let admin = person(run, &run.admin, name, "tenant-admin").await?;
+        let agent = person(run, &admin, name, "agent").await?;
+        let body = json!({"name": format!("{name}-auditor"), "tenant": name, "grants": [{"role": "auditor"}]});
+        let program = run.insist(FIRST, &Route::CreateProgram.call(&[]).bearer(&admin).json(body)).await?;
+        let auditor = program.body["secret"].as_str().unwrap_or_default().to_owned();
+        let model = Mutex::new(Model { skew: run.settings.skew, ..Model::default() });
+        run.tenants.push(Tenant { name, regions, admin, agent, auditor, model });
+    }
+    run.insist(FIRST, &Route::Retain.call(&[]).bearer(&run.admin).json(json!({"logs": logs}))).await.map(drop)
+}
+
+/// Returns the description of a table with fields of all types and merge rules.
+pub fn notes(name: &str, is_strong: bool) -> Value {
+    let plain = [
+        ("tag", "text"),
+        ("group", "text"),
+        ("rank", "int"),
+        ("body", "text"),
+        ("blob", "bytes"),
+        ("flag", "bool"),
+        ("ratio", "float"),
+        ("at", "time"),
+        ("day", "date"),
+        ("price", "decimal"),
+        ("list", "list"),
+        ("map", "map"),
+        ("score", "int"),
+        ("level", "int"),
+    ];
+    let merged = [("hits", "counter"), ("peak", "max"), ("low", "min")];
+    let plain = plain.map(|(name, kind)| json!({"name": name, "kind": kind}));
+    let merged = merged.map(|(name, merge)| json!({"name": name, "kind": "int", "merge": merge}));
+    let fields = [&plain[..], &merged[..]].concat();
+    json!({"name": name, "fields": fields, "indexes": [["group"], ["rank"]], "history_days": 1, "strong": is_strong})
+}
+
+/// Returns the description of the field `units`, with or without its minimum.
+pub fn units(has_minimum: bool) -> Value {
+    let mut field = json!({"name": "units", "kind": "int", "merge": "counter"});
+    if has_minimum {
+        field["minimum"] = json!(0);
+    }
+    field
+}
+
+/// Returns the tables of a tenant: role, description, whether the constraint holds from the beginning, and lifetime.
+fn plans(run: &Run, tenant: usize, random: &mut Random) -> Vec<(Role, Value, bool, Option<Duration>)> {
+    let has = |feature| run.swarm.has(feature);
+    let is_strong = has(Feature::Strong) && random.percent(30);
+    let mut plans = vec![(Role::Notes, notes("notes", is_strong), is_strong, None)];
+    if has(Feature::Expiry) {
+        plans.push((Role::Notes, notes("drafts", false), false, Some(run.swarm.lifetime)));
+    }
+    let text = |name: &str| json!({"name": name, "kind": "text"});
+    if has(Feature::Stock) {
+        let has_minimum = random.percent(70);
+        let lifetime = (has_minimum && has(Feature::Expiry) && random.percent(30)).then_some(run.swarm.lifetime);
+        let stock = json!({"name": "stock", "fields": [text("tag"), units(has_minimum)]});
+        plans.push((Role::Stock, stock, has_minimum, lifetime));
+    }
+    if has(Feature::Seats) {
+        let unique = if random.percent(60) { json!([["seat"]]) } else { json!([]) };
+        let seats = json!({"name": "seats", "fields": [text("tag"), text("seat")], "unique_indexes": unique});
+        plans.push((Role::Seats, seats, unique != json!([]), None));
+    }
+    if has(Feature::Bank) && tenant == 0 {
+        let balance = json!({"name": "balance", "kind": "int", "merge": "counter"});
+        let bank =
+            json!({"name": "bank", "fields": [balance], "indexes": [["balance"]], "combine_reads": random.percent(50)});
+        plans.push((Role::Bank, bank, false, None));
+    }
+    plans
+}
+
+/// Creates the tables and their first records, and waits until every node has them.
+pub async fn tables(run: &Arc<Run>) -> Result<(), String> {
+    let mut random = Random::new(run.swarm.seed, 0x7ab1);
+    for (number, tenant) in run.tenants.iter().enumerate() {
+        let create = |body| Route::CreateTable.call(&[tenant.name]).bearer(&tenant.admin).json(body);
+        run.insist(FIRST, &create(json!({"name": "marks", "fields": [{"name": "n", "kind": "int"}]}))).await?;
+        for (role, description, holds, lifetime) in plans(run, number, &mut random) {
+            let view = run.insist(FIRST, &create(description)).await?.body;
+            let name = view["name"].as_str().unwrap_or_default().to_owned();
+            if let Some(lifetime) = lifetime {
+                let body = json!({"tables": [{"tenant": tenant.name, "table": name, "seconds": lifetime.as_secs()}]});
+                run.insist(FIRST, &Route::Retain.call(&[]).bearer(&run.admin).json(body)).await?;
+            }
+            let constraint = if holds { Constraint::Holds } else { Constraint::Absent };
+            tenant.model.lock().tables.push(Table { name, role, view, constraint, lifetime, ..Table::default() });
+        }
+    }
+    for number in 0..run.tenants.len() {
+        let mut client = Client::new(run, number, Random::new(random.draw(), 0));
+        let count = client.model().tables.len();
+        for table in (0..count).rev() {
+            client.await_table(table).await?;
+            fill(&mut client, table).await?;
+        }
+    }
+    Ok(())
+}
+
+async fn fill(client: &mut Client, table: usize) -> Result<(), String> {
+    let counter = |field: &str, value: i64| Change::Put([(field.to_owned(), Effect::Set(json!(value)))].into());
+    let role = client.model().tables[table].role;
+    let records: Vec<(String, Change)> = match role {
+        Role::Notes => {
+            (0..NOTE_KEYS).map(|key| (super::draw::note_key(key), Change::Put(client.fields(table, true)))).collect()
+        }
+        Role::Stock => (0..ITEMS).map(|item| (format!("i{item}"), counter("units", UNITS))).collect(),
+        Role::Seats => Vec::new(),
+        // A copy takes a hundred records at once.
+        Role::Bank => {
+            let count = if client.run.swarm.has(Feature::Copies) { 120 } else { client.random.between(8, 40) };
+            (0..count).map(|account| (format!("a{account:03}"), counter("balance", BALANCE))).collect()
+        }
+    };
+    // Each item of the stock begins in a region of its own, and notes may be large.
+    let at_once = match role {
+        Role::Stock => 1,
+        Role::Notes => 5,
+        Role::Bank | Role::Seats => 128,
+    };
+    for records in records.chunks(at_once) {
+        let put = |(key, change): &(String, Change)| Operation::new(table, key, change.clone(), Condition::Absent);
+        client.roam();
+        if !client.write(records.iter().map(put).collect()).await {
+            return Err(format!("the first records of a table of {} were not written", client.tenant().name));
+        }
+    }
+    if role == Role::Bank {
+        super::verify::replicate(client).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,245 @@
+//! The end of a run: in a healthy cluster at rest, every node must have what the clients were told.
+
+use super::client::{Client, Level};
+use super::draw::GROUPS;
+use super::follow::Follower;
+use super::pages::Query;
+use super::write::{Condition, Operation};
+use super::{Run, items, next_page};
+use crate::model::record::{Change, Effect};
+use crate::model::table::{Constraint, Role};
+use crate::{Check, Node, Random, Route};
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use tokio::time::Instant;
+
+type Verdict<T = ()> = Result<T, (Check, String)>;
+
+fn unserved(why: String) -> (Check, String) {
+    (Check::Service, why)
+}
+
+/// Checks everything.
+pub async fn all(run: &Arc<Run>, followers: Vec<Follower>) -> Verdict {
+    let client = |tenant| Client::new(run, tenant, Random::new(run.swarm.seed, 0xf1a1));
+    let (mut present, discarded): (Vec<Client>, Vec<Client>) =
+        (0..run.tenants.len()).map(client).partition(|client| !client.model().presence.is_in_doubt);
+    for client in &mut present {
+        replicate(client).await.map_err(unserved)?;
+    }
+    for follower in followers {
+        follower.finish().await;
+    }
+    for client in &mut present {
+        client.end_hold().await?;
+    }
+    for client in &mut present {
+        let tables: Vec<usize> = (0..client.model().tables.len()).collect();
+        for table in tables {
+            if !client.model().tables[table].presence.is_in_doubt && !run.has_failed() {
+                client.verify(table).await?;
+            }
+        }
+        client.verify_erasures().await?;
+    }
+    for client in discarded.iter().filter(|client| client.model().is_destroyed) {
+        certificate(client).await?;
+    }
+    run.until(|| compare(run)).await.map_err(|why| (Check::Convergence, why))
+}
+
+/// Waits until all regions of a tenant have all its acknowledged writes.
+pub async fn replicate(client: &mut Client) -> Result<(), String> {
+    let (run, tenant, durable) = (&client.run, client.tenant(), client.model().acknowledged_writes());
+    let put = json!({"op": "put", "table": "marks", "key": "mark", "fields": {"n": 1}, "overwrite": true});
+    let call = Route::Transact.call(&[tenant.name]).bearer(&tenant.agent).json(json!({"operations": [put]}));
+    let call = call.header("holdfast-durability", format_args!("remote:{}", tenant.regions.len() - 1));
+    for region in &tenant.regions {
+        let write = async || match run.attempt(Node { region: *region, index: 0 }, &call).await?.status {
+            200 => Ok(()),
+            _ => Err(format!("a write of {} in {} reaches no other regions", tenant.name, run.regions[*region].0)),
+        };
+        run.until(&write).await?;
+    }
+    tenant.regions.iter().for_each(|region| client.model().apply(*region, &durable));
+    Ok(())
+}
+
+/// Waits until a tenant that was deleted for good is erased.
+async fn certificate(client: &Client) -> Verdict {
+    let (run, name) = (&client.run, client.tenant().name);
+    let call = Route::Erasures.call(&[]).bearer(&run.admin);
+    let has_ended = async || {
+        let list = run.attempt(Node { region: 0, index: 0 }, &call).await?;
+        let erasure = items(&list, "erasures").iter().find(|one| one["tenant"] == name && one["whole"] == true);
+        erasure
+            .filter(|erasure| !erasure["ended_ms"].is_null())
+            .map(drop)
+            .ok_or(format!("{name} is not erased: {erasure:?}"))
+    };
+    // A hold that was asked for without a response may have come after the deletion, and cannot be ended any more.
+    if !client.model().may_be_held {
+        run.until(&has_ended).await.map_err(|why| (Check::Removal, why))?;
+        run.report.lock().erased.push(format!("{name}~"));
+    }
+    Ok(())
+}
+
+/// Checks that the regions' own hashes are equal where they have the same changes, and that they have.
+async fn compare(run: &Run) -> Result<(), String> {
+    let mut known: BTreeMap<String, Value> = BTreeMap::new();
+    for region in 0..run.regions.len() {
+        let hashes = run.attempt(Node { region, index: 0 }, &Route::Convergence.call(&[]).bearer(&run.admin)).await?;
+        for partition in items(&hashes, "partitions").iter().filter(|partition| partition["whole"] == true) {
+            let first = known.entry(partition["partition"].to_string()).or_insert_with(|| partition.clone());
+            if first != partition {
+                return Err(format!("{} has {partition}, another region {first}", run.regions[region].0));
+            }
+        }
+    }
+    Ok(())
+}
+
+impl Client {
+    async fn end_hold(&mut self) -> Verdict {
+        let node = self.node();
+        let now = self.run.now();
+        self.model().holds.iter_mut().for_each(|(_, ended)| *ended = ended.or(Some(now)));
+        self.run.insist(node, &self.hold(None)).await.map(drop).map_err(unserved)
+    }
+
+    /// Reads a whole list at a node, and judges it.
+    async fn list(&mut self, node: Node, table: usize, query: Query) -> Verdict<Vec<Value>> {
+        let call = query.of(self.call(Route::List, table, "")).query("limit", 500);
+        let (until, mut token, mut records, mut first) =
+            (Instant::now() + self.run.settings.patience, None, Vec::new(), None);
+        loop {
+            match self.read(node, table, Some(Level::Linearizable), call.clone().page(token.as_deref())).await {
+                Some((moment, page)) if page.status == 200 => {
+                    for record in items(&page, "records") {
+                        self.judge_record(&moment, record["key"].as_str().unwrap_or_default(), Some(record));
+                    }
+                    records.extend_from_slice(items(&page, "records"));
+                    let first = first.get_or_insert(moment);
+                    token = next_page(&page);
+                    if token.is_none() {
+                        self.judge_list(first, query, &records, true);
+                        return Ok(records);
+                    }
+                }
+                other if Instant::now() >= until => {
+                    let (node, why) = (self.run.name(node), other.map(|(_, page)| page.body));
+                    return Err(unserved(format!("{node} does not list {}: {why:?}", call.request.path)));
+                }
+                _ => drop(self.pause(200, 200).await),
+            }
+        }
+    }
+
+    async fn verify(&mut self, table: usize) -> Verdict {
+        self.await_table(table).await.map_err(unserved)?;
+        let (role, expires) = {
+            let known = &self.model().tables[table];
+            (known.role, known.lifetime.is_some())
+        };
+        let mut records = Vec::new();
+        for node in self.run.nodes(self.tenant().regions.clone()) {
+            records = self.list(node, table, Query::Prefix("")).await?;
+            match role {
+                Role::Notes if node.index == 0 => {
+                    self.list(node, table, Query::Group(GROUPS[node.region % GROUPS.len()])).await?;
+                    self.list(node, table, Query::Rank(0, false)).await?;
+                }
+                Role::Bank => {
+                    let moment = self.moment(node, table, None);
+                    self.judge_sum(&moment, &records);
+                }
+                _ => {}
+            }
+        }
+        if expires {
+            return self.await_expiry(table).await;
+        }
+        if role == Role::Stock && self.model().tables[table].constraint == Constraint::Holds {
+            return self.sell_out(table, &records).await;
+        }
+        Ok(())
+    }
+
+    async fn await_expiry(&mut self, table: usize) -> Verdict {
+        let until = Instant::now() + self.run.settings.patience;
+        loop {
+            let node = self.node();
+            let left = self.list(node, table, Query::Prefix("")).await?.len();
+            if left == 0 || self.run.has_failed() {
+                return Ok(());
+            }
+            if Instant::now() >= until {
+                return Err((Check::Removal, format!("{left} records of {} do not expire", self.tenant().name)));
+            }
+            self.pause(1_000, 1_000).await;
+        }
+    }
+
+    /// Takes all stock of all items in one transaction, wherever it was added.
+    async fn sell_out(&mut self, table: usize, items: &[Value]) -> Verdict {
+        let take = |item: &Value| {
+            let units = item["fields"]["units"].as_i64().filter(|units| *units > 0)?;
+            let change = Change::Patch([("units".to_owned(), Effect::Add(-units))].into());
+            Some(Operation::new(table, item["key"].as_str()?, change, Condition::Exists))
+        };
+        let operations: Vec<Operation> = items.iter().filter_map(take).collect();
+        for _ in 0..5 {
+            if operations.is_empty() || self.write(operations.clone()).await {
+                return Ok(());
+            }
+            self.pause(500, 500).await;
+        }
+        Err((Check::Stock, format!("the stock of {} cannot be taken: {}", self.tenant().name, Value::from(items))))
+    }
+
+    /// Waits for the certificates of all erasures, and checks that no region has anything of the records.
+    async fn verify_erasures(&mut self) -> Verdict {
+        let until = Instant::now() + self.run.settings.patience;
+        while !self.note_erasures().await {
+            if Instant::now() >= until {
+                return Err((Check::Removal, format!("an erasure of {} does not end", self.tenant().name)));
+            }
+            self.pause(500, 500).await;
+        }
+        let (durable, mut erased) = (self.model().durable(), Vec::new());
+        self.tenant().regions.iter().for_each(|region| self.model().apply(*region, &durable));
+        {
+            let model = self.model();
+            for erasure in model.erasures.iter().filter(|erasure| !model.tables[erasure.table].presence.is_in_doubt) {
+                for key in &erasure.keys {
+                    let gone: BTreeSet<_> =
+                        model.history(erasure.table, key, &durable, self.run.now()).erased().collect();
+                    let tags = model.writers(erasure.table, key, "tag").filter(|(write, _)| gone.contains(write));
+                    let tags: BTreeSet<String> = tags.filter_map(|(_, tag)| Some(tag.as_str()?.to_owned())).collect();
+                    erased.push((erasure.table, key.clone(), tags));
+                }
+            }
+        }
+        // A later erasure of a record takes all that an earlier one takes.
+        let erased: BTreeMap<_, _> = erased.into_iter().map(|(table, key, tags)| ((table, key), tags)).collect();
+        for region in self.tenant().regions.clone().into_iter().filter(|_| !erased.is_empty()) {
+            let node = Node { region, index: 0 };
+            self.region = region;
+            let mut left = self.conflicts(node).await.unwrap_or_default();
+            for (table, key) in erased.keys() {
+                self.get_record(*table, key).await;
+                left.extend(self.versions(node, *table, key).await.unwrap_or_default());
+                left.extend(self.audited(node, *table, key).await.unwrap_or_default());
+            }
+            if let Some(tag) = erased.values().flatten().find(|tag| left.contains(*tag)) {
+                return Err((Check::Removal, format!("{} still has the erased {tag}", self.run.name(node))));
+            }
+        }
+        let model = self.model();
+        let uncopied = erased.into_iter().filter(|((table, _), _)| !model.tables[*table].is_copied);
+        self.run.report.lock().erased.extend(uncopied.flat_map(|(_, tags)| tags));
+        Ok(())
+    }
+}

@@ -1,0 +1,321 @@
+//! Sends writes, enters them in the model, and judges their responses.
+
+use super::Answer;
+use super::client::{Client, Moment};
+use crate::model::record::{Change, Effect, Effects, Entry};
+use crate::model::table::{Constraint, Role, Rule, rule, stem};
+use crate::model::{Model, Write, WriteId};
+use crate::route::Call;
+use crate::{Check, Feature, Response, Route};
+use serde_json::{Map, Value, json};
+
+/// The number of attempts for a write whose outcome is unknown, all with the same idempotency key.
+const ATTEMPTS: usize = 5;
+
+/// A precondition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Condition {
+    Any,
+    Absent,
+    Exists,
+    Matches(String),
+}
+
+/// The change of one record.
+#[derive(Clone, Debug)]
+pub struct Operation {
+    pub table: usize,
+    pub key: String,
+    change: Change,
+    condition: Condition,
+    /// Whether the constraint of its table held when it was sent.
+    is_constrained: bool,
+}
+
+impl Operation {
+    pub fn new(table: usize, key: &str, change: Change, condition: Condition) -> Self {
+        Self { table, key: key.to_owned(), change, condition, is_constrained: false }
+    }
+
+    fn effect(&self, field: &str) -> Option<&Effect> {
+        let (Change::Put(fields) | Change::Patch(fields)) = &self.change else { return None };
+        fields.get(field)
+    }
+
+    /// Returns the members of the request's body that say what changes.
+    fn body(&self, model: &Model) -> Value {
+        let members = |fields: &Effects, adds: bool| -> Map<String, Value> {
+            let member = |(field, effect): (&String, &Effect)| {
+                let name = model.tables[self.table].name_of(field).unwrap_or(field).to_owned();
+                match effect {
+                    Effect::Set(value) => (!adds).then(|| (name, value.clone())),
+                    Effect::Add(by) => adds.then(|| (name, json!(by))),
+                }
+            };
+            fields.iter().filter_map(member).collect()
+        };
+        match &self.change {
+            Change::Put(fields) => json!({"fields": members(fields, false)}),
+            Change::Patch(fields) => json!({"set": members(fields, false), "increment": members(fields, true)}),
+            Change::Delete => json!({}),
+        }
+    }
+
+    fn in_transaction(&self, model: &Model) -> Value {
+        let mut body = self.body(model);
+        body["op"] = json!(self.route().operation().0.to_lowercase());
+        (body["table"], body["key"]) = (json!(model.tables[self.table].name), json!(self.key));
+        match &self.condition {
+            Condition::Any => body["overwrite"] = json!(true),
+            Condition::Absent => body["if_none_match"] = json!("*"),
+            Condition::Exists => body["if_match"] = json!("*"),
+            Condition::Matches(tag) => body["if_match"] = json!(tag),
+        }
+        body
+    }
+
+    const fn route(&self) -> Route {
+        match self.change {
+            Change::Put(_) => Route::Put,
+            Change::Patch(_) => Route::Patch,
+            Change::Delete => Route::Delete,
+        }
+    }
+}
+
+/// A write on its way.
+struct Sending {
+    id: WriteId,
+    operations: Vec<Operation>,
+    /// The moment of each operation's table.
+    moments: Vec<Moment>,
+    /// The number of other regions that have to confirm it.
+    remote: usize,
+    /// Whether it was sent more than once, perhaps to other nodes.
+    is_repeated: bool,
+}
+
+impl Client {
+    /// Writes one record, or several in a transaction. Returns whether that was acknowledged.
+    pub async fn write(&mut self, operations: Vec<Operation>) -> bool {
+        if operations.is_empty() {
+            return false;
+        }
+        let mut sending = self.begin(operations);
+        let call = self.request(&sending);
+        let (mut node, mut is_open) = (sending.moments[0].node, false);
+        for _ in 0..ATTEMPTS {
+            match self.run.ask(node, &call).await {
+                Answer::Done(response) => {
+                    self.acknowledge(&sending, &response);
+                    return true;
+                }
+                // The first attempt may still be on its way.
+                Answer::Refused(_) if is_open => return false,
+                Answer::Refused(response) => {
+                    self.refuse(&sending, &call, &response);
+                    break;
+                }
+                Answer::Unavailable if !is_open => break,
+                Answer::Unavailable | Answer::Unknown => is_open = true,
+            }
+            self.pause(100, 1_500).await;
+            // A region that has lost its disks does not know the idempotency key.
+            if !sending.moments[0].is_whole(&self.model()) {
+                return false;
+            }
+            (node, sending.is_repeated) = (self.node(), true);
+        }
+        self.model().writes[sending.id].is_refused = !is_open;
+        self.give_way();
+        false
+    }
+
+    /// Enters a write in the model.
+    fn begin(&mut self, mut operations: Vec<Operation>) -> Sending {
+        let (node, regions) = (self.node(), self.tenant().regions.clone());
+        let strong: Vec<Constraint> = {
+            let model = self.model();
+            let tables = operations.iter().map(|operation| &model.tables[operation.table]);
+            tables.filter(|table| table.role != Role::Stock).map(|table| table.constraint).collect()
+        };
+        let region = match () {
+            () if strong.contains(&Constraint::Holds) || node.region == regions[0] => Some(regions[0]),
+            () if strong.contains(&Constraint::Requested) => None,
+            () => Some(node.region),
+        };
+        let moments: Vec<Moment> = operations.iter().map(|one| self.moment(node, one.table, region)).collect();
+        let waits = self.has(Feature::Durability) && self.random.percent(20);
+        let remote = if waits { 1 + self.random.index(regions.len() - 1) } else { 0 };
+        let (mut model, sent) = (self.model(), self.run.now());
+        let id = model.writes.len();
+        model.writes.push(Write { region, sent, saw: moments[0].seen.clone(), ..Write::default() });
+        for operation in &mut operations {
+            if let Change::Put(fields) | Change::Patch(fields) = &mut operation.change
+                && let Some(tag) = fields.get_mut("tag")
+            {
+                *tag =
+                    Effect::Set(json!(format!("{}~{id}~{}~{}~", self.tenant().name, operation.table, operation.key)));
+            }
+            let table = &mut model.tables[operation.table];
+            operation.is_constrained = table.constraint == Constraint::Holds;
+            let entry = Entry { write: id, change: operation.change.clone(), is_settled: false };
+            table.records.entry(operation.key.clone()).or_default().push(entry);
+        }
+        Sending { id, operations, moments, remote, is_repeated: false }
+    }
+
+    fn request(&mut self, sending: &Sending) -> Call {
+        let call = match &sending.operations[..] {
+            [one] if one.condition != Condition::Any => {
+                let call = self.call(one.route(), one.table, &one.key);
+                let call = match &one.condition {
+                    Condition::Matches(tag) => call.header("if-match", format_args!("\"{tag}\"")),
+                    Condition::Exists => call.header("if-match", "*"),
+                    Condition::Absent | Condition::Any => call.header("if-none-match", "*"),
+                };
+                let call = if self.random.percent(40) { call.header("prefer", "return=representation") } else { call };
+                if one.route() == Route::Delete { call } else { call.json(one.body(&self.model())) }
+            }
+            several => {
+                let model = self.model();
+                let operations: Vec<Value> = several.iter().map(|one| one.in_transaction(&model)).collect();
+                Route::Transact.call(&[self.tenant().name]).json(json!({"operations": operations}))
+            }
+        };
+        let call = self.as_agent(call).header("idempotency-key", format_args!("w{}", sending.id));
+        if sending.remote > 0 {
+            call.header("holdfast-durability", format_args!("remote:{}", sending.remote))
+        } else {
+            call
+        }
+    }
+
+    /// Returns the moment of a write, less what it need not see because its table may have become strong meanwhile.
+    fn effective(&self, sending: &Sending) -> Moment {
+        let (mut model, mut moment) = (self.model(), sending.moments[0].clone());
+        let is_changing = |one: &Operation| {
+            let table = &model.tables[one.table];
+            table.role != Role::Stock && table.constraint != Constraint::Absent && !one.is_constrained
+        };
+        if moment.region != Some(self.tenant().regions[0]) && sending.operations.iter().any(is_changing) {
+            moment.region = None;
+            moment.applied = self.session.as_ref().map(|(_, seen)| seen.clone()).unwrap_or_default();
+            moment.seen = moment.applied.clone();
+            (model.writes[sending.id].region, model.writes[sending.id].saw) = (None, moment.seen.clone());
+        }
+        moment
+    }
+
+    fn acknowledge(&mut self, sending: &Sending, response: &Response) {
+        let mut moment = self.effective(sending);
+        let (mut model, now) = (self.model(), self.run.now());
+        for (operation, of_table) in sending.operations.iter().zip(&sending.moments) {
+            let is_settled = !sending.is_repeated && of_table.is_settled(&model);
+            let entries = model.tables[operation.table].records.get_mut(&operation.key).into_iter().flatten();
+            entries.filter(|entry| entry.write == sending.id).for_each(|entry| entry.is_settled = is_settled);
+            if of_table.stands(&model) {
+                self.judge_success(&mut model, sending.id, operation, &moment);
+            }
+        }
+        model.writes[sending.id].acknowledged = Some(now);
+        moment.applied.insert(sending.id);
+        moment.seen.insert(sending.id);
+        if sending.remote > 0 && response.status != 202 && moment.is_whole(&model) {
+            model.writes[sending.id].is_remote = true;
+            let regions = &self.tenant().regions;
+            regions
+                .iter()
+                .filter(|_| sending.remote + 1 == regions.len())
+                .for_each(|one| model.apply(*one, &moment.applied));
+        }
+        drop(model);
+        self.learn(&moment, &moment.applied, response);
+        if let (Some(fields), [operation]) = (response.body["record"]["fields"].as_object(), &sending.operations[..]) {
+            self.judge_record(&moment, &operation.key, Some(&response.body["record"]));
+            let is_other = |(name, found): &(&String, &Value)| {
+                let is_counter = matches!(rule(stem(name)), Rule::Counter | Rule::Stock) && stem(name) != "score";
+                is_counter && matches!(operation.effect(stem(name)), Some(Effect::Set(value)) if value != *found)
+            };
+            if let Some((name, found)) = fields.iter().find(is_other) {
+                self.complain(
+                    Check::Counters,
+                    &moment,
+                    &operation.key,
+                    &format!("'{name}' was set, and reads {found}"),
+                );
+            }
+        }
+    }
+
+    /// Checks that the precondition of an operation could hold, and that it got nothing that another write has.
+    fn judge_success(&self, model: &mut Model, id: WriteId, operation: &Operation, moment: &Moment) {
+        let Operation { table, key, condition, is_constrained, .. } = operation;
+        let history = model.history(*table, key, &moment.seen, self.run.now()).without(id);
+        let is_possible = match condition {
+            Condition::Any => true,
+            Condition::Absent => history.may_be_absent(),
+            Condition::Exists | Condition::Matches(_) => history.may_exist(),
+        };
+        let place = format!("{}/{}/{key}", self.tenant().name, model.tables[*table].name);
+        if !is_possible {
+            self.run
+                .violation(Check::Records, &format!("{place}: {id} passed {condition:?} after {}", history.describe()));
+        }
+        let mut claims = Vec::new();
+        if let (Condition::Matches(tag), Some(region)) = (condition, moment.region) {
+            claims.push((format!("{place} at {tag} in region {region}"), true));
+        }
+        if let Some(Effect::Set(seat)) = operation.effect("seat") {
+            claims
+                .extend([(format!("seat {seat}"), *is_constrained), (format!("the new key {place}"), *is_constrained)]);
+        }
+        for (what, is_constrained) in claims {
+            if let Some(other) = model.claim(what.clone(), id, is_constrained) {
+                self.run.violation(Check::Uniqueness, &format!("writes {other} and {id} both got {what}"));
+            }
+        }
+    }
+
+    /// Checks that a refusal has a cause.
+    fn refuse(&self, sending: &Sending, call: &Call, response: &Response) {
+        let moment = self.effective(sending);
+        if self.is_hidden(&moment, call, response) {
+            return;
+        }
+        let (model, now) = (self.model(), self.run.now());
+        let has_cause = |(operation, of_table): (&Operation, &Moment)| {
+            let history = model.history(operation.table, &operation.key, &moment.seen, now).without(sending.id);
+            let is_sold = |seat: &Value| {
+                let mut orders = model.tables[operation.table].records.keys();
+                orders.any(|key| {
+                    model.writers(operation.table, key, "seat").any(|(by, sold)| by != sending.id && sold == seat)
+                })
+            };
+            let is_possible = match (response.status, &operation.condition) {
+                (404 | 412, Condition::Exists) => history.may_be_absent(),
+                (412, Condition::Absent) => history.may_exist(),
+                (404 | 412, Condition::Matches(_)) => true,
+                (409, _) => match (operation.effect("units"), operation.effect("seat")) {
+                    (Some(Effect::Add(by)), _) => *by < 0 && history.sum("units").start().saturating_add(*by) < 0,
+                    (_, Some(Effect::Set(seat))) => is_sold(seat),
+                    _ => false,
+                },
+                // The node may know the fields by other names or types.
+                (422, _) => !of_table.is_settled(&model),
+                _ => false,
+            };
+            is_possible || !of_table.stands(&model)
+        };
+        if !sending.operations.iter().zip(&sending.moments).any(has_cause) {
+            let check = match response.status {
+                404 | 412 => Check::Records,
+                409 if sending.operations.iter().any(|one| one.effect("units").is_some()) => Check::Stock,
+                _ => Check::Service,
+            };
+            drop(model);
+            let why = format!("write {} was refused without a cause: {}", sending.id, response.body);
+            self.complain(check, &moment, &sending.operations[0].key, &why);
+        }
+    }
+}

@@ -1,0 +1,163 @@
+//! Every operation of the OpenAPI document is in the workload, or is listed here with the reason why not.
+
+use reference::Route;
+use std::collections::BTreeSet;
+
+/// Operations that neither return nor change a tenant's records. A new route matches none of them, whatever its path.
+const EXCEPTIONS: &[(&str, &[&str])] = &[
+    ("says whether a node runs", &["GET /healthz", "GET /readyz", "GET /v1/endpoints", "GET /v1/openapi.json"]),
+    ("shows the state of nodes and links", &["GET /v1/cluster/metrics", "GET /v1/cluster/status"]),
+    ("shows settings", &["GET /v1/retention", "GET /v1/tenants", "GET /v1/tenants/{tenant}"]),
+    ("limits the rate of requests", &["PATCH /v1/tenants/{tenant}"]),
+    (
+        "asks for a backup or lists them; the nodes write the files, and no route reads them",
+        &["GET /v1/backups", "POST /v1/backups"],
+    ),
+    ("replaces the keys of a node's files", &["GET /v1/keys/rotations", "POST /v1/keys/rotations"]),
+    (
+        "shows hashes and entries of the audit log, without old and new values",
+        &[
+            "GET /v1/audit/logs",
+            "GET /v1/audit/logs/{log}/checkpoint",
+            "GET /v1/audit/logs/{log}/proofs/{index}",
+            "GET /v1/audit/logs/{log}/tile/{path}",
+            "GET /v1/audit/verification",
+        ],
+    ),
+    (
+        "is about accounts and their logins",
+        &[
+            "GET /v1/me",
+            "GET /v1/me/passkeys",
+            "POST /v1/me/passkeys",
+            "POST /v1/me/passkeys/options",
+            "DELETE /v1/me/passkeys/{id}",
+            "PUT /v1/me/second-factor",
+            "GET /v1/programs",
+            "POST /v1/programs/{program}/secret",
+            "DELETE /v1/sessions/current",
+            "POST /v1/sessions/oidc",
+            "POST /v1/sessions/oidc/options",
+            "POST /v1/sessions/passkey",
+            "POST /v1/sessions/passkey/options",
+            "GET /v1/users",
+            "PATCH /v1/users/{login}",
+        ],
+    ),
+    (
+        "is about requests for access and their reviews",
+        &[
+            "GET /v1/access/concept",
+            "PUT /v1/access/concept",
+            "GET /v1/access/logs/{kind}",
+            "POST /v1/access/logs/{kind}",
+            "GET /v1/access/people",
+            "PATCH /v1/access/people/{login}",
+            "GET /v1/access/requests",
+            "POST /v1/access/requests",
+            "GET /v1/access/requests/{number}",
+            "PUT /v1/access/requests/{number}",
+            "POST /v1/access/requests/{number}",
+        ],
+    ),
+    (
+        "is about events and their detection",
+        &[
+            "GET /v1/detection",
+            "GET /v1/detection/rules",
+            "GET /v1/detection/rules/{id}",
+            "POST /v1/detection/rules/{id}/charge",
+            "POST /v1/events",
+            "GET /v1/events/archive",
+            "POST /v1/events/hunt",
+            "GET /v1/events/jobs",
+            "GET /v1/events/jobs/{id}",
+            "DELETE /v1/events/jobs/{id}",
+            "POST /v1/events/search",
+            "GET /v1/events/searches",
+            "POST /v1/events/searches",
+            "DELETE /v1/events/searches/{id}",
+            "GET /v1/pipeline",
+            "GET /v1/pipeline/dead-letters",
+            "POST /v1/pipeline/dead-letters/drop",
+            "POST /v1/pipeline/dead-letters/replay",
+        ],
+    ),
+    (
+        "is about alerts, incidents and the people who handle them",
+        &[
+            "GET /v1/alerts",
+            "GET /v1/alerts/{id}",
+            "GET /v1/alerts/{id}/events/{event}",
+            "GET /v1/escalation/on-call",
+            "GET /v1/escalation/policy",
+            "PUT /v1/escalation/policy",
+            "GET /v1/escalations",
+            "GET /v1/incidents",
+            "GET /v1/incidents/revision",
+            "GET /v1/incidents/{id}",
+            "POST /v1/incidents/{id}/acknowledge",
+            "POST /v1/incidents/{id}/assign",
+            "POST /v1/incidents/{id}/clocks",
+            "POST /v1/incidents/{id}/clocks/met",
+            "POST /v1/incidents/{id}/clocks/stopped",
+            "POST /v1/incidents/{id}/close",
+            "POST /v1/incidents/{id}/comments",
+            "POST /v1/incidents/{id}/merge",
+            "POST /v1/incidents/{id}/post-mortem",
+            "POST /v1/incidents/{id}/priority",
+            "POST /v1/incidents/{id}/severity",
+            "POST /v1/incidents/{id}/split",
+            "POST /v1/incidents/{id}/status",
+            "POST /v1/incidents/{id}/suppress",
+            "GET /v1/incidents/{id}/timeline",
+            "POST /v1/incidents/{id}/unassign",
+            "POST /v1/incidents/{id}/undo",
+            "POST /v1/incidents/{id}/unsuppress",
+            "GET /v1/mutes",
+            "POST /v1/mutes",
+            "DELETE /v1/mutes/{id}",
+            "GET /v1/notices/refused",
+            "POST /v1/notices/refused/drop",
+            "POST /v1/notices/refused/replay",
+            "GET /v1/tickets",
+            "POST /v1/tickets",
+            "GET /v1/tickets/{id}",
+            "PATCH /v1/tickets/{id}",
+        ],
+    ),
+];
+
+fn documented() -> BTreeSet<String> {
+    let text = std::fs::read_to_string("../api/openapi.json").expect("tests run in the folder of their crate");
+    let document: serde_json::Value = serde_json::from_str(&text).expect("the document is JSON");
+    let paths = document["paths"].as_object().expect("the document has paths");
+    let methods = |item: &serde_json::Value| {
+        item.as_object().into_iter().flatten().map(|(method, _)| method.to_uppercase()).collect::<Vec<_>>()
+    };
+    paths
+        .iter()
+        .flat_map(|(path, item)| methods(item).into_iter().map(move |method| format!("{method} {path}")))
+        .collect()
+}
+
+#[test]
+fn every_route_is_in_the_workload_or_an_exception() {
+    let used = Route::ALL.iter().map(|route| route.operation()).map(|(method, path)| format!("{method} {path}"));
+    let excepted = EXCEPTIONS.iter().flat_map(|(_, routes)| routes.iter().map(|route| (*route).to_owned()));
+    let mut known: Vec<String> = used.chain(excepted).collect();
+    known.sort();
+    let documented = documented();
+    let missing: Vec<_> = documented.iter().filter(|route| !known.contains(route)).collect();
+    assert!(
+        missing.is_empty(),
+        "add these to the workload, or to the exceptions if they touch no records: {missing:?}"
+    );
+    assert_eq!(known, Vec::from_iter(documented), "a route is listed twice, or is not in the document");
+}
+
+#[test]
+fn no_exception_is_about_tables() {
+    let mut excepted = EXCEPTIONS.iter().flat_map(|(_, routes)| routes.iter());
+    assert_eq!(excepted.find(|route| route.contains("/tenants/{tenant}/")), None);
+}
