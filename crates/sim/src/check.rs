@@ -1,23 +1,19 @@
-//! The oracle: invariants of the clients' history and of every node's state, checked during a run and at its end.
+//! The checks that no client can make, because they read every replica directly. Each has caught a planted bug.
 //!
-//! It reads every replica directly and does not ask nodes through their API. Each part has caught a planted bug.
+//! A finding begins with the name of its check and a colon.
 
 pub mod audit;
-pub mod copies;
 pub mod events;
 pub mod indexes;
-pub mod linear;
 pub mod records;
 pub mod state;
-pub mod strong;
 
 use crate::history::Op;
-use crate::leaver;
-use crate::setup::{CALLS, METERS, TENANTS};
+use crate::setup::{CALLS, TENANTS};
 use crate::world::World;
 use machine::keys;
 use model::codec::decode;
-use model::{Stamp, TableId, TenantId, UserId};
+use model::{TableId, TenantId, UserId};
 use node::Node;
 use replication::Change;
 use std::collections::BTreeMap;
@@ -35,8 +31,6 @@ pub struct Ids {
     pub tenant: TenantId,
     /// The table of calls.
     pub calls: TableId,
-    /// The table of meters.
-    pub meters: TableId,
 }
 
 /// The state of a region, read from one of its nodes. All of its nodes hold the same.
@@ -60,8 +54,6 @@ pub struct Evidence {
     pub users: Vec<UserId>,
     /// The state of each region.
     pub regions: Vec<RegionState>,
-    /// Stamps by request id: the change that carried out each request.
-    pub stamps: BTreeMap<String, Stamp>,
     /// The region and the time of each power cut, in virtual microseconds.
     pub power_cuts: Vec<(usize, u64)>,
 }
@@ -72,11 +64,11 @@ pub fn rows(space: &dyn StateStore, keyspace: Keyspace) -> Vec<(Vec<u8>, Vec<u8>
 }
 
 /// Returns the ids of the workload's tenants, or none before all exist.
-pub fn ids(node: &Node) -> Option<Vec<Ids>> {
+fn ids(node: &Node) -> Option<Vec<Ids>> {
     let control = node.control();
     let of = |name: &str| {
         let tenant = control.tenant(name)?;
-        Some(Ids { tenant: tenant.id, calls: tenant.table(CALLS)?.id, meters: tenant.table(METERS)?.id })
+        Some(Ids { tenant: tenant.id, calls: tenant.table(CALLS)?.id })
     };
     TENANTS.iter().map(|plan| of(plan.name)).collect()
 }
@@ -114,7 +106,6 @@ impl Evidence {
     /// Reads the current state; none if a region has no running node.
     pub fn gather(world: &World, history: Vec<Op>) -> Option<Self> {
         let mut regions = Vec::new();
-        let mut stamps = BTreeMap::new();
         let nodes = (0..crate::setup::REGIONS.len()).map(|region| world.node_in(region)).collect::<Option<Vec<_>>>()?;
         let logs: Vec<Log> = nodes.iter().enumerate().map(|(region, node)| log(world, region, node)).collect();
         // Changes that a region removed before others had them came with a snapshot. Those with the content come last.
@@ -129,17 +120,12 @@ impl Evidence {
             let gone: Log =
                 all.iter().filter(|(key, _)| is_removed(world, key)).map(|(k, c)| (k.clone(), c.clone())).collect();
             let changes = changes(&node, &logs[region], &gone);
-            for change in &changes {
-                if let Some(id) = change.body().and_then(|body| body.request_id.clone()) {
-                    stamps.insert(id, change.header.stamp());
-                }
-            }
             regions.push(RegionState { region, node, changes });
         }
         let node = world.any_node()?;
         let (ids, control) = (ids(&node)?, node.control());
         let users = TENANTS.iter().map(|plan| Some(control.user(plan.login)?.id)).collect::<Option<_>>()?;
-        Some(Self { history, ids, users, regions, stamps, power_cuts: world.power_cuts.clone() })
+        Some(Self { history, ids, users, regions, power_cuts: world.power_cuts.clone() })
     }
 
     /// Returns the request id in the change of an operation: a hash of the user and the idempotency key.
@@ -148,35 +134,27 @@ impl Evidence {
         blake3::hash(&[user.as_slice(), op.idempotency().as_bytes()].concat()).to_hex().to_string()
     }
 
-    /// Returns the stamp of the change that carried out an operation, if there is one.
-    pub fn stamp(&self, op: &Op) -> Option<Stamp> {
-        self.stamps.get(&self.request_id(op)).copied()
-    }
-
     /// Runs all checks on a cluster at rest.
     pub fn check(&self, world: &World) -> Findings {
-        let mut findings = Findings::new();
-        state::replicas_are_equal(world, &mut findings);
+        let mut findings = stored(world, &|_| false);
         state::regions_are_equal(self, &mut findings);
         state::logs_are_sound(self, &mut findings);
-        state::tenants_are_apart(self, world, &mut findings);
-        leaver::nothing_is_left(world, &mut findings);
-        indexes::they_hold_what_records_hold(world, &mut findings);
-        strong::what_is_unique_is_there_once(self, &mut findings);
-        strong::stock_is_never_below_zero(self, &mut findings);
-        strong::versions_end_with_the_record(world, &mut findings);
-        copies::they_are_of_one_moment(self, &mut findings);
         records::writes_survive(self, &mut findings);
         records::winners_are_right(self, &mut findings);
-        records::counters_are_exact(self, &mut findings);
-        linear::reads_are_linearizable(self, &mut findings);
-        linear::sessions_see_their_writes(self, &mut findings);
-        linear::reads_stay_inside_their_tenant(self, &mut findings);
-        audit::logs_verify(world, &mut findings);
         audit::everything_is_recorded_once(self, &mut findings);
         events::each_event_counts_once(self, &mut findings);
         findings.extend(self.regions.first().and_then(|region| events::untold(&region.node, &world.outside)));
         events::each_alert_is_filed_once(self, &mut findings);
         findings
     }
+}
+
+/// Runs the checks that need no history. `may_be_erased` selects the audit entries whose values may be gone.
+pub fn stored(world: &World, may_be_erased: &dyn Fn(&::audit::AuditEvent) -> bool) -> Findings {
+    let mut findings = Findings::new();
+    state::replicas_are_equal(world, &mut findings);
+    state::tenants_are_apart(world, &mut findings);
+    indexes::they_hold_what_records_hold(world, &mut findings);
+    audit::logs_verify(world, may_be_erased, &mut findings);
+    findings
 }

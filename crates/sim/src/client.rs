@@ -1,24 +1,18 @@
 //! Requests of clients: each goes to a running node of its region, with a deadline, and gets a definite outcome or
 //! `Unknown`.
 
-use crate::history::{Kind, Op, Outcome, Seen};
-use crate::plant::Plant;
+use crate::history::{Kind, Op, Outcome};
 use crate::plot::Signal;
 use crate::random::Random;
-use crate::setup::{
-    ANALYST, CALLS, METER_FIRST, METER_KEYS, METERS, NAMES, PASSWORD, SERIAL, SERIALS, SHELF, STOCK, STOCK_FIRST,
-    TENANTS, address,
-};
+use crate::setup::{ANALYST, CALLS, METERS, PASSWORD, TENANTS, address};
 use crate::trace::Trace;
 use crate::world::{Seat, Seats, region_of};
 use api::core::{Answer, Ingest as _, Reads as _, Sessions as _, Writes as _};
 use api::problem::{Problem, Unavailable};
 use api::types::{
-    Caller, Change, Etag, Level, Login, Operation, Patch, Precondition, ReadOptions, RecordAt, Traffic, WriteOptions,
-    Written,
+    Caller, Change, Level, Login, Operation, Patch, Precondition, ReadOptions, RecordAt, Traffic, WriteOptions,
 };
 use bytes::Bytes;
-use model::{Hlc, Origin, RegionId, Stamp};
 use node::Node;
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
@@ -35,8 +29,6 @@ pub struct Office {
     pub seats: Seats,
     /// The trace that records answers.
     pub trace: Arc<Trace>,
-    /// The planted bug.
-    pub plant: Option<Plant>,
     /// Bearer tokens by login.
     pub tokens: BTreeMap<&'static str, String>,
     /// The number of the next request.
@@ -50,14 +42,6 @@ pub struct Done {
     pub request: u128,
     /// Whether this is the stored answer to an earlier attempt.
     pub replayed: bool,
-    /// The record's version afterwards.
-    pub version: Option<Stamp>,
-    /// The result of a read.
-    pub seen: Option<Seen>,
-    /// The number that a sequence gave away.
-    pub number: Option<String>,
-    /// The consistency token.
-    pub token: Option<String>,
 }
 
 /// The outcome of a request.
@@ -69,21 +53,6 @@ pub enum Asked {
     Failed(String),
     /// There was no answer, or it leaves the outcome open.
     Unknown,
-}
-
-/// Parses the version in an entity tag.
-pub fn stamp_of(tag: &Etag) -> Option<Stamp> {
-    let mut parts = tag.as_str().split('-');
-    let hlc = u64::from_str_radix(parts.next()?, 16).ok()?;
-    let (region, incarnation) = parts.next()?.split_once('.')?;
-    let sequence = parts.next()?.parse().ok()?;
-    let origin = Origin::new(RegionId::new(region.parse().ok()?), incarnation.parse().ok()?);
-    Some(Stamp { hlc: Hlc::from_bits(hlc), origin, sequence })
-}
-
-fn tag_of(stamp: Stamp) -> Option<Etag> {
-    let Stamp { hlc, origin, sequence } = stamp;
-    Etag::new(format!("{:x}-{}.{}-{sequence}", hlc.bits(), origin.region.get(), origin.incarnation))
 }
 
 impl Office {
@@ -108,7 +77,7 @@ impl Office {
     }
 
     /// Sends the request to a running node of the operation's region.
-    pub async fn ask(&self, op: &Op, token: Option<String>, random: &mut Random) -> Asked {
+    pub async fn ask(&self, op: &Op, random: &mut Random) -> Asked {
         let Some(mut seat) = self.seat(op.region, random) else { return Asked::Failed("nobody is there".into()) };
         let login = match op.kind {
             Kind::Login | Kind::WrongLogin => None,
@@ -119,7 +88,7 @@ impl Office {
         let answer = tokio::select! {
             biased;
             _ = seat.ended.wait_for(|ended| *ended) => None,
-            answer = tokio::time::timeout(PATIENCE, self.perform(&seat.core, &caller, op, token)) => answer.ok(),
+            answer = tokio::time::timeout(PATIENCE, self.perform(&seat.core, &caller, op)) => answer.ok(),
         };
         let asked = match answer {
             None => Asked::Unknown,
@@ -134,76 +103,61 @@ impl Office {
         match problem {
             Problem::Unavailable { reason: Unavailable::Timeout, .. } => Asked::Unknown,
             Problem::Internal | Problem::IdempotencyReuse => {
-                self.trace.finding(format!("{:?} {} was answered with: {problem}", op.kind, op.key));
+                self.trace.finding(format!("service: {:?} {} was answered with: {problem}", op.kind, op.key));
                 Asked::Unknown
             }
             other => Asked::Failed(other.to_string()),
         }
     }
 
-    async fn perform(&self, core: &Node, caller: &Caller, op: &Op, token: Option<String>) -> Answer<Done> {
+    async fn perform(&self, core: &Node, caller: &Caller, op: &Op) -> Answer<Done> {
         if matches!(op.kind, Kind::Login | Kind::WrongLogin) {
             return self.log_in(core, caller, op).await;
         }
         let session = core.authenticate(caller).await?;
         let tenant = TENANTS[op.tenant].name;
-        let at = |table: &str| RecordAt { tenant: tenant.into(), table: table.into(), key: op.key.clone() };
+        let at = RecordAt { tenant: tenant.into(), table: CALLS.into(), key: op.key.clone() };
         let write = WriteOptions {
             idempotency_key: Some(op.idempotency()),
             fingerprint: Some(*blake3::hash(op.idempotency().as_bytes()).as_bytes()),
-            returns: op.kind == Kind::Next,
             ..WriteOptions::default()
         };
-        let text = |text: String| Json::String(text);
-        let patch = |name: &str, value: Json| Patch { set: [(name.to_owned(), value)].into(), ..Patch::default() };
-        let add = |by: i64| Patch { increment: [("n".to_owned(), by)].into(), ..Patch::default() };
-        let anything = Precondition::Differs(Vec::new());
-        let both = [("owner".to_owned(), text(op.owner())), ("note".to_owned(), text(op.note()))];
-        let (at, change, precondition) = match &op.kind {
-            Kind::Put => (at(CALLS), Change::Put(both.into_iter().collect()), anything),
-            Kind::Swap(seen) => {
-                let precondition = Precondition::Matches(tag_of(*seen).into_iter().collect());
-                (at(CALLS), Change::Patch(patch("owner", text(op.owner()))), precondition)
-            }
-            Kind::Patch => (at(CALLS), Change::Patch(patch("note", text(op.note()))), Precondition::Exists),
-            Kind::Delete => (at(CALLS), Change::Delete, Precondition::Exists),
-            Kind::Increment(by) => (at(METERS), Change::Patch(add(*by)), Precondition::Exists),
-            Kind::Next => (at(SERIALS), Change::Patch(add(1)), Precondition::Exists),
-            Kind::Stock(by) => (at(STOCK), Change::Patch(add(*by)), Precondition::Exists),
-            Kind::Claim(name) => {
-                let name = [("name".to_owned(), text(format!("n{name}")))];
-                (at(NAMES), Change::Put(name.into_iter().collect()), anything)
-            }
-            Kind::Transact(by) => {
-                let operation = |table: &str, key: &str, precondition, change| Operation {
+        let (owner, note) = (("owner".to_owned(), Json::from(op.owner())), ("note".to_owned(), Json::from(op.note())));
+        let patch = |field| Change::Patch(Patch { set: [field].into(), ..Patch::default() });
+        let anything = || Precondition::Differs(Vec::new());
+        let (change, precondition) = match &op.kind {
+            Kind::Put => (Change::Put([owner, note].into_iter().collect()), anything()),
+            Kind::Patch => (patch(note), Precondition::Exists),
+            Kind::Delete => (Change::Delete, Precondition::Exists),
+            Kind::Transact => {
+                let add = Change::Patch(Patch { increment: [("n".to_owned(), 1)].into(), ..Patch::default() });
+                let operations = [(CALLS, patch(owner)), (METERS, add)].map(|(table, change)| Operation {
                     table: table.into(),
-                    key: key.into(),
-                    precondition,
+                    key: op.key.clone(),
+                    precondition: anything(),
                     change: Some(change),
-                };
-                let put = operation(CALLS, &op.key, anything, Change::Patch(patch("owner", text(op.owner()))));
-                let add = operation(METERS, "m0", Precondition::Exists, Change::Patch(add(*by)));
-                let done = core.transact(caller, &session, tenant, vec![put, add], &write).await?;
-                let version = done.results.first().and_then(|result| stamp_of(result.etag.as_ref()?));
-                return Ok(Done { replayed: done.replayed, version, token: Some(done.token), ..Done::default() });
+                });
+                let done = core.transact(caller, &session, tenant, operations.into(), &write).await?;
+                return Ok(Done { replayed: done.replayed, ..Done::default() });
             }
             Kind::Ingest(signal) => {
                 let key = signal.is_keyed.then(|| op.idempotency());
                 core.ingest(caller, &session, "doors", vec![line(op, signal)], key.as_deref()).await?;
                 return Ok(Done::default());
             }
-            Kind::Probe => {
-                let other = TENANTS[1 - op.tenant].name;
-                let at = RecordAt { tenant: other.into(), table: CALLS.into(), key: op.key.clone() };
-                core.get_record(caller, &session, &at, &ReadOptions::default()).await?;
-                return Ok(Done::default());
+            _ => {
+                let level = if op.kind == Kind::Read { Level::Linearizable } else { Level::Local };
+                return match core
+                    .get_record(caller, &session, &at, &ReadOptions { level, ..ReadOptions::default() })
+                    .await
+                {
+                    Ok(_) | Err(Problem::NotFound { what: "record" }) => Ok(Done::default()),
+                    Err(problem) => Err(problem),
+                };
             }
-            _ => return self.read(core, caller, &session, op, token).await,
         };
-        let written: Written = core.write_record(caller, &session, &at, change, precondition, &write).await?;
-        let version = written.etag.as_ref().and_then(stamp_of);
-        let number = written.record.as_ref().and_then(|record| Some(record.fields.get("n")?.to_string()));
-        Ok(Done { replayed: written.replayed, version, number, token: Some(written.token), ..Done::default() })
+        let written = core.write_record(caller, &session, &at, change, precondition, &write).await?;
+        Ok(Done { replayed: written.replayed, ..Done::default() })
     }
 
     async fn log_in(&self, core: &Node, caller: &Caller, op: &Op) -> Answer<Done> {
@@ -220,33 +174,6 @@ impl Office {
         }
     }
 
-    async fn read(
-        &self,
-        core: &Node,
-        caller: &Caller,
-        session: &identity::Session,
-        op: &Op,
-        token: Option<String>,
-    ) -> Answer<Done> {
-        let at = RecordAt { tenant: TENANTS[op.tenant].name.into(), table: CALLS.into(), key: op.key.clone() };
-        let level = match op.kind {
-            Kind::Read if self.plant == Some(Plant::StaleRead) => Level::Local,
-            Kind::Read => Level::Linearizable,
-            Kind::SessionRead(_) => Level::Session,
-            _ => Level::Local,
-        };
-        let options = ReadOptions { level, token, ..ReadOptions::default() };
-        let seen = match core.get_record(caller, session, &at, &options).await {
-            Ok(read) => {
-                let field = |name: &str| read.value.fields.get(name).and_then(Json::as_str).map(str::to_owned);
-                Seen { version: stamp_of(&read.value.etag), owner: field("owner"), note: field("note") }
-            }
-            Err(Problem::NotFound { what: "record" }) => Seen::default(),
-            Err(problem) => return Err(problem),
-        };
-        Ok(Done { seen: Some(seen), ..Done::default() })
-    }
-
     /// Starts the sessions of the run.
     pub async fn log_in_all(&mut self) -> anyhow::Result<()> {
         let logins: Vec<&'static str> = TENANTS.iter().map(|plan| plan.login).chain([ANALYST]).collect();
@@ -260,25 +187,6 @@ impl Office {
             let request = Login { login: login.into(), password: PASSWORD.into(), totp: None };
             let begun = core.login(&caller, request).await.map_err(|problem| anyhow::anyhow!("{login}: {problem}"))?;
             self.tokens.insert(login, begun.token);
-        }
-        Ok(())
-    }
-
-    /// Creates the records of counters.
-    pub async fn create_meters(&self, random: &mut Random) -> anyhow::Result<()> {
-        for (tenant, plan) in TENANTS.iter().enumerate() {
-            let meters = METER_KEYS.map(|key| (METERS, key, METER_FIRST));
-            for (table, key, first) in meters.into_iter().chain([(SERIALS, SERIAL, 0), (STOCK, SHELF, STOCK_FIRST)]) {
-                let seat = self.seat(0, random).ok_or_else(|| anyhow::anyhow!("nobody is there"))?;
-                let caller = self.caller(Some(TENANTS[tenant].login));
-                let failed = |problem: Problem| anyhow::anyhow!("{key}: {problem}");
-                let session = seat.core.authenticate(&caller).await.map_err(failed)?;
-                let at = RecordAt { tenant: plan.name.into(), table: table.into(), key: key.into() };
-                let change = Change::Put([("n".to_owned(), Json::from(first))].into_iter().collect());
-                let write = WriteOptions::default();
-                let put = seat.core.write_record(&caller, &session, &at, change, Precondition::Absent, &write);
-                put.await.map_err(failed)?;
-            }
         }
         Ok(())
     }

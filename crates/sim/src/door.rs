@@ -22,7 +22,7 @@ use storage::{
     Batch, Checkpoint, Done, Engine, Install, Keyspace, Log, LogCounters, LogWrite, MemoryEngine, StateStore,
 };
 use tokio::sync::Notify;
-use transport::{FrameSink, FrameSource, FrameStream, Handler, Link, LinkError, MemoryLink, Service};
+use transport::{FrameSink, FrameSource, FrameStream, Handler, Link, LinkError, MemoryLink, Peer, Service};
 
 /// Text that occurs only in data of the pinned tenant.
 pub const PINNED_MARK: &[u8] = b"globex~";
@@ -281,13 +281,15 @@ impl StateStore for WatchedSpace {
 /// A node's network.
 pub struct WatchedLink {
     inner: Arc<MemoryLink>,
+    /// The node's Raft log as it is on disk.
+    log: Arc<dyn Log>,
     watch: Watch,
 }
 
 impl WatchedLink {
     /// Wraps `inner`.
-    pub fn new(inner: Arc<MemoryLink>, watch: Watch) -> Self {
-        Self { inner, watch }
+    pub fn new(inner: Arc<MemoryLink>, log: Arc<dyn Log>, watch: Watch) -> Self {
+        Self { inner, log, watch }
     }
 }
 
@@ -308,10 +310,37 @@ impl Link for WatchedLink {
         Ok(Box::new(WatchedStream { inner: stream, watch: self.watch.clone() }))
     }
     fn serve(&self, handler: Arc<dyn Handler>) {
-        self.inner.serve(handler);
+        self.inner.serve(Arc::new(WatchedHandler {
+            inner: handler,
+            log: Arc::clone(&self.log),
+            watch: self.watch.clone(),
+        }));
     }
     async fn close(&self) {
         self.inner.close().await;
+    }
+}
+
+/// Checks that a node has on disk what it tells other members of a Raft group.
+struct WatchedHandler {
+    inner: Arc<dyn Handler>,
+    log: Arc<dyn Log>,
+    watch: Watch,
+}
+
+#[async_trait]
+impl Handler for WatchedHandler {
+    async fn call(&self, from: &Peer, service: Service, request: Bytes) -> Option<Bytes> {
+        let answer = self.inner.call(from, service, request.clone()).await?;
+        if service == Service::Raft
+            && let Some(what) = consensus::broken_promise(&request, &answer, &*self.log)
+        {
+            self.watch.trace.finding(format!("durability: {} {what}", self.watch.node));
+        }
+        Some(answer)
+    }
+    async fn stream(&self, from: &Peer, service: Service, stream: Box<dyn FrameStream>) {
+        self.inner.stream(from, service, stream).await;
     }
 }
 

@@ -2,7 +2,6 @@
 //! time.
 
 use crate::plot::Signal;
-use model::Stamp;
 use parking_lot::Mutex;
 use std::sync::Arc;
 
@@ -22,47 +21,22 @@ pub enum Outcome {
 pub enum Kind {
     /// Writes both fields of a call.
     Put,
-    /// Writes the owner of a call if the call still has this version.
-    Swap(Stamp),
     /// Writes the note of a call.
     Patch,
     /// Deletes a call.
     Delete,
-    /// Adds to a meter.
-    Increment(i64),
-    /// Takes the next number of a sequence.
-    Next,
-    /// Adds to a stock, or takes from it.
-    Stock(i64),
-    /// Creates a record with this name, which must be unique.
-    Claim(u64),
     /// Writes the owner of a call and adds to a meter in one transaction.
-    Transact(i64),
+    Transact,
     /// Reads a call, linearizable in its region.
     Read,
-    /// Reads a call at least as new as this write of another region.
-    SessionRead(Stamp),
     /// Reads a call from the node's local state.
     LocalRead,
     /// Logs in with the right password.
     Login,
     /// Logs in with a wrong password.
     WrongLogin,
-    /// Asks for another tenant's data.
-    Probe,
     /// Sends an event.
     Ingest(Signal),
-}
-
-/// The result of a read.
-#[derive(Clone, Debug, PartialEq, Eq, Default)]
-pub struct Seen {
-    /// The record's version; none if there was no record.
-    pub version: Option<Stamp>,
-    /// The owner field.
-    pub owner: Option<String>,
-    /// The note field.
-    pub note: Option<String>,
 }
 
 /// An operation of a client.
@@ -86,10 +60,6 @@ pub struct Op {
     pub outcome: Outcome,
     /// The id of the request that succeeded, and whether its answer was that of an earlier attempt.
     pub request: Option<(u128, bool)>,
-    /// The result of a read.
-    pub seen: Option<Seen>,
-    /// The number that a sequence gave away.
-    pub number: Option<String>,
 }
 
 impl Op {
@@ -107,26 +77,15 @@ impl Op {
     }
     /// Whether the operation reads a call.
     pub const fn reads(&self) -> bool {
-        matches!(self.kind, Kind::Read | Kind::SessionRead(_) | Kind::LocalRead)
-    }
-    /// Whether the operation changes calls.
-    pub const fn writes_call(&self) -> bool {
-        matches!(self.kind, Kind::Put | Kind::Swap(_) | Kind::Patch | Kind::Delete | Kind::Transact(_))
+        matches!(self.kind, Kind::Read | Kind::LocalRead)
     }
     /// Whether the operation changes records.
     pub const fn writes(&self) -> bool {
-        self.writes_call() || matches!(self.kind, Kind::Increment(_) | Kind::Next | Kind::Stock(_) | Kind::Claim(_))
+        matches!(self.kind, Kind::Put | Kind::Patch | Kind::Delete | Kind::Transact)
     }
     /// Whether the operation is idempotent, so that a client may retry it.
     pub const fn is_repeatable(&self) -> bool {
         self.writes() || matches!(self.kind, Kind::Ingest(_))
-    }
-    /// Returns the amount that the operation adds to a meter.
-    pub const fn adds(&self) -> Option<i64> {
-        match self.kind {
-            Kind::Increment(by) | Kind::Transact(by) => Some(by),
-            _ => None,
-        }
     }
 }
 

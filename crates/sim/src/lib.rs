@@ -9,11 +9,9 @@ compile_error!("the simulator needs seeded scheduling: build with --cfg tokio_un
 pub mod check;
 pub mod client;
 pub mod clock;
-pub mod copying;
 pub mod door;
-pub mod follower;
 pub mod history;
-pub mod leaver;
+pub mod http;
 pub mod nemesis;
 pub mod plant;
 pub mod plot;
@@ -26,4 +24,4 @@ pub mod workload;
 pub mod world;
 
 pub use plant::Plant;
-pub use run::{Options, Report, run};
+pub use run::{Load, Options, Report, run};

@@ -3,8 +3,8 @@
 //! Correlated crashes, and leaders that crash and restart at once, find bugs that single crashes never find.
 
 use crate::random::Random;
-use crate::setup::{NODES, REGIONS};
-use crate::world::World;
+use crate::setup::REGIONS;
+use crate::world::{World, region_of};
 use model::{GroupId, NodeId};
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -30,34 +30,48 @@ pub enum Fault {
     Isolate,
     /// A region is cut off from the others, in one direction or both.
     Divide,
+    /// A region is cut off for longer than data is kept.
+    Sever,
     /// Messages are lost.
     Loss,
     /// Messages are late and overtake each other.
     Late,
     /// A wall clock jumps.
     Jump,
+    /// A wall clock runs fast or slow.
+    Drift,
+    /// A node's requests, messages and writes wait, as in a process that is stopped.
+    Stall,
+    /// A node loses its disk.
+    LostDisk,
+    /// A region loses all its disks, with changes that no other region has.
+    LostRegion,
     /// A disk is slow.
     SlowDisk,
     /// A node that holds a lease in its region crashes or is cut off.
     Hunt,
-    /// All faults of the network are repaired for a moment.
-    Mend,
 }
 
-const ALL: [Fault; 13] = [
-    Fault::Bounce,
-    Fault::Crash,
-    Fault::Region,
-    Fault::Power,
-    Fault::Flicker,
-    Fault::OneWay,
-    Fault::Isolate,
-    Fault::Divide,
-    Fault::Loss,
-    Fault::Late,
-    Fault::Jump,
-    Fault::SlowDisk,
-    Fault::Hunt,
+/// Every fault, with the percentage of seeds that have it.
+const ALL: [(Fault, u64); 18] = [
+    (Fault::Bounce, 35),
+    (Fault::Crash, 35),
+    (Fault::Region, 25),
+    (Fault::Power, 20),
+    (Fault::Flicker, 35),
+    (Fault::OneWay, 30),
+    (Fault::Isolate, 30),
+    (Fault::Divide, 35),
+    (Fault::Sever, 40),
+    (Fault::Loss, 25),
+    (Fault::Late, 35),
+    (Fault::Jump, 20),
+    (Fault::Drift, 25),
+    (Fault::Stall, 30),
+    (Fault::LostDisk, 15),
+    (Fault::LostRegion, 15),
+    (Fault::SlowDisk, 35),
+    (Fault::Hunt, 20),
 ];
 
 /// The faults of one seed.
@@ -71,37 +85,47 @@ pub struct Nemesis {
     far: Option<NodeId>,
     /// The region in which a leaseholder is cut off. The other nodes there are its quorum, so none of them may crash.
     weakened: Option<usize>,
+    /// The region that stays cut off while other faults of the network come and go, and until when.
+    severed: Option<(usize, Instant)>,
 }
 
 impl Nemesis {
     /// Chooses the faults and their pace.
     pub fn new(seed: u64) -> Self {
         let mut random = Random::new(seed, 0x4e3e);
-        let mut faults: Vec<Fault> = ALL.into_iter().filter(|_| random.percent(45)).collect();
-        if random.percent(60) {
+        let mut faults: Vec<Fault> =
+            ALL.into_iter().filter(|(_, percent)| random.percent(*percent)).map(|(fault, _)| fault).collect();
+        if random.percent(30) || faults.is_empty() {
             // The fault that has found most bugs is more likely.
             faults.extend([Fault::Bounce, Fault::Bounce]);
         }
-        if random.percent(40) || faults.is_empty() {
-            faults.extend([Fault::Power, Fault::Flicker]);
-        }
         let pace_ms = random.between(200, 1_500);
-        Self { random, faults, pace_ms, rises: BTreeMap::new(), mends: None, far: None, weakened: None }
+        Self { random, faults, pace_ms, rises: BTreeMap::new(), mends: None, far: None, weakened: None, severed: None }
+    }
+
+    /// Leaves out the faults that take a disk, and with it audit entries and events that no other region has.
+    #[must_use]
+    pub fn keeping_disks(mut self) -> Self {
+        self.faults.retain(|fault| !matches!(fault, Fault::LostDisk | Fault::LostRegion));
+        self.faults.extend([Fault::Bounce, Fault::Flicker]);
+        self
     }
 
     /// Creates a nemesis that only hits nodes that hold leases.
     pub fn hunter(seed: u64) -> Self {
         let mut random = Random::new(seed, 0x4e3f);
         let pace_ms = random.between(300, 1_200);
-        Self {
-            random,
-            faults: vec![Fault::Hunt],
-            pace_ms,
-            rises: BTreeMap::new(),
-            mends: None,
-            far: None,
-            weakened: None,
-        }
+        Self { random, faults: vec![Fault::Hunt], pace_ms, ..Self::new(seed) }
+    }
+
+    /// Returns whether this seed has a fault.
+    pub fn has(&self, fault: Fault) -> bool {
+        self.faults.contains(&fault)
+    }
+
+    /// Returns the most by which the time on which nodes agree can differ from the true one.
+    pub fn skew_max(&self) -> Duration {
+        Duration::from_millis(300 + 3_200 * u64::from(self.has(Fault::Jump)) + 500 * u64::from(self.has(Fault::Drift)))
     }
 
     /// Describes the faults of this seed for a reader.
@@ -119,8 +143,9 @@ impl Nemesis {
         }
     }
 
-    /// Waits for a random pause, restarts the nodes that are due, and injects one fault.
-    pub async fn step(&mut self, world: &mut World) {
+    /// Waits for a random pause, restarts the nodes that are due, and injects one fault. `lose` is told of a region
+    /// that loses all its disks.
+    pub async fn step(&mut self, world: &mut World, lose: &dyn Fn(usize)) {
         let pause = self.random.millis(self.pace_ms / 2, self.pace_ms * 2);
         let until = Instant::now() + pause;
         while let Some(((at, node), ())) = self.rises.pop_first() {
@@ -133,18 +158,55 @@ impl Nemesis {
             world.start(node, false).await;
         }
         tokio::time::sleep_until(until).await;
-        if self.mends.is_some_and(|at| at <= Instant::now()) {
+        let is_joined = self.severed.take_if(|(_, until)| *until <= Instant::now()).is_some();
+        if is_joined || self.mends.is_some_and(|at| at <= Instant::now()) {
             (self.mends, self.weakened) = (None, None);
             self.mend(world);
         }
-        let fault = *self.random.pick(&self.faults.clone()).unwrap_or(&Fault::Bounce);
-        self.act(world, fault).await;
+        let fault = match self.has(Fault::Sever) && self.severed.is_none() && self.random.percent(30) {
+            // It lasts so long that it has to begin early.
+            true => Fault::Sever,
+            false => self.random.pick(&self.faults).copied().unwrap_or(Fault::Bounce),
+        };
+        match fault {
+            Fault::LostDisk | Fault::LostRegion => self.lose_disks(world, fault, lose).await,
+            _ => self.act(world, fault).await,
+        }
+    }
+
+    /// Takes the disk of a node or the disks of a region. No other fault is left while they come back.
+    async fn lose_disks(&mut self, world: &mut World, fault: Fault, lose: &dyn Fn(usize)) {
+        self.faults.retain(|other| *other != fault);
+        self.heal(world).await;
+        let node = self.some_node(world);
+        let (region, all) = (region_of(node), world.of_region(region_of(node)));
+        let lost = if fault == Fault::LostRegion { all.clone() } else { vec![node] };
+        if lost == all {
+            world.network.partition(&all, &others(world, &all));
+            tokio::time::sleep(self.random.millis(0, 1_000)).await;
+            lose(region);
+        }
+        world.trace.tell(format!("{lost:?} lose their disks"));
+        for node in &lost {
+            world.crash(*node, 0).await;
+        }
+        self.mend(world);
+        world.replace(&lost).await;
+        world.trace.tell(format!("{lost:?} are back"));
     }
 
     fn mend(&self, world: &World) {
         world.trace.tell("the network is well".into());
         world.network.heal_all();
         world.weather.clear();
+        self.sever(world);
+    }
+
+    fn sever(&self, world: &World) {
+        if let Some((region, _)) = self.severed {
+            world.trace.tell(format!("{} stays cut off", REGIONS[region]));
+            world.network.partition(&world.of_region(region), &others(world, &world.of_region(region)));
+        }
     }
 
     fn later(&mut self) {
@@ -162,19 +224,22 @@ impl Nemesis {
         }
     }
 
+    /// Faults are more likely to meet in a region that is cut off.
     fn some_region(&mut self) -> usize {
-        usize::try_from(self.random.below(REGIONS.len() as u64)).unwrap_or(0)
+        let any = self.random.index(REGIONS.len());
+        self.severed.filter(|_| self.random.percent(40)).map_or(any, |(region, _)| region)
     }
 
-    fn some_node(&mut self) -> NodeId {
-        NodeId::new(1 + self.random.below(REGIONS.len() as u64 * NODES))
+    fn some_node(&mut self, world: &World) -> NodeId {
+        let nodes = world.of_region(self.some_region());
+        *self.random.pick(&nodes).expect("a region has nodes")
     }
 
     async fn act(&mut self, world: &mut World, fault: Fault) {
         match fault {
             Fault::Bounce => self.bounce(world).await,
             Fault::Crash => {
-                let node = self.some_node();
+                let node = self.some_node(world);
                 world.trace.tell(format!("{node} crashes"));
                 self.fall(world, &[node], 200, 8_000).await;
             }
@@ -202,20 +267,30 @@ impl Nemesis {
                 }
             }
             Fault::Isolate => {
-                let node = self.some_node();
-                let others: Vec<NodeId> = world.all().into_iter().filter(|other| *other != node).collect();
+                let node = self.some_node(world);
                 let way = self.random.below(3);
                 world.trace.tell(format!("{node} is cut off ({way})"));
-                self.cut(world, &[node], &others, way);
+                self.cut(world, &[node], &others(world, &[node]), way);
             }
             Fault::Divide => {
                 let region = self.some_region();
                 let inside = world.of_region(region);
-                let outside: Vec<NodeId> = world.all().into_iter().filter(|node| !inside.contains(node)).collect();
                 let way = self.random.below(3);
                 world.trace.tell(format!("{} is cut off ({way})", REGIONS[region]));
-                self.cut(world, &inside, &outside, way);
+                self.cut(world, &inside, &others(world, &inside), way);
             }
+            Fault::Sever if self.severed.is_none() => {
+                self.severed = Some((self.some_region(), Instant::now() + self.random.millis(3_000, 12_000)));
+                self.sever(world);
+            }
+            Fault::Hunt => self.hunt(world).await,
+            _ => self.disturb(world, fault),
+        }
+    }
+
+    /// Injects a fault that stops and cuts nothing.
+    fn disturb(&mut self, world: &World, fault: Fault) {
+        match fault {
             Fault::Loss => {
                 let ppm = self.random.between(1_000, 80_000);
                 world.trace.tell(format!("{ppm} of a million messages are lost"));
@@ -230,7 +305,7 @@ impl Nemesis {
                 self.later();
             }
             Fault::Jump => {
-                let node = self.some_node();
+                let node = self.some_node(world);
                 let mut off = self.random.between(0, 6_000) as i64 - 3_000;
                 if self.random.percent(25) {
                     // Only one clock at a time may be wrong by hours, because several could be the majority.
@@ -243,13 +318,22 @@ impl Nemesis {
                 world.clock(node).set_off(off);
             }
             Fault::SlowDisk => {
-                let node = self.some_node();
+                let node = self.some_node(world);
                 let time = self.random.millis(500, 4_000);
                 world.trace.tell(format!("the disk of {node} is slow for {} ms", time.as_millis()));
                 world.slow_disk(node, time);
             }
-            Fault::Hunt => self.hunt(world).await,
-            Fault::Mend => self.mend(world),
+            Fault::Drift => {
+                let (node, gain) = (self.some_node(world), self.random.between(0, 40).cast_signed() - 20);
+                world.trace.tell(format!("the clock of {node} gains {gain} ms a second"));
+                world.clock(node).drift(gain);
+            }
+            Fault::Stall => {
+                let (node, time) = (self.some_node(world), self.random.millis(200, 3_000));
+                world.trace.tell(format!("{node} stalls for {} ms", time.as_millis()));
+                world.weather.stall(node, time);
+            }
+            _ => {}
         }
     }
 
@@ -265,8 +349,7 @@ impl Nemesis {
         if self.weakened.is_none() && self.random.percent(25) {
             // The node runs on and trusts its lease until it learns of the next one.
             world.trace.tell(format!("{}, which has {duty}, is cut off", lease.holder));
-            let others: Vec<NodeId> = world.all().into_iter().filter(|other| *other != lease.holder).collect();
-            self.cut(world, &[lease.holder], &others, 2);
+            self.cut(world, &[lease.holder], &others(world, &[lease.holder]), 2);
             self.mends = Some(Instant::now() + self.random.millis(2_000, 6_000));
             self.weakened = Some(region);
             return;
@@ -315,6 +398,7 @@ impl Nemesis {
 
     /// Repairs everything and starts every node.
     pub async fn heal(&mut self, world: &mut World) {
+        (self.mends, self.weakened, self.severed) = (None, None, None);
         self.mend(world);
         self.rises.clear();
         for node in world.all() {
@@ -323,4 +407,8 @@ impl Nemesis {
             world.start(node, false).await;
         }
     }
+}
+
+fn others(world: &World, nodes: &[NodeId]) -> Vec<NodeId> {
+    world.all().into_iter().filter(|node| !nodes.contains(node)).collect()
 }

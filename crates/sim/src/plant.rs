@@ -3,13 +3,16 @@
 //! A planted bug is never reachable outside the simulator, except for the test defects that a start accepts
 //! (`machine::Defect`).
 
+use crate::nemesis::Fault;
+use crate::run::{Load, Options, nodes_of};
 use machine::Defect;
+use reference::{Feature, Swarm};
 
 /// A planted bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Plant {
-    /// A restarted leader goes on without an election: openraft's default `enable_leader_restore`.
-    LeaderRestore,
+    /// A defect inside the node.
+    Inside(Defect),
     /// Disks acknowledge syncs that they did not do.
     LyingFsync,
     /// The Raft log is acknowledged before it is durable.
@@ -30,117 +33,136 @@ pub enum Plant {
     StateForgotten,
     /// A restarted node forgets its hybrid logical clock and trusts the wall clock.
     ClockOrdered,
-    /// Reports are accepted under leases that have ended, so two nodes run one leased task.
-    Unfenced,
     /// A shard's read position and state are not stored atomically: sometimes only the position is stored.
     CursorApart,
-    /// Nodes forget which events they have accepted, so redelivered events are stored again.
-    DeliveryForgotten,
-    /// Match records are lost on their way to the node that evaluates correlations across regions.
-    TupleLost,
-    /// Leaders evaluate before they have applied their log, and the effects are valid in any state.
-    BaseIgnored,
-    /// Effects are lost if those of the next entry are written in the same batch.
-    EffectLost,
-    /// Indexes keep the entries that records had before they changed.
-    IndexStale,
-    /// Tables are written in the region that was asked, and not in the home region.
-    HomeIgnored,
-    /// Counters fall below zero.
-    FloorIgnored,
-    /// Versions are kept for half of all changes.
-    VersionLost,
     /// A crashed node forgets the reads that it has answered and not written to the audit log yet.
     ReadsForgotten,
-    /// Fields are written by their new merge rule over the values of before.
-    PlaceIgnored,
-    /// Copies of tables have the records of several moments.
-    CopyTorn,
-    /// Followers are not told that changes are gone which they have not seen.
-    GapIgnored,
-    /// Snapshots from other regions replace the records that are here.
-    JoinBlind,
-    /// Deletions are forgotten before all regions have them.
-    DeletionForgotten,
     /// Old and new values of erased data stay in the audit log.
     ValuesLeft,
 }
 
 impl Plant {
-    /// Every bug with its name and the number of seeds within which it must be caught. A number of 0 keeps the bug out
-    /// of the gate, because it is still too hard to find: `sim plant NAME --seeds N` looks for it.
-    pub const ALL: &[(&str, Self, u64)] = &[
-        ("leader-restore", Self::LeaderRestore, 40),
-        ("lying-fsync", Self::LyingFsync, 5),
-        ("early-ack", Self::EarlyAck, 0),
-        ("vote-forgotten", Self::VoteForgotten, 0),
-        ("audit-leaf-dropped", Self::AuditLeafDropped, 2),
-        ("tenant-mixed", Self::TenantMixed, 2),
-        ("stale-read", Self::StaleRead, 5),
-        ("duplicate-apply", Self::DuplicateApply, 20),
-        ("alert-twice", Self::AlertTwice, 5),
-        ("state-forgotten", Self::StateForgotten, 5),
-        ("clock-ordered", Self::ClockOrdered, 0),
-        ("unfenced", Self::Unfenced, 5),
-        ("cursor-apart", Self::CursorApart, 5),
-        ("delivery-forgotten", Self::DeliveryForgotten, 5),
-        ("tuple-lost", Self::TupleLost, 5),
-        ("base-ignored", Self::BaseIgnored, 20),
-        ("effect-lost", Self::EffectLost, 5),
-        ("index-stale", Self::IndexStale, 2),
-        ("home-ignored", Self::HomeIgnored, 5),
-        ("floor-ignored", Self::FloorIgnored, 5),
-        ("version-lost", Self::VersionLost, 2),
-        ("reads-forgotten", Self::ReadsForgotten, 5),
-        ("place-ignored", Self::PlaceIgnored, 5),
-        ("copy-torn", Self::CopyTorn, 20),
-        ("gap-ignored", Self::GapIgnored, 5),
-        ("join-blind", Self::JoinBlind, 20),
-        ("deletion-forgotten", Self::DeletionForgotten, 0),
-        ("values-left", Self::ValuesLeft, 2),
-    ];
-
-    /// Returns the number of kills per run if only runs that kill leaseholders can find this bug.
-    pub const fn hunt(self) -> Option<u64> {
-        match self {
-            Self::AlertTwice
-            | Self::StateForgotten
-            | Self::Unfenced
-            | Self::CursorApart
-            | Self::DeliveryForgotten
-            | Self::TupleLost => Some(20),
-            _ => None,
-        }
-    }
-
     /// Returns the defect to switch on inside the node; none if the bug sits in the node's environment.
     pub const fn defect(self) -> Option<Defect> {
-        match self {
-            Self::LeaderRestore => Some(Defect::LeaderRestored),
-            Self::Unfenced => Some(Defect::Unfenced),
-            Self::DeliveryForgotten => Some(Defect::DeliveryForgotten),
-            Self::TupleLost => Some(Defect::TupleLost),
-            Self::BaseIgnored => Some(Defect::BaseIgnored),
-            Self::EffectLost => Some(Defect::EffectLost),
-            Self::IndexStale => Some(Defect::IndexStale),
-            Self::HomeIgnored => Some(Defect::HomeIgnored),
-            Self::FloorIgnored => Some(Defect::FloorIgnored),
-            Self::VersionLost => Some(Defect::VersionLost),
-            Self::PlaceIgnored => Some(Defect::PlaceIgnored),
-            Self::CopyTorn => Some(Defect::CopyTorn),
-            Self::GapIgnored => Some(Defect::GapIgnored),
-            Self::JoinBlind => Some(Defect::JoinBlind),
-            Self::DeletionForgotten => Some(Defect::DeletionForgotten),
-            _ => None,
-        }
+        if let Self::Inside(defect) = self { Some(defect) } else { None }
+    }
+}
+
+/// A planted bug with the check that must catch it. Anything else that fails, a crash or a hang included, is no catch.
+#[derive(Clone, Copy, Debug)]
+pub struct Trial {
+    /// The bug's name.
+    pub name: &'static str,
+    /// The bug.
+    pub plant: Plant,
+    /// The name of the check, with which its findings begin.
+    pub check: &'static str,
+    /// The clients; none if the bug needs real threads.
+    pub load: Option<Load>,
+    /// The features that a seed needs for the bug to show. Other seeds are not tried, to save time.
+    features: &'static [Feature],
+    /// The faults that it needs.
+    faults: &'static [Fault],
+    /// The number of nodes in each region.
+    nodes: u64,
+    /// The seed at which the search begins: one that has caught the bug before.
+    pub from: u64,
+}
+
+/// A bug between regions, which the reference model must catch.
+const fn model(name: &'static str, plant: Plant, check: &'static str, features: &'static [Feature]) -> Trial {
+    Trial { name, plant, check, load: Some(Load::Model), features, faults: &[], nodes: 1, from: 1 }
+}
+
+/// A bug that shows in the logs.
+const fn logs(name: &'static str, plant: Plant, check: &'static str) -> Trial {
+    Trial { load: Some(Load::Logs), ..model(name, plant, check, &[]) }
+}
+
+/// A bug that shows when leaseholders are killed.
+const fn hunt(name: &'static str, plant: Plant, check: &'static str) -> Trial {
+    Trial { load: Some(Load::Hunt(20)), ..model(name, plant, check, &[]) }
+}
+
+/// Every planted bug.
+pub const TRIALS: &[Trial] = {
+    use Defect as D;
+    use Feature::*;
+    use Plant::Inside;
+    &[
+        model("undecided", Inside(D::Undecided), "records", &[Drops]).under(&[Fault::Sever]).at(54),
+        model("commit-forgotten", Inside(D::CommitForgotten), "control", &[Fields])
+            .under(&[Fault::Sever, Fault::Flicker]),
+        model("snapshot-skips", Inside(D::SnapshotSkips), "records", &[Snapshots, Large, Deletes])
+            .under(&[Fault::Sever]),
+        model("erased-once", Inside(D::ErasedOnce), "removal", &[Erasures]).under(&[Fault::Sever]),
+        model("expiry-early", Inside(D::ExpiryEarly), "records", &[Expiry]).under(&[Fault::Sever]),
+        Trial { load: None, ..model("page-torn", Inside(D::PageTorn), "atomicity", &[Bank]) },
+        model("feed-outdated", Inside(D::FeedOutdated), "feed", &[Feed, Fields]),
+        model("index-rechosen", Inside(D::IndexRechosen), "pages", &[Pages, Indexes]),
+        model("transaction-moved", Inside(D::TransactionMoved), "uniqueness", &[Stock, Seats]),
+        model("unique-early", Inside(D::UniqueEarly), "uniqueness", &[Seats]),
+        model("stock-orphaned", Inside(D::StockOrphaned), "stock", &[Stock]).under(&[Fault::LostRegion]),
+        model("counter-blind", Inside(D::CounterBlind), "stock", &[Stock, Deletes]),
+        model("index-stale", Inside(D::IndexStale), "pages", &[Pages]),
+        model("home-ignored", Inside(D::HomeIgnored), "uniqueness", &[Seats]),
+        model("floor-ignored", Inside(D::FloorIgnored), "stock", &[Stock]),
+        model("version-lost", Inside(D::VersionLost), "history", &[History]),
+        model("place-ignored", Inside(D::PlaceIgnored), "counters", &[Fields, Counters]),
+        model("copy-torn", Inside(D::CopyTorn), "atomicity", &[Copies, Bank]),
+        model("gap-ignored", Inside(D::GapIgnored), "feed", &[Feed]),
+        model("join-blind", Inside(D::JoinBlind), "records", &[Snapshots]).under(&[Fault::Sever]),
+        model("deletion-forgotten", Inside(D::DeletionForgotten), "convergence", &[Deletes]).under(&[Fault::Sever]),
+        model("values-left", Plant::ValuesLeft, "removal", &[Erasures]),
+        model("tenant-mixed", Plant::TenantMixed, "records", &[]),
+        model("lying-fsync", Plant::LyingFsync, "records", &[]).under(&[Fault::Flicker]),
+        model("stale-read", Plant::StaleRead, "records", &[]).in_raft(),
+        model("leader-restore", Inside(D::LeaderRestored), "records", &[]).under(&[Fault::Bounce]).in_raft(),
+        logs("early-ack", Plant::EarlyAck, "durability"),
+        logs("vote-forgotten", Plant::VoteForgotten, "durability"),
+        logs("duplicate-apply", Plant::DuplicateApply, "twice"),
+        logs("clock-ordered", Plant::ClockOrdered, "clock").under(&[Fault::Jump]),
+        logs("base-ignored", Inside(D::BaseIgnored), "replicas"),
+        logs("effect-lost", Inside(D::EffectLost), "replicas"),
+        logs("audit-leaf-dropped", Plant::AuditLeafDropped, "audit"),
+        logs("reads-forgotten", Plant::ReadsForgotten, "audit"),
+        hunt("alert-twice", Plant::AlertTwice, "alerts"),
+        hunt("state-forgotten", Plant::StateForgotten, "alerts"),
+        hunt("unfenced", Inside(D::Unfenced), "alerts"),
+        hunt("cursor-apart", Plant::CursorApart, "alerts"),
+        hunt("delivery-forgotten", Inside(D::DeliveryForgotten), "events"),
+        hunt("tuple-lost", Inside(D::TupleLost), "alerts"),
+    ]
+};
+
+impl Trial {
+    const fn under(self, faults: &'static [Fault]) -> Self {
+        Self { faults, ..self }
+    }
+
+    const fn at(self, from: u64) -> Self {
+        Self { from, ..self }
+    }
+
+    const fn in_raft(self) -> Self {
+        Self { nodes: crate::setup::NODES, ..self }
     }
 
     /// Finds a bug by its name.
-    pub fn parse(name: &str) -> Option<Self> {
-        Self::ALL.iter().find(|(known, _, _)| *known == name).map(|(_, plant, _)| *plant)
+    ///
+    /// # Errors
+    /// The names that there are.
+    pub fn named(name: &str) -> Result<Self, String> {
+        let known = || TRIALS.iter().map(|trial| trial.name).collect::<Vec<_>>().join(", ");
+        let found = TRIALS.iter().find(|trial| trial.name == name);
+        found.copied().ok_or_else(|| format!("no such planted bug; there are {}", known()))
     }
-    /// Returns the bug's name.
-    pub fn name(self) -> &'static str {
-        Self::ALL.iter().find(|(_, plant, _)| *plant == self).map_or("", |(name, _, _)| name)
+
+    /// Returns whether the bug can show in a run.
+    pub fn suits(&self, options: &Options) -> bool {
+        let (swarm, nemesis) = (Swarm::new(options.seed), options.nemesis());
+        (options.load != Load::Model || nodes_of(options.seed) == self.nodes)
+            && self.features.iter().all(|feature| swarm.has(*feature))
+            && self.faults.iter().all(|fault| nemesis.has(*fault))
     }
 }

@@ -1,53 +1,8 @@
-//! Randomness that depends on the seed alone, never on the machine.
+//! The entropy of simulated nodes, which depends on the seed alone.
 
 use model::entropy::Entropy;
 use parking_lot::Mutex;
-use std::time::Duration;
-
-/// The generator SplitMix64 (Steele, Lea and Flood, 2014).
-#[derive(Clone, Debug)]
-pub struct Random(u64);
-
-impl Random {
-    /// Creates an independent generator for one purpose, so that draws for one purpose never shift those for another.
-    pub fn new(seed: u64, purpose: u64) -> Self {
-        let mut mixer = Self(seed ^ purpose.wrapping_mul(0xd6e8_feb8_6659_fd93));
-        Self(mixer.draw())
-    }
-    /// Returns the next number.
-    pub fn draw(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
-    }
-    /// Returns a number below `end`, or 0 if `end` is 0.
-    pub fn below(&mut self, end: u64) -> u64 {
-        self.draw() % end.max(1)
-    }
-    /// Returns a number in `from..=to`.
-    pub fn between(&mut self, from: u64, to: u64) -> u64 {
-        from + self.below(to.saturating_sub(from) + 1)
-    }
-    /// Returns true with a probability of `percent` in a hundred.
-    pub fn percent(&mut self, percent: u64) -> bool {
-        self.below(100) < percent
-    }
-    /// Picks an element, or none if there is none.
-    pub fn pick<'a, T>(&mut self, all: &'a [T]) -> Option<&'a T> {
-        let index = usize::try_from(self.below(all.len() as u64)).unwrap_or(0);
-        all.get(index)
-    }
-    /// Returns a duration between two bounds in microseconds.
-    pub fn micros(&mut self, from: u64, to: u64) -> Duration {
-        Duration::from_micros(self.between(from, to))
-    }
-    /// Returns a duration between two bounds in milliseconds.
-    pub fn millis(&mut self, from: u64, to: u64) -> Duration {
-        Duration::from_millis(self.between(from, to))
-    }
-}
+pub use reference::Random;
 
 /// A node's entropy. It depends on the seed and on how often the node has started.
 pub struct SeededEntropy(Mutex<Random>);

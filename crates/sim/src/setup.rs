@@ -1,27 +1,26 @@
-//! The initial state of every simulated cluster: nine nodes, two tenants, their tables and users, and rules.
+//! The description of a simulated cluster, and the tenants, tables, users and rules with which the checks of logs begin.
 //!
 //! Everything is created through the node's own commands, never written to its storage directly.
 
-use crate::leaver;
 use crate::plot;
 use crate::random::{Random, SeededEntropy};
-use crate::world::{Seats, World};
+use crate::world::World;
 use anyhow::{Context, bail};
 use identity::password::{Cost, PasswordHash};
 use identity::token::KeyId;
-use identity::{Account, Grant, Login, Role, SessionKey};
+use identity::{Account, Grant, Login, Role, SessionKey, totp::TotpSecret};
 use machine::control::retention::{Kept, RetentionChange};
 use machine::control::table::TableChange;
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
 use model::cluster::{Cluster, Environment, Node, Region};
-use model::{FieldKind, FieldRule, Merge, NodeId, RegionId, TenantId, UserId, Value};
+use model::{FieldKind, Merge, NodeId, RegionId, TenantId, UserId};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 /// The regions, in order of their ids.
 pub const REGIONS: [&str; 3] = ["eu", "us", "ap"];
-/// The number of nodes in each region.
+/// The highest number of nodes in a region.
 pub const NODES: u64 = 3;
 /// The number of partitions of the tenants' data.
 const PARTITIONS: u16 = 8;
@@ -56,27 +55,6 @@ pub const PASSWORD: &str = "Unlikely-horse-7-battery";
 pub const CALLS: &str = "calls";
 /// The table of counters, which are never deleted.
 pub const METERS: &str = "meters";
-/// The keys of the meters.
-pub const METER_KEYS: [&str; 2] = ["m0", "m1"];
-/// The value of the meters at the beginning.
-pub const METER_FIRST: i64 = 7;
-
-/// The table of a sequence, written in the home region.
-pub const SERIALS: &str = "serials";
-/// The record of the sequence.
-pub const SERIAL: &str = "next";
-/// The table of stock, a counter that never falls below zero.
-pub const STOCK: &str = "stock";
-/// The record of the stock.
-pub const SHELF: &str = "shelf";
-/// The stock at the beginning.
-pub const STOCK_FIRST: i64 = 20;
-/// The table of unique names, written in the home region.
-pub const NAMES: &str = "names";
-/// The table that is copied.
-pub const PAIRS: &str = "pairs";
-/// Its copy.
-pub const PAIRS_COPY: &str = "pairs_copy";
 
 /// A rule for five events of one kind at one door, and one for six at any doors of all regions.
 const RULES: &str = "title: Door forced
@@ -118,11 +96,16 @@ pub fn rules() -> detection::rules::RuleSet {
     rules
 }
 
-/// Returns the description of the cluster.
-pub fn cluster(groups: u16) -> Cluster {
+/// Returns the id of a node.
+pub const fn node_id(region: usize, index: u64) -> NodeId {
+    NodeId::new(region as u64 * NODES + index + 1)
+}
+
+/// Returns the description of a cluster with this many nodes in each region.
+pub fn cluster(nodes: u64, groups: u16) -> Cluster {
     let address = |port: u64| SocketAddr::from(([127, 0, 0, 1], u16::try_from(port).unwrap_or(u16::MAX))).into();
     let node = |region: usize, index: u64| {
-        let id = region as u64 * NODES + index + 1;
+        let id = node_id(region, index).get();
         Node {
             id: NodeId::new(id),
             name: format!("{}-{}", REGIONS[region], index + 1),
@@ -136,7 +119,7 @@ pub fn cluster(groups: u16) -> Cluster {
         id: RegionId::new(u16::try_from(position + 1).unwrap_or(u16::MAX)),
         name: (*name).into(),
         incarnation: 0,
-        nodes: (0..NODES).map(|index| node(position, index)).collect(),
+        nodes: (0..nodes).map(|index| node(position, index)).collect(),
     };
     Cluster {
         name: "sim".into(),
@@ -149,11 +132,16 @@ pub fn cluster(groups: u16) -> Cluster {
     }
 }
 
-/// Returns the first session key and the analyst's account.
-pub fn bootstrap(seed: u64) -> (SessionKey, Account) {
+/// Returns the first session key and the analyst's account. An administrator's account has a second factor.
+pub fn bootstrap(seed: u64, is_administrator: bool) -> (SessionKey, Account) {
     let entropy = SeededEntropy::new(Random::new(seed, 0xb007));
     let key = SessionKey::generate(KeyId::FIRST, &entropy);
-    (key, account(ANALYST, TenantId::PLATFORM, &[Role::Soc, Role::Auditor], &entropy))
+    let mut account = account(ANALYST, TenantId::PLATFORM, &[Role::Soc, Role::Auditor], &entropy);
+    if is_administrator {
+        account.grants.push(Grant::whole(Role::PlatformAdmin));
+        account.totp = Some(TotpSecret::generate(&entropy));
+    }
+    (key, account)
 }
 
 fn account(login: &str, tenant: TenantId, roles: &[Role], entropy: &SeededEntropy) -> Account {
@@ -172,35 +160,6 @@ fn account(login: &str, tenant: TenantId, roles: &[Role], entropy: &SeededEntrop
     }
 }
 
-/// Makes the meters of the first tenant counters, however long it takes.
-pub async fn count_meters(seats: Seats) {
-    loop {
-        let seat = seats.lock().values().next().cloned();
-        if let Some(seat) = seat {
-            let change = become_counters(&seat.core);
-            if tokio::time::timeout(Duration::from_secs(5), change).await.unwrap_or(false) {
-                return;
-            }
-        }
-        tokio::time::sleep(Duration::from_millis(500)).await;
-    }
-}
-
-async fn become_counters(node: &node::Node) -> bool {
-    let owner = node.control().tenant(TENANTS[0].name).cloned();
-    let Some((tenant, table)) = owner.as_ref().and_then(|owner| Some((owner.id, owner.table(METERS)?))) else {
-        return false;
-    };
-    let command = ControlCommand::ChangeTable {
-        tenant,
-        table: table.id,
-        version: table.version,
-        changes: vec![TableChange::ChangeField("n".into(), FieldKind::Int, Merge::Counter)],
-        draft: AuditDraft::new(audit::Action::TableUpdate),
-    };
-    matches!(node.propose_control(&command).await, Ok(ControlOutcome::Table(_)))
-}
-
 /// Returns the source address of all clients.
 pub const fn address() -> IpAddr {
     IpAddr::V4(Ipv4Addr::new(192, 0, 2, 7))
@@ -213,7 +172,6 @@ async fn retain(node: &node::Node, random: &mut Random) -> anyhow::Result<()> {
         (Kept::Changes, random.between(1_000, 4_000)),
         (Kept::MissingChanges, random.between(2_000, 12_000)),
         (Kept::Deletions, 1_000),
-        (Kept::DeletedTenants, leaver::TAKEN_BACK_MS),
     ];
     let changes = times.map(|(kept, ms)| RetentionChange::Time(kept, ms)).to_vec();
     let draft = AuditDraft::new(audit::Action::RetentionUpdate);
@@ -238,12 +196,10 @@ pub async fn create(world: &World, seed: u64, is_hunt: bool) -> anyhow::Result<(
             draft: AuditDraft::new(audit::Action::TenantCreate),
         };
         let ControlOutcome::Tenant(tenant) = node.propose_control(&command).await? else { bail!("no tenant") };
-        // The meters of the first tenant become counters during the run.
-        let meter = if plan == TENANTS[0] { Merge::Lww } else { Merge::Counter };
         let text = |name: &str| (name.to_owned(), FieldKind::Text, Merge::Lww);
         let tables = [
             (CALLS, vec![text("owner"), text("note")]),
-            (METERS, vec![("n".to_owned(), FieldKind::Int, meter), ("peak".to_owned(), FieldKind::Int, Merge::Max)]),
+            (METERS, vec![("n".to_owned(), FieldKind::Int, Merge::Counter)]),
         ];
         for (name, fields) in tables {
             let draft = AuditDraft::new(audit::Action::TableCreate);
@@ -262,20 +218,6 @@ pub async fn create(world: &World, seed: u64, is_hunt: bool) -> anyhow::Result<(
             };
             let ControlOutcome::Table(_) = node.propose_control(&command).await? else { bail!("no index") };
         }
-        let counter = || TableChange::AddField("n".into(), FieldKind::Int, Merge::Counter);
-        let floor = FieldRule { minimum: Some(Value::Int(0)), ..FieldRule::default() };
-        let name = TableChange::AddField("name".into(), FieldKind::Text, Merge::Lww);
-        let tables = [
-            (SERIALS, vec![counter(), TableChange::SetStrong(true)]),
-            (STOCK, vec![counter(), TableChange::SetRule("n".into(), floor)]),
-            (NAMES, vec![name, TableChange::AddUniqueIndex(vec!["name".into()])]),
-            (PAIRS, vec![TableChange::AddField("n".into(), FieldKind::Int, Merge::Lww)]),
-        ];
-        for (name, changes) in tables {
-            let draft = AuditDraft::new(audit::Action::TableCreate);
-            let command = ControlCommand::MakeTable { tenant: tenant.id, name: name.into(), changes, draft };
-            let ControlOutcome::Table(_) = node.propose_control(&command).await? else { bail!("no table") };
-        }
         let account = account(plan.login, tenant.id, &[Role::Agent], &entropy);
         let draft = AuditDraft::new(audit::Action::UserCreate);
         let ControlOutcome::User(_) = node.propose_control(&ControlCommand::CreateUser { account, draft }).await?
@@ -283,7 +225,6 @@ pub async fn create(world: &World, seed: u64, is_hunt: bool) -> anyhow::Result<(
             bail!("no user")
         };
     }
-    leaver::create(&node).await?;
     for _ in 0..600 {
         let knows = |node: &node::Node| {
             let control = node.control();

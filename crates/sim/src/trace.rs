@@ -19,20 +19,32 @@ struct State {
     findings: Vec<String>,
 }
 
+/// The amount of output during a run.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Verbosity {
+    /// Nothing.
+    #[default]
+    Quiet,
+    /// The lines for readers.
+    Lines,
+    /// These, and each request with its response.
+    Requests,
+    /// These, and every event in short, to find where two runs diverge.
+    Events,
+}
+
 /// The trace of one run.
 pub struct Trace {
     start: Instant,
-    verbose: bool,
-    /// Whether to print every event in short, to find where two runs diverge.
-    dump: bool,
+    verbosity: Verbosity,
     state: Mutex<State>,
 }
 
 impl Trace {
-    /// Creates an empty trace that begins now. `verbose` prints the lines for readers; `dump` prints every event.
-    pub fn new(verbose: bool, dump: bool) -> Self {
+    /// Creates an empty trace that begins now.
+    pub fn new(verbosity: Verbosity) -> Self {
         let state = State { hasher: blake3::Hasher::new(), events: 0, lines: VecDeque::new(), findings: Vec::new() };
-        Self { start: Instant::now(), verbose, dump, state: Mutex::new(state) }
+        Self { start: Instant::now(), verbosity, state: Mutex::new(state) }
     }
 
     /// Returns the virtual time since the run began, in microseconds.
@@ -52,7 +64,7 @@ impl Trace {
         }
         state.hasher.update(&(bytes.len() as u64).to_le_bytes());
         state.hasher.update(bytes);
-        if self.dump {
+        if self.verbosity >= Verbosity::Events {
             let short = blake3::hash(bytes).to_hex();
             println!("{now} {kind} {numbers:?} {} {}", bytes.len(), &short[..8]);
         }
@@ -62,7 +74,7 @@ impl Trace {
     pub fn tell(&self, text: String) {
         self.event("tell", &[], text.as_bytes());
         let line = format!("{:>10.3} s  {text}", self.now_us() as f64 / 1e6);
-        if self.verbose {
+        if self.verbosity >= Verbosity::Lines {
             println!("{line}");
         }
         let mut state = self.state.lock();
@@ -70,6 +82,13 @@ impl Trace {
             state.lines.pop_front();
         }
         state.lines.push_back(line);
+    }
+
+    /// Prints a request, if requests are printed.
+    pub fn detail(&self, text: impl FnOnce() -> String) {
+        if self.verbosity >= Verbosity::Requests {
+            println!("{:>10.3} s    {}", self.now_us() as f64 / 1e6, text());
+        }
     }
 
     /// Records that an invariant does not hold.

@@ -1,11 +1,11 @@
-//! Open-loop clients in every region that use few hot keys. They send requests without waiting for earlier answers.
+//! The clients whose traces in change logs, audit logs and the event log are checked. They use few hot keys, and send
+//! requests without waiting for earlier answers.
 
 use crate::client::{Asked, Office, outcome_of};
 use crate::history::{History, Kind, Op, Outcome};
 use crate::plot::{self, Signal};
 use crate::random::Random;
-use crate::setup::{METER_KEYS, SERIAL, SHELF, TENANTS};
-use model::Stamp;
+use crate::setup::TENANTS;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -14,8 +14,6 @@ use tokio::task::JoinSet;
 
 /// The keys of calls: `c…` are never deleted, `d…` may be.
 pub const CALL_KEYS: [&str; 5] = ["c0", "c1", "c2", "d0", "d1"];
-/// The number of names that clients draw from, which must be unique.
-const NAMES_DRAWN: u64 = 40;
 /// Percentage of operations that start a scenario of several events in runs that kill leaseholders.
 const PLOTS: u64 = 20;
 /// Percentage of accepted events that the client sends again.
@@ -70,56 +68,33 @@ impl Workload {
             returned: u64::MAX,
             outcome: Outcome::Unknown,
             request: None,
-            seen: None,
-            number: None,
         }
     }
 
     /// Performs a random operation.
     async fn some(&self, region: usize, mut random: Random) {
         let tenant = usize::from(random.percent(35));
-        let is_allowed = TENANTS[tenant].regions.contains(&region);
+        let tenant = if TENANTS[tenant].regions.contains(&region) { tenant } else { 0 };
         let call = random.pick(&CALL_KEYS).copied().unwrap_or("c0");
-        let meter = random.pick(&METER_KEYS).copied().unwrap_or("m0");
-        let by = random.between(1, 9) as i64;
         let dice = random.below(100);
         if self.is_watched && dice < PLOTS {
             return self.plot(region, random).await;
         }
-        if !is_allowed && dice < 80 {
-            // Requests in a region that may not hold the data are refused, and must stay refused.
-            let op = self.op(region, tenant, Kind::Read, call);
-            self.ask(op, None, &mut random).await;
-            return;
-        }
         let (kind, key) = match dice {
-            0..=17 => (Kind::Put, call),
-            18..=29 => (Kind::Patch, call),
-            30..=33 if call.starts_with('d') => (Kind::Delete, call),
-            34..=42 => (Kind::Increment(by), meter),
-            43 => (Kind::Next, SERIAL),
-            44..=45 => (Kind::Stock(if random.percent(70) { -by } else { by }), SHELF),
-            46 => {
-                let claim = self.op(region, tenant, Kind::Claim(random.below(NAMES_DRAWN)), "");
-                let key = claim.idempotency();
-                self.ask(Op { key, ..claim }, None, &mut random).await;
-                return;
-            }
-            47..=55 => (Kind::Transact(by), call),
+            0..=24 => (Kind::Put, call),
+            25..=39 => (Kind::Patch, call),
+            40..=43 if call.starts_with('d') => (Kind::Delete, call),
+            44..=55 => (Kind::Transact, call),
             56..=75 => (Kind::Read, call),
-            76..=79 => (Kind::LocalRead, call),
             80..=83 => (Kind::Login, ""),
             84 => (Kind::WrongLogin, ""),
-            85 => (Kind::Probe, call),
             86..=91 => {
                 let door = ["door-a", "door-b"][usize::from(random.percent(50))];
                 (Kind::Ingest(self.forced(&mut random)), door)
             }
-            92..=95 => return self.swap(region, tenant, call, random).await,
-            _ => return self.follow(region, tenant, call, random).await,
+            _ => (Kind::LocalRead, call),
         };
-        let op = self.op(region, tenant, kind, key);
-        self.ask(op, None, &mut random).await;
+        self.ask(self.op(region, tenant, kind, key), &mut random).await;
     }
 
     fn now_ms(&self) -> u64 {
@@ -137,32 +112,12 @@ impl Workload {
         let began = tokio::time::Instant::now();
         for (told_ms, signal) in plot::draw(&mut random, &door, self.now_ms()) {
             tokio::time::sleep_until(began + Duration::from_millis(told_ms)).await;
-            self.ask(self.op(region, 0, Kind::Ingest(signal), &door), None, &mut random).await;
+            self.ask(self.op(region, 0, Kind::Ingest(signal), &door), &mut random).await;
         }
-    }
-
-    /// Reads a record, then writes it on condition that its version has not changed.
-    async fn swap(&self, region: usize, tenant: usize, key: &str, mut random: Random) {
-        let read = self.ask(self.op(region, tenant, Kind::Read, key), None, &mut random).await;
-        let Asked::Ok(done) = read else { return };
-        if let Some(version) = done.seen.and_then(|seen| seen.version) {
-            self.ask(self.op(region, tenant, Kind::Swap(version), key), None, &mut random).await;
-        }
-    }
-
-    /// Writes a record in one region, then reads it in another with the session's token.
-    async fn follow(&self, region: usize, tenant: usize, key: &str, mut random: Random) {
-        let written = self.ask(self.op(region, tenant, Kind::Put, key), None, &mut random).await;
-        let Asked::Ok(done) = written else { return };
-        let others: Vec<usize> = TENANTS[tenant].regions.iter().copied().filter(|other| *other != region).collect();
-        let (Some(other), Some(version)) = (random.pick(&others), done.version) else { return };
-        tokio::time::sleep(random.millis(0, 300)).await;
-        let version: Stamp = version;
-        self.ask(self.op(*other, tenant, Kind::SessionRead(version), key), done.token, &mut random).await;
     }
 
     /// Sends a request, retries it if it is idempotent and its outcome is unknown, and records the final outcome.
-    async fn ask(&self, mut op: Op, token: Option<String>, random: &mut Random) -> Asked {
+    async fn ask(&self, mut op: Op, random: &mut Random) -> Asked {
         let attempts = if op.is_repeatable() { ATTEMPTS } else { 1 };
         let mut last = Asked::Unknown;
         let mut is_certain = true;
@@ -170,7 +125,7 @@ impl Workload {
             if attempt > 0 {
                 tokio::time::sleep(random.millis(20, 600)).await;
             }
-            last = self.office.ask(&op, token.clone(), random).await;
+            last = self.office.ask(&op, random).await;
             match &last {
                 Asked::Unknown => is_certain = false,
                 _ => break,
@@ -182,13 +137,11 @@ impl Workload {
         };
         if let Asked::Ok(done) = &last {
             op.request = Some((done.request, done.replayed));
-            op.seen = done.seen.clone();
-            op.number.clone_from(&done.number);
         }
         if matches!(op.kind, Kind::Ingest(_)) && op.outcome != Outcome::Failed && random.percent(TOLD_AGAIN) {
             tokio::time::sleep(random.millis(0, 20_000)).await;
             // The node may have forgotten the event, or never received it. A certain outcome stays as it is.
-            if matches!((self.office.ask(&op, None, random).await, op.outcome), (Asked::Ok(_), Outcome::Unknown)) {
+            if matches!((self.office.ask(&op, random).await, op.outcome), (Asked::Ok(_), Outcome::Unknown)) {
                 op.outcome = Outcome::Ok;
             }
         }
@@ -204,7 +157,7 @@ impl Workload {
             for region in plan.regions {
                 loop {
                     let op = self.op(*region, tenant, Kind::Put, CALL_KEYS[0]);
-                    let asked = self.ask(op, None, &mut random).await;
+                    let asked = self.ask(op, &mut random).await;
                     if matches!(asked, Asked::Ok(_)) {
                         break;
                     }

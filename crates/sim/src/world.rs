@@ -20,17 +20,19 @@ use node::start;
 use node::{Node, Running, Start, World as Doors};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use storage::MemoryEngine;
+use storage::{Engine as _, MemoryEngine};
 use tokio::sync::{Notify, watch};
-use tokio::task::JoinHandle;
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 use transport::{Leg, MemoryNetwork, Peer};
 
 /// The time that a crashed group has to end its tasks.
 const END_WAIT: Duration = Duration::from_secs(1);
+/// The time that nodes without disks have to come back, in an otherwise healthy cluster.
+const BACK_WITHIN: Duration = Duration::from_secs(90);
 
 /// The network's conditions, which may change during a run.
 #[derive(Default)]
@@ -41,6 +43,8 @@ pub struct Weather {
     pub jitter_us: AtomicU64,
     /// The time that is added to every delay, in microseconds.
     pub delay_us: AtomicU64,
+    /// The times until which nodes send, receive and write nothing. Their timers go on.
+    stalls: Mutex<BTreeMap<NodeId, Instant>>,
 }
 
 impl Weather {
@@ -48,10 +52,19 @@ impl Weather {
         let is_near = region_of(from) == region_of(to);
         let (least, spread) = if is_near { (200, 800) } else { (20_000, 40_000) };
         Leg {
-            delay: Duration::from_micros(least + self.delay_us.load(Ordering::Relaxed)),
+            delay: Duration::from_micros(least + self.delay_us.load(Ordering::Relaxed))
+                + self.stall_left(from).max(self.stall_left(to)),
             jitter: Duration::from_micros(spread + self.jitter_us.load(Ordering::Relaxed)),
             loss_ppm: self.loss_ppm.load(Ordering::Relaxed),
         }
+    }
+    /// Holds up everything that a node sends, receives and writes.
+    pub fn stall(&self, node: NodeId, time: Duration) {
+        self.stalls.lock().insert(node, Instant::now() + time);
+    }
+    /// Returns the time until a node's stall ends.
+    pub fn stall_left(&self, node: NodeId) -> Duration {
+        self.stalls.lock().get(&node).map_or(Duration::ZERO, |until| until.duration_since(Instant::now()))
     }
     /// Resets the network to its normal conditions.
     pub fn clear(&self) {
@@ -71,6 +84,8 @@ pub fn region_of(node: NodeId) -> usize {
 pub struct Seat {
     /// The node's API.
     pub core: Arc<Node>,
+    /// The routes in front of it, built for the first request.
+    pub router: Arc<OnceLock<axum::Router>>,
     /// Becomes true when the node crashes. Clients that still wait for an answer get none.
     pub ended: watch::Receiver<bool>,
 }
@@ -81,7 +96,8 @@ pub type Seats = Arc<Mutex<BTreeMap<NodeId, Seat>>>;
 struct Life {
     running: Running,
     engine: MemoryEngine,
-    syncing: JoinHandle<()>,
+    /// The disk's syncs, and the wait for recovery.
+    tasks: JoinSet<()>,
     ended: watch::Sender<bool>,
 }
 
@@ -94,6 +110,22 @@ struct Machine {
     /// The journals of answered reads.
     journals: MemoryJournals,
     lives: u64,
+    /// The incarnation of its region.
+    incarnation: u16,
+}
+
+/// The size of a cluster, and what its nodes start with.
+pub struct Shape {
+    /// The number of nodes in each region.
+    pub nodes: u64,
+    /// The number of data groups.
+    pub groups: u16,
+    /// The detection rules.
+    pub rules: RuleSnapshot,
+    /// The sizes at which nodes split their work.
+    pub sizes: machine::Sizes,
+    /// The first session key and account.
+    pub bootstrap: (identity::SessionKey, identity::Account),
 }
 
 /// The simulated environment.
@@ -115,6 +147,7 @@ pub struct World {
     /// The changes that each region has removed from its log.
     pub removed: Vec<Removed>,
     seed: u64,
+    shape: Shape,
     /// The region and the time of each power cut, in virtual microseconds.
     pub power_cuts: Vec<(usize, u64)>,
     /// The number of crashes of nodes.
@@ -125,9 +158,9 @@ pub struct World {
 
 impl World {
     /// Creates an environment without running nodes.
-    pub fn new(seed: u64, groups: u16, plant: Option<Plant>, trace: Arc<Trace>) -> Self {
+    pub fn new(seed: u64, shape: Shape, plant: Option<Plant>, trace: Arc<Trace>) -> Self {
         consensus::seed(seed);
-        let cluster = Arc::new(setup::cluster(groups));
+        let cluster = Arc::new(setup::cluster(shape.nodes, shape.groups));
         let network = MemoryNetwork::new(seed);
         let weather = Arc::new(Weather::default());
         let seen = Arc::clone(&weather);
@@ -139,6 +172,7 @@ impl World {
             disk: None,
             journals: MemoryJournals::default(),
             lives: 0,
+            incarnation: 0,
         };
         let machines = cluster.nodes().map(|(_, node)| (node.id, machine())).collect();
         Self {
@@ -151,6 +185,7 @@ impl World {
             outside: Arc::new(Outside::new(seed)),
             removed: setup::REGIONS.iter().map(|_| Removed::default()).collect(),
             seed,
+            shape,
             lives: BTreeMap::new(),
             power_cuts: Vec::new(),
             kills: 0,
@@ -163,64 +198,106 @@ impl World {
         if self.lives.contains_key(&id) {
             return;
         }
-        let (region, place) = self.cluster.node(id).expect("machines are those of the description");
+        let (start, engine, tasks) = self.prepare(id, if first { start::Disk::New } else { start::Disk::Kept });
+        match Running::start(start).await {
+            Ok(running) => self.serve(running, engine, tasks),
+            Err(error) => {
+                self.trace.finding(format!("restart: {id} does not start again: {error}"));
+                self.network.kill(id);
+                self.machine(id).disk = Some(engine.crash());
+            }
+        }
+    }
+
+    /// Gives crashed nodes empty disks, and waits until they have come back.
+    pub async fn replace(&mut self, nodes: &[NodeId]) {
+        let mut returning = JoinSet::new();
+        for id in nodes {
+            self.machine(*id).disk = None;
+            self.machine(*id).journals.clear();
+            let (start, engine, tasks) = self.prepare(*id, start::Disk::Lost(Box::new(|_| Ok(()))));
+            returning.spawn(tokio::time::timeout(BACK_WITHIN, async move {
+                let mut running = Running::start(start).await?;
+                running.come_back().await;
+                anyhow::Ok((running, engine, tasks))
+            }));
+        }
+        while let Some(returned) = returning.join_next().await {
+            match returned {
+                Ok(Ok(Ok((running, engine, tasks)))) => self.serve(running, engine, tasks),
+                Ok(Ok(Err(error))) => self.trace.finding(format!("restart: {nodes:?} without disks: {error}")),
+                _ => self.trace.finding(format!("recovery: {nodes:?} do not come back without their disks")),
+            }
+        }
+    }
+
+    fn machine(&mut self, id: NodeId) -> &mut Machine {
+        self.machines.get_mut(&id).expect("machines are those of the description")
+    }
+
+    /// Connects a node's disk and link, and returns the parameters of its start.
+    fn prepare(&mut self, id: NodeId, disk: start::Disk) -> (Start, MemoryEngine, JoinSet<()>) {
         let machine = self.machines.get_mut(&id).expect("machines are those of the description");
         machine.lives += 1;
+        let mut cluster = Cluster::clone(&self.cluster);
+        cluster.regions[region_of(id)].incarnation = machine.incarnation;
+        let (region, place) = self.cluster.node(id).expect("machines are those of the description");
         let engine = machine.disk.take().unwrap_or_default();
         let is_forbidden = setup::TENANTS.iter().any(|plan| !plan.regions.contains(&region_of(id)));
         let removed = Arc::clone(&self.removed[region_of(id)]);
         let watch = Watch { node: id, trace: Arc::clone(&self.trace), plant: self.plant, is_forbidden, removed };
-        let queued = Arc::new(Notify::new());
+        let (queued, mut tasks) = (Arc::new(Notify::new()), JoinSet::new());
         let purpose = id.get() * 1_000 + machine.lives;
-        let disk = Disk {
+        let syncs = Disk {
+            node: id,
             engine: engine.clone(),
             queued: Arc::clone(&queued),
             slow_until: Arc::clone(&machine.slow_until),
+            weather: Arc::clone(&self.weather),
             random: Random::new(self.seed, purpose ^ 0xd15c_0000),
             trace: Arc::clone(&self.trace),
         };
-        let syncing = tokio::spawn(disk.run());
+        tasks.spawn(syncs.run());
         let link = self.network.join(Peer { node: id, region: region.id, zone: place.zone.clone() });
         let doors = Doors {
             clock: Arc::clone(&machine.clock) as _,
             entropy: Arc::new(SeededEntropy::new(Random::new(self.seed, purpose ^ 0xe477_0000))),
             engine: Arc::new(WatchedEngine::new(engine.clone(), watch.clone(), queued)),
-            link: Arc::new(WatchedLink::new(link, watch)),
+            link: Arc::new(WatchedLink::new(link, engine.log(), watch)),
             background: tokio::runtime::Handle::current(),
         };
         let start = Start {
-            cluster: Arc::clone(&self.cluster),
+            cluster: Arc::new(cluster),
             name: place.name.clone(),
             world: doors,
             timing: Timing::default(),
             audit_key: SigningKey::generate(&SeededEntropy::new(Random::new(self.seed, 0xa0d1))),
             session_ms: 3_600_000,
             password_cost: identity::password::Cost::Cheap,
-            rules: watch::channel(RuleSnapshot::of(setup::rules())).1,
+            rules: watch::channel(self.shape.rules.clone()).1,
             limits: detection::rollout::RolloutLimits::default(),
             addresses: None,
             sinks: vec![Arc::clone(&self.outside) as _],
             works: Vec::new(),
             journals: Arc::new(machine.journals.clone()),
-            disk: if first { start::Disk::New } else { start::Disk::Kept },
-            bootstrap: first.then(|| setup::bootstrap(self.seed)),
+            bootstrap: matches!(disk, start::Disk::New).then(|| self.shape.bootstrap.clone()),
+            disk,
             defect: self.plant.and_then(Plant::defect),
-            sizes: machine::Sizes::default(),
+            sizes: self.shape.sizes,
         };
-        let (tell_end, ended) = watch::channel(false);
-        match Running::start(start).await {
-            Ok(running) => {
-                let seat = Seat { core: Arc::clone(&running.node), ended };
-                self.seats.lock().insert(id, seat);
-                self.lives.insert(id, Life { running, engine, syncing, ended: tell_end });
-            }
-            Err(error) => {
-                self.trace.finding(format!("{} does not start again: {error}", place.name));
-                syncing.abort();
-                self.network.kill(id);
-                machine.disk = Some(engine.crash());
-            }
-        }
+        (start, engine, tasks)
+    }
+
+    /// Lets clients in when the program would.
+    fn serve(&mut self, running: Running, engine: MemoryEngine, mut tasks: JoinSet<()>) {
+        let (core, seats) = (Arc::clone(&running.node), Arc::clone(&self.seats));
+        let (id, (tell_end, ended)) = (core.place.id, watch::channel(false));
+        self.machine(id).incarnation = core.region.incarnation;
+        tasks.spawn(async move {
+            node::recover(&core).await;
+            seats.lock().insert(id, Seat { core, router: Arc::default(), ended });
+        });
+        self.lives.insert(id, Life { running, engine, tasks, ended: tell_end });
     }
 
     /// Crashes a node. The first `kept` queued writes reached the disk, though they were never acknowledged.
@@ -231,7 +308,7 @@ impl World {
         self.network.kill(id);
         let kept = usize::try_from(kept).unwrap_or(0).min(life.engine.pending());
         let disk = life.engine.crash_keeping(kept);
-        life.syncing.abort();
+        drop(life.tasks);
         life.ended.send_replace(true);
         let groups = groups_of(&life.running.node);
         drop(life.running);
@@ -306,7 +383,7 @@ impl World {
         self.lives.values().find_map(|life| {
             let node = &life.running.node;
             let group = groups_of(node).into_iter().find_map(|group| group.status().fault);
-            life.engine.failed().or(group).map(|why| format!("{} stopped by itself: {why}", node.place.name))
+            life.engine.failed().or(group).map(|why| format!("stop: {} stopped by itself: {why}", node.place.name))
         })
     }
 }
@@ -318,9 +395,11 @@ pub fn groups_of(node: &Node) -> Vec<Group> {
 
 /// A disk that syncs queued writes after a short random delay.
 struct Disk {
+    node: NodeId,
     engine: MemoryEngine,
     queued: Arc<Notify>,
     slow_until: Arc<AtomicU64>,
+    weather: Arc<Weather>,
     random: Random,
     trace: Arc<Trace>,
 }
@@ -335,7 +414,7 @@ impl Disk {
             }
             let is_slow = self.slow_until.load(Ordering::Relaxed) > self.trace.now_us() || self.random.below(200) == 0;
             let pause = if is_slow { self.random.micros(5_000, 80_000) } else { self.random.micros(50, 1_500) };
-            tokio::time::sleep(pause).await;
+            tokio::time::sleep(pause + self.weather.stall_left(self.node)).await;
             self.engine.sync_some(waiting);
         }
     }

@@ -1,6 +1,6 @@
 //! Runs are reproducible: the same seed gives the same trace.
 
-use sim::{Options, Plant, run};
+use sim::{Load, Options, Plant, run};
 
 #[test]
 fn a_seed_gives_the_same_trace_again_and_holds() {
@@ -20,6 +20,6 @@ fn another_seed_is_another_run() {
 
 #[test]
 fn a_leaf_that_is_not_written_is_missed() {
-    let report = run(Options { seed: 1, plant: Some(Plant::AuditLeafDropped), ..Options::default() });
+    let report = run(Options { seed: 1, load: Load::Logs, plant: Some(Plant::AuditLeafDropped), ..Options::default() });
     assert!(report.findings.iter().any(|finding| finding.starts_with("audit")), "{:?}", report.findings);
 }

@@ -2,7 +2,6 @@
 
 use super::{Evidence, Findings, rows};
 use crate::history::{Kind, Op, Outcome};
-use crate::leaver;
 use crate::setup::{COMBINING, TENANTS};
 use crate::world::{World, groups_of};
 use audit::merkle::leaf_hash;
@@ -30,7 +29,7 @@ fn logs(node: &Node) -> Vec<Log> {
 }
 
 /// Checks that every leaf exists, that their tree has the root the node reports, and that details match their digests.
-pub fn logs_verify(world: &World, findings: &mut Findings) {
+pub fn logs_verify(world: &World, may_be_erased: &dyn Fn(&AuditEvent) -> bool, findings: &mut Findings) {
     for node in world.nodes() {
         debug_assert_eq!(groups_of(&node).len(), node.data.len() + 1);
         for log in logs(&node) {
@@ -41,7 +40,7 @@ pub fn logs_verify(world: &World, findings: &mut Findings) {
                 frontier.append(leaf_hash(leaf), |_, _| {});
                 let digest = details.get(key).map(|detail| audit::event::DetailDigest::of(detail));
                 let event = AuditEvent::decode(leaf).ok();
-                let is_erased = event.as_ref().is_some_and(|event| event.tenant.as_deref() == Some(leaver::NAME));
+                let is_erased = event.as_ref().is_some_and(may_be_erased);
                 if digest != event.and_then(|event| event.detail_digest) && !(digest.is_none() && is_erased) {
                     findings
                         .push(format!("audit: {} {}: a leaf and its values do not fit", node.place.name, log.group));
@@ -113,9 +112,7 @@ pub fn everything_is_recorded_once(evidence: &Evidence, findings: &mut Findings)
                 if event.action == audit::Action::RecordQuery && event.request_id.is_none() {
                     listed.extend(keys_listed(&log, &index).into_iter().map(|key| (region.region, key)));
                 }
-                // A region that has too little of a stock refuses, and another one is asked.
-                let is_passed_on = event.reason.as_deref() == Some("below zero");
-                if let Some(request) = event.request_id.clone().filter(|_| !is_passed_on) {
+                if let Some(request) = event.request_id.clone() {
                     entries.entry(request).or_default().push(event);
                 }
             }
@@ -139,16 +136,14 @@ pub fn everything_is_recorded_once(evidence: &Evidence, findings: &mut Findings)
         // The answer to a repeated request is recorded by the node that carried out the first attempt.
         let Some((request, false)) = op.request else { continue };
         let wanted: &[&str] = match op.kind {
-            Kind::Put | Kind::Claim(_) => &["record.put"],
-            Kind::Swap(_) | Kind::Patch | Kind::Increment(_) | Kind::Stock(_) => &["record.patch"],
-            Kind::Next => &["record.patch", "record.view"],
+            Kind::Put => &["record.put"],
+            Kind::Patch => &["record.patch"],
             Kind::Delete => &["record.delete"],
-            Kind::Transact(_) => &["record.patch", "record.patch"],
-            Kind::Read | Kind::SessionRead(_) | Kind::LocalRead => &["record.view"],
+            Kind::Transact => &["record.patch", "record.patch"],
+            Kind::Read | Kind::LocalRead => &["record.view"],
             Kind::Login => &["login"],
             Kind::WrongLogin => &["login.failed"],
             Kind::Ingest(_) => &["ingest"],
-            Kind::Probe => &[],
         };
         let found = entries.get(&format!("{request:032x}")).map(Vec::as_slice).unwrap_or_default();
         let named: Vec<&str> =

@@ -1,22 +1,19 @@
-//! Final checks of records: no acknowledged write is lost, the right writes win, and counters are exact.
+//! Checks of change logs against records: each write is there once, the right one wins, and losers are listed.
 
 use super::{Evidence, Findings, Ids, RegionState};
-use crate::history::{Kind, Outcome};
-use crate::setup::{METER_FIRST, METER_KEYS, TENANTS};
+use crate::history::Outcome;
+use crate::setup::TENANTS;
 use crate::workload::CALL_KEYS;
 use machine::command::Select;
 use machine::data::DataMachine;
-use model::{FieldId, FieldState, Stamp, TenantId, Value, VersionVector};
-use replication::evolve::seen;
+use model::{FieldId, Stamp, TenantId, Value, VersionVector};
 use replication::{Conflict, FieldWrite, OpKind};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The owner field of calls.
-pub const OWNER: FieldId = FieldId::new(1);
+const OWNER: FieldId = FieldId::new(1);
 /// The note field of calls.
-pub const NOTE: FieldId = FieldId::new(2);
-/// The counter of meters.
-const COUNT: FieldId = FieldId::new(1);
+const NOTE: FieldId = FieldId::new(2);
 /// The page size for reading conflicts.
 const CONFLICTS_AT_ONCE: usize = 1_000;
 
@@ -75,11 +72,11 @@ fn writes_of<'a>(region: &'a RegionState, ids: &Ids, key: &str, field: FieldId) 
         for op in ops.filter(|op| op.table == ids.calls && op.key == key) {
             let (stamp, deps) = (change.header.stamp(), &change.header.deps);
             match &op.kind {
-                OpKind::Delete { .. } => writes.push(Write { stamp, deps, value: None }),
+                OpKind::Delete { .. } | OpKind::Purge { .. } => writes.push(Write { stamp, deps, value: None }),
                 OpKind::Upsert { fields } => {
                     let sets = fields.iter().filter(|(id, _)| *id == field).filter_map(|(_, write)| match write {
                         FieldWrite::Set { value, .. } => Some(value),
-                        FieldWrite::Increment { .. } => None,
+                        _ => None,
                     });
                     writes.extend(sets.map(|value| Write { stamp, deps, value: Some(value) }));
                 }
@@ -136,39 +133,6 @@ pub fn winners_are_right(evidence: &Evidence, findings: &mut Findings) {
                             ));
                         }
                     }
-                }
-            }
-        }
-    }
-}
-
-/// Checks that each counter is the sum of the acknowledged increments and of those unknown ones that are in the change
-/// log.
-pub fn counters_are_exact(evidence: &Evidence, findings: &mut Findings) {
-    for (tenant, (ids, plan)) in evidence.ids.iter().zip(TENANTS).enumerate() {
-        for key in METER_KEYS {
-            let (mut sure, mut possible) = (METER_FIRST, 0);
-            for op in evidence.history.iter().filter(|op| op.tenant == tenant) {
-                let meter = if matches!(op.kind, Kind::Transact(_)) { "m0" } else { op.key.as_str() };
-                let Some(by) = op.adds().filter(|_| meter == key) else { continue };
-                match op.outcome {
-                    Outcome::Ok => sure += by,
-                    Outcome::Unknown if evidence.stamp(op).is_some() => sure += by,
-                    Outcome::Unknown => possible += by,
-                    Outcome::Failed => {}
-                }
-            }
-            for region in evidence.regions.iter().filter(|region| plan.regions.contains(&region.region)) {
-                let machine = &region.node.data_of(ids.tenant).machine;
-                let found = machine.read_local(ids.tenant, ids.meters, &Select::Key(key.into())).unwrap_or_default();
-                let evolved = machine.derived(ids.tenant, ids.meters).unwrap_or_default().evolved;
-                let record = found.records.first().map(|(_, record)| seen(record, &evolved));
-                let state = record.and_then(|record| record.fields.get(&COUNT).map(FieldState::value));
-                if state != Some(Value::Int(sure)) {
-                    findings.push(format!(
-                        "counter: region {} {}/{key} is {state:?}, not {sure} (at most {possible} more unknown)",
-                        region.region, plan.name
-                    ));
                 }
             }
         }

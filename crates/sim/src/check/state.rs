@@ -161,21 +161,15 @@ pub fn logs_are_sound(evidence: &Evidence, findings: &mut Findings) {
 }
 
 /// Checks that a tenant's values are stored under its own keys only, and never in regions that its data may not enter.
-pub fn tenants_are_apart(evidence: &Evidence, world: &World, findings: &mut Findings) {
-    for region in &evidence.regions {
-        for data in region.node.data.values() {
-            let space = data.machine.read_space();
-            for (key, value) in rows(&*space, keys::DATA) {
-                let head = key.first_chunk::<8>().copied().map_or(u64::MAX, u64::from_be_bytes);
-                for (ids, plan) in evidence.ids.iter().zip(TENANTS) {
-                    let mark = format!("{}~", plan.name);
-                    if head != ids.tenant.get() && holds(&value, mark.as_bytes()) {
-                        findings.push(format!(
-                            "tenants: region {} has a value of {} under a key of t{head}",
-                            region.region, plan.name
-                        ));
-                    }
-                }
+pub fn tenants_are_apart(world: &World, findings: &mut Findings) {
+    for node in (0..REGIONS.len()).filter_map(|region| world.node_in(region)) {
+        let control = node.control();
+        let marks =
+            TENANTS.map(|plan| (control.tenant_ids.get(plan.name).map(|id| id.get()), format!("{}~", plan.name)));
+        for (key, value) in node.data.values().flat_map(|data| rows(&*data.machine.read_space(), keys::DATA)) {
+            let head = key.first_chunk::<8>().copied().map(u64::from_be_bytes);
+            if let Some((_, mark)) = marks.iter().find(|(id, mark)| *id != head && holds(&value, mark.as_bytes())) {
+                findings.push(format!("tenants: {} has a value of {mark} under a key of {head:?}", node.place.name));
             }
         }
     }
@@ -187,6 +181,24 @@ pub fn tenants_are_apart(evidence: &Evidence, world: &World, findings: &mut Find
                 let all = rows(&*space, Keyspace(u8::try_from(number).unwrap_or(0)));
                 if all.iter().any(|(_, value)| holds(value, PINNED_MARK)) {
                     findings.push(format!("residency: {} holds a pinned tenant's value in '{name}'", node.place.name));
+                }
+            }
+        }
+    }
+}
+
+/// Checks that no row of any node has one of these texts, each of which ends with `~`.
+pub fn nothing_is_left(world: &World, erased: &[String], findings: &mut Findings) {
+    for node in world.nodes().filter(|_| !erased.is_empty()) {
+        for (data, number) in node.data.values().flat_map(|data| (0..KEYSPACES.len()).map(move |number| (data, number)))
+        {
+            for (key, value) in rows(&*data.machine.read_space(), Keyspace(u8::try_from(number).unwrap_or(0))) {
+                let ends = (1..=value.len()).filter(|end| value[end - 1] == b'~');
+                let mut found =
+                    ends.filter_map(|end| erased.iter().find(|text| value[..end].ends_with(text.as_bytes())));
+                if let Some(text) = found.next() {
+                    let (node, keyspace, key) = (&node.place.name, KEYSPACES[number], key.escape_ascii());
+                    return findings.push(format!("removal: {node} still stores {text} in '{keyspace}' under {key}"));
                 }
             }
         }

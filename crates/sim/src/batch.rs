@@ -1,0 +1,97 @@
+//! Runs many seeds, each in a process of its own.
+
+use sim::plant::Trial;
+use sim::{Load, Options};
+use std::collections::VecDeque;
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+/// One run.
+#[derive(Clone, Copy)]
+pub struct Job {
+    pub seed: u64,
+    pub load: Load,
+    pub trial: Option<Trial>,
+}
+
+impl Job {
+    pub fn options(&self) -> Options {
+        Options { seed: self.seed, load: self.load, plant: self.trial.map(|trial| trial.plant), ..Options::default() }
+    }
+
+    /// Returns the command line that asks for this run.
+    pub fn arguments(&self) -> Vec<String> {
+        let load = match self.load {
+            Load::Model => None,
+            Load::Logs => Some("--logs".to_owned()),
+            Load::Hunt(kills) => Some(format!("--hunt={kills}")),
+        };
+        let plant = self.trial.map(|trial| format!("--plant={}", trial.name));
+        [Some(format!("--seed={}", self.seed)), load, plant].into_iter().flatten().collect()
+    }
+}
+
+/// The amount of repeated work to do: all of it, or as much as fits into a given time, but never less than `least`.
+pub struct Budget {
+    pub least: u64,
+    until: Option<Instant>,
+}
+
+impl Budget {
+    #[expect(clippy::disallowed_methods, reason = "a budget of real time")]
+    pub fn new(least: u64, seconds: Option<u64>) -> Self {
+        Self { least, until: seconds.map(|seconds| Instant::now() + Duration::from_secs(seconds)) }
+    }
+
+    /// Whether to stop early: the time is over and the minimum is done.
+    #[expect(clippy::disallowed_methods, reason = "a budget of real time")]
+    pub fn is_spent(&self, done: u64) -> bool {
+        done >= self.least && self.until.is_some_and(|until| Instant::now() >= until)
+    }
+}
+
+/// The output of a run.
+pub struct Said {
+    pub is_good: bool,
+    pub text: String,
+}
+
+impl Said {
+    /// Returns the rest of the first line that begins with this.
+    pub fn line(&self, start: &str) -> Option<&str> {
+        self.text.lines().find_map(|line| line.strip_prefix(start))
+    }
+
+    /// Returns the word after this one in the summary.
+    pub fn word(&self, name: &str) -> Option<&str> {
+        self.line("seed ")?.split(' ').skip_while(|word| *word != name).nth(1)
+    }
+
+    pub fn number(&self, name: &str) -> u64 {
+        self.word(name).and_then(|word| word.parse().ok()).unwrap_or(0)
+    }
+}
+
+/// Runs all jobs, as many at once as there are processors, and passes their output to `hear` in order. Ends the rest
+/// once `hear` returns false.
+pub fn each(mut jobs: impl Iterator<Item = Job>, mut hear: impl FnMut(Job, Said) -> bool) -> anyhow::Result<()> {
+    // One more keeps the processors busy while a long run holds up the order.
+    let width = std::thread::available_parallelism().map_or(1, usize::from) + 1;
+    let mut running: VecDeque<(Job, Child)> = VecDeque::new();
+    loop {
+        for job in jobs.by_ref().take(width - running.len()) {
+            let child = Command::new(std::env::current_exe()?).args(job.arguments()).stdout(Stdio::piped()).spawn()?;
+            running.push_back((job, child));
+        }
+        let Some((job, child)) = running.pop_front() else { return Ok(()) };
+        let output = child.wait_with_output()?;
+        if !hear(job, Said { is_good: output.status.success(), text: String::from_utf8_lossy(&output.stdout).into() }) {
+            break;
+        }
+    }
+    for (_, mut child) in running {
+        child.kill()?;
+        child.wait()?;
+    }
+    Ok(())
+}

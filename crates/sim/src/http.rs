@@ -1,0 +1,97 @@
+//! The simulated cluster as the reference workload sees it. Requests pass the router of the API, without a socket.
+
+use crate::clock::EPOCH_MS;
+use crate::plant::Plant;
+use crate::setup::{self, address};
+use crate::trace::Trace;
+use crate::world::{Seats, Weather, World};
+use async_trait::async_trait;
+use axum::body::{Body, to_bytes};
+use identity::totp::TotpSecret;
+use reference::{Node, Request, Response, Sent};
+use std::sync::Arc;
+use std::time::Duration;
+use tower::ServiceExt as _;
+
+/// The time that a client waits for a response.
+const PATIENCE: Duration = Duration::from_secs(12);
+/// The time in which a request reaches its node. No client can then keep virtual time from passing.
+const LATENCY: Duration = Duration::from_millis(1);
+
+/// The APIs of all nodes.
+pub struct Endpoints {
+    regions: Vec<(String, usize)>,
+    seats: Seats,
+    weather: Arc<Weather>,
+    trace: Arc<Trace>,
+    plant: Option<Plant>,
+}
+
+impl Endpoints {
+    /// Returns the APIs of a world's nodes.
+    pub fn of(world: &World) -> Self {
+        Self {
+            regions: world.cluster.regions.iter().map(|region| (region.name.clone(), region.nodes.len())).collect(),
+            seats: Arc::clone(&world.seats),
+            weather: Arc::clone(&world.weather),
+            trace: Arc::clone(&world.trace),
+            plant: world.plant,
+        }
+    }
+
+    fn encode(&self, request: &Request) -> axum::extract::Request {
+        let path = match self.plant {
+            Some(Plant::StaleRead) => request.path.replace("level=linearizable", "level=local"),
+            _ => request.path.clone(),
+        };
+        let builder = axum::http::Request::builder().method(request.method).uri(path).extension(api::Peer(address()));
+        let builder = request.headers.iter().fold(builder, |builder, (name, value)| builder.header(*name, value));
+        let built = match &request.body {
+            Some(body) => builder.header("content-type", "application/json").body(Body::from(body.to_string())),
+            None => builder.body(Body::empty()),
+        };
+        built.expect("the workload encodes its paths and headers")
+    }
+}
+
+#[async_trait]
+impl reference::Cluster for Endpoints {
+    fn regions(&self) -> Vec<(String, usize)> {
+        self.regions.clone()
+    }
+
+    async fn send(&self, node: Node, request: &Request) -> Sent {
+        let id = setup::node_id(node.region, node.index as u64);
+        tokio::time::sleep(LATENCY + self.weather.stall_left(id)).await;
+        let Some(mut seat) = self.seats.lock().get(&id).cloned() else { return Sent::NotSent };
+        let router = seat.router.get_or_init(|| api::router(Arc::clone(&seat.core) as _, api::Origins::default()));
+        let responding = router.clone().oneshot(self.encode(request));
+        let response = tokio::select! {
+            biased;
+            _ = seat.ended.wait_for(|ended| *ended) => None,
+            response = tokio::time::timeout(PATIENCE, responding) => response.ok(),
+        };
+        let Some(Ok(response)) = response else { return Sent::Lost };
+        let (head, body) = response.into_parts();
+        let (status, body) = (head.status.as_u16(), to_bytes(body, usize::MAX).await.unwrap_or_default());
+        self.trace.event("told", &[id.get(), status.into()], &body);
+        self.trace.detail(|| {
+            let (sent, got) = (request.body.as_ref().map(ToString::to_string), String::from_utf8_lossy(&body));
+            format!("{id} {} {} {:.600} -> {status} {got:.900}", request.method, request.path, sent.unwrap_or_default())
+        });
+        let session = head.headers.get("holdfast-session").and_then(|token| Some(token.to_str().ok()?.to_owned()));
+        Sent::Answered(Response { status, session, body: serde_json::from_slice(&body).unwrap_or_default() })
+    }
+
+    fn unix_ms(&self) -> u64 {
+        EPOCH_MS + self.trace.now_us() / 1_000
+    }
+
+    fn code(&self, secret: &str, unix_ms: u64) -> String {
+        TotpSecret::from_base32(secret).map(|secret| secret.code(unix_ms)).unwrap_or_default()
+    }
+
+    fn note(&self, line: &str) {
+        self.trace.tell(line.to_owned());
+    }
+}
