@@ -36,6 +36,11 @@ impl Authenticator {
         Self::new(secret.context("the enrolment has no secret")?)
     }
 
+    /// Returns the code of a time, whether it was used or not.
+    pub fn code_at(&self, unix_seconds: u64) -> String {
+        self.totp.generate(unix_seconds).to_string()
+    }
+
     /// Returns an unused code. Waits for the next one if necessary.
     ///
     /// The server accepts the codes of the previous, the current and the next 30-second step, each only after those

@@ -56,10 +56,15 @@ impl Lab {
 
     /// Creates a new cluster with the given regions, of three nodes each, and detection rules.
     pub fn create_with(binary: &Path, directory: &Path, name: &str, regions: &str, rules: &Path) -> Result<Self> {
+        let rules = rules.to_str().context("the path of the rules is not UTF-8")?;
+        Self::init(binary, directory, &["--name", name, "--regions", regions, "--nodes", "3", "--rules", rules])
+    }
+
+    /// Creates a new cluster with these options of `holdfast init`.
+    pub fn init(binary: &Path, directory: &Path, options: &[&str]) -> Result<Self> {
         let mut command = Command::new(binary);
-        command.arg("init").arg(directory).args(["--name", name, "--regions", regions, "--nodes", "3"]);
+        command.arg("init").arg(directory).args(options).arg("--json");
         command.args(["--base-port", "0", "--groups", "2", "--partitions", "64", "--environment", "development"]);
-        command.arg("--rules").arg(rules).arg("--json");
         let output = command.output().with_context(|| format!("{}: cannot be run", binary.display()))?;
         if !output.status.success() {
             bail!("holdfast init failed:\n{}", String::from_utf8_lossy(&output.stderr));

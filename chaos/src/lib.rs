@@ -24,6 +24,7 @@ pub mod process;
 pub mod report;
 pub mod run;
 pub mod scenario;
+pub mod soak;
 pub mod takeover;
 pub mod tenancy;
 pub mod upgrade;

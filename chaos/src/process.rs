@@ -33,6 +33,10 @@ pub struct NodeProcess {
     data: PathBuf,
     log: PathBuf,
     child: Option<Child>,
+    /// Further arguments of each start.
+    pub arguments: Vec<String>,
+    /// Further environment variables of each start.
+    pub environment: Vec<(&'static str, String)>,
 }
 
 impl NodeProcess {
@@ -46,6 +50,8 @@ impl NodeProcess {
             data: home.join("data"),
             log: directory.join("logs").join(format!("{name}.log")),
             child: None,
+            arguments: Vec::new(),
+            environment: Vec::new(),
         }
     }
 
@@ -57,7 +63,7 @@ impl NodeProcess {
         let log = File::options().create(true).append(true).open(&self.log);
         let log = log.with_context(|| format!("{}: cannot be opened", self.log.display()))?;
         let mut command = Command::new(&self.binary);
-        command.arg("start").arg("--config").arg(&self.config);
+        command.arg("start").arg("--config").arg(&self.config).args(&self.arguments).envs(self.environment.clone());
         match birth {
             Birth::First(bootstrap) => drop(command.arg("--first").arg("--bootstrap").arg(bootstrap)),
             Birth::Again => {}

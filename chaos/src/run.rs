@@ -4,6 +4,7 @@ use crate::demo::{self, Options};
 use crate::lock::MachineLock;
 use crate::report::Report;
 use crate::scenario::{self, Scenario};
+use crate::soak::{self, Soak};
 use crate::takeover::{self, Takeovers};
 use crate::upgrade::{self, Upgrade};
 use crate::verdict::Verdict;
@@ -30,6 +31,7 @@ pub struct Line {
 
 const USAGE: &str =
     "chaos [--binary PATH] SCENARIO [--short] [--runs N] [--rate N] [--keep] [--reports DIR] [--cluster DIR]
+       chaos [--binary PATH] model [--from SEED] [--seconds N] [--plant NAME:CHECK] [--verbose]
        chaos [--binary PATH] takeovers [--kills N] [--keep] [--report FILE]
        chaos [--binary PATH] upgrade --from PATH [--transfers] [--keep]
        chaos [--binary PATH] demo [--keep] [--log FILE] [--report FILE]
@@ -53,6 +55,8 @@ enum Order {
     List,
     /// Show what the platform does, in six steps
     Demo(Options),
+    /// Hold clusters against the reference model of the API, under seeded faults of all kinds
+    Model(Soak),
     /// Kill the nodes that detect, group alerts and notify, while events come in; check that each alert is raised once
     Takeovers(Takeovers),
     /// Replace the nodes of a region one by one by another version under load; check that no request fails
@@ -105,6 +109,11 @@ pub async fn run(line: Line) -> Result<ExitCode> {
             let binary = place::binary(line.binary.as_deref())?;
             let _lock = MachineLock::take()?;
             demo::run(&binary, &options).await.map(|()| ExitCode::SUCCESS)
+        }
+        Order::Model(options) => {
+            let binary = place::binary(line.binary.as_deref())?;
+            let _lock = MachineLock::take()?;
+            Ok(if soak::run(&binary, &options).await? { ExitCode::SUCCESS } else { ExitCode::FAILURE })
         }
         Order::Takeovers(options) => {
             let binary = place::binary(line.binary.as_deref())?;

@@ -1,0 +1,127 @@
+//! The workload of the reference model on real processes with real threads. Each seed gets a new cluster.
+//!
+//! A seed chooses features and faults, and not the order in which things happen: a violation may need several runs to
+//! show again. So the logs of a failed run are kept.
+
+mod endpoints;
+mod nemesis;
+
+use crate::cluster::Lab;
+use crate::place;
+use anyhow::{Context as _, Result, anyhow};
+use endpoints::Endpoints;
+use nemesis::Nemesis;
+use reference::{Administrator, Feature, Random, Report, Settings, Swarm, Workload};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// The time for which one cluster has faults.
+const FAULTS_FOR: Duration = Duration::from_secs(25);
+/// The time that a healthy cluster has for anything that the workload waits for, on a busy machine.
+const PATIENCE: Duration = Duration::from_secs(120);
+/// The size of a large value, close to the limit.
+const LARGE_BYTES: usize = 60 << 10;
+/// The number of seeds within which a planted bug must be caught.
+const TRIAL_SEEDS: usize = 8;
+
+/// The options.
+#[derive(clap::Args, Debug)]
+pub struct Soak {
+    /// The first seed.
+    #[arg(long, default_value_t = 1)]
+    from: u64,
+    /// Begin further seeds until this time is over.
+    #[arg(long, default_value_t = 0)]
+    seconds: u64,
+    /// Show that a check catches a planted bug of `sim`, which must lie beside the program.
+    #[arg(long, value_name = "NAME:CHECK")]
+    plant: Option<String>,
+    /// Print the faults as they happen.
+    #[arg(long)]
+    verbose: bool,
+}
+
+/// Runs seeds. Returns whether all were good, or whether the planted bug was caught.
+pub async fn run(binary: &Path, options: &Soak) -> Result<bool> {
+    crate::network::can_cut().map_err(|why| anyhow!("this machine cannot cut links: {why}"))?;
+    if let Some(plant) = &options.plant {
+        let (name, check) = plant.split_once(':').context("--plant takes NAME:CHECK, such as page-torn:atomicity")?;
+        return trial(binary, options, name, check).await;
+    }
+    let (began, mut failed, mut seeds, mut requests) = (Instant::now(), Vec::new(), 0, 0);
+    while seeds == 0 || began.elapsed().as_secs() < options.seconds {
+        let seed = options.from + seeds;
+        let report = one(binary, options, seed, None).await?;
+        report.violations.iter().for_each(|violation| println!("VIOLATION {violation}"));
+        failed.extend((!report.violations.is_empty()).then_some(seed));
+        (seeds, requests) = (seeds + 1, requests + report.requests);
+    }
+    println!("{seeds} seeds, {requests} requests, {} s, failed: {failed:?}", began.elapsed().as_secs());
+    Ok(failed.is_empty())
+}
+
+/// Looks for a bug that only threads show. The bank's sum is read most often where nothing is cut off for long.
+async fn trial(binary: &Path, options: &Soak, name: &str, check: &str) -> Result<bool> {
+    let suits = |seed: &u64| Swarm::new(*seed).has(Feature::Bank) && !Swarm::new(*seed).has(Feature::Snapshots);
+    for seed in (options.from..).filter(suits).take(TRIAL_SEEDS) {
+        let report = one(binary, options, seed, Some(name)).await?;
+        if let Some(what) = report.violations.iter().find_map(|line| line.strip_prefix(check)?.strip_prefix(": ")) {
+            println!("planted {name}: caught by '{check}' with seed {seed}: {what}");
+            return Ok(true);
+        }
+    }
+    println!("planted {name}: NOT caught by '{check}' in {TRIAL_SEEDS} runs");
+    Ok(false)
+}
+
+async fn one(binary: &Path, options: &Soak, seed: u64, plant: Option<&str>) -> Result<Report> {
+    let (began, nodes) =
+        (Instant::now(), if Random::new(seed, 0x40de).percent(50) && plant.is_none() { "3" } else { "1" });
+    let directory = place::scratch(&format!("model-{seed}"))?;
+    let mut lab = Lab::init(binary, &directory, &["--name", "model", "--regions", "eu,us,ap", "--nodes", nodes])?;
+    let mut nemesis = Nemesis::new(seed, &mut lab)?;
+    if let Some(name) = plant {
+        for node in nemesis.nodes() {
+            lab.node(&node)?.install(&binary.with_file_name("sim"))?;
+            lab.node(&node)?.arguments.push(format!("--plant={name}"));
+        }
+    }
+    let endpoints = Arc::new(Endpoints::of(&lab, options.verbose)?);
+    let played = play(&mut lab, &mut nemesis, &endpoints, seed).await;
+    let report = played.unwrap_or_else(|error| Report { violations: vec![format!("{error:#}")], ..Report::default() });
+    let verdict = if report.violations.is_empty() { "ok" } else { "FAILED" };
+    let (requests, successes, seconds) = (report.requests, report.successes, began.elapsed().as_secs());
+    println!(
+        "seed {seed} {verdict}: 3 x {nodes} nodes, {requests} requests, {successes} succeeded, {seconds} s, {}",
+        nemesis.describe()
+    );
+    if !report.violations.is_empty() && plant.is_none() {
+        lab.keep_files();
+        std::fs::write(directory.join("logs/run.log"), endpoints.notes())?;
+        println!("the faults and the nodes' logs are in {}", directory.join("logs").display());
+    }
+    Ok(report)
+}
+
+async fn play(lab: &mut Lab, nemesis: &mut Nemesis, endpoints: &Arc<Endpoints>, seed: u64) -> Result<Report> {
+    lab.found().await.context("setup")?;
+    let first = lab.bootstrap().map(|first| Administrator {
+        login: first.login,
+        password: first.password,
+        totp: first.totp,
+    })?;
+    let swarm = Swarm::new(seed);
+    let pause = Duration::from_millis(if swarm.has(Feature::Large) { 150 } else { 40 });
+    let settings = Settings { skew: nemesis::SKEW_MAX, pause, large_bytes: LARGE_BYTES, patience: PATIENCE };
+    let workload = Workload::start(Arc::clone(endpoints) as _, &first, swarm, settings).await;
+    let workload = workload.map_err(|why| anyhow!("setup: {why}"))?;
+    let end = Instant::now() + FAULTS_FOR;
+    while Instant::now() < end && !workload.has_failed() {
+        nemesis.step(lab, &workload, &**endpoints).await.context("recovery")?;
+    }
+    nemesis.heal(lab).await.context("recovery")?;
+    let report = workload.finish().await;
+    lab.check().context("stop")?;
+    Ok(report)
+}
