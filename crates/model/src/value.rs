@@ -52,7 +52,7 @@ pub enum ValueError {
         found: String,
     },
     /// The number may have been rounded, because many JSON parsers use floating-point numbers.
-    #[error("{found} may have been rounded: beyond 9007199254740992 write whole numbers in digits only, or as text")]
+    #[error("{found} may have been rounded: beyond 9007199254740991 write whole numbers in digits only, or as text")]
     Rounded {
         /// The received number.
         found: String,
@@ -98,8 +98,8 @@ pub enum ValueError {
     NotBase64,
 }
 
-/// The largest integer up to which floating-point numbers represent every integer exactly.
-const EXACT_MAX: f64 = 9_007_199_254_740_992.0;
+/// The largest integer whose floating-point number no other integer is rounded to.
+const EXACT_MAX: f64 = 9_007_199_254_740_991.0;
 /// The number of significant digits that floating-point numbers keep.
 const EXACT_DIGITS: usize = 15;
 /// The zero point of times, in UTC.
@@ -355,7 +355,7 @@ mod tests {
             ("\"9223372036854775807\"", i64::MAX),
             ("-9223372036854775808", i64::MIN),
             ("9007199254740993", 9_007_199_254_740_993),
-            ("9007199254740992.0", 9_007_199_254_740_992),
+            ("9007199254740991.0", 9_007_199_254_740_991),
         ];
         for (text, number) in good {
             assert_eq!(read(Kind::Int, text), Ok(Value::Int(number)), "{text}");
@@ -371,6 +371,8 @@ mod tests {
             ("9223372036854775808", "9223372036854775808 is out of range"),
             ("1e30", "is out of range"),
             ("-1e300", "is out of range"),
+            // Both are the same float.
+            ("9007199254740992.0", "may have been rounded"),
             ("9007199254740993.0", "may have been rounded"),
             ("true", "expected a whole number, found a boolean"),
             ("[1]", "expected a whole number, found an array"),
