@@ -199,13 +199,20 @@ impl Groups<'_> {
         Group::start(options, world.engine.log(), Arc::clone(&world.link), machine).await
     }
 
-    fn proposer(&mut self, group: &Group, id: GroupId, machine: Arc<dyn Prepare>) -> Proposer {
+    fn proposer(
+        &mut self,
+        group: &Group,
+        id: GroupId,
+        machine: Arc<dyn Prepare>,
+        control: &Arc<ControlMachine>,
+    ) -> Proposer {
         let is_member = |region: &Region| id == GroupId::CONTROL || region.id == self.region.id;
         let others = self.start.cluster.nodes().filter(|(region, node)| is_member(region) && node.id != self.place.id);
         let sender = BatchSender {
             group: group.clone(),
             id,
             machine,
+            control: Arc::clone(control),
             local: self.place.id,
             others: others.map(|(_, node)| node.id).collect(),
             clocks: Arc::clone(&self.clocks),
@@ -223,18 +230,23 @@ impl Groups<'_> {
         let group = self
             .consensus(GroupId::CONTROL, Arc::clone(&machine) as Arc<dyn consensus::Machine>, CONTROL_SLOWER)
             .await?;
-        let proposer = self.proposer(&group, GroupId::CONTROL, Arc::clone(&machine) as Arc<dyn Prepare>);
+        let proposer = self.proposer(&group, GroupId::CONTROL, Arc::clone(&machine) as Arc<dyn Prepare>, &machine);
         Ok(ControlGroup { group, machine, proposer })
     }
 
-    async fn data(&mut self, id: GroupId, observer: Arc<dyn Observer>) -> Result<DataGroup, StartFailed> {
+    async fn data(
+        &mut self,
+        id: GroupId,
+        observer: Arc<dyn Observer>,
+        control: &ControlGroup,
+    ) -> Result<DataGroup, StartFailed> {
         let cluster = &self.start.cluster;
         let space = self.start.world.engine.space(&format!("data-{}", id.get()), &KEYSPACES)?;
         let log_writer = AuditLogWriter::new(Arc::clone(cluster), self.region.name.as_str(), id);
         let machine = DataMachine::open(id, self.region.origin(), cluster.partitions, space, log_writer, observer)?;
         let machine = Arc::new(machine.planted(self.start.defect).sized(self.start.sizes));
         let group = self.consensus(id, Arc::clone(&machine) as Arc<dyn consensus::Machine>, 1).await?;
-        let proposer = self.proposer(&group, id, Arc::clone(&machine) as Arc<dyn Prepare>);
+        let proposer = self.proposer(&group, id, Arc::clone(&machine) as Arc<dyn Prepare>, &control.machine);
         let others = self.region.nodes.iter().map(|node| node.id).filter(|node| *node != self.place.id).collect();
         let views = Views::new(&*self.start.world.entropy, others, self.start.journals.open(id)?)?;
         Ok(DataGroup { group, machine, proposer, views })
@@ -289,7 +301,7 @@ impl Running {
         }
         let mut data = BTreeMap::new();
         for id in (0..described.groups).map(GroupId::new) {
-            let group = groups.data(id, Arc::clone(&watcher) as Arc<dyn Observer>).await?;
+            let group = groups.data(id, Arc::clone(&watcher) as Arc<dyn Observer>, &control).await?;
             router.add(group.group.clone());
             data.insert(id, group);
         }

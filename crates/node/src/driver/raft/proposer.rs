@@ -12,6 +12,7 @@ use consensus::{Group, ProposeError};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use machine::Defect;
+use machine::control::ControlMachine;
 use machine::entry::Entry;
 use machine::evaluate::Prepare;
 use model::codec::{decode, encode};
@@ -171,6 +172,8 @@ pub struct BatchSender {
     pub id: GroupId,
     /// The group's state machine, which prepares log entries.
     pub machine: Arc<dyn Prepare>,
+    /// The control plane. A group of a region that starts anew has no edition of its own yet, and takes the cluster's.
+    pub control: Arc<ControlMachine>,
     /// This node.
     pub local: NodeId,
     /// The other nodes that apply the group's entries.
@@ -300,7 +303,8 @@ impl BatchSender {
             };
             let mut nonce = [0; 16];
             self.world.entropy.fill(&mut nonce);
-            let (wall_ms, edition) = (self.world.clock.wall_ms(), self.clocks.edition(&self.others));
+            let wall_ms = self.world.clock.wall_ms();
+            let edition = self.clocks.edition(&self.others).max(self.control.control().edition);
             let entry = Entry { wall_ms, nonce, commands: commands.clone(), edition };
             let mut prepared = match self.machine.prepare(base, entry) {
                 Ok(prepared) => prepared,
