@@ -28,19 +28,26 @@ enum Fetched {
     Enough,
     /// Every region has handed over what it could.
     Everything,
-    /// A region did not answer in time.
-    Unanswered,
+    /// This region did not answer in time.
+    Unanswered(RegionId),
 }
 
-/// Goes on with a command whose first attempt had this outcome.
-pub async fn complete(node: &Node, command: &mut Command, mut outcome: Outcome) -> Result<Outcome, ProposeFailed> {
-    let (until, mut pause) = (Instant::now() + DEFERRED_WAIT, PAUSE_FIRST);
+/// Goes on with a command whose first attempt had this outcome. Also returns a region that did not answer the last
+/// request for stock.
+pub async fn complete(
+    node: &Node,
+    command: &mut Command,
+    mut outcome: Outcome,
+) -> Result<(Outcome, Option<RegionId>), ProposeFailed> {
+    let (until, mut pause, mut silent) = (Instant::now() + DEFERRED_WAIT, PAUSE_FIRST, None);
     let group = node.cluster.group(command.tenant());
     let is_moved = node.data[&group].machine.has(Defect::TransactionMoved);
     while Instant::now() < until {
         match (&outcome, &mut *command) {
             (Outcome::Deferred(Deferral::Stock(wants)), Command::Write(write)) if !is_moved => {
-                write.has_asked = fetch(node, write, wants, until).await == Fetched::Everything;
+                let fetched = fetch(node, write, wants, until).await;
+                write.has_asked = fetched == Fetched::Everything;
+                silent = if let Fetched::Unanswered(region) = fetched { Some(region) } else { None };
                 // Others may take what arrives, or ask for it back.
                 tokio::time::sleep(pause - PAUSE_FIRST).await;
             }
@@ -50,13 +57,13 @@ pub async fn complete(node: &Node, command: &mut Command, mut outcome: Outcome) 
         pause *= 2;
         outcome = node.propose(group, command).await?;
     }
-    Ok(outcome)
+    Ok((outcome, silent))
 }
 
 /// Asks all other regions of the tenant for stock, and waits until what they hand over is here.
 async fn fetch(node: &Node, write: &Write, wants: &[Want], until: Instant) -> Fetched {
     let tenant = write.transact.tenant;
-    let others = node.control().tenants.get(&tenant).map(|owner| node.other_regions(owner)).unwrap_or_default();
+    let mut others = node.control().tenants.get(&tenant).map(|owner| node.other_regions(owner)).unwrap_or_default();
     let evolved = write.tables.iter().map(|(id, table)| (*id, table.evolved.clone())).collect();
     let draft = AuditDraft {
         action: audit::Action::StockMove,
@@ -69,17 +76,15 @@ async fn fetch(node: &Node, write: &Write, wants: &[Want], until: Instant) -> Fe
     let ask = async |region: RegionId| {
         let asked = home::ask(node, region, Command::Hand(handover.clone()), VersionVector::new()).await;
         let Ok((_, Outcome::Handed(changes, is_all))) = asked else { return None };
-        node.has_seen(tenant, &changes, DEFERRED_WAIT).await.then_some(is_all)
+        node.has_seen(tenant, &changes, DEFERRED_WAIT).await.then_some((region, is_all))
     };
-    let mut answers: FuturesUnordered<_> = others.into_iter().map(ask).collect();
-    let mut fetched = Fetched::Everything;
-    loop {
-        match timeout_at(until, answers.next()).await {
-            Ok(Some(Some(true))) => return Fetched::Enough,
-            Ok(Some(Some(false))) => {}
-            Ok(Some(None)) => fetched = Fetched::Unanswered,
-            Ok(None) => return fetched,
-            Err(_) => return Fetched::Unanswered,
+    let mut answers: FuturesUnordered<_> = others.iter().copied().map(ask).collect();
+    while let Ok(Some(answer)) = timeout_at(until, answers.next()).await {
+        match answer {
+            Some((_, true)) => return Fetched::Enough,
+            Some((region, false)) => others.retain(|other| *other != region),
+            None => {}
         }
     }
+    others.first().copied().map_or(Fetched::Everything, Fetched::Unanswered)
 }

@@ -98,7 +98,8 @@ pub async fn carry_out(node: &Node, mut command: Command, seen: &VersionVector) 
         return Err(HomeFailed::Behind);
     }
     let outcome = node.propose(node.cluster.group(tenant), &command).await.map_err(HomeFailed::Group)?;
-    commit::complete(node, &mut command, outcome).await.map_err(HomeFailed::Group)
+    let (outcome, _) = commit::complete(node, &mut command, outcome).await.map_err(HomeFailed::Group)?;
+    Ok(outcome)
 }
 
 /// Returns the region in which the strong tables of a tenant are written.

@@ -170,7 +170,12 @@ impl Node {
             outcome.map_err(failed)?
         };
         if matches!(outcome, Outcome::Deferred(_)) && (!is_strong || home == self.region.id) {
-            outcome = Box::pin(commit::complete(self, &mut command, outcome)).await.map_err(failed)?;
+            outcome = match Box::pin(commit::complete(self, &mut command, outcome)).await.map_err(failed)? {
+                (Outcome::Deferred(Deferral::Stock(_)), Some(silent)) => {
+                    return Err(unasked(&self.region_name(silent)));
+                }
+                (outcome, _) => outcome,
+            };
         }
         let moves = match &outcome {
             Outcome::Refused(Refusal::BelowZero(..)) => matches!(command, Command::Exact(_)) && !is_strong,
@@ -254,9 +259,7 @@ impl Node {
             match home::ask(self, region, command.clone(), seen.clone()).await {
                 Ok((_, Outcome::Refused(_) | Outcome::Deferred(_))) => {}
                 Ok((_, outcome)) => return Ok(outcome),
-                Err(HomeFailed::Unreachable | HomeFailed::Behind) => {
-                    refused = Err(deferred(&Deferral::Stock(Vec::new())))
-                }
+                Err(HomeFailed::Unreachable | HomeFailed::Behind) => refused = Err(unasked(&self.region_name(region))),
                 Err(error) => return Err(abroad(error, &self.region_name(region))),
             }
         }
@@ -286,6 +289,14 @@ impl Node {
         let place = is_several(&operations[..count]).then_some(place as usize);
         Problem::conflict(format!("another record has the same {names}, which must be unique")).of_operation(place)
     }
+}
+
+fn unasked(region: &str) -> Problem {
+    let detail = format!(
+        "a counter has too little left here to stay above zero, and region {region}, which may have more, cannot be \
+         asked now; nothing was done"
+    );
+    Problem::unavailable(Unavailable::NoQuorum, detail, RETRY_AFTER)
 }
 
 fn deferred(deferral: &Deferral) -> Problem {
