@@ -210,13 +210,16 @@ fn a_restore_or_a_hold_comes_before_the_decision_to_destroy_or_is_too_late() {
     plane.apply(&retain(RetentionChange::Hold(tenant, Some("file 7".into()))));
     plane.wall_ms += Kept::DroppedTables.default_ms() + 1;
     assert!(!destroys(&mut plane), "it is held");
+    let keep = |time_ms| retain(RetentionChange::Time(Kept::DroppedTables, time_ms));
+    plane.apply(&keep(2 * Kept::DroppedTables.default_ms()));
     assert!(matches!(plane.apply(&restore), ControlOutcome::Table(_)));
+    plane.apply(&keep(Kept::DroppedTables.default_ms()));
     plane.apply(&retain(RetentionChange::Hold(tenant, None)));
     assert!(!destroys(&mut plane), "it was restored");
 
     plane.apply(&drop);
     plane.wall_ms += Kept::DroppedTables.default_ms() + 1;
     assert!(destroys(&mut plane) && plane.machines[1].control().is_destroyed(data));
-    plane.apply(&retain(RetentionChange::Time(Kept::DroppedTables, u64::MAX)));
+    plane.apply(&keep(u64::MAX));
     assert_eq!(plane.apply(&restore), ControlOutcome::Missing, "a longer time brings no half of it back");
 }

@@ -34,18 +34,17 @@ impl Control {
         self.destroyed.contains(&data)
     }
 
-    /// Returns whether discarded data can be restored at a time, in Unix milliseconds. A legal hold stops the clock.
+    /// Returns whether discarded data can be restored at a time, in Unix milliseconds.
     pub fn is_restorable(&self, data: Discarded, now_ms: u64) -> bool {
-        let is_held = self.retention.holds.contains_key(&data.tenant());
-        !self.is_destroyed(data) && self.kept_until_ms(data).is_some_and(|until_ms| now_ms <= until_ms || is_held)
+        !self.is_destroyed(data) && self.kept_until_ms(data).is_some_and(|until_ms| now_ms <= until_ms)
     }
 
     /// Returns whether the data is to be destroyed at a time, and that is not decided yet.
     pub fn is_due(&self, data: Discarded, now_ms: u64) -> bool {
         let is_copied =
             matches!(data, Discarded::Table(tenant, table) if self.copies(tenant).any(|(_, of)| of == table));
-        let is_over = self.kept_until_ms(data).is_some() && !self.is_restorable(data, now_ms);
-        is_over && !is_copied && !self.is_destroyed(data)
+        let is_over = self.kept_until_ms(data).is_some_and(|until_ms| now_ms > until_ms);
+        is_over && !is_copied && !self.retention.holds.contains_key(&data.tenant()) && !self.is_destroyed(data)
     }
 
     /// Returns all deleted tenants and dropped tables.

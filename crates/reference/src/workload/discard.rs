@@ -126,7 +126,7 @@ impl Client {
                 {
                     let (mut model, now) = (self.model(), self.run.now());
                     let over = (sent + self.run.swarm.discarded).saturating_sub(model.skew);
-                    if now < over || model.is_held(over, now) {
+                    if now < over {
                         self.run.violation(Check::Control, &format!("{} failed in time", restore.request.path));
                     }
                     model.is_destroyed = subject.is_none();
