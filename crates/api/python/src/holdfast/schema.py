@@ -1004,6 +1004,8 @@ class ErasureView(TypedDict):
     """The number."""
     keys: NotRequired[dict[str, list[str]]]
     """Their keys, by table, for users of the tenant."""
+    pending_regions: NotRequired[list[str]]
+    """In the response to a request to erase records: the regions that may still show them, and erase them later."""
     records: int
     """The number of records that were named."""
     regions: list[ErasedRegion]
@@ -2752,6 +2754,8 @@ class TableRetention(TypedDict):
 
     days: NotRequired[int | None]
     """The number of days after the last change of a record; none keeps records until somebody deletes them."""
+    seconds: NotRequired[int | None]
+    """The time in seconds instead of `days`. Only clusters for development accept less than a day."""
     table: str
     """The table."""
     tenant: str
@@ -2773,6 +2777,8 @@ class TableView(TypedDict):
     """The indexes of the table."""
     name: str
     """The name, unique in the tenant."""
+    pending_regions: NotRequired[list[str]]
+    """In the response to a change: the regions that may not enforce its constraints yet."""
     strong: bool
     """Whether all writes take effect in the tenant's home region."""
     version: int
