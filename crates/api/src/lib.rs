@@ -22,6 +22,7 @@ mod server;
 pub mod types;
 
 pub use crate::core::{Answer, Core};
+pub use axum::Router;
 pub use cors::Origins;
 pub use guard::Peer;
 pub use openapi::{document, router};

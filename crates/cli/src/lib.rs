@@ -27,6 +27,7 @@ pub mod retention;
 pub mod rules;
 pub mod show;
 pub mod soc;
+pub mod start;
 pub mod tables;
 pub mod tenants;
 pub mod tickets;

@@ -7,10 +7,10 @@ use cli::{
     incidents, init, keys, notices, pipeline, programs, records, remote, renew, restore, retention, rules, soc, tables,
     tenants, tickets, users,
 };
+use node::birth;
 use node::birth::Said;
 use node::config::Config;
 use node::prepared::Prepared;
-use node::{birth, host, telemetry};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -206,22 +206,7 @@ fn run(command: Command) -> anyhow::Result<()> {
         Command::Start { config, .. } if zone::is_configured(&config) => wait(zone::serve(&config)),
         Command::CheckConfig { config } if zone::is_configured(&config) => zone::check(&config),
         Command::Start { config, first, rejoin, bootstrap } => {
-            let (config, cluster) = Config::load(&config)?;
-            let background = cli::background::runtime()?;
-            let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
-            runtime.block_on(async {
-                let tracer = telemetry::start(&config.telemetry, &config.node)?;
-                let said = Said { first, rejoin, secrets: bootstrap.as_deref() };
-                let ended = match Prepared::read(config, cluster, said) {
-                    Ok(prepared) => host::run(prepared, background.handle().clone()).await,
-                    Err(error) => Err(error),
-                };
-                if let Err(error) = &ended {
-                    tracing::error!(error = format!("{error:#}"), "ended");
-                }
-                telemetry::stop(tracer);
-                ended
-            })
+            cli::start::run(&config, Said { first, rejoin, secrets: bootstrap.as_deref() }, |_| {})
         }
         Command::CheckConfig { config: path } => {
             let (config, cluster) = Config::load(&path)?;

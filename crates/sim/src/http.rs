@@ -6,7 +6,7 @@ use crate::setup::{self, address};
 use crate::trace::Trace;
 use crate::world::{Seats, Weather, World};
 use async_trait::async_trait;
-use axum::body::{Body, to_bytes};
+use http_body_util::BodyExt as _;
 use identity::totp::TotpSecret;
 use reference::{Node, Request, Response, Sent};
 use std::sync::Arc;
@@ -39,16 +39,16 @@ impl Endpoints {
         }
     }
 
-    fn encode(&self, request: &Request) -> axum::extract::Request {
+    fn encode(&self, request: &Request) -> http::Request<String> {
         let path = match self.plant {
             Some(Plant::StaleRead) => request.path.replace("level=linearizable", "level=local"),
             _ => request.path.clone(),
         };
-        let builder = axum::http::Request::builder().method(request.method).uri(path).extension(api::Peer(address()));
+        let builder = http::Request::builder().method(request.method).uri(path).extension(api::Peer(address()));
         let builder = request.headers.iter().fold(builder, |builder, (name, value)| builder.header(*name, value));
         let built = match &request.body {
-            Some(body) => builder.header("content-type", "application/json").body(Body::from(body.to_string())),
-            None => builder.body(Body::empty()),
+            Some(body) => builder.header("content-type", "application/json").body(body.to_string()),
+            None => builder.body(String::new()),
         };
         built.expect("the workload encodes its paths and headers")
     }
@@ -73,7 +73,7 @@ impl reference::Cluster for Endpoints {
         };
         let Some(Ok(response)) = response else { return Sent::Lost };
         let (head, body) = response.into_parts();
-        let (status, body) = (head.status.as_u16(), to_bytes(body, usize::MAX).await.unwrap_or_default());
+        let (status, body) = (head.status.as_u16(), body.collect().await.unwrap_or_default().to_bytes());
         self.trace.event("told", &[id.get(), status.into()], &body);
         self.trace.detail(|| {
             let (sent, got) = (request.body.as_ref().map(ToString::to_string), String::from_utf8_lossy(&body));

@@ -6,7 +6,6 @@ mod gate;
 use batch::{Budget, Job};
 use clap::{Parser, Subcommand};
 use node::birth::Said;
-use node::prepared::Prepared;
 use sim::plant::Trial;
 use sim::trace::Verbosity;
 use sim::{Load, Options, Report, run};
@@ -130,13 +129,8 @@ fn main() -> anyhow::Result<ExitCode> {
 
 fn host(options: &Host) -> anyhow::Result<()> {
     let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
-    let (config, cluster) = node::config::Config::load(&options.config)?;
     let said = Said { first: options.first, rejoin: options.rejoin, secrets: options.bootstrap.as_deref() };
-    tokio::runtime::Builder::new_multi_thread().enable_all().build()?.block_on(async {
-        let mut prepared = Prepared::read(config, cluster, said)?;
-        prepared.defect = options.plant.plant.defect();
-        node::host::run(prepared, tokio::runtime::Handle::current()).await
-    })
+    cli::start::run(&options.config, said, |prepared| prepared.defect = options.plant.plant.defect())
 }
 
 /// Ends the process with a violation if the run takes too long: virtual time stands still when a task of the node spins

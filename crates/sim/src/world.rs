@@ -85,7 +85,7 @@ pub struct Seat {
     /// The node's API.
     pub core: Arc<Node>,
     /// The routes in front of it, built for the first request.
-    pub router: Arc<OnceLock<axum::Router>>,
+    pub router: Arc<OnceLock<api::Router>>,
     /// Becomes true when the node crashes. Clients that still wait for an answer get none.
     pub ended: watch::Receiver<bool>,
 }
