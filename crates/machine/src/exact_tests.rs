@@ -109,13 +109,14 @@ fn earlier_versions_are_kept_for_as_long_as_the_table_says() {
         bed.one(Command::Transact(put("a", &[(COUNT, Value::Int(number))])));
         began.push(bed.machine.hlc());
     }
+    let reader = bed.machine.reader(TENANT.partition(4)).unwrap();
     let at = |until: Hlc| {
-        let versions = bed.machine.versions(TENANT, TABLE, "a", until, 9).unwrap();
+        let (versions, _) = reader.versions(TENANT, TABLE, "a", until, 9).unwrap();
         versions.iter().map(|(_, record)| count(record)).collect::<Vec<_>>()
     };
     assert_eq!(at(Hlc::from_bits(u64::MAX)), [3, 2, 1], "the first one ended before the time that is kept");
     assert_eq!((at(began[2]), at(began[1]), at(began[0])), (vec![2, 1], vec![1], vec![]));
-    assert!(bed.machine.versions(TENANT, TABLE, "ab", Hlc::from_bits(u64::MAX), 9).unwrap().is_empty());
+    assert!(reader.versions(TENANT, TABLE, "ab", Hlc::from_bits(u64::MAX), 9).unwrap().0.is_empty());
 }
 
 proptest! {

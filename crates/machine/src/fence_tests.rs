@@ -31,6 +31,28 @@ fn define(version: u32, indexes: Vec<Index>) -> Command {
 }
 
 #[test]
+fn a_change_of_another_region_with_the_same_time_takes_no_version_away() {
+    let mut beds = [Bed::new(1), Bed::new(2)];
+    for (bed, value) in beds.iter_mut().zip(["here", "there"]) {
+        let (indexes, evolved) = (Vec::new(), [].into());
+        bed.one(Command::Index(IndexCommand::Define {
+            tenant: TENANT,
+            table: TABLE,
+            indexes,
+            history_days: 1,
+            evolved,
+        }));
+        assert!(is_written(bed, set("a", NAME, value)));
+    }
+    assert_eq!(beds[0].machine.hlc(), beds[1].machine.hlc());
+    exchange(&mut beds);
+    let reader = beds[0].machine.reader(TENANT.partition(4)).unwrap();
+    let (versions, _) = reader.versions(TENANT, TABLE, "a", Hlc::from_bits(u64::MAX), 9).unwrap();
+    let values: Vec<Value> = versions.iter().map(|(_, record)| model::index::value_of(record, NAME)).collect();
+    assert_eq!(values, [text("there"), text("here")]);
+}
+
+#[test]
 fn writes_and_definitions_that_do_not_know_the_table_or_the_end_of_the_tenant_wait() {
     let (mut bed, outdated) = (Bed::new(1), Outcome::Deferred(Deferral::Outdated));
     bed.one(Command::Fence(TENANT, Fence::Constraints(TABLE, 2)));

@@ -31,7 +31,8 @@ fn write(bed: &mut Bed, value: &str) {
 
 /// Reads on, checks the order, and returns the number of changes.
 fn follow(bed: &Bed, seen: &mut VersionVector, limit: usize) -> usize {
-    let (changes, after) = bed.machine.changes_beyond(TENANT.partition(4), seen, limit).unwrap().unwrap();
+    let (changes, after) =
+        bed.machine.reader(TENANT.partition(4)).unwrap().changes_beyond(seen, limit).unwrap().unwrap();
     assert!(changes.len() <= limit);
     for change in &changes {
         let header = &change.header;

@@ -3,7 +3,7 @@
 //! Each region keeps what its own records were, in the order in which changes took effect there.
 
 use crate::Defect;
-use crate::data::{DataMachine, Step, stored};
+use crate::data::{Step, stored};
 use crate::entry::Edition;
 use crate::keys;
 use crate::look::is_cut;
@@ -87,19 +87,5 @@ impl Reader {
         let rows = self.space.scan_within(keys::HISTORY, from, to, false, limit, PAGE_BYTES)?;
         let versions = rows.iter().map(|(row, value)| Ok((keys::began(row), stored(value)?)));
         Ok((versions.collect::<io::Result<_>>()?, is_cut(&rows, limit, PAGE_BYTES)))
-    }
-}
-
-impl DataMachine {
-    /// Returns the first page of [`Reader::versions`].
-    pub fn versions(
-        &self,
-        tenant: TenantId,
-        table: TableId,
-        key: &str,
-        until: Hlc,
-        limit: usize,
-    ) -> io::Result<Vec<Version>> {
-        Ok(self.reader(tenant.partition(self.partitions))?.versions(tenant, table, key, until, limit)?.0)
     }
 }

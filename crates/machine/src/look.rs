@@ -47,16 +47,6 @@ impl DataMachine {
         changes_from(&*self.space, partition, origin, at, backwards, limit)
     }
 
-    /// Does the same as [`Reader::changes_beyond`] with the present state.
-    pub fn changes_beyond(
-        &self,
-        partition: PartitionId,
-        seen: &VersionVector,
-        limit: usize,
-    ) -> io::Result<Option<(Vec<Change>, VersionVector)>> {
-        self.reader(partition)?.changes_beyond(seen, limit)
-    }
-
     /// Returns the convergence hashes of a partition, by bucket.
     pub fn buckets(&self, partition: PartitionId) -> io::Result<BTreeMap<u16, convergence::Sum>> {
         let (from, to) = (keys::bucket(partition, 0), keys::bucket(partition, u16::MAX));

@@ -235,14 +235,14 @@ fn followers_are_told_that_changes_are_gone() {
     (0..9).for_each(|_| put(&mut bed, "k", "x"));
     let partition = TENANT.partition(4);
     let seen: VersionVector = [(bed.machine.vector(partition).iter().next().unwrap().0, 4)].into_iter().collect();
-    assert_eq!(bed.machine.changes_beyond(partition, &seen, 99).unwrap().unwrap().0.len(), 5);
+    assert_eq!(bed.machine.reader(partition).unwrap().changes_beyond(&seen, 99).unwrap().unwrap().0.len(), 5);
     let origin = seen.iter().next().unwrap().0;
     bed.one(Command::Forget(ForgetCommand::Changes(vec![(partition, origin, 4)])));
-    assert_eq!(bed.machine.changes_beyond(partition, &seen, 99).unwrap().unwrap().0.len(), 5);
+    assert_eq!(bed.machine.reader(partition).unwrap().changes_beyond(&seen, 99).unwrap().unwrap().0.len(), 5);
     bed.one(Command::Forget(ForgetCommand::Changes(vec![(partition, origin, 5)])));
-    assert_eq!(bed.machine.changes_beyond(partition, &seen, 99).unwrap(), None);
+    assert_eq!(bed.machine.reader(partition).unwrap().changes_beyond(&seen, 99).unwrap(), None);
     bed.one(Command::Forget(ForgetCommand::Changes(vec![(partition, origin, 99)])));
-    assert_eq!(bed.machine.changes_beyond(partition, &seen, 99).unwrap(), None);
+    assert_eq!(bed.machine.reader(partition).unwrap().changes_beyond(&seen, 99).unwrap(), None);
     put(&mut bed, "k", "y");
     assert_eq!(bed.machine.changes_after(partition, origin, 0, 99).unwrap().len(), 1, "later changes are not removed");
 }

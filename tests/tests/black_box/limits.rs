@@ -207,7 +207,11 @@ impl Request {
     async fn send(&self, client: &Client) -> Answer {
         let (mut path, mut query) = (self.path.clone(), Vec::new());
         for ((place, name), value) in &self.parameters {
-            let value: String = value.bytes().map(|byte| format!("%{byte:02X}")).collect();
+            // The longest page token fits the limit of a request's head only if its letters stay as they are.
+            let encode = |byte: u8| {
+                if byte.is_ascii_alphanumeric() { char::from(byte).to_string() } else { format!("%{byte:02X}") }
+            };
+            let value: String = value.bytes().map(encode).collect();
             match place.as_str() {
                 "path" => path = path.replace(&format!("{{{name}}}"), &value),
                 "query" => query.push(format!("{name}={value}")),

@@ -87,6 +87,7 @@ async fn no_place_is_applied_to_another_table_of_the_same_name() {
     let shop = Shop::with_people(None).await;
     let Shop { node, caller, session, .. } = &shop;
     shop.write(PEOPLE, &names(&["k0"]), set("name", "Ann".into()), None).await.unwrap();
+    shop.write(PEOPLE, &names(&["k7", "k8"]), set("city", "Basel".into()), None).await.unwrap();
     let (options, page) = (ReadOptions::default(), |after| Page { after, limit: 1 });
     let at = RecordAt { tenant: ACME.into(), table: PEOPLE.into(), key: "k0".into() };
     let range = |after| KeyRange { after, limit: 1, ..KeyRange::default() };
@@ -96,6 +97,7 @@ async fn no_place_is_applied_to_another_table_of_the_same_name() {
     let (listed, followed) = (list(None).await.unwrap(), shop.position().await);
     let (older, others) = (versions(None).await.unwrap().value.next, same(None).await.unwrap().next);
     let indexed = shop.page(None).await.unwrap().more;
+    assert!(older.is_some() && others.is_some() && indexed.is_some());
     assert!(list(listed.value.more.clone()).await.is_ok() && same(others.clone()).await.is_ok());
     assert_eq!(versions(older.clone()).await.unwrap().value.versions.len(), 1);
     shop.replace().await;
