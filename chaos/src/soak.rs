@@ -70,6 +70,7 @@ async fn trial(binary: &Path, options: &Soak, name: &str, check: &str) -> Result
             println!("planted {name}: caught by '{check}' with seed {seed}: {what}");
             return Ok(true);
         }
+        report.violations.iter().for_each(|violation| println!("no catch: {violation}"));
     }
     println!("planted {name}: NOT caught by '{check}' in {TRIAL_SEEDS} runs");
     Ok(false)

@@ -57,4 +57,6 @@ pub enum Defect {
     StockOrphaned,
     /// Stock is deleted, and counters are set, against the totals that one region sees.
     CounterBlind,
+    /// Changes are stamped by the wall clock alone, whatever they follow.
+    ClockOrdered,
 }

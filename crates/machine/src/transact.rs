@@ -245,7 +245,8 @@ impl Step<'_> {
         let Position { sequence, chain } = self.position(partition, origin);
         let seen = self.state.values.vector(partition);
         let deps = seen.iter().filter(|(other, _)| *other != origin).collect();
-        let hlc = self.tick(latest);
+        let hlc =
+            if self.machine.has(crate::Defect::ClockOrdered) { Hlc::new(self.wall_ms, 0) } else { self.tick(latest) };
         (Header { origin, sequence: sequence + 1, hlc, deps, tenant, partition, schema_version }, chain)
     }
 

@@ -152,7 +152,6 @@ impl WatchedSpace {
                     && self.has_data
                     && key.starts_with(&keys::record(TenantId::PLATFORM, platform::ALERTS, ""))
             }
-            Some(Plant::ClockOrdered) => keyspace == keys::META && key == keys::META_SCALARS,
             _ => false,
         }
     }

@@ -1,6 +1,6 @@
 //! The verdicts on many runs: seeds pass and repeat, and each planted bug is caught by its check.
 
-use crate::batch::{Budget, Job, each};
+use crate::batch::{Budget, Job, Said, each};
 use reference::Route;
 use sim::Load;
 use sim::plant::{TRIALS, Trial};
@@ -72,29 +72,57 @@ pub fn takeovers(from: u64, kills: u64, budget: &Budget) -> anyhow::Result<bool>
 /// Tries the planted bug of this name, or `all`.
 pub fn plants(name: &str, seeds: usize) -> anyhow::Result<bool> {
     let trials = if name == "all" { TRIALS.to_vec() } else { vec![Trial::named(name).map_err(anyhow::Error::msg)?] };
-    trials.into_iter().try_fold(true, |is_good, trial| Ok(plant(trial, seeds)? && is_good))
+    let (trials, threaded): (Vec<Trial>, Vec<Trial>) = trials.into_iter().partition(|trial| trial.load.is_some());
+    for Trial { name, check, .. } in threaded {
+        println!("planted {name}: one thread cannot show it; ./dev chaos model --plant {name}:{check} does");
+    }
+    // Most are caught by their first seed, so those runs go side by side.
+    let mut missed = Vec::new();
+    each(trials.into_iter().flat_map(|trial| runs(trial).take(1)), |job, said| {
+        missed.extend(job.trial.filter(|_| !is_caught(job, &said)));
+        true
+    })?;
+    let mut is_good = true;
+    for trial in missed {
+        let (mut caught, mut others) = (false, Vec::new());
+        each(runs(trial).take(seeds).skip(1), |job, said| {
+            caught = is_caught(job, &said);
+            others.extend(said.line("VIOLATION ").map(|what| format!("seed {}: {what:.100}", job.seed)));
+            !caught
+        })?;
+        if !caught {
+            println!(
+                "planted {}: NOT caught by '{}' in {seeds} runs; other findings: {others:?}",
+                trial.name, trial.check
+            );
+        }
+        is_good &= caught;
+    }
+    Ok(is_good)
 }
 
-fn plant(trial: Trial, seeds: usize) -> anyhow::Result<bool> {
-    let Trial { name, check, .. } = trial;
-    let Some(load) = trial.load else {
-        println!("planted {name}: one thread cannot show it; ./dev chaos model --plant {name}:{check} does");
-        return Ok(true);
-    };
-    let jobs =
-        (trial.from..).map(|seed| Job { seed, load, trial: Some(trial) }).filter(|job| trial.suits(&job.options()));
-    let (mut tried, mut caught, mut others) = (0, None, Vec::new());
-    each(jobs.take(seeds), |job, said| {
-        tried += 1;
-        caught = said.line(&format!("VIOLATION {check}: ")).map(|what| format!("seed {}: {what:.200}", job.seed));
-        others.extend(said.line("VIOLATION ").map(|what| format!("seed {}: {what:.100}", job.seed)));
-        caught.is_none()
-    })?;
-    match &caught {
-        Some(what) => println!("planted {name}: caught by '{check}' in run {tried}, {what}"),
-        None => println!("planted {name}: NOT caught by '{check}' in {tried} runs; other findings: {others:?}"),
-    }
-    Ok(caught.is_some())
+/// Returns the runs in which a bug can show.
+fn runs(trial: Trial) -> impl Iterator<Item = Job> {
+    let jobs = (trial.from..).map_while(move |seed| Some(Job { seed, load: trial.load?, trial: Some(trial) }));
+    jobs.filter(move |job| trial.suits(&job.options()))
+}
+
+/// Returns whether the check that a run's bug names has caught it, and prints its finding. The same run must pass without
+/// the bug.
+fn is_caught(job: Job, said: &Said) -> bool {
+    let Some(Trial { name, check, .. }) = job.trial else { return false };
+    let Some(what) = said.line(&format!("VIOLATION {check}: ")) else { return false };
+    let mut passes = false;
+    // Runs of other kinds are few, and the gate has them anyway.
+    let sound = (job.load == Load::Model).then_some(Job { trial: None, ..job });
+    let ran = each(sound.into_iter(), |_, said| {
+        passes = said.is_good;
+        true
+    });
+    let is_caught = sound.is_none() || ran.is_ok() && passes;
+    let verdict = if is_caught { "caught" } else { "NO CATCH, as the run fails without it too," };
+    println!("planted {name}: {verdict} by '{check}' with seed {}: {what:.200}", job.seed);
+    is_caught
 }
 
 /// Runs seeds, some of them twice, and all planted bugs.

@@ -87,6 +87,8 @@ pub struct Nemesis {
     weakened: Option<usize>,
     /// The region that stays cut off while other faults of the network come and go, and until when.
     severed: Option<(usize, Instant)>,
+    /// The region of the next fault.
+    aim: Option<usize>,
 }
 
 impl Nemesis {
@@ -100,7 +102,17 @@ impl Nemesis {
             faults.extend([Fault::Bounce, Fault::Bounce]);
         }
         let pace_ms = random.between(200, 1_500);
-        Self { random, faults, pace_ms, rises: BTreeMap::new(), mends: None, far: None, weakened: None, severed: None }
+        Self {
+            random,
+            faults,
+            pace_ms,
+            rises: BTreeMap::new(),
+            mends: None,
+            far: None,
+            weakened: None,
+            severed: None,
+            aim: None,
+        }
     }
 
     /// Leaves out the faults that take a disk, and with it audit entries and events that no other region has.
@@ -121,6 +133,11 @@ impl Nemesis {
     /// Returns whether this seed has a fault.
     pub fn has(&self, fault: Fault) -> bool {
         self.faults.contains(&fault)
+    }
+
+    /// Returns whether a long cut is under way.
+    pub const fn is_severing(&self) -> bool {
+        self.severed.is_some()
     }
 
     /// Returns the most by which the time on which nodes agree can differ from the true one.
@@ -163,7 +180,7 @@ impl Nemesis {
             (self.mends, self.weakened) = (None, None);
             self.mend(world);
         }
-        let fault = match self.has(Fault::Sever) && self.severed.is_none() && self.random.percent(30) {
+        let fault = match self.has(Fault::Sever) && self.random.percent(30) {
             // It lasts so long that it has to begin early.
             true => Fault::Sever,
             false => self.random.pick(&self.faults).copied().unwrap_or(Fault::Bounce),
@@ -224,10 +241,9 @@ impl Nemesis {
         }
     }
 
-    /// Faults are more likely to meet in a region that is cut off.
+    /// The fault after a long cut hits the region that is cut off, which then has to live with it alone.
     fn some_region(&mut self) -> usize {
-        let any = self.random.index(REGIONS.len());
-        self.severed.filter(|_| self.random.percent(40)).map_or(any, |(region, _)| region)
+        self.aim.take().unwrap_or_else(|| self.random.index(REGIONS.len()))
     }
 
     fn some_node(&mut self, world: &World) -> NodeId {
@@ -279,8 +295,10 @@ impl Nemesis {
                 world.trace.tell(format!("{} is cut off ({way})", REGIONS[region]));
                 self.cut(world, &inside, &others(world, &inside), way);
             }
-            Fault::Sever if self.severed.is_none() => {
-                self.severed = Some((self.some_region(), Instant::now() + self.random.millis(3_000, 12_000)));
+            Fault::Sever => {
+                self.faults.retain(|other| *other != Fault::Sever);
+                self.aim = Some(self.some_region());
+                self.severed = self.aim.map(|region| (region, Instant::now() + self.random.millis(3_000, 12_000)));
                 self.sever(world);
             }
             Fault::Hunt => self.hunt(world).await,

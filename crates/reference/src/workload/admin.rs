@@ -113,6 +113,10 @@ impl Client {
                 Answer::Unknown => continue,
             }
             self.use_new_field(table, &changes["add_fields"][0]).await;
+            if changes.get("add_unique_indexes").is_some() {
+                self.roam();
+                self.sell().await;
+            }
         }
     }
 
@@ -143,8 +147,8 @@ impl Client {
                 let field = ["ratio", "price", "hits"][which % 3];
                 json!({"rename_fields": {known.name_of(field)?: format!("{field}_{number}")}})
             }
-            (_, 6) if fields && which < 3 => json!({"change_fields": [{"name": "level", "kind": "text"}]}),
-            (_, 6) if fields => json!({"change_fields": [{"name": "score", "kind": "int", "merge": "counter"}]}),
+            (_, 6) if fields => json!({"change_fields": [{"name": "level", "kind": "text"}]}),
+            (_, 7 | 8) if fields => json!({"change_fields": [{"name": "score", "kind": "int", "merge": "counter"}]}),
             _ if self.has(Feature::Indexes) => {
                 let index = json!(INDEXES[which % INDEXES.len()]);
                 let has_it = known.view["indexes"].as_array()?.iter().any(|known| known["fields"] == index);

@@ -252,6 +252,7 @@ impl Client {
                 86..88 if self.has(Feature::Durability) => self.confirm().await,
                 88..94 => self.describe_any().await,
                 94 => self.trespass().await,
+                95..98 => self.survey().await,
                 _ => {}
             }
         }

@@ -36,7 +36,7 @@ fn one(field: &str, effect: Effect) -> Effects {
 
 impl Client {
     pub fn key(&mut self) -> String {
-        let keys = if self.random.percent(80) { HOT_KEYS } else { NOTE_KEYS };
+        let keys = if self.random.percent(65) { HOT_KEYS } else { NOTE_KEYS };
         note_key(self.random.below(keys))
     }
 
@@ -63,13 +63,15 @@ impl Client {
     }
 
     /// Draws some fields of a note. All have a tag, which no other write has.
-    pub fn fields(&mut self, table: usize, is_put: bool) -> Effects {
+    /// Only those of hot keys are large, so that many small records follow a large one.
+    pub fn fields(&mut self, table: usize, key: &str, is_put: bool) -> Effects {
+        let is_hot = (0..HOT_KEYS).any(|number| note_key(number) == key);
         let (described, mut fields) = (self.model().tables[table].fields().to_vec(), Effects::new());
         for field in &described {
             let name = stem(field["name"].as_str().unwrap_or_default());
             let percent = match name {
                 "group" | "rank" if is_put => 90,
-                "body" | "blob" if self.has(Feature::Large) => 50,
+                "body" | "blob" if self.has(Feature::Large) => 50 * u64::from(is_hot),
                 _ if rule(name) == Rule::Counter => 35 * u64::from(self.has(Feature::Counters)),
                 _ => 12,
             };
@@ -89,17 +91,22 @@ impl Client {
         for _ in 0..count {
             let (Some(table), key) = (self.table(Role::Notes), self.key()) else { return };
             let (change, condition) = match self.random.below(20) {
-                0..2 if self.has(Feature::Deletes) => (Change::Delete, Condition::Exists),
-                2..4 => (Change::Put(self.fields(table, true)), Condition::Absent),
-                4..6 => (Change::Put(self.fields(table, true)), Condition::Exists),
-                6..9 => (Change::Put(self.fields(table, true)), Condition::Any),
-                _ => (Change::Patch(self.fields(table, false)), Condition::Exists),
+                0..3 if self.has(Feature::Deletes) => (Change::Delete, Condition::Exists),
+                2 | 3 => (Change::Put(self.fields(table, &key, true)), Condition::Absent),
+                4..6 => (Change::Put(self.fields(table, &key, true)), Condition::Exists),
+                6..9 => (Change::Put(self.fields(table, &key, true)), Condition::Any),
+                _ => (Change::Patch(self.fields(table, &key, false)), Condition::Exists),
             };
             if operations.iter().all(|other| (other.table, &other.key) != (table, &key)) {
                 operations.push(Operation::new(table, &key, change, condition));
             }
         }
-        self.write(operations).await;
+        let first = operations.first().map(|operation| (operation.table, operation.key.clone()));
+        // Another client reads it at once, while other nodes may lack it.
+        if let (true, Some((table, key))) = (self.write(operations).await && self.random.percent(20), first) {
+            self.session = None;
+            self.get_record(table, &key).await;
+        }
     }
 
     /// Reads a record, and changes it unless somebody else has.

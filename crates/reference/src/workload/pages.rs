@@ -82,6 +82,18 @@ impl Client {
         }
     }
 
+    /// Reads all keys and values of a table in one page, also those of records that nobody asks for.
+    pub async fn survey(&mut self) {
+        let Some(table) = self.table(Role::Notes) else { return };
+        let (node, level, call) = (self.node(), self.level(), self.call(Route::List, table, "").query("limit", 500));
+        let Some((moment, page)) = self.read(node, table, Some(level), call).await else { return };
+        if page.status == 200 && next_page(&page).is_none() {
+            let records = items(&page, "records");
+            records.iter().for_each(|record| self.judge_record(&moment, key_of(record), Some(record)));
+            self.judge_list(&moment, Query::Prefix(""), records, true);
+        }
+    }
+
     /// Reads a list in small pages, with pauses in which records, indexes and the region change.
     pub async fn scan(&mut self) {
         let Some(table) = self.table(Role::Notes) else { return };

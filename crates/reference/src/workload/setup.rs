@@ -187,23 +187,19 @@ async fn fill(client: &mut Client, table: usize) -> Result<(), String> {
     let role = client.model().tables[table].role;
     let records: Vec<(String, Change)> = match role {
         Role::Notes => {
-            (0..NOTE_KEYS).map(|key| (super::draw::note_key(key), Change::Put(client.fields(table, true)))).collect()
+            let keys = (0..NOTE_KEYS).map(super::draw::note_key);
+            keys.map(|key| (key.clone(), Change::Put(client.fields(table, &key, true)))).collect()
         }
         Role::Stock => (0..ITEMS).map(|item| (format!("i{item}"), counter("units", UNITS))).collect(),
         Role::Seats => Vec::new(),
         // A copy takes a hundred records at once.
         Role::Bank => {
-            let count = if client.run.swarm.has(Feature::Copies) { 120 } else { client.random.between(8, 40) };
+            let count = if client.run.swarm.has(Feature::Copies) { 250 } else { client.random.between(8, 40) };
             (0..count).map(|account| (format!("a{account:03}"), counter("balance", BALANCE))).collect()
         }
     };
-    // Each item of the stock begins in a region of its own, and notes may be large.
-    let at_once = match role {
-        Role::Stock => 1,
-        Role::Notes => 5,
-        Role::Bank | Role::Seats => 128,
-    };
-    for records in records.chunks(at_once) {
+    // Each item of the stock begins in a region of its own.
+    for records in records.chunks(if role == Role::Stock { 1 } else { 128 }) {
         let put = |(key, change): &(String, Change)| Operation::new(table, key, change.clone(), Condition::Absent);
         client.roam();
         if !client.write(records.iter().map(put).collect()).await {

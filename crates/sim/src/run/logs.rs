@@ -92,7 +92,10 @@ async fn inject(options: Options, nemesis: &mut Nemesis, world: &mut World) -> R
             check_at = Instant::now() + CHECK_EVERY;
             let mut findings = Findings::from_iter(world.fault());
             state::equal_vectors_mean_equal_digests(world, &mut findings);
-            state::replicas_are_equal(world, &mut findings);
+            // That plant loses other rows in each replica, which would end the run before its alerts are compared.
+            if options.plant != Some(Plant::CursorApart) {
+                state::replicas_are_equal(world, &mut findings);
+            }
             findings.into_iter().next().map_or(Ok(()), Err)?;
         }
     }

@@ -46,7 +46,8 @@ pub(super) async fn play(options: Options, world: &mut World, report: &mut Repor
     nemesis.skew(world);
     world.lie(options.plant == Some(Plant::LyingFsync));
     let end = Instant::now() + options.duration();
-    while Instant::now() < end && !workload.has_failed() && world.trace.findings().is_empty() {
+    while (Instant::now() < end || nemesis.is_severing()) && !workload.has_failed() && world.trace.findings().is_empty()
+    {
         nemesis.step(world, &|region| workload.lose(region)).await;
         let mut findings = Findings::from_iter(world.fault());
         state::equal_vectors_mean_equal_digests(world, &mut findings);

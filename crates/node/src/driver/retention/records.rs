@@ -85,6 +85,10 @@ impl Sweep {
     /// them are here. The latter is known one round later.
     fn look_at_regions(&mut self, node: &Node, data: &DataGroup) {
         let (here, progress) = (Vectors::clone(&data.machine.vectors()), data.machine.progress());
+        if data.machine.has(Defect::DeletionForgotten) {
+            self.stable = here;
+            return;
+        }
         if let Some((everywhere, anywhere)) = &self.coming {
             let is_here = |(partition, seen): (&PartitionId, &VersionVector)| {
                 here.get(partition).is_some_and(|here| here.covers(seen))
@@ -93,9 +97,6 @@ impl Sweep {
                 return;
             }
             self.stable.clone_from(everywhere);
-        }
-        if data.machine.has(Defect::DeletionForgotten) {
-            self.stable.clone_from(&here);
         }
         let (mut everywhere, mut anywhere) = (here, Vectors::new());
         for region in node.cluster.regions.iter().filter(|region| region.id != node.region.id) {
