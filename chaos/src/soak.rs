@@ -61,7 +61,7 @@ pub async fn run(binary: &Path, options: &Soak) -> Result<bool> {
     Ok(failed.is_empty())
 }
 
-/// Looks for a bug that only threads show. The bank's sum is read most often where nothing is cut off for long.
+/// Looks for a bug that only threads show. The bank's sum is judged only where no snapshots are joined.
 async fn trial(binary: &Path, options: &Soak, name: &str, check: &str) -> Result<bool> {
     let suits = |seed: &u64| Swarm::new(*seed).has(Feature::Bank) && !Swarm::new(*seed).has(Feature::Snapshots);
     for seed in (options.from..).filter(suits).take(TRIAL_SEEDS) {
@@ -83,6 +83,8 @@ async fn one(binary: &Path, options: &Soak, seed: u64, plant: Option<&str>) -> R
     let mut lab = Lab::init(binary, &directory, &["--name", "model", "--regions", "eu,us,ap", "--nodes", nodes])?;
     let mut nemesis = Nemesis::new(seed, &mut lab)?;
     if let Some(name) = plant {
+        // Such a bug needs requests that meet, and faults only keep them apart.
+        nemesis.rest();
         for node in nemesis.nodes() {
             lab.node(&node)?.install(&binary.with_file_name("sim"))?;
             lab.node(&node)?.arguments.push(format!("--plant={name}"));

@@ -82,6 +82,11 @@ impl Nemesis {
         Ok(nemesis)
     }
 
+    /// Injects nothing from now on.
+    pub fn rest(&mut self) {
+        self.faults.clear();
+    }
+
     /// Returns the names of all nodes.
     pub fn nodes(&self) -> Vec<String> {
         self.regions.iter().flatten().map(|(name, _)| name.clone()).collect()
