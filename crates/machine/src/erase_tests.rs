@@ -103,8 +103,13 @@ impl Plane {
     }
 
     fn apply(&mut self, command: &ControlCommand) -> ControlOutcome {
+        self.apply_together(std::slice::from_ref(command))
+    }
+
+    /// Applies commands in one entry, and returns the outcome of the first.
+    fn apply_together(&mut self, commands: &[ControlCommand]) -> ControlOutcome {
         self.index += 1;
-        let commands = vec![encode(command).into()];
+        let commands = commands.iter().map(|command| encode(command).into()).collect();
         let entry = Entry { wall_ms: self.wall_ms, nonce: [0; 16], commands, edition: Edition::Second };
         let prepared = self.machines[0].prepare(self.index - 1, entry).unwrap();
         let committed = Committed { index: self.index, command: &prepared.entry, is_awaited: true };
@@ -222,4 +227,21 @@ fn a_restore_or_a_hold_comes_before_the_decision_to_destroy_or_is_too_late() {
     assert!(destroys(&mut plane) && plane.machines[1].control().is_destroyed(data));
     plane.apply(&keep(u64::MAX));
     assert_eq!(plane.apply(&restore), ControlOutcome::Missing, "a longer time brings no half of it back");
+}
+
+#[test]
+fn a_tenant_is_back_although_the_same_entry_begins_another_erasure() {
+    let mut plane = Plane::new();
+    let [ControlOutcome::Tenant(acme), ControlOutcome::Tenant(globex)] =
+        ["acme", "globex"].map(|name| plane.create(name))
+    else {
+        panic!("there are none")
+    };
+    plane.erase(ErasureChange::Tenant(acme.id));
+    let changes = [ErasureChange::TakeBack(acme.id), ErasureChange::Tenant(globex.id)];
+    let draft = || AuditDraft::new(audit::Action::TenantDelete);
+    plane.apply_together(&changes.map(|change| ControlCommand::Erase { change, draft: draft() }));
+    for control in plane.machines.each_ref().map(ControlMachine::control) {
+        assert_eq!([acme.id, globex.id].map(|tenant| control.is_deleted(tenant)), [false, true]);
+    }
 }

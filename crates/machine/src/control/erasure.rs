@@ -240,6 +240,8 @@ impl Control {
     }
 
     pub(super) fn keep_erasure(&mut self, id: u64, erasure: Erasure) {
+        // One entry can take a tenant back and give its number to the next erasure. Its effects then show no removal.
+        self.drop_erasure(id);
         if erasure.subject == Subject::Tenant {
             self.deleted.insert(erasure.tenant, id);
         }
