@@ -45,6 +45,9 @@ impl Default for Sizes {
 /// The last applied change of each origin.
 pub type Positions = BTreeMap<Origin, Position>;
 
+/// The changes that other regions have, after they can get no more from this region's earlier incarnations.
+pub type Ends = BTreeMap<RegionId, VersionVector>;
+
 /// The place in a snapshot at which its next piece begins.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cursor {
@@ -224,15 +227,24 @@ fn after(key: &[u8]) -> Vec<u8> {
     [key, &[0]].concat()
 }
 
+/// Returns the last change of an earlier incarnation of this region that the other regions of a tenant have, if it has
+/// any and all of them have said so. No later change of the tenant has left this region with its content.
+pub fn end_for(tenant: &Tenant, origin: Origin, here: RegionId, ends: &Ends) -> Option<u64> {
+    let others = tenant.allowed_regions.iter().filter(|region| **region != here);
+    let each: Option<Vec<u64>> = others.map(|region| Some(ends.get(region)?.get(origin))).collect();
+    each.filter(|_| origin.region == here && tenant.allows(here))?.into_iter().max()
+}
+
 /// Returns the changes whose effects were joined completely. `tenants` are those of the partition, `here` is this region.
 ///
 /// The changes of a region concern only tenants that it may have, so its own snapshot is enough for that. For anything else,
-/// each tenant has to be in the snapshot of some region.
+/// each tenant has to be in the snapshot of some region, or be here up to its [end](end_for).
 pub fn adoptable(
     transfers: &BTreeMap<RegionId, Transfer>,
     tenants: &[&Tenant],
     here: RegionId,
     known: &VersionVector,
+    ends: &Ends,
 ) -> Positions {
     let whole = || transfers.iter().filter(|(_, transfer)| transfer.next.is_none());
     let needed = || tenants.iter().filter(|tenant| tenant.allows(here) && tenant.allowed_regions.len() > 1);
@@ -244,7 +256,11 @@ pub fn adoptable(
             from.max_by_key(|position| position.sequence).unwrap_or_default()
         };
         let own = last(&|region| region == origin.region);
-        let of_each = needed().map(|tenant| last(&|region| tenant.allows(region)));
+        let of_each = needed().filter_map(|tenant| {
+            let joined = last(&|region| tenant.allows(region));
+            let has = joined.sequence.max(known.get(origin));
+            end_for(tenant, origin, here, ends).is_none_or(|end| has < end).then_some(joined)
+        });
         let of_all = of_each.min_by_key(|position| position.sequence).unwrap_or_else(|| last(&|_| true));
         if own.sequence > of_all.sequence { own } else { of_all }
     };

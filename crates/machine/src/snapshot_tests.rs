@@ -4,7 +4,7 @@ use crate::Defect;
 use crate::command::{Command, Condition, OperationChange, Outcome};
 use crate::forget::ForgetCommand;
 use crate::keys;
-use crate::snapshot::{Content, Cursor, Scope, SnapshotCommand, Transfer, Unsound, adoptable};
+use crate::snapshot::{Content, Cursor, Ends, Scope, SnapshotCommand, Transfer, Unsound, adoptable};
 use crate::tests::{Bed, COUNT, NAME, TABLE, TENANT, text, transact};
 use model::{FieldId, Hlc, Merge, Origin, RegionId, Tenant, Value, VersionVector};
 use proptest::prelude::*;
@@ -64,7 +64,7 @@ fn send(from: &mut Bed, to: &mut Bed, mut meanwhile: impl FnMut(&mut Bed, &mut B
         meanwhile(from, to);
     }
     let transfers = to.machine.transfers(partition).unwrap();
-    let positions = adoptable(&transfers, &[&tenant()], RegionId::new(2), &to.machine.vector(partition));
+    let positions = adoptable(&transfers, &[&tenant()], RegionId::new(2), &to.machine.vector(partition), &Ends::new());
     to.one(Command::Snapshot(SnapshotCommand::Adopt { partition, positions }));
     joined
 }
@@ -287,17 +287,29 @@ fn changes_count_as_known_once_each_tenant_is_in_a_snapshot() {
     let allowed =
         |regions: &[u16]| Tenant { allowed_regions: regions.iter().copied().map(region).collect(), ..tenant() };
     let known = [(Origin::new(region(1), 0), 3)].into_iter().collect();
-    let found = |transfers: &[(u16, Transfer)], tenants: &[&Tenant]| -> Vec<(u16, u64)> {
+    let found_with = |transfers: &[(u16, Transfer)], tenants: &[&Tenant], ends: &[(u16, u64)]| -> Vec<(u16, u64)> {
+        let end = |last| [(Origin::new(region(1), 0), last)].into_iter().collect();
+        let ends = ends.iter().map(|(of, last)| (region(*of), end(*last))).collect();
         let transfers = transfers.iter().map(|(from, transfer)| (region(*from), transfer.clone())).collect();
-        let found = adoptable(&transfers, tenants, region(1), &known);
+        let found = adoptable(&transfers, tenants, region(1), &known, &ends);
         found.into_iter().map(|(origin, position)| (origin.region.get(), position.sequence)).collect()
     };
+    let found = |transfers: &[(u16, Transfer)], tenants: &[&Tenant]| found_with(transfers, tenants, &[]);
     let (everywhere, pinned, alone) = (allowed(&[1, 2, 3]), allowed(&[1, 3]), allowed(&[1]));
     let of_second = (2, transfer(&[(1, 9), (2, 8), (3, 7)], None));
     let of_third = (3, transfer(&[(1, 6), (2, 5), (3, 8)], None));
     let begun = (3, transfer(&[(3, 8)], Some(Cursor::default())));
     assert_eq!(found(std::slice::from_ref(&of_second), &[&everywhere, &alone]), [(1, 9), (2, 8), (3, 7)]);
     assert_eq!(found(&[of_second.clone(), begun], &[&everywhere, &pinned]), [(2, 8)], "the pinned tenant is not there");
-    assert_eq!(found(&[of_second.clone(), of_third], &[&everywhere, &pinned]), [(1, 6), (2, 8), (3, 8)]);
+    let (both, tenants) = ([of_second.clone(), of_third], [&everywhere, &pinned]);
+    assert_eq!(found(&both, &tenants), [(1, 6), (2, 8), (3, 8)]);
+    assert_eq!(
+        found_with(&both, &tenants, &[(3, 6)]),
+        [(1, 9), (2, 8), (3, 8)],
+        "no more of the pinned tenant is left"
+    );
+    assert_eq!(found_with(&both, &tenants, &[(3, 7)])[0], (1, 6), "the snapshot is older than its region");
+    assert_eq!(found_with(&both, &tenants, &[(2, 9)])[0], (1, 6), "the pinned tenant's region is silent");
+    assert_eq!(found_with(&both[..1], &tenants, &[(3, 3)]), [(1, 9), (2, 8)], "its last ones came as changes");
     assert_eq!(found(&[of_second], &[]), [(1, 9), (2, 8), (3, 7)], "nothing of them may be here");
 }

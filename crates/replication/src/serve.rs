@@ -144,7 +144,17 @@ impl Serve {
                     return if frame.is_empty() { Next::NoCredit } else { Next::Changes(frame) };
                 }
                 let change = waiting.remove(&origin).expect("the earliest was just found there");
-                let Some(change) = self.for_peer(change, &allows) else { break };
+                let Some(change) = self.for_peer(change, &allows) else {
+                    // The content of a lost incarnation's change may be nowhere, so the receiver must not wait for it.
+                    if origin.region == self.peer {
+                        return if frame.is_empty() {
+                            Next::Truncated { partition, origin }
+                        } else {
+                            Next::Changes(frame)
+                        };
+                    }
+                    break;
+                };
                 let size = change.weight();
                 self.credit -= i64::try_from(size).unwrap_or(CREDIT_MAX);
                 self.sent.entry(partition).or_default().raise(origin, change.header.sequence);

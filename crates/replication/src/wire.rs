@@ -45,7 +45,8 @@ pub enum Answer {
     Changes(Vec<Change>),
     /// The source's versions. They show the lag, and the loss if the source disappeared.
     Heads(Vectors),
-    /// The source has truncated changes that the receiver lacks, so the receiver needs a snapshot of this partition.
+    /// The receiver needs a snapshot of this partition: the source has truncated changes that it lacks, or never had the
+    /// content of changes that the receiver made before it lost its disks.
     Truncated {
         /// The partition.
         partition: PartitionId,

@@ -1,5 +1,6 @@
 //! Changes between regions: pulled, served, and missed.
 
+mod inherit;
 pub mod pull;
 pub mod serve;
 mod share;

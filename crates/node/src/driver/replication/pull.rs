@@ -1,6 +1,6 @@
 //! Drives the inbox of one link: pulls the changes of another region, for one group, while this node leads the group.
 
-use crate::driver::replication::snapshot;
+use crate::driver::replication::{inherit, snapshot};
 use crate::node::Node;
 use crate::telemetry::trace;
 use machine::command::Command;
@@ -44,6 +44,9 @@ pub struct LinkView {
     pub has_caught_up: bool,
     /// The time at which the link entered this state, in milliseconds since 1970.
     pub since_ms: u64,
+    /// The incarnation of the peer. Nothing arrives from earlier ones any more. Other nodes are not told.
+    #[serde(skip)]
+    pub incarnation: u16,
 }
 
 /// The events that a link's tasks send to its driver. Streams are numbered, so that late events of old streams are
@@ -60,8 +63,14 @@ pub async fn run(node: Arc<Node>, group: GroupId, peer: RegionId) {
     let mut pulse = node.data.get(&group).expect("drivers run for groups that are here").group.changes();
     loop {
         if node.data[&group].group.is_leader() {
-            Puller::new(Arc::clone(&node), group, peer).lead().await;
+            let puller = Puller::new(Arc::clone(&node), group, peer);
+            let incarnation = puller.incarnation;
+            puller.lead().await;
+            let is_renewed = inherit::incarnation(&node, peer) != incarnation;
             node.links.lock().remove(&(group, peer));
+            if is_renewed {
+                continue;
+            }
         }
         if pulse.changed().await.is_err() {
             return;
@@ -73,6 +82,7 @@ struct Puller {
     node: Arc<Node>,
     group: GroupId,
     peer: RegionId,
+    incarnation: u16,
     inbox: Inbox,
     known: BTreeMap<(PartitionId, Origin), Position>,
     sources: BTreeMap<RegionId, bool>,
@@ -103,6 +113,7 @@ impl Puller {
             Inbox::new(config, known.iter().map(|((partition, origin), position)| (*partition, *origin, *position)));
         let (events, heard) = mpsc::channel(INPUTS_MAX);
         Self {
+            incarnation: inherit::incarnation(&node, peer),
             node,
             group,
             peer,
@@ -126,13 +137,13 @@ impl Puller {
         Now { wall_ms: clock.wall_ms(), monotonic_ms: u64::try_from(clock.monotonic().as_millis()).unwrap_or(u64::MAX) }
     }
 
-    /// Pulls until this node no longer leads the group.
+    /// Pulls until this node no longer leads the group, or the peer has a new incarnation.
     async fn lead(mut self) {
         let data = &self.node.data[&self.group];
         let (mut pulse, mut applied) = (data.group.changes(), data.machine.changes());
         let mut heard = self.heard.take().expect("the receiver is taken once");
         self.step(Input::Tick);
-        loop {
+        while inherit::incarnation(&self.node, self.peer) == self.incarnation {
             let pause = match self.inbox.next_deadline() {
                 Some(deadline) => {
                     Duration::from_millis(deadline.saturating_sub(self.now().monotonic_ms)).min(LOOK_AROUND)
@@ -233,7 +244,8 @@ impl Puller {
             _ => self.node.world.clock.wall_ms(),
         };
         let has_caught_up = self.inbox.has_caught_up() || before.is_some_and(|view| view.has_caught_up);
-        links.insert((self.group, self.peer), LinkView { state, connected, behind, has_caught_up, since_ms });
+        let view = LinkView { state, connected, behind, has_caught_up, since_ms, incarnation: self.incarnation };
+        links.insert((self.group, self.peer), view);
     }
 
     /// Detects that this region's disks were lost or restored from an old copy: another region then has more of this

@@ -5,6 +5,7 @@
 //! stores its progress with the piece, so that the next leader of the group continues there, with any node of the
 //! other region.
 
+use super::inherit;
 use crate::driver::home::nodes_of;
 use crate::driver::raft::proposer::ProposeFailed;
 use crate::node::Node;
@@ -12,11 +13,13 @@ use bytes::Bytes;
 use machine::Defect;
 use machine::command::Command;
 use machine::entry::Edition;
-use machine::snapshot::{Cursor, Piece, Positions, Scope, SnapshotCommand, Summary, Transfer, Unsound, adoptable};
+use machine::snapshot::{
+    Cursor, Ends, Piece, Positions, Scope, SnapshotCommand, Summary, Transfer, Unsound, adoptable,
+};
 use model::codec::{decode, encode};
-use model::{FieldId, GroupId, Merge, PartitionId, RegionId, TableId, Tenant, TenantId, VersionVector};
+use model::{FieldId, GroupId, Merge, Origin, PartitionId, RegionId, TableId, Tenant, TenantId, VersionVector};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,6 +30,8 @@ use transport::{LinkError, Peer, Service};
 const PIECE_WAIT: Duration = Duration::from_secs(30);
 /// The time for which the snapshots of other regions are waited for, if this one has not everything.
 const OTHERS_WAIT: Duration = Duration::from_secs(30);
+/// If nothing of a partition arrives for this long, the other links are busy with other partitions.
+const STANDSTILL: Duration = Duration::from_secs(3);
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
 /// The reason why a snapshot was not joined completely. The next attempt continues where this one ended.
@@ -63,6 +68,8 @@ struct Request {
 enum Wish {
     /// The answer ends with a [`Summary`].
     Summary,
+    /// Instead of a piece, the answer names the [ends](inherit) of the asking region's incarnations before this one.
+    Ends(u16),
 }
 
 fn vector(positions: &Positions) -> VersionVector {
@@ -73,6 +80,9 @@ fn vector(positions: &Positions) -> VersionVector {
 pub async fn answer(node: &Arc<Node>, peer: &Peer, request: &[u8]) -> Option<Bytes> {
     let wishing = decode::<(Request, Wish)>(request).map(|(request, wish)| (request, Some(wish)));
     let (Request { partition, at, seen }, wish) = wishing.or_else(|_| decode(request).map(|old| (old, None))).ok()?;
+    if let Some(Wish::Ends(incarnation)) = wish {
+        return inherit::answer(node, Origin::new(peer.region, incarnation), partition).await;
+    }
     let machine = Arc::clone(&node.data.get(&partition.group(node.cluster.groups))?.machine);
     if !machine.vector(partition).covers(&seen) {
         return None;
@@ -81,10 +91,7 @@ pub async fn answer(node: &Arc<Node>, peer: &Peer, request: &[u8]) -> Option<Byt
     let piece = machine.piece(partition, &scope, &at);
     let (piece, next, summary) =
         piece.inspect_err(|error| tracing::error!(%error, %partition, "a snapshot cannot be read")).ok()?;
-    Some(Bytes::from(match wish {
-        Some(Wish::Summary) => encode(&(piece, next, summary)),
-        None => encode(&(piece, next)),
-    }))
+    Some(Bytes::from(if wish.is_some() { encode(&(piece, next, summary)) } else { encode(&(piece, next)) }))
 }
 
 /// Returns what another region may get of a partition, or `None` while a tenant with records is unknown here.
@@ -123,15 +130,20 @@ fn tenants_of(node: &Node, partition: PartitionId) -> Vec<Arc<Tenant>> {
 
 /// Joins a snapshot of a partition from another region. Continues where an earlier attempt ended.
 pub async fn fetch(node: &Node, from: RegionId, partition: PartitionId) -> Result<(), SnapshotFailed> {
+    let begun = node.data[&partition.group(node.cluster.groups)].machine.transfers(partition)?.remove(&from);
+    // If everything is joined and still not enough, the rest has to come from other regions.
+    if begun.is_none_or(|begun| begun.next.is_some() || has(node, partition, &begun)) {
+        transfer(node, from, partition).await?;
+    }
+    adopt(node, from, partition).await
+}
+
+/// Joins the remaining pieces of a snapshot, or those of a new one.
+async fn transfer(node: &Node, from: RegionId, partition: PartitionId) -> Result<(), SnapshotFailed> {
     let group = partition.group(node.cluster.groups);
     let machine = &node.data[&group].machine;
-    let begun = machine.transfers(partition)?.remove(&from);
-    let mut transfer = match begun {
-        Some(begun) if begun.next.is_some() => begun,
-        // Everything is joined; what it lacks has to come from other regions.
-        Some(begun) if !has(node, partition, &begun) => return adopt(node, group, from, partition).await,
-        _ => Transfer::begin(machine.vector(partition)),
-    };
+    let begun = machine.transfers(partition)?.remove(&from).filter(|begun| begun.next.is_some());
+    let mut transfer = begun.unwrap_or_else(|| Transfer::begin(machine.vector(partition)));
     while let Some(at) = transfer.next.clone() {
         let is_first = at == Cursor::default();
         let (mut piece, next) = ask(node, from, &Request { partition, at, seen: vector(&transfer.positions) }).await?;
@@ -144,7 +156,7 @@ pub async fn fetch(node: &Node, from: RegionId, partition: PartitionId) -> Resul
         transfer.next = next;
         join(node, group, from, piece, &transfer).await?;
     }
-    adopt(node, group, from, partition).await
+    Ok(())
 }
 
 /// Returns whether this region has all changes that the source of a snapshot had when it began.
@@ -168,21 +180,46 @@ async fn join(
 }
 
 /// Continues after the changes whose effects were joined. Those of other regions may need their snapshots too.
-async fn adopt(node: &Node, group: GroupId, from: RegionId, partition: PartitionId) -> Result<(), SnapshotFailed> {
+async fn adopt(node: &Node, from: RegionId, partition: PartitionId) -> Result<(), SnapshotFailed> {
+    let (group, here) = (partition.group(node.cluster.groups), node.region.id);
     let (machine, until) = (&node.data[&group].machine, Instant::now() + OTHERS_WAIT);
+    let (mut ends, mut before, mut moved) = (Ends::new(), (BTreeMap::new(), VersionVector::new()), Instant::now());
     loop {
         let (tenants, transfers) = (tenants_of(node, partition), machine.transfers(partition)?);
-        let tenants: Vec<&Tenant> = tenants.iter().map(Arc::as_ref).collect();
-        let positions = adoptable(&transfers, &tenants, node.region.id, &machine.vector(partition));
+        let (tenants, known): (Vec<&Tenant>, _) =
+            (tenants.iter().map(Arc::as_ref).collect(), machine.vector(partition));
+        let positions = adoptable(&transfers, &tenants, here, &known, &ends);
         if !positions.is_empty() {
+            let beyond = inherit::beyond(&positions, &tenants, here, &ends);
+            if !beyond.is_empty() {
+                node.propose(group, &inherit::loss(node, partition, &beyond)).await?;
+            }
             let command = SnapshotCommand::Adopt { partition, positions };
             node.propose_and_see(group, &Command::Snapshot(command)).await?;
         }
-        if transfers.get(&from).is_none_or(|transfer| has(node, partition, transfer)) {
+        let Some(joined) = transfers.get(&from).filter(|transfer| !has(node, partition, transfer)) else {
             return Ok(());
-        }
+        };
         if Instant::now() >= until {
             return Err(SnapshotFailed::Incomplete);
+        }
+        let is_lacking = |(origin, last): (Origin, u64)| origin.region == here && last > known.get(origin);
+        if vector(&joined.positions).iter().any(is_lacking) && node.control().edition >= Edition::Third {
+            let request = Request { partition, at: Cursor::default(), seen: VersionVector::new() };
+            inherit::ask(node, &encode(&(request, Wish::Ends(node.region.incarnation))).into(), &mut ends).await;
+        }
+        let has_more = |(region, end): &(&RegionId, &VersionVector)| {
+            let whole = transfers.get(region).filter(|transfer| transfer.next.is_none());
+            let joined = whole.map(|transfer| vector(&transfer.positions)).unwrap_or_default();
+            end.iter().any(|(origin, last)| {
+                is_lacking((origin, last)) && origin != node.region.origin() && last > joined.get(origin)
+            })
+        };
+        let unjoined = ends.iter().find(has_more).map(|(region, _)| *region);
+        if (&transfers, &known) != (&before.0, &before.1) {
+            (before, moved) = ((transfers, known), Instant::now());
+        } else if let Some(region) = unjoined.filter(|_| moved.elapsed() >= STANDSTILL) {
+            transfer(node, region, partition).await?;
         }
         tokio::time::sleep(LOOK_EVERY).await;
     }
