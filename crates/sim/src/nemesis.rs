@@ -331,6 +331,10 @@ impl Nemesis {
                         world.clock(before).set_off(0);
                     }
                     off *= 2_400;
+                    // A single node takes writes before it has compared clocks, and they would expire early.
+                    if world.of_region(0).len() == 1 {
+                        off = off.abs();
+                    }
                 }
                 world.trace.tell(format!("the clock of {node} is off by {off} ms"));
                 world.clock(node).set_off(off);

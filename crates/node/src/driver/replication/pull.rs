@@ -329,7 +329,8 @@ impl Puller {
             self.recorded.insert((action, origin), last);
             return;
         }
-        tracing::warn!(group, from, why, "changes of {} are rejected", self.node.region_name(origin.region));
+        let fault = if action == audit::Action::ClockQuarantine { "stamped in the future" } else { "rejected" };
+        tracing::warn!(group, from, why, "changes of {} are {fault}", self.node.region_name(origin.region));
         let draft = AuditDraft {
             refused: Some(why),
             resource: Some(format!("regions/{}", self.node.region_name(origin.region))),

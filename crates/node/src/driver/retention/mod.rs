@@ -99,7 +99,7 @@ async fn round_of_control(node: &Node, now_ms: u64) -> Result<(), RetentionError
 
 /// A region that is cut off still removes its logs, which would fill its disks. The audit log has their values too.
 async fn round(node: &Node, data: &DataGroup, sweep: &mut Sweep, now_ms: Option<u64>) -> Result<(), RetentionError> {
-    changes::forget(node, data).await?;
+    changes::forget(node, data, &mut sweep.ages).await?;
     if data.group.id() == node.cluster.home() {
         events::forget(node, data).await?;
     }

@@ -33,6 +33,7 @@ pub(super) struct Sweep {
     pub(super) request: Vec<u8>,
     record: Vec<u8>,
     pub(super) versions: versions::Pass,
+    pub(super) ages: super::changes::Ages,
     /// The changes that all regions have. Everything that a region wrote before it had them has arrived here.
     stable: Vectors,
     /// The changes that all other regions have, and those that any of them had then.
