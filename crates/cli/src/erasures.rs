@@ -101,6 +101,9 @@ pub fn list(erasures: &Value) -> String {
 
 fn told(region: &Value, erasure: &Value) -> String {
     let name = text(&region["region"]);
+    if erasure["pending_regions"].as_array().is_some_and(|pending| pending.contains(&region["region"])) {
+        return format!("{name}: has not answered; erases once it is back");
+    }
     if region["erased_ms"].is_null() {
         return match (erasure["deleted"] == true, erasure["begins_ms"] == erasure["requested_ms"]) {
             (true, _) => format!("{name}: records deleted; logs follow in their time"),

@@ -304,6 +304,10 @@ impl ControlMachine {
                 (outcome, draft)
             }
             ControlCommand::Note(draft) => (ControlOutcome::Noted, draft),
+            ControlCommand::Retain { changes, draft } if destroy::is_late(control, &changes, hlc.wall_ms()) => {
+                let why = "the tenant is deleted and can no longer be restored, so the hold comes too late";
+                (ControlOutcome::Invalid(why.into()), draft)
+            }
             ControlCommand::Retain { changes, draft } => (retention::change(control, view, changes), draft),
             ControlCommand::Erase { change, draft } => {
                 let regions: Vec<RegionId> = self.cluster.regions.iter().map(|region| region.id).collect();

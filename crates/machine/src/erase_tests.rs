@@ -245,3 +245,19 @@ fn a_tenant_is_back_although_the_same_entry_begins_another_erasure() {
         assert_eq!([acme.id, globex.id].map(|tenant| control.is_deleted(tenant)), [false, true]);
     }
 }
+
+#[test]
+fn a_hold_keeps_a_deleted_tenant_unless_it_comes_too_late() {
+    let mut plane = Plane::new();
+    for (name, is_in_time) in [("acme", true), ("globex", false)] {
+        let ControlOutcome::Tenant(tenant) = plane.create(name) else { panic!("there is none") };
+        let changes = vec![RetentionChange::Hold(tenant.id, Some("file 7".into()))];
+        plane.erase(ErasureChange::Tenant(tenant.id));
+        plane.wall_ms += Kept::DeletedTenants.default_ms() + u64::from(!is_in_time);
+        let held =
+            plane.apply(&ControlCommand::Retain { changes, draft: AuditDraft::new(audit::Action::RetentionUpdate) });
+        assert_eq!(held == ControlOutcome::Noted, is_in_time, "{held:?}");
+        plane.wall_ms += 1;
+        assert_eq!(plane.erase(ErasureChange::TakeBack(tenant.id)) == ControlOutcome::Tenant(tenant), is_in_time);
+    }
+}

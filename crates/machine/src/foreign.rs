@@ -4,7 +4,7 @@ use crate::command::Outcome;
 use crate::data::Step;
 use crate::keys;
 use model::codec::encode;
-use model::{PartitionId, RegionId, VersionVector};
+use model::{PartitionId, Record, RegionId, VersionVector};
 use replication::{Admission, Change, admit, stamp};
 use std::collections::BTreeMap;
 use std::io;
@@ -49,14 +49,16 @@ impl Step<'_> {
     fn apply_foreign(&mut self, change: &Change) -> io::Result<()> {
         let header = &change.header;
         self.state.values.scalars.hlc = stamp::observe(self.state.values.scalars.hlc, header.hlc);
+        let mut existed = Vec::new();
         if let Some(body) = change.body() {
             for op in &body.ops {
                 let old = self.load(header.tenant, op.table, &op.key)?;
+                existed.push(old.as_ref().is_some_and(Record::exists));
                 self.store(header.writer(), op, old.as_ref())?;
             }
         }
         self.keep(change);
-        self.keep_foreign_idempotency(change);
+        self.keep_foreign_idempotency(change, existed);
         self.machine.observer.foreign(self.machine.group, header.origin, header.hlc);
         Ok(())
     }

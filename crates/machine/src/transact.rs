@@ -85,6 +85,10 @@ impl Step<'_> {
             self.record(&AuditDraft { action: audit::Action::RequestReplay, refused, resource, ..transact.draft });
             return Ok(outcome);
         }
+        // Such a transaction only asks for the result of an earlier request.
+        if transact.operations.is_empty() && rules.home.is_some() {
+            return Ok(Outcome::Noted);
+        }
         let plan = match self.plan(&transact, rules)? {
             Ok(plan) => plan,
             Err(Stop::Deferred(deferral)) => return Ok(Outcome::Deferred(deferral)),
@@ -250,12 +254,14 @@ impl Step<'_> {
         (Header { origin, sequence: sequence + 1, hlc, deps, tenant, partition, schema_version }, chain)
     }
 
-    /// Stores the result of a request that another region executed, so that a retry here does not repeat it.
-    pub(super) fn keep_foreign_idempotency(&mut self, change: &Change) {
+    /// Stores the result of a request that another region executed, so that a retry here does not repeat it. `existed`
+    /// says for each operation whether its record was here before.
+    pub(super) fn keep_foreign_idempotency(&mut self, change: &Change, existed: Vec<bool>) {
         let Some(body) = change.body() else { return };
         let Some(key) = &body.request_id else { return };
         let stamp = change.header.stamp();
-        let operations = body.ops.iter().map(|op| (false, matches!(op.kind, OpKind::Upsert { .. }).then_some(stamp)));
+        let versions = body.ops.iter().map(|op| matches!(op.kind, OpKind::Upsert { .. }).then_some(stamp));
+        let operations = existed.into_iter().map(|existed| existed && self.edition >= Edition::Third).zip(versions);
         let written = Written {
             stamp,
             vector: self.state.values.vector(change.header.partition),

@@ -45,6 +45,8 @@ impl Account {
         match self {
             Self::Base if added.sequence > removed.sequence => added.total,
             Self::Base => 0,
+            // A region that joins a snapshot can remove increments that have not arrived here yet.
+            Self::Own(_) | Self::Handed(..) if added.sequence < removed.sequence => 0,
             // Totals continue after a deletion and wrap around at 2^64.
             Self::Own(_) | Self::Handed(..) => added.total.wrapping_sub(removed.total),
         }
@@ -104,6 +106,14 @@ mod tests {
     use super::*;
     use crate::codec::{decode, encode};
     use proptest::prelude::*;
+
+    #[test]
+    fn nothing_is_left_of_increments_that_are_removed_before_they_arrive() {
+        let left = |total, sequence| {
+            Account::Own(Origin::default()).left(Tally { total, sequence }, Tally { total: 30, sequence: 6 })
+        };
+        assert_eq!([left(20, 2), left(30, 6), left(34, 7)], [0, 0, 4]);
+    }
 
     proptest! {
         #[test]

@@ -3,7 +3,7 @@
 //! No node deletes their records because its own copy of this state says that the time is over. The decision is an entry of
 //! the log: it comes before a restore or a hold, which then fail or are too late, or it is refused after them.
 
-use super::retention::Kept;
+use super::retention::{Kept, RetentionChange};
 use super::{Control, ControlOutcome};
 use crate::keys;
 use crate::view::View;
@@ -36,7 +36,9 @@ impl Control {
 
     /// Returns whether discarded data can be restored at a time, in Unix milliseconds.
     pub fn is_restorable(&self, data: Discarded, now_ms: u64) -> bool {
-        !self.is_destroyed(data) && self.kept_until_ms(data).is_some_and(|until_ms| now_ms <= until_ms)
+        // Nobody could get at the data of a deleted tenant that a hold keeps.
+        let is_held = matches!(data, Discarded::Tenant(tenant) if self.retention.holds.contains_key(&tenant));
+        !self.is_destroyed(data) && self.kept_until_ms(data).is_some_and(|until_ms| is_held || now_ms <= until_ms)
     }
 
     /// Returns whether the data is to be destroyed at a time, and that is not decided yet.
@@ -63,6 +65,12 @@ impl Control {
             }
         }
     }
+}
+
+/// Returns whether one of the changes places a hold on a deleted tenant that cannot be restored any more.
+pub(super) fn is_late(control: &Control, changes: &[RetentionChange], now_ms: u64) -> bool {
+    let is_gone = |tenant| control.is_deleted(tenant) && !control.is_restorable(Discarded::Tenant(tenant), now_ms);
+    changes.iter().any(|change| matches!(change, RetentionChange::Hold(tenant, Some(_)) if is_gone(*tenant)))
 }
 
 pub(super) fn decide(control: &mut Control, view: &mut View, data: Discarded, now_ms: u64) -> ControlOutcome {

@@ -10,7 +10,7 @@ use crate::keys;
 use crate::view::View;
 use identity::Profile;
 use model::codec::encode;
-use model::{RegionId, TableId, Tenant, TenantId, VersionVector};
+use model::{Hlc, RegionId, TableId, Tenant, TenantId, VersionVector};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -223,6 +223,19 @@ impl Control {
     /// Returns whether a tenant was deleted. It is there until it cannot be taken back any more, but nobody sees it.
     pub fn is_deleted(&self, tenant: TenantId) -> bool {
         self.deleted.contains_key(&tenant)
+    }
+
+    /// Returns the time up to which a record's past is being erased, if a region may still have some of it.
+    pub fn erased_until(&self, region: RegionId, tenant: TenantId, table: TableId, key: &str) -> Option<Hlc> {
+        let is_of_record = |erasure: &&Arc<Erasure>| match &erasure.subject {
+            Subject::Records(keys) => {
+                erasure.tenant == tenant && keys.get(&table).is_some_and(|keys| keys.contains(key))
+            }
+            Subject::Tenant => false,
+        };
+        let open = self.erasures.values().filter(|erasure| !erasure.regions.contains_key(&region));
+        let last = open.filter(is_of_record).map(|erasure| Hlc::new(erasure.at_ms, u16::MAX)).max();
+        last.filter(|_| !self.retention.holds.contains_key(&tenant))
     }
 
     /// Returns whether a region has told that it writes no more of an erasure's data.

@@ -11,6 +11,7 @@ mod incidents;
 mod logins;
 mod machines;
 mod passkeys;
+mod past;
 mod shop;
 mod status;
 mod tickets;

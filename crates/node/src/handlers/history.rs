@@ -124,7 +124,11 @@ impl Node {
             Box::pin(reading.wait_for_description()).await;
         }
         let next = found.last().filter(|_| more).map(|(began, _)| began.bits().to_string());
-        let versions = found.iter().map(|(began, record)| VersionView {
+        let erased = self.control().erased_until(self.region.id, id, target.table.id, key);
+        let is_erased = |(began, record): &Version| {
+            erased.is_some_and(|until| *began <= until || record.visible().any(|(_, state)| state.stamp().hlc <= until))
+        };
+        let versions = found.iter().filter(|version| !is_erased(version)).map(|(began, record)| VersionView {
             began_ms: began.wall_ms(),
             record: view(target, &wanted, options.values, key, record),
         });

@@ -38,6 +38,7 @@ pub(crate) mod quota;
 mod read;
 mod recheck;
 mod region_links;
+mod replay;
 mod resolve;
 mod retention;
 mod rule;

@@ -162,7 +162,9 @@ impl api::core::Reads for Node {
             .iter()
             .filter(|(_, conflict)| {
                 let mask = capability.allows(Action::RecordRead, conflict.table);
+                let erased = self.control().erased_until(self.region.id, tenant.id, conflict.table, &conflict.key);
                 mask.is_ok_and(|mask| mask.allows(self.field_of(&tenant, conflict)))
+                    && erased.is_none_or(|until| conflict.loser.stamp.hlc > until)
             })
             .map(|(_, conflict)| self.conflict_view(&tenant, conflict, values))
             .collect();

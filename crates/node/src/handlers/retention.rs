@@ -9,6 +9,7 @@ use api::types::{Caller, LegalHold, LogRetention, RetentionChanges, RetentionVie
 use identity::{Action, Session};
 use machine::control::retention::{Kept, RetentionChange};
 use machine::control::{ControlCommand, ControlOutcome};
+use machine::entry::Edition;
 use model::cluster::Environment;
 use model::{Table, TenantId};
 
@@ -43,6 +44,7 @@ impl api::core::Retention for Node {
         let draft = described(draft, RESOURCE.into(), &values);
         match self.command(&ControlCommand::Retain { changes, draft }, "retention").await? {
             ControlOutcome::Noted => Ok(self.retention_view()),
+            ControlOutcome::Invalid(reason) => Err(Problem::conflict(reason)),
             other => Err(internal("a change of retention came to something else", &format!("{other:?}"))),
         }
     }
@@ -117,12 +119,14 @@ impl Node {
         }
         for (place, LegalHold { tenant, reason }) in request.holds.into_iter().enumerate() {
             let is_long = |reason: &String| reason.trim().is_empty() || reason.len() > REASON_BYTES_MAX;
-            let change = match control.tenant(&tenant) {
+            // A hold keeps a deleted tenant too. Earlier editions would not order it against the erasure.
+            let deleted = control.tenant_ids.get(&tenant).filter(|_| control.edition >= Edition::Third);
+            let change = match control.tenant(&tenant).map(|tenant| tenant.id).or(deleted.copied()) {
                 None => Err(format!("there is no tenant '{tenant}'")),
                 Some(_) if reason.as_ref().is_some_and(is_long) => {
                     Err(format!("a reason has 1 to {REASON_BYTES_MAX} bytes"))
                 }
-                Some(tenant) => Ok(RetentionChange::Hold(tenant.id, reason)),
+                Some(tenant) => Ok(RetentionChange::Hold(tenant, reason)),
             };
             take(format!("holds[{place}]"), change);
         }

@@ -2,6 +2,7 @@
 
 use super::change::{Converted, Reference};
 use super::read::view as view_of;
+use super::replay::idempotency;
 use super::tag;
 use crate::driver::commit;
 use crate::driver::home::{self, HomeFailed};
@@ -17,8 +18,8 @@ use api::types::{
 use identity::{Action, Session};
 use machine::Defect;
 use machine::command::{
-    Command, Condition, Deferral, Exact, Idempotency, KnownTables, OperationChange, Outcome, RecordOperation, Refusal,
-    Transact, Write, Written as Done,
+    Command, Condition, Deferral, Exact, KnownTables, OperationChange, Outcome, RecordOperation, Refusal, Transact,
+    Write, Written as Done,
 };
 use machine::control::table::names;
 use machine::draft::AuditDraft;
@@ -56,7 +57,14 @@ impl api::core::Writes for Node {
                 if matches!(precondition, Precondition::ExistsOtherwise(_)) {
                     operations.push(self.converted(session, &target, &at.key, None, &Precondition::Exists, "")?);
                 }
-                operations.push(self.converted(session, &target, &at.key, Some(&change), &precondition, "")?);
+                match self.converted(session, &target, &at.key, Some(&change), &precondition, "") {
+                    Ok(operation) => operations.push(operation),
+                    Err(problem) => {
+                        let (by, count) = ((caller, session), operations.len() + 1);
+                        let done = Box::pin(self.replayed_or(problem, by, target.tenant.id, write, count)).await?;
+                        break (target, None, (done, Vec::new()));
+                    }
+                }
                 let readable = match write.returns {
                     true => Some(self.target(caller, session, Action::RecordRead, &at.tenant, &at.table).await?),
                     false => None,
@@ -97,7 +105,7 @@ impl api::core::Writes for Node {
     ) -> Answer<Transacted> {
         let span = trace::continued(tracing::debug_span!("transact", node = %self.place.name), caller.trace);
         let work = async {
-            let (owner, (done, _)) = loop {
+            let (owner, (done, _)) = 'attempts: loop {
                 let known = self.control().version;
                 let owner = self.own_tenant(caller, session, tenant).await?;
                 let mut operations = Vec::with_capacity(requested.len());
@@ -110,7 +118,14 @@ impl api::core::Writes for Node {
                         return Err(Problem::invalid(at, "this record already has an operation in the transaction"));
                     }
                     let (change, precondition) = (request.change.as_ref(), &request.precondition);
-                    operations.push(self.converted(session, &target, &request.key, change, precondition, &at)?);
+                    match self.converted(session, &target, &request.key, change, precondition, &at) {
+                        Ok(operation) => operations.push(operation),
+                        Err(problem) => {
+                            let (by, count) = ((caller, session), requested.len());
+                            let done = Box::pin(self.replayed_or(problem, by, owner.id, write, count)).await?;
+                            break 'attempts (owner, (done, Vec::new()));
+                        }
+                    }
                 }
                 match self.commit(caller, session, &owner, operations, write, None).await? {
                     Some(committed) => break (owner, committed),
@@ -156,7 +171,7 @@ impl Node {
             tenant: tenant.id,
             schema_version: tenant.tables.iter().map(|table| table.version).max().unwrap_or(0),
             operations,
-            idempotency: write.idempotency_key.as_ref().map(|key| idempotency(session, key, write)),
+            idempotency: idempotency(session, write),
             draft: self.draft(caller, session, audit::Action::OF_EACH_RECORD),
             trace: trace::current(),
         };
@@ -303,7 +318,7 @@ fn deferred(deferral: &Deferral) -> Problem {
     let why = match deferral {
         Deferral::Outdated => "this node has not learned of the last change of the table yet",
         Deferral::Index => "a unique index of the table is being built; the table says when it is ready",
-        Deferral::Expiring => "the record's time is over, and the home region has not deleted it yet",
+        Deferral::Expiring => "the record's time is over, and it is deleted once all regions of the tenant answer",
         Deferral::Stock(_) => "this needs stock that another region holds or may hold, and it has not been handed over",
     };
     Problem::unavailable(Unavailable::NoQuorum, format!("{why}; nothing was done"), RETRY_AFTER)
@@ -337,14 +352,6 @@ fn with_references(tenant: &Tenant, changes: Vec<Converted>) -> (Vec<RecordOpera
         }
     }));
     (operations, references)
-}
-
-/// Returns the idempotency key of a request. It contains the user, so that nobody can find out about requests of
-/// others.
-fn idempotency(session: &Session, key: &str, write: &WriteOptions) -> Idempotency {
-    let owned = [session.user().get().to_be_bytes().as_slice(), key.as_bytes()].concat();
-    let key = blake3::hash(&owned).to_hex().to_string();
-    Idempotency { key, digest: write.fingerprint.unwrap_or_default() }
 }
 
 /// Returns whether operations concern several records, so that an error has to name one of them.

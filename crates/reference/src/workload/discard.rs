@@ -115,7 +115,7 @@ impl Client {
         self.pause(0, latest_ms).await;
         for _ in 0..RESTORES_MAX {
             self.roam();
-            let node = self.node();
+            let (node, asked) = (self.node(), self.run.now());
             match self.run.ask(node, &restore).await {
                 Answer::Done(_) => {
                     self.run.cluster.note(&format!("{} is restored", discard.request.path));
@@ -126,7 +126,7 @@ impl Client {
                 {
                     let (mut model, now) = (self.model(), self.run.now());
                     let over = (sent + self.run.swarm.discarded).saturating_sub(model.skew);
-                    if now < over {
+                    if now < over || subject.is_none() && model.is_held(asked, now) {
                         self.run.violation(Check::Control, &format!("{} failed in time", restore.request.path));
                     }
                     model.is_destroyed = subject.is_none();
