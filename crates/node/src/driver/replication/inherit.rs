@@ -40,6 +40,12 @@ pub(super) async fn answer(node: &Node, asker: Origin, partition: PartitionId) -
     Some(encode(&node.data[&group].machine.vector(partition)).into())
 }
 
+/// Returns whether `theirs` has changes of this region's earlier incarnations that `ours` has not.
+pub(super) fn lacks(node: &Node, ours: &VersionVector, theirs: &VersionVector) -> bool {
+    let is_earlier = |origin: Origin| origin.region == node.region.id && origin != node.region.origin();
+    theirs.iter().any(|(origin, last)| is_earlier(origin) && last > ours.get(origin))
+}
+
 /// Asks the regions that have not named their ends yet.
 pub(super) async fn ask(node: &Node, request: &Bytes, ends: &mut Ends) {
     for region in node.cluster.regions.iter().map(|region| region.id).filter(|id| *id != node.region.id) {

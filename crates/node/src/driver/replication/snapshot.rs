@@ -203,19 +203,16 @@ async fn adopt(node: &Node, from: RegionId, partition: PartitionId) -> Result<()
         if Instant::now() >= until {
             return Err(SnapshotFailed::Incomplete);
         }
-        let is_lacking = |(origin, last): (Origin, u64)| origin.region == here && last > known.get(origin);
-        if vector(&joined.positions).iter().any(is_lacking) && node.control().edition >= Edition::Third {
+        if inherit::lacks(node, &known, &vector(&joined.positions)) && node.control().edition >= Edition::Third {
             let request = Request { partition, at: Cursor::default(), seen: VersionVector::new() };
             inherit::ask(node, &encode(&(request, Wish::Ends(node.region.incarnation))).into(), &mut ends).await;
         }
-        let has_more = |(region, end): &(&RegionId, &VersionVector)| {
+        let unjoined = ends.iter().find_map(|(region, end)| {
             let whole = transfers.get(region).filter(|transfer| transfer.next.is_none());
-            let joined = whole.map(|transfer| vector(&transfer.positions)).unwrap_or_default();
-            end.iter().any(|(origin, last)| {
-                is_lacking((origin, last)) && origin != node.region.origin() && last > joined.get(origin)
-            })
-        };
-        let unjoined = ends.iter().find(has_more).map(|(region, _)| *region);
+            let mut has = whole.map(|transfer| vector(&transfer.positions)).unwrap_or_default();
+            has.join(&known);
+            inherit::lacks(node, &has, end).then_some(*region)
+        });
         if (&transfers, &known) != (&before.0, &before.1) {
             (before, moved) = ((transfers, known), Instant::now());
         } else if let Some(region) = unjoined.filter(|_| moved.elapsed() >= STANDSTILL) {
