@@ -88,13 +88,11 @@ pub const TRIALS: &[Trial] = {
     use Feature::*;
     use Plant::Inside;
     &[
-        model("undecided", Inside(D::Undecided), "records", &[Drops]).under(&[Fault::Sever]).at(1156),
+        model("undecided", Inside(D::Undecided), "records", &[Drops]).under(&[Fault::Sever]).at(1478),
         model("commit-forgotten", Inside(D::CommitForgotten), "control", &[Fields, Indexes])
-            .under(&[Fault::Sever, Fault::Flicker])
-            .at(450),
+            .under(&[Fault::Sever, Fault::Flicker]).at(450),
         model("snapshot-skips", Inside(D::SnapshotSkips), "records", &[Snapshots, Large, Deletes])
-            .under(&[Fault::Sever])
-            .at(96),
+            .under(&[Fault::Sever]).at(96),
         model("erased-once", Inside(D::ErasedOnce), "removal", &[Erasures]).under(&[Fault::Sever]).at(7),
         model("expiry-early", Inside(D::ExpiryEarly), "records", &[Expiry]).under(&[Fault::Sever]).at(88),
         Trial { load: None, ..model("page-torn", Inside(D::PageTorn), "atomicity", &[Bank]) },
@@ -103,7 +101,7 @@ pub const TRIALS: &[Trial] = {
         model("transaction-moved", Inside(D::TransactionMoved), "uniqueness", &[Stock, Seats]).at(112),
         model("unique-early", Inside(D::UniqueEarly), "uniqueness", &[Seats]).at(21),
         model("stock-orphaned", Inside(D::StockOrphaned), "stock", &[Stock]).under(&[Fault::LostRegion]).at(31),
-        model("counter-blind", Inside(D::CounterBlind), "counters", &[Counters, Deletes]).at(39),
+        model("counter-blind", Inside(D::CounterBlind), "counters", &[Counters, Deletes]).at(68),
         model("index-stale", Inside(D::IndexStale), "pages", &[Pages]).at(15),
         model("home-ignored", Inside(D::HomeIgnored), "uniqueness", &[Seats]).at(5),
         model("floor-ignored", Inside(D::FloorIgnored), "stock", &[Stock]).at(4),
@@ -113,13 +111,12 @@ pub const TRIALS: &[Trial] = {
         model("gap-ignored", Inside(D::GapIgnored), "feed", &[Feed]).at(7),
         model("join-blind", Inside(D::JoinBlind), "records", &[Snapshots]).under(&[Fault::Sever]).at(45),
         model("deletion-forgotten", Inside(D::DeletionForgotten), "convergence", &[Deletes])
-            .under(&[Fault::Sever])
-            .at(37),
+            .under(&[Fault::Sever]).at(37),
         model("values-left", Plant::ValuesLeft, "removal", &[Erasures]).at(4),
         model("tenant-mixed", Plant::TenantMixed, "records", &[]).at(7),
         model("lying-fsync", Plant::LyingFsync, "records", &[]).under(&[Fault::Flicker]).at(15),
         model("stale-read", Plant::StaleRead, "records", &[]).in_raft().at(2),
-        model("leader-restore", Inside(D::LeaderRestored), "records", &[]).under(&[Fault::Bounce]).in_raft().at(8),
+        model("leader-restore", Inside(D::LeaderRestored), "records", &[]).under(&[Fault::Bounce]).in_raft().at(106),
         logs("early-ack", Plant::EarlyAck, "durability"),
         logs("vote-forgotten", Plant::VoteForgotten, "durability"),
         logs("duplicate-apply", Plant::DuplicateApply, "twice"),
