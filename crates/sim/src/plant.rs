@@ -90,9 +90,11 @@ pub const TRIALS: &[Trial] = {
     &[
         model("undecided", Inside(D::Undecided), "records", &[Drops]).under(&[Fault::Sever]).at(1478),
         model("commit-forgotten", Inside(D::CommitForgotten), "control", &[Fields, Indexes])
-            .under(&[Fault::Sever, Fault::Flicker]).at(450),
+            .under(&[Fault::Sever, Fault::Flicker])
+            .at(450),
         model("snapshot-skips", Inside(D::SnapshotSkips), "records", &[Snapshots, Large, Deletes])
-            .under(&[Fault::Sever]).at(96),
+            .under(&[Fault::Sever])
+            .at(96),
         model("erased-once", Inside(D::ErasedOnce), "removal", &[Erasures]).under(&[Fault::Sever]).at(7),
         model("expiry-early", Inside(D::ExpiryEarly), "records", &[Expiry]).under(&[Fault::Sever]).at(88),
         Trial { load: None, ..model("page-torn", Inside(D::PageTorn), "atomicity", &[Bank]) },
@@ -111,7 +113,8 @@ pub const TRIALS: &[Trial] = {
         model("gap-ignored", Inside(D::GapIgnored), "feed", &[Feed]).at(7),
         model("join-blind", Inside(D::JoinBlind), "records", &[Snapshots]).under(&[Fault::Sever]).at(45),
         model("deletion-forgotten", Inside(D::DeletionForgotten), "convergence", &[Deletes])
-            .under(&[Fault::Sever]).at(37),
+            .under(&[Fault::Sever])
+            .at(37),
         model("values-left", Plant::ValuesLeft, "removal", &[Erasures]).at(4),
         model("tenant-mixed", Plant::TenantMixed, "records", &[]).at(7),
         model("lying-fsync", Plant::LyingFsync, "records", &[]).under(&[Fault::Flicker]).at(15),
