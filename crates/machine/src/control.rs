@@ -33,7 +33,7 @@ use destroy::Discarded;
 use erasure::Erasure;
 use identity::access::Concept;
 use identity::{Account, Profile, SessionKey};
-use model::cluster::Cluster;
+use model::cluster::{Cluster, Region};
 use model::codec::{decode, encode};
 use model::{Hlc, Quota, RegionId, Table, TableId, Tenant, TenantId, UserId, VersionVector};
 use parking_lot::Mutex;
@@ -116,6 +116,17 @@ impl Control {
     pub fn copies(&self, tenant: TenantId) -> impl Iterator<Item = (&Table, TableId)> {
         let all = self.table_details.range((tenant, TableId::new(0))..=(tenant, TableId::new(u32::MAX)));
         all.filter_map(|(_, details)| details.copying.as_ref().map(|(table, from)| (table, *from)))
+    }
+    /// Returns all tables of a tenant that may have records, also dropped ones and unfinished copies. Lists of two versions
+    /// must not be combined instead: a table that is restored in between would be in neither.
+    pub fn all_tables(&self, tenant: TenantId) -> impl Iterator<Item = &Table> {
+        let visible = self.tenants.get(&tenant).into_iter().flat_map(|tenant| &tenant.tables);
+        let dropped = self.dropped_tables(tenant).map(|(table, _)| table);
+        visible.chain(dropped).chain(self.copies(tenant).map(|(table, _)| table))
+    }
+    /// Returns a region's present incarnation.
+    pub fn incarnation(&self, region: &Region) -> u16 {
+        self.incarnations.get(&region.id).copied().unwrap_or(region.incarnation)
     }
     /// Takes an object from its row.
     fn take(&mut self, key: &[u8], value: &[u8]) -> io::Result<()> {

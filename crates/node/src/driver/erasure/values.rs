@@ -59,9 +59,7 @@ impl Work<'_> {
         let (mut named, mut listed) = (BTreeSet::new(), Vec::new());
         let control = self.node.control();
         for (table, keys) in records {
-            let mut known =
-                self.owner.tables.iter().chain(control.dropped_tables(self.owner.id).map(|(table, _)| table));
-            let Some(table) = known.find(|known| known.id == *table) else { continue };
+            let Some(table) = control.all_tables(self.owner.id).find(|known| known.id == *table) else { continue };
             let place = format!("tenants/{tenant}/tables/{}", table.name);
             named.extend(keys.iter().map(|key| format!("{place}/records/{key}")));
             // Reads list what was seen as `KEY@VERSION`.

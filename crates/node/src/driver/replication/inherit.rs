@@ -22,8 +22,7 @@ const ANSWER_WAIT: Duration = Duration::from_secs(3);
 
 /// Returns a region's incarnation, as far as this node knows.
 pub(super) fn incarnation(node: &Node, region: RegionId) -> u16 {
-    let described = node.cluster.region(region).map_or(0, |region| region.incarnation);
-    node.control().incarnations.get(&region).copied().unwrap_or(described)
+    node.cluster.region(region).map_or(0, |region| node.control().incarnation(region))
 }
 
 /// Returns this region's changes of a partition, once no more can arrive from the incarnations before `asker`. Only the

@@ -104,9 +104,7 @@ fn scope(node: &Node, partition: PartitionId, to: RegionId) -> Option<Scope> {
     let mut scope = Scope::default();
     for tenant in tenants_of(node, partition).iter().filter(|tenant| tenant.allows(to) && tenant.allows(node.region.id))
     {
-        let dropped = control.dropped_tables(tenant.id).map(|(table, _)| table);
-        let hidden = dropped.chain(control.copies(tenant.id).map(|(table, _)| table));
-        let fields = tenant.tables.iter().chain(hidden).flat_map(|table| {
+        let fields = control.all_tables(tenant.id).flat_map(|table| {
             let details = control.details(tenant.id, table.id).unwrap_or_default();
             let rules =
                 table.fields.iter().chain(&details.retired).flat_map(|field| match details.evolved.get(&field.id) {

@@ -86,8 +86,7 @@ impl<'a> Expiry<'a> {
     fn expired(&self, tenant: TenantId, table: TableId, before: Hlc, keys: &[String]) -> Expired {
         let control = self.node.control();
         let owner = control.tenants.get(&tenant);
-        let dropped = control.dropped_tables(tenant).map(|(table, _)| table);
-        let known = owner.into_iter().flat_map(|owner| &owner.tables).chain(dropped).find(|known| known.id == table);
+        let known = control.all_tables(tenant).find(|known| known.id == table);
         let name = owner.map_or_else(|| tenant.to_string(), |owner| owner.name.clone());
         let of_table = known.map_or_else(|| table.to_string(), |table| table.name.clone());
         let draft = AuditDraft {

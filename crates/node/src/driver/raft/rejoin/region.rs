@@ -39,7 +39,7 @@ impl Comeback {
             match way(self.place.id, &near, &said) {
                 Way::Return => {
                     let known = said.values().filter(|standing| !standing.has_lost).find_map(|one| one.incarnation);
-                    return Anew::No(known.unwrap_or_else(|| self.known(control)));
+                    return Anew::No(known.unwrap_or_else(|| control.machine.control().incarnation(&self.region)));
                 }
                 Way::Nothing => match near.first().filter(|first| **first < self.place.id) {
                     Some(first) => patience.tell(&format!(
@@ -68,11 +68,6 @@ impl Comeback {
             }
             tokio::time::sleep(PAUSE).await;
         }
-    }
-
-    /// Returns the region's incarnation according to the control plane.
-    fn known(&self, control: &ControlGroup) -> u16 {
-        control.machine.control().incarnations.get(&self.region.id).copied().unwrap_or(self.region.incarnation)
     }
 
     /// Asks the control plane for an incarnation that the region has never used.
