@@ -134,24 +134,19 @@ impl Serve {
             let mut turn = 0;
             loop {
                 if let Err(origin) = self.fill(partition, heads, &mut waiting, &mut read) {
-                    // Sends the selected changes first. The next call finds the gap again.
-                    return if frame.is_empty() { Next::Truncated { partition, origin } } else { Next::Changes(frame) };
+                    return changes_or(frame, Next::Truncated { partition, origin });
                 }
                 let earliest =
                     waiting.iter().min_by_key(|(_, change)| change.header.stamp()).map(|(origin, _)| *origin);
                 let Some(origin) = earliest else { break };
                 if self.credit <= 0 {
-                    return if frame.is_empty() { Next::NoCredit } else { Next::Changes(frame) };
+                    return changes_or(frame, Next::NoCredit);
                 }
                 let change = waiting.remove(&origin).expect("the earliest was just found there");
                 let Some(change) = self.for_peer(change, &allows) else {
                     // The content of a lost incarnation's change may be nowhere, so the receiver must not wait for it.
                     if origin.region == self.peer {
-                        return if frame.is_empty() {
-                            Next::Truncated { partition, origin }
-                        } else {
-                            Next::Changes(frame)
-                        };
+                        return changes_or(frame, Next::Truncated { partition, origin });
                     }
                     break;
                 };
@@ -166,7 +161,7 @@ impl Serve {
                 }
             }
         }
-        if frame.is_empty() { Next::Idle } else { Next::Changes(frame) }
+        changes_or(frame, Next::Idle)
     }
 
     /// Reads the next unsent change of each requested origin. The error is an origin whose next change has been
@@ -204,6 +199,11 @@ impl Serve {
             (true, Content::Withheld(_)) => None,
         }
     }
+}
+
+/// Sends the selected changes first. The next call then stops for the same reason.
+fn changes_or(frame: Vec<Change>, stop: Next) -> Next {
+    if frame.is_empty() { stop } else { Next::Changes(frame) }
 }
 
 /// Returns every partition once, starting after the last one served.

@@ -436,6 +436,12 @@ fn content_leaves_only_for_regions_where_it_may_be() {
         serve.next(&heads, |_, _, _| None, |_, _| true),
         Next::Truncated { partition: PARTITION, origin: origin(1) }
     );
+
+    // The region that made the changes and lost them is not kept waiting for their content.
+    let mut serve = Serve::new(origin(0).region, origin(1).region);
+    let (receiver, have) = (model::Origin::new(origin(1).region, 1), BTreeMap::new());
+    serve.ask(Ask::Pull { group: GROUP, receiver, have, relay: Default::default(), credit: 1_000 }).expect("a pull");
+    assert_eq!(serve.next(&heads, bare, |_, _| true), Next::Truncated { partition: PARTITION, origin: origin(1) });
 }
 
 #[test]
