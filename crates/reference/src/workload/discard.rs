@@ -49,7 +49,10 @@ impl Client {
     /// takes longer than they are kept begins again.
     pub async fn keep_changes(mut self) {
         while self.pause(1_000, 1_000).await && self.model().losses == 0 {}
-        let call = Route::Retain.call(&[]).bearer(&self.run.admin).json(json!({"logs": {"missing-changes": 3_600}}));
+        let call = Route::Retain
+            .call(&[])
+            .bearer(&self.run.admin)
+            .json(json!({"logs": {"missing-changes": setup::KEPT_LONG_S}}));
         let (nodes, mut attempts) = (self.run.nodes(0..self.run.regions.len()), 0);
         let ask = || {
             attempts += 1;

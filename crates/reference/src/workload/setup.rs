@@ -13,6 +13,8 @@ use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
 
+/// A time in seconds that no run reaches, even by a clock that is hours ahead.
+pub(super) const KEPT_LONG_S: u64 = 86_400;
 const FIRST: Node = Node { region: 0, index: 0 };
 const GIVEN: &str = "Correct-Horse-7-Battery";
 const CHOSEN: &str = "Better-Zebra-9-Stapler";
@@ -73,7 +75,7 @@ pub async fn accounts(run: &mut Run, first: &Administrator) -> Result<(), String
     let discarded = run.swarm.discarded.as_secs();
     let logs = json!({
         "changes": random.between(2, 5),
-        "missing-changes": if run.swarm.has(Feature::Snapshots) { random.between(1, 3) } else { 3_600 },
+        "missing-changes": if run.swarm.has(Feature::Snapshots) { random.between(1, 3) } else { KEPT_LONG_S },
         "deletions": 2, "events": 2, "dropped-tables": discarded, "deleted-tenants": discarded,
     });
     for (name, regions) in [("acme", (0..run.regions.len()).collect()), ("globex", vec![1, 0])] {
