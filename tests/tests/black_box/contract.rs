@@ -55,6 +55,10 @@ async fn health_and_readiness_are_told_on_both_addresses_without_a_session() {
     }
     let endpoints = client.get("/v1/endpoints").await.is(200).json();
     assert_eq!(endpoints["regions"][0]["api"].as_array().map(Vec::len), Some(3));
+    let admin = crate::people::first(&bed, &client).await;
+    let acme = crate::people::Tenant::create(&admin, "acme").await;
+    let changes = "/v1/tenants/acme/tables/contacts/changes?wait=0";
+    let position = acme.agent.get(changes).await.is(200).header("holdfast-session").to_owned();
     // Without a majority the node is alive but not ready, and reports why.
     bed.kill("eu-2");
     bed.kill("eu-3");
@@ -64,4 +68,6 @@ async fn health_and_readiness_are_told_on_both_addresses_without_a_session() {
     });
     told.await.problem(503, "no-quorum");
     client.get("/healthz").await.is(200);
+    // It cannot know that there are no changes.
+    acme.agent.ask(reqwest::Method::GET, changes).header("holdfast-session", &position).send().await.is(503);
 }

@@ -69,10 +69,11 @@ impl Node {
             }
         };
         // A follower that does not wait has no other chance to see a write that was acknowledged just now.
-        if follow.wait.is_zero()
-            && self.edition() >= Edition::Second
-            && let Some(index) = data.group.read_index().await
-        {
+        if follow.wait.is_zero() && self.edition() >= Edition::Second {
+            let Some(index) = data.group.read_index().await else {
+                let detail = "this node cannot confirm that it has the latest changes: retry, or ask another node";
+                return Err(Problem::unavailable(Unavailable::Timeout, detail, RETRY_AFTER));
+            };
             reach(data, index).await?;
         }
         let (pending, until) = (data.machine.vector(partition), began + follow.wait);
