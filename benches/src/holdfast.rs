@@ -77,6 +77,11 @@ impl Holdfast {
         Ok(())
     }
 
+    /// Sends a request without a body as the platform's administrator, and returns the response.
+    pub async fn ask(&self, method: Method, path: &str) -> Result<serde_json::Value> {
+        Ok(self.admin.send(holdfast_client::Request::new(method, path)).await?.json()?)
+    }
+
     /// Replaces the quota of a tenant.
     pub async fn limit(&self, tenancy: usize, quota: &serde_json::Value) -> Result<()> {
         let path = format!("/v1/tenants/{}", self.tenancies[tenancy].tenant);

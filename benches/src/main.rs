@@ -2,6 +2,7 @@
 //!
 //! It starts and stops everything it measures, in a temporary folder.
 
+mod bucket;
 mod cluster;
 mod detection;
 mod disk;
@@ -90,6 +91,9 @@ struct Arguments {
     /// Measure only backups and restores, of this many gigabytes each; needs three times as much room.
     #[arg(long, value_name = "GB", value_delimiter = ',', conflicts_with_all = ["only", "disk"])]
     recovery: Vec<f64>,
+    /// The least number of backups that --recovery restores from; the default is that of a day.
+    #[arg(long, value_name = "COUNT", default_value_t = 21_600, requires = "recovery")]
+    increments: usize,
     /// Measure nothing, and only run the load from which `benches/lay-out` learns.
     #[arg(long, conflicts_with_all = ["only", "disk", "recovery"])]
     train: bool,
@@ -236,7 +240,7 @@ async fn bench(arguments: &Arguments) -> Result<()> {
         Some(minutes) => disk::run(&binary, home.path(), Duration::from_secs(60) * minutes).await,
         None if arguments.train => train::run(&binary, &home.path().join("train"), &rules).await,
         None if arguments.recovery.is_empty() => parts(arguments, &binary, &home, rules).await,
-        None => recovery::run(&binary, home.path(), &arguments.recovery).await,
+        None => recovery::run(&binary, home.path(), &arguments.recovery, arguments.increments).await,
     }
 }
 

@@ -1,6 +1,7 @@
 //! Measures how old the last backup is while a node is filled, and how long it takes to bring that node back.
 //!
-//! Everything is restored from increments, which takes longer than from a full backup. The restore compares its result
+//! Everything is restored from increments in a distant bucket, which takes longer than from a full backup.
+//! The restore compares its result
 //! with the hashes of the living node, and fails otherwise.
 
 use crate::cluster::Lab;
@@ -9,9 +10,10 @@ use crate::holdfast::Holdfast;
 use crate::load::{Client as _, value};
 use crate::process::{metrics, sample};
 use crate::wire::Protocol;
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail, ensure};
+use http::Method;
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 /// The example of the age specification: a private key and its public key.
@@ -26,22 +28,24 @@ const TEXT_BYTES: usize = 64 << 20;
 /// The steady load after the filling: the interval between two writes, and their number.
 const STEADY: (Duration, usize) = (Duration::from_millis(2), 10_000);
 const POLL: Duration = Duration::from_millis(250);
+/// The time that each response of the bucket takes.
+const DISTANCE: Duration = Duration::from_millis(20);
 /// The time in which the last write must be in a backup.
 const COVERED_WITHIN: Duration = Duration::from_secs(900);
 
 /// Prints a row for each size.
-pub async fn run(binary: &Path, home: &Path, gigabytes: &[f64]) -> Result<()> {
+pub async fn run(binary: &Path, home: &Path, gigabytes: &[f64], increments: usize) -> Result<()> {
     println!(
-        "| values GB | backups GB | filled MB/s | at risk then, s | with 500 writes/s | restored in s | ready after s |"
+        "| values GB | backups | their GB | at risk with 500 writes/s, s | restored in s | ready after s | memory MB |"
     );
     println!("|--:|--:|--:|--:|--:|--:|--:|");
     for gigabytes in gigabytes {
-        measure(binary, &tempfile::tempdir_in(home)?.path().join("cluster"), *gigabytes).await?;
+        measure(binary, &tempfile::tempdir_in(home)?.path().join("cluster"), *gigabytes, increments).await?;
     }
     Ok(())
 }
 
-async fn measure(binary: &Path, folder: &Path, gigabytes: f64) -> Result<()> {
+async fn measure(binary: &Path, folder: &Path, gigabytes: f64, increments: usize) -> Result<()> {
     let mut lab = Lab::init(binary, folder, "eu", 1, None)?;
     let (backups, identity) = (folder.join("backups"), folder.join("backup.key"));
     std::fs::create_dir(&backups)?;
@@ -49,28 +53,59 @@ async fn measure(binary: &Path, folder: &Path, gigabytes: f64) -> Result<()> {
     lab.configure(&format!("[backup]\nto = {backups:?}\nrecipients = [{RECIPIENT:?}]"))?;
     lab.start().await?;
     let store = Holdfast::over(lab, 1).await?;
-    let (filled_s, full_s) = at_risk(&store, fill(&store, (gigabytes * 1e9) as usize / RECORD_BYTES)).await?;
-    let (_, steady_s) = at_risk(&store, write_steadily(&store)).await?;
+    at_risk(&store, fill(&store, (gigabytes * 1e9) as usize / RECORD_BYTES, increments)).await?;
+    let steady_s = at_risk(&store, write_steadily(&store)).await?;
+    let count = last_backup(&store).await?.0;
     let mut lab = store.into_lab();
     lab.kill();
     std::fs::remove_dir_all(lab.first("data"))?;
+    let (listener, credentials) = (tokio::net::TcpListener::bind("127.0.0.1:0").await?, folder.join("s3.credentials"));
+    std::fs::write(&credentials, "aws_access_key_id = key\naws_secret_access_key = secret\n")?;
     let (began, mut restore) = (Instant::now(), Command::new(binary));
     restore.args(["restore", "region", "--config"]).arg(lab.first("node.toml")).arg("--identity").arg(identity);
-    let restored = restore.output()?;
-    ensure!(restored.status.success(), "{}", String::from_utf8_lossy(&restored.stderr));
+    restore.args(["--from", "s3://backups", "--endpoint", &format!("http://{}", listener.local_addr()?)]);
+    let memory_mb = tokio::select! {
+        served = crate::bucket::serve(listener, &backups, DISTANCE) => bail!("the bucket has stopped: {served:?}"),
+        memory_mb = peak_memory_mb(restore.arg("--credentials").arg(credentials)) => memory_mb?,
+    };
     let restored_s = began.elapsed().as_secs_f64();
-    let stored = size_bytes(&backups) as f64 / 1e9;
     lab.start().await?;
-    let (rate, ready_s) = (gigabytes * 1e3 / filled_s, began.elapsed().as_secs_f64());
-    println!(
-        "| {gigabytes} | {stored:.1} | {rate:.0} | {full_s:.1} | {steady_s:.1} | {restored_s:.0} | {ready_s:.0} |"
-    );
+    let (ready_s, stored) = (began.elapsed().as_secs_f64(), size_bytes(&backups) as f64 / 1e9);
+    println!("| {gigabytes} | {count} | {stored:.1} | {steady_s:.1} | {restored_s:.0} | {ready_s:.0} | {memory_mb} |");
     Ok(())
 }
 
-/// Runs a load, and waits until all of it is in a backup. Returns the seconds that the load took, and the longest time
-/// for which a write was in no backup.
-async fn at_risk(store: &Holdfast, load: impl Future<Output = Result<()>>) -> Result<(f64, f64)> {
+/// Runs a command to its end, and returns the most memory that it had.
+async fn peak_memory_mb(command: &mut Command) -> Result<u64> {
+    let (mut child, mut peak_kb) = (command.stdout(Stdio::null()).spawn()?, 0);
+    loop {
+        let status = std::fs::read_to_string(format!("/proc/{}/status", child.id())).unwrap_or_default();
+        let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.split_whitespace().next()?.parse().ok());
+        peak_kb = line.unwrap_or(peak_kb);
+        if let Some(status) = child.try_wait()? {
+            ensure!(status.success(), "the restore has failed");
+            return Ok(peak_kb / 1_000);
+        }
+        tokio::time::sleep(POLL).await;
+    }
+}
+
+/// Returns the number of the last backup, and its moment.
+async fn last_backup(store: &Holdfast) -> Result<(u64, u64)> {
+    let found = store.ask(Method::GET, "/v1/backups").await?;
+    Ok((found["last"]["number"].as_u64().unwrap_or(0), found["last"]["moment_ms"].as_u64().unwrap_or(0)))
+}
+
+async fn back_up(store: &Holdfast) -> Result<()> {
+    let requested = store.ask(Method::POST, "/v1/backups").await?;
+    while Some(last_backup(store).await?.1) < requested["requested_ms"].as_u64() {
+        tokio::time::sleep(Duration::from_millis(3)).await;
+    }
+    Ok(())
+}
+
+/// Runs a load, and waits until all of it is in a backup. Returns the longest time for which a write was in no backup.
+async fn at_risk(store: &Holdfast, load: impl Future<Output = Result<()>>) -> Result<f64> {
     let now_s = || UNIX_EPOCH.elapsed().unwrap_or_default().as_secs_f64();
     let (mut load, began_s, mut ended_s, mut longest_s) = (std::pin::pin!(load), now_s(), None, 0.0_f64);
     loop {
@@ -81,15 +116,15 @@ async fn at_risk(store: &Holdfast, load: impl Future<Output = Result<()>>) -> Re
         }
         let text = metrics(&store.lab().nodes()[0].metrics.to_string()).await?;
         let covered_s = sample(&text, "holdfast_backup_seconds", "covered_until");
-        if let Some(ended_s) = ended_s.filter(|ended_s| covered_s >= *ended_s) {
-            return Ok((ended_s - began_s, longest_s));
+        if ended_s.is_some_and(|ended_s| covered_s >= ended_s) {
+            return Ok(longest_s);
         }
         longest_s = longest_s.max(now_s() - covered_s.max(began_s));
         ensure!(longest_s < COVERED_WITHIN.as_secs_f64(), "there was no backup for {COVERED_WITHIN:?}");
     }
 }
 
-async fn fill(store: &Holdfast, records: usize) -> Result<()> {
+async fn fill(store: &Holdfast, records: usize, increments: usize) -> Result<()> {
     let phrases: Vec<String> = (0..PHRASES as usize).map(|seed| value(seed)[..24].to_owned()).collect();
     let (mut text, mut state) = (String::new(), 1_u64);
     while text.len() < TEXT_BYTES + RECORD_BYTES {
@@ -98,8 +133,12 @@ async fn fill(store: &Holdfast, records: usize) -> Result<()> {
     }
     let record = |number: usize| (format!("{number:010}"), &text[number * RECORD_BYTES % TEXT_BYTES..][..RECORD_BYTES]);
     let mut client = store.client(0, 0, Protocol::Http1).await?;
-    for first in (0..records).step_by(RECORDS) {
-        client.create_all(&(first..first + RECORDS).map(record).collect::<Vec<_>>()).await?;
+    for increment in 0..increments {
+        let numbers: Vec<usize> = (increment * records / increments..(increment + 1) * records / increments).collect();
+        for numbers in numbers.chunks(RECORDS) {
+            client.create_all(&numbers.iter().copied().map(record).collect::<Vec<_>>()).await?;
+        }
+        back_up(store).await?;
     }
     Ok(())
 }

@@ -114,17 +114,17 @@ async fn play(lab: &mut Lab, nemesis: &mut Nemesis, endpoints: &Arc<Endpoints>, 
         password: first.password,
         totp: first.totp,
     })?;
-    let swarm = Swarm::new(seed);
+    let swarm = Swarm::new(seed).without(Feature::Backups);
     let pause = Duration::from_millis(if swarm.has(Feature::Large) { 150 } else { 40 });
     let settings = Settings { skew: nemesis::SKEW_MAX, pause, large_bytes: LARGE_BYTES, patience: PATIENCE };
     let workload = Workload::start(Arc::clone(endpoints) as _, &first, swarm, settings).await;
-    let workload = workload.map_err(|why| anyhow!("setup: {why}"))?;
+    let mut workload = workload.map_err(|why| anyhow!("setup: {why}"))?;
     let end = Instant::now() + FAULTS_FOR;
     while Instant::now() < end && !workload.has_failed() {
         nemesis.step(lab, &workload, &**endpoints).await.context("recovery")?;
     }
     nemesis.heal(lab).await.context("recovery")?;
-    let report = workload.finish().await;
+    let report = workload.rest().await;
     lab.check().context("stop")?;
     Ok(report)
 }

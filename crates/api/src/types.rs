@@ -24,6 +24,7 @@ mod retention;
 mod saved_search;
 mod scim;
 mod search;
+mod table;
 mod ticket;
 
 pub use access::*;
@@ -50,4 +51,5 @@ pub use retention::*;
 pub use saved_search::*;
 pub use scim::*;
 pub use search::*;
+pub use table::*;
 pub use ticket::*;

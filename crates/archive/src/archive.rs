@@ -44,11 +44,14 @@ const COMMIT: &str = "commit.json";
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Commit {
     version: u32,
-    epoch: u64,
+    pub(crate) epoch: u64,
     /// The first sequence of each stream that is not in a file.
-    next: BTreeMap<String, u64>,
+    pub(crate) next: BTreeMap<String, u64>,
     /// Files that no longer count, mostly because newer files hold their events.
     replaced: Vec<PathBuf>,
+    /// The time before which received events may be missing; 0 if none are.
+    #[serde(default)]
+    pub(crate) complete_since_ms: u64,
 }
 
 const VERSION: u32 = 1;
@@ -288,7 +291,7 @@ impl Archive {
     }
 
     /// Writes a file. Adds it to `made` first, because a failed write may leave it behind.
-    fn write(
+    pub(crate) fn write(
         &self,
         partition: Partition,
         epoch: u64,
@@ -309,7 +312,7 @@ impl Archive {
 
     /// Commits new files in place of old ones. If this fails, the new files do not count. Every later commit then lists
     /// them as replaced until they are gone, unless it writes a file with the same name, which holds the same events.
-    fn commit(
+    pub(crate) fn commit(
         &self,
         current: &mut Commit,
         made_all: Result<(), ArchiveError>,
@@ -324,7 +327,7 @@ impl Archive {
             let made: BTreeSet<PathBuf> = made.iter().map(relative).collect();
             let replaced = current.replaced.iter().cloned().chain(old.iter().map(relative));
             let replaced = replaced.filter(|path| !made.contains(path)).collect();
-            let new = Commit { version: VERSION, epoch: current.epoch + 1, next, replaced };
+            let new = Commit { version: VERSION, epoch: current.epoch + 1, next, replaced, ..*current };
             let json = serde_json::to_vec_pretty(&new).expect("names and numbers have a JSON form");
             let path = self.root.join(COMMIT);
             let written = disk::write(&path, &self.files.seal(json));
@@ -402,7 +405,7 @@ fn written(files: &[Arc<FileEntry>]) -> Written {
     }
 }
 
-fn insert(files: &mut BTreeMap<Partition, Vec<Arc<FileEntry>>>, file: Arc<FileEntry>) {
+pub(crate) fn insert(files: &mut BTreeMap<Partition, Vec<Arc<FileEntry>>>, file: Arc<FileEntry>) {
     files.entry(file.partition.clone()).or_default().push(file);
 }
 

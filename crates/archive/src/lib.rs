@@ -29,6 +29,7 @@ mod rewrite;
 pub mod row;
 pub mod searcher;
 pub mod table;
+pub mod transfer;
 mod write;
 
 pub use archive::{Archive, Snapshot, Tenants};

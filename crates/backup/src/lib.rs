@@ -1,34 +1,49 @@
 //! The formats of backups.
 //!
 //! A backup is a signed [`Manifest`] and the segments that it names. A [`segment`] has rows of one group's state,
-//! compressed and encrypted as an age file for recipients only. A [`Store`] keeps them. This crate does not know what
-//! the rows mean, and has no identity except the one that a reader brings.
+//! compressed and encrypted as an age file for recipients only. A [`Store`] keeps them, and a [`Catalog`] finds those of a
+//! region there. This crate does not know what the rows mean, and has no identity except the one that a reader brings.
 
-mod age;
 pub mod bucket;
+pub mod catalog;
+pub mod chain;
+pub mod cipher;
 pub mod manifest;
 pub mod rehearsal;
 pub mod segment;
 mod signed;
 pub mod store;
 
-pub use age::{Decryptor, Encryptor};
-pub use bucket::{Access, BucketStore};
+pub use bucket::{Access, BucketStore, Credentials};
+pub use catalog::Catalog;
+pub use chain::Chain;
+pub use cipher::{Decrypt, Encrypt, Identities, Recipients};
 pub use manifest::{Manifest, ManifestError};
 pub use segment::{SegmentReader, SegmentWriter};
 pub use store::{Folder, Store, Upload};
 
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 
 /// Opens a place: a folder, or `s3://BUCKET/PREFIX`, which needs an access.
-pub fn open(place: &str, access: Option<&Access>) -> io::Result<Box<dyn Store>> {
+pub fn open(place: &str, access: Option<&Access>) -> io::Result<Arc<dyn Store>> {
     match (place.starts_with("s3://"), access) {
-        (false, _) => Ok(Box::new(Folder::open(Path::new(place))?)),
-        (true, Some(access)) => Ok(Box::new(BucketStore::open(place, access)?)),
+        (false, _) => Ok(Arc::new(Folder::open(Path::new(place))?)),
+        (true, Some(access)) => Ok(Arc::new(BucketStore::open(place, access)?)),
         (true, None) => {
             let reason = format!("{place}: a bucket needs an endpoint and credentials");
             Err(io::Error::new(io::ErrorKind::InvalidInput, reason))
         }
     }
+}
+
+/// Formats a moment as `--at` takes it.
+pub fn time(moment_ms: u64) -> String {
+    let time = i64::try_from(moment_ms).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
+    format!("{:.3}", time.unwrap_or(jiff::Timestamp::MAX))
+}
+
+fn invalid(reason: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, reason)
 }

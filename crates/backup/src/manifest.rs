@@ -14,12 +14,12 @@ use std::io;
 /// The version of the format.
 pub const VERSION: u32 = 1;
 /// The ending of a manifest's name.
-const ENDING: &str = ".manifest";
+pub(crate) const ENDING: &str = ".manifest";
 /// Signed before the JSON, so that the signature is valid for nothing else.
 const PURPOSE: &[u8] = b"holdfast backup manifest\n";
 
 /// One backup of a region.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Manifest {
     /// The version of the format.
     pub version: u32,
@@ -45,6 +45,19 @@ pub struct Manifest {
     pub node: String,
     /// The parts by name: `control`, `data-0`, …
     pub parts: BTreeMap<String, Part>,
+    /// The last restore of the cluster; 0 if there was none. Third edition, like the members below.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub timeline: u64,
+    /// The number of days that the region keeps restorable.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub keep_days: u32,
+    /// The archive of events, in a full backup. Later events are in the groups' parts.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub archive: Option<Segment>,
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 /// The state of a group, and the segments that lead to it.
@@ -77,6 +90,13 @@ pub struct State {
     pub objects: String,
 }
 
+impl State {
+    /// Returns a digest that is equal for equal states.
+    pub fn digest(&self) -> [u8; 32] {
+        blake3::hash(&serde_json::to_vec(self).expect("a state has only types that JSON has")).into()
+    }
+}
+
 /// The state of a partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Partition {
@@ -106,15 +126,17 @@ pub enum ManifestError {
     Nothing(String),
 }
 
-impl Manifest {
-    /// Returns the folder of a region's backups.
-    pub fn folder(cluster: &str, region: &str) -> String {
-        format!("{cluster}/{region}")
+impl ManifestError {
+    /// Whether the backup itself is at fault, and not the way to it.
+    pub fn is_damage(&self) -> bool {
+        !matches!(self, Self::Io(error) if !crate::segment::is_damage(error))
     }
+}
 
+impl Manifest {
     /// Returns the beginning of the names of a backup's files.
     pub fn prefix(&self) -> String {
-        format!("{}/{:010}", Self::folder(&self.cluster, &self.region), self.number)
+        format!("{}/{}/{:010}", self.cluster, self.region, self.number)
     }
 
     /// Whether everything is in it.
@@ -129,7 +151,7 @@ impl Manifest {
 
     /// Returns the segments.
     pub fn segments(&self) -> impl Iterator<Item = &Segment> {
-        self.parts.values().flat_map(|part| part.whole.iter().chain(&part.news))
+        self.parts.values().flat_map(|part| part.whole.iter().chain(&part.news)).chain(&self.archive)
     }
 
     fn json(&self) -> String {
@@ -150,7 +172,7 @@ impl Manifest {
     }
 
     /// Reads a manifest and verifies its signature.
-    pub fn read(store: &dyn Store, name: &str, key: &VerifyingKey) -> Result<Self, ManifestError> {
+    pub(crate) fn read(store: &dyn Store, name: &str, key: &VerifyingKey) -> Result<Self, ManifestError> {
         let malformed = || ManifestError::Malformed(name.to_owned());
         let json = signed::read(store, name, PURPOSE, key).map_err(|refused| match refused {
             Refused::Io(error) => error.into(),
@@ -161,203 +183,5 @@ impl Manifest {
         // The name is not signed: a copy under another name must not count as another backup.
         let is_named = format!("{}{ENDING}", manifest.prefix()) == name && manifest.json() == json;
         if is_named && manifest.version == VERSION { Ok(manifest) } else { Err(malformed()) }
-    }
-
-    /// Returns the names of a region's manifests, the oldest first.
-    pub fn names(store: &dyn Store, cluster: &str, region: &str) -> io::Result<Vec<String>> {
-        let mut names = store.list(&Self::folder(cluster, region))?;
-        names.retain(|name| name.ends_with(ENDING));
-        Ok(names)
-    }
-
-    /// Returns the last manifest of a region.
-    pub fn last(
-        store: &dyn Store,
-        cluster: &str,
-        region: &str,
-        key: &VerifyingKey,
-    ) -> Result<Option<Self>, ManifestError> {
-        let names = Self::names(store, cluster, region)?;
-        names.last().map(|name| Self::read(store, name, key)).transpose()
-    }
-
-    /// Removes the backups of a region that are not needed to restore any moment since `keep_ms`. Returns how many files
-    /// that were.
-    pub fn expire(
-        store: &dyn Store,
-        cluster: &str,
-        region: &str,
-        key: &VerifyingKey,
-        keep_ms: u64,
-    ) -> Result<usize, ManifestError> {
-        let names = Self::names(store, cluster, region)?;
-        let Some(place) = first_from(store, &names, key, keep_ms)?.checked_sub(1) else { return Ok(0) };
-        let base = Self::read(store, &names[place], key)?.full;
-        let end = format!("{}/{base:010}", Self::folder(cluster, region));
-        let old: Vec<String> =
-            store.list(&Self::folder(cluster, region))?.into_iter().filter(|name| *name < end).collect();
-        // Manifests go first, so that no backup is listed whose segments are gone.
-        let (manifests, segments): (Vec<_>, Vec<_>) = old.iter().partition(|name| name.ends_with(ENDING));
-        manifests.iter().chain(&segments).try_for_each(|name| store.remove(name))?;
-        Ok(old.len())
-    }
-
-    /// Returns the backups to restore, in order: a full one, of which the whole state counts, and those after it, of
-    /// which the news count, until the first one that reaches the time `at_ms`, or the last one.
-    pub fn chain(
-        store: &dyn Store,
-        cluster: &str,
-        region: &str,
-        key: &VerifyingKey,
-        at_ms: Option<u64>,
-    ) -> Result<Vec<Self>, ManifestError> {
-        let mut names = Self::names(store, cluster, region)?;
-        let nothing = |what| ManifestError::Nothing(format!("{}: region {region} has no backup{what}", store.place()));
-        if let Some(at_ms) = at_ms {
-            let end = first_from(store, &names, key, at_ms)?;
-            if end == names.len() && end > 0 {
-                return Err(nothing(" that reaches this moment yet"));
-            }
-            names.truncate(end + 1);
-        }
-        let mut chain: Vec<Self> = Vec::new();
-        for name in names.iter().rev() {
-            let manifest = Self::read(store, name, key)?;
-            if let Some(later) = chain.last() {
-                if later.previous.as_deref() != Some(&manifest.digest()) {
-                    return Err(ManifestError::Gap(format!("{}{ENDING}", later.prefix())));
-                }
-                if !later.continues {
-                    let (before, after) = (manifest.number, later.number);
-                    return Err(ManifestError::Nothing(format!(
-                        "what happened between the backups {before} and {after} is in neither, since the region was \
-                         restored or began anew: choose a moment up to backup {before}, or from backup {after} on"
-                    )));
-                }
-            }
-            let is_base = manifest.is_full() && at_ms.is_none_or(|at_ms| manifest.moment_ms <= at_ms);
-            chain.push(manifest);
-            if is_base {
-                chain.reverse();
-                return Ok(chain);
-            }
-        }
-        match chain.last() {
-            Some(first) if first.previous.is_some() => Err(ManifestError::Gap(format!("{}{ENDING}", first.prefix()))),
-            Some(_) => Err(nothing(" from before this moment")),
-            None => Err(nothing("")),
-        }
-    }
-}
-
-/// Returns the place of the first backup that has everything up to this time.
-fn first_from(store: &dyn Store, names: &[String], key: &VerifyingKey, at_ms: u64) -> Result<usize, ManifestError> {
-    let (mut from, mut to) = (0, names.len());
-    while from < to {
-        let middle = from.midpoint(to);
-        if Manifest::read(store, &names[middle], key)?.moment_ms < at_ms { from = middle + 1 } else { to = middle }
-    }
-    Ok(from)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::store::Folder;
-    use keyring::Secret;
-
-    fn key(byte: u8) -> SigningKey {
-        SigningKey::from_seed(Secret::from_bytes([byte; 32]))
-    }
-
-    /// Stores backups at 10, 20, … ms. Those in `full` are full ones.
-    fn written(store: &dyn Store, count: u64, full: &[u64]) -> Vec<Manifest> {
-        let mut all: Vec<Manifest> = Vec::new();
-        for number in 1..=count {
-            let manifest = Manifest {
-                version: VERSION,
-                cluster: "c".into(),
-                region: "eu".into(),
-                incarnation: 0,
-                number,
-                full: full.iter().copied().filter(|full| *full <= number).max().unwrap(),
-                full_ms: 0,
-                previous: all.last().map(Manifest::digest),
-                continues: number > 1,
-                moment_ms: number * 10,
-                node: "eu-1".into(),
-                parts: BTreeMap::from([("data-0".to_owned(), Part::default())]),
-            };
-            manifest.store(store, &key(1)).unwrap();
-            all.push(manifest);
-        }
-        all
-    }
-
-    #[test]
-    fn a_moment_is_restored_from_the_full_backup_before_it_to_the_first_one_after_it() {
-        let folder = tempfile::tempdir().unwrap();
-        let store = Folder::open(folder.path()).unwrap();
-        written(&store, 7, &[1, 5]);
-        let chain = |at_ms| {
-            let found = Manifest::chain(&store, "c", "eu", &key(1).verifying_key(), at_ms);
-            found.map(|chain| chain.iter().map(|one| one.number).collect::<Vec<_>>()).map_err(|error| error.to_string())
-        };
-        assert_eq!(chain(None).unwrap(), [5, 6, 7]);
-        assert_eq!(chain(Some(70)).unwrap(), [5, 6, 7]);
-        assert_eq!(chain(Some(55)).unwrap(), [5, 6]);
-        assert_eq!(chain(Some(45)).unwrap(), [1, 2, 3, 4, 5], "the news of a full backup lead there too");
-        assert_eq!(chain(Some(50)).unwrap(), [5]);
-        assert_eq!(chain(Some(25)).unwrap(), [1, 2, 3]);
-        assert_eq!(chain(Some(10)).unwrap(), [1]);
-        assert!(chain(Some(9)).unwrap_err().contains("before this moment"));
-        assert!(chain(Some(71)).unwrap_err().contains("reaches this moment"));
-    }
-
-    #[test]
-    fn a_moment_that_a_restored_region_has_left_out_is_not_made_up() {
-        let folder = tempfile::tempdir().unwrap();
-        let store = Folder::open(folder.path()).unwrap();
-        let last = written(&store, 2, &[1]).remove(1);
-        let anew = Manifest { number: 3, full: 3, moment_ms: 30, previous: Some(last.digest()), ..last };
-        Manifest { incarnation: 1, continues: false, ..anew }.store(&store, &key(1)).unwrap();
-        let chain =
-            |at_ms| Manifest::chain(&store, "c", "eu", &key(1).verifying_key(), Some(at_ms)).map(|all| all.len());
-        assert_eq!((chain(20).unwrap(), chain(30).unwrap()), (2, 1));
-        assert!(chain(25).unwrap_err().to_string().contains("up to backup 2, or from backup 3 on"));
-    }
-
-    #[test]
-    fn what_no_kept_moment_needs_expires() {
-        let folder = tempfile::tempdir().unwrap();
-        let store = Folder::open(folder.path()).unwrap();
-        written(&store, 7, &[1, 3, 6]);
-        let (key, first) = (key(1).verifying_key(), |at_ms| {
-            let chain = Manifest::chain(&store, "c", "eu", &key(1).verifying_key(), Some(at_ms));
-            chain.map(|chain| chain[0].number).ok()
-        });
-        let expire = |keep_ms| Manifest::expire(&store, "c", "eu", &key, keep_ms).unwrap();
-        assert_eq!((expire(5), expire(10), expire(29)), (0, 0, 0));
-        assert_eq!((expire(55), first(55), first(25)), (2, Some(3), None));
-        assert_eq!((expire(1_000), first(65), first(55)), (3, Some(6), None));
-    }
-
-    #[test]
-    fn a_backup_that_is_missing_or_not_of_the_region_is_noticed() {
-        let folder = tempfile::tempdir().unwrap();
-        let store = Folder::open(folder.path()).unwrap();
-        let all = written(&store, 4, &[1]);
-        let chain = |by: u8| Manifest::chain(&store, "c", "eu", &key(by).verifying_key(), None);
-        assert_eq!(chain(1).unwrap(), all);
-        assert!(matches!(chain(2), Err(ManifestError::NotSigned(_))));
-        let name = |number: u64| format!("c/eu/{number:010}{ENDING}");
-        let path = |number| folder.path().join(name(number));
-        assert_eq!(all[2].store(&store, &key(1)).unwrap_err().kind(), io::ErrorKind::AlreadyExists);
-        std::fs::copy(path(2), path(5)).unwrap();
-        assert!(matches!(chain(1), Err(ManifestError::Malformed(_))), "a copy under another name");
-        std::fs::remove_file(path(5)).and_then(|()| std::fs::remove_file(path(2))).unwrap();
-        assert!(matches!(chain(1), Err(ManifestError::Gap(_))));
-        Manifest { moment_ms: 21, ..all[1].clone() }.store(&store, &key(1)).unwrap();
-        assert!(matches!(chain(1), Err(ManifestError::Gap(_))), "another one in its place");
     }
 }

@@ -46,7 +46,14 @@ pub enum Outcome {
 impl Rehearsal {
     /// Returns the names of a region's reports, the oldest first.
     pub fn names(store: &dyn Store, cluster: &str, region: &str) -> io::Result<Vec<String>> {
-        store.list(&folder(cluster, region))
+        let mut names: Vec<String> = Vec::new();
+        loop {
+            let page = store.list(&folder(cluster, region), names.last().map_or("", String::as_str))?;
+            names.extend(page.names);
+            if !page.has_more {
+                return Ok(names);
+            }
+        }
     }
 
     fn name(&self) -> String {

@@ -2,12 +2,13 @@
 //! age file. `age -d -i KEY FILE | zstd -d` shows the content: a line with the version, then batches of writes, each after
 //! its length (4 bytes, little-endian).
 
-use crate::age::{Decryptor, Encryptor};
-use crate::store::{Store, Upload};
-use keyring::age::{Identity, Recipient};
-use model::entropy::Entropy;
+use crate::cipher::{Decrypt, Encrypt};
+use crate::invalid;
+use crate::store::{Download, Store, Upload, each};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::io::{self, Read, Write};
+use std::sync::Arc;
 use storage::Batch;
 use storage::batch::Write as Row;
 
@@ -17,6 +18,11 @@ const VERSION_LINE: &[u8] = b"holdfast backup 1\n";
 const BATCH_BYTES: usize = 256 * 1024;
 /// Fast, and a third of the size for usual records.
 const LEVEL: i32 = 3;
+/// The size up to which a file is read ahead and checked before it is used, in bytes.
+const SMALL_BYTES: u64 = 1 << 20;
+/// The highest number of files that are read ahead, and their size in bytes.
+const AHEAD_FILES: usize = 256;
+const AHEAD_BYTES: u64 = 16 << 20;
 
 /// A stored segment.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,62 +37,52 @@ pub struct Segment {
     pub rows: u64,
 }
 
-/// Counts and hashes what passes through.
-struct Hashing<T> {
-    inner: T,
-    hasher: blake3::Hasher,
-    size_bytes: u64,
-}
+/// The hash and the size of a file, as far as it has passed.
+type Hasher = Arc<Mutex<blake3::Hasher>>;
 
-impl<T> Hashing<T> {
-    fn new(inner: T) -> Self {
-        Self { inner, hasher: blake3::Hasher::new(), size_bytes: 0 }
-    }
-
-    fn add(&mut self, bytes: &[u8]) -> usize {
-        self.hasher.update(bytes);
-        self.size_bytes += bytes.len() as u64;
-        bytes.len()
-    }
-}
+/// Hashes what passes through.
+struct Hashing<T>(T, Hasher);
 
 impl<T: Write> Write for Hashing<T> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let taken = self.inner.write(bytes)?;
-        Ok(self.add(&bytes[..taken]))
+        self.0.write(bytes).inspect(|taken| _ = self.1.lock().update(&bytes[..*taken]))
     }
     fn flush(&mut self) -> io::Result<()> {
-        self.inner.flush()
+        self.0.flush()
+    }
+}
+
+impl Upload for Hashing<Box<dyn Upload>> {
+    fn commit(self: Box<Self>) -> io::Result<()> {
+        self.0.commit()
     }
 }
 
 impl<T: Read> Read for Hashing<T> {
     fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
-        let taken = self.inner.read(bytes)?;
-        Ok(self.add(&bytes[..taken]))
+        let taken = self.0.read(bytes)?;
+        self.1.lock().update(&bytes[..taken]);
+        Ok(taken)
     }
 }
 
 /// Writes a segment. It appears in the store when it is finished.
 pub struct SegmentWriter {
     file: String,
-    out: zstd::Encoder<'static, Encryptor<Hashing<Box<dyn Upload>>>>,
+    out: zstd::Encoder<'static, Box<dyn Upload>>,
+    hasher: Hasher,
     batch: Batch,
     rows: u64,
 }
 
 impl SegmentWriter {
     /// Begins a segment.
-    pub fn create(
-        store: &dyn Store,
-        file: String,
-        recipients: &[Recipient],
-        entropy: &dyn Entropy,
-    ) -> io::Result<Self> {
-        let sealed = Encryptor::new(Hashing::new(store.create(&file)?), recipients, entropy)?;
+    pub fn create(store: &dyn Store, file: String, cipher: &dyn Encrypt) -> io::Result<Self> {
+        let hasher = Hasher::default();
+        let sealed = cipher.encrypt(Box::new(Hashing(store.create(&file)?, Arc::clone(&hasher))))?;
         let mut out = zstd::Encoder::new(sealed, LEVEL)?;
         out.write_all(VERSION_LINE)?;
-        Ok(Self { file, out, batch: Batch::default(), rows: 0 })
+        Ok(Self { file, out, hasher, batch: Batch::default(), rows: 0 })
     }
 
     /// Appends a row.
@@ -108,11 +104,10 @@ impl SegmentWriter {
         if !self.batch.is_empty() {
             self.flush()?;
         }
-        let mut hashing = self.out.finish()?.finish()?;
-        hashing.flush()?;
-        hashing.inner.commit()?;
-        let blake3 = hashing.hasher.finalize().to_hex().to_string();
-        Ok(Segment { file: self.file, size_bytes: hashing.size_bytes, blake3, rows: self.rows })
+        self.out.finish()?.commit()?;
+        let hasher = self.hasher.lock();
+        let blake3 = hasher.finalize().to_hex().to_string();
+        Ok(Segment { file: self.file, size_bytes: hasher.count(), blake3, rows: self.rows })
     }
 }
 
@@ -120,17 +115,20 @@ impl SegmentWriter {
 /// encrypt for a recipient: only then the whole file was compared with its manifest.
 pub struct SegmentReader {
     segment: Segment,
-    from: zstd::Decoder<'static, io::BufReader<Decryptor<Hashing<Box<dyn Read + Send>>>>>,
+    from: zstd::Decoder<'static, io::BufReader<Download>>,
+    hasher: Hasher,
 }
 
 impl SegmentReader {
-    /// Opens a segment.
+    /// Opens the file of a segment, as [`fetch`] returns it.
     ///
     /// # Errors
-    /// It is missing or damaged, or none of the identities opens it.
-    pub fn open(store: &dyn Store, segment: &Segment, identities: &[Identity]) -> io::Result<Self> {
-        let opened = Decryptor::new(Hashing::new(store.open(&segment.file)?), identities).and_then(zstd::Decoder::new);
-        let mut reader = Self { segment: segment.clone(), from: opened.map_err(|error| named(segment, error))? };
+    /// It is damaged, or none of the identities opens it.
+    pub fn open(file: Download, segment: &Segment, cipher: &dyn Decrypt) -> io::Result<Self> {
+        let hasher = Hasher::default();
+        let file = Box::new(Hashing(file.take(segment.size_bytes + 1), Arc::clone(&hasher)));
+        let from = cipher.decrypt(file).and_then(zstd::Decoder::new).map_err(|error| named(segment, error))?;
+        let mut reader = Self { segment: segment.clone(), from, hasher };
         let mut version = [0; VERSION_LINE.len()];
         reader.from.read_exact(&mut version).map_err(|error| named(segment, error))?;
         if version != VERSION_LINE {
@@ -145,15 +143,15 @@ impl SegmentReader {
     }
 
     /// Returns the number of bytes of the file that were read so far.
-    pub fn read_bytes(&mut self) -> u64 {
-        self.from.get_mut().get_mut().inner_mut().size_bytes
+    pub fn read_bytes(&self) -> u64 {
+        self.hasher.lock().count()
     }
 
     fn read(&mut self) -> io::Result<Option<Batch>> {
         let mut length = [0; 4];
         let read = self.from.read(&mut length)?;
         if read == 0 {
-            return self.compare().map(|()| None);
+            return self.segment.compare(&self.hasher.lock()).map(|()| None);
         }
         self.from.read_exact(&mut length[read..])?;
         let length = u64::from(u32::from_le_bytes(length));
@@ -166,59 +164,100 @@ impl SegmentReader {
         batch.append(&bytes)?;
         Ok(Some(batch))
     }
+}
 
-    /// Compares the file with its manifest.
-    fn compare(&mut self) -> io::Result<()> {
-        let hashing = self.from.get_mut().get_mut().inner_mut();
-        if hashing.size_bytes == self.segment.size_bytes
-            && hashing.hasher.finalize().to_hex().as_str() == self.segment.blake3
-        {
-            return Ok(());
+impl Segment {
+    fn compare(&self, file: &blake3::Hasher) -> io::Result<()> {
+        if file.count() < self.size_bytes {
+            return Err(invalid(format!("it has {} bytes instead of {}", file.count(), self.size_bytes)));
         }
-        Err(invalid("it is not the file that its manifest describes"))
+        let is_same = file.finalize().to_hex().as_str() == self.blake3;
+        if is_same { Ok(()) } else { Err(invalid("it is damaged: its hash is another than in its manifest")) }
+    }
+
+    /// Reads the file into `to`, and compares it with its manifest.
+    fn copy(&self, store: &dyn Store, version: Option<&str>, to: &mut impl Write) -> io::Result<()> {
+        let mut file = Hashing(store.open(&self.file, version)?.take(self.size_bytes + 1), Hasher::default());
+        io::copy(&mut file, to).and_then(|_| self.compare(&file.1.lock())).map_err(|error| named(self, error))
+    }
+
+    /// Tries something with the file, and then with its earlier versions.
+    fn with_versions<T>(&self, store: &dyn Store, attempt: impl Fn(Option<&str>) -> io::Result<T>) -> io::Result<T> {
+        attempt(None).or_else(|error| {
+            let versions = if is_damage(&error) { store.versions(&self.file) } else { Vec::new() };
+            versions.iter().find_map(|version| attempt(Some(version)).ok()).ok_or(error)
+        })
+    }
+
+    /// Returns the version of the file that its manifest describes; none for the current one.
+    fn check(&self, store: &dyn Store) -> io::Result<Option<String>> {
+        self.with_versions(store, |version| {
+            self.copy(store, version, &mut io::sink()).map(|()| version.map(str::to_owned))
+        })
+    }
+
+    fn open(&self, store: &dyn Store) -> io::Result<Download> {
+        if self.size_bytes > SMALL_BYTES {
+            // Its rows are used before its end shows that it is the right one.
+            let version = if store.versions(&self.file).is_empty() { None } else { self.check(store)? };
+            return store.open(&self.file, version.as_deref());
+        }
+        self.with_versions(store, |version| {
+            let mut content = Vec::new();
+            self.copy(store, version, &mut content)?;
+            Ok(Box::new(io::Cursor::new(content)) as Download)
+        })
     }
 }
 
-/// Compares a file with its manifest, without opening it.
-pub fn check(store: &dyn Store, segment: &Segment) -> io::Result<()> {
-    let mut hashing = Hashing::new(store.open(&segment.file)?);
-    io::copy(&mut hashing, &mut io::sink()).map_err(|error| named(segment, error))?;
-    if hashing.size_bytes != segment.size_bytes {
-        let reason = format!("it has {} bytes instead of {}", hashing.size_bytes, segment.size_bytes);
-        return Err(named(segment, invalid(reason)));
-    }
-    if hashing.hasher.finalize().to_hex().as_str() != segment.blake3 {
-        return Err(named(segment, invalid("it is damaged: its hash is another than in its manifest")));
-    }
-    Ok(())
+/// Returns whether an error says that a file is missing or damaged, so that another attempt would not help.
+pub fn is_damage(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof)
+}
+
+/// Opens the files of segments in order. Small ones are read many at once.
+pub fn fetch<'a>(store: &'a dyn Store, mut segments: &'a [&'a Segment]) -> impl Iterator<Item = io::Result<Download>> {
+    let ahead = std::iter::from_fn(move || {
+        let mut size_bytes = 0;
+        let small = segments.iter().take(AHEAD_FILES).take_while(|segment| {
+            size_bytes += segment.size_bytes;
+            segment.size_bytes <= SMALL_BYTES && size_bytes <= AHEAD_BYTES
+        });
+        let next = segments.split_off(..small.count().max(1))?;
+        Some(each(store, next, |segment| segment.open(store)))
+    });
+    ahead.flatten()
+}
+
+/// Compares files with their manifests, without decrypting them. Returns the result for each.
+pub fn check<'a>(store: &'a dyn Store, segments: &'a [&'a Segment]) -> impl Iterator<Item = io::Result<()>> {
+    segments.chunks(AHEAD_FILES).flat_map(|next| each(store, next, |segment| segment.check(store).map(drop)))
 }
 
 fn named(segment: &Segment, error: io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{}: {error}", segment.file))
 }
 
-fn invalid(reason: impl Into<String>) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, reason.into())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::Folder;
-    use crate::store::tests::Counting;
+    use crate::cipher::tests::{IDENTITY, RECIPIENT};
+    use crate::{Folder, Identities, Recipients};
     use storage::Keyspace;
 
     fn write(store: &dyn Store, file: &str, count: u32) -> Segment {
-        let recipient = Identity::generate(&Counting::default()).recipient();
-        let mut writer = SegmentWriter::create(store, file.into(), &[recipient], &Counting::default()).unwrap();
+        let recipients = Recipients::parse(&[RECIPIENT.into()]).unwrap();
+        let mut writer = SegmentWriter::create(store, file.into(), &recipients).unwrap();
         for number in 0..count {
-            writer.push((Keyspace(1), &number.to_be_bytes(), storage::batch::Update::Put(&[7; 100]))).unwrap();
+            let value = blake3::hash(&number.to_be_bytes());
+            writer.push((Keyspace(1), &number.to_be_bytes(), storage::batch::Update::Put(value.as_bytes()))).unwrap();
         }
         writer.finish().unwrap()
     }
 
     fn read(store: &dyn Store, segment: &Segment) -> io::Result<Vec<u32>> {
-        let mut reader = SegmentReader::open(store, segment, &[Identity::generate(&Counting::default())])?;
+        let file = fetch(store, &[segment]).next().unwrap()?;
+        let mut reader = SegmentReader::open(file, segment, &Identities::parse(IDENTITY).unwrap())?;
         let mut found = Vec::new();
         while let Some(batch) = reader.next_batch()? {
             found.extend(batch.writes().map(|(_, key, _)| u32::from_be_bytes(key.try_into().unwrap())));
@@ -230,18 +269,21 @@ mod tests {
     fn rows_come_back_in_order_and_a_swapped_or_damaged_file_is_noticed() {
         let folder = tempfile::tempdir().unwrap();
         let store = Folder::open(folder.path()).unwrap();
-        let (long, short) = (write(&store, "long.age", 20_000), write(&store, "short.age", 1));
-        assert!(long.size_bytes < 2_000_000 / 3 && long.rows == 20_000, "{long:?}");
-        assert_eq!(read(&store, &long).unwrap(), (0..20_000).collect::<Vec<_>>());
-        let swapped = Segment { file: short.file.clone(), ..long.clone() };
-        assert!(read(&store, &swapped).is_err() && check(&store, &swapped).is_err());
-        assert!(check(&store, &long).is_ok());
-        let path = folder.path().join("long.age");
-        let mut bytes = std::fs::read(&path).unwrap();
-        let middle = bytes.len() / 2;
-        bytes[middle] ^= 1;
-        std::fs::write(&path, bytes).unwrap();
-        assert!(read(&store, &long).unwrap_err().to_string().starts_with("long.age: "));
-        assert!(check(&store, &long).unwrap_err().to_string().contains("damaged"));
+        let (other, check) =
+            (write(&store, "other.age", 1), |segment: &Segment| check(&store, &[segment]).next().unwrap());
+        for (file, count) in [("small.age", 20), ("large.age", 40_000)] {
+            let segment = write(&store, file, count);
+            assert_eq!(segment.size_bytes > SMALL_BYTES, file == "large.age");
+            assert_eq!(read(&store, &segment).unwrap(), (0..count).collect::<Vec<_>>());
+            let swapped = Segment { file: other.file.clone(), ..segment.clone() };
+            assert!(read(&store, &swapped).is_err() && check(&swapped).is_err() && check(&segment).is_ok());
+            let path = folder.path().join(file);
+            let mut bytes = std::fs::read(&path).unwrap();
+            *bytes.last_mut().unwrap() ^= 1;
+            std::fs::write(&path, bytes).unwrap();
+            let error = read(&store, &segment).unwrap_err();
+            assert!(error.to_string().starts_with(file) && is_damage(&error), "{error}");
+            assert!(check(&segment).unwrap_err().to_string().contains("damaged"));
+        }
     }
 }

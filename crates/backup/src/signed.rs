@@ -31,10 +31,27 @@ pub(crate) fn write(store: &dyn Store, name: &str, purpose: &[u8], json: &str, k
     upload.commit()
 }
 
-/// Returns the JSON of a file that this key has signed for this purpose.
+/// Returns the JSON of a file that this key has signed for this purpose, also if somebody has overwritten it since.
 pub(crate) fn read(store: &dyn Store, name: &str, purpose: &[u8], key: &VerifyingKey) -> Result<String, Refused> {
+    let read = |version: Option<&str>| read_version(store, (name, version), purpose, key);
+    match read(None) {
+        Err(Refused::Io(error)) if error.kind() != io::ErrorKind::NotFound => Err(Refused::Io(error)),
+        Err(refused) => store.versions(name).iter().find_map(|version| read(Some(version)).ok()).ok_or(refused),
+        found => found,
+    }
+}
+
+fn read_version(
+    store: &dyn Store,
+    (name, version): (&str, Option<&str>),
+    purpose: &[u8],
+    key: &VerifyingKey,
+) -> Result<String, Refused> {
     let mut bytes = Vec::new();
-    store.open(name).and_then(|file| file.take(SIZE_BYTES_MAX).read_to_end(&mut bytes)).map_err(Refused::Io)?;
+    store
+        .open(name, version)
+        .and_then(|file| file.take(SIZE_BYTES_MAX).read_to_end(&mut bytes))
+        .map_err(Refused::Io)?;
     let mut lines = str::from_utf8(&bytes).map_err(|_| Refused::Malformed)?.lines();
     let (json, signed) = lines.next().zip(lines.next()).ok_or(Refused::Malformed)?;
     let signed: Signed = serde_json::from_str(signed).map_err(|_| Refused::Malformed)?;

@@ -5,18 +5,70 @@ use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use tempfile::NamedTempFile;
 
-/// Keeps files under names with `/`. A file is there whole or not at all, and never changes.
+/// The number of files that are read from a folder at once. It may be on a distant machine.
+const FOLDER_READS: usize = 8;
+
+/// A file that is being read.
+pub type Download = Box<dyn Read + Send>;
+
+/// Keeps files under names with `/`. A file is there whole or not at all, and is never changed through this interface.
 pub trait Store: Send + Sync {
-    /// Returns the names of the files in a folder, in order; none if there is no such folder.
-    fn list(&self, folder: &str) -> io::Result<Vec<String>>;
-    /// Opens a file.
-    fn open(&self, name: &str) -> io::Result<Box<dyn Read + Send>>;
+    /// Returns the first names in a folder that come after `after`, in order; none if there is no such folder.
+    fn list(&self, folder: &str, after: &str) -> io::Result<Page>;
+    /// Opens a file, or one of its [versions](Self::versions).
+    fn open(&self, name: &str, version: Option<&str>) -> io::Result<Download>;
     /// Begins a file. It appears with [`Upload::commit`].
     fn create(&self, name: &str) -> io::Result<Box<dyn Upload>>;
-    /// Removes a file. It is no error if there is none.
-    fn remove(&self, name: &str) -> io::Result<()>;
+    /// Removes files. It is no error if one is not there.
+    fn remove(&self, names: &[String]) -> io::Result<()>;
     /// Returns the place, for people.
     fn place(&self) -> String;
+    /// Returns the versions of a file that somebody has overwritten or deleted, the oldest first.
+    fn versions(&self, _name: &str) -> Vec<String> {
+        Vec::new()
+    }
+    /// Returns the lock that new files get.
+    fn lock(&self) -> io::Result<Option<Lock>> {
+        Ok(None)
+    }
+    /// Returns the number of files that are best read at once.
+    fn reads_at_once(&self) -> usize {
+        1
+    }
+}
+
+/// A part of a folder's names.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Page {
+    /// The names, with the folder.
+    pub names: Vec<String>,
+    /// Whether others may follow.
+    pub has_more: bool,
+}
+
+/// The default retention of a bucket's object lock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Lock {
+    /// The number of days for which a file cannot be removed.
+    pub days: u32,
+    /// Whether that binds the bucket's administrators too.
+    pub is_compliance: bool,
+}
+
+/// Does something with each item, as many at once as suits the store. The results are in order.
+pub(crate) fn each<T: Sync, R: Send>(store: &dyn Store, items: &[T], work: impl Fn(&T) -> R + Sync) -> Vec<R> {
+    let share = items.len().div_ceil(store.reads_at_once());
+    let run = |items: &[T]| items.iter().map(&work).collect::<Vec<R>>();
+    if share == items.len() {
+        return run(items);
+    }
+    std::thread::scope(|scope| {
+        let threads: Vec<_> = items.chunks(share).map(|items| scope.spawn(|| run(items))).collect();
+        threads
+            .into_iter()
+            .flat_map(|one| one.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+            .collect()
+    })
 }
 
 /// A file that is being written.
@@ -47,10 +99,10 @@ impl Folder {
 }
 
 impl Store for Folder {
-    fn list(&self, folder: &str) -> io::Result<Vec<String>> {
+    fn list(&self, folder: &str, after: &str) -> io::Result<Page> {
         let path = self.0.join(folder);
         let entries = match fs::read_dir(&path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound && self.0.is_dir() => return Ok(Vec::new()),
+            Err(error) if error.kind() == io::ErrorKind::NotFound && self.0.is_dir() => return Ok(Page::default()),
             entries => entries.map_err(|error| of(&path, error))?,
         };
         let mut names = Vec::new();
@@ -58,11 +110,12 @@ impl Store for Folder {
             let name = entry.map_err(|error| of(&path, error))?.file_name().into_string();
             names.extend(name.into_iter().filter(|name| !name.starts_with('.')).map(|name| format!("{folder}/{name}")));
         }
+        names.retain(|name| name.as_str() > after);
         names.sort();
-        Ok(names)
+        Ok(Page { names, has_more: false })
     }
 
-    fn open(&self, name: &str) -> io::Result<Box<dyn Read + Send>> {
+    fn open(&self, name: &str, _version: Option<&str>) -> io::Result<Download> {
         let path = self.0.join(name);
         Ok(Box::new(File::open(&path).map_err(|error| of(&path, error))?))
     }
@@ -75,12 +128,15 @@ impl Store for Folder {
         Ok(Box::new(FolderUpload { file: file.map_err(|error| of(&path, error))?, path }))
     }
 
-    fn remove(&self, name: &str) -> io::Result<()> {
-        let path = self.0.join(name);
-        match fs::remove_file(&path) {
+    fn remove(&self, names: &[String]) -> io::Result<()> {
+        names.iter().map(|name| self.0.join(name)).try_for_each(|path| match fs::remove_file(&path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(of(&path, error)),
             _ => Ok(()),
-        }
+        })
+    }
+
+    fn reads_at_once(&self) -> usize {
+        FOLDER_READS
     }
 
     fn place(&self) -> String {
@@ -121,51 +177,38 @@ fn of(path: &Path, error: io::Error) -> io::Error {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
             ": make room there, or keep backups for fewer days"
         }
-        io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem => {
-            ": let the user that runs this program write there"
-        }
+        io::ErrorKind::PermissionDenied => ": let the user that runs this program write there",
+        io::ErrorKind::ReadOnlyFilesystem => ": mount it for writing; under systemd, name it in ReadWritePaths",
         _ => "",
     };
     io::Error::new(error.kind(), format!("{}: {error}{advice}", path.display()))
 }
 
 #[cfg(test)]
-pub(crate) mod tests {
+mod tests {
     use super::*;
-    use model::entropy::Entropy;
-    use std::sync::atomic::{AtomicU8, Ordering};
-
-    /// Gives different bytes with each call, beginning with the same.
-    #[derive(Default)]
-    pub(crate) struct Counting(AtomicU8);
-
-    impl Entropy for Counting {
-        fn fill(&self, bytes: &mut [u8]) {
-            bytes.fill(self.0.fetch_add(1, Ordering::Relaxed) + 1);
-        }
-    }
 
     #[test]
     fn a_file_appears_whole_and_never_changes() {
         let folder = tempfile::tempdir().unwrap();
         let store = Folder::open(folder.path()).unwrap();
-        assert_eq!(store.list("c/eu").unwrap(), Vec::<String>::new());
+        assert_eq!(store.list("c/eu", "").unwrap(), Page::default());
         let begin = |text: &str| {
             let mut upload = store.create("c/eu/1").unwrap();
             upload.write_all(text.as_bytes()).unwrap();
             upload
         };
         let (one, two, cut) = (begin("one"), begin("two"), begin("cut off"));
-        assert!(store.open("c/eu/1").is_err());
+        assert!(store.open("c/eu/1", None).is_err());
         one.commit().unwrap();
         drop(cut);
         assert_eq!(two.commit().unwrap_err().kind(), io::ErrorKind::AlreadyExists);
-        assert_eq!(io::read_to_string(store.open("c/eu/1").unwrap()).unwrap(), "one");
-        assert_eq!(store.list("c/eu").unwrap(), ["c/eu/1"]);
+        assert_eq!(io::read_to_string(store.open("c/eu/1", None).unwrap()).unwrap(), "one");
+        assert_eq!(store.list("c/eu", "").unwrap().names, ["c/eu/1"]);
         assert_eq!(fs::read_dir(folder.path().join("c/eu")).unwrap().count(), 1, "nothing is left of the others");
-        store.remove("c/eu/1").and_then(|()| store.remove("c/eu/1")).unwrap();
+        store.remove(&["c/eu/1".into(), "c/eu/1".into()]).unwrap();
         drop(folder);
         assert!(store.create("c/eu/2").err().unwrap().to_string().contains("mount its disk"));
-        assert!(store.list("c/eu").is_err());
+        assert!(store.list("c/eu", "").is_err());
     }
 }

@@ -61,6 +61,12 @@ pub async fn run(command: &ErasuresCommand) -> Result<()> {
             ensure!(!named.is_empty(), "no record was found, so that there is nothing to erase");
             let body = json!({ "records": named });
             if *dry_run {
+                let tables = client.get(&format!("/v1/tenants/{}/tables", encode(tenant))).await?;
+                for (table, copy) in copies(&tables["tables"])
+                    .filter(|(table, copy)| named.contains_key(table) && !named.contains_key(copy))
+                {
+                    eprintln!("{copy} may have the records of {table} too: name them there as well");
+                }
                 return print(remote, &body, |_| {
                     let lines =
                         named.iter().flat_map(|(table, keys)| keys.iter().map(move |key| format!("{table}/{key}")));
@@ -74,6 +80,18 @@ pub async fn run(command: &ErasuresCommand) -> Result<()> {
     }
 }
 
+/// Returns the pairs of tables of which one was copied or restored from the other, in both orders.
+fn copies(tables: &Value) -> impl Iterator<Item = (String, String)> {
+    let all = || tables.as_array().into_iter().flatten();
+    let is_from = |one: &Value, other: &Value| {
+        ["copied_from", "restored_from"].iter().any(|way| one[*way]["table"] == other["id"])
+    };
+    let pairs = all().flat_map(move |one| all().map(move |other| (one, other)));
+    pairs
+        .filter(move |(one, other)| is_from(one, other) || is_from(other, one))
+        .map(|(one, other)| (text(&one["name"]), text(&other["name"])))
+}
+
 /// Shows erasures with the state of each region.
 pub fn list(erasures: &Value) -> String {
     let row = |one: &Value| {
@@ -82,6 +100,9 @@ pub fn list(erasures: &Value) -> String {
             false if one["records"] == 1 => "1 record".into(),
             false => format!("{} records", text(&one["records"])),
         };
+        let copies =
+            one["tables"].as_array().into_iter().flatten().flat_map(|table| table["copies"].as_array()).flatten();
+        let what = copies.fold(what, |what, copy| format!("{what}\nnot from the copy {}", text(copy)));
         let regions = one["regions"].as_array().into_iter().flatten();
         let regions: Vec<String> = regions.map(|region| told(region, one)).collect();
         let backups = match (one["ended_ms"].is_null(), one["backups_until_ms"].is_null()) {

@@ -29,6 +29,17 @@ pub enum TablesCommand {
         /// The name of the new table.
         name: String,
     },
+    /// Exchange the names of two tables, such as a living and a restored one. Grants, references and the time of expiry stay
+    /// with the name. Running it again takes it back.
+    Swap {
+        #[command(flatten)]
+        remote: Remote,
+        /// The tenant and the living table, such as acme/contacts.
+        #[arg(value_name = "TENANT/TABLE", value_parser = table_name)]
+        table: (String, String),
+        /// The table that takes its place.
+        other: String,
+    },
     /// List records that have the same values, which a unique index would refuse. The fields need an index.
     Duplicates {
         #[command(flatten)]
@@ -57,6 +68,17 @@ pub async fn run(command: &TablesCommand) -> Result<()> {
                 }
                 tokio::time::sleep(LOOK_EVERY).await;
             }
+        }
+        TablesCommand::Swap { remote, table: (tenant, table), other } => {
+            let (client, path) = (remote.connect().await?, format!("/v1/tenants/{tenant}/tables/{table}"));
+            let swapped = client.ask(Method::PATCH, &path, Some(json!({ "swap_with": other }))).await?;
+            print(remote, &swapped, |swapped| {
+                let pending = swapped["pending_regions"].as_array().into_iter().flatten();
+                let pending = pending.map(|region| {
+                    format!("\n{} has not confirmed it, and may still write to the former table.", text(region))
+                });
+                format!("{tenant}/{table} and {tenant}/{other} have changed places.{}", pending.collect::<String>())
+            })
         }
         TablesCommand::Duplicates { remote, table: (tenant, table), fields } => {
             let client = remote.connect().await?;

@@ -4,7 +4,6 @@
 //! pass [`model::entropy::Entropy`]) and reads no files or clocks. It must never print a key, and never reveal why a
 //! sealed value could not be opened.
 
-pub mod age;
 pub mod chunk;
 pub mod mac;
 pub mod public;

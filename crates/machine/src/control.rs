@@ -10,16 +10,20 @@ mod copy;
 pub mod destroy;
 pub mod erasure;
 mod evolve;
+mod load;
 pub mod platform;
 pub mod retention;
 pub mod rotation;
+pub mod source;
 pub mod table;
+pub mod timeline;
+pub mod undo;
 mod user;
 #[cfg(test)]
 mod user_tests;
 
 use crate::apply::{OUTDATED, WRITTEN};
-use crate::data::{invalid, stored};
+use crate::data::invalid;
 use crate::entry::{Edition, Effects, Entry};
 use crate::evaluate::{EFFECTS_BYTES_MAX, Prepare, Prepared, edition, stored_edition};
 use crate::log_writer::AuditLogWriter;
@@ -30,8 +34,7 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use consensus::Committed;
 use destroy::Discarded;
-use erasure::Erasure;
-use identity::access::Concept;
+use erasure::{Cut, Erasure};
 use identity::{Account, Profile, SessionKey};
 use model::cluster::{Cluster, Region};
 use model::codec::{decode, encode};
@@ -41,7 +44,6 @@ use retention::Retention;
 use rotation::Rotation;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::ops::Bound;
 use std::sync::Arc;
 use storage::{Batch, StateStore};
 use table::TableDetails;
@@ -84,6 +86,14 @@ pub struct Control {
     destroyed: BTreeSet<Discarded>,
     /// The changes that a region had made when it fenced off the data of an erasure, by erasure and region.
     fenced: BTreeMap<(u64, RegionId), VersionVector>,
+    /// The progress that erasures had made before a restore began them again, by number.
+    pub cuts: BTreeMap<u64, Cut>,
+    /// The tables that others were copied or restored from, by the other one.
+    pub sources: BTreeMap<(TenantId, TableId), source::Source>,
+    /// The names that tables had before they were swapped. The audit log has their records under these too.
+    pub former_names: BTreeMap<(TenantId, TableId), BTreeSet<String>>,
+    /// The restores of the cluster.
+    pub timeline: timeline::Timeline,
     /// The edition that all nodes of all regions support, for good. Its commands and messages may be sent to any node.
     pub edition: Edition,
     /// The version number, increased by every change. Caches of derived values use it as a key.
@@ -127,53 +137,6 @@ impl Control {
     /// Returns a region's present incarnation.
     pub fn incarnation(&self, region: &Region) -> u16 {
         self.incarnations.get(&region.id).copied().unwrap_or(region.incarnation)
-    }
-    /// Takes an object from its row.
-    fn take(&mut self, key: &[u8], value: &[u8]) -> io::Result<()> {
-        match key.first() {
-            Some(b'E') => self.edition = stored(value)?,
-            Some(b'p') => self.retention.take(value)?,
-            Some(b't') => self.keep_tenant(stored(value)?),
-            Some(b'u') => self.keep_user(stored(value)?),
-            Some(b'a') => {
-                let (user, profile): (_, Profile) = stored(value)?;
-                self.profiles.insert(user, Arc::new(profile));
-            }
-            Some(b'c') => {
-                let (tenant, concept): (_, Concept) = stored(value)?;
-                self.access.concepts.insert(tenant, Arc::new(concept));
-            }
-            Some(b'l') => {
-                let (key, until_ms) = stored(value)?;
-                self.access.reviewed.insert(key, until_ms);
-            }
-            Some(b'x') => self.access.take(stored(value)?),
-            Some(b'k') => self.keys.push(stored(value)?),
-            Some(b'r') => {
-                let (region, incarnation) = stored(value)?;
-                self.incarnations.insert(region, incarnation);
-            }
-            Some(b'd') => table::take_details(self, value)?,
-            Some(b'q') => {
-                let (tenant, quota) = stored(value)?;
-                self.quotas.insert(tenant, quota);
-            }
-            Some(b'g') => {
-                let (id, erasure) = stored(value)?;
-                self.keep_erasure(id, erasure);
-            }
-            Some(b'e') => self.destroyed.extend([stored::<Discarded>(value)?]),
-            Some(b'f') => self.fenced.extend([stored::<((u64, RegionId), VersionVector)>(value)?]),
-            Some(b'z') => {
-                let (id, rotation) = stored(value)?;
-                self.rotations.insert(id, rotation);
-            }
-            _ => {
-                let reason = "an unknown row in the control plane's state";
-                return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
-            }
-        }
-        Ok(())
     }
     fn keep_tenant(&mut self, tenant: Tenant) {
         self.tenant_ids.insert(tenant.name.clone(), tenant.id);
@@ -235,12 +198,7 @@ impl ControlMachine {
     }
 
     fn load(&self) -> io::Result<()> {
-        let mut control = Control::default();
-        control.keep_tenant(platform::tenant(&self.cluster));
-        for (key, value) in self.space.scan(keys::DATA, Bound::Unbounded, Bound::Unbounded, false, usize::MAX)? {
-            control.take(&key, &value)?;
-        }
-        control.edition = stored_edition(&*self.space)?;
+        let mut control = Control::load(&*self.space, &self.cluster)?;
         control.version = self.control.load().version + 1;
         self.control.store(Arc::new(control));
         self.log_writer.lock().reload(&*self.space)
@@ -281,7 +239,7 @@ impl ControlMachine {
                 (table::change(control, view, tenant, table, version, changes), draft)
             }
             ControlCommand::CopyTable { tenant, from, name, draft } => {
-                (copy::begin(control, view, tenant, from, name), draft)
+                (copy::begin(control, view, (tenant, from), name, hlc.wall_ms()), draft)
             }
             ControlCommand::FinishCopy { tenant, table, draft } => (copy::finish(control, view, tenant, table), draft),
             ControlCommand::SetQuota { tenant, quota, draft } => (set_quota(control, view, tenant, quota), draft),
@@ -325,6 +283,12 @@ impl ControlMachine {
                 (erasure::change(control, view, change, hlc.wall_ms(), &regions), draft)
             }
             ControlCommand::Destroy { data, draft } => (destroy::decide(control, view, data, hlc.wall_ms()), draft),
+            ControlCommand::MakeRestored { tenant, name, changes, source, draft } => {
+                (source::make_restored(control, view, tenant, name, changes, source), draft)
+            }
+            ControlCommand::SwapTables { tenant, tables, draft } => {
+                (source::swap(control, view, tenant, tables), draft)
+            }
             ControlCommand::Rotate { change, draft } => (rotation::change(control, view, change, hlc.wall_ms()), draft),
             ControlCommand::Truncate { before, draft } => {
                 (ControlOutcome::Noted, draft.with_first(log_writer.truncate(view, before)))
@@ -363,7 +327,8 @@ impl ControlMachine {
         if allowed.is_empty() || allowed.iter().any(|region| self.cluster.region(*region).is_none()) || class > 3 {
             return ControlOutcome::Invalid("a tenant needs existing regions and a continuity class of 0 to 3".into());
         }
-        let next = control.tenants.last_key_value().map_or(1, |(id, _)| id.get() + 1);
+        let next =
+            control.tenants.last_key_value().map_or(1, |(id, _)| id.get() + 1).max(control.timeline.ids_from.into());
         let tenant = Tenant {
             id: TenantId::new(next),
             name,
@@ -413,18 +378,16 @@ impl ControlMachine {
     /// Applies one entry, and returns the answer to it.
     fn apply_one(&self, committed: &Committed<'_>, control: &mut Control, position: Vec<u8>) -> io::Result<Bytes> {
         let mut log_writer = self.log_writer.lock();
+        let mut has_deleted = false;
         let (mut batch, answer) = match Effects::decode(committed.command)? {
             Some(effects) if !effects.follow(committed.index) => return Ok(Bytes::from_static(OUTDATED)),
             Some(effects) => {
                 let mut batch = Batch::default();
                 batch.append(&effects.writes)?;
                 for (_, key, update) in batch.writes().filter(|(keyspace, ..)| *keyspace == keys::DATA) {
-                    match (update.value(), key) {
-                        (Some(value), _) => control.take(key, value)?,
-                        (None, [b'g', id @ ..]) => {
-                            control.drop_erasure(id.try_into().map_or(0, u64::from_be_bytes));
-                        }
-                        (None, _) => {}
+                    match update.value() {
+                        Some(value) => control.take(key, value)?,
+                        None => has_deleted = true,
                     }
                 }
                 (batch, Bytes::from_static(WRITTEN))
@@ -438,6 +401,9 @@ impl ControlMachine {
         };
         batch.put(keys::META, keys::META_POSITION, position);
         self.space.write(batch)?;
+        if has_deleted {
+            *control = Control { version: control.version, ..Control::load(&*self.space, &self.cluster)? };
+        }
         log_writer.reload(&*self.space)?;
         Ok(answer)
     }
@@ -462,7 +428,11 @@ impl Prepare for ControlMachine {
         if view.size_bytes() > EFFECTS_BYTES_MAX {
             return Ok(Prepared::commands(&entry));
         }
-        let batch = view.take_batch();
+        let mut batch = view.take_batch();
+        if entry.edition >= Edition::Third {
+            let is_erasure = control.erased_tenants().count() > self.control.load().erased_tenants().count();
+            undo::keep(&*self.space, &mut batch, (self.audit_head().0, entry.wall_ms), is_erasure)?;
+        }
         let effects = Effects { base, wall_ms: entry.wall_ms, nonce: entry.nonce, writes: batch.as_bytes().into() };
         // Not compressed: the size would tell something about the secrets of accounts.
         Ok(Prepared::effects(effects.encode(), outcomes))

@@ -59,4 +59,14 @@ pub enum Defect {
     CounterBlind,
     /// Changes are stamped by the wall clock alone, whatever they follow.
     ClockOrdered,
+    /// A restore keeps objects of the control plane that were deleted after the full backup.
+    DeletionNotRestored,
+    /// A second restore of a moment gives the regions the incarnations and the timeline of the first.
+    TimelineReused,
+    /// A restored region erases all that it has written to the keys of an erasure, also new records.
+    CutForgotten,
+    /// An erasure that has ended is not begun again, although the restored backups have its data.
+    ErasedReturns,
+    /// A restore keeps versions only of tables that had them in the full backup.
+    VersionsNotRestored,
 }

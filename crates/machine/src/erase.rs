@@ -3,6 +3,7 @@
 use crate::command::Outcome;
 use crate::data::{DataMachine, Step};
 use crate::keys;
+use crate::kinds::{self, Erasure};
 use model::{PartitionId, TenantId, VersionVector};
 use serde::{Deserialize, Serialize};
 use std::io;
@@ -25,18 +26,14 @@ pub enum EraseCommand {
 /// The keyspaces in which single rows can be removed. The others have what regions compare or replicas count on.
 const REMOVABLE: [Keyspace; 4] = [keys::CONFLICT, keys::IDEMPOTENCY, keys::HISTORY, keys::AUDIT_DETAIL];
 
-/// The first bytes of what belongs to tenants in the keyspace `duty`: versions, copies, indexes and their entries.
-const DERIVED: [u8; 4] = *b"vsxy";
-
 /// A range of keys: the first one, and the one after the last.
 type Range = (Keyspace, Vec<u8>, Vec<u8>);
 
 /// Returns the ranges with everything of a tenant except for its records.
 fn ranges(tenant: TenantId) -> Vec<Range> {
     let (from, to) = (tenant.get().to_be_bytes(), (tenant.get() + 1).to_be_bytes());
-    let whole = [keys::IDEMPOTENCY, keys::CONFLICT].map(|keyspace| (keyspace, from.to_vec(), to.to_vec()));
-    let derived = DERIVED.map(|kind| (keys::DUTY, [&[kind], &from[..]].concat(), [&[kind], &to[..]].concat()));
-    whole.into_iter().chain(derived).collect()
+    let kinds = kinds::OF_DATA.iter().filter(|kind| kind.3 == Erasure::Range);
+    kinds.map(|(keyspace, prefix, ..)| (*keyspace, [prefix, &from[..]].concat(), [prefix, &to[..]].concat())).collect()
 }
 
 impl Step<'_> {

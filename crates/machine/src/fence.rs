@@ -39,6 +39,8 @@ pub struct ErasedRecords {
     pub at_ms: u64,
     /// The keys, by table.
     pub keys: BTreeMap<TableId, BTreeSet<String>>,
+    /// The changes that this region had made with its first fence, if the erasure was begun again.
+    pub earlier: Option<VersionVector>,
     /// The audit draft.
     pub draft: AuditDraft,
 }
@@ -86,7 +88,11 @@ impl Step<'_> {
         if let Some(done) = self.view.get(keys::DUTY, &row)? {
             return stored(&done);
         }
-        self.erase_records(tenant, records)?;
+        let own: Option<Vec<VersionVector>> =
+            self.view.get(keys::DUTY, &keys::earlier_erasure(records.erasure))?.as_deref().map(stored).transpose()?;
+        let changes = self.state.values.vector(tenant.partition(self.machine.partitions));
+        let has_fenced = own.iter().flatten().chain(&records.earlier).any(|earlier| changes.covers(earlier));
+        self.erase_records(tenant, records, has_fenced && !self.machine.has(crate::Defect::CutForgotten))?;
         let done = self.own_changes(tenant);
         self.view.put(keys::DUTY, row, encode(&done));
         Ok(done)

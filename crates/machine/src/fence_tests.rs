@@ -10,7 +10,7 @@ use model::{FieldId, Hlc, Index, Merge, Value};
 
 pub(super) fn erasure(erasure: u64, at_ms: u64) -> Fence {
     let (keys, draft) = ([(TABLE, ["a".to_owned()].into())].into(), AuditDraft::new(audit::Action::RecordErase));
-    Fence::Records(ErasedRecords { erasure, at_ms, keys, draft })
+    Fence::Records(ErasedRecords { erasure, at_ms, keys, earlier: None, draft })
 }
 
 fn set(key: &str, field: FieldId, value: &str) -> Write {

@@ -59,6 +59,8 @@ pub const META_EDITION: &[u8] = b"edition";
 pub const META_FRONTIER: &[u8] = b"frontier";
 /// The first entry that the audit log still has, if it was truncated.
 pub const META_FIRST: &[u8] = b"first";
+/// The description of the cluster, in a backup of the control group.
+pub const META_DESCRIPTION: &[u8] = b"description";
 /// The place in the backups at which a restore goes on, while the state is being rebuilt.
 pub const META_MARK: &[u8] = b"restoring";
 
@@ -231,6 +233,11 @@ pub fn fences(tenant: TenantId, table: TableId) -> Vec<u8> {
 /// `z` number: the changes of this region up to the one that deleted the records of an erasure.
 pub fn erasure(id: u64) -> Vec<u8> {
     [b"z".as_slice(), &id.to_be_bytes()].concat()
+}
+
+/// `Z` number: a list of the same, from before each restore of the region. They may name changes that are lost.
+pub fn earlier_erasure(id: u64) -> Vec<u8> {
+    [b"Z".as_slice(), &id.to_be_bytes()].concat()
 }
 
 /// `s` tenant table key: a record as it was when a copy of its table began.

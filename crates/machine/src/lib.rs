@@ -24,6 +24,7 @@ mod grant;
 pub mod history;
 pub mod index;
 pub mod keys;
+pub mod kinds;
 mod lease;
 pub mod log_writer;
 pub mod look;

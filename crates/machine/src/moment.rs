@@ -5,10 +5,11 @@
 
 use crate::data::{DataMachine, stored};
 use crate::keys;
+use crate::kinds::{self, Backup};
 use crate::log_writer::first_entry;
 use crate::values::Applied;
 use model::{Origin, PartitionId, VersionVector};
-use replication::{Change, convergence};
+use replication::{Change, Header, convergence};
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::io;
@@ -109,28 +110,21 @@ fn sum_of(space: &dyn StateStore, partition: PartitionId) -> io::Result<[u8; 32]
     Ok(sums.fold(convergence::Sum::ZERO, convergence::Sum::plus).to_bytes())
 }
 
-/// Whether a row is part of a full backup. The others are derived from it, or belong to the region's nodes and tasks.
-fn is_kept(keyspace: Keyspace, key: &[u8]) -> bool {
-    match keyspace {
-        keys::META => {
-            keys::parse_chain(key).is_some()
-                || is_of_join(key)
-                || [keys::META_SCALARS, keys::META_FRONTIER, keys::META_EDITION, keys::META_FIRST].contains(&key)
-        }
-        keys::DUTY => matches!(key.first(), Some(b'd' | b'i' | b'v' | b'x' | b'y')),
-        keys::BUCKET | keys::AUDIT_NODE => false,
-        _ => true,
-    }
-}
-
-/// Passes all rows of a frozen state to `keep`.
-pub fn whole(frozen: &dyn StateStore, mut keep: impl FnMut(Write<'_>) -> io::Result<()>) -> io::Result<()> {
+/// Passes all rows of a frozen state to `keep`. A row of an unknown kind is kept.
+pub fn whole(
+    frozen: &dyn StateStore,
+    is_control: bool,
+    mut keep: impl FnMut(Write<'_>) -> io::Result<()>,
+) -> io::Result<()> {
+    let is_kept = |keyspace, key: &[u8]| {
+        kinds::of(is_control, keyspace, key).is_none_or(|kind| !matches!(kind.2, Backup::Never | Backup::Computed))
+    };
     // Of entries that were removed, the hashes are needed to compute the root.
     let first = audit::Node { level: 0, index: first_entry(frozen)? }.to_key();
     rows(frozen, keys::AUDIT_NODE, Bound::Unbounded, Bound::Excluded(&first), |key, value| {
         keep((keys::AUDIT_NODE, key, Update::Put(value)))
     })?;
-    for keyspace in (0..keys::KEYSPACES.len() as u8).map(Keyspace) {
+    for keyspace in (0..keys::KEYSPACES.len() as u8).map(Keyspace).filter(|keyspace| *keyspace != keys::AUDIT_NODE) {
         rows(frozen, keyspace, Bound::Unbounded, Bound::Unbounded, |key, value| {
             if is_kept(keyspace, key) { keep((keyspace, key, Update::Put(value))) } else { Ok(()) }
         })?;
@@ -138,14 +132,15 @@ pub fn whole(frozen: &dyn StateStore, mut keep: impl FnMut(Write<'_>) -> io::Res
     Ok(())
 }
 
-/// Passes the rows that were written between two moments to `keep`, changes in causal order.
+/// Passes the rows that were written between two moments to `keep`, changes in the order in which the region
+/// `here` has applied them.
 ///
 /// # Errors
 /// Has the kind `NotFound` if some of them are not there any more.
 pub fn news(
     space: &dyn StateStore,
-    from: &Moment,
-    to: &Moment,
+    (from, to): (&Moment, &Moment),
+    here: Origin,
     mut keep: impl FnMut(Write<'_>) -> io::Result<()>,
 ) -> io::Result<()> {
     if from.joins != to.joins {
@@ -170,37 +165,49 @@ pub fn news(
     for (partition, (vector, _)) in &to.partitions {
         let nothing = VersionVector::new();
         let seen = from.partitions.get(partition).map_or(&nothing, |(vector, _)| vector);
-        changes(space, *partition, seen, vector, &mut keep)?;
+        changes(space, (*partition, here), seen.clone(), vector, &mut keep)?;
     }
     Ok(())
 }
 
-/// Passes the changes of a partition to `keep` in the order of their stamps, which is causal.
+/// Passes the changes of a partition after those that are `applied` to `keep`.
 fn changes(
     space: &dyn StateStore,
-    partition: PartitionId,
-    from: &VersionVector,
+    (partition, here): (PartitionId, Origin),
+    mut applied: VersionVector,
     to: &VersionVector,
     keep: &mut impl FnMut(Write<'_>) -> io::Result<()>,
 ) -> io::Result<()> {
-    let mut next: BTreeMap<Origin, u64> = to.iter().map(|(origin, _)| (origin, from.get(origin) + 1)).collect();
     let mut waiting = BTreeMap::new();
-    loop {
-        for (origin, _) in to.iter().filter(|(origin, last)| next[origin] <= *last) {
+    while !applied.covers(to) {
+        for (origin, _) in to.iter().filter(|(origin, last)| applied.get(*origin) < *last) {
             if let Entry::Vacant(free) = waiting.entry(origin) {
-                let key = keys::change(partition, origin, next[&origin]);
+                let key = keys::change(partition, origin, applied.get(origin) + 1);
                 let value = space.get(keys::CHANGE, &key)?.ok_or_else(|| missing("change"))?;
-                let change: Change = stored(&value)?;
-                free.insert((change.header.stamp(), key, value));
+                free.insert((stored::<Change>(&value)?.header, key, value));
             }
         }
-        let earliest = waiting.iter().min_by_key(|(_, (stamp, ..))| *stamp).map(|(origin, _)| *origin);
-        let Some((origin, (_, key, value))) = earliest.and_then(|origin| waiting.remove_entry(&origin)) else {
-            return Ok(());
-        };
+        let next = next_of(waiting.values().map(|(header, ..)| header), &applied, here);
+        let (header, key, value) = next.and_then(|origin| waiting.remove(&origin)).ok_or_else(|| missing("change"))?;
         keep((keys::CHANGE, &key, Update::Put(&value)))?;
-        *next.entry(origin).or_default() += 1;
+        applied.raise(header.origin, header.sequence);
     }
+    Ok(())
+}
+
+/// Returns the origin whose next change comes first. A change of the region `here` names those that it has followed there,
+/// so this order brings back the region's versions and conflicts.
+pub(super) fn next_of<'a>(
+    heads: impl Iterator<Item = &'a Header> + Clone,
+    applied: &VersionVector,
+    here: Origin,
+) -> Option<Origin> {
+    let own = heads.clone().find(|header| header.origin == here);
+    let is_later =
+        |header: &Header| own.is_some_and(|own| header.origin != here && own.deps.get(header.origin) < header.sequence);
+    let ready =
+        heads.filter(|header| header.sequence == applied.get(header.origin) + 1 && applied.covers(&header.deps));
+    ready.min_by_key(|header| (is_later(header), header.stamp())).map(|header| header.origin)
 }
 
 pub(super) fn rows(

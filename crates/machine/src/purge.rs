@@ -25,9 +25,15 @@ impl Step<'_> {
         self.purge(tenant, schema_version, &ops, &draft)
     }
 
-    /// Deletes from records what was written before their erasure was requested, and all that this region has written.
-    pub(super) fn erase_records(&mut self, tenant: TenantId, erased: &ErasedRecords) -> io::Result<()> {
-        let (here, requested) = (self.machine.origin.region, Hlc::new(erased.at_ms, 0));
+    /// Deletes from records what was written before their erasure was requested, and all that this region has written,
+    /// unless a restore has brought back its first fence: its later writes are of new records.
+    pub(super) fn erase_records(
+        &mut self,
+        tenant: TenantId,
+        erased: &ErasedRecords,
+        has_fenced: bool,
+    ) -> io::Result<()> {
+        let (here, requested) = ((!has_fenced).then_some(self.machine.origin.region), Hlc::new(erased.at_ms, 0));
         // Other regions take what is stamped earlier for a part of the erased record.
         self.state.values.scalars.hlc = stamp::observe(self.state.values.scalars.hlc, requested);
         let mut ops = Vec::new();
@@ -60,21 +66,21 @@ impl Step<'_> {
 }
 
 /// Returns what a region erases of a record; nothing if it is gone, or is another record by now.
-fn erasure_of(record: &Record, here: RegionId, requested: Hlc) -> Option<OpKind> {
+fn erasure_of(record: &Record, here: Option<RegionId>, requested: Hlc) -> Option<OpKind> {
     let is_later = |stamp: Stamp| stamp.hlc.wall_ms() > requested.wall_ms() + SKEW_MS_MAX;
     // A client of this region has deleted the record after the request, and so has created what is there now.
-    if record.tombstone.is_some_and(|deletion| deletion.origin.region == here && is_later(deletion)) {
+    if record.tombstone.is_some_and(|deletion| Some(deletion.origin.region) == here && is_later(deletion)) {
         return None;
     }
     let stamps = record.visible().flat_map(|(_, state)| match state {
         FieldState::Extreme { candidates } => candidates.keys().copied().collect(),
         other => vec![other.stamp()],
     });
-    let until = stamps.filter(|stamp| stamp.origin.region == here || stamp.hlc < requested).max();
+    let until = stamps.filter(|stamp| Some(stamp.origin.region) == here || stamp.hlc < requested).max();
     let parts = record.fields.values().flat_map(FieldState::parts);
     let mut writers = parts.filter(|(_, left)| *left != 0).filter_map(|(account, _)| account.writer());
-    let has_counted = writers.any(|writer| writer.region == here);
-    (until.is_some() || has_counted).then(|| up_to(record, until.unwrap_or_default(), Some(here)))
+    let has_counted = writers.any(|writer| Some(writer.region) == here);
+    (until.is_some() || has_counted).then(|| up_to(record, until.unwrap_or_default(), here))
 }
 
 /// Returns the deletion of a record up to a change. Counters that stay lose what the region `counted_in` has added.

@@ -7,22 +7,25 @@
 //! Sums and the tree's end are stored only together with a mark, and taking a row twice changes nothing else. So after any
 //! interruption the rows since the last mark lead to the same state.
 
-use crate::command::{Command, Outcome};
-use crate::data::{DataMachine, Observer, stored};
-use crate::entry::{Edition, Entry};
+use crate::command::Outcome;
+use crate::data::{Basis, Begun, DataMachine, Observer, Step, stored};
+use crate::entry::Edition;
+use crate::index::Derived;
 use crate::log_writer::AuditLogWriter;
 use crate::moment::Moment;
 use crate::values::{Scalars, frontier};
+use crate::view::View;
 use crate::{keys, moment};
 use audit::merkle::leaf_hash;
 use audit::{Frontier, Hash};
-use consensus::{Committed, Machine as _};
-use model::codec::{decode, encode};
-use model::{GroupId, Hlc, Origin, PartitionId, Record};
+use consensus::Machine as _;
+use model::codec::encode;
+use model::{GroupId, Hlc, Origin, PartitionId, Record, TableId, TenantId, VersionVector};
 use replication::convergence::{self, Sum};
 use replication::{Change, Content};
-use std::collections::{BTreeMap, btree_map};
+use std::collections::{BTreeMap, VecDeque, btree_map};
 use std::io;
+use std::ops::Bound;
 use std::sync::Arc;
 use storage::batch::{Update, Write};
 use storage::{Batch, StateStore};
@@ -34,10 +37,15 @@ const BATCH_BYTES: usize = if cfg!(test) { 256 } else { 4 << 20 };
 pub struct Rebuild {
     machine: DataMachine,
     rows: Rows,
-    changes: Vec<(Change, bool)>,
+    /// The changes that are not merged yet, and the size of those that came since the last merge.
+    changes: BTreeMap<PartitionId, BTreeMap<Origin, VecDeque<Change>>>,
     changes_bytes: usize,
-    index: u64,
+    /// The region that wrote the increment.
+    here: Origin,
     until: Option<Hlc>,
+    /// The group's clock before the increment, and in each partition since. It dates versions and conflicts.
+    began: Hlc,
+    clocks: BTreeMap<PartitionId, Hlc>,
     reached: Moment,
 }
 
@@ -82,6 +90,11 @@ impl Rows {
                 self.event_next = self.event_next.max(number + 1);
             }
             keys::DATA => self.add(key, value)?,
+            // A restore gives up copies of tables.
+            keys::DUTY if key.starts_with(b"x") => {
+                self.batch.put(keyspace, key, encode(&Derived { copying: None, ..stored(value)? }));
+                return Ok(());
+            }
             _ => {}
         }
         self.batch.put(keyspace, key, value);
@@ -136,9 +149,9 @@ impl Rows {
         self.flush()
     }
 
-    /// Returns the size and the root hash of the audit log.
-    pub fn audit_head(&self) -> (u64, [u8; 32]) {
-        (self.frontier.size(), *self.frontier.root().as_bytes())
+    /// Removes all objects of the control plane, before a backup that has them all.
+    pub fn clear_objects(&mut self) {
+        self.batch.delete_range(keys::DATA, [0], [u8::MAX]);
     }
 }
 
@@ -165,19 +178,57 @@ impl Rebuild {
         space: Arc<dyn StateStore>,
         log_writer: AuditLogWriter,
     ) -> io::Result<Self> {
-        // Entries are numbered anew, so the progress within an earlier one must not count.
-        let mut batch = Batch::default();
-        batch.delete(keys::META, keys::META_BEGUN);
-        space.write(batch)?;
         let machine = DataMachine::open(group, origin, partitions, Arc::clone(&space), log_writer, Arc::new(Nobody))?;
         let rows = Rows::new(space, Some(partitions))?;
-        let (changes, reached) = (Vec::new(), Moment::default());
-        Ok(Self { machine, rows, changes, changes_bytes: 0, index: 0, until: None, reached })
+        let (changes, clocks, reached) = Default::default();
+        Ok(Self {
+            machine,
+            rows,
+            changes,
+            changes_bytes: 0,
+            here: origin,
+            until: None,
+            began: Hlc::ZERO,
+            clocks,
+            reached,
+        })
     }
 
-    /// Leaves out later changes if they were made after this time.
-    pub fn until(&mut self, until: Option<Hlc>) {
-        self.until = until;
+    /// Begins an increment that the region `here` has written. Changes that were made after `until` are left out.
+    pub fn begin(&mut self, here: Origin, until: Option<Hlc>) {
+        (self.here, self.until, self.began) = (here, until, self.machine.hlc());
+        self.clocks.clear();
+    }
+
+    /// Sets the number of days for which the next changes of a table keep earlier versions.
+    pub fn keep_versions(&mut self, tenant: TenantId, table: TableId, history_days: u16) -> io::Result<()> {
+        Self::step(&self.machine, |step| {
+            let derived = Derived { history_days, ..Derived::clone(&*step.derived(tenant, table)?) };
+            step.keep_derived(tenant, table, derived);
+            Ok(())
+        })
+    }
+
+    /// Changes the state outside of any log.
+    fn step(machine: &DataMachine, work: impl FnOnce(&mut Step<'_>) -> io::Result<()>) -> io::Result<()> {
+        let (mut state, mut view) = (machine.state.lock(), View::new(Arc::clone(&machine.space)));
+        machine.refresh(&mut state)?;
+        state.basis = Basis::Unknown;
+        let (edition, begun, position) = (Edition::NEWEST, Begun::default(), Some(&Vec::new as _));
+        let (state, view) = (&mut *state, &mut view);
+        work(&mut Step {
+            machine,
+            state,
+            view,
+            wall_ms: 0,
+            edition,
+            begun,
+            position,
+            is_awaited: false,
+            answered_bytes: 0,
+        })?;
+        state.save(view);
+        machine.write(view.take_batch())
     }
 
     /// Takes a row of a full backup.
@@ -194,35 +245,57 @@ impl Rebuild {
         if self.until.is_some_and(|until| change.header.hlc > until) {
             return Ok(());
         }
-        let has_content = matches!(change.content, Content::Body(_));
-        self.changes.push((change, has_content));
+        self.changes
+            .entry(change.header.partition)
+            .or_default()
+            .entry(change.header.origin)
+            .or_default()
+            .push_back(change);
         self.changes_bytes += value.len();
         if self.changes_bytes >= BATCH_BYTES { self.merge() } else { Ok(()) }
     }
 
+    /// Merges the changes whose predecessors are there.
     fn merge(&mut self) -> io::Result<()> {
-        self.changes_bytes = 0;
-        let changes = std::mem::take(&mut self.changes);
-        let Some((first, _)) = changes.first() else { return Ok(()) };
-        let from = first.header.origin.region;
-        let command = encode(&Command::Foreign { from, changes }).into();
-        let entry = Entry { wall_ms: 0, nonce: [0; 16], commands: vec![command], edition: Edition::NEWEST }.encode();
-        self.index += 1;
-        let committed = Committed { index: self.index, command: &entry, is_awaited: true };
-        let answers = self.machine.apply(&[committed], &|_| Vec::new())?;
-        let outcomes: Vec<Vec<u8>> = answers.first().and_then(|answer| decode(answer).ok()).unwrap_or_default();
-        match outcomes.first().and_then(|outcome| decode(outcome).ok()) {
-            Some(Outcome::Taken { refused: None, .. }) => Ok(()),
-            Some(Outcome::Taken { refused: Some(reason), .. }) => {
-                Err(invalid(&format!("a change does not fit: {reason}")))
-            }
-            other => Err(invalid(&format!("changes were not merged: {other:?}"))),
+        if std::mem::take(&mut self.changes_bytes) == 0 {
+            return Ok(());
         }
+        Self::step(&self.machine, |step| {
+            let mut latest = step.state.values.scalars.hlc;
+            for (partition, origins) in &mut self.changes {
+                let clock = self.clocks.entry(*partition).or_insert(self.began);
+                step.state.values.scalars.hlc = *clock;
+                let mut applied = step.state.values.vector(*partition);
+                // An attempt that was cut off may have merged some.
+                origins
+                    .values_mut()
+                    .for_each(|all| all.retain(|one| one.header.sequence > applied.get(one.header.origin)));
+                while let Some(origin) =
+                    moment::next_of(origins.values().filter_map(|all| Some(&all.front()?.header)), &applied, self.here)
+                    && let Some(change) = origins.get_mut(&origin).and_then(VecDeque::pop_front)
+                {
+                    applied.raise(origin, change.header.sequence);
+                    let has_content = matches!(change.content, Content::Body(_));
+                    if let Outcome::Taken { refused: Some(reason), .. } = step.foreign(vec![(change, has_content)])? {
+                        return Err(invalid(&format!("a change does not fit: {reason}")));
+                    }
+                }
+                *clock = step.state.values.scalars.hlc;
+                latest = latest.max(*clock);
+            }
+            step.state.values.scalars.hlc = latest;
+            Ok(())
+        })
     }
 
     /// Takes in everything so far, and stores a mark that says how far that is.
     pub fn mark(&mut self, mark: &[u8]) -> io::Result<()> {
         self.merge()?;
+        // After a clock that was ahead, a change can be stamped earlier than one that it follows and that is left out.
+        let is_left = std::mem::take(&mut self.changes).values().flat_map(BTreeMap::values).any(|all| !all.is_empty());
+        if is_left && self.until.is_none() {
+            return Err(invalid("a change follows one that is missing"));
+        }
         self.rows.settle(Some(mark))?;
         self.machine.reloaded()
     }
@@ -244,10 +317,28 @@ impl Rebuild {
     }
 }
 
+/// Makes a rebuilt state ready for its region. It cannot be compared with its backups or continued afterwards.
+pub fn finish(space: &dyn StateStore) -> io::Result<()> {
+    let mut batch = Batch::default();
+    batch.delete(keys::META, keys::META_MARK);
+    batch.delete(keys::META, keys::META_BEGUN);
+    // The sources of snapshots may not have any more what they had begun to send.
+    batch.delete_range(keys::META, b"m", b"n");
+    moment::rows(space, keys::DUTY, Bound::Included(b"z"), Bound::Excluded(b"{"), |key, value| {
+        let earlier = keys::earlier_erasure(key.last_chunk().map_or(0, |id| u64::from_be_bytes(*id)));
+        let known = space.get(keys::DUTY, &earlier)?.as_deref().map(stored).transpose()?;
+        let fences: Vec<VersionVector> = [known.unwrap_or_default(), vec![stored(value)?]].concat();
+        batch.put(keys::DUTY, earlier, encode(&fences));
+        batch.delete(keys::DUTY, key);
+        Ok(())
+    })?;
+    space.write(batch)
+}
+
 /// Returns the digest of the control plane's objects, and passes them to `keep`.
 pub fn objects(space: &dyn StateStore, mut keep: impl FnMut(Write<'_>) -> io::Result<()>) -> io::Result<[u8; 32]> {
     let mut hasher = blake3::Hasher::new();
-    moment::rows(space, keys::DATA, std::ops::Bound::Unbounded, std::ops::Bound::Unbounded, |key, value| {
+    moment::rows(space, keys::DATA, Bound::Unbounded, Bound::Unbounded, |key, value| {
         for part in [key, value] {
             hasher.update(&(part.len() as u64).to_le_bytes()).update(part);
         }

@@ -11,9 +11,12 @@ use crate::tests::{Bed, COUNT, NAME, TENANT, cluster, text, transact};
 use model::codec::{decode, encode};
 use model::{GroupId, Hlc, Merge, Origin, RegionId};
 use proptest::prelude::*;
+use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::Arc;
 use storage::{Batch, Engine as _, Keyspace, MemoryEngine, StateStore};
+
+const HERE: Origin = Origin::new(RegionId::new(1), 0);
 
 #[derive(Clone, Debug)]
 enum Step {
@@ -59,11 +62,11 @@ fn back_up(bed: &Bed, before: Option<&Moment>) -> Backup {
     };
     let Some(before) = before else {
         let frozen = space.frozen().unwrap();
-        moment::whole(&*frozen, keep).unwrap();
+        moment::whole(&*frozen, false, keep).unwrap();
         return (rows, Moment::of(&*frozen).unwrap());
     };
     let now = bed.machine.moment(before).unwrap();
-    moment::news(&*space, before, &now, keep).unwrap();
+    moment::news(&*space, (before, &now), HERE, keep).unwrap();
     (rows, now)
 }
 
@@ -78,6 +81,7 @@ fn restore_with_cuts(backups: &[Backup], cuts: &[usize]) -> Rebuild {
         let mut rebuild = rebuild(Arc::clone(&space));
         let marked: (usize, usize) = rebuild.marked().unwrap().map_or((0, 0), |mark| decode(&mark).unwrap());
         for (place, (rows, moment)) in backups.iter().enumerate().skip(marked.0) {
+            rebuild.begin(HERE, None);
             for (number, row) in rows.writes().enumerate().filter(|(number, _)| (place, *number) >= marked) {
                 left = left.checked_sub(1)?;
                 if place == 0 { rebuild.whole(row) } else { rebuild.news(row) }.unwrap();
@@ -119,6 +123,8 @@ proptest! {
         for keyspace in [keys::DATA, keys::CHANGE, keys::AUDIT_LEAF, keys::AUDIT_DETAIL, keys::AUDIT_NODE, keys::BUCKET] {
             prop_assert_eq!(rows(&*was, keyspace), rows(&*is, keyspace), "{}", KEYSPACES[usize::from(keyspace.0)]);
         }
+        let conflicts = |space| rows(space, keys::CONFLICT).into_iter().map(|(_, row)| row).collect::<BTreeSet<_>>();
+        prop_assert_eq!(conflicts(&*was), conflicts(&*is));
     }
 }
 
@@ -149,7 +155,7 @@ fn later_changes_are_left_out_and_missing_ones_are_noticed() {
     let news = back_up(&bed, Some(&whole.1));
     let counted = |rebuilt: &Rebuild| rows(&*rebuilt.machine().read_space(), keys::CHANGE).len();
     let mut rebuilt = restore(std::slice::from_ref(&whole));
-    rebuilt.until(Some(until));
+    rebuilt.begin(HERE, Some(until));
     news.0.writes().for_each(|row| rebuilt.news(row).unwrap());
     rebuilt.mark(b"").unwrap();
     assert_ne!(*rebuilt.reached().unwrap(), news.1);

@@ -7,10 +7,11 @@ use crate::bootstrap;
 use crate::config::Config;
 use crate::label::{Found, Label};
 use crate::node::Node;
+use crate::restore::folder::{self, STARTED, remove};
+use crate::restore::region::Restored;
 use anyhow::{Context, bail};
 use model::cluster::Cluster;
 use std::fs::Permissions;
-use std::io::ErrorKind;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -39,6 +40,8 @@ pub struct Said<'a> {
 pub(crate) enum Begins {
     /// The data that the node acknowledged.
     Kept(Found),
+    /// The data of a restore, with which the region rejoins a cluster.
+    Restored(Restored),
     /// No data, because the cluster is new.
     New,
     /// No data, because the disk was lost.
@@ -63,7 +66,7 @@ impl Birth {
     pub fn look(config: &Config, cluster: &Cluster, said: Said<'_>) -> anyhow::Result<Self> {
         let data = config.data.clone();
         can_be_written(&data)?;
-        if data.join(crate::restore::region::UNFINISHED).exists() {
+        if data.join(folder::UNFINISHED).exists() {
             bail!("{}: a restore into this folder was cut off: run it again, or empty the folder", data.display());
         }
         let found = Found::read(&data)?;
@@ -76,11 +79,15 @@ impl Birth {
             );
         }
         let is_marked = |marker| data.join(marker).exists();
-        let begins = match found {
-            Found::Nothing if said.rejoin || is_marked(LOST) => Begins::Lost,
-            Found::Nothing if said.first || is_marked(NEW) => Begins::New,
-            Found::Nothing => Begins::Unsaid,
-            found => Begins::Kept(found),
+        let rejoins = said.rejoin || is_marked(LOST);
+        let begins = match (found, folder::restored(&data)) {
+            (Found::Nothing, _) if rejoins => Begins::Lost,
+            (Found::Nothing, _) if said.first || is_marked(NEW) => Begins::New,
+            (Found::Nothing, _) => Begins::Unsaid,
+            (Found::Label(label), Some(restored)) if rejoins && !label.catches_up && !is_marked(STARTED) => {
+                Begins::Restored(restored)
+            }
+            (found, _) => Begins::Kept(found),
         };
         let idle = match &begins {
             Begins::Kept(_) if said.first => Some("--first changes nothing: this node has its data"),
@@ -92,6 +99,12 @@ impl Birth {
         let kept = data.join(SECRETS);
         let secrets = said.secrets.map(Path::to_owned).or_else(|| kept.exists().then_some(kept));
         Ok(Self { data, begins, secrets, idle })
+    }
+
+    /// Returns whether the node is the first one of a restored cluster, and has not started yet.
+    pub fn is_first_restored(&self) -> bool {
+        let is_whole = matches!(&self.begins, Begins::Kept(Found::Label(label)) if !label.catches_up);
+        is_whole && folder::restored(&self.data).is_some() && !self.data.join(STARTED).exists()
     }
 
     /// Prepares the folder for a start, or fails if the node must not start.
@@ -109,7 +122,11 @@ impl Birth {
                 // If this start is interrupted, the next one continues to rejoin without the option.
                 std::fs::write(data.join(LOST), "").with_context(|| data.display().to_string())?;
                 // Partly fetched data is useless, so rejoining always begins with an empty folder.
-                clear(data)
+                contents(data)?.iter().filter(|path| !path.ends_with(LOST)).try_for_each(|path| remove(path))
+            }
+            Begins::Restored(_) => {
+                std::fs::write(data.join(LOST), "").with_context(|| data.display().to_string())?;
+                folder::give_up_control(data)
             }
             Begins::New => {
                 make_private(data)?;
@@ -125,6 +142,9 @@ impl Birth {
         let label = Label::of(cluster, node, false);
         if self.begins != Begins::Kept(Found::Label(label.clone())) {
             label.write(&self.data)?;
+        }
+        if folder::restored(&self.data).is_some() {
+            std::fs::write(self.data.join(STARTED), "").with_context(|| self.data.display().to_string())?;
         }
         [NEW, LOST].into_iter().try_for_each(|marker| remove(&self.data.join(marker)))
     }
@@ -148,8 +168,9 @@ pub fn format(path: &Path, secrets: Option<&Path>, rejoin: bool) -> anyhow::Resu
     let (config, _) = Config::load(path)?;
     let data = &config.data;
     make_private(data)?;
-    if std::fs::read_dir(data).with_context(|| data.display().to_string())?.next().is_some() {
-        bail!("{}: the data folder is not empty; only an empty one is formatted", data.display());
+    let is_restored = folder::restored(data).is_some() && !data.join(STARTED).exists();
+    if let Some(found) = contents(data)?.first().filter(|_| !(rejoin && is_restored)) {
+        bail!("{}: the data folder is not empty; only an empty one is formatted", found.display());
     }
     if rejoin {
         std::fs::write(data.join(LOST), "").with_context(|| data.display().to_string())?;
@@ -186,7 +207,7 @@ pub(crate) fn concern(data: &Path) -> Option<String> {
 }
 
 /// Checks that the path is a folder, or can be created, and is writable. Creates an unnamed temporary file for that.
-fn can_be_written(data: &Path) -> anyhow::Result<()> {
+pub(crate) fn can_be_written(data: &Path) -> anyhow::Result<()> {
     let there = data.ancestors().find(|folder| folder.as_os_str().is_empty() || folder.exists());
     let there = there.filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let reason = || format!("data = {:?}: {} cannot be written", data.display().to_string(), there.display());
@@ -196,24 +217,15 @@ fn can_be_written(data: &Path) -> anyhow::Result<()> {
     tempfile::tempfile_in(there).map(drop).with_context(reason)
 }
 
-fn remove(path: &Path) -> anyhow::Result<()> {
-    match std::fs::remove_file(path) {
-        Err(error) if error.kind() != ErrorKind::NotFound => Err(error).with_context(|| path.display().to_string()),
-        _ => Ok(()),
-    }
-}
-
-/// Removes everything from a folder except the marker file [`LOST`].
-fn clear(folder: &Path) -> anyhow::Result<()> {
-    for entry in std::fs::read_dir(folder).with_context(|| folder.display().to_string())? {
-        let path = entry?.path();
-        if path.file_name().is_some_and(|name| name == LOST) {
-            continue;
-        }
-        let removed = if path.is_dir() { std::fs::remove_dir_all(&path) } else { std::fs::remove_file(&path) };
-        removed.with_context(|| path.display().to_string())?;
-    }
-    Ok(())
+/// Returns the files and folders in a data folder, without the one that a new file system has.
+pub(crate) fn contents(data: &Path) -> anyhow::Result<Vec<PathBuf>> {
+    let entries = data.exists().then(|| std::fs::read_dir(data)?.map(|entry| Ok(entry?.path())).collect());
+    let all: std::io::Result<Vec<PathBuf>> = entries.unwrap_or(Ok(Vec::new()));
+    Ok(all
+        .with_context(|| data.display().to_string())?
+        .into_iter()
+        .filter(|path| !path.ends_with("lost+found"))
+        .collect())
 }
 
 #[cfg(test)]

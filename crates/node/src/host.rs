@@ -86,6 +86,7 @@ async fn serve(mut prepared: Prepared, background: Handle) -> anyhow::Result<()>
     let Prepared { config, birth, api: certificate, backup, leaked, logins, .. } = prepared;
     let until_then = match birth.begins {
         Begins::Lost => "this node lost its disk and gets everything from the others: its log says how far it is",
+        Begins::Restored(_) => "this node was restored and rejoins the cluster: its log says how far it is",
         _ => "this node is starting",
     };
     let door = Arc::new(Door::new(Arc::clone(&link), config.data.clone(), until_then));
@@ -112,15 +113,15 @@ async fn serve(mut prepared: Prepared, background: Handle) -> anyhow::Result<()>
         () = host_tasks::recover(&node) => {}
     }
     birth.done(&node.cluster, &config.node)?;
+    if config.archive.enabled {
+        driver::archive::keep(&node, &config, &files).context("the archive of events")?;
+    }
     let _ = node.logins.set(logins);
     if let Some(leaked) = leaked {
         let _ = node.leaked.set(Arc::new(leaked));
     }
     if let Some(backup) = backup {
         let _ = node.backup.set(backup);
-    }
-    if config.archive.enabled {
-        driver::archive::keep(&node, &config, &files).context("the archive of events")?;
     }
     tracing::info!(node = %config.node, api = %sockets.api, metrics = %sockets.metrics, link = %sockets.link, "started");
     let mut tasks = JoinSet::new();
@@ -140,7 +141,7 @@ async fn serve(mut prepared: Prepared, background: Handle) -> anyhow::Result<()>
     tasks.spawn(driver::access::uses::run(Arc::clone(&node)));
     tasks.spawn(driver::access::notices::run(Arc::clone(&node)));
     tasks.spawn(host_reminders::run(Arc::clone(&node)));
-    tasks.spawn(restore::region::record(Arc::clone(&node), config.data.clone()));
+    tasks.spawn(restore::folder::record_restore(Arc::clone(&node), config.data.clone()));
     tasks.spawn(host_watch::run(Arc::clone(&node), config.data.clone()));
     tasks.spawn(crate::telemetry::history::run(Arc::clone(&node), config.data.clone()));
     if let Some(source) = prepared.source {
@@ -230,18 +231,19 @@ fn start(
 
 /// Translates the state of the data folder for [`Running::start`].
 fn disk(config: &Config, cluster: &Arc<Cluster>, birth: &Birth) -> Disk {
+    let (data, cluster, node) = (config.data.clone(), Arc::clone(cluster), config.node.clone());
+    let keep = Box::new(move |incarnation| {
+        let mut label = Label::of(&cluster, &node, true);
+        label.incarnation = incarnation;
+        label.write(&data).map_err(|error| std::io::Error::other(format!("{error:#}")))
+    });
     match &birth.begins {
         Begins::Kept(Found::Label(label)) if label.catches_up => Disk::Begun,
+        Begins::Kept(_) if birth.is_first_restored() => Disk::Restored,
         Begins::Kept(_) | Begins::Unsaid => Disk::Kept,
         Begins::New => Disk::New,
-        Begins::Lost => {
-            let (data, cluster, node) = (config.data.clone(), Arc::clone(cluster), config.node.clone());
-            Disk::Lost(Box::new(move |incarnation| {
-                let mut label = Label::of(&cluster, &node, true);
-                label.incarnation = incarnation;
-                label.write(&data).map_err(|error| std::io::Error::other(format!("{error:#}")))
-            }))
-        }
+        Begins::Lost => Disk::Lost(keep, None),
+        Begins::Restored(restored) => Disk::Lost(keep, Some(Box::new(restored.clone()))),
     }
 }
 
@@ -252,6 +254,11 @@ fn open(prepared: &Prepared, files: &Files) -> anyhow::Result<Arc<RocksEngine>> 
         .map_err(|error| unopened(data, error))?;
     if let Begins::Kept(Found::Name(_)) = prepared.birth.begins {
         check_groups(data, prepared.cluster.groups, &*engine.log())?;
+    }
+    if let (Begins::Restored(_), Some((_, place))) =
+        (&prepared.birth.begins, prepared.cluster.node_named(&prepared.config.node))
+    {
+        restore::region::lead(&engine, prepared.cluster.groups, place.id, false)?;
     }
     Ok(Arc::new(engine))
 }

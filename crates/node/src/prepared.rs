@@ -24,7 +24,6 @@ use pipeline::topology::Topology;
 use pipeline::transform::enrich::Addresses;
 use std::io::ErrorKind;
 use std::net::{TcpListener, UdpSocket};
-use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::sync::Arc;
 use storage::rocks::OpenError;
@@ -88,12 +87,14 @@ impl Prepared {
         }
         let leaked = config.sessions.leaked_passwords.as_deref().map(Leaked::open).transpose();
         let leaked = leaked.context("sessions.leaked_passwords")?;
-        let (_, place) = cluster.node_named(&config.node).context("the configuration was checked")?;
+        let (region, place) = cluster.node_named(&config.node).context("the configuration was checked")?;
         let logins = Logins::open(&config.sessions, place.api.port)?;
         if root_key.is_none() {
             concerns.push(NOT_ENCRYPTED.into());
         }
-        let backup = config.backup.as_ref().map(Destination::new).transpose()?.map(Arc::new);
+        let destination = |backup| Destination::new(backup, &region.name, cluster.environment, &config.data);
+        let backup = config.backup.as_ref().map(destination).transpose()?.map(Arc::new);
+        concerns.extend(backup.iter().flat_map(|backup| backup.concerns.clone()));
         let api = ApiCertificate::read(&config.tls)?;
         let topology = intake::topology(&config.detection)?;
         let file = config.detection.pipeline.as_deref().unwrap_or(Path::new("[detection]"));
@@ -149,14 +150,8 @@ impl Prepared {
         if !runs {
             looked.map_err(|error| unopened(&self.config.data, error))?;
         }
-        if let Some(backup) = &self.backup {
-            let disk = |path: &Path| std::fs::metadata(path).map(|found| found.dev()).ok();
-            if let Err(error) = backup.store() {
-                self.concerns.push(format!("backup.to: {error}"));
-            } else if disk(Path::new(&backup.config.to)).is_some_and(|to| Some(to) == disk(&self.config.data)) {
-                self.concerns.push("backup.to is on the disk of the data, and would be lost with it".into());
-            }
-        }
+        let unusable = self.backup.as_ref().and_then(|backup| backup.store().err());
+        self.concerns.extend(unusable.map(|error| format!("backup.to: {error}")));
         let is_unsaid = self.birth.begins == Begins::Unsaid;
         if is_unsaid {
             self.concerns.push(format!(

@@ -2,6 +2,10 @@
 //!
 //! Nothing here depends on RocksDB or QUIC, so the simulator starts the same node in its own environment.
 
+mod disk;
+
+pub use disk::{Disk, Keep};
+
 use crate::bootstrap;
 use crate::driver::copies;
 use crate::driver::detection::rule_snapshot::RuleSnapshot;
@@ -13,7 +17,7 @@ use crate::driver::leases::{self, LeasedTask};
 use crate::driver::raft::clocks::Clocks;
 use crate::driver::raft::log_clock::LogClock;
 use crate::driver::raft::proposer::{BatchSender, Proposer};
-use crate::driver::raft::rejoin::{self, Anew, Comeback, NothingKept};
+use crate::driver::raft::rejoin::{self, Comeback, NothingKept};
 use crate::driver::raft::route::{Gate, Router};
 use crate::driver::raft::{anchor, edition};
 use crate::driver::refusals::{self, Refusals};
@@ -29,6 +33,7 @@ use crate::telemetry::watcher::Watcher;
 use crate::world::World;
 use consensus::{Group, GroupOptions, StartError, Timing};
 use detection::rollout::RolloutLimits;
+use disk::Back;
 use identity::{Account, Policy, SessionKey};
 use keyring::SigningKey;
 use machine::Defect;
@@ -99,23 +104,6 @@ pub struct Start {
     pub sizes: machine::Sizes,
 }
 
-/// The state of a node's disk at the start.
-pub enum Disk {
-    /// The data that the node acknowledged.
-    Kept,
-    /// Empty, because the cluster is new.
-    New,
-    /// Empty, because the data was lost. Each group must remove the node and add it again before it counts as a member.
-    /// If the node stops before [`Running::come_back`] has returned, its next start is the same, with an empty disk
-    /// again; or [`Disk::Begun`], once [`Keep`] was called.
-    Lost(Keep),
-    /// Incomplete data of a region that starts over after losing its disks.
-    Begun,
-}
-
-/// Stores the new incarnation of a region that starts over, before any data is written in it.
-pub type Keep = Box<dyn FnOnce(u16) -> io::Result<()> + Send + Sync>;
-
 /// The reason why a node did not start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartFailed {
@@ -131,6 +119,9 @@ pub enum StartFailed {
     /// This node lost its disk, and all other nodes lost theirs.
     #[error(transparent)]
     NothingKept(#[from] NothingKept),
+    /// The restored data of this node cannot be used in this way.
+    #[error("{0}")]
+    Restored(String),
 }
 
 /// A started node and its background tasks.
@@ -141,16 +132,6 @@ pub struct Running {
     tasks: JoinSet<()>,
     back: Back,
     leased: Option<Leased>,
-}
-
-/// The steps that a node has left before it can work for others.
-enum Back {
-    /// None: the node is complete.
-    Whole,
-    /// The data groups have to add the node again.
-    Returns(Comeback),
-    /// The region starts over with this node and has to fetch its data from the other regions.
-    Begins,
 }
 
 /// The parameters of the leased tasks, which start once the node is complete.
@@ -269,7 +250,7 @@ impl Running {
         let router = Arc::new(Router::new(region.id));
         let link = Arc::clone(&start.world.link);
         let disk = std::mem::replace(&mut start.disk, Disk::Kept);
-        let comeback = matches!(disk, Disk::Lost(_))
+        let comeback = matches!(disk, Disk::Lost(..))
             .then(|| Comeback::new(Arc::clone(&described), region, place, Arc::clone(&link), Arc::clone(&router)));
         if comeback.is_none() {
             router.is_of(region.incarnation);
@@ -292,7 +273,7 @@ impl Running {
         let control = groups.control().await?;
         router.add(control.group.clone());
         let is_first = matches!(disk, Disk::New);
-        let back = lacks(disk, comeback, &control, &mut groups.region).await?;
+        let back = disk.back(&start, comeback, &control, &mut groups.region).await?;
         let region = groups.region.clone();
         groups.has_lost_log = matches!(back, Back::Returns(_));
         if matches!(back, Back::Begins) {
@@ -407,8 +388,10 @@ impl Running {
                     comeback.data(&data.group).await;
                 }
             }
+            Back::Restored => erasure::raise_fences(&self.node).await,
             Back::Begins => {
                 rejoin::catch_up(&self.node).await;
+                erasure::raise_fences(&self.node).await;
                 self.node.data.keys().for_each(|group| self.router.gate(*group, Gate::Open));
             }
         }
@@ -437,31 +420,6 @@ impl Running {
         }
         self.node.world.link.close().await;
     }
-}
-
-/// Returns the steps that a node has left, and rejoins the control group if it lost its disk. Updates the region's
-/// incarnation.
-async fn lacks(
-    disk: Disk,
-    comeback: Option<Comeback>,
-    control: &ControlGroup,
-    region: &mut Region,
-) -> Result<Back, StartFailed> {
-    let (keep, comeback) = match (disk, comeback) {
-        (Disk::Lost(keep), Some(comeback)) => (keep, comeback),
-        (Disk::Begun, _) => return Ok(Back::Begins),
-        _ => return Ok(Back::Whole),
-    };
-    comeback.control(control).await?;
-    let anew = comeback.region(control).await;
-    let (Anew::No(incarnation) | Anew::Yes(incarnation)) = anew;
-    region.incarnation = incarnation;
-    comeback.router.is_of(incarnation);
-    if anew == Anew::No(incarnation) {
-        return Ok(Back::Returns(comeback));
-    }
-    keep(incarnation)?;
-    Ok(Back::Begins)
 }
 
 /// Initialises all groups at the first start. Every node proposes the same members, so it does not matter which one is

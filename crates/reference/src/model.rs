@@ -3,6 +3,7 @@
 pub mod record;
 #[cfg(test)]
 mod record_tests;
+pub mod rewind;
 pub mod seen;
 pub mod table;
 
@@ -25,6 +26,8 @@ pub struct Write {
     pub acknowledged: Option<Duration>,
     /// Whether a response said that nothing happened.
     pub is_refused: bool,
+    /// Whether a restore has taken it back. It then counts as refused, but the audit log may have it.
+    pub is_undone: bool,
     /// Whether another region has confirmed it.
     pub is_remote: bool,
     /// Whether its region lost its disks before another one was known to have it.
@@ -73,8 +76,11 @@ pub struct Model {
     pub holds: Vec<(Duration, Option<Duration>)>,
     /// Whether a request to place or end a hold has an unknown outcome.
     pub may_be_held: bool,
-    /// The number of times that a region lost its disks. Session tokens from before may name changes that are lost.
+    /// The number of restores, and of times that a region lost its disks. Session tokens from before may name changes that
+    /// are lost.
     pub losses: u64,
+    /// Whether a region has lost its disks, and with them its versions and its audit log.
+    pub has_lost_past: bool,
     /// The most by which the time of the cluster may differ from the true one.
     pub skew: Duration,
     /// The acknowledged writes that got something that only one may get, and whether the constraint held before them.
@@ -103,7 +109,7 @@ impl Model {
 
     /// Takes that a region loses all its disks.
     pub fn lose(&mut self, region: usize) {
-        self.losses += 1;
+        (self.losses, self.has_lost_past) = (self.losses + 1, true);
         self.applied.remove(&region);
         self.shown.remove(&region);
         for (id, write) in self.writes.iter_mut().enumerate() {

@@ -58,6 +58,9 @@ routes! {
     Conflicts = "GET" "/v1/tenants/{tenant}/conflicts",
     Durability = "GET" "/v1/tenants/{tenant}/durability",
     AuditEntries = "GET" "/v1/audit/entries",
+    Backups = "GET" "/v1/backups",
+    BackUp = "POST" "/v1/backups",
+    Retention = "GET" "/v1/retention",
     Convergence = "GET" "/v1/cluster/convergence",
 }
 

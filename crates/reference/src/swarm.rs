@@ -51,9 +51,13 @@ pub enum Feature {
     Secrets,
     /// Changes that a region lacks are kept so briefly that it needs snapshots.
     Snapshots,
+    /// Regions are backed up, and the cluster is destroyed and restored.
+    Backups,
 }
 
-/// Every feature, with the percentage of seeds that have it.
+/// The percentage of seeds with backups, which take three times as long.
+const BACKUPS_PERCENT: u64 = 20;
+/// Every other feature, with the percentage of seeds that have it.
 const FEATURES: [(Feature, u64); 22] = [
     (Feature::Deletes, 60),
     (Feature::Counters, 50),
@@ -96,10 +100,18 @@ impl Swarm {
     /// Draws the features of a seed.
     pub fn new(seed: u64) -> Self {
         let mut random = Random::new(seed, 0x5a42);
-        let features =
+        let mut features: Vec<Feature> =
             FEATURES.into_iter().filter(|(_, percent)| random.percent(*percent)).map(|(one, _)| one).collect();
         let (discarded, lifetime) = (random.between(3, 7), random.between(5, 9));
+        features.extend(random.percent(BACKUPS_PERCENT).then_some(Feature::Backups));
         Self { seed, features, discarded: Duration::from_secs(discarded), lifetime: Duration::from_secs(lifetime) }
+    }
+
+    /// Switches a feature off.
+    #[must_use]
+    pub fn without(mut self, feature: Feature) -> Self {
+        self.features.retain(|other| *other != feature);
+        self
     }
 
     /// Returns whether a feature is switched on.

@@ -1,6 +1,7 @@
 //! The workload: clients and administrators of two tenants, who judge each response by the model.
 
 mod admin;
+mod backups;
 mod client;
 mod discard;
 mod draw;
@@ -18,7 +19,7 @@ use crate::route::Call;
 use crate::{Administrator, Check, Cluster, Feature, Node, Random, Response, Route, Sent, Swarm};
 use client::Client;
 use parking_lot::Mutex;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -90,7 +91,14 @@ struct Run {
     began: Instant,
     /// The token of the platform's administrator.
     admin: String,
+    first: Administrator,
+    /// The second factors of all people, by login.
+    devices: Mutex<BTreeMap<String, setup::Device>>,
     tenants: Vec<Tenant>,
+    /// The moments that a restore can be judged at, the oldest first.
+    points: Mutex<Vec<backups::Point>>,
+    /// The number of restores so far.
+    restores: u64,
     is_over: AtomicBool,
     report: Mutex<Report>,
 }
@@ -114,16 +122,35 @@ impl Workload {
         settings: Settings,
     ) -> Result<Self, String> {
         cluster.note(&format!("features {:?}", swarm.features));
-        let (regions, is_over, report) = (cluster.regions(), AtomicBool::new(false), Mutex::default());
-        let (began, admin, tenants) = (Instant::now(), String::new(), Vec::new());
-        let mut run = Run { cluster, regions, swarm, settings, began, admin, tenants, is_over, report };
-        setup::accounts(&mut run, first).await?;
-        let run = Arc::new(run);
-        setup::tables(&run).await?;
-        let (mut tasks, mut followers) = (JoinSet::new(), JoinSet::new());
-        let mut random = Random::new(run.swarm.seed, 0xc11e);
+        let mut run = Run {
+            regions: cluster.regions(),
+            cluster,
+            swarm,
+            settings,
+            began: Instant::now(),
+            admin: String::new(),
+            first: first.clone(),
+            devices: Mutex::default(),
+            tenants: Vec::new(),
+            points: Mutex::default(),
+            restores: 0,
+            is_over: AtomicBool::new(false),
+            report: Mutex::default(),
+        };
+        setup::accounts(&mut run).await?;
+        let mut workload = Self { run: Arc::new(run), tasks: JoinSet::new(), followers: JoinSet::new() };
+        setup::tables(&workload.run).await?;
+        workload.resume();
+        Ok(workload)
+    }
+
+    /// Starts the clients, in a cluster that is new or restored.
+    pub fn resume(&mut self) {
+        let Self { run, tasks, followers } = self;
+        run.is_over.store(false, Ordering::Relaxed);
+        let mut random = Random::new(run.swarm.seed, 0xc11e + run.restores);
         for tenant in 0..run.tenants.len() {
-            let mut client = || Client::new(&run, tenant, Random::new(random.draw(), 0));
+            let mut client = || Client::new(run, tenant, Random::new(random.draw(), 0));
             // The first tenant has more clients, so that their requests meet.
             for _ in 0..[5, 2][tenant] {
                 tasks.spawn(client().work());
@@ -133,6 +160,8 @@ impl Workload {
             tasks.spawn(client().erase());
             if tenant == 0 {
                 (0..4).for_each(|number| drop(tasks.spawn(client().bank(number % 2 == 0))));
+            }
+            if tenant == 0 && run.restores == 0 {
                 tasks.spawn(client().copy());
                 tasks.spawn(client().keep_changes());
                 tasks.spawn(client().revoke());
@@ -141,7 +170,11 @@ impl Workload {
                 followers.spawn(follow::Follower::new(client()).follow());
             }
         }
-        Ok(Self { run, tasks, followers })
+        if run.swarm.has(Feature::Backups) {
+            let mut client = || Client::new(run, 0, Random::new(random.draw(), 0));
+            tasks.spawn(client().request_backups());
+            tasks.spawn(client().note_points());
+        }
     }
 
     /// Tells the model that a region loses all its disks now. Writes that no other region has may be lost with them.
@@ -155,15 +188,20 @@ impl Workload {
     }
 
     /// Stops the clients, and compares everything that the cluster has with the model. All faults must have ended.
-    pub async fn finish(mut self) -> Report {
+    pub async fn rest(&mut self) -> Report {
         self.run.is_over.store(true, Ordering::Relaxed);
         if !self.has_failed() {
-            self.tasks.join_all().await;
+            std::mem::take(&mut self.tasks).join_all().await;
             let followers = std::mem::take(&mut self.followers).join_all().await;
             if let Err((check, why)) = verify::all(&self.run, followers).await {
                 self.run.violation(check, &why);
             }
         }
+        self.report()
+    }
+
+    /// Returns the result so far.
+    pub fn report(&self) -> Report {
         self.run.report.lock().clone()
     }
 }

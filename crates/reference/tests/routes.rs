@@ -7,12 +7,8 @@ use std::collections::BTreeSet;
 const EXCEPTIONS: &[(&str, &[&str])] = &[
     ("says whether a node runs", &["GET /healthz", "GET /readyz", "GET /v1/endpoints", "GET /v1/openapi.json"]),
     ("shows the state of nodes and links", &["GET /v1/cluster/metrics", "GET /v1/cluster/status"]),
-    ("shows settings", &["GET /v1/retention", "GET /v1/tenants", "GET /v1/tenants/{tenant}"]),
+    ("shows settings", &["GET /v1/tenants", "GET /v1/tenants/{tenant}"]),
     ("limits the rate of requests", &["PATCH /v1/tenants/{tenant}"]),
-    (
-        "asks for a backup or lists them; the nodes write the files, and no route reads them",
-        &["GET /v1/backups", "POST /v1/backups"],
-    ),
     ("replaces the keys of a node's files", &["GET /v1/keys/rotations", "POST /v1/keys/rotations"]),
     (
         "shows hashes and entries of the audit log, without old and new values",

@@ -154,6 +154,7 @@ pub fn stored(world: &World, may_be_erased: &dyn Fn(&::audit::AuditEvent) -> boo
     let mut findings = Findings::new();
     state::replicas_are_equal(world, &mut findings);
     state::tenants_are_apart(world, &mut findings);
+    state::all_kinds_are_decided(world, &mut findings);
     indexes::they_hold_what_records_hold(world, &mut findings);
     audit::logs_verify(world, may_be_erased, &mut findings);
     findings

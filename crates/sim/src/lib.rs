@@ -6,6 +6,7 @@
 #[cfg(not(tokio_unstable))]
 compile_error!("the simulator needs seeded scheduling: build with --cfg tokio_unstable (.cargo/config.toml sets it)");
 
+mod backups;
 pub mod check;
 pub mod client;
 pub mod clock;

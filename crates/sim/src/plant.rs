@@ -44,6 +44,11 @@ impl Plant {
     pub const fn defect(self) -> Option<Defect> {
         if let Self::Inside(defect) = self { Some(defect) } else { None }
     }
+
+    /// Returns whether the bug shows only with backups.
+    pub fn needs_backups(self) -> bool {
+        TRIALS.iter().any(|trial| trial.plant == self && trial.features.contains(&Feature::Backups))
+    }
 }
 
 /// A planted bug with the check that must catch it. Anything else that fails, a crash or a hang included, is no catch.
@@ -115,6 +120,11 @@ pub const TRIALS: &[Trial] = {
         model("deletion-forgotten", Inside(D::DeletionForgotten), "convergence", &[Deletes])
             .under(&[Fault::Sever])
             .at(37),
+        model("deletion-not-restored", Inside(D::DeletionNotRestored), "backups", &[Backups, Leavers]),
+        model("timeline-reused", Inside(D::TimelineReused), "backups", &[Backups]),
+        model("cut-forgotten", Inside(D::CutForgotten), "records", &[Backups, Erasures]),
+        model("erased-returns", Inside(D::ErasedReturns), "removal", &[Backups, Erasures]),
+        model("versions-not-restored", Inside(D::VersionsNotRestored), "history", &[Backups]),
         model("values-left", Plant::ValuesLeft, "removal", &[Erasures]).at(4),
         model("tenant-mixed", Plant::TenantMixed, "records", &[]).at(7),
         model("lying-fsync", Plant::LyingFsync, "records", &[]).under(&[Fault::Flicker]).at(15),

@@ -11,6 +11,7 @@ use crate::trace::{Trace, Verbosity};
 use crate::world::{World, groups_of};
 pub use model::nodes_of;
 use parking_lot::Mutex;
+use reference::{Feature, Swarm};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -54,6 +55,12 @@ impl Options {
             Load::Logs => Nemesis::new(self.seed).keeping_disks(),
             Load::Hunt(_) => Nemesis::hunter(self.seed),
         }
+    }
+
+    /// Returns the features of the run. The search for a planted bug saves the time for backups unless it needs them.
+    pub fn swarm(&self) -> Swarm {
+        let swarm = Swarm::new(self.seed);
+        if self.plant.is_none_or(Plant::needs_backups) { swarm } else { swarm.without(Feature::Backups) }
     }
 
     /// Returns the time for which faults occur.
@@ -114,7 +121,7 @@ pub fn run(options: Options) -> Report {
 /// Runs inside the runtime, where the virtual clocks start.
 async fn perform(options: Options) -> Report {
     let (trace, mut report) = (Arc::new(Trace::new(options.verbosity)), Report::default());
-    let shape = if options.load == Load::Model { model::shape(options.seed) } else { logs::shape(options.seed) };
+    let shape = if options.load == Load::Model { model::shape(&options.swarm()) } else { logs::shape(options.seed) };
     trace.tell(format!("{} nodes in a region, {} groups; {}", shape.nodes, shape.groups, options.nemesis().describe()));
     let mut world = World::new(options.seed, shape, options.plant, Arc::clone(&trace));
     let played = match (found(&mut world).await, options.load) {

@@ -3,6 +3,9 @@
 //! A crashed node sends nothing more. Its disk keeps everything that was synced, and as many of the queued writes as
 //! the caller says.
 
+mod restore;
+
+use crate::backups::Vault;
 use crate::clock::SimulatedClock;
 use crate::door::{Removed, Watch, WatchedEngine, WatchedLink};
 use crate::plant::Plant;
@@ -14,6 +17,7 @@ use consensus::{Group, Timing};
 use keyring::SigningKey;
 use model::cluster::Cluster;
 use model::{GroupId, NodeId};
+use node::driver::backup::{self, Destination};
 use node::driver::detection::rule_snapshot::RuleSnapshot;
 use node::driver::views::journal::MemoryJournals;
 use node::start;
@@ -126,6 +130,8 @@ pub struct Shape {
     pub sizes: machine::Sizes,
     /// The first session key and account.
     pub bootstrap: (identity::SessionKey, identity::Account),
+    /// Whether the regions are backed up.
+    pub has_backups: bool,
 }
 
 /// The simulated environment.
@@ -148,6 +154,7 @@ pub struct World {
     pub removed: Vec<Removed>,
     seed: u64,
     shape: Shape,
+    vault: Vault,
     /// The region and the time of each power cut, in virtual microseconds.
     pub power_cuts: Vec<(usize, u64)>,
     /// The number of crashes of nodes.
@@ -186,6 +193,7 @@ impl World {
             removed: setup::REGIONS.iter().map(|_| Removed::default()).collect(),
             seed,
             shape,
+            vault: Vault::default(),
             lives: BTreeMap::new(),
             power_cuts: Vec::new(),
             kills: 0,
@@ -211,11 +219,16 @@ impl World {
 
     /// Gives crashed nodes empty disks, and waits until they have come back.
     pub async fn replace(&mut self, nodes: &[NodeId]) {
-        let mut returning = JoinSet::new();
-        for id in nodes {
-            self.machine(*id).disk = None;
-            self.machine(*id).journals.clear();
-            let (start, engine, tasks) = self.prepare(*id, start::Disk::Lost(Box::new(|_| Ok(()))));
+        nodes.iter().for_each(|id| self.machine(*id).disk = None);
+        self.come_back(nodes.iter().map(|id| (*id, start::Disk::Lost(Box::new(|_| Ok(())), None))).collect()).await;
+    }
+
+    /// Starts nodes that have lost their disks or were restored, and waits until they have come back.
+    async fn come_back(&mut self, disks: Vec<(NodeId, start::Disk)>) {
+        let (nodes, mut returning): (Vec<NodeId>, _) = (disks.iter().map(|(id, _)| *id).collect(), JoinSet::new());
+        for (id, disk) in disks {
+            self.machine(id).journals.clear();
+            let (start, engine, tasks) = self.prepare(id, disk);
             returning.spawn(tokio::time::timeout(BACK_WITHIN, async move {
                 let mut running = Running::start(start).await?;
                 running.come_back().await;
@@ -271,14 +284,20 @@ impl World {
             name: place.name.clone(),
             world: doors,
             timing: Timing::default(),
-            audit_key: SigningKey::generate(&SeededEntropy::new(Random::new(self.seed, 0xa0d1))),
+            audit_key: audit_key(self.seed),
             session_ms: 3_600_000,
             password_cost: identity::password::Cost::Cheap,
             rules: watch::channel(self.shape.rules.clone()).1,
             limits: detection::rollout::RolloutLimits::default(),
             addresses: None,
             sinks: vec![Arc::clone(&self.outside) as _],
-            works: Vec::new(),
+            works: self
+                .shape
+                .has_backups
+                .then(|| destination(&self.vault))
+                .into_iter()
+                .flat_map(backup::tasks)
+                .collect(),
             journals: Arc::new(machine.journals.clone()),
             bootstrap: matches!(disk, start::Disk::New).then(|| self.shape.bootstrap.clone()),
             disk,
@@ -293,6 +312,9 @@ impl World {
         let (core, seats) = (Arc::clone(&running.node), Arc::clone(&self.seats));
         let (id, (tell_end, ended)) = (core.place.id, watch::channel(false));
         self.machine(id).incarnation = core.region.incarnation;
+        if self.shape.has_backups {
+            let _ = core.backup.set(destination(&self.vault));
+        }
         tasks.spawn(async move {
             node::recover(&core).await;
             seats.lock().insert(id, Seat { core, router: Arc::default(), ended });
@@ -386,6 +408,14 @@ impl World {
             life.engine.failed().or(group).map(|why| format!("stop: {} stopped by itself: {why}", node.place.name))
         })
     }
+}
+
+fn audit_key(seed: u64) -> SigningKey {
+    SigningKey::generate(&SeededEntropy::new(Random::new(seed, 0xa0d1)))
+}
+
+fn destination(vault: &Vault) -> Arc<Destination> {
+    Arc::new(Destination::simulated(Arc::new(vault.clone()), Arc::new(vault.clone())))
 }
 
 /// Returns all Raft groups of a node.

@@ -24,7 +24,7 @@ pub enum Service {
     Home = 4,
     /// Changes of another region (streams), and snapshots of its partitions (calls).
     Pull = 5,
-    /// Status, hashes and other requests between nodes (calls).
+    /// Status, hashes and other requests between nodes (calls), and the archive of events (streams).
     Status = 6,
 }
 

@@ -2,7 +2,7 @@
 
 use crate::bed::{Bed, binary, holdfast, said, until};
 use crate::client::Client;
-use crate::people::{self, Codes, Tenant, person, record};
+use crate::people::{self, Tenant, person, record};
 use serde_json::{Value, json};
 use std::fs;
 use std::io::{BufRead as _, BufReader};
@@ -13,10 +13,10 @@ use std::time::Duration;
 /// The example of the age specification: a private key and its public key.
 const IDENTITY: &str = "AGE-SECRET-KEY-1GFPYYSJZGFPYYSJZGFPYYSJZGFPYYSJZGFPYYSJZGFPYYSJZGFPQ4EGAEX\n";
 const RECIPIENT: &str = "age1zvkyg2lqzraa2lnjvqej32nkuu0ues2s82hzrye869xeexvn73equnujwj";
-const CONTACTS: &str = "/v1/tenants/acme/tables/contacts";
+pub const CONTACTS: &str = "/v1/tenants/acme/tables/contacts";
 
 /// Starts a cluster that is backed up to the folder `backups`.
-async fn backed_up(regions: &str, nodes: &str) -> Option<Bed> {
+pub async fn backed_up(regions: &str, nodes: &str) -> Option<Bed> {
     let configure = |bed: &Bed| {
         fs::create_dir_all(bed.path("backups")).unwrap();
         fs::write(bed.path("backup.key"), IDENTITY).unwrap();
@@ -30,24 +30,40 @@ async fn backed_up(regions: &str, nodes: &str) -> Option<Bed> {
 }
 
 /// Runs a command with a user's session.
-fn run(bed: &Bed, client: &Client, arguments: &[&str]) -> Output {
+pub fn run(bed: &Bed, client: &Client, arguments: &[&str]) -> Output {
     let (api, ca) = (client.base().to_owned(), bed.path("ca.pem"));
     let token = client.token.clone().unwrap_or_default();
     holdfast(&[arguments, &["--api", &api, "--ca", &ca, "--token", &token]].concat())
 }
 
-fn back_up(bed: &Bed, admin: &Client) -> Value {
+pub fn back_up(bed: &Bed, admin: &Client) -> Value {
     let made = run(bed, admin, &["backup", "now", "--json"]);
     assert!(made.status.success(), "{}", said(&made));
     serde_json::from_slice(&made.stdout).unwrap()
 }
 
-fn now() -> String {
+/// Returns a moment after everything so far, and before everything that follows.
+pub async fn now() -> String {
+    tokio::time::sleep(Duration::from_millis(5)).await;
     let date = Command::new("date").args(["-u", "+%Y-%m-%dT%H:%M:%S.%3NZ"]).output().unwrap();
+    tokio::time::sleep(Duration::from_millis(5)).await;
     String::from_utf8(date.stdout).unwrap().trim().to_owned()
 }
 
-fn files(folder: &Path) -> Vec<PathBuf> {
+/// Returns what a command has printed that must succeed.
+#[track_caller]
+pub fn done(output: &Output) -> String {
+    assert!(output.status.success(), "{}", said(output));
+    said(output)
+}
+
+/// Checks that a command fails with a text.
+#[track_caller]
+pub fn fails(output: &Output, text: &str) {
+    assert!(!output.status.success() && said(output).contains(text), "{text}: {}", said(output));
+}
+
+pub fn files(folder: &Path) -> Vec<PathBuf> {
     let mut all = Vec::new();
     for entry in fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();
@@ -73,8 +89,7 @@ async fn a_table_comes_back_beside_the_living_one_as_it_was_before_a_mistake() {
         .await
         .is(200);
     acme.agent.put(&record("acme", "edsger"), json!({"fields": {"name": "edsger"}})).await.is(201);
-    let before = now();
-    tokio::time::sleep(Duration::from_millis(5)).await;
+    let before = now().await;
     acme.agent.ask(reqwest::Method::DELETE, &record("acme", "grace")).header("if-match", "*").send().await.is(204);
     let second = back_up(&bed, &admin);
     assert!(second["number"].as_u64() > first["number"].as_u64(), "{first} {second}");
@@ -196,6 +211,7 @@ async fn test_restores_of_the_backup_zone_are_on_record_and_a_damaged_file_is_an
     for expected in ["\"success\"", name, "forged.report is damaged, or not signed"] {
         assert!(entries.contains(expected), "{expected}: {entries}");
     }
+    until("a full backup has healed the chain", async || zone().status.success().then_some(())).await;
     until("the failure is an incident", async || {
         soc.get("/v1/incidents").await.is(200).json().to_string().contains("Restore failed").then_some(())
     })
@@ -204,81 +220,110 @@ async fn test_restores_of_the_backup_zone_are_on_record_and_a_damaged_file_is_an
 }
 
 #[tokio::test]
-async fn a_cluster_without_disks_comes_back_from_the_backups_of_a_region() {
-    let Some(mut bed) = backed_up("eu,us", "1").await else { return };
-    // The restored cluster knows which one-time codes were used.
-    let mut codes = Codes::new(&bed.first.totp);
-    let (name, password) = (bed.first.login.clone(), bed.first.password.clone());
-    let admin = people::login(&bed.client("eu-1"), &name, &password, Some(codes.next().await)).await;
+async fn a_restored_table_takes_the_living_one_s_place_with_its_rules_and_without_erased_records() {
+    let Some(bed) = backed_up("eu", "1").await else { return };
+    let admin = people::first(&bed, &bed.client("eu-1")).await;
     let acme = Tenant::create(&admin, "acme").await;
-    acme.agent.put(&record("acme", "grace"), json!({"fields": {"name": "Grace", "visits": 2}})).await.is(201);
+    let owner = person(&acme.admin, "olga", "acme", json!([{"role": "tenant-admin"}, {"role": "agent"}])).await;
+    let clerk = person(&acme.admin, "carl", "acme", json!([{"role": "agent", "tables": {"contacts": ["name"]}}])).await;
     back_up(&bed, &admin);
-    acme.agent.patch(&record("acme", "grace"), json!({"increment": {"visits": 5}})).await.is(200);
-    let tag = acme.agent.get(&record("acme", "grace")).await.is(200).header("etag").to_owned();
-    acme.agent.put(&record("acme", "erased"), json!({"fields": {"name": "Nobody"}})).await.is(201);
-    let before = now();
-    tokio::time::sleep(Duration::from_millis(5)).await;
-    acme.admin.post("/v1/tenants/acme/erasures", json!({"records": {"contacts": ["erased"]}})).await.is(202);
+    let change = async |changes: Value| owner.ask(reqwest::Method::PATCH, CONTACTS).json(&changes).send().await;
+    let parts: Vec<Value> = (0..20).map(|part| json!({"name": format!("part{part}"), "kind": "text"})).collect();
+    let city = json!({"name": "city", "kind": "text", "max_length": 5});
+    change(json!({"add_fields": parts, "change_fields": [city], "add_unique_indexes": [["name"]]})).await.is(200);
+    for key in ["alan", "grace", "late"] {
+        owner.put(&record("acme", key), json!({"fields": {"name": key, "city": "Bern"}})).await.is(201);
+    }
+    for part in 0..20 {
+        owner.patch(&record("acme", "alan"), json!({"set": {format!("part{part}"): "x".repeat(60_000)}})).await.is(200);
+    }
+    let (alan, before) = (owner.get(&record("acme", "alan")).await.is(200).json(), now().await);
+    // The mistakes come before the next backup.
+    change(json!({"retire_fields": ["city"]})).await.is(200);
+    let erase = async |table: &str, key: &str| {
+        owner.post("/v1/tenants/acme/erasures", json!({"records": {table: [key]}})).await.is(202).json()
+    };
+    erase("contacts", "grace").await;
+    owner.ask(reqwest::Method::DELETE, CONTACTS).send().await.is(204);
     back_up(&bed, &admin);
+
     let (config, key) = (bed.config("eu-1"), bed.path("backup.key"));
-    let restore =
-        |more: &[&str]| holdfast(&[&["restore", "region", "--config", &config, "--identity", &key], more].concat());
-    let refused = restore(&[]);
-    assert!(said(&refused).contains("there is data"), "{}", said(&refused));
-    for name in ["eu-1", "us-1"] {
-        bed.kill(name);
-        fs::remove_dir_all(bed.path(&format!("nodes/{name}/data"))).unwrap();
-    }
-    assert!(restore(&["--dry-run"]).status.success());
-    // A restore that lacks a segment in the middle leaves nothing that starts, and goes on without those before it.
-    let mut segments = files(Path::new(&bed.path("backups")));
-    segments
-        .retain(|path| path.display().to_string().contains("/eu/") && path.display().to_string().contains("-data-"));
-    segments.sort();
-    let (wholes, news): (Vec<_>, Vec<_>) =
-        segments.iter().partition(|path| path.display().to_string().contains("whole"));
-    let group = |path: &Path| path.file_name().unwrap().to_str().unwrap().split('-').nth(2).unwrap().to_owned();
-    let (missing, taken) = (news[0], wholes.iter().find(|whole| group(whole) == group(news[0])).unwrap());
-    fs::rename(missing, bed.path("aside")).unwrap();
-    let cut_off = restore(&["--at", &before]);
-    assert!(said(&cut_off).contains(missing.file_name().unwrap().to_str().unwrap()), "{}", said(&cut_off));
-    let started = holdfast(&["start", "--config", &config, "--first"]);
-    assert!(!cut_off.status.success() && said(&started).contains("a restore into this folder"), "{}", said(&started));
-    fs::rename(bed.path("aside"), missing).unwrap();
-    fs::rename(taken, bed.path("aside")).unwrap();
-    let restored = restore(&["--at", &before]);
-    assert!(restored.status.success(), "{}", said(&restored));
-    fs::rename(bed.path("aside"), taken).unwrap();
-    bed.spawn("eu-1", &[]);
-    bed.spawn("us-1", &["--rejoin"]);
-    for name in ["eu-1", "us-1"] {
-        bed.ready(name).await;
-    }
-    // Sessions have ended, accounts and passwords are there.
-    acme.agent.get(&record("acme", "grace")).await.problem(401, "session-invalid");
-    let mut agents = Vec::new();
-    for name in ["us-1", "eu-1"] {
-        let agent = people::login(&bed.client(name), "acme-ann", people::CHOSEN, None).await;
-        let found = agent.get(&record("acme", "grace")).await.is(200);
-        assert_eq!((found.json()["fields"]["visits"].clone(), found.header("etag")), (json!(7), &*tag));
-        agents.push(agent);
-    }
-    until("what was erased after that moment is erased again", async || {
-        (agents[0].get(&record("acme", "erased")).await.status == 404).then_some(())
-    })
-    .await;
-    for agent in agents {
-        agent.patch(&record("acme", "grace"), json!({"increment": {"visits": 1}})).await.is(200);
-    }
-    let admin = people::login(&bed.client("eu-1"), &name, &password, Some(codes.next().await)).await;
-    let verified = run(&bed, &admin, &["audit", "verify"]);
-    assert!(verified.status.success(), "{}", said(&verified));
-    until("both regions are equal", async || run(&bed, &admin, &["cluster", "compare"]).status.success().then_some(()))
-        .await;
-    let entries = admin.get("/v1/audit/entries?action=backup.restore").await.is(200).json();
-    assert_eq!(entries["entries"].as_array().map(Vec::len), Some(1), "{entries}");
+    let restore = |more: &[&str]| {
+        run(
+            &bed,
+            &owner,
+            &[&["restore", "tables", "acme", "contacts", "--config", &config, "--identity", &key], more].concat(),
+        )
+    };
+    fails(&restore(&["--at", &before, "--suffix", ""]), "never writes into a living table");
+    assert!(done(&restore(&["--at", &before])).contains("2 records"), "the erasure is in a table that is dropped");
+    owner.post(&format!("{CONTACTS}/restore"), json!({})).await.is(200);
     back_up(&bed, &admin);
-    let proven = holdfast(&["backup", "verify", "--config", &config, "--identity", &key]);
-    assert!(proven.status.success() && said(&proven).contains("what comes out"), "{}", said(&proven));
+    for dry_run in [&["--dry-run"][..], &[]] {
+        fails(&restore(dry_run), "holds another moment");
+    }
+    assert_eq!(erase("contacts", "late").await["tables"][0]["copies"], json!(["contacts-restored"]));
+    let swap = || run(&bed, &owner, &["tables", "swap", "acme/contacts", "contacts-restored"]);
+    fails(&swap(), "erase them there too");
+    erase("contacts-restored", "late").await;
+    done(&swap());
+    assert_eq!(owner.get(&record("acme", "alan")).await.is(200).json()["fields"], alan["fields"]);
+    assert_eq!(clerk.get(&record("acme", "alan")).await.is(200).json()["fields"], json!({"name": "alan"}));
+    clerk.get(&format!("{CONTACTS}-restored/records/alan")).await.is(404);
+    owner.put(&record("acme", "far"), json!({"fields": {"city": "Reykjavik"}})).await.is(422);
+    owner.put(&record("acme", "twin"), json!({"fields": {"name": "alan"}})).await.is(409);
+    fails(&restore(&["--at", &before]), "holds other records");
+    bed.assert_no_panic();
+}
+
+#[tokio::test]
+async fn damage_blocks_only_the_moments_that_need_it_and_a_full_backup_heals_the_chain() {
+    let Some(mut bed) = backed_up("eu", "1").await else { return };
+    let admin = people::first(&bed, &bed.client("eu-1")).await;
+    let acme = Tenant::create(&admin, "acme").await;
+    let mut numbers = Vec::new();
+    for key in ["a", "b", "c"] {
+        acme.agent.put(&record("acme", key), json!({"fields": {"name": key}})).await.is(201);
+        numbers.push(back_up(&bed, &admin)["number"].as_u64().unwrap());
+    }
+    let (config, key, folder) = (bed.config("eu-1"), bed.path("backup.key"), bed.path("backups"));
+    let of = |number: u64, kind: &str| {
+        let is_it = |path: &PathBuf| path.display().to_string().contains(&format!("{number:010}{kind}"));
+        files(Path::new(&folder)).into_iter().find(is_it).unwrap()
+    };
+    let verify =
+        |more: &[&str]| holdfast(&[&["backup", "verify", "--config", &config, "--identity", &key], more].concat());
+    fs::remove_file(of(numbers[1], "-data")).unwrap();
+    let refused = said(&verify(&[]));
+    let advice = format!("that of backup {}: --at ", numbers[1] - 1);
+    let good =
+        refused.split_once(&advice).unwrap_or_else(|| panic!("{refused}")).1.split_once("Z.").unwrap().0.to_owned()
+            + "Z";
+    done(&verify(&["--at", &good]));
+    done(&run(&bed, &admin, &["backup", "now", "--full"]));
+    assert!(done(&verify(&[])).contains(" ago"));
+
+    // The last manifest is damaged while no node runs.
+    bed.stop("eu-1").await;
+    let last = files(Path::new(&folder))
+        .into_iter()
+        .filter(|path| path.extension().is_some_and(|one| one == "manifest"))
+        .max();
+    fs::write(last.unwrap(), "").unwrap();
+    let listed = holdfast(&["backup", "list", "--config", &config]);
+    fails(&listed, "damaged or missing backups: 1");
+    assert!(said(&listed).contains("increment"), "{}", said(&listed));
+    assert!(done(&verify(&["--at", &good])).contains("what comes out"));
+    bed.restart("eu-1").await;
+    back_up(&bed, &admin);
+    done(&verify(&[]));
+
+    fs::rename(&folder, bed.path("away")).unwrap();
+    fails(&run(&bed, &admin, &["backup", "now"]), "mount its disk");
+    assert!(said(&run(&bed, &admin, &["cluster", "status"])).contains("backups of region eu"));
+    fs::rename(bed.path("away"), &folder).unwrap();
+    back_up(&bed, &admin);
+    assert_eq!(admin.get("/v1/cluster/status").await.is(200).json()["stuck"], json!([]));
+    assert!(done(&run(&bed, &admin, &["backup", "plan"])).contains("warning: backup.to is on the disk of the data"));
     bed.assert_no_panic();
 }

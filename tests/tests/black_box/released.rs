@@ -44,6 +44,11 @@ async fn the_second_release_s_cluster_opens_whole_years_later() {
     at(LATER, second::opens_whole()).await;
 }
 
+#[tokio::test]
+async fn the_second_release_s_backups_restore() {
+    at(second::SOON, second::is_restored()).await;
+}
+
 /// Returns the command that runs a program with another wall clock. Its arguments begin with the time.
 fn faketime() -> Command {
     let mut command = Command::new("faketime");
@@ -77,6 +82,11 @@ fn stored(release: &str, file: &str) -> String {
 
 /// Starts the cluster of a release on free ports; `None` without a program. It was stored with ports from `port` on.
 async fn start(release: &str, port: usize) -> Option<Bed> {
+    start_with(release, port, |bed| NODES.iter().for_each(|name| bed.spawn(name, &[]))).await
+}
+
+/// Does the same, with another way to start the nodes.
+async fn start_with(release: &str, port: usize, spawn: impl Fn(&mut Bed)) -> Option<Bed> {
     for _ in 0..ATTEMPTS {
         let mut bed = Bed::described(&["--regions", "eu,us", "--nodes", "1"])?;
         // Only its ports are used: no new key may stand in for a stored one.
@@ -91,7 +101,7 @@ async fn start(release: &str, port: usize) -> Option<Bed> {
         let renewed = holdfast(&["renew", &bed.path("")]);
         assert!(renewed.status.success(), "{}", said(&renewed));
 
-        NODES.iter().for_each(|name| bed.spawn(name, &[]));
+        spawn(&mut bed);
         if bed.all_ready(&NODES.map(str::to_owned)).await {
             return Some(bed);
         }

@@ -1,13 +1,17 @@
-//! Checks of what operators use: every setting is documented, and alerts use existing metrics and fire when they
-//! should.
+//! Checks of what operators use: every setting is documented, alerts use existing metrics and fire when they should,
+//! and the systemd unit permits the documented folders.
 
 use crate::tree::{Tree, body, shipped};
 use crate::{clean, finds};
 use regex::Regex;
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::process::Command;
 
 const PAGE: &str = "docs/reference/configuration.md";
+const UNIT: &str = "deploy/holdfast@.service";
+const DROP_INS: &str = "deploy/drop-ins/";
+const INSTALL: &str = "docs/operate/install.md";
 /// The files with the types of `node.toml` and `cluster.toml`.
 const TYPES: [&str; 3] =
     ["crates/node/src/config.rs", "crates/model/src/cluster.rs", "crates/detection/src/rollout.rs"];
@@ -60,6 +64,61 @@ fn metrics(tree: &Tree) -> Vec<String> {
             || code.contains(&format!("\"{}\"", base.replace("holdfast_pipeline_", "")))
     };
     asked.into_iter().filter(|name| !is_there(name)).map(|name| format!("{ALERTS}: there is no {name}")).collect()
+}
+
+/// Checks that the unit lets a node write every folder that an example names, and no other.
+fn folders(tree: &Tree) -> Vec<String> {
+    let unit = tree.get(UNIT).unwrap_or_default();
+    let values = |key: &'static str| unit.lines().filter_map(move |line| line.strip_prefix(key));
+    let permitted: Vec<&str> = values("ReadWritePaths=").flat_map(str::split_whitespace).collect();
+    // Sinks have `folder`, nodes `data`. `to` and `from` are folders only if they begin with a slash.
+    let setting = Regex::new(r#"(?m)^(?:(?:folder|data) = "([^"]+)"|(?:to|from) = "(/[^"]+)")"#)
+        .expect("the pattern is well formed");
+    let is_state = |folder: &str| {
+        let name = folder.strip_prefix("/var/lib/holdfast/");
+        name.is_some() && values("StateDirectory=").any(|state| state == "holdfast/%i")
+    };
+    let (mut found, mut used) = (Vec::new(), BTreeSet::new());
+    for (path, text) in tree.files("docs/", ".md").chain(tree.files("deploy/pipeline/", ".toml")) {
+        for (_, [named]) in setting.captures_iter(text).map(|found| found.extract()) {
+            let folder = Path::new("/etc/holdfast/nodes/%i").join(named);
+            // Without the dash, a node that does not use the folder would not start.
+            let covers = |entry: &&&str| entry.strip_prefix('-').is_some_and(|above| folder.starts_with(above));
+            if let Some(entry) = permitted.iter().find(covers) {
+                used.insert(*entry);
+            } else if !is_state(named) {
+                found.push(format!("{path}: {UNIT} lacks ReadWritePaths=-{}", folder.display()));
+            }
+        }
+    }
+    let unused = permitted.iter().filter(|entry| !used.contains(**entry));
+    found.extend(unused.map(|entry| format!("{UNIT}: no example needs {entry}")));
+    found
+}
+
+/// Checks that the page on installing names every drop-in.
+fn drop_ins(tree: &Tree) -> Vec<String> {
+    let page = tree.get(INSTALL).unwrap_or_default();
+    let names = tree.files(DROP_INS, "").map(|(path, _)| &path[DROP_INS.len()..]);
+    names.filter(|name| !page.contains(&format!("`{name}`"))).map(|name| format!("{INSTALL}: lacks {name}")).collect()
+}
+
+#[test]
+fn the_unit_permits_the_documented_folders() {
+    let tree = Tree::repository();
+    assert!(tree.get(UNIT).is_some_and(|unit| unit.contains("\nProtectSystem=strict\n")) && tree.holds(DROP_INS));
+    clean(&[folders(&tree), drop_ins(&tree)].concat());
+}
+
+#[test]
+fn planted_folders_are_found() {
+    let unit = "StateDirectory=holdfast/%i\nReadWritePaths=-/mnt/a /mnt/b\nReadWritePaths=-/etc/holdfast/nodes/%i/c\n";
+    let good = "to = \"/mnt/a/eu\"\nfrom = \"end\"\nfolder = \"c\"\ndata = \"/var/lib/holdfast/zone\"\n";
+    let bad = "from = \"/mnt/ab\"\nto = \"/mnt/b\"\nfolder = \"d\"\n";
+    let files = [(UNIT, unit), ("docs/a.md", good), ("deploy/pipeline/b.toml", bad)];
+    finds(folders, &files, &["=-/mnt/ab", "=-/mnt/b", "%i/d", "needs /mnt/b"]);
+    let files = [(INSTALL, "`a.conf`"), ("deploy/drop-ins/a.conf", ""), ("deploy/drop-ins/b.conf", "")];
+    finds(drop_ins, &files, &["b.conf"]);
 }
 
 #[test]

@@ -15,7 +15,7 @@ pub trait Cluster {
     /// Returns the schedule of the region's backups, and the last one.
     async fn backups(&self, caller: &Caller, session: &Session) -> Answer<Backups>;
     /// Has the region backed up at once. Does not wait for that.
-    async fn back_up(&self, caller: &Caller, session: &Session) -> Answer<Backups>;
+    async fn back_up(&self, caller: &Caller, session: &Session, is_full: bool) -> Answer<Backups>;
     /// Returns the main metrics of all nodes for the last minutes.
     async fn cluster_metrics(&self, caller: &Caller, session: &Session, minutes: u64) -> Answer<ClusterMetrics>;
 }

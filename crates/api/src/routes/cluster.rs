@@ -93,11 +93,21 @@ async fn backups(State(api): State<Api>, who: Who, _: NoQuery) -> Result<Respons
     json(StatusCode::OK, &api.core.backups(&who.caller, &who.session).await?)
 }
 
+/// The parameters of a backup.
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+struct BackupQuery {
+    /// Whether it is a full one, which depends on no earlier backup.
+    #[serde(default)]
+    full: bool,
+}
+
 /// Back the region up now
 ///
-/// The answer does not wait for the backup: `last` has a later moment once it exists.
-#[utoipa::path(post, path = "/v1/backups", tag = "cluster", security(("session" = [])),
+/// The answer does not wait for the backup: it exists once the moment of `last` has reached `requested_ms`.
+#[utoipa::path(post, path = "/v1/backups", tag = "cluster", security(("session" = [])), params(BackupQuery),
     responses((status = 202, body = Backups)))]
-async fn back_up(State(api): State<Api>, who: Who, _: NoQuery) -> Result<Response, Problem> {
-    json(StatusCode::ACCEPTED, &api.core.back_up(&who.caller, &who.session).await?)
+async fn back_up(State(api): State<Api>, who: Who, Query(query): Query<BackupQuery>) -> Result<Response, Problem> {
+    json(StatusCode::ACCEPTED, &api.core.back_up(&who.caller, &who.session, query.full).await?)
 }

@@ -137,7 +137,7 @@ pub struct RegionLink {
 /// Something that is faulty or makes no progress.
 #[derive(Clone, Debug, Serialize, ToSchema)]
 pub struct Stuck {
-    /// The affected node, region, group, link or clock.
+    /// The affected node, region, group, link, clock or backups.
     pub what: String,
     /// The reason.
     pub why: String,
@@ -182,12 +182,20 @@ pub struct Health {
 }
 
 /// The backups of the region that answers.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Default, Serialize, ToSchema)]
 pub struct Backups {
     /// The region.
     pub region: String,
     /// The place of the backups; none if the region is not backed up.
     pub to: Option<String>,
+    /// The site of that place, as configured.
+    pub site: Option<String>,
+    /// The environment of that place, as configured. It is the cluster's.
+    pub environment: Option<String>,
+    /// The number of days for which the place's object lock keeps a file; none without a lock, or before the first backup.
+    pub lock_days: Option<u32>,
+    /// The weaknesses of the place.
+    pub concerns: Vec<String>,
     /// The public key that the region signs them with, in base64.
     pub signer: String,
     /// The interval between two backups while there is something new.
@@ -204,6 +212,9 @@ pub struct Backups {
     pub failed: Option<String>,
     /// The time of that attempt, in milliseconds since 1970.
     pub failed_ms: Option<u64>,
+    /// In the response to a request for a backup: the time that it will cover, in milliseconds since 1970.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub requested_ms: Option<u64>,
 }
 
 /// A continuity class, with its tenants in this region.

@@ -27,6 +27,9 @@ pub struct ErasureView {
     /// Their keys, by table, for users of the tenant.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub keys: BTreeMap<String, Vec<String>>,
+    /// The tables of these records, for users of the tenant.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub tables: Vec<ErasedTable>,
     /// The time of the request, in Unix milliseconds.
     pub requested_ms: u64,
     /// The time at which the data begins to leave, in Unix milliseconds. A deleted tenant can be restored until then.
@@ -43,6 +46,17 @@ pub struct ErasureView {
     /// In the response to a request to erase records: the regions that may still show them, and erase them later.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub pending_regions: Vec<String>,
+}
+
+/// A table in which records are erased. It may have been dropped since.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
+pub struct ErasedTable {
+    /// Its name, under which `keys` has the records.
+    pub name: String,
+    /// Its id, that of the table which it was restored from, and so on.
+    pub ids: Vec<u32>,
+    /// The tables that were copied or restored from it, or it from them, and may still have the records.
+    pub copies: Vec<String>,
 }
 
 /// The progress of an erasure in a region.

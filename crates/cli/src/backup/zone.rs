@@ -1,9 +1,10 @@
 //! The backup zone: test restores, as the command `holdfast backup zone` or as a node with `zone = "backup"`.
 
-use super::{Backups, Opening};
+use super::options::{Backups, Opening, read_identities};
 use crate::show;
 use anyhow::{Context as _, Result, bail, ensure};
 use backup::rehearsal::Outcome;
+use backup::{Catalog, Identities};
 use keyring::{SigningKey, VerifyingKey};
 use node::driver::backup::BucketConfig;
 use node::restore::Source;
@@ -43,8 +44,8 @@ impl Zone {
         ensure!(zone.zone == "backup", "zone: only \"backup\" is known; nodes of a region have no such key");
         ensure!(!zone.regions.is_empty(), "regions: at least one, like \"main/eu\" = \"KEY\"");
         let folder = path.parent().unwrap_or(Path::new(""));
-        let of_bucket = zone.bucket.iter_mut().flat_map(|one| one.authority.iter_mut().chain([&mut one.credentials]));
-        of_bucket.chain([&mut zone.identity, &mut zone.data]).for_each(|path| *path = folder.join(&*path));
+        zone.bucket.iter_mut().for_each(|bucket| bucket.resolve(folder));
+        [&mut zone.identity, &mut zone.data].into_iter().for_each(|path| *path = folder.join(&*path));
         if !zone.from.contains("://") {
             zone.from = folder.join(&zone.from).display().to_string();
         }
@@ -53,19 +54,14 @@ impl Zone {
     }
 
     fn sources(&self) -> Result<Vec<Source>> {
-        let opening = Opening { identity: Some(self.identity.clone()), scratch: self.data.clone() };
         let access = self.bucket.as_ref().map(BucketConfig::access).transpose()?;
         let source = |(name, signer): (&String, &String)| {
             let (cluster, region) =
                 name.split_once('/').with_context(|| format!("regions.{name}: like \"main/eu\""))?;
-            Ok(Source {
-                store: backup::open(&self.from, access.as_ref())?,
-                cluster: cluster.into(),
-                region: region.into(),
-                signer: VerifyingKey::from_base64(signer).with_context(|| format!("regions.{name}"))?,
-                identities: opening.identities()?,
-                at_ms: None,
-            })
+            let signer = VerifyingKey::from_base64(signer).with_context(|| format!("regions.{name}"))?;
+            let (store, cluster, region) = (backup::open(&self.from, access.as_ref())?, cluster.into(), region.into());
+            let catalog = Catalog { store, cluster, region, signer };
+            Ok(Source { catalog, cipher: read_identities(&self.identity)?, at_ms: None, defect: None })
         };
         self.regions.iter().map(source).collect()
     }
@@ -86,7 +82,10 @@ pub fn is_configured(path: &Path) -> bool {
 
 /// Checks the configuration of a node in the backup zone.
 pub fn check(path: &Path) -> Result<()> {
-    announce(&Zone::load(path)?.0.sources()?).map(drop)
+    let (zone, _) = Zone::load(path)?;
+    zone.sources()?;
+    announce(&*read_identities(&zone.identity)?);
+    Ok(())
 }
 
 /// Runs a node in the backup zone until a signal ends the process.
@@ -96,24 +95,24 @@ pub async fn serve(path: &Path) -> Result<()> {
     // Removes the files of a round that was cut off.
     let _ = std::fs::remove_dir_all(&scratch);
     std::fs::create_dir_all(&scratch).with_context(|| scratch.display().to_string())?;
-    rounds(&|| zone.sources(), &scratch, Some(every_ms)).await
+    rounds(&|| zone.sources(), &*read_identities(&zone.identity)?, &scratch, Some(every_ms)).await
 }
 
 pub(super) async fn run(backups: &Backups, opening: &Opening, every_ms: Option<u64>) -> Result<()> {
-    rounds(&|| Ok(vec![backups.source(opening.identities()?)?]), opening.scratch(), every_ms).await
+    rounds(&|| Ok(vec![opening.source(backups)?]), &*opening.identities()?, opening.scratch(), every_ms).await
 }
 
 /// Returns the key that signs reports, and prints its public part.
-fn announce(sources: &[Source]) -> Result<SigningKey> {
-    let identity = sources.first().and_then(|source| source.identities.first());
-    let key = identity.context("the file of the identity has no key")?.signing_key();
+fn announce(identities: &Identities) -> SigningKey {
+    let key = identities.signing_key();
     println!("reports count with this line in [backup] of node.toml: zone = \"{}\"", key.verifying_key().to_base64());
-    Ok(key)
+    key
 }
 
-async fn rounds(sources: Sources<'_>, scratch: &Path, every_ms: Option<u64>) -> Result<()> {
+async fn rounds(sources: Sources<'_>, identities: &Identities, scratch: &Path, every_ms: Option<u64>) -> Result<()> {
     // Wrong options end the command; later the place may be away for a while.
-    let key = block_in_place(|| announce(&sources()?))?;
+    block_in_place(sources)?;
+    let key = announce(identities);
     loop {
         let done = block_in_place(|| {
             let failures = sources()?.into_iter().filter_map(|source| rehearse(&source, scratch, &key).err());
@@ -131,13 +130,12 @@ async fn rounds(sources: Sources<'_>, scratch: &Path, every_ms: Option<u64>) -> 
 }
 
 fn rehearse(source: &Source, scratch: &Path, key: &SigningKey) -> Result<()> {
-    let region = &source.region;
+    let region = &source.catalog.region;
     match node::restore::zone::rehearse(source, scratch, key, &SystemClock::new())?.outcome {
         Outcome::Restored { number, files, restore_ms, .. } => {
             let seconds = restore_ms as f64 / 1_000.0;
-            println!(
-                "{region}: {files} files are as they were written, and backup {number} was restored in {seconds:.1} s"
-            );
+            let age = super::age(&source.catalog.manifest(number)?);
+            println!("{region}: {files} files were checked, and backup {number} was restored in {seconds:.1} s; {age}");
             Ok(())
         }
         Outcome::Failed(why) => bail!("the test restore failed, which is reported to {region}: {}", show::plain(&why)),

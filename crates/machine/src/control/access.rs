@@ -170,6 +170,16 @@ pub(super) fn set_concept(
     ControlOutcome::Noted
 }
 
+/// Changes the grants of all groups of a tenant.
+pub(super) fn change_grants(control: &mut Control, view: &mut View, tenant: TenantId, change: impl Fn(&mut Grant)) {
+    let before = control.access.concept(tenant);
+    let mut concept = Concept { version: before.version + 1, ..Concept::clone(&before) };
+    concept.groups.values_mut().flat_map(|group| &mut group.roles).for_each(|role| change(&mut role.grant));
+    if concept.groups != before.groups {
+        set_concept(control, view, tenant, concept);
+    }
+}
+
 /// Removes what a tenant's people asked for, and its permissions concept. The numbers stay, so that none is used again.
 pub(super) fn clear(control: &mut Control, view: &mut View, tenant: TenantId) {
     let version = control.access.concept(tenant).version;

@@ -27,7 +27,11 @@ pub(super) fn begin_anew(control: &mut Control, view: &mut View, region: RegionI
     let Some(next) = last.checked_add(1) else {
         return ControlOutcome::Invalid("the region has begun anew too often".into());
     };
-    view.put(keys::DATA, [b"r".as_slice(), &region.get().to_be_bytes()].concat(), encode(&(region, next)));
-    control.incarnations.insert(region, next);
+    keep_incarnation(control, view, region, next);
     ControlOutcome::Incarnation(next)
+}
+
+pub(super) fn keep_incarnation(control: &mut Control, view: &mut View, region: RegionId, incarnation: u16) {
+    view.put(keys::DATA, [b"r".as_slice(), &region.get().to_be_bytes()].concat(), encode(&(region, incarnation)));
+    control.incarnations.insert(region, incarnation);
 }

@@ -5,6 +5,7 @@ use super::destroy::Discarded;
 use super::erasure::ErasureChange;
 use super::retention::RetentionChange;
 use super::rotation::RotationChange;
+use super::source::Source;
 use super::table::TableChange;
 use crate::draft::AuditDraft;
 use identity::access::{Access, Concept, LogKind};
@@ -212,6 +213,28 @@ pub enum ControlCommand {
     Destroy {
         /// The data.
         data: Discarded,
+        /// The audit draft.
+        draft: AuditDraft,
+    },
+    /// Creates a table for the records that another one has in a backup. Third edition.
+    MakeRestored {
+        /// The tenant.
+        tenant: TenantId,
+        /// The name.
+        name: String,
+        /// The changes that lead from an empty table to it, in order.
+        changes: Vec<TableChange>,
+        /// The other table, and the moment.
+        source: Source,
+        /// The audit draft.
+        draft: AuditDraft,
+    },
+    /// Lets two tables change places. Third edition.
+    SwapTables {
+        /// The tenant.
+        tenant: TenantId,
+        /// The tables.
+        tables: [TableId; 2],
         /// The audit draft.
         draft: AuditDraft,
     },

@@ -1,7 +1,9 @@
 //! Copies of tables: a new table stays hidden until it has all records.
 
+use super::source::{self, Source};
 use super::table::{TableDetails, is_taken, keep_details, next_id};
 use super::{Control, ControlOutcome, put_tenant};
+use crate::entry::Edition;
 use crate::view::View;
 use model::{Table, TableId, Tenant, TenantId};
 
@@ -9,9 +11,9 @@ use model::{Table, TableId, Tenant, TenantId};
 pub(super) fn begin(
     control: &mut Control,
     view: &mut View,
-    tenant: TenantId,
-    from: TableId,
+    (tenant, from): (TenantId, TableId),
     name: String,
+    now_ms: u64,
 ) -> ControlOutcome {
     let Some(owner) = control.tenants.get(&tenant).filter(|_| tenant != TenantId::PLATFORM).cloned() else {
         return ControlOutcome::Missing;
@@ -41,6 +43,9 @@ pub(super) fn begin(
         ..TableDetails::default()
     };
     keep_details(control, view, tenant, table.id, details);
+    if control.edition >= Edition::Third {
+        source::keep(control, view, (tenant, table.id), Source { table: from, moment_ms: now_ms, is_restored: false });
+    }
     ControlOutcome::Table(table)
 }
 

@@ -77,8 +77,12 @@ pub(super) fn decide(control: &mut Control, view: &mut View, data: Discarded, no
     if !control.is_due(data, now_ms) {
         return ControlOutcome::Invalid("it was restored, is under a legal hold, or its time is not over".into());
     }
+    keep(control, view, data);
+    ControlOutcome::Noted
+}
+
+pub(super) fn keep(control: &mut Control, view: &mut View, data: Discarded) {
     let row = encode(&data);
     view.put(keys::DATA, [b"e".as_slice(), &row].concat(), row);
     control.destroyed.insert(data);
-    ControlOutcome::Noted
 }

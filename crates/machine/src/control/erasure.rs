@@ -15,6 +15,9 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+/// The most by which the clocks of an erasure and of a backup are taken to differ, in milliseconds.
+const CLOCKS_MS: u64 = 60_000;
+
 /// The data that an erasure removes. New variants go last.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Subject {
@@ -59,6 +62,16 @@ pub struct Erased {
     pub backups_until_ms: Option<u64>,
 }
 
+/// The progress that an erasure had made before a restore began it again. It tells the erased records from new ones with
+/// the same keys.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Cut {
+    /// The changes that each region had made with its first fence, as far as it had told.
+    pub fences: BTreeMap<RegionId, VersionVector>,
+    /// The time at which the erasure had ended, in Unix milliseconds.
+    pub ended_ms: Option<u64>,
+}
+
 /// A change of erasures. New variants go last.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ErasureChange {
@@ -76,6 +89,8 @@ pub enum ErasureChange {
     Erased(u64, RegionId, Erased),
     /// A region writes no more of the data. Everything that it wrote is among these changes. Third edition.
     Fenced(u64, RegionId, VersionVector),
+    /// Begins an erasure again, because a region was restored from backups that have its data. Third edition.
+    Again(u64),
 }
 
 impl Erasure {
@@ -85,6 +100,11 @@ impl Erasure {
         let has_all_values = self.subject != Subject::Tenant;
         let (deleted, values, regions, ended_ms) = (None, 0, BTreeMap::new(), None);
         Self { deleted, values, has_all_values, regions, ended_ms, ..self.clone() }
+    }
+
+    /// Returns whether backups of a region have some of the data, if their full one was made at this time.
+    pub fn is_in_backups(&self, region: RegionId, full_ms: u64) -> bool {
+        self.regions.get(&region).is_some_and(|erased| erased.at_ms + CLOCKS_MS >= full_ms)
     }
 
     /// Returns the row in which the control plane keeps the erasure.
@@ -115,6 +135,7 @@ pub(super) fn change(
         ErasureChange::Records(tenant, records) => {
             return begin(control, view, tenant, Subject::Records(records), (now_ms, now_ms));
         }
+        ErasureChange::Again(id) => return again(control, view, id, regions),
         ErasureChange::TakeBack(tenant) => return take_back(control, view, tenant, now_ms),
         ErasureChange::Deleted(id, _)
         | ErasureChange::Values(id, ..)
@@ -136,8 +157,7 @@ pub(super) fn change(
         }
         ErasureChange::Erased(_, region, erased) => drop(erasure.regions.insert(region, erased)),
         ErasureChange::Fenced(_, region, vector) => {
-            let key = [b"f".as_slice(), &id.to_be_bytes(), &region.get().to_be_bytes()].concat();
-            view.put(keys::DATA, key, encode(&((id, region), &vector)));
+            view.put(keys::DATA, fence_key(id, region), encode(&((id, region), &vector)));
             control.fenced.insert((id, region), vector);
             // Each region deletes what it has of records with its fence.
             if erasure.subject != Subject::Tenant && erasure.deleted.is_none() {
@@ -182,6 +202,27 @@ fn begin(
     ControlOutcome::Erasure(id)
 }
 
+fn fence_key(id: u64, region: RegionId) -> Vec<u8> {
+    [b"f".as_slice(), &id.to_be_bytes(), &region.get().to_be_bytes()].concat()
+}
+
+/// Begins an erasure again. Its fences name changes that a restored region may never get, so they become its [`Cut`].
+pub(super) fn again(control: &mut Control, view: &mut View, id: u64, regions: &[RegionId]) -> ControlOutcome {
+    let Some(erasure) = control.erasures.get(&id).cloned() else { return ControlOutcome::Missing };
+    let cut = control.cuts.entry(id).or_default();
+    for region in regions {
+        // Earlier editions had no fences.
+        if let Some(fence) = control.fenced.remove(&(id, *region)).or_else(|| erasure.deleted.clone()) {
+            cut.fences.entry(*region).or_insert(fence);
+        }
+        view.delete(keys::DATA, fence_key(id, *region));
+    }
+    cut.ended_ms = cut.ended_ms.or(erasure.ended_ms);
+    view.put(keys::DATA, [b"o".as_slice(), &id.to_be_bytes()].concat(), encode(&(id, &*cut)));
+    put(control, view, id, erasure.again());
+    ControlOutcome::Noted
+}
+
 fn take_back(control: &mut Control, view: &mut View, tenant: TenantId, now_ms: u64) -> ControlOutcome {
     let id = control.deleted.get(&tenant).copied().unwrap_or_default();
     let found = control.erasures.get(&id).filter(|_| control.is_restorable(Discarded::Tenant(tenant), now_ms)).cloned();
@@ -213,7 +254,7 @@ fn clear(control: &mut Control, view: &mut View, owner: &Tenant) {
     access::clear(control, view, owner.id);
 }
 
-fn put(control: &mut Control, view: &mut View, id: u64, erasure: Erasure) {
+pub(super) fn put(control: &mut Control, view: &mut View, id: u64, erasure: Erasure) {
     let (key, row) = erasure.row(id);
     view.put(keys::DATA, key, row);
     control.keep_erasure(id, erasure);
@@ -233,9 +274,22 @@ impl Control {
             }
             Subject::Tenant => false,
         };
-        let open = self.erasures.values().filter(|erasure| !erasure.regions.contains_key(&region));
-        let last = open.filter(is_of_record).map(|erasure| Hlc::new(erasure.at_ms, u16::MAX)).max();
-        last.filter(|_| !self.retention.holds.contains_key(&tenant))
+        let open =
+            self.erasures.iter().filter(|(id, erasure)| !erasure.regions.contains_key(&region) && !self.is_held(**id));
+        open.map(|(_, erasure)| erasure).filter(is_of_record).map(|erasure| Hlc::new(erasure.at_ms, u16::MAX)).max()
+    }
+
+    /// Returns whether a legal hold keeps what an erasure has not removed yet. It does not keep what was gone before it, and
+    /// came back with a restore.
+    pub fn is_held(&self, erasure: u64) -> bool {
+        let had_ended = self.cuts.get(&erasure).is_some_and(|cut| cut.ended_ms.is_some());
+        !had_ended && self.erasures.get(&erasure).is_some_and(|one| self.retention.holds.contains_key(&one.tenant))
+    }
+
+    /// Returns the tenants whose erasure has ended.
+    pub(super) fn erased_tenants(&self) -> impl Iterator<Item = TenantId> {
+        let has_ended = |id: &u64| self.erasures.get(id).is_some_and(|erasure| erasure.ended_ms.is_some());
+        self.deleted.iter().filter(move |(_, id)| has_ended(id)).map(|(tenant, _)| *tenant)
     }
 
     /// Returns whether a region has told that it writes no more of an erasure's data.
@@ -261,7 +315,7 @@ impl Control {
         self.erasures.insert(id, Arc::new(erasure));
     }
 
-    pub(super) fn drop_erasure(&mut self, id: u64) {
+    fn drop_erasure(&mut self, id: u64) {
         self.erasures.remove(&id);
         self.deleted.retain(|_, of| *of != id);
     }

@@ -160,7 +160,7 @@ pub(super) fn next_id(control: &Control, tenant: &Tenant) -> TableId {
     let known = tenant.tables.iter().map(|table| table.id.get());
     let hidden = control.dropped_tables(tenant.id).map(|(table, _)| table);
     let hidden = hidden.chain(control.copies(tenant.id).map(|(table, _)| table)).map(|table| table.id.get());
-    TableId::new(known.chain(hidden).max().map_or(1, |last| last + 1))
+    TableId::new(known.chain(hidden).max().map_or(1, |last| last + 1).max(control.timeline.ids_from))
 }
 
 /// Creates a table that consists of changes, for tables that the first release cannot describe.

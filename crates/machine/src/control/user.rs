@@ -33,7 +33,9 @@ pub(super) fn create(control: &mut Control, view: &mut View, mut account: Accoun
     if let Err(error) = account.check() {
         return ControlOutcome::Invalid(error.to_string());
     }
-    account.id = UserId::new(control.users.last_key_value().map_or(1, |(id, _)| id.get() + 1));
+    account.id = UserId::new(
+        control.users.last_key_value().map_or(1, |(id, _)| id.get() + 1).max(control.timeline.ids_from.into()),
+    );
     let id = account.id;
     put(control, view, account);
     if let Some(password_ms) = since {

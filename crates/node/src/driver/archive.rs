@@ -1,8 +1,10 @@
 //! The archive worker: copies this region's events, in order, into the node's archive.
 //!
 //! Every node of a region archives the region's events on its own disk. So any node can answer a search, and a lost
-//! disk is filled again from the region's log. Removals are written to the audit log first. Events whose removal cannot
+//! disk is filled again from a neighbour ([`copy`]) and the region's log. Removals are written to the audit log first. Events whose removal cannot
 //! be recorded are kept.
+
+pub(crate) mod copy;
 
 use crate::config::{ArchiveConfig, Config};
 use crate::driver::detection::rule_snapshot::Forecasts;
@@ -24,6 +26,7 @@ use encryption::Files;
 use machine::draft::AuditDraft;
 use model::{Tenant, TenantId};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
@@ -57,13 +60,20 @@ pub struct ArchiveWorker {
     pub config: ArchiveConfig,
     /// The source of the node's own rules, for hunts.
     pub rules: Option<RuleSource>,
+    /// Whether the archive is new and may still be copied from another node.
+    pub is_awaited: AtomicBool,
 }
 
 /// Opens the node's archive.
 pub fn keep(node: &Node, config: &Config, files: &Files) -> anyhow::Result<()> {
     let archive = Archive::open_with(&config.data.join(FOLDER), files).context("it cannot be opened")?;
+    let has_begun_anew = node.region.incarnation > 0;
+    if !archive.is_new() && copy::lacks(node, &archive) {
+        archive.note_gap(node.world.clock.wall_ms())?;
+    }
     let (kept, rules) = (config.archive.clone(), RuleSource::of(config));
     let worker = ArchiveWorker {
+        is_awaited: AtomicBool::new(archive.is_new() && (has_begun_anew || copy::lacks(node, &archive))),
         archive: Arc::new(archive),
         jobs: Jobs::default(),
         starts: Semaphore::new(STARTS_MAX),
@@ -85,12 +95,25 @@ impl ArchiveWorker {
             let span = hold.span().unwrap_or(Span::ALL);
             Hold { tenant: hold.tenant.as_str().into(), span }
         };
+        let held = control.retention.holds.keys().filter_map(|tenant| node.tenant_name(*tenant));
+        let held = held.map(|tenant| Hold { tenant: tenant.into(), span: Span::ALL });
         Policy {
             days: days(0),
             tenants: tenants.collect(),
-            holds: self.config.holds.iter().map(hold).collect(),
+            holds: self.config.holds.iter().map(hold).chain(held).collect(),
             size_bytes_max: self.config.max_bytes,
         }
+    }
+
+    /// Returns a note for the result of a search if the archive may lack events of its span.
+    pub(crate) fn gap_in(&self, span: Span) -> Option<String> {
+        if self.is_awaited.load(Ordering::Acquire) {
+            return Some("events are missing: this node is still copying its archive; ask another node".into());
+        }
+        let since_ms = self.archive.complete_since_ms();
+        let time = ::backup::time(since_ms);
+        (span.from_ms < since_ms)
+            .then(|| format!("events that were received before {time} may be missing on this node"))
     }
 }
 
@@ -107,6 +130,10 @@ pub(crate) async fn forecast(node: &Node, rules: Arc<RuleSet>) -> Forecasts {
 /// Archives events until the node stops. Returns at once if the node has no archive.
 pub async fn run(node: Arc<Node>) {
     let Some(worker) = node.archive.get() else { return };
+    if worker.is_awaited.load(Ordering::Acquire) {
+        copy::fill(&node, &worker.archive).await;
+        worker.is_awaited.store(false, Ordering::Release);
+    }
     let (mut maintained_ms, mut is_stuck, mut is_recorded) = (0, false, false);
     for number in 0_usize.. {
         let now_ms = node.world.clock.wall_ms();
@@ -173,7 +200,16 @@ fn read(node: &Node, archive: &Archive, number: usize, now_ms: u64) -> usize {
         if archive.is_full(now_ms) {
             break;
         }
-        for (sequence, taken) in streams::turn(node, &stream, archive.next(&stream)).events {
+        let next = archive.next(&stream);
+        let events = streams::turn(node, &stream, next).events;
+        // The log has removed events that this archive never got.
+        if let Some((_, first)) = events.first().filter(|(sequence, _)| *sequence > next)
+            && let Err(error) = archive.note_gap(first.as_ref().map_or(now_ms, |first| first.raw.received_ms))
+        {
+            tracing::error!(%error, "events cannot be archived: they wait in the region's log");
+            break;
+        }
+        for (sequence, taken) in events {
             count += 1;
             match taken {
                 Some(taken) => take(node, archive, &stream, sequence, taken, now_ms),
@@ -201,9 +237,14 @@ fn take(node: &Node, archive: &Archive, stream: &str, sequence: u64, taken: Take
 
 /// Removes expired events, merges small files and updates metrics. Returns whether the archive can take nothing more.
 async fn maintain(node: &Node, worker: &ArchiveWorker, now_ms: u64) -> bool {
-    let policy = worker.policy(node);
-    let leaving = worker.archive.leaving(&policy, now_ms);
-    if leaving.is_empty() || record(node, &leaving).await {
+    let mut policy = worker.policy(node);
+    let mut may_remove = worker.archive.leaving(&policy, now_ms).is_empty();
+    // This node may not have heard of a legal hold yet.
+    if !may_remove && node.confirmed_now().await.is_some() {
+        policy = worker.policy(node);
+        may_remove = record(node, &worker.archive.leaving(&policy, now_ms)).await;
+    }
+    if may_remove {
         let (archive, policy) = (Arc::clone(&worker.archive), policy.clone());
         blocking(move || archive.retain(&policy, now_ms)).await;
     }
@@ -329,6 +370,7 @@ mod tests {
             starts: Semaphore::new(STARTS_MAX),
             config: ArchiveConfig { max_bytes: 1, holds: vec![hold], ..ArchiveConfig::default() },
             rules: None,
+            is_awaited: AtomicBool::new(false),
         };
         assert!(maintain(&node, &worker, 1_000).await);
         assert!(!record_stuck(&node, &worker).await);

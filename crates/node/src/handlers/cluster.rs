@@ -2,28 +2,22 @@
 //! so that the node asks them.
 
 use super::availability::link_state;
-use crate::driver::backup::plan::Plan;
-use crate::driver::backup::{Asked, Status};
 use crate::driver::replication::pull::LinkView;
 use crate::driver::report::{Heard, Report, ask_all};
 use crate::node::Node;
 use crate::problems::internal;
 use crate::telemetry::reading::read_all;
 use api::core::Answer;
-use api::problem::Problem;
 use api::types::{
-    BackupClass, Backups, Caller, ClusterMetrics, ClusterStatus, Convergence, DutyStatus, GroupStatus, LastBackup,
-    LinkStatus, NodeStatus, PartitionHash, Stuck,
+    Backups, Caller, ClusterMetrics, ClusterStatus, Convergence, DutyStatus, GroupStatus, LinkStatus, NodeStatus,
+    PartitionHash, Stuck,
 };
 use consensus::Role;
 use identity::{Action, Session};
-use machine::command::{Condition, Lease};
-use machine::control::platform;
-use machine::draft::AuditDraft;
+use machine::command::Lease;
 use model::{GroupId, NodeId, PartitionId, RegionId, TenantId};
 use replication::inbox::State;
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 /// The number of missing entries from which on a member of a group is reported.
 const BEHIND_MAX: u64 = 1_000;
@@ -70,51 +64,12 @@ impl api::core::Cluster for Node {
         self.backups_view()
     }
 
-    async fn back_up(&self, caller: &Caller, session: &Session) -> Answer<Backups> {
-        let resource = format!("backups/{}", self.region.name);
-        self.permit(caller, session, Action::ClusterManage, TenantId::PLATFORM, &resource).await?;
-        if self.backup.get().is_none() {
-            return Err(Problem::conflict("the region has no place for backups: add a section [backup] to node.toml"));
-        }
-        let draft = AuditDraft { resource: Some(resource), ..self.draft(caller, session, audit::Action::ConfigUpdate) };
-        let asked = Asked { at_ms: self.now_ms() };
-        self.keep_json(platform::BACKUPS, self.region.name.clone(), Condition::Nothing, &asked, draft).await?;
-        self.backups_view()
+    async fn back_up(&self, caller: &Caller, session: &Session, is_full: bool) -> Answer<Backups> {
+        self.request_backup(caller, session, is_full).await
     }
 }
 
 impl Node {
-    fn backups_view(&self) -> Answer<Backups> {
-        let to = self.backup.get();
-        let plan = to.map(|to| Plan::of(self, &to.bia));
-        let class = |(class, point, tenants): &(audit::bia::Class, Duration, usize)| BackupClass {
-            class: class.number(),
-            name: to.map_or("", |to| to.bia.class_name(*class)).to_owned(),
-            recovery_point_seconds: point.as_secs(),
-            tenants: *tenants,
-        };
-        let status = Status::of(self).map_err(|error| internal("the state of backups cannot be read", &error))?;
-        let status = status.unwrap_or_default();
-        let last = LastBackup {
-            number: status.number,
-            moment_ms: status.moment_ms,
-            full_ms: status.full_ms,
-            bytes: status.size_bytes,
-        };
-        Ok(Backups {
-            region: self.region.name.clone(),
-            to: to.map(|to| to.config.to.clone()),
-            signer: self.audit_key.verifying_key().to_base64(),
-            every_seconds: plan.as_ref().map_or(0, |plan| plan.every.as_secs()),
-            full_every_days: to.map_or(0, |to| to.config.full_every_days),
-            keep_days: to.map_or(0, |to| to.config.keep_days),
-            classes: plan.iter().flat_map(|plan| &plan.classes).map(class).collect(),
-            last: (last.number > 0).then_some(last),
-            failed_ms: status.failed.as_ref().map(|(at_ms, _)| *at_ms),
-            failed: status.failed.map(|(_, reason)| reason),
-        })
-    }
-
     /// Queries all nodes and combines their reports.
     pub(crate) async fn whole_status(&self) -> Answer<ClusterStatus> {
         let (mut heard, readings) = futures::future::join(ask_all(self), read_all(self)).await;
@@ -131,6 +86,7 @@ impl Node {
         let mut stuck: Vec<Stuck> = raft.iter().filter_map(|status| self.stuck_group(status)).collect();
         stuck.extend(self.stuck_nodes(&heard));
         stuck.extend(self.stuck_members(&heard));
+        stuck.extend(self.stuck_backups(&heard).await);
         let silent = self.silent_regions(&heard);
         // If a whole region does not answer, report it once instead of each of its links.
         stuck.extend(

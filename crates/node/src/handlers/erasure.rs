@@ -8,13 +8,14 @@ use crate::node::Node;
 use crate::problems::failed_in_control;
 use api::core::Answer;
 use api::problem::{Problem, Violation};
-use api::types::{Caller, ErasedRegion, ErasureList, ErasureView, NewErasure, TenantView};
+use api::types::{Caller, ErasedRegion, ErasedTable, ErasureList, ErasureView, NewErasure, TenantView};
 use identity::{Action, Session};
 use machine::Defect;
+use machine::control::destroy::Discarded;
 use machine::control::erasure::{Erasure, ErasureChange, Subject};
-use machine::control::{ControlCommand, ControlOutcome};
+use machine::control::{Control, ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
-use model::{RegionId, TableId, Tenant, TenantId, limit};
+use model::{RegionId, Table, TableId, Tenant, TenantId, limit};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The highest number of records of one erasure.
@@ -70,7 +71,8 @@ impl api::core::Erasures for Node {
         self.permit(caller, session, action, session.tenant(), "erasures").await?;
         self.viewed(caller, session, "erasures").await?;
         let control = self.control();
-        let seen = control.erasures.iter().rev();
+        // A restore keeps the erasures of tenants that were created after its moment.
+        let seen = control.erasures.iter().rev().filter(|(_, erasure)| control.tenants.contains_key(&erasure.tenant));
         let seen = seen.filter(|(_, erasure)| is_of_platform || erasure.tenant == session.tenant());
         let erasures = seen.map(|(id, erasure)| self.erasure_view(*id, erasure, !is_of_platform)).collect();
         Ok(ErasureList { erasures })
@@ -98,6 +100,25 @@ fn records(owner: &Tenant, request: NewErasure) -> Answer<BTreeMap<TableId, BTre
     if violations.is_empty() { Ok(records) } else { Err(Problem::Invalid { violations }) }
 }
 
+/// Returns the names of the relatives of a table that an erasure has left its records in.
+fn copies(control: &Control, erasure: &Erasure, table: TableId) -> Vec<String> {
+    let (tenant, relatives) = (erasure.tenant, control.relatives(erasure.tenant, table));
+    let keys_in = |of: &Erasure, table| match &of.subject {
+        Subject::Records(records) if of.tenant == tenant => records.get(&table).cloned().unwrap_or_default(),
+        _ => BTreeSet::new(),
+    };
+    let has_records = |other: &&Table| {
+        let is_later =
+            other.id > table && control.sources.get(&(tenant, other.id)).is_some_and(|of| of.moment_ms > erasure.at_ms);
+        let erased = || control.erasures.values().flat_map(|one| keys_in(one, other.id)).collect::<BTreeSet<_>>();
+        !is_later
+            && !control.is_destroyed(Discarded::Table(tenant, other.id))
+            && !erased().is_superset(&keys_in(erasure, table))
+    };
+    let others = control.all_tables(tenant).filter(|other| other.id != table && relatives.contains(&other.id));
+    others.filter(has_records).map(|other| other.name.clone()).collect()
+}
+
 impl Node {
     async fn begin_erasure(&self, change: ErasureChange, draft: AuditDraft) -> Answer<ErasureView> {
         match self.propose_control(&ControlCommand::Erase { change, draft }).await.map_err(failed_in_control)? {
@@ -105,7 +126,7 @@ impl Node {
                 let begun = self.control().erasures.get(&id).cloned();
                 let begun = begun.ok_or_else(|| failed_in_control(ProposeFailed::Unknown))?;
                 let pending_regions = self.delete_at_once(id, &begun).await;
-                Ok(ErasureView { pending_regions, ..self.erasure_view(id, &begun, false) })
+                Ok(ErasureView { pending_regions, keys: BTreeMap::new(), ..self.erasure_view(id, &begun, true) })
             }
             ControlOutcome::Invalid(reason) => Err(Problem::conflict(reason)),
             _ => Err(Problem::not_found("tenant")),
@@ -137,17 +158,20 @@ impl Node {
         };
         let nothing = BTreeMap::new();
         let records = if let Subject::Records(records) = &erasure.subject { records } else { &nothing };
-        let named = |(table, keys): (&TableId, &BTreeSet<String>)| {
-            let table = owner?.tables.iter().find(|known| known.id == *table)?;
-            Some((table.name.clone(), keys.iter().cloned().collect()))
-        };
+        let (mut keys, mut tables) = (BTreeMap::<_, Vec<String>>::new(), Vec::new());
+        for table in control.all_tables(erasure.tenant).filter(|table| with_keys && records.contains_key(&table.id)) {
+            keys.entry(table.name.clone()).or_default().extend(records[&table.id].iter().cloned());
+            let ids = control.restored_from(erasure.tenant, table.id).map(TableId::get).collect();
+            tables.push(ErasedTable { name: table.name.clone(), ids, copies: copies(&control, erasure, table.id) });
+        }
         let until = erasure.regions.values().filter_map(|erased| erased.backups_until_ms).max();
         ErasureView {
             id,
             tenant: owner.map(|owner| owner.name.clone()).unwrap_or_default(),
             whole: erasure.subject == Subject::Tenant,
             records: records.values().map(|keys| keys.len() as u64).sum(),
-            keys: records.iter().filter(|_| with_keys).filter_map(named).collect(),
+            keys,
+            tables,
             requested_ms: erasure.at_ms,
             begins_ms: erasure.begins_ms,
             deleted: erasure.deleted.is_some(),

@@ -38,10 +38,11 @@ impl Node {
         let asked = json!({"rules": question, "sent": sent, "from_ms": span.from_ms, "to_ms": span.to_ms});
         self.on_record(caller, session, audit::Action::EventsHunt, &whose.name, (&asked, span)).await?;
         let archive = Arc::clone(&self.worker()?.archive);
-        let (notes, name) = (left_out(&hunt.tenants, &hunt.audit), whose.name.clone());
+        let notes = left_out(&hunt.tenants, &hunt.audit).into_iter().chain(self.worker()?.gap_in(span));
+        let name = whose.name.clone();
         let work = move |progress: &Arc<Progress>| match hunt::run(&archive, hunt, Limits::default(), progress) {
             Ok(found) => {
-                let notes = notes.into_iter().chain(looked_at(&name, span, !found.alerts.is_empty())).collect();
+                let notes = notes.chain(looked_at(&name, span, !found.alerts.is_empty())).collect();
                 Outcome::Alerts(Arc::new(Found { notes, ..found }))
             }
             Err(error) => Outcome::Failed(Arc::new(error)),

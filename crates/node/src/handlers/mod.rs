@@ -8,6 +8,7 @@ mod admin;
 mod alert;
 mod audit;
 mod availability;
+mod backups;
 pub(crate) mod change;
 mod cluster;
 mod concept;
@@ -46,12 +47,16 @@ mod saved_search;
 mod scim;
 mod search;
 mod session;
+mod swap;
 mod table;
+mod table_view;
 mod tag;
 pub(crate) mod ticket;
 mod user;
 pub(crate) mod verification;
 pub(crate) mod wait;
 mod write;
+
+pub(crate) use table_view::describe_table;
 
 impl api::Core for crate::node::Node {}

@@ -90,7 +90,7 @@ impl api::core::Search for Node {
         let asked = serde_json::json!({at: text, "from_ms": span.from_ms, "to_ms": span.to_ms});
         self.on_record(caller, session, audit::Action::EventsSearch, &whose.name, (&asked, span)).await?;
         let archive = Arc::clone(&self.worker()?.archive);
-        let left_out = left_out(&whose.tenants, &whose.audit);
+        let left_out = left_out(&whose.tenants, &whose.audit).into_iter().chain(self.worker()?.gap_in(span));
         let question = Question { tenants: whose.tenants, audit: whose.audit, span, ask, rows_max };
         let name = whose.name.clone();
         let work = move |progress: &Arc<Progress>| match searcher.run(&archive, &question, Limits::default(), progress)
@@ -159,6 +159,11 @@ impl api::core::Search for Node {
         let own = self.tenant_name(session.tenant()).ok_or(Problem::not_found("tenant"))?;
         let worker = self.worker()?;
         let policy = worker.policy(self);
+        let control = self.control();
+        let holds = |name: &str| {
+            let whole = control.tenant_ids.get(name).and_then(|tenant| control.retention.holds.get(tenant)).cloned();
+            worker.config.holds.iter().filter(|hold| hold.tenant == name).map(hold_text).chain(whole).collect()
+        };
         let mut tenants: BTreeMap<Arc<str>, ArchiveTenant> = BTreeMap::new();
         for file in worker.archive.files() {
             let name = &file.partition.tenant;
@@ -170,7 +175,7 @@ impl api::core::Search for Node {
                 tenant: name.to_string(),
                 first_day: day.clone(),
                 retention_days: policy.tenants.get(name).copied().unwrap_or(policy.days),
-                holds: worker.config.holds.iter().filter(|hold| *hold.tenant == **name).map(hold_text).collect(),
+                holds: holds(name),
                 ..ArchiveTenant::default()
             });
             entry.files += 1;

@@ -5,21 +5,23 @@ use crate::node::Node;
 use crate::problems::{failed_in_control, internal};
 use api::core::Answer;
 use api::problem::{Problem, Violation};
-use api::types::{Caller, FieldSpec, IndexView, NewTable, TableChanges, TableView};
+use api::types::{Caller, FieldSpec, NewTable, TableChanges, TableView};
 use identity::{Action, Session};
 use machine::Defect;
+use machine::control::source::Source;
 use machine::control::table::TableChange;
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
+use machine::entry::Edition;
 use machine::fence::Fence;
 use machine::index::Phase;
 use model::index::INDEXES_MAX;
 use model::limit::FIELDS_MAX;
-use model::{Field, FieldId, FieldRule, Index, Table, Tenant, TenantId, Value};
+use model::{Field, FieldId, FieldRule, Index, Table, TableId, Tenant, TenantId, Value};
 
 /// The highest number of days for which earlier versions of records are kept.
 const HISTORY_DAYS_MAX: u16 = 3650;
-const OLD_NODES: &str = "this can be done once all nodes of the cluster are upgraded";
+pub(super) const OLD_NODES: &str = "this can be done once all nodes of the cluster are upgraded";
 
 impl Node {
     /// See [`api::core::Admin::create_table`].
@@ -46,7 +48,8 @@ impl Node {
             spec.kind.is_of_first_release() && *spec == plain
         };
         let has_plain_fields = request.fields.iter().all(is_plain);
-        let NewTable { name, fields, indexes, unique_indexes, strong, history_days, combine_reads } = request;
+        let NewTable { name, fields, indexes, unique_indexes, strong, history_days, combine_reads, restored_from } =
+            request;
         let changes = TableChanges {
             add_fields: fields,
             add_indexes: indexes,
@@ -57,7 +60,12 @@ impl Node {
             ..TableChanges::default()
         };
         let is_plain = changes == TableChanges { add_fields: changes.add_fields.clone(), ..TableChanges::default() };
-        let command = if has_plain_fields && is_plain {
+        // Nodes of earlier editions keep no sources.
+        let command = if let Some(source) = restored_from.filter(|_| self.control().edition >= Edition::Third) {
+            let source = Source { table: TableId::new(source.table), moment_ms: source.moment_ms, is_restored: true };
+            let (draft, changes) = (changed(draft, resource, &changes), self.table_changes(&owner, changes)?);
+            ControlCommand::MakeRestored { tenant: owner.id, name, changes, source, draft }
+        } else if has_plain_fields && is_plain {
             let fields = changes.add_fields.into_iter().map(|field| (field.name, field.kind, field.merge)).collect();
             ControlCommand::CreateTable { tenant: owner.id, name, fields, draft: described(draft, resource, &values) }
         } else {
@@ -93,6 +101,9 @@ impl Node {
         self.needs_new_nodes()?;
         let Some(known) = owner.table(table) else { return Err(Problem::not_found("table")) };
         let draft = changed(self.draft(caller, session, audit::Action::TableUpdate), resource, &changes);
+        if let Some(other) = &changes.swap_with {
+            return self.swap_tables(&owner, known, other, &changes, draft).await;
+        }
         let has_constraints = changes.strong == Some(true)
             || !changes.add_unique_indexes.is_empty()
             || !changes.change_fields.is_empty()
@@ -247,47 +258,8 @@ impl Node {
     pub(super) fn table_view(&self, tenant: TenantId, table: &Table) -> Answer<TableView> {
         let stored = self.data_of(tenant).machine.indexes(tenant, table.id);
         let stored = stored.map_err(|error| internal("the indexes cannot be read", &error))?;
-        let index = |index: &Index| {
-            let name = |id: &FieldId| table.field_by_id(*id).map(|field| field.name.clone());
-            let ready = stored.iter().any(|state| state.index == *index && state.phase == Phase::Ready);
-            let fields = index.fields.iter().map(name).collect::<Option<_>>()?;
-            Some(IndexView { fields, ready, unique: index.unique })
-        };
-        let control = self.control();
-        let details = control.details(tenant, table.id).unwrap_or_default();
-        let table_name = |id| {
-            let tables = control.tenants.get(&tenant).map(|tenant| &tenant.tables);
-            tables?.iter().find(|table| table.id == id).map(|table| table.name.clone())
-        };
-        let field = |field: &Field| {
-            let rule = details.rules.get(&field.id).cloned().unwrap_or_default();
-            let json = |value: &Value| value.to_json();
-            FieldSpec {
-                name: field.name.clone(),
-                kind: field.kind,
-                merge: field.merge,
-                required: rule.required,
-                minimum: rule.minimum.as_ref().map(json),
-                maximum: rule.maximum.as_ref().map(json),
-                min_length: rule.min_length,
-                max_length: rule.max_length,
-                pattern: rule.pattern,
-                allowed: rule.allowed.iter().map(json).collect(),
-                default: rule.default.as_ref().map(json),
-                references: rule.references.and_then(table_name),
-            }
-        };
-        Ok(TableView {
-            id: table.id.get(),
-            name: table.name.clone(),
-            version: table.version,
-            fields: table.fields.iter().map(field).collect(),
-            indexes: details.indexes.iter().filter_map(index).collect(),
-            strong: details.is_strong,
-            history_days: details.history_days,
-            combine_reads: details.combines_reads,
-            pending_regions: Vec::new(),
-        })
+        let is_ready = |index: &Index| stored.iter().any(|state| state.index == *index && state.phase == Phase::Ready);
+        Ok(super::describe_table(&self.control(), tenant, table, is_ready))
     }
 }
 

@@ -1,15 +1,15 @@
 //! Rebuilds the state of a data group from its segments, and goes on where an earlier attempt was cut off.
 
-use super::{Progress, Source};
-use crate::driver::backup::write::{moment_of, part_name};
-use ::backup::Manifest;
-use anyhow::{Context as _, bail};
+use super::control::Plane;
+use super::{Progress, Source, invalid};
+use crate::driver::backup::write::{part_name, state_of};
+use ::backup::Chain;
+use anyhow::Context as _;
+use machine::Defect;
 use machine::log_writer::AuditLogWriter;
-use machine::moment::Moment;
 use machine::rebuild::Rebuild;
-use model::cluster::Cluster;
 use model::codec::{decode, encode};
-use model::{GroupId, Hlc, Origin};
+use model::{GroupId, Hlc, Origin, RegionId};
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::sync::Arc;
@@ -17,6 +17,8 @@ use storage::{Batch, StateStore};
 
 /// The size at which the rows of a segment form a piece, in bytes. Each piece gets a mark. Smaller in tests.
 const PIECE_BYTES: usize = if cfg!(test) { 1 } else { 16 << 20 };
+/// No region has this origin, so that all changes are those of others.
+const NOBODY: Origin = Origin::new(RegionId::new(u16::MAX), u16::MAX);
 const REPLACED: &str = "it was replaced since the restore began: empty the data folder, and restore again";
 
 /// A place in the segments. Those before it were compared with their manifests.
@@ -76,56 +78,48 @@ impl<'a> Pieces<'a> {
 }
 
 impl Source {
-    /// Rebuilds a data group's state in a store that is empty, or that this has worked on with the same backups. `origin`
-    /// must be one that has written nothing yet.
+    /// Rebuilds a data group's state in a store that is empty, or that this has worked on with the same backups.
     pub(super) fn data(
         &self,
-        chain: &[Manifest],
-        cluster: &Arc<Cluster>,
-        (group, origin): (GroupId, Origin),
+        (chain, plane): (&Chain, &Plane),
+        group: GroupId,
         space: Arc<dyn StateStore>,
         progress: Progress<'_>,
     ) -> anyhow::Result<Rebuild> {
-        let log_writer = AuditLogWriter::new(Arc::clone(cluster), self.region.as_str(), group);
-        let mut rebuild = Rebuild::new(group, origin, cluster.partitions, space, log_writer)?;
+        let (cluster, name) = (&plane.cluster, part_name(group));
+        let region = cluster.regions.iter().find(|region| region.name == self.catalog.region);
+        let here = Origin::new(region.context("the backup describes another cluster")?.id, chain.last.incarnation);
+        let log_writer = AuditLogWriter::new(Arc::clone(cluster), self.catalog.region.as_str(), group);
+        let mut rebuild = Rebuild::new(group, NOBODY, cluster.partitions, space, log_writer)?;
         let mut mark: Mark = rebuild.marked()?.as_deref().map(decode).transpose()?.unwrap_or_default();
-        let segments = Self::segments(chain, &part_name(group))?;
-        for (place, (is_whole, segment, part)) in segments.iter().enumerate() {
-            if place < mark.segment {
-                progress(segment.map_or(0, |segment| segment.size_bytes));
-                continue;
+        let taken = chain.links.iter().take(mark.segment).filter_map(|link| link.steps.get(&name)?.segment.as_ref());
+        progress(taken.map(|segment| segment.size_bytes).sum());
+        self.steps(chain, (&name, mark.segment), |place, step, file| {
+            let history = plane.history.get(&place).filter(|_| self.defect != Some(Defect::VersionsNotRestored));
+            for ((tenant, table), days) in history.into_iter().flatten() {
+                let is_here = plane.control.tenants.get(tenant).is_some_and(|owner| owner.allows(here.region));
+                if is_here && cluster.group(*tenant) == group {
+                    rebuild.keep_versions(*tenant, *table, *days)?;
+                }
             }
-            let cut_ms = self.at_ms.filter(|_| place > 0 && place + 1 == segments.len());
-            rebuild.until(cut_ms.map(|at_ms| Hlc::new(at_ms, u16::MAX)));
-            if let Some(segment) = segment {
-                let mut pieces = Pieces::new(&mut rebuild, *is_whole, mark);
-                self.read(segment, progress, |batch| pieces.push(batch))?;
-                pieces.finish().with_context(|| segment.file.clone())?;
+            let cut_ms = self.cut_ms(chain).filter(|_| place + 1 == chain.links.len());
+            if let Some(file) = file {
+                rebuild.begin(here, cut_ms.map(|at_ms| Hlc::new(at_ms, u16::MAX)));
+                let mut pieces = Pieces::new(&mut rebuild, place == 0, mark);
+                self.read(file, progress, |batch| pieces.push(batch))?;
+                pieces.finish()?;
             }
-            let (found, expected) = (rebuild.reached()?, moment_of(&part.state));
             // The last backup is used only up to the moment, so its hashes are those of a later one.
-            if cut_ms.is_none() && *found != expected {
-                bail!(
-                    "group {}: the state after backup {} is not the one that was backed up ({}): use an earlier backup (--at)",
-                    group.name(),
-                    chain[place].number,
-                    difference(found, &expected)
-                );
+            if cut_ms.is_none() && state_of(rebuild.reached()?).digest() != step.state {
+                return Err(invalid(format!(
+                    "group {}: the state that comes out is not the one that was backed up",
+                    group.name()
+                )));
             }
             mark = Mark { segment: place + 1, ..Mark::default() };
-            rebuild.mark(&encode(&mark))?;
-        }
+            if step.segment.is_some() { rebuild.mark(&encode(&mark)) } else { Ok(()) }
+        })?;
         Ok(rebuild)
-    }
-}
-
-fn difference(found: &Moment, expected: &Moment) -> String {
-    let partitions = found.partitions.iter().filter(|(id, state)| expected.partitions.get(id) != Some(state));
-    match partitions.count() {
-        0 if found.partitions.len() != expected.partitions.len() => "partitions are missing".into(),
-        0 if found.event_next != expected.event_next => "received events are missing".into(),
-        0 => "the audit log differs".into(),
-        count => format!("the records of {count} partitions differ"),
     }
 }
 
@@ -134,7 +128,7 @@ mod tests {
     use super::*;
     use crate::driver::bed::CLUSTER;
     use machine::keys::{DUTY, KEYSPACES};
-    use model::RegionId;
+    use model::cluster::Cluster;
     use storage::{Engine as _, MemoryEngine};
 
     /// Takes a segment with a row for each key, to its end or not, from the last mark on.

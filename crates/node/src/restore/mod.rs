@@ -1,84 +1,64 @@
-//! Restores backups, without a running cluster: a whole region into the data folder of a node ([`region`]), or a tenant
-//! into a temporary folder, to read its records ([`scratch`]).
+//! Restores backups, without a running cluster: a whole region ([`region`]) into the data folder of a node ([`folder`]), or
+//! a tenant into a temporary folder, to read its records ([`scratch`]).
 //!
 //! Everything is compared with the hashes that were noted when the backup was written. Needs the private key of a
-//! recipient, which no node has.
+//! recipient, which no node has, or the keys of single files that its holder has handed over.
 
+mod control;
+pub mod folder;
 mod group;
+mod latest;
 pub mod region;
 pub mod scratch;
 pub mod zone;
 
-use crate::driver::backup::write::CONTROL;
-use ::backup::manifest::Part;
+use ::backup::chain::Step;
 use ::backup::segment::{self, Segment};
-use ::backup::{Manifest, SegmentReader, Store};
-use anyhow::{Context as _, bail};
-use keyring::VerifyingKey;
-use keyring::age::Identity;
-use machine::rebuild::{Rows, objects};
+use ::backup::store::Download;
+use ::backup::{Catalog, Chain, Decrypt, SegmentReader};
+use anyhow::Context as _;
+use machine::Defect;
 use std::io;
 use std::sync::Arc;
-use storage::{Batch, StateStore};
+use storage::Batch;
 
 /// The backups of a region, and the keys that they need.
+#[derive(Clone)]
 pub struct Source {
-    /// The place of the backups.
-    pub store: Box<dyn Store>,
-    /// The name of the cluster.
-    pub cluster: String,
-    /// The name of the region.
-    pub region: String,
-    /// The key that the region signs with.
-    pub signer: VerifyingKey,
-    /// The private keys of recipients.
-    pub identities: Vec<Identity>,
+    /// The backups.
+    pub catalog: Catalog,
+    /// The private keys.
+    pub cipher: Arc<dyn Decrypt>,
     /// The moment to restore, in milliseconds since 1970; none for the last one.
     pub at_ms: Option<u64>,
+    /// **For tests only.** An artificial defect.
+    pub defect: Option<Defect>,
 }
 
 /// Receives the size of each piece of the backups that was read, in bytes.
 pub type Progress<'a> = &'a dyn Fn(u64);
 
 impl Source {
-    /// Returns the backups that lead to the moment, in order.
-    pub fn chain(&self) -> anyhow::Result<Vec<Manifest>> {
-        self.chain_until(self.at_ms)
+    /// Returns the backups that lead to the moment.
+    pub fn chain(&self) -> anyhow::Result<Chain> {
+        Ok(self.catalog.chain(self.at_ms)?)
     }
 
-    fn chain_until(&self, at_ms: Option<u64>) -> anyhow::Result<Vec<Manifest>> {
-        Ok(Manifest::chain(&*self.store, &self.cluster, &self.region, &self.signer, at_ms)?)
+    /// Returns the moment if it lies within the last backup of a chain, of which only a part counts then.
+    fn cut_ms(&self, chain: &Chain) -> Option<u64> {
+        self.at_ms.filter(|_| chain.links.len() > 1)
     }
 
-    /// Returns the segments of a part that lead to the moment, each with whether it is a whole state, and the part's state
-    /// after it.
-    fn segments<'a>(chain: &'a [Manifest], name: &str) -> anyhow::Result<Vec<(bool, Option<&'a Segment>, &'a Part)>> {
-        let parts = chain.iter().enumerate().map(|(place, manifest)| {
-            let part = manifest.parts.get(name).with_context(|| format!("backup {} has no {name}", manifest.number))?;
-            Ok((place == 0, if place == 0 { part.whole.as_ref() } else { part.news.as_ref() }, part))
-        });
-        parts.collect()
-    }
-
-    /// Returns the number of bytes to read for these parts.
-    pub fn size_bytes(chain: &[Manifest], names: &[String]) -> anyhow::Result<u64> {
-        let mut size_bytes = 0;
-        for name in names {
-            size_bytes +=
-                Self::segments(chain, name)?.iter().flat_map(|(_, one, _)| *one).map(|one| one.size_bytes).sum::<u64>();
-        }
-        Ok(size_bytes)
-    }
-
+    /// Passes the rows of a segment to `take`.
     fn read(
         &self,
-        segment: &Segment,
+        (segment, file): (&Segment, io::Result<Download>),
         progress: Progress<'_>,
         mut take: impl FnMut(&Batch) -> io::Result<()>,
-    ) -> anyhow::Result<()> {
-        let (mut reader, mut told_bytes) = (SegmentReader::open(&*self.store, segment, &self.identities)?, 0);
+    ) -> io::Result<()> {
+        let (mut reader, mut told_bytes) = (SegmentReader::open(file?, segment, &*self.cipher)?, 0);
         while let Some(batch) = reader.next_batch()? {
-            take(&batch).with_context(|| segment.file.clone())?;
+            take(&batch).map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", segment.file)))?;
             let before = std::mem::replace(&mut told_bytes, reader.read_bytes());
             progress(told_bytes - before);
         }
@@ -86,38 +66,43 @@ impl Source {
         Ok(())
     }
 
-    /// Rebuilds the control plane's state in an empty store.
-    fn control(&self, chain: &[Manifest], space: &Arc<dyn StateStore>, progress: Progress<'_>) -> anyhow::Result<()> {
-        let mut rows = Rows::new(Arc::clone(space), None)?;
-        let mut expected = None;
-        for (_, segment, part) in Self::segments(chain, CONTROL)? {
-            if let Some(segment) = segment {
-                self.read(segment, progress, |batch| batch.writes().try_for_each(|row| rows.put(row)))?;
-            }
-            expected = Some(&part.state);
-        }
-        rows.settle(None)?;
-        let expected = expected.context("there is no backup")?;
-        let (size, root) = rows.audit_head();
-        let found = (size, hex::encode(root), hex::encode(objects(&**space, |_| Ok(()))?));
-        if found != (expected.audit_size, expected.audit_root.clone(), expected.objects.clone()) {
-            bail!("the control plane that comes out is not the one that was backed up: use an earlier backup (--at)");
-        }
-        Ok(())
+    /// Opens a segment that is read on its own.
+    fn open<'a>(&self, segment: &'a Segment) -> (&'a Segment, io::Result<Download>) {
+        (segment, segment::fetch(&*self.catalog.store, &[segment]).next().expect("each segment has a result"))
     }
 
-    /// Compares all files that lead to the moment with their manifests, without opening them.
-    pub fn check(&self, chain: &[Manifest], progress: Progress<'_>) -> anyhow::Result<()> {
-        for (place, manifest) in chain.iter().enumerate() {
-            let used = manifest
-                .parts
-                .values()
-                .filter_map(|part| if place == 0 { part.whole.as_ref() } else { part.news.as_ref() });
-            for segment in used {
-                segment::check(&*self.store, segment)?;
-                progress(segment.size_bytes);
-            }
+    /// Calls `each` with the steps of a part from the place `from` on, and their files, which are read ahead. An error gets
+    /// the last moment that does not need its backup.
+    fn steps(
+        &self,
+        chain: &Chain,
+        (name, from): (&str, usize),
+        mut each: impl FnMut(usize, &Step, Option<(&Segment, io::Result<Download>)>) -> io::Result<()>,
+    ) -> anyhow::Result<()> {
+        let links = chain.links.iter().skip(from);
+        let steps =
+            links.map(|link| link.steps.get(name).with_context(|| format!("backup {} has no {name}", link.number)));
+        let steps: Vec<&Step> = steps.collect::<Result<_, _>>()?;
+        let segments: Vec<&Segment> = steps.iter().filter_map(|step| step.segment.as_ref()).collect();
+        let mut files = segments.iter().copied().zip(segment::fetch(&*self.catalog.store, &segments));
+        for (place, step) in (from..).zip(steps) {
+            let file = step.segment.as_ref().and_then(|_| files.next());
+            each(place, step, file).map_err(|error| self.catalog.broken(chain.links[place].number, error.into()))?;
         }
         Ok(())
     }
+}
+
+/// Compares all files of a chain with their manifests, without opening them.
+pub fn check(catalog: &Catalog, chain: &Chain, progress: Progress<'_>) -> anyhow::Result<()> {
+    let (places, segments): (Vec<usize>, Vec<&Segment>) = chain.segments().unzip();
+    for (at, checked) in segment::check(&*catalog.store, &segments).enumerate() {
+        checked.map_err(|error| catalog.broken(chain.links[places[at]].number, error.into()))?;
+        progress(segments[at].size_bytes);
+    }
+    Ok(())
+}
+
+fn invalid(reason: String) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, reason)
 }

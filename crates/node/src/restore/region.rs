@@ -1,217 +1,208 @@
-//! Restores a region into the empty data folder of one of its nodes.
+//! Restores a region into the storage of one of its nodes.
 //!
-//! The node then starts as if it were the only one that kept its disk: the other nodes join it with `--rejoin`, and other
-//! regions get everything from it. The region has a new incarnation, because it may have written changes after the
-//! backup. Sessions from before have ended, since it is not known which of them were revoked.
+//! Each region of a cluster is restored from its own backups. One node starts as if it were the only one that kept its disk,
+//! and its control plane begins a new timeline. The restored nodes of the other regions rejoin it with their data.
 
-use super::{Progress, Source, scratch};
-use crate::config::Config;
-use crate::data_keys;
+use super::control::Plane;
+use super::latest::Latest;
+use super::{Progress, Source};
 use crate::driver::backup::write::{CONTROL, part_name};
-use crate::label::Label;
-use crate::node::Node;
-use crate::world::SystemEntropy;
-use anyhow::{Context as _, bail};
+use ::backup::{Chain, time};
+use anyhow::{Context as _, ensure};
+use archive::Archive;
+use archive::transfer::Import;
 use identity::SessionKey;
 use identity::token::KeyId;
-use machine::control::erasure::Erasure;
-use machine::draft::AuditDraft;
+use machine::control::Control;
+use machine::control::timeline::{self, Beginning, Knowledge, Restore};
 use machine::keys::{self, KEYSPACES};
-use model::cluster::Cluster;
-use model::codec::{decode, encode};
+use machine::{Defect, rebuild};
+use model::cluster::{Cluster, Environment};
 use model::entropy::Entropy;
-use model::{GroupId, NodeId, Origin, RegionId, TenantId};
+use model::{GroupId, NodeId, RegionId, TenantId};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
-use std::fs;
-use std::ops::Bound;
-use std::path::{Path, PathBuf};
+use std::io;
 use std::sync::Arc;
-use std::time::Duration;
-use storage::rocks::Options;
-use storage::{Batch, Engine, RocksEngine, StateStore};
+use storage::{Batch, Engine};
 
-/// Marks a folder that a restore was writing when it was cut off. Names what it restores, once it can be continued.
-pub(crate) const UNFINISHED: &str = "restoring";
-/// The file with the [`Restored`] that the node records at its first start.
-const DONE: &str = "restored.json";
-/// The pause before it tries again to record a restore.
-const RETRY_AFTER: Duration = Duration::from_secs(1);
-
-/// A restored region.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// A restored region. Times are in milliseconds since 1970.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct Restored {
     /// The number of the last backup that was used.
     pub number: u64,
-    /// The moment that the region is back at, in milliseconds since 1970.
+    /// The moment that the region is back at.
     pub moment_ms: u64,
-    /// The region's new incarnation.
+    /// The region's new incarnation, if it starts the cluster.
     pub incarnation: u16,
+    /// The time of the full backup that was used.
+    pub full_ms: u64,
+    /// The restore, if the region starts the cluster.
+    pub restore: Restore,
+    /// The things that are missing or need attention, for people.
+    pub notes: Vec<String>,
 }
 
-/// Records at the first start after a restore that the region was restored.
-pub(crate) async fn record(node: Arc<Node>, data: PathBuf) {
-    let path = data.join(DONE);
-    let Ok(new) = fs::read_to_string(&path) else { return };
-    let draft = AuditDraft {
-        tenant: Some("platform".into()),
-        resource: Some(format!("backups/{}", node.region.name)),
-        values: Some((None, Some(new))),
-        node: node.place.id,
-        ..AuditDraft::new(audit::Action::BackupRestore)
-    };
-    while node.record(TenantId::PLATFORM, draft.clone()).await.is_err() {
-        tokio::time::sleep(RETRY_AFTER).await;
-    }
-    if let Err(error) = fs::remove_file(&path) {
-        tracing::warn!(%error, "the restore will be recorded again at the next start");
-    }
+/// The place that a region is restored into.
+pub struct Target<'a> {
+    /// The storage: empty, or with the data groups of an attempt with the same backups that was cut off.
+    pub engine: &'a dyn Engine,
+    /// The archive of events, if there is one.
+    pub archive: Option<Arc<Archive>>,
+    /// The description of the cluster; none for that in the backups.
+    pub cluster: Option<&'a Cluster>,
+    /// The source of randomness.
+    pub entropy: &'a dyn Entropy,
+    /// The present time, in milliseconds since 1970.
+    pub now_ms: u64,
 }
 
-/// Returns the names of all parts.
-pub fn parts(cluster: &Cluster) -> Vec<String> {
-    (0..cluster.groups).map(GroupId::new).map(part_name).chain([CONTROL.to_owned()]).collect()
-}
-
-/// Restores the region of a node. A restore of the same backups and moment that was cut off is continued.
-///
-/// # Errors
-/// The data folder has data, or the backups cannot be used. The folder then cannot be started.
-pub fn restore(
+/// Rebuilds all groups and the archive. [`lead`] makes them ready for a start.
+pub fn rebuild(
     source: &Source,
-    config: &Config,
-    cluster: &Cluster,
+    chain: &Chain,
+    target: &Target<'_>,
     progress: Progress<'_>,
 ) -> anyhow::Result<Restored> {
-    let (region, place) = cluster.node_named(&config.node).context("the configuration was checked")?;
-    if (source.cluster.as_str(), source.region.as_str()) != (cluster.name.as_str(), region.name.as_str()) {
-        bail!(
-            "{} is a node of {}/{}, and the backups are of {}/{}",
-            place.name,
-            cluster.name,
-            region.name,
-            source.cluster,
-            source.region
-        );
+    let space = target.engine.space(CONTROL, &KEYSPACES)?;
+    let plane = source.control(chain, &space, progress)?;
+    let cluster = target.cluster.unwrap_or(&plane.cluster);
+    let region = same_region(cluster, &plane.cluster, &source.catalog.region)?;
+    let latest = source.latest(&plane.cluster)?;
+    let is_reused = source.defect == Some(Defect::TimelineReused);
+    let mut id = [1; 8];
+    if !is_reused {
+        target.entropy.fill(&mut id);
     }
-    let chain = source.chain()?;
-    let last = chain.last().context("there is no backup")?;
-    if last.parts.len() != usize::from(cluster.groups) + 1 {
-        bail!("groups = {}: the region was backed up with groups = {}", cluster.groups, last.parts.len() - 1);
-    }
-    let subject = format!("{} {:?}", last.digest(), source.at_ms);
-    clear(&config.data, &subject)?;
-    let entropy: Arc<dyn Entropy> = Arc::new(SystemEntropy);
-    let files = data_keys::open(config, data_keys::root_key(config)?.as_ref(), &entropy)?;
-    let engine = RocksEngine::open(&config.data, Options { files, ..Options::default() })?;
-    let control = engine.space(CONTROL, &KEYSPACES)?;
-    source.control(&chain, &control, progress)?;
-    erase_again(source, &control, &config.data)?;
-    let incarnation = begin_anew(&control, region.id, region.incarnation, last)?;
-    let marker = config.data.join(UNFINISHED);
-    fs::write(&marker, subject)?;
-    let mut cluster = cluster.clone();
-    cluster.regions.iter_mut().filter(|one| one.id == region.id).for_each(|one| one.incarnation = incarnation);
-    let shared = Arc::new(cluster.clone());
-    let mut spaces = vec![(GroupId::CONTROL, control)];
+    let knowledge = Knowledge::of(&plane.control, &latest.control, latest.manifest.parts[CONTROL].state.audit_size);
+    let restore =
+        Restore { id: u64::from_le_bytes(id).max(1), from: chain.last.timeline, at_ms: source.at_ms, knowledge };
+    let vectors = chain.last.parts.values().flat_map(|part| part.state.partitions.values()).flat_map(|one| &one.vector);
+    let known = cluster.regions.iter().flat_map(|one| [one.incarnation, plane.control.incarnation(one)]);
+    let later =
+        latest.control.incarnations.values().copied().chain([latest.manifest.incarnation]).filter(|_| !is_reused);
+    let incarnation = vectors.map(|(_, of, _)| *of).chain(known).chain(later).max().unwrap_or(0);
+    ensure!(incarnation < u16::MAX - 1, "the regions have begun anew too often");
+    let (key, now_ms, full_ms) =
+        (SessionKey::generate(KeyId::FIRST, target.entropy), target.now_ms, chain.links[0].moment_ms);
+    let backups = (region, full_ms);
+    let beginning =
+        Beginning { restore, latest: &latest.control, backups, incarnation, key, now_ms, defect: source.defect };
+    timeline::begin(&space, cluster, &beginning)?;
     for group in (0..cluster.groups).map(GroupId::new) {
-        let space = engine.space(&part_name(group), &KEYSPACES)?;
-        let origin = Origin::new(region.id, incarnation);
-        drop(source.data(&chain, &shared, (group, origin), Arc::clone(&space), progress)?);
+        let space = target.engine.space(&part_name(group), &KEYSPACES)?;
+        drop(source.data((chain, &plane), group, Arc::clone(&space), progress)?);
         space.flush()?;
-        spaces.push((group, space));
     }
-    // The marks are removed next, so an attempt that is cut off from here on cannot be continued.
-    fs::File::create(&marker)?.sync_all()?;
-    for (group, space) in spaces {
-        begin(&engine, group, place.id, &*space)?;
+    if let Some(archive) = target.archive.as_ref().filter(|archive| archive.is_new()) {
+        fill(source, chain, archive, progress)?;
     }
-    drop(engine);
-    let moment_ms = source.at_ms.unwrap_or(last.moment_ms);
-    let restored = Restored { number: last.number, moment_ms, incarnation };
-    fs::write(config.data.join(DONE), serde_json::to_vec(&restored)?)?;
-    // The node starts only with this label, so it comes last.
-    Label::of(&cluster, &config.node, false).write(&config.data)?;
-    fs::remove_file(marker)?;
-    Ok(restored)
+    let notes = notes(chain, &plane, &latest, cluster, region);
+    let (number, moment_ms) = (chain.last.number, source.at_ms.unwrap_or(chain.last.moment_ms));
+    Ok(Restored { number, moment_ms, incarnation: incarnation + 1, full_ms, restore, notes })
 }
 
-/// Prepares an empty folder. Keeps the data groups that an earlier restore of the same subject has left.
-fn clear(data: &Path, subject: &str) -> anyhow::Result<()> {
-    let named = || data.display().to_string();
-    crate::birth::make_private(data)?;
-    let marker = data.join(UNFINISHED);
-    if !marker.exists() && fs::read_dir(data).with_context(named)?.next().is_some() {
-        bail!("{}: there is data, which a restore never replaces: move it away first", data.display());
+/// Returns the id of a region, if two descriptions place data in the same way.
+fn same_region(now: &Cluster, then: &Cluster, name: &str) -> anyhow::Result<RegionId> {
+    for (key, now, then) in [("groups", now.groups, then.groups), ("partitions", now.partitions, then.partitions)] {
+        ensure!(now == then, "{key} = {now}: the region was backed up with {key} = {then}; correct cluster.toml");
     }
-    if fs::read(&marker).is_ok_and(|before| before == subject.as_bytes()) {
-        // The control plane is small, and is changed after it was compared with its backup.
-        let control = storage::rocks::directory_of(data, CONTROL);
-        return if control.exists() { fs::remove_dir_all(control).with_context(named) } else { Ok(()) };
-    }
-    fs::File::create(&marker).and_then(|emptied| emptied.sync_all()).with_context(named)?;
-    for entry in fs::read_dir(data).with_context(named)? {
-        let path = entry?.path();
-        if path != marker {
-            if path.is_dir() { fs::remove_dir_all(&path) } else { fs::remove_file(&path) }.with_context(named)?;
+    let id = |cluster: &Cluster| cluster.regions.iter().find(|region| region.name == name).map(|region| region.id);
+    id(now)
+        .filter(|_| id(now) == id(then))
+        .with_context(|| format!("region {name} was backed up with another id; correct cluster.toml"))
+}
+
+fn fill(source: &Source, chain: &Chain, archive: &Arc<Archive>, progress: Progress<'_>) -> anyhow::Result<()> {
+    // An archive that is not new is filled from the region's logs, and notices what they lack.
+    let Some(segment) = &chain.archive else { return Ok(archive.note_gap(0)?) };
+    let (mut import, mut last) = (Import::new(Arc::clone(archive)), None::<Vec<u8>>);
+    // The last piece makes the files count, so it waits until the segment has proved to be the signed one.
+    let read = source.read(source.open(segment), progress, |batch| {
+        let mut pieces = batch.writes().filter_map(|(.., piece)| piece.value());
+        pieces.try_for_each(|piece| match last.replace(piece.to_vec()).map(|before| import.take(&before)) {
+            Some(Ok(true)) => Err(super::invalid("it goes on after its end".into())),
+            taken => taken.transpose().map(drop),
+        })
+    });
+    read.map_err(|error| source.catalog.broken(chain.links[0].number, error.into()))?;
+    ensure!(import.take(&last.unwrap_or_default())?, "{}: the archive has no end", segment.file);
+    Ok(())
+}
+
+fn notes(chain: &Chain, plane: &Plane, latest: &Latest, cluster: &Cluster, here: RegionId) -> Vec<String> {
+    let (control, mut notes) = (&plane.control, Vec::new());
+    let name =
+        |region: &RegionId| cluster.region(*region).map_or_else(|| region.to_string(), |region| region.name.clone());
+    for tenant in control.tenants.values().filter(|tenant| tenant.id != TenantId::PLATFORM) {
+        if !tenant.allows(here) && !latest.control.is_deleted(tenant.id) {
+            let regions = tenant.allowed_regions.iter().map(name).collect::<Vec<_>>().join(" or ");
+            notes.push(format!("The records of tenant {} are only in the backups of {regions}.", tenant.name));
         }
+        let hold = latest
+            .control
+            .retention
+            .holds
+            .get(&tenant.id)
+            .filter(|_| !control.retention.holds.contains_key(&tenant.id));
+        notes.extend(hold.map(|reason| format!("The later legal hold on tenant {} stays: {reason}", tenant.name)));
+    }
+    let later = latest.control.tenants.values().filter(|tenant| !control.tenants.contains_key(&tenant.id));
+    for tenant in later.filter(|tenant| latest.control.retention.holds.contains_key(&tenant.id)) {
+        notes.push(format!("Tenant {} was created later and is under a legal hold: keep its backups.", tenant.name));
+    }
+    if latest.is_outdated {
+        let since = time(latest.manifest.moment_ms);
+        notes.push(format!(
+            "Later backups are damaged: repeat the erasures and legal holds that were requested after {since}."
+        ));
+    }
+    if chain.archive.is_none() {
+        notes.push("The backups have no archive: only events that the region's log still had can be searched.".into());
+    }
+    if plane.cluster.environment == Environment::Production && cluster.environment != Environment::Production {
+        notes.push("The backups are of production and this cluster is not: protect it like production.".into());
+    }
+    notes
+}
+
+/// Makes a node the only member of the rebuilt data groups, and of the control group if it `starts` the cluster. The log must
+/// be empty.
+pub fn lead(engine: &dyn Engine, groups: u16, node: NodeId, starts: bool) -> io::Result<()> {
+    let data = (0..groups).map(GroupId::new).map(|group| (group, part_name(group)));
+    for (group, name) in data.chain(starts.then(|| (GroupId::CONTROL, CONTROL.to_owned()))) {
+        let (space, mut batch) = (engine.space(&name, &KEYSPACES)?, Batch::default());
+        rebuild::finish(&*space)?;
+        batch.put(keys::META, keys::META_POSITION, consensus::begin_restored(group, node, &*engine.log())?);
+        space.write(batch)?;
+        space.flush()?;
     }
     Ok(())
 }
 
-/// Replaces the erasures by those of the last backup, except for those that had ended at the restored moment. The cluster
-/// carries them out again.
-fn erase_again(source: &Source, control: &Arc<dyn StateStore>, folder: &Path) -> anyhow::Result<()> {
-    if source.at_ms.is_none() {
-        return Ok(());
-    }
-    let (mut batch, mut ended) = (Batch::default(), BTreeSet::new());
-    for (key, row) in control.scan(keys::DATA, Bound::Included(b"g"), Bound::Excluded(b"h"), false, usize::MAX)? {
-        match decode::<(u64, Erasure)>(&row)? {
-            (id, erasure) if erasure.ended_ms.is_some() => drop(ended.insert(id)),
-            // The tenant may have been taken back later.
-            _ => batch.delete(keys::DATA, key),
+impl Restored {
+    /// Returns why the region's data does not belong to the cluster that has this control plane, if it does not.
+    pub(crate) fn misfit(&self, control: &Control) -> Option<String> {
+        let own = &self.restore;
+        // The data is an earlier state of the history that the cluster goes on with.
+        let theirs = control.timeline.restores.last().filter(|theirs| theirs.id != own.from);
+        let Some(theirs) = theirs else { return (control.timeline.id() != own.from).then(|| OTHER_HISTORY.into()) };
+        if theirs.at_ms != own.at_ms {
+            let at = theirs.at_ms.map_or_else(|| "without --at".into(), |at_ms| format!("with --at {}", time(at_ms)));
+            return Some(format!(
+                "the cluster was restored {at}: empty this data folder, and restore it in the same way"
+            ));
         }
+        if theirs.from != own.from {
+            return Some(OTHER_HISTORY.into());
+        }
+        own.knowledge.is_beyond(&theirs.knowledge).then(|| {
+            "the backups of this region know of tables, erasures or legal holds that the cluster lacks: stop all nodes, empty \
+             their data folders, restore the regions again, and start this one first"
+                .into()
+        })
     }
-    // The fences of the regions name changes that the restored moment may not have.
-    batch.delete_range(keys::DATA, b"f", b"g");
-    let last = scratch::latest(source, folder)?;
-    for (id, erasure) in last.erasures.iter().filter(|(id, _)| !ended.contains(id)) {
-        let (key, row) = erasure.again().row(*id);
-        batch.put(keys::DATA, key, row);
-    }
-    Ok(control.write(batch)?)
 }
 
-/// Gives the region an incarnation that it has never had, and the cluster a new session key. Returns the incarnation.
-fn begin_anew(
-    control: &Arc<dyn StateStore>,
-    region: RegionId,
-    described: u16,
-    last: &::backup::Manifest,
-) -> anyhow::Result<u16> {
-    let row = [b"r".as_slice(), &region.get().to_be_bytes()].concat();
-    let known = control.get(keys::DATA, &row)?.map(|row| decode::<(RegionId, u16)>(&row)).transpose()?;
-    let vectors = last.parts.values().flat_map(|part| part.state.partitions.values()).flat_map(|one| &one.vector);
-    let used = vectors.filter(|(of, ..)| *of == region.get()).map(|(_, incarnation, _)| *incarnation);
-    let highest = used.chain([described]).chain(known.map(|(_, incarnation)| incarnation)).max().unwrap_or(0);
-    let next = highest.checked_add(1).context("the region has begun anew too often")?;
-    let mut batch = Batch::default();
-    batch.put(keys::DATA, row, encode(&(region, next)));
-    for (key, _) in control.scan(keys::DATA, Bound::Included(b"k"), Bound::Excluded(b"l"), false, usize::MAX)? {
-        batch.delete(keys::DATA, key);
-    }
-    let key = SessionKey::generate(KeyId::FIRST, &SystemEntropy);
-    batch.put(keys::DATA, [b"k".as_slice(), &0_u64.to_be_bytes()].concat(), encode(&key));
-    control.write(batch)?;
-    Ok(next)
-}
-
-/// Makes a node the only member of a group with the restored state.
-fn begin(engine: &RocksEngine, group: GroupId, node: NodeId, space: &dyn StateStore) -> anyhow::Result<()> {
-    let mut batch = Batch::default();
-    batch.delete(keys::META, keys::META_MARK);
-    batch.put(keys::META, keys::META_POSITION, consensus::begin_restored(group, node, &*engine.log())?);
-    space.write(batch)?;
-    Ok(space.flush()?)
-}
+const OTHER_HISTORY: &str = "the backups of this region are from before or after another restore than the cluster's: restore \
+                             all regions with the same --at, or empty this data folder to go on without these backups";

@@ -1,57 +1,122 @@
-//! The work of a backup zone: checks every file that is kept, restores the last backup for a test, and reports it.
+//! The work of a backup zone: checks every file that is needed, restores the last backup for a test, and reports it.
 
 use super::{Source, scratch};
 use ::backup::rehearsal::{Outcome, Rehearsal};
-use ::backup::{Manifest, ManifestError, segment};
-use anyhow::Context as _;
+use ::backup::segment::{self, Segment};
+use ::backup::{Catalog, Manifest, ManifestError};
+use anyhow::{Context as _, ensure};
 use keyring::SigningKey;
 use model::time::Clock;
 use std::path::Path;
+
+const DAY_MS: u64 = 86_400_000;
+/// The number of backups whose files are checked at once.
+const AT_ONCE: usize = 128;
 
 /// Rehearses once, and leaves the report beside the backups.
 ///
 /// # Errors
 /// The report cannot be stored. All other failures are in the report.
-pub fn rehearse(source: &Source, in_folder: &Path, key: &SigningKey, clock: &dyn Clock) -> anyhow::Result<Rehearsal> {
-    let outcome = restore(source, in_folder, clock).unwrap_or_else(|error| Outcome::Failed(format!("{error:#}")));
-    let (cluster, region) = (source.cluster.clone(), source.region.clone());
+pub fn rehearse(source: &Source, below: &Path, key: &SigningKey, clock: &dyn Clock) -> anyhow::Result<Rehearsal> {
+    let outcome = restore(source, below, key, clock).unwrap_or_else(|error| Outcome::Failed(format!("{error:#}")));
+    let (cluster, region) = (source.catalog.cluster.clone(), source.catalog.region.clone());
     let report = Rehearsal { cluster, region, at_ms: clock.wall_ms(), outcome };
-    report.store(&*source.store, key).context("the report for the region cannot be stored")?;
+    report.store(&*source.catalog.store, key).context("the report for the region cannot be stored")?;
     Ok(report)
 }
 
-fn restore(source: &Source, in_folder: &Path, clock: &dyn Clock) -> anyhow::Result<Outcome> {
-    let files = scrub(source)?;
+fn restore(source: &Source, below: &Path, key: &SigningKey, clock: &dyn Clock) -> anyhow::Result<Outcome> {
+    let Scrub { files, mut damage, .. } = Scrub::all(&source.catalog, clock.wall_ms())?;
+    // Damage stays until its backups expire. Once it is on record, only the test restore depends on it.
+    if !damage.is_empty() {
+        let reported = failures(&source.catalog, key)?;
+        damage.retain(|one| !reported.contains(one));
+    }
+    ensure!(damage.is_empty(), damage.join("; "));
     let (began, chain) = (clock.monotonic(), source.chain()?);
-    scratch::rehearse(source, &chain, in_folder, &|_| {})?;
-    let last = chain.last().context("there is no backup")?;
+    scratch::rehearse(source, &chain, None, below, &|_| {})?;
     let restore_ms = clock.monotonic().saturating_sub(began).as_millis() as u64;
-    Ok(Outcome::Restored { number: last.number, manifest_blake3: last.digest(), files, restore_ms })
+    Ok(Outcome::Restored { number: chain.last.number, manifest_blake3: chain.last.digest(), files, restore_ms })
 }
 
-/// Checks all backups that are kept, also those that only earlier moments need. Returns the number of their files.
-fn scrub(source: &Source) -> anyhow::Result<u64> {
-    let names = || Manifest::names(&*source.store, &source.cluster, &source.region);
-    let (mut files, mut previous) = (0, None);
-    for name in names()? {
-        match check(source, &name, previous.take()) {
-            Ok(manifest) => {
-                files += 1 + manifest.segments().count() as u64;
-                previous = Some(manifest.digest());
-            }
-            // The region has removed it meanwhile with all before it, because they have expired.
-            Err(_) if names()?.first().is_some_and(|first| *first > name) => {}
-            Err(error) => return Err(error),
+/// Returns the texts of the failures that the zone has reported.
+fn failures(catalog: &Catalog, key: &SigningKey) -> anyhow::Result<String> {
+    let mut all = String::new();
+    for name in Rehearsal::names(&*catalog.store, &catalog.cluster, &catalog.region)? {
+        if let Some(Rehearsal { outcome: Outcome::Failed(why), .. }) =
+            Rehearsal::read(&*catalog.store, &name, &key.verifying_key())?
+        {
+            all += &why;
         }
     }
-    Ok(files)
+    Ok(all)
 }
 
-fn check(source: &Source, name: &str, previous: Option<String>) -> anyhow::Result<Manifest> {
-    let manifest = Manifest::read(&*source.store, name, &source.signer)?;
-    if previous.is_some() && previous != manifest.previous {
-        return Err(ManifestError::Gap(name.to_owned()).into());
+/// The check of all backups that a moment within `keep_days` needs.
+#[derive(Default)]
+struct Scrub {
+    files: u64,
+    /// The first fault of each chain.
+    damage: Vec<String>,
+    /// Whether the present chain has one.
+    is_broken: bool,
+    /// The backups whose segments are not checked yet.
+    waiting: Vec<Manifest>,
+}
+
+impl Scrub {
+    fn all(catalog: &Catalog, now_ms: u64) -> Result<Self, ManifestError> {
+        let (mut scrub, mut previous) = (Self::default(), None);
+        let Some(numbers) = catalog.numbers(0)? else { return Ok(scrub) };
+        // The region or a lifecycle rule may be removing earlier ones. Earlier editions do not tell for how long they keep.
+        let last = catalog.last_readable(numbers.clone())?.filter(|last| last.keep_days > 0);
+        let keep_ms = last
+            .map_or(0, |last| now_ms.min(last.moment_ms + DAY_MS).saturating_sub(u64::from(last.keep_days) * DAY_MS));
+        for (number, manifest) in catalog.manifests(catalog.first_needed(&numbers, keep_ms)?..=*numbers.end()) {
+            let follows = |manifest: Manifest| match previous.replace(manifest.digest()) {
+                Some(before) if manifest.continues && manifest.previous.as_ref() != Some(&before) => {
+                    Err(ManifestError::Gap(catalog.name(number)))
+                }
+                _ => Ok(manifest),
+            };
+            match manifest.and_then(follows) {
+                Ok(manifest) => scrub.waiting.push(manifest),
+                Err(error) => {
+                    previous = None;
+                    scrub.segments(catalog)?;
+                    scrub.fault(catalog, number, error)?;
+                }
+            }
+            if scrub.waiting.len() >= AT_ONCE {
+                scrub.segments(catalog)?;
+            }
+        }
+        scrub.segments(catalog).map(|()| scrub)
     }
-    manifest.segments().try_for_each(|segment| segment::check(&*source.store, segment))?;
-    Ok(manifest)
+
+    fn segments(&mut self, catalog: &Catalog) -> Result<(), ManifestError> {
+        let waiting = std::mem::take(&mut self.waiting);
+        let segments: Vec<&Segment> = waiting.iter().flat_map(Manifest::segments).collect();
+        let mut checked = segment::check(&*catalog.store, &segments);
+        for manifest in &waiting {
+            self.is_broken &= !manifest.is_full();
+            self.files += 1 + manifest.segments().count() as u64;
+            for error in checked.by_ref().take(manifest.segments().count()).filter_map(Result::err) {
+                self.fault(catalog, manifest.number, error.into())?;
+            }
+        }
+        Ok(())
+    }
+
+    fn fault(&mut self, catalog: &Catalog, number: u64, error: ManifestError) -> Result<(), ManifestError> {
+        if !error.is_damage() {
+            return Err(error);
+        }
+        // The region may have removed it meanwhile with all before it, because they have expired.
+        if !self.is_broken && catalog.numbers(0)?.is_some_and(|numbers| numbers.contains(&number)) {
+            self.is_broken = true;
+            self.damage.push(catalog.broken(number, error).to_string());
+        }
+        Ok(())
+    }
 }

@@ -95,7 +95,7 @@ impl SinkConfig {
     pub fn look(&self, clock: &Arc<dyn Clock>) -> Result<(), OpenError> {
         match self {
             Self::Directory(_) => Ok(()),
-            Self::Parquet(config) => config.look(clock),
+            Self::Parquet(config) => config.look(),
             Self::Webhook(_) | Self::Syslog(_) | Self::Smtp(_) | Self::Otlp(_) => self.open("look", clock).map(drop),
         }
     }
@@ -111,7 +111,7 @@ impl SinkConfig {
             Self::Smtp(config) => Box::new(mail::Mail::open(name, config)?),
             Self::Otlp(config) => Box::new(otlp::Otlp::open(name, config)?),
             Self::Directory(config) => Box::new(directory::Directory::open(name, config)?),
-            Self::Parquet(config) => Box::new(parquet::Parquet::open(name, config, clock)?),
+            Self::Parquet(config) => Box::new(parquet::Parquet::open(name, config)?),
         })
     }
 }

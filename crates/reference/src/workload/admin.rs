@@ -72,7 +72,9 @@ impl Client {
 
     /// Changes tables until the run is over.
     pub async fn change_tables(mut self) {
-        for number in 1.. {
+        // No field gets the name of one that a restore has taken back.
+        let first = 1 + 1_000 * self.run.restores;
+        for number in first.. {
             if !self.pause(100, 1_500).await {
                 return;
             }

@@ -49,6 +49,10 @@ impl Client {
     /// takes longer than they are kept begins again.
     pub async fn keep_changes(mut self) {
         while self.pause(1_000, 1_000).await && self.model().losses == 0 {}
+        self.keep_changes_long().await;
+    }
+
+    pub async fn keep_changes_long(&self) {
         let call = Route::Retain
             .call(&[])
             .bearer(&self.run.admin)

@@ -8,6 +8,8 @@ use crate::{Check, Node, Response, Route};
 use serde_json::Value;
 use std::collections::BTreeSet;
 
+const AUDIT_LOG: &str = "the audit log";
+
 /// Returns the tags among the values of records.
 fn tags<'a>(records: impl Iterator<Item = &'a Value>) -> BTreeSet<String> {
     records.filter_map(|fields| fields["tag"].as_str()).map(str::to_owned).collect()
@@ -72,7 +74,7 @@ impl Client {
                 }
             }
         }
-        self.judge_past(&moment, key, &found, "the audit log");
+        self.judge_past(&moment, key, &found, AUDIT_LOG);
         Some(found)
     }
 
@@ -83,13 +85,16 @@ impl Client {
         let is_erased =
             model.erasures.iter().any(|one| one.table == moment.table && one.keys.iter().any(|of| of == key));
         // A table that is created while the clients write keeps its first versions once its regions know that it does.
-        let is_kept = moment.stands(&model) && !is_erased && model.losses == 0 && !model.tables[moment.table].is_late;
+        let is_kept =
+            moment.stands(&model) && !is_erased && !model.has_lost_past && !model.tables[moment.table].is_late;
         let is_here =
             |write| is_kept && moment.applied.has(write) && model.writes[write].region == Some(moment.node.region);
         let missing =
             written.iter().find(|(write, tag)| is_here(*write) && tag.as_str().is_some_and(|tag| !found.contains(tag)));
         let missing = missing.map(|(_, tag)| format!("{tag} is not in {place}"));
-        let made_up = found.iter().find(|tag| written.iter().all(|(_, value)| value != tag));
+        // The audit log of a restored region goes on to the end of the last backup that was used.
+        let is_undone = |tag: &str| place == AUDIT_LOG && model.had_tag(moment.table, key, tag);
+        let made_up = found.iter().find(|tag| written.iter().all(|(_, value)| value != tag) && !is_undone(tag));
         let wrong = missing.or(made_up.map(|tag| format!("nobody wrote {tag}, which is in {place}")));
         drop(model);
         wrong.into_iter().for_each(|why| self.complain(Check::History, moment, key, &why));

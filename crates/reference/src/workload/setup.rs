@@ -7,7 +7,7 @@ use super::{Run, Tenant};
 use crate::model::Model;
 use crate::model::record::{Change, Effect};
 use crate::model::table::{Constraint, Role, Table};
-use crate::{Administrator, Feature, Node, Random, Route};
+use crate::{Feature, Node, Random, Route};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -26,7 +26,7 @@ pub const BALANCE: i64 = 100;
 pub const UNITS: i64 = 20;
 
 /// A device that makes one-time codes. A node takes the previous, the current and the next one, each once.
-struct Device {
+pub struct Device {
     secret: Option<String>,
     used: u64,
 }
@@ -53,6 +53,25 @@ async fn log_in(run: &Run, login: &str, password: &str, device: &mut Device) -> 
     Ok(session.body["token"].as_str().unwrap_or_default().to_owned())
 }
 
+/// Logs everybody in again, except the people of a tenant that may be deleted.
+pub async fn log_in_again(run: &mut Run) -> Result<(), String> {
+    let again = async |run: &Run, login: &str, password: &str| {
+        let mut device = run.devices.lock().remove(login).expect("each person has a device");
+        let token = log_in(run, login, password, &mut device).await;
+        run.devices.lock().insert(login.to_owned(), device);
+        token
+    };
+    run.admin = again(run, &run.first.login, &run.first.password).await?;
+    for number in 0..run.tenants.len() {
+        let name = run.tenants[number].name;
+        if !run.tenants[number].model.lock().presence.is_in_doubt {
+            run.tenants[number].admin = again(run, &format!("{name}-tenant-admin"), CHOSEN).await?;
+            run.tenants[number].agent = again(run, &format!("{name}-agent"), CHOSEN).await?;
+        }
+    }
+    Ok(())
+}
+
 /// Creates a person, and returns the token of a session with a password of the person's own.
 async fn person(run: &Run, by: &str, tenant: &str, role: &str) -> Result<String, String> {
     let login = format!("{tenant}-{role}");
@@ -64,13 +83,17 @@ async fn person(run: &Run, by: &str, tenant: &str, role: &str) -> Result<String,
     let token = log_in(run, &login, GIVEN, &mut device).await?;
     let body = json!({"current": GIVEN, "new": CHOSEN, "totp": device.code(run).await});
     run.insist(FIRST, &Route::ChangePassword.call(&[]).bearer(&token).json(body)).await?;
-    log_in(run, &login, CHOSEN, &mut device).await
+    let token = log_in(run, &login, CHOSEN, &mut device).await;
+    run.devices.lock().insert(login, device);
+    token
 }
 
 /// Creates a tenant in all regions, and one whose home is the second region and that may not be in the third.
-pub async fn accounts(run: &mut Run, first: &Administrator) -> Result<(), String> {
+pub async fn accounts(run: &mut Run) -> Result<(), String> {
+    let first = run.first.clone();
     let mut device = Device { secret: Some(first.totp.clone()), used: 0 };
     run.admin = log_in(run, &first.login, &first.password, &mut device).await?;
+    run.devices.lock().insert(first.login, device);
     let mut random = Random::new(run.swarm.seed, 0x4e7a);
     let discarded = run.swarm.discarded.as_secs();
     let logs = json!({

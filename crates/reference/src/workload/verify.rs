@@ -14,9 +14,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::time::Instant;
 
-type Verdict<T = ()> = Result<T, (Check, String)>;
+pub(super) type Verdict<T = ()> = Result<T, (Check, String)>;
 
-fn unserved(why: String) -> (Check, String) {
+pub(super) fn unserved(why: String) -> (Check, String) {
     (Check::Service, why)
 }
 

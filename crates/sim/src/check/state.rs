@@ -5,6 +5,7 @@ use crate::door::PINNED_MARK;
 use crate::setup::{REGIONS, TENANTS};
 use crate::world::{World, region_of};
 use machine::keys::{self, KEYSPACES};
+use machine::kinds;
 use model::codec::decode;
 use model::{GroupId, PartitionId, Record, TenantId};
 use replication::{Change, Digest};
@@ -201,6 +202,22 @@ pub fn nothing_is_left(world: &World, erased: &[String], findings: &mut Findings
                     return findings.push(format!("removal: {node} still stores {text} in '{keyspace}' under {key}"));
                 }
             }
+        }
+    }
+}
+
+/// Checks that every stored row is of a kind for which it is decided how it is backed up and erased.
+pub fn all_kinds_are_decided(world: &World, findings: &mut Findings) {
+    let Some(node) = world.any_node() else { return };
+    let data = node.data.values().map(|data| (false, data.machine.read_space()));
+    for (is_control, space) in data.chain([(true, node.control.machine.read_space())]) {
+        for (keyspace, name) in (0..).map(Keyspace).zip(KEYSPACES) {
+            let unknown =
+                rows(&*space, keyspace).into_iter().find(|(key, _)| kinds::of(is_control, keyspace, key).is_none());
+            findings.extend(
+                unknown
+                    .map(|(key, _)| format!("kinds: '{name}' has {}, which is not in the table", key.escape_ascii())),
+            );
         }
     }
 }

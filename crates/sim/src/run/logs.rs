@@ -31,6 +31,7 @@ pub(super) fn shape(seed: u64) -> Shape {
         groups: 1 + u16::from(Random::new(seed, 0x57a9e).percent(50)),
         rules: RuleSnapshot::of(setup::rules()),
         sizes: machine::Sizes::default(),
+        has_backups: false,
         bootstrap: setup::bootstrap(seed, false),
     }
 }

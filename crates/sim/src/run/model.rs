@@ -3,6 +3,7 @@
 use super::{HEAL_WITHIN, Options, Report, settle};
 use crate::check::{self, Findings, state};
 use crate::http::Endpoints;
+use crate::nemesis::Nemesis;
 use crate::plant::Plant;
 use crate::random::Random;
 use crate::setup::{self, ANALYST, NODES, PASSWORD};
@@ -15,6 +16,8 @@ use tokio::time::Instant;
 
 /// The size at which a piece of a snapshot ends. A record with one large value takes two.
 const PIECE_BYTES: usize = 2_048;
+/// The number of times that a cluster with backups is destroyed and restored.
+const RESTORES: u32 = 2;
 /// The time that a healthy cluster has for anything that the workload waits for.
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -24,38 +27,55 @@ pub fn nodes_of(seed: u64) -> u64 {
     if Random::new(seed, 0x40de).percent(35) { NODES } else { 1 }
 }
 
-pub(super) fn shape(seed: u64) -> Shape {
+pub(super) fn shape(swarm: &Swarm) -> Shape {
+    let seed = swarm.seed;
     Shape {
         nodes: nodes_of(seed),
         groups: 1 + u16::from(Random::new(seed, 0x57a9e).percent(30)),
         rules: RuleSnapshot::of(detection::rules::RuleSet::default()),
         sizes: machine::Sizes { piece_bytes: PIECE_BYTES },
         bootstrap: setup::bootstrap(seed, true),
+        has_backups: swarm.has(Feature::Backups),
     }
 }
 
 pub(super) async fn play(options: Options, world: &mut World, report: &mut Report) -> Result<(), String> {
-    let (mut nemesis, swarm) = (options.nemesis(), Swarm::new(options.seed));
+    let (mut nemesis, swarm) = (options.nemesis(), options.swarm());
+    let restores = if swarm.has(Feature::Backups) { RESTORES } else { 0 };
     let erases = swarm.has(Feature::Erasures) || swarm.has(Feature::Leavers);
     let totp = setup::bootstrap(options.seed, true).1.totp.map(|secret| secret.base32()).unwrap_or_default();
     let first = Administrator { login: ANALYST.into(), password: PASSWORD.into(), totp };
     let pause = Random::new(options.seed, 0x9ace).millis(40, 120);
     let settings = Settings { skew: nemesis.skew_max(), pause, large_bytes: 3 * PIECE_BYTES / 2, patience: PATIENCE };
     let started = Workload::start(Arc::new(Endpoints::of(world)), &first, swarm, settings).await;
-    let workload = started.map_err(|why| format!("setup: {why}"))?;
+    let mut workload = started.map_err(|why| format!("setup: {why}"))?;
     nemesis.skew(world);
     world.lie(options.plant == Some(Plant::LyingFsync));
-    let end = Instant::now() + options.duration();
-    while (Instant::now() < end || nemesis.is_severing()) && !workload.has_failed() && world.trace.findings().is_empty()
-    {
-        nemesis.step(world, &|region| workload.lose(region)).await;
-        let mut findings = Findings::from_iter(world.fault());
-        state::equal_vectors_mean_equal_digests(world, &mut findings);
-        findings.into_iter().take(1).for_each(|finding| world.trace.finding(finding));
+    disturb(world, &mut nemesis, &mut workload, options.duration()).await;
+    let is_good = |world: &World, workload: &Workload| !workload.has_failed() && world.trace.findings().is_empty();
+    // The last round only proves that the backups after the last restore can be restored.
+    for round in (0..=restores).filter(|_| restores > 0) {
+        if is_good(world, &workload) {
+            workload.back_up().await;
+        }
+        if !is_good(world, &workload) {
+            break;
+        }
+        let at_ms = workload.moments().into_iter().find(|at_ms| world.is_covered(*at_ms)).flatten();
+        if round == restores {
+            world.rebuild(at_ms)?;
+            break;
+        }
+        world.restore(at_ms).await?;
+        if is_good(world, &workload) {
+            workload.restored(at_ms).await;
+        }
+        if is_good(world, &workload) {
+            workload.resume();
+            disturb(world, &mut nemesis, &mut workload, options.duration() / 3).await;
+        }
     }
-    world.trace.tell("everything is mended".into());
-    nemesis.heal(world).await;
-    let result = workload.finish().await;
+    let result = workload.report();
     (report.operations, report.acknowledged, report.routes) = (result.requests, result.successes, result.routes);
     result.violations.into_iter().chain(world.fault()).for_each(|finding| world.trace.finding(finding));
     if !world.trace.findings().is_empty() {
@@ -71,4 +91,19 @@ pub(super) async fn play(options: Options, world: &mut World, report: &mut Repor
         findings.into_iter().next()
     };
     settle(world, Instant::now() + HEAL_WITHIN, unsettled).await
+}
+
+/// Injects faults for a time, mends everything, and has the workload check the cluster.
+async fn disturb(world: &mut World, nemesis: &mut Nemesis, workload: &mut Workload, time: Duration) {
+    let end = Instant::now() + time;
+    while (Instant::now() < end || nemesis.is_severing()) && !workload.has_failed() && world.trace.findings().is_empty()
+    {
+        nemesis.step(world, &|region| workload.lose(region)).await;
+        let mut findings = Findings::from_iter(world.fault());
+        state::equal_vectors_mean_equal_digests(world, &mut findings);
+        findings.into_iter().take(1).for_each(|finding| world.trace.finding(finding));
+    }
+    world.trace.tell("everything is mended".into());
+    nemesis.heal(world).await;
+    workload.rest().await;
 }

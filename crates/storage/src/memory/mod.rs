@@ -69,6 +69,11 @@ impl MemoryEngine {
         Self { core: Arc::new(Core { state: Mutex::new(state) }) }
     }
 
+    /// Begins or ends syncing every submission at once.
+    pub fn sync_at_once(&self, is_on: bool) {
+        self.core.state.lock().syncs_at_once = is_on;
+    }
+
     /// Writes and syncs everything that is queued. Returns the number of submissions.
     pub fn sync(&self) -> usize {
         self.sync_some(usize::MAX)

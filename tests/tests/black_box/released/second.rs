@@ -1,6 +1,6 @@
 //! The cluster that the second release stored, compared with the answers that it gave.
 
-use super::{clients, converge, enter, now_ms, start, stored, verify_audit_logs, visit_in_both};
+use super::{clients, converge, enter, now_ms, start, start_with, stored, verify_audit_logs, visit_in_both};
 use crate::bed::{Bed, binary, holdfast, said, until};
 use crate::client::Client;
 use crate::people::record;
@@ -65,32 +65,50 @@ type Tokens = BTreeMap<String, String>;
 
 pub async fn opens_whole() {
     let Some(bed) = start(RELEASE, 24_410).await else { return };
+    is_whole(&bed, true).await;
+}
+
+pub async fn is_restored() {
+    let restore = |bed: &mut Bed| {
+        for (node, flags) in [("eu-1", &[][..]), ("us-1", &["--rejoin"])] {
+            std::fs::remove_dir_all(bed.path(&format!("nodes/{node}/data"))).unwrap();
+            assert!(crate::backups::done(&crate::restores::restore(bed, node, &[])).contains("have no archive"));
+            bed.spawn(node, flags);
+        }
+    };
+    let Some(bed) = start_with(RELEASE, 24_410, restore).await else { return };
+    is_whole(&bed, false).await;
+}
+
+async fn is_whole(bed: &Bed, has_archive: bool) {
     let expected: Expected = serde_json::from_str(&stored(RELEASE, "expected.json")).unwrap();
     let mut tokens = Tokens::new();
     for login in expected.reads.iter().map(|read| &read.r#as).collect::<BTreeSet<_>>() {
-        tokens.insert(login.clone(), token(&bed, &expected, login).await);
+        tokens.insert(login.clone(), token(bed, &expected, login).await);
     }
-    let differences = differences(&bed, &expected.reads, &tokens).await;
+    let differences = differences(bed, &expected.reads, &tokens).await;
     assert!(differences.is_empty(), "{}", differences.join("\n"));
-    let (ann, sam) = (clients(&bed, &tokens["ann"]), clients(&bed, &tokens["sam"]));
+    let (ann, sam) = (clients(bed, &tokens["ann"]), clients(bed, &tokens["sam"]));
     for (region, (ann, sam)) in REGIONS.into_iter().zip(ann.iter().zip(&sam)) {
         for (key, fields) in &expected.contacts_at_moment {
             let then = ann.get(&format!("{}?at={}", record("acme", key), expected.moment)).await.is(200).json();
             assert_eq!(then["fields"], *fields, "{key} in {region}");
         }
-        assert_eq!(archived_events(sam).await, expected.archived_events, "{region}");
+        let job = archived_events(sam).await;
+        assert_eq!(job["rows"][0]["n"] == expected.archived_events, has_archive, "{region}: {job}");
+        assert_eq!(job["notes"].to_string().contains("may be missing"), !has_archive, "{region}: {job}");
         for log in &expected.audit_logs[region] {
             continues(sam, log).await;
         }
     }
-    verify_audit_logs(&bed, &tokens["sam"]);
-    keeps_out(&bed, &expected).await;
+    verify_audit_logs(bed, &tokens["sam"]);
+    keeps_out(bed, &expected).await;
 
     visit_in_both(&ann).await;
     keeps_its_constraints(&ann).await;
-    takes_deletions_back(&bed, &expected, &tokens).await;
-    converge(&bed, &tokens["ada"]).await;
-    verify_audit_logs(&bed, &tokens["sam"]);
+    takes_deletions_back(bed, &expected, &tokens).await;
+    converge(bed, &tokens["ada"]).await;
+    verify_audit_logs(bed, &tokens["sam"]);
     bed.assert_no_panic();
 }
 
@@ -140,7 +158,7 @@ fn has(now: &Value, before: &Value, may_grow: bool) -> bool {
 }
 
 /// Counts the events of that day that only the archive has.
-async fn archived_events(soc: &Client) -> u64 {
+async fn archived_events(soc: &Client) -> Value {
     let sql = "SELECT count(*) AS n FROM events WHERE user_name = 'markuser' AND source = 'ndjson'";
     let search = json!({"tenant": "acme", "sql": sql, "from_ms": DAY_MS[0], "to_ms": DAY_MS[1]});
     let begun = soc.post("/v1/events/search", search).await;
@@ -148,8 +166,7 @@ async fn archived_events(soc: &Client) -> u64 {
     let job = until("the search ends", async || {
         Some(soc.get(&path).await.is(200).json()).filter(|job| job["state"] != "running")
     });
-    let job = job.await;
-    job["rows"][0]["n"].as_u64().unwrap_or_else(|| panic!("{job:#}"))
+    job.await
 }
 
 /// Checks that a log has its key, and begins with the entries that gave the stored root.

@@ -99,11 +99,10 @@ impl api::core::Cluster for Fake {
             keep_days: 35,
             classes,
             last,
-            failed: None,
-            failed_ms: None,
+            ..Backups::default()
         })
     }
-    async fn back_up(&self, caller: &Caller, session: &Session) -> Answer<Backups> {
+    async fn back_up(&self, caller: &Caller, session: &Session, _: bool) -> Answer<Backups> {
         self.backups(caller, session).await
     }
 }

@@ -170,6 +170,8 @@ pub fn table(name: &str) -> TableView {
         strong: false,
         history_days: 0,
         combine_reads: false,
+        copied_from: None,
+        restored_from: None,
     }
 }
 
@@ -268,6 +270,7 @@ pub fn erasure(tenant: &str, whole: bool) -> ErasureView {
         whole,
         records: u64::from(!whole),
         keys: [("contacts".to_owned(), vec!["c-9".to_owned()])].into_iter().filter(|_| !whole).collect(),
+        tables: Vec::new(),
         requested_ms: 1,
         begins_ms: 2,
         deleted: true,

@@ -1,14 +1,20 @@
 //! The place of a region's backups, and the keys that they are encrypted for.
 
 use super::CONTINUITY;
-use ::backup::{Access, Store};
+use crate::node::Node;
+use ::backup::store::Lock;
+use ::backup::{Access, Catalog, Credentials, Encrypt, Recipients, Store};
 use anyhow::{Context as _, bail};
 use audit::bia::Bia;
 use keyring::VerifyingKey;
-use keyring::age::Recipient;
+use model::cluster::Environment;
+use parking_lot::Mutex;
 use serde::Deserialize;
 use std::io;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use tokio::sync::Notify;
 
 /// Backups of the region. The settings must be the same on all nodes of a region, since any of them may write.
 #[derive(Clone, Debug, Deserialize)]
@@ -18,6 +24,10 @@ pub struct BackupConfig {
     pub to: String,
     /// The access to the bucket.
     pub bucket: Option<BucketConfig>,
+    /// The site of that place, which must be another one than the region's.
+    pub site: Option<String>,
+    /// The environment that the place belongs to, which must be the cluster's.
+    pub environment: Option<Environment>,
     /// The public keys (`age1…`) that backups are encrypted for. Whoever has the private key of one can read them; this
     /// node cannot.
     pub recipients: Vec<String>,
@@ -42,8 +52,16 @@ pub struct BucketConfig {
     /// The region of the bucket.
     #[serde(default = "region")]
     pub region: String,
+    /// Whether the bucket's name goes in front of the server's, and not into the path.
+    #[serde(default)]
+    pub virtual_host: bool,
     /// The file with the credentials, in the form of `~/.aws/credentials`.
-    pub credentials: PathBuf,
+    pub credentials: Option<PathBuf>,
+    /// The profile in that file; without one, `default` or the only one.
+    pub profile: Option<String>,
+    /// Whether the role of the machine, container or pod is used in the place of a file.
+    #[serde(default)]
+    pub role: bool,
     /// The certificate of the authority that signed the server's, if the system does not know it.
     pub authority: Option<PathBuf>,
 }
@@ -59,12 +77,23 @@ impl BucketConfig {
             let named = |error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", path.display()));
             std::fs::read_to_string(path).map_err(named)
         };
+        let credentials = match (&self.credentials, self.role) {
+            (Some(path), false) => Credentials::File { text: read(path)?, profile: self.profile.clone() },
+            (None, true) => Credentials::Role,
+            _ => return Err(io::Error::new(io::ErrorKind::InvalidInput, "bucket: give either credentials or role")),
+        };
         Ok(Access {
             endpoint: self.endpoint.clone(),
+            is_virtual_host: self.virtual_host,
             region: self.region.clone(),
-            credentials: read(&self.credentials)?,
+            credentials,
             authority_pem: self.authority.as_ref().map(read).transpose()?,
         })
+    }
+
+    /// Makes relative paths absolute, based on the folder of the configuration.
+    pub fn resolve(&mut self, folder: &Path) {
+        self.credentials.iter_mut().chain(&mut self.authority).for_each(|path| *path = folder.join(&*path));
     }
 }
 
@@ -74,17 +103,49 @@ impl BackupConfig {
         if !self.to.starts_with("s3://") {
             self.to = folder.join(&self.to).display().to_string();
         }
-        let bucket =
-            self.bucket.iter_mut().flat_map(|bucket| [Some(&mut bucket.credentials), bucket.authority.as_mut()]);
-        for path in bucket.flatten().chain(&mut self.continuity) {
-            *path = folder.join(&*path);
-        }
+        self.bucket.iter_mut().for_each(|bucket| bucket.resolve(folder));
+        self.continuity.iter_mut().for_each(|path| *path = folder.join(&*path));
     }
 
-    /// Opens the place. The credentials are read each time, so that they can be replaced.
-    pub fn store(&self) -> io::Result<Box<dyn Store>> {
-        let access = self.bucket.as_ref().map(BucketConfig::access).transpose()?;
-        ::backup::open(&self.to, access.as_ref())
+    fn access(&self) -> io::Result<Option<Access>> {
+        self.bucket.as_ref().map(BucketConfig::access).transpose()
+    }
+
+    /// Opens the place.
+    pub fn store(&self) -> io::Result<Arc<dyn Store>> {
+        ::backup::open(&self.to, self.access()?.as_ref())
+    }
+
+    /// Returns the reasons why the place may not survive what a region's backups are for.
+    fn concerns(&self, region: &str, data: &Path) -> Vec<String> {
+        let disk =
+            |path: &Path| path.ancestors().find_map(|path| std::fs::metadata(path).ok()).map(|found| found.dev());
+        let endpoint = self.bucket.as_ref().map_or("", |bucket| &bucket.endpoint);
+        let is_local = ["://localhost", "://127.", "://[::1]"].iter().any(|host| endpoint.contains(host));
+        let is_same_disk = Path::new(&self.to).is_dir() && disk(Path::new(&self.to)) == disk(data);
+        let concerns = [
+            (is_same_disk, "backup.to is on the disk of the data, and would be lost with it"),
+            (is_local, "backup.bucket.endpoint is on the machine of the data, and would be lost with it"),
+            (self.site.as_deref() == Some(region), "backup.site is the region itself: choose a place at another site"),
+            (endpoint.starts_with("http:") && !is_local, "backup.bucket.endpoint has no TLS"),
+        ];
+        concerns.into_iter().filter(|(is_so, _)| *is_so).map(|(_, concern)| concern.to_owned()).collect()
+    }
+
+    /// Returns why an intruder with the nodes' credentials could destroy backups that are still needed, if so.
+    pub(crate) fn lock_concern(&self, lock: Option<Lock>) -> Option<String> {
+        // The oldest moment needs the full backup before it.
+        let needed = self.keep_days.saturating_add(self.full_every_days);
+        match lock {
+            None => Some(format!("backups can be deleted: use a bucket with an object lock of {needed} days")),
+            Some(Lock { days, .. }) if days < needed => {
+                Some(format!("the object lock ends after {days} days, and a backup is needed for {needed}"))
+            }
+            Some(Lock { is_compliance: false, .. }) => {
+                Some("the bucket's administrators can lift the object lock: use the mode COMPLIANCE".into())
+            }
+            Some(_) => None,
+        }
     }
 }
 
@@ -99,27 +160,42 @@ const fn keep_days() -> u32 {
 pub struct Destination {
     /// The configuration.
     pub config: BackupConfig,
-    /// The public keys.
-    pub recipients: Vec<Recipient>,
+    /// The encryption for the recipients.
+    pub cipher: Arc<dyn Encrypt>,
     /// The key of the backup zone, if one reports its test restores.
     pub zone: Option<VerifyingKey>,
     /// The business impact analysis.
     pub bia: Bia,
+    /// The weaknesses of the place that its configuration shows.
+    pub concerns: Vec<String>,
+    /// Wakes this node's task, if it has the lease, for a backup that was requested here.
+    pub(crate) requested: Notify,
+    /// The bucket with its connections, and the access that it was opened with.
+    bucket: Mutex<Option<(Access, Arc<dyn Store>)>>,
+    /// The place of a simulation, which has only one thread.
+    simulated: Option<Arc<dyn Store>>,
 }
 
 impl Destination {
-    /// Checks a configuration.
+    /// Checks the configuration of a node with its region, environment and data folder.
     ///
     /// # Errors
     /// A key or number is invalid, or the analysis cannot be read. The destination itself may be away for a while.
-    pub fn new(config: &BackupConfig) -> anyhow::Result<Self> {
-        let read = |text: &String| text.parse::<Recipient>().with_context(|| format!("backup.recipients: {text:?}"));
-        let recipients = config.recipients.iter().map(read).collect::<anyhow::Result<Vec<_>>>()?;
-        if recipients.is_empty() {
+    pub fn new(config: &BackupConfig, region: &str, environment: Environment, data: &Path) -> anyhow::Result<Self> {
+        if config.recipients.is_empty() {
             bail!("backup.recipients: without a public key nobody could read the backups; `age-keygen` draws a pair");
         }
+        let cipher = Arc::new(Recipients::parse(&config.recipients).context("backup.recipients")?);
         if config.full_every_days == 0 || config.keep_days == 0 {
             bail!("backup.full_every_days and backup.keep_days: at least 1");
+        }
+        if config.bucket.as_ref().is_some_and(|bucket| bucket.credentials.is_some() == bucket.role) {
+            bail!("backup.bucket: give either credentials = \"FILE\" or role = true");
+        }
+        if let Some(other) = config.environment.filter(|other| *other != environment) {
+            bail!(
+                "backup.environment: the place belongs to {other:?} and the cluster to {environment:?}; keep them apart"
+            );
         }
         let text = match &config.continuity {
             Some(path) => std::fs::read_to_string(path).with_context(|| path.display().to_string())?,
@@ -127,11 +203,89 @@ impl Destination {
         };
         let zone = config.zone.as_deref().map(VerifyingKey::from_base64).transpose();
         let zone = zone.context("backup.zone: the key that `holdfast backup zone` prints")?;
-        Ok(Self { config: config.clone(), recipients, zone, bia: Bia::parse(&text).context("backup.continuity")? })
+        let (bia, concerns) = (Bia::parse(&text).context("backup.continuity")?, config.concerns(region, data));
+        Ok(Self {
+            config: config.clone(),
+            cipher,
+            zone,
+            bia,
+            concerns,
+            requested: Notify::new(),
+            bucket: Mutex::default(),
+            simulated: None,
+        })
     }
 
-    /// Opens the destination.
-    pub fn store(&self) -> io::Result<Box<dyn Store>> {
-        self.config.store()
+    /// Returns the destination of a simulated node.
+    pub fn simulated(store: Arc<dyn Store>, cipher: Arc<dyn Encrypt>) -> Self {
+        let config = toml::from_str("to = 'memory'\nrecipients = []").expect("the other keys have defaults");
+        let bia = Bia::parse(CONTINUITY).expect("a test reads this analysis");
+        Self {
+            config,
+            cipher,
+            zone: None,
+            bia,
+            concerns: Vec::new(),
+            requested: Notify::new(),
+            bucket: Mutex::default(),
+            simulated: Some(store),
+        }
+    }
+
+    /// Opens the place. The credentials are read each time, so that they can be replaced.
+    pub fn store(&self) -> io::Result<Arc<dyn Store>> {
+        let Some(access) = self.config.access()? else {
+            return self.simulated.clone().map_or_else(|| self.config.store(), Ok);
+        };
+        let mut bucket = self.bucket.lock();
+        let known = bucket.take().filter(|(known, _)| *known == access).map(|(_, store)| store);
+        let store = known.map_or_else(|| ::backup::open(&self.config.to, Some(&access)), Ok)?;
+        *bucket = Some((access, Arc::clone(&store)));
+        Ok(store)
+    }
+
+    /// Does something with the backups of a node's region, on a thread for blocking work.
+    pub(super) async fn with<T: Send + 'static>(
+        self: &Arc<Self>,
+        node: &Node,
+        work: impl FnOnce(Catalog) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let (cluster, region) = (node.cluster.name.clone(), node.region.name.clone());
+        let (to, signer) = (Arc::clone(self), node.audit_key.verifying_key());
+        let work = move || work(Catalog { store: to.store()?, cluster, region, signer });
+        match self.simulated {
+            Some(_) => work(),
+            None => tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn destination(more: &str) -> anyhow::Result<Destination> {
+        let recipients = "recipients = ['age1zvkyg2lqzraa2lnjvqej32nkuu0ues2s82hzrye869xeexvn73equnujwj']";
+        let config = toml::from_str(&format!("to = 's3://backups'\n{recipients}\n{more}"))?;
+        Destination::new(&config, "eu", Environment::Production, Path::new("/"))
+    }
+
+    #[test]
+    fn the_site_the_environment_and_the_lock_are_checked() {
+        let bucket = |endpoint: &str| format!("bucket = {{ endpoint = '{endpoint}', credentials = 'file' }}\n");
+        let good = destination(&(bucket("https://s3.example") + "site = 'bern'\nenvironment = 'production'")).unwrap();
+        assert_eq!(good.concerns, [""; 0]);
+        for (more, expected) in [
+            (bucket("http://s3.example"), "no TLS"),
+            (bucket("http://127.0.0.1:9"), "machine"),
+            ("site = 'eu'".into(), "site"),
+        ] {
+            let concerns = destination(&more).unwrap().concerns;
+            assert!(concerns.len() == 1 && concerns[0].contains(expected), "{concerns:?}");
+        }
+        assert!(destination("environment = 'staging'").err().unwrap().to_string().contains("keep them apart"));
+        let concern = |days, is_compliance| good.config.lock_concern(Some(Lock { days, is_compliance }));
+        assert_eq!(concern(42, true), None);
+        assert!(concern(35, true).unwrap().contains("needed for 42") && concern(42, false).is_some());
     }
 }

@@ -6,19 +6,23 @@
 mod destination;
 pub mod plan;
 mod rehearsals;
+pub mod status;
+pub(crate) mod upkeep;
 pub mod write;
 
 pub use destination::{BackupConfig, BucketConfig, Destination};
+pub(crate) use status::Asked;
+pub use status::Status;
 
 use crate::driver::leases::{LeaseHandle, LeaseLost, LeasedTask};
 use crate::node::Node;
-use ::backup::Manifest;
+use ::backup::{Catalog, Manifest, ManifestError};
 use async_trait::async_trait;
 use machine::draft::AuditDraft;
+use machine::entry::Edition;
 use model::TenantId;
-use model::codec::{decode, encode};
+use model::codec::encode;
 use plan::Plan;
-use serde::{Deserialize, Serialize};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,11 +32,11 @@ use write::{News, Writing};
 pub const CONTINUITY: &str = include_str!("../../../../../cluster/bia.toml");
 /// The name of the leased task.
 pub const TASK: &str = "backup";
-/// The row with the [`Status`].
-const STATUS: &[u8] = b"s";
 /// The interval at which the task looks whether a backup is due.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// The pause after a failed backup.
+/// The time that a group has to confirm that this node has all its entries.
+const CURRENT_WAIT: Duration = Duration::from_secs(1);
+/// The pause after a failed backup, and the time for which one may wait before it counts as failed.
 const RETRY_AFTER_MS: u64 = 30_000;
 /// The longest time for which new entries of audit logs wait, if nothing else is new.
 const AUDIT_EVERY_MS: u64 = 3_600_000;
@@ -47,44 +51,24 @@ const DAY_MS: u64 = 86_400_000;
 pub fn tasks(to: Arc<Destination>) -> Vec<Arc<dyn LeasedTask>> {
     let reports =
         to.zone.map(|zone| Arc::new(rehearsals::Rehearsals { to: Arc::clone(&to), zone }) as Arc<dyn LeasedTask>);
-    reports.into_iter().chain([Arc::new(BackupTask(to)) as Arc<dyn LeasedTask>]).collect()
+    let always: [Arc<dyn LeasedTask>; 2] = [Arc::new(BackupTask(Arc::clone(&to))), Arc::new(upkeep::Upkeep(to))];
+    reports.into_iter().chain(always).collect()
 }
 
 /// The leased task that backs the region up.
 struct BackupTask(Arc<Destination>);
 
-/// The outcome of the last attempts, which every node of the region can read.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Status {
-    /// The number of the last backup; 0 if there is none.
-    pub number: u64,
-    /// Its time, in milliseconds since 1970.
-    pub moment_ms: u64,
-    /// The time of the last full one.
-    pub full_ms: u64,
-    /// The size of its files.
-    pub size_bytes: u64,
-    /// The time and the reason if the latest attempt failed.
-    pub failed: Option<(u64, String)>,
-}
-
-impl Status {
-    /// Returns the region's status; `None` before the first attempt.
-    pub fn of(node: &Node) -> io::Result<Option<Self>> {
-        let rows = node.home().machine.task_rows(TASK, STATUS)?;
-        Ok(rows.first().and_then(|(_, value)| decode(value).ok()))
-    }
-}
-
 /// The progress of this node's lease.
 #[derive(Default)]
 struct Progress {
-    /// The last backup; `None` until the destination was read.
-    last: Option<Option<Manifest>>,
+    /// The number of the last backup, and its manifest if it can be continued; `None` until the destination was read.
+    last: Option<(u64, Option<Manifest>)>,
     /// The time up to which everything is in a backup.
     covered_ms: u64,
     /// The time of this clock at the last backup under this lease.
     made_ms: u64,
+    /// The time since which a backup waits for this node to catch up.
+    waiting_ms: Option<u64>,
     failed_ms: u64,
     told_ms: u64,
     status: Status,
@@ -102,17 +86,21 @@ impl LeasedTask for BackupTask {
 
     async fn work(&self, mut lease: LeaseHandle) -> LeaseLost {
         let node = Arc::clone(&lease.node);
-        let mut progress = Progress { covered_ms: node.world.clock.wall_ms(), ..Progress::default() };
+        let status = Status::of(&node).unwrap_or_default();
+        let mut progress = Progress { covered_ms: node.world.clock.wall_ms(), status, ..Progress::default() };
         loop {
             let before = progress.status.clone();
-            self.turn(&node, &mut progress).await;
+            // Until the start has ended, a full backup would lack the archive.
+            if node.backup.get().is_some() {
+                self.turn(&node, &mut progress).await;
+            }
             if progress.status != before {
-                let row = (STATUS.to_vec(), Some(encode(&progress.status)));
+                let row = (status::ROW.to_vec(), Some(encode(&progress.status)));
                 if lease.report(vec![row], Vec::new()).await.is_err() {
                     return LeaseLost;
                 }
             }
-            tokio::time::sleep(node.world.until_beat(LOOK_EVERY)).await;
+            let _ = tokio::time::timeout(node.world.until_beat(LOOK_EVERY), self.0.requested.notified()).await;
         }
     }
 }
@@ -123,12 +111,21 @@ impl BackupTask {
         let (plan, now_ms) = (Plan::of(node, &self.0.bia), node.world.clock.wall_ms());
         let every_ms = plan.every.as_millis() as u64;
         node.metrics.backup_seconds.with_label_values(&["interval"]).set(plan.every.as_secs_f64());
-        let is_asked = asked_ms(node) > progress.failed_ms;
+        let is_asked = Asked::of(node).at_ms > progress.failed_ms;
         if progress.failed_ms == 0 || is_asked || now_ms >= progress.failed_ms + RETRY_AFTER_MS {
             match self.back_up_if_due(node, progress, every_ms, now_ms).await {
-                // Another node made the last backup, and had applied more. This one soon has it too.
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => tracing::debug!(%error, "a backup waits"),
-                Ok(()) => (progress.failed_ms, progress.told_ms, progress.status.failed) = (0, 0, None),
+                // Another node has just made a backup, or has applied more. This one soon has it too.
+                Err(error)
+                    if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::AlreadyExists)
+                        && now_ms < *progress.waiting_ms.get_or_insert(now_ms) + RETRY_AFTER_MS =>
+                {
+                    tracing::debug!(%error, "a backup waits");
+                    progress.last = None;
+                }
+                Ok(()) => {
+                    (progress.failed_ms, progress.told_ms) = (0, 0);
+                    (progress.waiting_ms, progress.status.failed) = (None, None);
+                }
                 Err(error) => {
                     tracing::error!(%error, "the region was not backed up");
                     node.metrics.backup_failures.inc();
@@ -161,34 +158,44 @@ impl BackupTask {
         now_ms: u64,
     ) -> io::Result<()> {
         if progress.last.is_none() {
-            let found = self.last(node).await?;
-            progress.covered_ms = found.as_ref().map_or(progress.covered_ms, |last| last.moment_ms.min(now_ms));
-            progress.status = found.as_ref().map(status_of).unwrap_or_default();
-            progress.last = Some(found);
+            let known = progress.status.number;
+            let (number, found) = self.0.with(node, move |all| last(&all, known).map_err(io::Error::other)).await?;
+            if let Some(found) = &found {
+                progress.covered_ms = found.moment_ms.min(now_ms);
+                progress.status = Status { failed: progress.status.failed.take(), ..Status::after(found) };
+            }
+            progress.last = Some((number, found));
         }
-        let last = progress.last.clone().flatten();
-        let asked_ms = asked_ms(node);
+        let (asked, (number, last)) = (Asked::of(node), progress.last.clone().unwrap_or_default());
         let (is_due, is_full) = match &last {
             None => (true, true),
             Some(last) => {
                 let news = News::since(node, last);
-                if news < News::Data {
+                if news < News::Data && write::goes_on(node, last) {
                     progress.covered_ms = now_ms;
                 }
                 let made_ms = plan::made_ms(last.moment_ms, progress.made_ms, now_ms);
-                let since_ms = now_ms - made_ms;
+                // Turns are not exactly a second apart.
+                let since_ms = now_ms - made_ms + LOOK_EVERY.as_millis() as u64 / 2;
                 let is_old = now_ms >= last.full_ms + u64::from(self.0.config.full_every_days) * DAY_MS;
-                let is_full = is_old || !write::goes_on(node, last);
+                // Backups of earlier editions lack the archive.
+                let is_outdated = last.keep_days == 0 && node.control().edition >= Edition::Third;
+                let is_asked = (last.full_ms + 1..=now_ms).contains(&asked.full_ms);
+                let is_full = is_old || is_outdated || is_asked || !write::goes_on(node, last);
                 let is_due =
                     news == News::Data && since_ms >= every_ms || news == News::Audit && since_ms >= AUDIT_EVERY_MS;
-                (is_due || is_full || (made_ms + 1..=now_ms).contains(&asked_ms), is_full)
+                (is_due || is_full || (made_ms + 1..=now_ms).contains(&asked.at_ms), is_full)
             }
         };
         if !is_due {
             return Ok(());
         }
-        let manifest = self.back_up(node, last, is_full, now_ms).await?;
-        (progress.covered_ms, progress.made_ms, progress.status) = (now_ms, now_ms, status_of(&manifest));
+        catch_up(node).await?;
+        // A clock that went back must not change the order.
+        let moment_ms = now_ms.max(progress.status.moment_ms);
+        let writing = Writing { node: Arc::clone(node), to: Arc::clone(&self.0), number, last, is_full, moment_ms };
+        let manifest = self.back_up(node, writing).await?;
+        (progress.covered_ms, progress.made_ms, progress.status) = (now_ms, now_ms, Status::after(&manifest));
         if let ahead_ms @ 1.. = manifest.moment_ms - now_ms {
             tracing::warn!(
                 ahead_ms,
@@ -200,103 +207,78 @@ impl BackupTask {
         if manifest.is_full() {
             size("full").set(manifest.size_bytes() as f64);
         }
-        progress.last = Some(Some(manifest));
+        progress.last = Some((manifest.number, Some(manifest)));
         Ok(())
     }
 
-    /// Returns the last backup at the destination.
-    async fn last(&self, node: &Arc<Node>) -> io::Result<Option<Manifest>> {
-        let (to, node) = (Arc::clone(&self.0), Arc::clone(node));
-        blocking(move || {
-            let key = node.audit_key.verifying_key();
-            let last = Manifest::last(&*to.store()?, &node.cluster.name, &node.region.name, &key);
-            last.map_err(|error| io::Error::other(error.to_string()))
-        })
-        .await
-    }
-
-    async fn back_up(
-        &self,
-        node: &Arc<Node>,
-        last: Option<Manifest>,
-        is_full: bool,
-        now_ms: u64,
-    ) -> io::Result<Manifest> {
-        let keep_ms =
-            plan::keep_ms(last.as_ref().map_or(now_ms, |last| last.moment_ms), now_ms, self.0.config.keep_days);
-        let writing = Writing { node: Arc::clone(node), to: Arc::clone(&self.0), last, is_full, now_ms };
-        let manifest = blocking(move || {
-            let store = writing.to.store()?;
-            match writing.run(&*store) {
-                Err(error) if error.kind() == io::ErrorKind::NotFound && !is_full => {
-                    tracing::warn!(%error, "a full backup is made instead of an increment");
-                    Writing { is_full: true, ..writing }.run(&*store)
-                }
-                written => written,
+    async fn back_up(&self, node: &Arc<Node>, writing: Writing) -> io::Result<Manifest> {
+        let write = move |all: Catalog| match writing.run(&*all.store) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound && !writing.is_full => {
+                tracing::warn!(%error, "a full backup is made instead of an increment");
+                Writing { is_full: true, ..writing }.run(&*all.store)
             }
-        });
-        let manifest = manifest.await?;
+            written => written,
+        };
+        let manifest = self.0.with(node, write).await?;
+        let (number, full, bytes) = (manifest.number, manifest.is_full(), manifest.size_bytes());
         // The digest is in the audit log before the backup can be used, so that none exists unrecorded.
-        let new = serde_json::json!({
-            "number": manifest.number, "full": manifest.is_full(), "bytes": manifest.size_bytes(),
-            "manifest_blake3": manifest.digest(),
-        });
+        let new =
+            serde_json::json!({"number": number, "full": full, "bytes": bytes, "manifest_blake3": manifest.digest()});
         record(node, audit::Action::BackupCreate, Some(new.to_string()), None).await?;
-        let (to, of) = (Arc::clone(&self.0), Arc::clone(node));
-        blocking(move || {
-            let store = to.store()?;
-            manifest.store(&*store, &of.audit_key)?;
-            if manifest.is_full() {
-                let key = of.audit_key.verifying_key();
-                match Manifest::expire(&*store, &of.cluster.name, &of.region.name, &key, keep_ms) {
-                    Ok(0) => {}
-                    Ok(files) => tracing::info!(files, "expired backups were removed"),
-                    Err(error) => tracing::warn!(%error, "expired backups were not removed"),
-                }
-            }
-            tracing::info!(
-                number = manifest.number,
-                full = manifest.is_full(),
-                bytes = manifest.size_bytes(),
-                "the region was backed up"
-            );
-            Ok(manifest)
-        })
-        .await
+        let key = Arc::clone(&node.audit_key);
+        let manifest = self.0.with(node, move |all| manifest.store(&*all.store, &key).map(|()| manifest)).await?;
+        tracing::info!(number, full, bytes, "the region was backed up");
+        Ok(manifest)
     }
 }
 
-/// Writes an audit log entry about the region's backups.
-async fn record(node: &Node, action: audit::Action, new: Option<String>, refused: Option<String>) -> io::Result<()> {
+/// Returns the number of the last backup, and its manifest unless that is damaged or gone. The region remembers the number
+/// `known`, which is not used again.
+fn last(all: &Catalog, known: u64) -> Result<(u64, Option<Manifest>), ManifestError> {
+    let Some(numbers) = all.numbers(known)? else { return Ok((known, None)) };
+    match all.manifest(*numbers.end()) {
+        // If the region has never written here and can read nothing, these are the backups of another cluster.
+        Err(error) if error.is_damage() && (known > 0 || all.last_readable(numbers.clone())?.is_some()) => {
+            tracing::error!(%error, "the last backup is damaged: a full one follows");
+            Ok((*numbers.end(), None))
+        }
+        found => Ok((*numbers.end(), Some(found?))),
+    }
+}
+
+/// Waits until this node has all that the region has acknowledged, so that a backup has everything up to its moment.
+async fn catch_up(node: &Node) -> io::Result<()> {
+    let is_current = async |group: &consensus::Group| {
+        let applied = async { group.wait_applied(group.read_index().await?).await.ok() };
+        tokio::time::timeout(CURRENT_WAIT, applied).await.is_ok_and(|applied| applied.is_some())
+    };
+    for data in node.data.values().filter(|_| node.edition() >= Edition::Second) {
+        if !is_current(&data.group).await {
+            let reason = format!("group {} has no leader with a majority", data.group.id().name());
+            return Err(io::Error::new(io::ErrorKind::WouldBlock, reason));
+        }
+    }
+    // A region that is cut off is backed up with the control plane as it knows it.
+    if node.control.group.is_led() {
+        is_current(&node.control.group).await;
+    }
+    Ok(())
+}
+
+/// Returns the draft of an audit log entry about the region's backups.
+fn draft(node: &Node, action: audit::Action, new: Option<String>) -> AuditDraft {
     let values = new.map(|new| (None, Some(new)));
     let (tenant, resource) = (Some("platform".to_owned()), Some(format!("backups/{}", node.region.name)));
-    let draft = AuditDraft { tenant, resource, values, refused, node: node.place.id, ..AuditDraft::new(action) };
-    let recorded = node.record(TenantId::PLATFORM, draft).await;
+    AuditDraft { tenant, resource, values, node: node.place.id, ..AuditDraft::new(action) }
+}
+
+/// Writes such an entry.
+pub(crate) async fn record(
+    node: &Node,
+    action: audit::Action,
+    new: Option<String>,
+    refused: Option<String>,
+) -> io::Result<()> {
+    let recorded = node.record(TenantId::PLATFORM, AuditDraft { refused, ..draft(node, action, new) }).await;
     recorded.map_err(|problem| io::Error::other(format!("it cannot be recorded: {problem}")))
-}
-
-fn status_of(manifest: &Manifest) -> Status {
-    Status {
-        number: manifest.number,
-        moment_ms: manifest.moment_ms,
-        full_ms: manifest.full_ms,
-        size_bytes: manifest.size_bytes(),
-        failed: None,
-    }
-}
-
-/// A request for a backup at once.
-#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Asked {
-    pub(crate) at_ms: u64,
-}
-
-/// Returns the time of the last request for a backup; 0 if there was none.
-fn asked_ms(node: &Node) -> u64 {
-    let asked = node.json_record::<Asked>(machine::control::platform::BACKUPS, &node.region.name);
-    asked.ok().flatten().map_or(0, |(_, asked)| asked.at_ms)
-}
-
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
-    tokio::task::spawn_blocking(work).await.unwrap_or_else(|error| Err(io::Error::other(error.to_string())))
 }

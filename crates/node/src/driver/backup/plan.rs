@@ -6,8 +6,8 @@ use audit::bia::{Bia, Class, Disruption};
 use model::TenantId;
 use std::time::Duration;
 
-/// The shortest interval. More frequent backups would cost more than they save.
-const EVERY_MIN: Duration = Duration::from_secs(5);
+/// The shortest interval. It leaves a second for writing a backup within a recovery point of five.
+const EVERY_MIN: Duration = Duration::from_secs(4);
 /// The longest interval.
 const EVERY_MAX: Duration = Duration::from_secs(3_600);
 
@@ -71,6 +71,6 @@ mod tests {
         assert_eq!(every([0, 0, 0, 0]), 3_600);
         assert_eq!(every([0, 0, 0, 9]), 1_800);
         assert_eq!(every([0, 0, 1, 9]), 150);
-        assert_eq!(every([1, 0, 0, 0]), 5, "as often as makes sense");
+        assert_eq!(every([1, 0, 0, 0]), 4, "as often as makes sense");
     }
 }

@@ -1,6 +1,6 @@
 //! Brings the reports of the backup zone into the audit log and the metrics, and tells when they stay away.
 
-use super::{DAY_MS, Destination, blocking, record};
+use super::{Asked, DAY_MS, Destination, Status, draft, record};
 use crate::driver::leases::{LeaseHandle, LeaseLost, LeasedTask};
 use crate::node::Node;
 use ::backup::rehearsal::{Outcome, Rehearsal};
@@ -79,16 +79,18 @@ impl LeasedTask for Rehearsals {
 impl Rehearsals {
     /// Records the new reports. After a takeover one may be recorded twice.
     async fn look(&self, node: &Arc<Node>, seen: &mut Seen, now_ms: u64) -> io::Result<()> {
-        let (to, of) = (Arc::clone(&self.to), Arc::clone(node));
-        let names = blocking(move || Rehearsal::names(&*to.store()?, &of.cluster.name, &of.region.name)).await?;
+        let names = self.to.with(node, |all| Rehearsal::names(&*all.store, &all.cluster, &all.region)).await?;
         let names: BTreeSet<String> = names.into_iter().rev().take(REPORTS_MAX).collect();
         seen.names.retain(|name| names.contains(name));
         for name in &names - &seen.names {
-            let (to, zone, file) = (Arc::clone(&self.to), self.zone, name.clone());
-            let report = blocking(move || Rehearsal::read(&*to.store()?, &file, &zone)).await?;
+            let (zone, file) = (self.zone, name.clone());
+            let report = self.to.with(node, move |all| Rehearsal::read(&*all.store, &file, &zone)).await?;
             let failure = match report.as_ref().map(|report| &report.outcome) {
                 Some(Outcome::Restored { .. }) => None,
-                Some(Outcome::Failed(why)) => Some(why.clone()),
+                Some(Outcome::Failed(why)) => {
+                    heal(node, report.as_ref().map_or(0, |report| report.at_ms), now_ms).await?;
+                    Some(why.clone())
+                }
                 None => Some(format!("{name} is damaged, or not signed by the key in backup.zone")),
             };
             record(node, Action::BackupRestore, report.as_ref().map(serde_json::to_string).transpose()?, failure)
@@ -101,4 +103,17 @@ impl Rehearsals {
         }
         Ok(())
     }
+}
+
+/// Requests a full backup after a test restore has failed, so that the next moments do not depend on what is damaged. One a
+/// day at most, because the fault may be the zone's.
+async fn heal(node: &Node, failed_ms: u64, now_ms: u64) -> io::Result<()> {
+    let healed = draft(node, Action::ConfigUpdate, Some(r#"{"full":true,"why":"a test restore failed"}"#.into()));
+    if failed_ms > Status::of(node)?.full_ms && now_ms > Asked::of(node).healed_ms + DAY_MS {
+        Asked { at_ms: now_ms, full_ms: now_ms, healed_ms: now_ms }
+            .keep(node, healed)
+            .await
+            .map_err(io::Error::other)?;
+    }
+    Ok(())
 }

@@ -7,20 +7,25 @@ use crate::node::Node;
 use ::backup::manifest::{Manifest, Part, Partition, State, VERSION};
 use ::backup::segment::Segment;
 use ::backup::{SegmentWriter, Store};
+use machine::control::erasure::Subject;
+use machine::control::undo;
+use machine::entry::Edition;
 use machine::moment::{self, Moment};
 use machine::{keys, rebuild};
 use model::{GroupId, Origin, PartitionId, RegionId, VersionVector};
 use std::collections::BTreeMap;
 use std::io;
+use std::ops::Bound;
 use std::sync::Arc;
-use storage::StateStore;
+use std::sync::atomic::Ordering;
 use storage::batch::Update;
+use storage::{Keyspace, StateStore};
 
 /// The name of the control group's part.
 pub const CONTROL: &str = "control";
 
-/// The row with the cluster's description.
-pub const DESCRIPTION: &[u8] = b"description";
+/// The keyspace of the pieces of the archive, whose keys are empty.
+pub(crate) const ARCHIVE: Keyspace = keys::EVENT;
 
 /// Returns the name of a data group's part.
 pub fn part_name(group: GroupId) -> String {
@@ -62,9 +67,11 @@ impl News {
 pub(super) struct Writing {
     pub(super) node: Arc<Node>,
     pub(super) to: Arc<Destination>,
+    /// The number of the backup before, and its manifest if that can be read.
+    pub(super) number: u64,
     pub(super) last: Option<Manifest>,
     pub(super) is_full: bool,
-    pub(super) now_ms: u64,
+    pub(super) moment_ms: u64,
 }
 
 impl Writing {
@@ -74,9 +81,9 @@ impl Writing {
     /// Has the kind `NotFound` if rows since the last backup are not kept any more: then only a full one is possible.
     pub(super) fn run(&self, store: &dyn Store) -> io::Result<Manifest> {
         let (node, last) = (&self.node, self.last.as_ref());
-        let number = last.map_or(1, |last| last.number + 1);
-        // A clock that went back must not change the order.
-        let moment_ms = self.now_ms.max(last.map_or(0, |last| last.moment_ms));
+        let (number, moment_ms, control) = (self.number + 1, self.moment_ms, node.control());
+        // Earlier editions refuse a manifest with members that they do not know.
+        let is_third = control.edition >= Edition::Third;
         let mut manifest = Manifest {
             version: VERSION,
             cluster: node.cluster.name.clone(),
@@ -90,7 +97,16 @@ impl Writing {
             moment_ms,
             node: node.place.name.clone(),
             parts: BTreeMap::new(),
+            timeline: control.timeline.id(),
+            keep_days: if is_third { self.to.config.keep_days } else { 0 },
+            archive: None,
         };
+        // The archive comes first: the groups then have every event that it lacks.
+        let worker = node.archive.get().filter(|_| self.is_full && is_third);
+        if worker.is_some_and(|worker| worker.is_awaited.load(Ordering::Acquire)) {
+            return Err(io::Error::new(io::ErrorKind::WouldBlock, "this node is still copying the archive of events"));
+        }
+        let archive = worker.map(|worker| worker.archive.export());
         // All states are taken first, so that they are as close together as possible. The control plane comes last, so
         // that it has every table whose records are there.
         let mut sources = Vec::new();
@@ -108,13 +124,23 @@ impl Writing {
         }
         if let Some(unchanged) = self.control_if_unchanged() {
             manifest.parts.insert(CONTROL.into(), unchanged);
-            return self.parts(store, manifest, sources);
+        } else {
+            let space = node.control.machine.read_space().frozen()?;
+            let (objects, now) = (hex::encode(rebuild::objects(&*space, |_| Ok(()))?), Moment::of(&*space)?);
+            self.check_has_all(&manifest, &self.before(CONTROL).0, &now)?;
+            sources.push(Source { name: CONTROL.into(), now, space, objects });
         }
-        let space = node.control.machine.read_space().frozen()?;
-        let (objects, now) = (hex::encode(rebuild::objects(&*space, |_| Ok(()))?), Moment::of(&*space)?);
-        self.check_has_all(&manifest, &self.before(CONTROL).0, &now)?;
-        sources.push(Source { name: CONTROL.into(), now, space, objects });
-        self.parts(store, manifest, sources)
+        for source in sources {
+            let (part, continues) = self.part(store, &manifest, &source)?;
+            manifest.continues &= continues;
+            manifest.parts.insert(source.name, part);
+        }
+        if let Some(archive) = archive {
+            let mut out = self.segment(store, &manifest, "archive")?;
+            archive.send(|piece| out.push((ARCHIVE, b"", Update::Put(piece))))?;
+            manifest.archive = Some(out.finish()?);
+        }
+        Ok(manifest)
     }
 
     /// Returns an error if this node lacks something that the last backup has, because another node made it.
@@ -122,7 +148,7 @@ impl Writing {
         if !manifest.continues || now.has_all_of(before) {
             return Ok(());
         }
-        Err(io::Error::new(io::ErrorKind::WouldBlock, "this node has not applied yet what the last backup has"))
+        Err(io::Error::new(io::ErrorKind::WouldBlock, "this node lacks entries that the last backup has"))
     }
 
     /// Returns the control plane's part of the last backup without segments, if nothing has changed since.
@@ -130,16 +156,6 @@ impl Writing {
         let last = self.last.as_ref().filter(|_| !self.is_full)?.parts.get(CONTROL)?;
         let is_same = last.state.audit_size == self.node.control.machine.audit_head().0;
         is_same.then(|| Part { state: last.state.clone(), ..Part::default() })
-    }
-
-    /// Writes the parts of these sources.
-    fn parts(&self, store: &dyn Store, mut manifest: Manifest, sources: Vec<Source>) -> io::Result<Manifest> {
-        for source in sources {
-            let (part, continues) = self.part(store, &manifest, &source)?;
-            manifest.continues &= continues;
-            manifest.parts.insert(source.name, part);
-        }
-        Ok(manifest)
     }
 
     /// Returns the state of a part in the last backup, with the digest of the control plane's objects.
@@ -154,7 +170,7 @@ impl Writing {
         let mut tag = [0; 4];
         self.node.world.entropy.fill(&mut tag);
         let file = format!("{}-{name}-{}.age", manifest.prefix(), hex::encode(tag));
-        SegmentWriter::create(store, file, &self.to.recipients, &*self.node.world.entropy)
+        SegmentWriter::create(store, file, &*self.to.cipher)
     }
 
     /// Writes the segments of a part. Also returns whether it has everything since the last backup.
@@ -172,7 +188,7 @@ impl Writing {
         if self.is_full {
             let mut out = self.segment(store, manifest, &format!("{}-whole", source.name))?;
             self.describe(source, &mut out)?;
-            moment::whole(&*source.space, |row| out.push(row))?;
+            moment::whole(&*source.space, source.name == CONTROL, |row| out.push(row))?;
             whole = Some(out.finish()?);
         }
         Ok((Part { whole, news, state: State { objects: source.objects.clone(), ..state_of(&source.now) } }, continues))
@@ -183,7 +199,7 @@ impl Writing {
         if source.name != CONTROL {
             return Ok(());
         }
-        out.push((keys::META, DESCRIPTION, Update::Put(self.node.cluster.to_toml().as_bytes())))
+        out.push((keys::META, keys::META_DESCRIPTION, Update::Put(self.node.cluster.to_toml().as_bytes())))
     }
 
     /// Writes what is new since the last backup. The objects of the control plane are few, so that all of them are written
@@ -195,14 +211,31 @@ impl Writing {
             self.describe(source, &mut out)?;
             rebuild::objects(&*source.space, |row| out.push(row))?;
         }
-        moment::news(&*source.space, &before, &source.now, |row| out.push(row))?;
+        moment::news(&*source.space, (&before, &source.now), self.node.region.origin(), |row| out.push(row))?;
+        if source.name == CONTROL {
+            undo::news(&*source.space, before.audit_size..source.now.audit_size, |row| out.push(row))?;
+        } else {
+            self.fences(source, &mut out)?;
+        }
         out.finish()
+    }
+
+    /// Adds the fences of erasures that the control plane does not know of yet. They tell erased records from new ones.
+    fn fences(&self, source: &Source, out: &mut SegmentWriter) -> io::Result<()> {
+        let (control, here) = (self.node.control(), self.node.region.id);
+        let mut open =
+            control.erasures.iter().filter(|(_, one)| one.ended_ms.is_none() && one.subject != Subject::Tenant);
+        let unknown = control.erasures.last_key_value().map_or(0, |(id, _)| id + 1);
+        let first = open.find(|(id, _)| !control.is_fenced(**id, here)).map_or(unknown, |(id, _)| *id);
+        let (from, to) = (keys::erasure(first), keys::erasure(u64::MAX));
+        let rows = source.space.scan(keys::DUTY, Bound::Included(&from), Bound::Included(&to), false, usize::MAX)?;
+        rows.iter().try_for_each(|(key, value)| out.push((keys::DUTY, key, Update::Put(value))))
     }
 }
 
 /// Returns whether the region still has the state of a backup, with later changes. A restored one may lack some of it.
 pub(super) fn goes_on(node: &Node, last: &Manifest) -> bool {
-    last.incarnation == node.region.incarnation
+    (last.incarnation, last.timeline) == (node.region.incarnation, node.control().timeline.id())
 }
 
 /// A group's state, and the moment that it is read at.
@@ -213,7 +246,8 @@ struct Source {
     objects: String,
 }
 
-fn state_of(moment: &Moment) -> State {
+/// Describes a moment for a manifest.
+pub(crate) fn state_of(moment: &Moment) -> State {
     let partition = |(id, (vector, hash)): (&PartitionId, &(VersionVector, [u8; 32]))| {
         let vector = vector.iter().map(|(origin, last)| (origin.region.get(), origin.incarnation, last)).collect();
         (id.get(), Partition { hash: hex::encode(hash), vector })
@@ -229,7 +263,7 @@ fn state_of(moment: &Moment) -> State {
 }
 
 /// Returns the moment that a manifest describes.
-pub fn moment_of(state: &State) -> Moment {
+fn moment_of(state: &State) -> Moment {
     let hash = |text: &str| hex::decode(text).ok().and_then(|bytes| bytes.try_into().ok()).unwrap_or_default();
     let partition = |(id, partition): (&u16, &Partition)| {
         let origins = partition.vector.iter();

@@ -90,7 +90,30 @@ fn is_due(node: &Node, erasure: &Erasure) -> bool {
 pub(crate) fn fence_of(node: &Node, id: u64, erasure: &Erasure) -> Fence {
     let Subject::Records(keys) = &erasure.subject else { return Fence::Tenant };
     let draft = draft(node, id, erasure.tenant, audit::Action::RecordErase);
-    Fence::Records(ErasedRecords { erasure: id, at_ms: erasure.at_ms, keys: keys.clone(), draft })
+    Fence::Records(ErasedRecords { erasure: id, at_ms: erasure.at_ms, keys: keys.clone(), earlier: None, draft })
+}
+
+/// Returns the command that raises the fence of an erasure in this region.
+fn own_fence(node: &Node, id: u64, erasure: &Erasure) -> Command {
+    let mut fence = fence_of(node, id, erasure);
+    if let Fence::Records(records) = &mut fence {
+        records.earlier = node.control().cuts.get(&id).and_then(|cut| cut.fences.get(&node.region.id)).cloned();
+    }
+    Command::Fence(erasure.tenant, fence)
+}
+
+/// Deletes the erased records that a restore has brought back, before anybody can read them or use their keys again.
+pub(crate) async fn raise_fences(node: &Node) {
+    let control = node.control();
+    for (id, erasure) in control.erasures.iter().filter(|(id, _)| control.cuts.contains_key(id)) {
+        let is_here = control.tenants.get(&erasure.tenant).is_some_and(|owner| owner.allows(node.region.id));
+        if is_here && erasure.ended_ms.is_none() && erasure.subject != Subject::Tenant {
+            let (group, command) = (node.cluster.group(erasure.tenant), own_fence(node, *id, erasure));
+            while node.propose_and_see(group, &command).await.is_err() {
+                tokio::time::sleep(TICK).await;
+            }
+        }
+    }
 }
 
 fn draft(node: &Node, id: u64, tenant: TenantId, action: audit::Action) -> AuditDraft {
@@ -115,8 +138,7 @@ impl Work<'_> {
     async fn go_on(&self, progress: &mut Progress) -> Result<(), ErasureError> {
         // The fence of an erasure that came before a hold stands nevertheless: clients may use the keys again.
         let is_leader = self.data.group.is_leader();
-        if is_leader && !self.fence(progress).await? || self.node.control().retention.holds.contains_key(&self.owner.id)
-        {
+        if is_leader && !self.fence(progress).await? || self.node.control().is_held(self.id) {
             return Ok(());
         }
         if !self.erasure.has_all_values && self.node.control.group.is_leader() {
@@ -179,7 +201,7 @@ impl Work<'_> {
             return Ok(true);
         }
         if progress.fenced.is_none() {
-            let command = Command::Fence(self.owner.id, fence_of(self.node, self.id, self.erasure));
+            let command = own_fence(self.node, self.id, self.erasure);
             if let Outcome::Reached(changes) = self.node.propose(self.data.group.id(), &command).await? {
                 progress.fenced = Some(changes);
             }
@@ -289,7 +311,6 @@ fn kept_ms(to: &Destination) -> u64 {
 /// Returns whether a tenant's data has to leave, or has left.
 pub(crate) fn is_erased(node: &Node, tenant: TenantId) -> bool {
     let control = node.control();
-    let mut erasures = control.erasures.values().filter(|erasure| erasure.tenant == tenant);
-    erasures.any(|erasure| erasure.subject == Subject::Tenant && (erasure.ended_ms.is_some() || is_due(node, erasure)))
-        && !control.retention.holds.contains_key(&tenant)
+    let whole = control.erasures.iter().filter(|(_, one)| one.tenant == tenant && one.subject == Subject::Tenant);
+    whole.filter(|(id, _)| !control.is_held(**id)).any(|(_, one)| one.ended_ms.is_some() || is_due(node, one))
 }

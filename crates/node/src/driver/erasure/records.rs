@@ -76,7 +76,12 @@ impl Work<'_> {
         records: &BTreeMap<TableId, BTreeSet<String>>,
         deleted: &VersionVector,
     ) -> Result<(), ErasureError> {
-        let is_erased = |stamp: Stamp| stamp.sequence <= deleted.get(stamp.origin);
+        // If a restore has begun the erasure again, `deleted` has the changes of new records too.
+        let cut = self.node.control().cuts.get(&self.id).cloned().unwrap_or_default();
+        let is_erased = |stamp: Stamp| match cut.fences.get(&stamp.origin.region) {
+            Some(first) => stamp.sequence <= first.get(stamp.origin) || stamp.hlc.wall_ms() < self.erasure.at_ms,
+            None => stamp.sequence <= deleted.get(stamp.origin),
+        };
         // The value of a counter or an extreme may be older than its stamp.
         let has_erased = |version: Record| {
             let is_old =

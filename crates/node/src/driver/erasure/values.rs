@@ -16,6 +16,7 @@ const ENTRIES: usize = 1_000;
 const VALUES_BYTES: usize = 4 << 20;
 
 /// Recognises the entries whose values have to go.
+#[derive(Default)]
 struct Wanted {
     tenant: String,
     /// The records; none for everything of the tenant.
@@ -24,6 +25,8 @@ struct Wanted {
     listed: Vec<(String, String)>,
     /// The accounts of a deleted tenant, which administrators of the platform may have created.
     users: BTreeSet<String>,
+    /// The time at which the erasure of the records had ended before a restore. Later entries are about new records.
+    until_ms: Option<u64>,
 }
 
 impl Wanted {
@@ -34,6 +37,9 @@ impl Wanted {
             let of_tenant = || resource.strip_prefix("tenants/")?.split('/').next();
             return Ok(is_of_tenant || of_tenant() == Some(&self.tenant) || self.users.contains(resource));
         };
+        if self.until_ms.is_some_and(|until_ms| event.time_ms > until_ms) {
+            return Ok(false);
+        }
         if !is_of_tenant || records.contains(resource) {
             return Ok(is_of_tenant);
         }
@@ -54,20 +60,23 @@ impl Work<'_> {
             let control = self.node.control();
             let users = control.users.values().filter(|account| account.tenant == self.owner.id);
             let users = users.map(|account| format!("users/{}", account.login)).collect();
-            return Wanted { tenant, records: None, listed: Vec::new(), users };
+            return Wanted { tenant, records: None, listed: Vec::new(), users, until_ms: None };
         };
         let (mut named, mut listed) = (BTreeSet::new(), Vec::new());
         let control = self.node.control();
         for (table, keys) in records {
             let Some(table) = control.all_tables(self.owner.id).find(|known| known.id == *table) else { continue };
-            let place = format!("tenants/{tenant}/tables/{}", table.name);
-            named.extend(keys.iter().map(|key| format!("{place}/records/{key}")));
-            // Reads list what was seen as `KEY@VERSION`.
-            let quoted =
-                |key: &String| serde_json::json!(format!("{key}@")).to_string().trim_end_matches('"').to_owned();
-            listed.extend(keys.iter().map(|key| (place.clone(), quoted(key))));
+            let former = control.former_names.get(&(self.owner.id, table.id)).into_iter().flatten();
+            for place in former.chain([&table.name]).map(|name| format!("tenants/{tenant}/tables/{name}")) {
+                named.extend(keys.iter().map(|key| format!("{place}/records/{key}")));
+                // Reads list what was seen as `KEY@VERSION`.
+                let quoted =
+                    |key: &String| serde_json::json!(format!("{key}@")).to_string().trim_end_matches('"').to_owned();
+                listed.extend(keys.iter().map(|key| (place.clone(), quoted(key))));
+            }
         }
-        Wanted { tenant, records: Some(named), listed, users: BTreeSet::new() }
+        let until_ms = control.cuts.get(&self.id).and_then(|cut| cut.ended_ms);
+        Wanted { tenant, records: Some(named), listed, users: BTreeSet::new(), until_ms }
     }
 
     /// Removes the values from the log of the tenant's group. Returns how many there were.
@@ -150,7 +159,7 @@ mod tests {
             batch.put(keys::AUDIT_DETAIL, keys::number(index), vec![0; VALUES_BYTES / 2]);
         }
         space.write(batch).unwrap();
-        let wanted = Wanted { tenant: "acme".into(), records: None, listed: Vec::new(), users: BTreeSet::new() };
+        let wanted = Wanted { tenant: "acme".into(), ..Wanted::default() };
         let mut next = 0;
         assert_eq!([(); 2].map(|()| find(&*space, &wanted, &mut next, 3).unwrap()), [vec![0, 1], vec![2]]);
         assert_eq!(next, 3);

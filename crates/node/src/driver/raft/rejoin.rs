@@ -4,12 +4,14 @@
 //! node, it removes the node, sends it all data, and only then makes it a voter again. Until the group has removed it,
 //! the node ignores all Raft messages; while it receives the data, it ignores requests for its vote and starts no
 //! election. The control group can regain a lost majority ([`way`]). A region that lost all its disks starts anew
-//! ([`region`]).
+//! ([`region`]), with the data of its backups if it was [`restored`].
 
 mod region;
+mod restored;
 mod way;
 
 pub use region::{Anew, catch_up};
+pub use restored::other_cluster;
 
 use crate::driver::raft::route::{Gate, Router};
 use crate::driver::report::Report;
@@ -247,15 +249,7 @@ impl Comeback {
             node: self.place.id,
             ..AuditDraft::new(audit::Action::ClusterMember)
         };
-        let command = Bytes::from(encode(&ControlCommand::Note(draft)));
-        loop {
-            if let Ok(done) = control.proposer.propose(TenantId::PLATFORM, command.clone()).await
-                && control.group.wait_applied(done.index).await.is_ok()
-            {
-                return;
-            }
-            tokio::time::sleep(PAUSE).await;
-        }
+        decide(control, &ControlCommand::Note(draft)).await;
     }
 
     /// Asks other nodes for their state in a group. Nodes that do not answer are missing in the result.
@@ -321,6 +315,19 @@ impl Comeback {
     fn names(&self, nodes: &BTreeSet<NodeId>) -> String {
         let name = |id: &NodeId| self.cluster.node(*id).map_or_else(|| id.to_string(), |(_, node)| node.name.clone());
         nodes.iter().map(name).collect::<Vec<_>>().join(", ")
+    }
+}
+
+/// Proposes a command until this node has applied it.
+async fn decide(control: &ControlGroup, command: &ControlCommand) {
+    let command = Bytes::from(encode(command));
+    loop {
+        if let Ok(done) = control.proposer.propose(TenantId::PLATFORM, command.clone()).await
+            && control.group.wait_applied(done.index).await.is_ok()
+        {
+            return;
+        }
+        tokio::time::sleep(PAUSE).await;
     }
 }
 

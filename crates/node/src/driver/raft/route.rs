@@ -1,9 +1,9 @@
 //! Answers requests from other nodes. The peer's region decides which groups it may access.
 
-use crate::driver::home;
 use crate::driver::raft::proposer::Forwarded;
 use crate::driver::raft::rejoin;
 use crate::driver::replication::{serve, snapshot};
+use crate::driver::{archive, backup, home};
 use crate::node::Node;
 use crate::telemetry::reading;
 use async_trait::async_trait;
@@ -110,13 +110,16 @@ impl Handler for Router {
                 let (node, id) = (self.running()?, forwarded.group);
                 Some(node.proposer(id)?.answer_forwarded(&self.group(id)?, forwarded).await)
             }
-            Service::Status => match self
-                .running()
-                .and_then(|node| node.clocks.answer(&request).or_else(|| reading::answer(&node, &request)))
-            {
-                Some(answer) => Some(answer),
-                None => rejoin::answer(self, peer, &request).await,
-            },
+            Service::Status => {
+                let of_node = |node: Arc<Node>| {
+                    let answer = node.clocks.answer(&request).or_else(|| reading::answer(&node, &request));
+                    answer.or_else(|| backup::status::answer(&node, &request))
+                };
+                match self.running().and_then(of_node) {
+                    Some(answer) => Some(answer),
+                    None => rejoin::answer(self, peer, &request).await,
+                }
+            }
             Service::Home => {
                 let node = self.running().filter(|node| node.region.id != peer.region)?;
                 // A region that starts over would judge by a part of its data.
@@ -145,7 +148,12 @@ impl Handler for Router {
                     serve::serve(node, peer.clone(), stream).await;
                 }
             }
-            Service::Raft | Service::Propose | Service::Home | Service::Status => {}
+            Service::Status => {
+                if let Some(node) = self.running().filter(|node| node.region.id == peer.region) {
+                    archive::copy::serve(node, stream).await;
+                }
+            }
+            Service::Raft | Service::Propose | Service::Home => {}
         }
     }
 }

@@ -3,7 +3,6 @@
 //! Files are written completely or not at all, and events are accepted when their files are durable. A file's name is
 //! derived from its rows, so that a repeated attempt overwrites it. Repeated events can be recognised by their `uid`.
 
-mod sign;
 mod store;
 
 pub use store::BucketConfig;
@@ -13,7 +12,6 @@ use super::{Bulk, Notice, Refused, Roll, Sink};
 use crate::resource::{Invalid, OpenError};
 use archive::export::{self, Row};
 use async_trait::async_trait;
-use model::time::Clock;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -109,8 +107,8 @@ impl ParquetConfig {
     }
 
     /// Reads the secrets and certificates to check them. Creates nothing.
-    pub(super) fn look(&self, clock: &Arc<dyn Clock>) -> Result<(), OpenError> {
-        self.bucket.iter().try_for_each(|bucket| bucket.open(clock).map(drop))
+    pub(super) fn look(&self) -> Result<(), OpenError> {
+        self.bucket.iter().try_for_each(|bucket| bucket.open().map(drop))
     }
 }
 
@@ -125,10 +123,10 @@ pub struct Parquet {
 
 impl Parquet {
     /// Creates the folder, or reads the bucket's secrets. Writes no files yet.
-    pub fn open(name: &str, config: &ParquetConfig, clock: &Arc<dyn Clock>) -> Result<Self, OpenError> {
+    pub fn open(name: &str, config: &ParquetConfig) -> Result<Self, OpenError> {
         let store = match (&config.folder, &config.bucket) {
             (Some(folder), None) => store::folder(folder)?,
-            (None, Some(bucket)) => bucket.open(clock)?,
+            (None, Some(bucket)) => bucket.open()?,
             _ => return Err(Invalid::new("folder", "name either `folder` or `bucket`").into()),
         };
         let roll = Roll {

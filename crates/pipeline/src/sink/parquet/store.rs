@@ -4,14 +4,15 @@
 //! renamed. A bucket takes an object in a single request.
 
 use super::super::{Refused, http};
-use super::sign::{self, Key};
 use crate::resource::{self, Invalid, OpenError, secret};
 use crate::tls::ClientTls;
 use archive::export::Object;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
-use model::time::Clock;
+use object_store::aws::{AmazonS3Builder, AwsAuthorizer, AwsCredential, AwsCredentialProvider};
+use object_store::client::HttpRequestBody;
+use object_store::{RetryConfig, StaticCredentialProvider};
 use serde::{Deserialize, Serialize};
 use std::fs::File;
 use std::io::{self, Write as _};
@@ -21,6 +22,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 /// The header with the checksum that the store verifies.
 const CHECKSUM_HEADER: &str = "x-amz-checksum-sha256";
+/// The header that names that checksum. Some stores look only for it before they lock an object.
+const ALGORITHM_HEADER: &str = "x-amz-sdk-checksum-algorithm";
 /// The default time limit for one attempt, in seconds.
 pub const ATTEMPT_SECONDS: u64 = 60;
 
@@ -35,9 +38,14 @@ pub struct BucketConfig {
     #[serde(default = "region")]
     pub region: String,
     /// The file with the id of the access key.
-    pub key_id: PathBuf,
+    pub key_id: Option<PathBuf>,
     /// The file with the secret of the access key.
-    pub key_secret: PathBuf,
+    pub key_secret: Option<PathBuf>,
+    /// The file with the session token of a temporary key.
+    pub session_token: Option<PathBuf>,
+    /// Whether the role of the machine, container or pod is used instead of a key.
+    #[serde(default)]
+    pub role: bool,
     /// The TLS settings.
     #[serde(default)]
     pub tls: ClientTls,
@@ -56,8 +64,8 @@ fn attempt_seconds() -> u64 {
 
 impl BucketConfig {
     pub(super) fn resolve(&mut self, folder: &Path) {
-        resource::resolve(&mut self.key_id, folder);
-        resource::resolve(&mut self.key_secret, folder);
+        let files = [&mut self.key_id, &mut self.key_secret, &mut self.session_token];
+        files.into_iter().flatten().for_each(|path| resource::resolve(path, folder));
         self.tls.resolve(folder);
     }
 
@@ -69,16 +77,38 @@ impl BucketConfig {
         if self.url.contains(['?', '#']) {
             problems.push(Invalid::new("bucket", "url: write the address of the bucket, without `?` and `#`"));
         }
+        if [&self.key_id, &self.key_secret].iter().any(|file| file.is_some() == self.role) {
+            problems.push(Invalid::new("bucket", "name either `key_id` and `key_secret`, or `role = true`"));
+        }
+        if self.role && self.session_token.is_some() {
+            problems.push(Invalid::new("bucket", "session_token: leave it out, a role brings its own"));
+        }
         problems
     }
 
     /// Reads the secrets and certificates.
-    pub(super) fn open(&self, clock: &Arc<dyn Clock>) -> Result<Store, OpenError> {
-        let (id, region) = (secret(&self.key_id)?, self.region.clone());
-        let key = Key { id, secret: secret(&self.key_secret)?, region };
+    pub(super) fn open(&self) -> Result<Store, OpenError> {
+        let credentials: AwsCredentialProvider = match self.key_id.as_ref().zip(self.key_secret.as_ref()) {
+            Some((id, key)) => {
+                let token = self.session_token.as_deref().map(secret).transpose()?;
+                let key = AwsCredential { key_id: secret(id)?, secret_key: secret(key)?, token };
+                Arc::new(StaticCredentialProvider::new(key))
+            }
+            None if self.role => self.role()?,
+            None => return Err(Invalid::new("bucket", "name `key_id` and `key_secret`").into()),
+        };
+        // Requests go through the sinks' own client, which has their TLS settings and leaves retries to the pipeline.
         let client = http::client(&self.tls, self.timeout_seconds)?;
-        let (url, clock) = (self.url.trim_end_matches('/').to_owned(), Arc::clone(clock));
-        Ok(Store::Bucket(Box::new(Bucket { url, key, client, clock, no_checksum: AtomicBool::new(false) })))
+        let (url, region) = (self.url.trim_end_matches('/').to_owned(), self.region.clone());
+        Ok(Store::Bucket(Box::new(Bucket { url, region, credentials, client, no_checksum: AtomicBool::new(false) })))
+    }
+
+    /// Returns the source of the role's keys. It asks for them with the first file.
+    fn role(&self) -> Result<AwsCredentialProvider, Invalid> {
+        // The library gives this source away only as a part of a client.
+        let builder = AmazonS3Builder::from_env().with_bucket_name("-").with_region(&self.region);
+        let s3 = builder.with_retry(RetryConfig { max_retries: 0, ..RetryConfig::default() }).build();
+        Ok(Arc::clone(s3.map_err(|error| Invalid::new("bucket", format!("role: {error}")))?.credentials()))
     }
 }
 
@@ -91,9 +121,9 @@ pub(super) enum Store {
 /// A bucket of an S3-compatible store.
 pub(super) struct Bucket {
     url: String,
-    key: Key,
+    region: String,
+    credentials: AwsCredentialProvider,
     client: reqwest::Client,
-    clock: Arc<dyn Clock>,
     /// Whether to omit the checksum header. Buckets with object lock require it, but some stores reject it. The
     /// responses determine the choice.
     no_checksum: AtomicBool,
@@ -129,7 +159,7 @@ impl Bucket {
         let no_checksum = self.no_checksum.load(Ordering::Relaxed);
         let answer = self.send(&path, &bytes, &digest, !no_checksum).await;
         match answer {
-            Err(refused) if refused.wait().is_some_and(|(_, why)| why.to_lowercase().contains("x-amz-checksum")) => {
+            Err(refused) if refused.wait().is_some_and(|(_, why)| is_about_checksums(why)) => {
                 // The store rejects the header or requires it, so this tries the opposite.
                 self.send(&path, &bytes, &digest, no_checksum).await?;
                 self.no_checksum.store(!no_checksum, Ordering::Relaxed);
@@ -140,24 +170,18 @@ impl Bucket {
     }
 
     async fn send(&self, path: &str, bytes: &Bytes, digest: &[u8], with_checksum: bool) -> Result<(), Refused> {
-        let address = format!("{}/{}", self.url, sign::encoded(path));
-        let url = reqwest::Url::parse(&address).map_err(|error| Refused::Never(error.to_string()))?;
-        let host = match (url.host_str().unwrap_or_default(), url.port()) {
-            (host, None) => host.to_owned(),
-            (host, Some(port)) => format!("{host}:{port}"),
-        };
-        let (hash, checksum) = (hex::encode(digest), BASE64.encode(digest));
-        let at = sign::moment(self.clock.wall_ms());
-        // Sorted by name, as signatures require.
-        let mut headers = vec![("host", host.as_str())];
-        headers.extend(with_checksum.then_some((CHECKSUM_HEADER, checksum.as_str())));
-        headers.extend([("x-amz-content-sha256", hash.as_str()), ("x-amz-date", &at)]);
-        let authorization = self.key.authorization("PUT", url.path(), &headers, &hash, &at);
-        let mut request = self.client.put(url.clone()).header("authorization", authorization).body(bytes.clone());
-        // The client sets the host itself.
-        for (name, value) in &headers[1..] {
-            request = request.header(*name, *value);
+        let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~/".contains(&byte);
+        let encoded = |byte: u8| if is_plain(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") };
+        let address = format!("{}/{}", self.url, path.bytes().map(encoded).collect::<String>());
+        let mut signed = ::http::Request::put(&address);
+        if with_checksum {
+            signed = signed.header(CHECKSUM_HEADER, BASE64.encode(digest)).header(ALGORITHM_HEADER, "SHA256");
         }
+        let mut signed = signed.body(HttpRequestBody::empty()).map_err(|error| Refused::Never(error.to_string()))?;
+        let later = |error: object_store::Error| Refused::Later(error.to_string());
+        let credential = self.credentials.get_credential().await.map_err(later)?;
+        AwsAuthorizer::new(&credential, "s3", &self.region).try_authorize(&mut signed, Some(digest)).map_err(later)?;
+        let request = self.client.put(address).headers(signed.into_parts().0.headers).body(bytes.clone());
         let answer = request.send().await.map_err(|error| http::later(&error))?;
         match http::taken(answer).await {
             // Operators can correct faults of a store, so the file is tried again.
@@ -165,6 +189,11 @@ impl Bucket {
             answer => answer.map(drop),
         }
     }
+}
+
+fn is_about_checksums(why: &str) -> bool {
+    let why = why.to_lowercase();
+    why.contains("x-amz-checksum") || why.contains(ALGORITHM_HEADER)
 }
 
 /// Writes a file and creates missing folders. After a crash the file is complete, or exists only under its temporary

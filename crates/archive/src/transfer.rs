@@ -1,0 +1,163 @@
+//! Moves a whole archive to another node, directly or through a backup, as a sequence of pieces.
+//!
+//! Each file is a piece that describes it and pieces with its bytes, decrypted. Nothing counts before the last piece.
+
+use crate::ArchiveError;
+use crate::archive::{Archive, FileEntry, insert};
+use crate::disk::unopened;
+use crate::layout::{FileName, NEAR_MS, Partition, is_tenant};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::io::{self, Read as _};
+use std::sync::Arc;
+
+/// The size of a piece, in bytes.
+const PIECE_BYTES: usize = 1 << 20;
+/// The first byte of a piece with a file's bytes. The other pieces are JSON.
+const BYTES: u8 = 0;
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Piece {
+    File { tenant: String, hour: u64, stray: bool, rows: u64 },
+    End { next: BTreeMap<String, u64>, complete_since_ms: u64 },
+}
+
+/// The files of an archive at one moment. They stay on the disk as long as this exists.
+pub struct Export {
+    files: Vec<Arc<FileEntry>>,
+    next: BTreeMap<String, u64>,
+    complete_since_ms: u64,
+}
+
+impl Export {
+    /// Passes the pieces to `send`. A broken file is left out, and the copy says that it lacks events up to its time.
+    pub fn send(mut self, mut send: impl FnMut(&[u8]) -> io::Result<()>) -> io::Result<()> {
+        for file in self.files {
+            let mut bytes = Vec::new();
+            let read = file.content().and_then(|content| content.reader(0).read_to_end(&mut bytes));
+            if let Err(error @ ArchiveError::Disk { .. }) = read.map_err(|error| unopened(&file.path, error)) {
+                return Err(io::Error::other(error));
+            }
+            if FileName::hash_of(&blake3::hash(&bytes)) != file.name.hash {
+                self.complete_since_ms = self.complete_since_ms.max(file.partition.span().to_ms + NEAR_MS);
+                continue;
+            }
+            let (tenant, FileName { stray, rows, .. }) = (file.partition.tenant.to_string(), &file.name);
+            send(&serde_json::to_vec(&Piece::File { tenant, hour: file.partition.hour, stray: *stray, rows: *rows })?)?;
+            bytes.chunks(PIECE_BYTES).try_for_each(|part| send(&[&[BYTES], part].concat()))?;
+        }
+        send(&serde_json::to_vec(&Piece::End { next: self.next, complete_since_ms: self.complete_since_ms })?)
+    }
+}
+
+/// The files that an empty archive has received so far. They are removed again unless the last piece comes.
+pub struct Import {
+    archive: Arc<Archive>,
+    /// The file that is being received: its partition, whether it has strays, and its number of events.
+    file: Option<(Partition, bool, u64)>,
+    bytes: Vec<u8>,
+    made: Vec<Arc<FileEntry>>,
+}
+
+impl Import {
+    /// Begins to fill an archive that [is new](Archive::is_new).
+    pub const fn new(archive: Arc<Archive>) -> Self {
+        Self { archive, file: None, bytes: Vec::new(), made: Vec::new() }
+    }
+
+    /// Takes the next piece. Returns whether it was the last one.
+    pub fn take(&mut self, piece: &[u8]) -> io::Result<bool> {
+        if let Some((&BYTES, bytes)) = piece.split_first() {
+            self.bytes.extend_from_slice(bytes);
+            return Ok(false);
+        }
+        let (archive, bytes) = (&self.archive, std::mem::take(&mut self.bytes));
+        let mut commit = archive.commit.lock();
+        if commit.epoch > 0 {
+            return Err(io::Error::other("the archive has events of its own"));
+        }
+        if let Some((partition, stray, rows)) = self.file.take() {
+            archive.write(partition, 1, stray, rows, bytes, &mut self.made).map_err(io::Error::other)?;
+        }
+        match serde_json::from_slice(piece)? {
+            Piece::File { tenant, hour, stray, rows } if is_tenant(&tenant) => {
+                self.file = Some((Partition { tenant: tenant.into(), hour }, stray, rows));
+                Ok(false)
+            }
+            Piece::File { .. } => {
+                Err(io::Error::new(io::ErrorKind::InvalidData, "a file of the archive has no tenant"))
+            }
+            Piece::End { next, complete_since_ms } => {
+                commit.complete_since_ms = complete_since_ms;
+                archive.commit(&mut commit, Ok(()), next.clone(), &self.made, &[]).map_err(io::Error::other)?;
+                let mut state = archive.state.write();
+                state.open.next = next;
+                self.made.drain(..).for_each(|file| insert(&mut state.files, file));
+                Ok(true)
+            }
+        }
+    }
+}
+
+impl Drop for Import {
+    fn drop(&mut self) {
+        self.made.iter().for_each(|file| file.doom());
+    }
+}
+
+impl Archive {
+    /// Returns whether nothing was ever written to the archive.
+    pub fn is_new(&self) -> bool {
+        self.commit.lock().epoch == 0
+    }
+
+    /// Returns the files as they are now. Open events are left to the logs that they came from.
+    pub fn export(&self) -> Export {
+        let commit = self.commit.lock();
+        Export { files: self.files(), next: commit.next.clone(), complete_since_ms: commit.complete_since_ms }
+    }
+
+    /// Returns the time before which received events may be missing; 0 if none are.
+    pub fn complete_since_ms(&self) -> u64 {
+        self.commit.lock().complete_since_ms
+    }
+
+    /// Records that events are missing which were received before a time.
+    pub fn note_gap(&self, until_ms: u64) -> Result<(), ArchiveError> {
+        let mut commit = self.commit.lock();
+        commit.complete_since_ms = commit.complete_since_ms.max(until_ms);
+        let next = commit.next.clone();
+        self.commit(&mut commit, Ok(()), next, &[], &[])
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::row::tests::entry;
+
+    #[test]
+    fn a_copy_has_all_files_or_none_and_says_what_a_broken_one_had() {
+        let [from, to] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let source = Archive::open(from.path()).unwrap();
+        for (sequence, tenant) in (0..).zip(["acme", "globex", "initech"]) {
+            source.take("events/eu", sequence, Some(entry(tenant, sequence, 1_000, r#"{"message":"x"}"#)), 0);
+        }
+        source.roll(0).unwrap();
+        std::fs::write(&source.files()[1].path, b"damaged").unwrap();
+        let mut pieces = Vec::new();
+        source.export().send(|piece| Ok(pieces.push(piece.to_vec()))).unwrap();
+        for count in [pieces.len() - 1, pieces.len()] {
+            let mut import = Import::new(Arc::new(Archive::open(to.path()).unwrap()));
+            assert!(import.archive.is_new() && import.archive.files().is_empty());
+            let ends = pieces[..count].iter().filter(|piece| import.take(piece).unwrap()).count();
+            assert_eq!(ends == 1, count == pieces.len());
+        }
+        let copy = Archive::open(to.path()).unwrap();
+        let tenants: Vec<String> = copy.files().iter().map(|file| file.partition.tenant.to_string()).collect();
+        assert_eq!((tenants.join(" "), copy.next("events/eu")), ("acme initech".into(), 3));
+        assert_eq!(copy.complete_since_ms(), crate::layout::HOUR_MS + NEAR_MS);
+        assert!(crate::check::check(to.path(), &encryption::Files::plain(), |_| true).broken.is_empty());
+    }
+}

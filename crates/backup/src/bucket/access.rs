@@ -1,0 +1,177 @@
+//! The way to a bucket: its address, credentials, and time limits.
+
+use async_trait::async_trait;
+use http::{Method, StatusCode};
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::client::{
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService, ReqwestConnector,
+};
+use object_store::{BackoffConfig, Certificate, ClientOptions, RetryConfig};
+use std::time::Duration;
+
+/// The time that the server may be silent.
+pub(super) const SILENT_FOR_MAX: Duration = Duration::from_secs(60);
+/// The speed below which an upload counts as stuck, in bytes a second.
+const UPLOAD_BYTES_MIN: usize = 20_000;
+/// The number of times that a request is repeated.
+pub(super) const RETRIES: usize = 4;
+/// The pause before the first repetition.
+pub(super) const FIRST_PAUSE: Duration = Duration::from_millis(300);
+/// The codes of passing faults whose status looks like a lasting one.
+const PASSING: [&str; 3] = ["RequestTimeout", "OperationAborted", "ConditionalRequestConflict"];
+
+/// The access to a bucket.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Access {
+    /// The URL of the S3 server, such as `https://s3.eu-central-1.amazonaws.com`.
+    pub endpoint: String,
+    /// Whether the bucket's name goes in front of the server's, and not into the path.
+    pub is_virtual_host: bool,
+    /// The region of the bucket; servers other than Amazon's often take any.
+    pub region: String,
+    /// The credentials.
+    pub credentials: Credentials,
+    /// The certificates (PEM) of the authorities that may sign the server's; those of the system if there are none.
+    pub authority_pem: Option<String>,
+}
+
+/// The source of credentials.
+#[derive(Clone, PartialEq, Eq)]
+pub enum Credentials {
+    /// A text in the form of `~/.aws/credentials`.
+    File {
+        /// The text.
+        text: String,
+        /// The profile; without one, `default` or the only one.
+        profile: Option<String>,
+    },
+    /// The role of the machine, container or pod.
+    Role,
+}
+
+impl Access {
+    /// Returns the URL of a bucket.
+    pub(super) fn url(&self, bucket: &str) -> Result<String, String> {
+        let url: http::Uri = self.endpoint.parse().map_err(|error| format!("endpoint: {error}"))?;
+        let (Some(scheme @ ("http" | "https")), Some(host)) = (url.scheme_str(), url.authority()) else {
+            return Err("endpoint: like https://s3.eu-central-1.amazonaws.com".into());
+        };
+        let path = url.path().trim_end_matches('/');
+        Ok(match self.is_virtual_host {
+            true => format!("{scheme}://{bucket}.{host}{path}"),
+            false => format!("{scheme}://{host}{path}/{bucket}"),
+        })
+    }
+
+    pub(super) fn options(&self) -> Result<ClientOptions, String> {
+        let options = ClientOptions::new().with_allow_http(true).with_timeout_disabled();
+        let Some(pem) = &self.authority_pem else { return Ok(options) };
+        let roots = Certificate::from_pem_bundle(pem.as_bytes()).map_err(|error| format!("authority: {error}"))?;
+        Ok(roots.into_iter().fold(options.with_no_system_certificates(true), ClientOptions::with_root_certificate))
+    }
+
+    pub(super) fn builder(&self, bucket: &str) -> Result<AmazonS3Builder, String> {
+        let builder = match &self.credentials {
+            Credentials::Role => AmazonS3Builder::from_env(),
+            Credentials::File { text, profile } => {
+                let keys = keys(text, profile.as_deref())?.into_iter();
+                keys.fold(AmazonS3Builder::new(), |builder, (name, value)| builder.with_config(name, value))
+            }
+        };
+        let backoff = BackoffConfig { init_backoff: FIRST_PAUSE, ..BackoffConfig::default() };
+        Ok(builder
+            .with_bucket_name(bucket)
+            .with_region(&self.region)
+            .with_config(AmazonS3ConfigKey::S3Endpoint, self.url(bucket)?)
+            // The URL has the bucket in either case.
+            .with_virtual_hosted_style_request(true)
+            .with_client_options(self.options()?)
+            .with_retry(RetryConfig { backoff, max_retries: RETRIES, retry_timeout: 3 * SILENT_FOR_MAX })
+            .with_http_connector(Connector))
+    }
+}
+
+/// Returns the keys of one profile.
+fn keys<'a>(text: &'a str, profile: Option<&str>) -> Result<Vec<(AmazonS3ConfigKey, &'a str)>, String> {
+    let (mut section, mut lines) = ("default", Vec::new());
+    for line in text.trim_start_matches('\u{feff}').lines().map(str::trim) {
+        match line.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
+            Some((name, _)) => section = name.trim_start_matches("profile ").trim(),
+            None => lines.extend(line.split_once('=').map(|(name, value)| (section, name.trim(), value.trim()))),
+        }
+    }
+    let only = lines.first().map(|line| line.0).filter(|first| lines.iter().all(|line| line.0 == *first));
+    let profile = profile.or(only).unwrap_or("default");
+    let value = |name: &str| {
+        lines.iter().find(|line| line.0 == profile && line.1.eq_ignore_ascii_case(name)).map(|line| line.2)
+    };
+    let (Some(id), Some(secret)) = (value("aws_access_key_id"), value("aws_secret_access_key")) else {
+        return Err(format!(
+            "the credentials need lines with aws_access_key_id and aws_secret_access_key in [{profile}]"
+        ));
+    };
+    let token = value("aws_session_token").map(|token| (AmazonS3ConfigKey::Token, token));
+    Ok([(AmazonS3ConfigKey::AccessKeyId, id), (AmazonS3ConfigKey::SecretAccessKey, secret)]
+        .into_iter()
+        .chain(token)
+        .collect())
+}
+
+/// Makes clients whose time limit grows with the request, and whose passing faults are all retried.
+#[derive(Debug)]
+pub(super) struct Connector;
+
+#[derive(Debug)]
+struct Client(HttpClient);
+
+impl HttpConnector for Connector {
+    fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
+        Ok(HttpClient::new(Client(ReqwestConnector::default().connect(options)?)))
+    }
+}
+
+#[async_trait]
+impl HttpService for Client {
+    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let limit = SILENT_FOR_MAX + Duration::from_secs((request.body().content_length() / UPLOAD_BYTES_MIN) as u64);
+        let is_listing =
+            request.method() == Method::GET && request.uri().query().is_some_and(|query| query.contains("list-type="));
+        let attempt = async {
+            let response = self.0.execute(request).await?;
+            let is_unclear = matches!(response.status(), StatusCode::BAD_REQUEST | StatusCode::CONFLICT);
+            // A listing is read here, because the library does not repeat one that is cut.
+            if !is_unclear && !is_listing {
+                return Ok(response);
+            }
+            let (mut head, body) = response.into_parts();
+            let body = body.bytes().await?;
+            let has = |code: &&str| String::from_utf8_lossy(&body).contains(&format!("<Code>{code}</Code>"));
+            if is_unclear && PASSING.iter().any(has) {
+                head.status = StatusCode::REQUEST_TIMEOUT;
+            }
+            Ok(HttpResponse::from_parts(head, body.into()))
+        };
+        // The library repeats errors of this kind. All our requests may be repeated: see `BucketUpload::put`.
+        let again = HttpErrorKind::Request;
+        let answer: Result<_, HttpError> =
+            tokio::time::timeout(limit, attempt).await.map_err(|late| HttpError::new(again, late))?;
+        answer.map_err(|error| HttpError::new(again, error))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn profiles_are_never_mixed() {
+        let keys =
+            |text: &str, profile| keys(text, profile).map(|keys| keys.iter().map(|key| key.1).collect::<String>());
+        let other = "[other]\r\naws_access_key_id=A\r\naws_secret_access_key=B\r\naws_session_token=C\r\n";
+        let both = format!("\u{feff}{other}[default]\naws_access_key_id = a\naws_secret_access_key = b\n");
+        assert_eq!((keys(&both, None).unwrap(), keys(&both, Some("other")).unwrap()), ("ab".into(), "ABC".into()));
+        assert_eq!(keys(other, None).unwrap(), "ABC");
+        assert_eq!(keys("aws_access_key_id=a\naws_secret_access_key=b", None).unwrap(), "ab");
+        assert!(keys(&both, Some("third")).unwrap_err().contains("[third]"));
+    }
+}

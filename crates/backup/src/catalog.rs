@@ -1,0 +1,218 @@
+//! The backups of a region in a store: finding, listing and expiring them.
+//!
+//! A store can have millions of files. Backups are numbered without gaps, so one is found with a few requests.
+
+use crate::manifest::{ENDING, Manifest, ManifestError};
+use crate::store::{Store, each};
+use keyring::VerifyingKey;
+use std::io;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+/// The number of manifests that are read at once.
+const AT_ONCE: u64 = 256;
+/// The first step in the search for the last backup. A page of names has about this many.
+const STEP: u64 = 256;
+
+/// The backups of a region.
+#[derive(Clone)]
+pub struct Catalog {
+    /// The place.
+    pub store: Arc<dyn Store>,
+    /// The name of the cluster.
+    pub cluster: String,
+    /// The name of the region.
+    pub region: String,
+    /// The key that the region signs with.
+    pub signer: VerifyingKey,
+}
+
+impl Catalog {
+    fn folder(&self) -> String {
+        format!("{}/{}", self.cluster, self.region)
+    }
+
+    /// Returns the beginning of the names of a backup's files.
+    fn prefix(&self, number: u64) -> String {
+        format!("{}/{number:010}", self.folder())
+    }
+
+    /// Returns the name of a backup's manifest.
+    pub fn name(&self, number: u64) -> String {
+        self.prefix(number) + ENDING
+    }
+
+    /// Reads a manifest and verifies its signature.
+    pub fn manifest(&self, number: u64) -> Result<Manifest, ManifestError> {
+        Manifest::read(&*self.store, &self.name(number), &self.signer)
+    }
+
+    /// Reads manifests in order, many at once.
+    pub fn manifests(
+        &self,
+        numbers: RangeInclusive<u64>,
+    ) -> impl Iterator<Item = (u64, Result<Manifest, ManifestError>)> {
+        let last = *numbers.end();
+        numbers.step_by(AT_ONCE as usize).flat_map(move |first| {
+            let numbers: Vec<u64> = (first..=last.min(first + AT_ONCE - 1)).collect();
+            each(&*self.store, &numbers, |number| (*number, self.manifest(*number)))
+        })
+    }
+
+    /// Returns the first and the last number in the first page that has backups from `from` on, and whether more follow.
+    fn page(&self, from: u64) -> io::Result<Option<(u64, u64, bool)>> {
+        let (folder, mut after) = (self.folder(), self.prefix(from));
+        let number = |name: &String| {
+            let number = name.strip_suffix(ENDING)?.rsplit('/').next()?.parse().ok()?;
+            (self.name(number) == *name).then_some(number)
+        };
+        loop {
+            let mut page = self.store.list(&folder, &after)?;
+            let numbers = || page.names.iter().filter_map(number);
+            if let Some((first, last)) = numbers().min().zip(numbers().max()) {
+                return Ok(Some((first, last, page.has_more)));
+            }
+            let Some(last) = page.names.pop().filter(|_| page.has_more) else { return Ok(None) };
+            after = last;
+        }
+    }
+
+    /// Returns the numbers of the backups from `from` on, whether they can be read or not; none if there are none.
+    pub fn numbers(&self, from: u64) -> io::Result<Option<RangeInclusive<u64>>> {
+        let Some((first, mut last, mut has_more)) = self.page(from)? else { return Ok(None) };
+        let (mut step, mut beyond) = (STEP, u64::MAX);
+        while has_more && last + 1 < beyond {
+            let probe = (last + step).min(last.midpoint(beyond));
+            match self.page(probe)? {
+                Some((_, found, more)) => (last, has_more, step) = (found, more, step * 2),
+                None => beyond = probe,
+            }
+        }
+        Ok(Some(first..=last))
+    }
+
+    /// Returns the last of these backups whose manifest can be read.
+    pub fn last_readable(&self, numbers: RangeInclusive<u64>) -> Result<Option<Manifest>, ManifestError> {
+        // Bounded, because a wrong key makes all of them unreadable.
+        let mut found = numbers.rev().take(AT_ONCE as usize).map(|number| self.manifest(number));
+        found.find(|found| !found.as_ref().is_err_and(ManifestError::is_damage)).transpose()
+    }
+
+    /// Returns the last of these backups whose manifest can be read and whose moment is before a time.
+    pub fn last_before(&self, numbers: &RangeInclusive<u64>, at_ms: u64) -> Result<Option<Manifest>, ManifestError> {
+        let (mut from, mut to, mut before) = (*numbers.start(), *numbers.end() + 1, None);
+        while from < to {
+            let middle = from.midpoint(to);
+            match self.last_readable(from..=middle)? {
+                Some(found) if found.moment_ms >= at_ms => to = found.number,
+                found => (from, before) = (middle + 1, found.or(before)),
+            }
+        }
+        Ok(before)
+    }
+
+    /// Returns the first backup that the moments since `keep_ms` need.
+    pub fn first_needed(&self, numbers: &RangeInclusive<u64>, keep_ms: u64) -> Result<u64, ManifestError> {
+        Ok(self.last_before(numbers, keep_ms)?.map_or(0, |before| before.full).max(*numbers.start()))
+    }
+
+    /// Removes the backups that no moment since `keep_ms` needs. Returns the number of their files.
+    pub fn expire(&self, keep_ms: u64) -> Result<usize, ManifestError> {
+        let Some(numbers) = self.numbers(0)? else { return Ok(0) };
+        let end = self.prefix(self.first_needed(&numbers, keep_ms)?);
+        let (mut count, mut after) = (0, String::new());
+        loop {
+            let page = self.store.list(&self.folder(), &after)?;
+            let old = &page.names[..page.names.partition_point(|name| *name < end)];
+            let Some(last) = old.last() else { return Ok(count) };
+            // Manifests go first, so that no backup is listed whose segments are gone.
+            let (manifests, segments): (Vec<_>, Vec<_>) = old.iter().cloned().partition(|name| name.ends_with(ENDING));
+            self.store.remove(&manifests).and_then(|()| self.store.remove(&segments))?;
+            (count, after) = (count + old.len(), last.clone());
+        }
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+    use crate::manifest::VERSION;
+    use crate::store::{Download, Folder, Page, Upload};
+    use keyring::{Secret, SigningKey};
+    use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+    pub(crate) fn key(byte: u8) -> SigningKey {
+        SigningKey::from_seed(Secret::from_bytes([byte; 32]))
+    }
+
+    fn catalog(store: Arc<dyn Store>) -> Catalog {
+        Catalog { store, cluster: "c".into(), region: "eu".into(), signer: key(1).verifying_key() }
+    }
+
+    /// Stores backups at 10, 20, … ms. Those in `full` are full ones.
+    pub(crate) fn written(folder: &std::path::Path, count: u64, full: &[u64]) -> Catalog {
+        let (catalog, mut previous) = (catalog(Arc::new(Folder::open(folder).unwrap())), None);
+        for number in 1..=count {
+            let manifest = Manifest {
+                version: VERSION,
+                cluster: "c".into(),
+                region: "eu".into(),
+                number,
+                full: full.iter().copied().filter(|full| *full <= number).max().unwrap(),
+                previous,
+                continues: number > 1,
+                moment_ms: number * 10,
+                ..Manifest::default()
+            };
+            manifest.store(&*catalog.store, &key(1)).unwrap();
+            previous = Some(manifest.digest());
+        }
+        catalog
+    }
+
+    /// Lists names in pages of 1,000, and counts the pages.
+    struct Names(Vec<String>, AtomicUsize);
+
+    impl Store for Names {
+        fn list(&self, _: &str, after: &str) -> io::Result<Page> {
+            self.1.fetch_add(1, Relaxed);
+            let rest = &self.0[self.0.partition_point(|name| name.as_str() <= after)..];
+            Ok(Page { names: rest.iter().take(1_000).cloned().collect(), has_more: rest.len() > 1_000 })
+        }
+        fn open(&self, _: &str, _: Option<&str>) -> io::Result<Download> {
+            Err(io::ErrorKind::Unsupported.into())
+        }
+        fn create(&self, _: &str) -> io::Result<Box<dyn Upload>> {
+            Err(io::ErrorKind::Unsupported.into())
+        }
+        fn remove(&self, _: &[String]) -> io::Result<()> {
+            Err(io::ErrorKind::Unsupported.into())
+        }
+        fn place(&self) -> String {
+            String::new()
+        }
+    }
+
+    #[test]
+    fn the_last_backup_is_found_with_a_few_pages_also_before_the_files_of_failed_attempts() {
+        for last in [7, 506, 507, 508, 1_000, 100_000] {
+            let stored =
+                (7..=last).flat_map(|number| ["-data-0.age", ENDING].map(|end| format!("c/eu/{number:010}{end}")));
+            let failed = (0..2_500).map(|attempt| format!("c/eu/{:010}-data-0-{attempt:08}.age", last + 1));
+            let store = Arc::new(Names(stored.chain(failed).collect(), AtomicUsize::new(0)));
+            assert_eq!(catalog(Arc::clone(&store) as _).numbers(0).unwrap(), Some(7..=last));
+            assert!(store.1.load(Relaxed) < 30, "{last}: {:?} pages", store.1);
+        }
+    }
+
+    #[test]
+    fn what_no_kept_moment_needs_expires() {
+        let folder = tempfile::tempdir().unwrap();
+        let catalog = written(folder.path(), 7, &[1, 3, 6]);
+        let first = |at_ms| catalog.chain(Some(at_ms)).map(|chain| chain.links[0].number).ok();
+        let expire = |keep_ms| catalog.expire(keep_ms).unwrap();
+        assert_eq!((expire(5), expire(10), expire(29)), (0, 0, 0));
+        assert_eq!((expire(55), first(55), first(25)), (2, Some(3), None));
+        assert_eq!((expire(1_000), first(65), first(55)), (3, Some(6), None));
+    }
+}

@@ -1,0 +1,242 @@
+//! The backups that lead to a moment: a full one, and those after it up to the first one that reaches the moment.
+
+use crate::catalog::Catalog;
+use crate::manifest::{Manifest, ManifestError};
+use crate::segment::Segment;
+use crate::time;
+use std::collections::BTreeMap;
+
+/// The backups that lead to a moment. A week has over 100,000, so only the last manifest is kept whole.
+#[derive(Debug)]
+pub struct Chain {
+    /// The backups in order. Of the first one the whole state counts, of the others the news.
+    pub links: Vec<Link>,
+    /// The manifest of the last one.
+    pub last: Manifest,
+    /// The archive of events in the first one.
+    pub archive: Option<Segment>,
+}
+
+/// A backup in a chain.
+#[derive(Debug)]
+pub struct Link {
+    /// The number.
+    pub number: u64,
+    /// The moment, in milliseconds since 1970.
+    pub moment_ms: u64,
+    /// The steps, by the name of their part.
+    pub steps: BTreeMap<String, Step>,
+}
+
+/// The way from the state of a part in one backup to that in the next.
+#[derive(Debug)]
+pub struct Step {
+    /// The rows, unless nothing is new.
+    pub segment: Option<Segment>,
+    /// The [digest](crate::manifest::State::digest) of the state after it.
+    pub state: [u8; 32],
+    /// Whether the segment has all objects of the control plane, in the place of those before.
+    pub has_objects: bool,
+}
+
+/// The reason why a moment cannot be restored.
+#[derive(Debug, thiserror::Error)]
+#[error("{cause}{advice}")]
+pub struct Broken {
+    /// The fault.
+    pub cause: ManifestError,
+    /// The number of the backup that is damaged, if one is.
+    pub damaged: Option<u64>,
+    /// The end of the message.
+    advice: String,
+}
+
+impl<T: Into<ManifestError>> From<T> for Broken {
+    fn from(cause: T) -> Self {
+        Self { cause: cause.into(), damaged: None, advice: String::new() }
+    }
+}
+
+impl Chain {
+    /// Returns the segments with the places of their backups, in order.
+    pub fn segments(&self) -> impl Iterator<Item = (usize, &Segment)> {
+        let steps =
+            self.links.iter().enumerate().flat_map(|(place, link)| link.steps.values().map(move |step| (place, step)));
+        let steps = steps.filter_map(|(place, step)| Some((place, step.segment.as_ref()?)));
+        self.archive.iter().map(|archive| (0, archive)).chain(steps)
+    }
+
+    /// Returns the number of bytes that a restore reads.
+    pub fn size_bytes(&self) -> u64 {
+        self.segments().map(|(_, segment)| segment.size_bytes).sum()
+    }
+}
+
+impl Catalog {
+    /// Returns the backups that lead to a moment, or to the last one.
+    pub fn chain(&self, at_ms: Option<u64>) -> Result<Chain, Broken> {
+        let nothing = |what: String| {
+            ManifestError::Nothing(format!("{}: region {} has no backup{what}", self.store.place(), self.region))
+        };
+        let numbers = self.numbers(0)?.ok_or_else(|| nothing(String::new()))?;
+        let Some(at_ms) = at_ms else { return self.chain_to(*numbers.end(), u64::MAX) };
+        match self.last_before(&numbers, at_ms)? {
+            Some(before) if before.number == *numbers.end() => {
+                let last = time(before.moment_ms);
+                Err(nothing(format!(" that reaches this moment yet: the last one is of {last}; leave --at out for it"))
+                    .into())
+            }
+            Some(before) => {
+                // The backup of this very moment may be a full one after damaged ones.
+                let exact = self.last_before(&numbers, at_ms + 1)?.filter(|found| found.moment_ms == at_ms);
+                self.chain_to(exact.map_or(before.number + 1, |exact| exact.number), at_ms)
+            }
+            None => match self.manifest(*numbers.start())? {
+                first if first.moment_ms == at_ms => self.chain_to(first.number, at_ms),
+                first => {
+                    Err(nothing(format!(" from before this moment: the first one is of {}", time(first.moment_ms)))
+                        .into())
+                }
+            },
+        }
+    }
+
+    /// Returns the backups that lead to a moment which is in the backup `number`, or to its end.
+    pub fn chain_to(&self, number: u64, at_ms: u64) -> Result<Chain, Broken> {
+        let read = |number| self.manifest(number).map_err(|cause| self.broken(number, cause));
+        let last = read(number)?;
+        let base = match last.is_full() && last.moment_ms > at_ms {
+            true if !last.continues => return Err(self.left_out(&last).into()),
+            true => read(number - 1)?.full,
+            false => last.full,
+        };
+        let (mut links, mut archive, mut before) = (Vec::new(), None, None::<Manifest>);
+        for (number, manifest) in self.manifests(base..=number) {
+            let manifest = manifest.map_err(|cause| self.broken(number, cause))?;
+            match &before {
+                None => archive.clone_from(&manifest.archive),
+                Some(before) if manifest.previous == Some(before.digest()) => {}
+                Some(_) => return Err(self.broken(number, ManifestError::Gap(self.name(number)))),
+            }
+            links.push(link(before.as_ref(), &manifest));
+            before = Some(manifest);
+        }
+        Ok(Chain { links, last, archive })
+    }
+
+    fn left_out(&self, after: &Manifest) -> ManifestError {
+        let before = self.manifest(after.number - 1).map(|before| format!("up to {}, or ", time(before.moment_ms)));
+        ManifestError::Nothing(format!(
+            "what happened between the backups {} and {} is in neither, since the region was restored, began anew or joined \
+             a snapshot: choose a moment {}from {} on",
+            after.number - 1,
+            after.number,
+            before.unwrap_or_default(),
+            time(after.moment_ms)
+        ))
+    }
+
+    /// Returns the error for a backup that cannot be read. If it is damaged, the last moment that does not need it is named.
+    pub fn broken(&self, number: u64, cause: ManifestError) -> Broken {
+        let damaged = cause.is_damage().then_some(number);
+        Broken { cause, damaged, advice: damaged.map(|number| self.advice(number)).unwrap_or_default() }
+    }
+
+    fn advice(&self, damaged: u64) -> String {
+        let Ok(Some(before)) = self.last_readable(1..=damaged.saturating_sub(1)) else { return String::new() };
+        format!(
+            "; the last moment before this damage is that of backup {}: --at {}. If the region runs, `holdfast backup now \
+             --full` begins a new chain",
+            before.number,
+            time(before.moment_ms)
+        )
+    }
+}
+
+fn link(before: Option<&Manifest>, manifest: &Manifest) -> Link {
+    let steps = manifest.parts.iter().map(|(name, part)| {
+        let objects = before.and_then(|before| before.parts.get(name)).map(|part| &part.state.objects);
+        let segment = if before.is_none() { &part.whole } else { &part.news };
+        let has_objects = objects != Some(&part.state.objects);
+        (name.clone(), Step { segment: segment.clone(), state: part.state.digest(), has_objects })
+    });
+    Link { number: manifest.number, moment_ms: manifest.moment_ms, steps: steps.collect() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::catalog::tests::{key, written};
+
+    fn numbers(catalog: &Catalog, at_ms: Option<u64>) -> Result<Vec<u64>, String> {
+        let chain = catalog.chain(at_ms).map_err(|error| error.to_string())?;
+        Ok(chain.links.iter().map(|link| link.number).collect())
+    }
+
+    #[test]
+    fn a_moment_is_restored_from_the_full_backup_before_it_to_the_first_one_after_it() {
+        let folder = tempfile::tempdir().unwrap();
+        let catalog = written(folder.path(), 7, &[1, 5]);
+        let chain = |at_ms| numbers(&catalog, at_ms);
+        assert_eq!(chain(None).unwrap(), [5, 6, 7]);
+        assert_eq!(chain(Some(70)).unwrap(), [5, 6, 7]);
+        assert_eq!(chain(Some(55)).unwrap(), [5, 6]);
+        assert_eq!(chain(Some(45)).unwrap(), [1, 2, 3, 4, 5], "the news of a full backup lead there too");
+        assert_eq!(chain(Some(50)).unwrap(), [5]);
+        assert_eq!(chain(Some(25)).unwrap(), [1, 2, 3]);
+        assert_eq!(chain(Some(10)).unwrap(), [1]);
+        assert!(chain(Some(9)).unwrap_err().contains("before this moment"));
+        assert!(chain(Some(71)).unwrap_err().contains("reaches this moment"));
+    }
+
+    #[test]
+    fn a_moment_that_a_restored_region_has_left_out_is_not_made_up() {
+        let folder = tempfile::tempdir().unwrap();
+        let catalog = written(folder.path(), 2, &[1]);
+        let last = catalog.manifest(2).unwrap();
+        let anew = Manifest { number: 3, full: 3, moment_ms: 30, previous: Some(last.digest()), ..last };
+        Manifest { incarnation: 1, continues: false, ..anew }.store(&*catalog.store, &key(1)).unwrap();
+        assert_eq!([20, 30].map(|at_ms| numbers(&catalog, Some(at_ms)).unwrap()), [vec![1, 2], vec![3]]);
+        let refusal = numbers(&catalog, Some(25)).unwrap_err();
+        assert!(refusal.contains("up to 1970-01-01T00:00:00.020Z, or from 1970-01-01T00:00:00.030Z on"), "{refusal}");
+    }
+
+    #[test]
+    fn damage_blocks_only_the_moments_that_need_the_backup_and_the_last_good_one_is_named() {
+        for damaged in 2..=9 {
+            for content in [None, Some("")] {
+                let folder = tempfile::tempdir().unwrap();
+                let catalog = written(folder.path(), 10, &[1, 7]);
+                let path = folder.path().join(catalog.name(damaged));
+                content.map_or_else(|| std::fs::remove_file(&path), |content| std::fs::write(&path, content)).unwrap();
+                for number in 1..=10 {
+                    let is_needed = (if number < 7 { 1 } else { 7 }..=number).contains(&damaged);
+                    match numbers(&catalog, Some(number * 10)) {
+                        Ok(found) => assert!(!is_needed && found.last() == Some(&number), "{damaged} {number}"),
+                        Err(said) => {
+                            assert!(is_needed && said.contains(&format!("--at {}", time(damaged * 10 - 10))), "{said}")
+                        }
+                    }
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn a_backup_that_is_replaced_or_not_of_the_region_is_noticed() {
+        let folder = tempfile::tempdir().unwrap();
+        let catalog = written(folder.path(), 4, &[1]);
+        let cause = |catalog: &Catalog| catalog.chain(None).unwrap_err().cause;
+        assert!(matches!(
+            cause(&Catalog { signer: key(2).verifying_key(), ..catalog.clone() }),
+            ManifestError::NotSigned(_)
+        ));
+        let (second, path) = (catalog.manifest(2).unwrap(), |number| folder.path().join(catalog.name(number)));
+        assert_eq!(second.store(&*catalog.store, &key(1)).unwrap_err().kind(), std::io::ErrorKind::AlreadyExists);
+        std::fs::copy(path(2), path(5)).unwrap();
+        assert!(matches!(cause(&catalog), ManifestError::Malformed(_)), "a copy under another name");
+        std::fs::remove_file(path(5)).and_then(|()| std::fs::remove_file(path(2))).unwrap();
+        Manifest { moment_ms: 21, ..second }.store(&*catalog.store, &key(1)).unwrap();
+        assert!(matches!(cause(&catalog), ManifestError::Gap(_)), "another one in its place");
+    }
+}

@@ -1,0 +1,192 @@
+//! The encryption of segments: age files (c2sp.org/age) for X25519 recipients.
+//!
+//! Each file has a key of its own. So the backup zone can hand over the keys of the files that one restore reads, and keep
+//! the private key that opens all.
+
+use crate::invalid;
+use crate::store::{Download, Upload};
+use age::DecryptError;
+use age::secrecy::ExposeSecret as _;
+use age_core::format::{FILE_KEY_BYTES, FileKey, Stanza};
+use keyring::{Secret, SigningKey};
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::io::{self, BufReader, Read, Write};
+use zeroize::Zeroizing;
+
+/// The beginning of a handover, which names its version.
+const HANDOVER: &[u8] = b"holdfast handover 1\n";
+/// The size of the hash by which a handover names a file's header, in bytes.
+const TAG_BYTES: usize = 16;
+
+/// Encrypts files. The simulator has its own, because age draws its randomness from the system.
+pub trait Encrypt: Send + Sync {
+    /// Returns an upload whose content reaches `to` encrypted.
+    fn encrypt(&self, to: Box<dyn Upload>) -> io::Result<Box<dyn Upload>>;
+}
+
+/// Decrypts files.
+pub trait Decrypt: Send + Sync {
+    /// Returns the content of a file. The error has the kind `PermissionDenied` if the file is for other keys.
+    fn decrypt(&self, from: Download) -> io::Result<Download>;
+}
+
+/// The text is no key of this kind. It must never be shown, since it may be another secret.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum NoAgeKey {
+    /// The text is not that of an X25519 recipient.
+    #[error("not a recipient: `age-keygen -y FILE` prints one, which begins with age1")]
+    Recipient,
+    /// The text is not that of an X25519 identity.
+    #[error("not an identity: `age-keygen` draws one, which begins with AGE-SECRET-KEY-1")]
+    Identity,
+}
+
+/// The public keys that files are encrypted for.
+pub struct Recipients(Vec<Box<dyn age::Recipient + Send + Sync>>);
+
+impl Recipients {
+    /// Parses keys such as `age1…`; at least one.
+    pub fn parse(texts: &[String]) -> Result<Self, NoAgeKey> {
+        #[allow(deprecated, reason = "this is the kind that `age-keygen` of Debian 12 draws")]
+        let parse = |text: &String| Some(Box::new(text.trim().parse::<age::x25519::Recipient>().ok()?) as _);
+        let all: Option<Vec<_>> = texts.iter().map(parse).collect();
+        all.filter(|all| !all.is_empty()).map(Self).ok_or(NoAgeKey::Recipient)
+    }
+
+    fn wrap<W: Write>(&self, to: W) -> io::Result<age::stream::StreamWriter<W>> {
+        let recipients = self.0.iter().map(|recipient| &**recipient as _);
+        age::Encryptor::with_recipients(recipients).map_err(io::Error::other)?.wrap_output(to)
+    }
+}
+
+impl Encrypt for Recipients {
+    fn encrypt(&self, to: Box<dyn Upload>) -> io::Result<Box<dyn Upload>> {
+        Ok(Box::new(self.wrap(to)?))
+    }
+}
+
+impl Upload for age::stream::StreamWriter<Box<dyn Upload>> {
+    fn commit(self: Box<Self>) -> io::Result<()> {
+        self.finish()?.commit()
+    }
+}
+
+/// Private keys, and the keys of the files that were opened with them or handed over.
+pub struct Identities {
+    identities: Vec<age::x25519::Identity>,
+    signing_key: SigningKey,
+    files: Mutex<BTreeMap<[u8; TAG_BYTES], FileKey>>,
+}
+
+impl Identities {
+    /// Reads the text of a file such as `age-keygen` writes: a key on each line, beside comments.
+    pub fn parse(text: &str) -> Result<Self, NoAgeKey> {
+        let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim);
+        let mut lines = lines.filter(|line| !line.is_empty() && !line.starts_with('#')).peekable();
+        let first = lines.peek().and_then(|line| bech32::decode(line).ok()).map(|(_, bytes)| Zeroizing::new(bytes));
+        let secret = first.and_then(|bytes| bytes[..].try_into().ok()).ok_or(NoAgeKey::Identity)?;
+        let signing_key = SigningKey::from_seed(Secret::from_bytes(secret).derive("holdfast backup zone 1"));
+        let identities = lines.map(|line| Zeroizing::new(line.to_uppercase()).parse()).collect::<Result<_, _>>();
+        Ok(Self { identities: identities.map_err(|_| NoAgeKey::Identity)?, signing_key, files: Mutex::default() })
+    }
+
+    /// Returns a key for signatures that only the holder of the first identity can make.
+    pub fn signing_key(&self) -> SigningKey {
+        self.signing_key.clone()
+    }
+
+    /// Returns the keys of all files that were opened so far and a line of text, encrypted for others.
+    pub fn hand_over(&self, line: &str, to: &Recipients) -> io::Result<Vec<u8>> {
+        let mut out = to.wrap(Vec::new())?;
+        out.write_all(&[HANDOVER, line.as_bytes(), b"\n"].concat())?;
+        for (tag, key) in &*self.files.lock() {
+            out.write_all(tag)?;
+            out.write_all(key.expose_secret())?;
+        }
+        out.finish()
+    }
+
+    /// Takes the keys in a handover for one of the identities, and returns its line of text.
+    pub fn take_over(&self, handover: Vec<u8>) -> io::Result<String> {
+        let mut content = Zeroizing::new(Vec::new());
+        self.decrypt(Box::new(io::Cursor::new(handover)))?.read_to_end(&mut content)?;
+        let mut parts = content.strip_prefix(HANDOVER).unwrap_or_default().splitn(2, |byte| *byte == b'\n');
+        let (line, keys) = parts.next().zip(parts.next()).ok_or_else(|| invalid("it is no handover"))?;
+        for pair in keys.chunks_exact(TAG_BYTES + FILE_KEY_BYTES) {
+            let (tag, key) = pair.split_first_chunk().expect("a pair begins with its tag");
+            self.files.lock().insert(*tag, FileKey::init_with_mut(|new| new.copy_from_slice(key)));
+        }
+        Ok(String::from_utf8_lossy(line).into_owned())
+    }
+}
+
+impl age::Identity for Identities {
+    fn unwrap_stanza(&self, stanza: &Stanza) -> Option<Result<FileKey, DecryptError>> {
+        let copy = |key: &FileKey| FileKey::init_with_mut(|new| new.copy_from_slice(key.expose_secret()));
+        let tag = *blake3::hash(&stanza.body).as_bytes().first_chunk().expect("a hash has 32 bytes");
+        if let Some(known) = self.files.lock().get(&tag) {
+            return Some(Ok(copy(known)));
+        }
+        let key = self.identities.iter().find_map(|identity| identity.unwrap_stanza(stanza))?;
+        Some(key.inspect(|key| drop(self.files.lock().insert(tag, copy(key)))))
+    }
+}
+
+impl Decrypt for Identities {
+    fn decrypt(&self, from: Download) -> io::Result<Download> {
+        let opened = age::Decryptor::new_buffered(BufReader::new(from));
+        match opened.and_then(|file| file.decrypt([self as _].into_iter())) {
+            Ok(content) => Ok(Box::new(content)),
+            Err(DecryptError::NoMatchingKeys) => Err(io::Error::new(
+                io::ErrorKind::PermissionDenied,
+                "it is encrypted for other recipients: none of the given identities opens it",
+            )),
+            Err(DecryptError::Io(error)) if error.kind() != io::ErrorKind::UnexpectedEof => Err(error),
+            Err(_) => Err(invalid("not an age file, or its beginning is damaged")),
+        }
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+
+    /// The example of the specification.
+    pub(crate) const IDENTITY: &str = "AGE-SECRET-KEY-1GFPYYSJZGFPYYSJZGFPYYSJZGFPYYSJZGFPYYSJZGFPYYSJZGFPQ4EGAEX";
+    pub(crate) const RECIPIENT: &str = "age1zvkyg2lqzraa2lnjvqej32nkuu0ues2s82hzrye869xeexvn73equnujwj";
+
+    #[test]
+    fn keys_are_read_as_editors_save_them_and_other_texts_are_refused() {
+        let expected = SigningKey::from_seed(Secret::from_bytes([0x42; 32]).derive("holdfast backup zone 1"));
+        for text in [format!("\u{feff}# created\r\n\r\n{IDENTITY} \r\n"), IDENTITY.to_lowercase()] {
+            assert_eq!(Identities::parse(&text).unwrap().signing_key().verifying_key(), expected.verifying_key());
+        }
+        for other in ["", "age1", RECIPIENT, &IDENTITY[1..]] {
+            assert_eq!(Identities::parse(other).err(), Some(NoAgeKey::Identity), "{other}");
+        }
+        for other in ["", IDENTITY, &RECIPIENT.replace("age1z", "age1y")] {
+            assert_eq!(Recipients::parse(&[other.to_owned()]).err(), Some(NoAgeKey::Recipient), "{other}");
+        }
+    }
+
+    #[test]
+    #[allow(deprecated, reason = "this is the kind that backups have")]
+    fn a_handover_opens_the_files_that_the_zone_has_opened_and_no_others() {
+        let (zone, node) = (Identities::parse(IDENTITY).unwrap(), age::x25519::Identity::generate());
+        let for_node = Recipients::parse(&[node.to_public().to_string()]).unwrap();
+        let node = Identities::parse(node.to_string().expose_secret()).unwrap();
+        let [handed, kept] = ["handed", "kept"].map(|text| {
+            let mut file = Recipients::parse(&[RECIPIENT.into()]).unwrap().wrap(Vec::new()).unwrap();
+            file.write_all(text.as_bytes()).and_then(|()| file.finish()).unwrap()
+        });
+        let open =
+            |by: &Identities, file: &[u8]| io::read_to_string(by.decrypt(Box::new(io::Cursor::new(file.to_vec())))?);
+        open(&zone, &handed).unwrap();
+        let handover = zone.hand_over("main/eu", &for_node).unwrap();
+        assert!(open(&node, &handed).is_err() && zone.take_over(handover.clone()).is_err());
+        assert_eq!(node.take_over(handover).unwrap(), "main/eu");
+        assert_eq!(open(&node, &handed).unwrap(), "handed");
+        assert_eq!(open(&node, &kept).unwrap_err().kind(), io::ErrorKind::PermissionDenied);
+    }
+}

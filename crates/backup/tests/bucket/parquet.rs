@@ -1,0 +1,43 @@
+//! The pipeline's sink for Parquet files, behind the same checks.
+
+use crate::COMPLIANCE;
+use crate::proxy::Proxy;
+use crate::server::SERVER;
+use archive::export::{self, Row};
+use archive::row::Entry;
+use detection::{RawEvent, SourceKind};
+use pipeline::sink::parquet::Parquet;
+use pipeline::sink::{Bulk as _, Refused};
+use serde_json::json;
+use std::sync::Arc;
+
+#[tokio::test]
+async fn the_sink_uploads_into_a_locked_bucket_with_a_session_token() {
+    SERVER.create("lake", COMPLIANCE);
+    let (proxy, key, folder) = (Proxy::start(), SERVER.temporary_key("lake"), tempfile::tempdir().unwrap());
+    let file = |name: &str, text: &str| {
+        std::fs::write(folder.path().join(name), format!("{text}\n")).unwrap();
+        folder.path().join(name)
+    };
+    let sink = |token: &str| {
+        let config = json!({"bucket": {
+            "url": format!("http://{}/lake/events", proxy.address),
+            "key_id": file("id", &key.key_id),
+            "key_secret": file("secret", &key.secret_key),
+            "session_token": file("token", token),
+        }});
+        Parquet::open("lake", &serde_json::from_value(config).unwrap()).unwrap()
+    };
+    let bytes = r#"{"time":1795467600000,"user":{"name":"Ann"}}"#.into();
+    let raw = RawEvent { source: SourceKind::Ndjson, received_ms: 1_795_467_600_000, position: None, bytes };
+    let entry =
+        Entry { tenant: "acme".into(), source: raw.source, event: detection::normalise::normalise(&raw).unwrap() };
+    let rows = Arc::new(vec![Row { entry, line: None }]);
+
+    let refused = sink("another token").put(Arc::clone(&rows)).await;
+    assert!(matches!(&refused, Err(Refused::Later(why)) if why.contains("InvalidToken")), "{refused:?}");
+    sink(key.token.as_ref().unwrap()).put(Arc::clone(&rows)).await.unwrap();
+    let expected = export::objects(&rows, false).unwrap().remove(0);
+    let stored = SERVER.s3(&format!("GET /lake/events/{}", expected.path.replace('=', "%3D")), b"");
+    assert_eq!((stored.header("x-amz-object-lock-mode"), &stored.body[..]), (Some("COMPLIANCE"), &expected.bytes[..]));
+}

@@ -1,0 +1,93 @@
+//! The objects of the control plane from their rows (`docs/data-on-disk.md`).
+
+use super::destroy::Discarded;
+use super::erasure::Cut;
+use super::source::Source;
+use super::{Control, platform, table};
+use crate::data::stored;
+use crate::evaluate::stored_edition;
+use crate::keys;
+use identity::Profile;
+use identity::access::Concept;
+use model::cluster::Cluster;
+use model::{RegionId, TableId, TenantId, VersionVector};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::ops::Bound;
+use std::sync::Arc;
+use storage::StateStore;
+
+impl Control {
+    /// Reads all objects.
+    pub fn load(space: &dyn StateStore, cluster: &Cluster) -> io::Result<Self> {
+        let mut control = Self::default();
+        control.keep_tenant(platform::tenant(cluster));
+        for (key, value) in space.scan(keys::DATA, Bound::Unbounded, Bound::Unbounded, false, usize::MAX)? {
+            control.take(&key, &value)?;
+        }
+        control.edition = stored_edition(space)?;
+        Ok(control)
+    }
+
+    /// Reads for how many days each table keeps earlier versions. Copies keep none before they have all records.
+    pub fn history_days(space: &dyn StateStore) -> io::Result<BTreeMap<(TenantId, TableId), u16>> {
+        let mut control = Self::default();
+        for (_, row) in space.scan(keys::DATA, Bound::Included(b"d"), Bound::Excluded(b"e"), false, usize::MAX)? {
+            table::take_details(&mut control, &row)?;
+        }
+        let complete = control.table_details.iter().filter(|(_, details)| details.copying.is_none());
+        Ok(complete.map(|(table, details)| (*table, details.history_days)).collect())
+    }
+
+    /// Takes an object from its row.
+    pub(super) fn take(&mut self, key: &[u8], value: &[u8]) -> io::Result<()> {
+        match key.first() {
+            Some(b'E') => self.edition = stored(value)?,
+            Some(b'p') => self.retention.take(value)?,
+            Some(b't') => self.keep_tenant(stored(value)?),
+            Some(b'u') => self.keep_user(stored(value)?),
+            Some(b'a') => {
+                let (user, profile): (_, Profile) = stored(value)?;
+                self.profiles.insert(user, Arc::new(profile));
+            }
+            Some(b'c') => {
+                let (tenant, concept): (_, Concept) = stored(value)?;
+                self.access.concepts.insert(tenant, Arc::new(concept));
+            }
+            Some(b'l') => {
+                let (key, until_ms) = stored(value)?;
+                self.access.reviewed.insert(key, until_ms);
+            }
+            Some(b'x') => self.access.take(stored(value)?),
+            Some(b'k') => self.keys.push(stored(value)?),
+            Some(b'r') => {
+                let (region, incarnation) = stored(value)?;
+                self.incarnations.insert(region, incarnation);
+            }
+            Some(b'd') => table::take_details(self, value)?,
+            Some(b'q') => {
+                let (tenant, quota) = stored(value)?;
+                self.quotas.insert(tenant, quota);
+            }
+            Some(b'g') => {
+                let (id, erasure) = stored(value)?;
+                self.keep_erasure(id, erasure);
+            }
+            Some(b'e') => self.destroyed.extend([stored::<Discarded>(value)?]),
+            Some(b'f') => self.fenced.extend([stored::<((u64, RegionId), VersionVector)>(value)?]),
+            Some(b'z') => {
+                let (id, rotation) = stored(value)?;
+                self.rotations.insert(id, rotation);
+            }
+            Some(b'n') => self.timeline = stored(value)?,
+            Some(b'o') => self.cuts.extend([stored::<(u64, Cut)>(value)?]),
+            Some(b'w') => self.former_names.extend([stored::<((TenantId, TableId), BTreeSet<String>)>(value)?]),
+            Some(b's') => self.sources.extend([stored::<((TenantId, TableId), Source)>(value)?]),
+            _ => {
+                let reason = "an unknown row in the control plane's state";
+                return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
+            }
+        }
+        Ok(())
+    }
+}

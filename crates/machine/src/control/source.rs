@@ -1,0 +1,124 @@
+//! Tables that have the records of another one: copies, and tables from backups, which can take their source's place.
+
+use super::retention::{self, RetentionChange};
+use super::table::{self, TableChange, TableDetails, keep_details};
+use super::{Control, ControlOutcome, access, put_tenant, user};
+use crate::keys;
+use crate::view::View;
+use identity::{Account, Grant};
+use model::codec::encode;
+use model::{FieldId, Table, TableId, Tenant, TenantId};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// The table whose records another one began with.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Source {
+    /// The table.
+    pub table: TableId,
+    /// The moment of the records, in Unix milliseconds.
+    pub moment_ms: u64,
+    /// Whether they are from a backup. Otherwise the other table is a copy.
+    pub is_restored: bool,
+}
+
+impl Control {
+    /// Returns a table, the one that it was restored from, and so on.
+    pub fn restored_from(&self, tenant: TenantId, table: TableId) -> impl Iterator<Item = TableId> {
+        std::iter::successors(Some(table), move |table| {
+            let source = self.sources.get(&(tenant, *table));
+            source.filter(|source| source.is_restored && source.table < *table).map(|source| source.table)
+        })
+    }
+
+    /// Returns a table with all that were copied or restored from it or from which it was, also in several steps.
+    pub fn relatives(&self, tenant: TenantId, table: TableId) -> BTreeSet<TableId> {
+        let sources = self.sources.range((tenant, TableId::new(0))..=(tenant, TableId::new(u32::MAX)));
+        let mut found = BTreeSet::from([table]);
+        // A source has a lower id than its copy: this goes up to the first one, and then down to all.
+        for ((_, copy), source) in sources.clone().rev().chain(sources) {
+            if found.contains(copy) || found.contains(&source.table) {
+                found.extend([*copy, source.table]);
+            }
+        }
+        found
+    }
+}
+
+pub(super) fn keep(control: &mut Control, view: &mut View, of: (TenantId, TableId), source: Source) {
+    view.put(keys::DATA, key(b's', of), encode(&(of, source)));
+    control.sources.insert(of, source);
+}
+
+fn key(kind: u8, (tenant, table): (TenantId, TableId)) -> Vec<u8> {
+    [&[kind][..], &tenant.get().to_be_bytes(), &table.get().to_be_bytes()].concat()
+}
+
+pub(super) fn make_restored(
+    control: &mut Control,
+    view: &mut View,
+    tenant: TenantId,
+    name: String,
+    changes: Vec<TableChange>,
+    source: Source,
+) -> ControlOutcome {
+    let outcome = table::make(control, view, tenant, name, changes);
+    if let ControlOutcome::Table(table) = &outcome {
+        keep(control, view, (tenant, table.id), source);
+    }
+    outcome
+}
+
+/// Exchanges the names of two tables, and with them the grants, references and times that belong to the names.
+pub(super) fn swap(control: &mut Control, view: &mut View, tenant: TenantId, ids: [TableId; 2]) -> ControlOutcome {
+    let Some(mut owner) = control.tenants.get(&tenant).map(|owner| Tenant::clone(owner)) else {
+        return ControlOutcome::Missing;
+    };
+    let [Some(one), Some(other)] = ids.map(|id| owner.tables.iter().find(|table| table.id == id).cloned()) else {
+        return ControlOutcome::Missing;
+    };
+    let pairs = [(&one, &other), (&other, &one)];
+    let partner = |id: TableId| pairs.into_iter().find(|(from, _)| from.id == id).map(|(_, to)| to);
+    for table in &mut owner.tables {
+        let mut details = TableDetails::clone(&control.details(tenant, table.id).unwrap_or_default());
+        let references = details.rules.values_mut().filter_map(|rule| rule.references.as_mut());
+        let moved = references.filter_map(|to| partner(*to).map(|new| *to = new.id)).count();
+        if let Some(partner) = partner(table.id) {
+            let names = control.former_names.entry((tenant, table.id)).or_default();
+            names.insert(std::mem::replace(&mut table.name, partner.name.clone()));
+            view.put(keys::DATA, key(b'w', (tenant, table.id)), encode(&((tenant, table.id), &*names)));
+        }
+        if moved > 0 || ids.contains(&table.id) {
+            table.version += 1;
+            keep_details(control, view, tenant, table.id, details);
+        }
+    }
+    let swapped = owner.table(&one.name).cloned().expect("the other table has this name now");
+    put_tenant(control, view, owner);
+    let time = |table: &Table| control.retention.tables.get(&(tenant, table.id)).copied();
+    // The table that steps back keeps its time, so that its records are not kept for longer than before.
+    let times = time(&one).map(|ms| RetentionChange::Table(tenant, other.id, Some(ms))).into_iter().collect();
+    retention::change(control, view, times);
+    let follow = |grant: &mut Grant| follow_names(grant, pairs);
+    for account in control.users.values().filter(|account| account.tenant == tenant).cloned().collect::<Vec<_>>() {
+        let mut changed = Account::clone(&account);
+        changed.grants.iter_mut().for_each(follow);
+        if changed.grants != account.grants {
+            user::put(control, view, changed);
+        }
+    }
+    access::change_grants(control, view, tenant, follow);
+    ControlOutcome::Table(swapped)
+}
+
+/// Lets a grant name the table and the fields that have the names now for which it was given.
+fn follow_names(grant: &mut Grant, pairs: [(&Table, &Table); 2]) {
+    let Some(tables) = &mut grant.tables else { return };
+    let moved = pairs.map(|(from, to)| {
+        let field = |id: FieldId| Some(to.field(&from.field_by_id(id)?.name)?.id);
+        tables
+            .remove(&from.id)
+            .map(|fields| (to.id, fields.map(|fields| fields.into_iter().filter_map(field).collect())))
+    });
+    tables.extend(moved.into_iter().flatten());
+}

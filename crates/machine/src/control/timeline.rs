@@ -1,0 +1,186 @@
+//! Restores of the cluster. Each begins a timeline: a history that goes on from a moment of an earlier one.
+//!
+//! Some things that happened after that moment must not be undone: erasures, legal holds, and the use of ids.
+
+use super::destroy::{self, Discarded};
+use super::erasure::{self, Erasure, Subject};
+use super::retention::{self, RetentionChange};
+use super::table::{TableDetails, keep_details};
+use super::{Control, begin};
+use crate::entry::Edition;
+use crate::view::View;
+use crate::{Defect, keys};
+use identity::SessionKey;
+use model::cluster::Cluster;
+use model::codec::encode;
+use model::{RegionId, TableId};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::ops::Bound;
+use std::sync::Arc;
+use storage::StateStore;
+
+/// The number of ids that a restore leaves out, because the backups of other regions may have some that it does not know.
+const IDS_SKIPPED: u32 = 1_000;
+
+/// The restores that have led to the present state.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Timeline {
+    /// The restores, the last one last.
+    pub restores: Vec<Restore>,
+    /// The lowest id of new tenants, tables and users.
+    pub ids_from: u32,
+}
+
+/// A restore of the cluster.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Restore {
+    /// The timeline that it has begun, a random number.
+    pub id: u64,
+    /// The timeline that it has left.
+    pub from: u64,
+    /// The moment at which it has left it, in Unix milliseconds; none for the last backup.
+    pub at_ms: Option<u64>,
+    /// The knowledge of the backups that the control plane has come from.
+    pub knowledge: Knowledge,
+}
+
+/// The knowledge of a region's backups about the cluster. The control plane must come from backups that lack nothing which
+/// those of another region know.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Knowledge {
+    /// The number of restores, and of entries in the control plane's audit log, in the last backup.
+    pub progress: (u64, u64),
+    /// The digest of the tenants and tables at the moment, and of the last erasures, holds and incarnations.
+    pub digest: [u8; 32],
+}
+
+impl Knowledge {
+    /// Sums up the control plane at the restored moment, and that of the last backup with the size of its audit log.
+    pub fn of(control: &Control, latest: &Control, audit_size: u64) -> Self {
+        let versions = |tenant| control.all_tables(tenant).map(|table| (table.id, table.version)).collect::<Vec<_>>();
+        let tables: Vec<_> = control.tenants.keys().map(|tenant| (tenant, versions(*tenant))).collect();
+        let erasures: Vec<_> = latest.erasures.iter().map(|(id, erasure)| (id, erasure.at_ms)).collect();
+        let facts = encode(&(tables, erasures, &latest.retention.holds, &latest.incarnations));
+        Self { progress: (latest.timeline.restores.len() as u64, audit_size), digest: blake3::hash(&facts).into() }
+    }
+
+    /// Returns whether these backups know something that the others lack.
+    pub fn is_beyond(&self, other: &Self) -> bool {
+        self.progress > other.progress && self.digest != other.digest
+    }
+}
+
+impl Timeline {
+    /// Returns the present timeline; 0 before the first restore.
+    pub fn id(&self) -> u64 {
+        self.restores.last().map_or(0, |restore| restore.id)
+    }
+}
+
+/// The parameters of a new timeline.
+pub struct Beginning<'a> {
+    /// The restore.
+    pub restore: Restore,
+    /// The control plane in the last backup.
+    pub latest: &'a Control,
+    /// The region whose backups are restored, and the time of their full one.
+    pub backups: (RegionId, u64),
+    /// The highest incarnation that any region is known to have had.
+    pub incarnation: u16,
+    /// The new session key. It is not known which of the earlier sessions were revoked.
+    pub key: SessionKey,
+    /// The present time, in Unix milliseconds.
+    pub now_ms: u64,
+    /// **For tests only.** An artificial defect.
+    pub defect: Option<Defect>,
+}
+
+/// Changes a restored control plane so that a cluster can go on with it. Its region gets the next incarnation.
+pub fn begin(space: &Arc<dyn StateStore>, cluster: &Cluster, beginning: &Beginning<'_>) -> io::Result<Control> {
+    let (latest, mut view) = (beginning.latest, View::new(Arc::clone(space)));
+    let mut control = Control::load(&**space, cluster)?;
+    let mut timeline = control.timeline.clone();
+    timeline.restores.push(beginning.restore);
+    timeline.ids_from = highest_id(latest).max(highest_id(&control)).saturating_add(IDS_SKIPPED);
+    view.put(keys::DATA, b"n", encode(&timeline));
+    for region in &cluster.regions {
+        let next = u16::from(region.id == beginning.backups.0);
+        begin::keep_incarnation(&mut control, &mut view, region.id, beginning.incarnation + next);
+    }
+    for (key, _) in space.scan(keys::DATA, Bound::Included(b"k"), Bound::Excluded(b"l"), false, usize::MAX)? {
+        view.delete(keys::DATA, key);
+    }
+    view.put(keys::DATA, [b"k".as_slice(), &0_u64.to_be_bytes()].concat(), encode(&beginning.key));
+    // No earlier version starts with the row of the timeline.
+    view.put(keys::DATA, b"E", encode(&Edition::NEWEST));
+    view.put(keys::META, keys::META_EDITION, encode(&Edition::NEWEST));
+    drop_copies(&mut control, &mut view);
+    carry_holds(&mut control, &mut view, latest);
+    carry_erasures(&mut control, &mut view, cluster, beginning);
+    space.write(view.take_batch())?;
+    Control::load(&**space, cluster)
+}
+
+fn highest_id(control: &Control) -> u32 {
+    let tables =
+        control.tenants.keys().flat_map(|tenant| control.all_tables(*tenant)).map(|table| table.id.get().into());
+    let ids = control.tenants.keys().map(|id| id.get()).chain(control.users.keys().map(|id| id.get())).chain(tables);
+    u32::try_from(ids.max().unwrap_or(0)).unwrap_or(u32::MAX).max(control.timeline.ids_from)
+}
+
+/// Gives up the copies of tables that were being made. The records that they had set aside are in no backup.
+fn drop_copies(control: &mut Control, view: &mut View) {
+    for ((tenant, table), details) in control.table_details.clone() {
+        if let Some((copy, _)) = details.copying.clone() {
+            let details = TableDetails { copying: None, dropped: Some((copy, 0)), ..TableDetails::clone(&details) };
+            keep_details(control, view, tenant, table, details);
+        }
+    }
+}
+
+/// Adds the holds that were placed later. Those that were released later stay, unless their tenant was destroyed since.
+fn carry_holds(control: &mut Control, view: &mut View, latest: &Control) {
+    let is_gone = |tenant| latest.is_destroyed(Discarded::Tenant(tenant));
+    let placed = latest.retention.holds.iter().filter(|(tenant, _)| control.tenants.contains_key(tenant));
+    let placed = placed.map(|(tenant, reason)| RetentionChange::Hold(*tenant, Some(reason.clone())));
+    let ended = control.retention.holds.keys().filter(|tenant| is_gone(**tenant));
+    let changes = placed.chain(ended.map(|tenant| RetentionChange::Hold(*tenant, None))).collect();
+    retention::change(control, view, changes);
+}
+
+/// Replaces the erasures by those of the last backup, and begins those again whose data may be back.
+fn carry_erasures(control: &mut Control, view: &mut View, cluster: &Cluster, beginning: &Beginning<'_>) {
+    let (latest, (region, full_ms)) = (beginning.latest, beginning.backups);
+    let regions: Vec<RegionId> = cluster.regions.iter().map(|region| region.id).collect();
+    for kind in [b'f', b'g', b'o'] {
+        view.delete_range(keys::DATA, vec![kind], vec![kind + 1]);
+    }
+    (control.fenced, control.cuts) = (latest.fenced.clone(), latest.cuts.clone());
+    for data in latest.destroyed.iter().filter(|data| matches!(data, Discarded::Tenant(_))) {
+        destroy::keep(control, view, *data);
+    }
+    for (id, known) in &latest.erasures {
+        let known = Erasure { subject: subject_in(control, latest, known), ..Erasure::clone(known) };
+        erasure::put(control, view, *id, known.clone());
+        erasure::again(control, view, *id, &regions);
+        let is_back = known.is_in_backups(region, full_ms) && beginning.defect != Some(Defect::ErasedReturns);
+        // The erasure of a tenant that does not exist here stays known for later restores.
+        if !control.tenants.contains_key(&known.tenant) || known.ended_ms.is_some() && !is_back {
+            erasure::put(control, view, *id, Erasure { ended_ms: known.ended_ms.or(Some(beginning.now_ms)), ..known });
+        }
+    }
+}
+
+/// Returns what an erasure removes in a restored control plane. A table that was restored later stands for its source.
+fn subject_in(control: &Control, latest: &Control, erasure: &Erasure) -> Subject {
+    let Subject::Records(records) = &erasure.subject else { return Subject::Tenant };
+    let mut all: BTreeMap<TableId, BTreeSet<String>> = records.clone();
+    for (table, keys) in records {
+        let mut line = latest.restored_from(erasure.tenant, *table);
+        let known = line.find(|table| control.all_tables(erasure.tenant).any(|known| known.id == *table));
+        all.entry(known.unwrap_or(*table)).or_default().extend(keys.iter().cloned());
+    }
+    Subject::Records(all)
+}

@@ -1,0 +1,83 @@
+//! The earlier values of the control plane's objects, so that a restore finds them as they were between two backups.
+//!
+//! A row has the number of the first audit log entry of its change and the object's key, with the time and the value before.
+
+use crate::data::stored;
+use crate::{keys, moment};
+use model::codec::encode;
+use std::collections::BTreeSet;
+use std::io;
+use std::ops::{Bound, Range};
+use storage::batch::{Update, Write};
+use storage::{Batch, StateStore};
+
+/// The time for which a row waits for the backups of all regions, in milliseconds.
+const KEPT_MS: u64 = 7 * 24 * 3_600_000;
+/// The number of outdated rows that one change removes.
+const REMOVED_AT_ONCE: usize = 16;
+/// The size of the number with which a key begins, in bytes.
+const NUMBER_BYTES: usize = 8;
+
+/// The time of a change, and the value before it.
+type Before = (u64, Option<Vec<u8>>);
+
+/// Adds to the writes of a log entry what they replace. If the entry ends the erasure of a tenant, the earlier values of its
+/// objects are removed instead.
+pub(super) fn keep(
+    space: &dyn StateStore,
+    batch: &mut Batch,
+    (number, now_ms): (u64, u64),
+    is_erasure: bool,
+) -> io::Result<()> {
+    let objects = batch.writes().filter(|(keyspace, key, _)| *keyspace == keys::DATA && crate::kinds::is_undone(key));
+    let objects: BTreeSet<Vec<u8>> = objects.map(|(_, key, _)| key.to_vec()).collect();
+    if is_erasure {
+        return moment::rows(space, keys::CHANGE, Bound::Unbounded, Bound::Unbounded, |row, _| {
+            if objects.contains(&row[NUMBER_BYTES..]) {
+                batch.delete(keys::CHANGE, row);
+            }
+            Ok(())
+        });
+    }
+    for (row, value) in space.scan(keys::CHANGE, Bound::Unbounded, Bound::Unbounded, false, REMOVED_AT_ONCE)? {
+        if stored::<Before>(&value)?.0 + KEPT_MS < now_ms {
+            batch.delete(keys::CHANGE, row);
+        }
+    }
+    for key in objects {
+        let before: Before = (now_ms, space.get(keys::DATA, &key)?);
+        batch.put(keys::CHANGE, [&keys::number(number)[..], &key].concat(), encode(&before));
+    }
+    Ok(())
+}
+
+/// Passes the rows of the changes with these audit log entries to `keep`.
+pub fn news(
+    space: &dyn StateStore,
+    entries: Range<u64>,
+    mut keep: impl FnMut(Write<'_>) -> io::Result<()>,
+) -> io::Result<()> {
+    let (from, to) = (keys::number(entries.start), keys::number(entries.end));
+    moment::rows(space, keys::CHANGE, Bound::Included(&from), Bound::Excluded(&to), |key, value| {
+        keep((keys::CHANGE, key, Update::Put(value)))
+    })
+}
+
+/// Undoes the changes after a time, from the audit log entry `first` on, and removes all rows.
+pub fn back_to(space: &dyn StateStore, first: u64, at_ms: u64) -> io::Result<()> {
+    let mut batch = Batch::default();
+    for (row, value) in
+        space.scan(keys::CHANGE, Bound::Included(&keys::number(first)), Bound::Unbounded, true, usize::MAX)?
+    {
+        let key = &row[NUMBER_BYTES..];
+        match stored::<Before>(&value)? {
+            (time_ms, _) if time_ms <= at_ms => break,
+            (_, Some(before)) => batch.put(keys::DATA, key, before),
+            // By the clock of its region, a tenant's first change can be a little older than the tenant.
+            (time_ms, None) if key.starts_with(b"t") && time_ms <= at_ms + replication::stamp::SKEW_MS_MAX => {}
+            (_, None) => batch.delete(keys::DATA, key),
+        }
+    }
+    batch.delete_range(keys::CHANGE, [0], [u8::MAX]);
+    space.write(batch)
+}

@@ -1,0 +1,98 @@
+//! Copies the archive of a neighbour into the new one of this node, if the region's logs no longer have all its events.
+
+use super::{RETRY, blocking};
+use crate::driver::detection::streams;
+use crate::node::Node;
+use anyhow::Context as _;
+use archive::Archive;
+use archive::transfer::Import;
+use bytes::Bytes;
+use model::NodeId;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, timeout};
+use transport::{FrameStream, Service};
+
+/// The request, and the response of a node that has no archive either.
+const REQUEST: &[u8] = b"archive";
+const NOTHING: &[u8] = b"nothing";
+/// The time for which a neighbour that does not answer is waited for. New events wait in the region's log meanwhile.
+const PATIENCE: Duration = Duration::from_secs(600);
+/// The time that a neighbour has for one piece.
+const PIECE_WAIT: Duration = Duration::from_secs(60);
+
+/// Returns whether the region's logs have removed events that an archive has not got.
+pub(super) fn lacks(node: &Node, archive: &Archive) -> bool {
+    streams::names(node).iter().any(|stream| {
+        let (next, head) = (archive.next(stream), streams::head(node, stream));
+        let first = |turn: streams::Turn| turn.events.first().map_or(head, |(sequence, _)| *sequence);
+        streams::try_turn(node, stream, next).is_ok_and(|turn| first(turn) > next)
+    })
+}
+
+/// Fills a new archive from the first neighbour that has one, or else records what it lacks.
+pub(super) async fn fill(node: &Node, archive: &Arc<Archive>) {
+    let mut others: Vec<NodeId> =
+        node.region.nodes.iter().map(|one| one.id).filter(|id| *id != node.place.id).collect();
+    let until = Instant::now() + PATIENCE;
+    while let Some(from) = others.pop().filter(|_| Instant::now() < until) {
+        match receive(node, from, archive).await {
+            Ok(true) => return tracing::info!(from = node.node_name(from), "the archive of events was copied"),
+            Ok(false) => {}
+            Err(error) => {
+                tracing::warn!(from = node.node_name(from), %error, "the archive of events was not copied yet");
+                others.insert(0, from);
+                tokio::time::sleep(RETRY / 5).await;
+            }
+        }
+    }
+    tracing::warn!("no other node has given its archive: earlier events are missing here, and searches say so");
+    while let Err(error) = archive.note_gap(node.world.clock.wall_ms()) {
+        tracing::error!(%error, "events cannot be archived: they wait in the region's log");
+        tokio::time::sleep(RETRY).await;
+    }
+}
+
+/// Returns whether the neighbour had an archive.
+async fn receive(node: &Node, from: NodeId, archive: &Arc<Archive>) -> anyhow::Result<bool> {
+    let mut stream = timeout(PIECE_WAIT, node.world.link.open(from, Service::Status)).await??;
+    stream.send(Bytes::from_static(REQUEST)).await?;
+    let mut import = Import::new(Arc::clone(archive));
+    loop {
+        let piece = timeout(PIECE_WAIT, stream.receive()).await??.context("it is starting, or has stopped sending")?;
+        if piece == NOTHING {
+            return Ok(false);
+        }
+        let taken = blocking(move || import.take(&piece).map(|is_last| (!is_last).then_some(import)));
+        match taken.await.context("the work has ended early")?? {
+            Some(rest) => import = rest,
+            None => return Ok(true),
+        }
+    }
+}
+
+/// Sends the archive to a node of this region.
+pub(crate) async fn serve(node: Arc<Node>, mut stream: Box<dyn FrameStream>) {
+    if !matches!(timeout(PIECE_WAIT, stream.receive()).await, Ok(Ok(Some(request))) if request == REQUEST) {
+        return;
+    }
+    let export = match node.archive.get() {
+        Some(worker) if !worker.archive.is_new() => Some(worker.archive.export()),
+        // It is not known yet whether this node has an archive.
+        None if node.logins.get().is_none() => return,
+        _ => None,
+    };
+    let (pieces, mut read) = tokio::sync::mpsc::channel(2);
+    tokio::task::spawn_blocking(move || {
+        let send = |piece: &[u8]| pieces.blocking_send(Bytes::copy_from_slice(piece)).map_err(std::io::Error::other);
+        let sent = export.map_or_else(|| send(NOTHING), |export| export.send(send));
+        sent.unwrap_or_else(|error| tracing::warn!(%error, "the archive of events was not sent"));
+    });
+    while let Some(piece) = read.recv().await {
+        if !matches!(timeout(PIECE_WAIT, stream.send(piece)).await, Ok(Ok(()))) {
+            return;
+        }
+    }
+    // Closing the stream would drop what is still on its way.
+    let _ = timeout(PIECE_WAIT, stream.receive()).await;
+}

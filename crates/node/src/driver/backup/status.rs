@@ -1,0 +1,85 @@
+//! The state of a region's backups and the requests for one, as every node can read them.
+
+use super::TASK;
+use crate::node::Node;
+use ::backup::Manifest;
+use api::core::Answer;
+use bytes::Bytes;
+use machine::command::Condition;
+use machine::control::platform;
+use machine::draft::AuditDraft;
+use model::NodeId;
+use model::codec::{decode, encode};
+use serde::{Deserialize, Serialize};
+use std::io;
+use std::time::Duration;
+use transport::Service;
+
+/// The row with the [`Status`].
+pub(super) const ROW: &[u8] = b"s";
+/// The request of another node for the [`Status`].
+const REQUEST: &str = "backups";
+const RESPONSE_WAIT: Duration = Duration::from_secs(1);
+
+/// The outcome of the last attempts.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Status {
+    /// The number of the last backup; 0 if there is none.
+    pub number: u64,
+    /// Its time, in milliseconds since 1970.
+    pub moment_ms: u64,
+    /// The time of the last full one.
+    pub full_ms: u64,
+    /// The size of its files.
+    pub size_bytes: u64,
+    /// The time and the reason if the latest attempt failed.
+    pub failed: Option<(u64, String)>,
+}
+
+impl Status {
+    /// Returns the status of this node's region.
+    pub fn of(node: &Node) -> io::Result<Self> {
+        let rows = node.home().machine.task_rows(TASK, ROW)?;
+        Ok(rows.first().and_then(|(_, value)| decode(value).ok()).unwrap_or_default())
+    }
+
+    /// Asks another node for the status of its region.
+    pub(crate) async fn ask(node: &Node, other: NodeId) -> Option<Self> {
+        let response = node.world.link.call(other, Service::Status, encode(&REQUEST).into(), RESPONSE_WAIT);
+        decode(&response.await.ok()?).ok()
+    }
+
+    pub(super) fn after(manifest: &Manifest) -> Self {
+        let Manifest { number, moment_ms, full_ms, .. } = *manifest;
+        Self { number, moment_ms, full_ms, size_bytes: manifest.size_bytes(), failed: None }
+    }
+}
+
+/// Responds to [`Status::ask`], if that is the request.
+pub(in crate::driver) fn answer(node: &Node, request: &[u8]) -> Option<Bytes> {
+    decode::<String>(request).ok().filter(|request| request == REQUEST && node.backup.get().is_some())?;
+    Some(encode(&Status::of(node).ok()?).into())
+}
+
+/// The times of the last requests for a backup at once; 0 if there was none.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Asked {
+    pub(crate) at_ms: u64,
+    /// The last one for a full backup.
+    #[serde(default)]
+    pub(crate) full_ms: u64,
+    /// The last one after a failed test restore.
+    #[serde(default)]
+    pub(crate) healed_ms: u64,
+}
+
+impl Asked {
+    pub(crate) fn of(node: &Node) -> Self {
+        let asked = node.json_record(platform::BACKUPS, &node.region.name);
+        asked.ok().flatten().map_or_else(Self::default, |(_, asked)| asked)
+    }
+
+    pub(crate) async fn keep(self, node: &Node, draft: AuditDraft) -> Answer<()> {
+        node.keep_json(platform::BACKUPS, node.region.name.clone(), Condition::Nothing, &self, draft).await
+    }
+}

@@ -1,0 +1,65 @@
+//! Removes expired backups and looks at the place's lock. Expiry can take long, so it runs beside the backups.
+
+use super::{Destination, Status, plan};
+use crate::driver::leases::{LeaseHandle, LeaseLost, LeasedTask};
+use crate::node::Node;
+use ::backup::store::Lock;
+use async_trait::async_trait;
+use model::codec::{decode, encode};
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+const TASK: &str = "backup/upkeep";
+/// The row with the [`Checked`].
+const ROW: &[u8] = b"l";
+/// The interval at which the task looks for a new full backup.
+const LOOK_EVERY: Duration = Duration::from_secs(2);
+/// The longest time between two rounds.
+const ROUND_EVERY_MS: u64 = 6 * 3_600_000;
+
+/// The days of the lock and whether it binds administrators, or the reason why that is not known.
+type Checked = Result<Option<(u32, bool)>, String>;
+
+/// Returns the lock of the place, or why it cannot be read; none before the first backup.
+pub(crate) fn lock(node: &Node) -> Option<Result<Option<Lock>, String>> {
+    let checked: Checked = decode(&node.home().machine.task_rows(TASK, ROW).ok()?.first()?.1).ok()?;
+    Some(checked.map(|lock| lock.map(|(days, is_compliance)| Lock { days, is_compliance })))
+}
+
+/// The leased task.
+pub(super) struct Upkeep(pub(super) Arc<Destination>);
+
+#[async_trait]
+impl LeasedTask for Upkeep {
+    fn task(&self) -> String {
+        TASK.into()
+    }
+
+    fn is_background(&self) -> bool {
+        true
+    }
+
+    async fn work(&self, mut lease: LeaseHandle) -> LeaseLost {
+        let (node, mut done) = (Arc::clone(&lease.node), (0, 0));
+        loop {
+            tokio::time::sleep(node.world.until_beat(LOOK_EVERY)).await;
+            let (status, now_ms) = (Status::of(&node).unwrap_or_default(), node.world.clock.wall_ms());
+            let round = (status.full_ms, now_ms / ROUND_EVERY_MS);
+            if status.number == 0 || status.failed.is_some() || std::mem::replace(&mut done, round) == round {
+                continue;
+            }
+            let lock = self.0.with(&node, |catalog| catalog.store.lock()).await.map_err(|error| error.to_string());
+            let checked: Checked = lock.map(|lock| lock.map(|lock| (lock.days, lock.is_compliance)));
+            if lease.report(vec![(ROW.to_vec(), Some(encode(&checked)))], Vec::new()).await.is_err() {
+                return LeaseLost;
+            }
+            let keep_ms = plan::keep_ms(status.moment_ms, now_ms, self.0.config.keep_days);
+            match self.0.with(&node, move |catalog| catalog.expire(keep_ms).map_err(io::Error::other)).await {
+                Ok(0) => {}
+                Ok(files) => tracing::info!(files, "expired backups were removed"),
+                Err(error) => tracing::warn!(%error, "expired backups were not removed"),
+            }
+        }
+    }
+}

@@ -1,0 +1,74 @@
+//! Lets a restored table take the place of the living one.
+
+use super::table::OLD_NODES;
+use crate::driver::fence;
+use crate::node::Node;
+use crate::problems::{failed_in_control, internal};
+use api::core::Answer;
+use api::problem::Problem;
+use api::types::{TableChanges, TableView};
+use machine::command::Select;
+use machine::control::erasure::Subject;
+use machine::control::{ControlCommand, ControlOutcome};
+use machine::draft::AuditDraft;
+use machine::entry::Edition;
+use machine::fence::Fence;
+use model::{Table, Tenant};
+use std::collections::BTreeSet;
+
+impl Node {
+    /// Exchanges the names of two tables, and returns the one that has the first name now.
+    pub(super) async fn swap_tables(
+        &self,
+        owner: &Tenant,
+        table: &Table,
+        other: &str,
+        changes: &TableChanges,
+        draft: AuditDraft,
+    ) -> Answer<TableView> {
+        if *changes != (TableChanges { swap_with: Some(other.to_owned()), ..TableChanges::default() }) {
+            return Err(Problem::invalid("swap_with", "make other changes with another request"));
+        }
+        let other = owner.table(other).filter(|other| other.id != table.id);
+        let other = other.ok_or_else(|| Problem::invalid("swap_with", "there is no other table of this name"))?;
+        if self.control().edition < Edition::Third {
+            return Err(Problem::conflict(OLD_NODES));
+        }
+        for (from, to) in [(table, other), (other, table)] {
+            self.refuse_erased(owner, from, to)?;
+        }
+        let command = ControlCommand::SwapTables { tenant: owner.id, tables: [table.id, other.id], draft };
+        let ControlOutcome::Table(swapped) = self.propose_control(&command).await.map_err(failed_in_control)? else {
+            return Err(Problem::not_found("table"));
+        };
+        // A node that has not heard of it must not write to the table that had the name.
+        let mut pending = BTreeSet::new();
+        for former in [table, other] {
+            pending.extend(fence::raise(self, owner, Fence::Constraints(former.id, former.version + 1)).await);
+        }
+        let pending_regions = pending.into_iter().map(|region| self.region_name(region)).collect();
+        Ok(TableView { pending_regions, ..self.table_view(owner.id, &swapped)? })
+    }
+
+    /// Refuses if records that were erased from one table would come back with the other one.
+    fn refuse_erased(&self, owner: &Tenant, from: &Table, to: &Table) -> Answer<()> {
+        for (id, erasure) in self.control().erasures.iter().filter(|(_, erasure)| erasure.tenant == owner.id) {
+            let Subject::Records(records) = &erasure.subject else { continue };
+            for key in records.get(&from.id).into_iter().flatten() {
+                let found = self.data_of(owner.id).machine.read_local(owner.id, to.id, &Select::Key(key.clone()));
+                let found = found.map_err(|error| internal("a record cannot be read", &error))?;
+                if found
+                    .records
+                    .iter()
+                    .any(|(_, record)| record.exists() && record.version().hlc.wall_ms() < erasure.at_ms)
+                {
+                    let (from, to) = (&from.name, &to.name);
+                    return Err(Problem::conflict(format!(
+                        "{to} has records that erasure {id} removed from {from}: erase them there too"
+                    )));
+                }
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,59 @@
+//! The description of a table, as clients get it.
+
+use api::types::{FieldSpec, IndexView, TableSource, TableView};
+use machine::control::Control;
+use model::{Field, FieldId, Index, Table, TenantId, Value};
+
+/// Returns a table with those of its indexes that consist of the given fields.
+pub(crate) fn describe_table(
+    control: &Control,
+    tenant: TenantId,
+    table: &Table,
+    is_ready: impl Fn(&Index) -> bool,
+) -> TableView {
+    let index = |index: &Index| {
+        let name = |id: &FieldId| table.field_by_id(*id).map(|field| field.name.clone());
+        let fields = index.fields.iter().map(name).collect::<Option<_>>()?;
+        Some(IndexView { fields, ready: is_ready(index), unique: index.unique })
+    };
+    let details = control.details(tenant, table.id).unwrap_or_default();
+    let table_name = |id| {
+        let tables = control.tenants.get(&tenant).map(|tenant| &tenant.tables);
+        tables?.iter().find(|table| table.id == id).map(|table| table.name.clone())
+    };
+    let field = |field: &Field| {
+        let rule = details.rules.get(&field.id).cloned().unwrap_or_default();
+        let json = |value: &Value| value.to_json();
+        FieldSpec {
+            name: field.name.clone(),
+            kind: field.kind,
+            merge: field.merge,
+            required: rule.required,
+            minimum: rule.minimum.as_ref().map(json),
+            maximum: rule.maximum.as_ref().map(json),
+            min_length: rule.min_length,
+            max_length: rule.max_length,
+            pattern: rule.pattern,
+            allowed: rule.allowed.iter().map(json).collect(),
+            default: rule.default.as_ref().map(json),
+            references: rule.references.and_then(table_name),
+        }
+    };
+    let source = |is_restored: bool| {
+        let source = control.sources.get(&(tenant, table.id)).filter(|source| source.is_restored == is_restored)?;
+        Some(TableSource { table: source.table.get(), moment_ms: source.moment_ms })
+    };
+    TableView {
+        id: table.id.get(),
+        name: table.name.clone(),
+        version: table.version,
+        fields: table.fields.iter().map(field).collect(),
+        indexes: details.indexes.iter().filter_map(index).collect(),
+        strong: details.is_strong,
+        history_days: details.history_days,
+        combine_reads: details.combines_reads,
+        copied_from: source(false),
+        restored_from: source(true),
+        pending_regions: Vec::new(),
+    }
+}

@@ -1,0 +1,151 @@
+//! The data folder of a node that is restored, from the first file to the node's first start.
+
+use super::region::{self, Restored, Target};
+use super::{Progress, Source, scratch};
+use crate::config::Config;
+use crate::data_keys;
+use crate::driver::backup::record;
+use crate::driver::backup::write::CONTROL;
+use crate::label::Label;
+use crate::node::Node;
+use crate::world::{SystemClock, SystemEntropy};
+use ::backup::Chain;
+use anyhow::{Context as _, bail, ensure};
+use archive::Archive;
+use model::cluster::Cluster;
+use model::entropy::Entropy;
+use model::time::Clock as _;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+use storage::RocksEngine;
+use storage::rocks::{Options, directory_of};
+
+/// Marks a folder that a restore was writing when it was cut off. Names what it restores, once it can be continued.
+pub(crate) const UNFINISHED: &str = "restoring";
+/// The file with the [`Restored`] that the node records at its first start.
+const DONE: &str = "restored.json";
+/// Marks a folder whose node has completed a start since, and has not recorded the restore yet.
+pub(crate) const STARTED: &str = "started";
+/// The pause before it tries again to record a restore.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+/// Returns the restore of a folder whose node has not completed a start since.
+pub(crate) fn restored(data: &Path) -> Option<Restored> {
+    serde_json::from_slice(&fs::read(data.join(DONE)).ok()?).ok()
+}
+
+/// Records at the first start after a restore that the region was restored.
+pub(crate) async fn record_restore(node: Arc<Node>, data: PathBuf) {
+    let Some(Restored { number, moment_ms, notes, .. }) = restored(&data) else { return };
+    let incarnation = node.region.incarnation;
+    let new = serde_json::json!({"number": number, "moment_ms": moment_ms, "incarnation": incarnation, "notes": notes});
+    while record(&node, audit::Action::BackupRestore, Some(new.to_string()), None).await.is_err() {
+        tokio::time::sleep(RETRY_AFTER).await;
+    }
+    if let Err(error) = [DONE, STARTED].into_iter().try_for_each(|name| remove(&data.join(name))) {
+        tracing::warn!(%error, "the restore will be recorded again at the next start");
+    }
+}
+
+/// Removes the control plane and the log of a restored node, which gets them from the cluster that it rejoins.
+pub(crate) fn give_up_control(data: &Path) -> anyhow::Result<()> {
+    [data.join("FORMAT"), data.join("log"), directory_of(data, CONTROL)].iter().try_for_each(|path| remove(path))
+}
+
+/// The restore of a node's region.
+pub struct Job<'a> {
+    /// The backups.
+    pub source: &'a Source,
+    /// Those that lead to the moment.
+    pub chain: &'a Chain,
+    /// The configuration of the node.
+    pub config: &'a Config,
+    /// The description of the cluster.
+    pub cluster: &'a Cluster,
+}
+
+impl Job<'_> {
+    /// Does all that [`Self::run`] does, but in a temporary folder below `scratch`.
+    pub fn rehearse(&self, scratch: &Path, progress: Progress<'_>) -> anyhow::Result<Restored> {
+        self.check()?;
+        scratch::rehearse(self.source, self.chain, Some(self.cluster), scratch, progress)
+    }
+
+    fn check(&self) -> anyhow::Result<()> {
+        let (Self { config, cluster, .. }, of) = (self, &self.source.catalog);
+        let (region, _) = cluster.node_named(&config.node).context("the configuration was checked")?;
+        ensure!(
+            (&of.cluster, &of.region) == (&cluster.name, &region.name),
+            "{} is a node of {}/{}, and the backups are of {}/{}",
+            config.node,
+            cluster.name,
+            region.name,
+            of.cluster,
+            of.region
+        );
+        crate::birth::can_be_written(&config.data)?;
+        if let Some(found) =
+            crate::birth::contents(&config.data)?.first().filter(|_| !config.data.join(UNFINISHED).exists())
+        {
+            bail!("{}: there is data, which a restore never replaces: move it away first", found.display());
+        }
+        data_keys::root_key(config).map(drop)
+    }
+
+    /// Restores the region. A restore of the same backups and moment that was cut off is continued.
+    ///
+    /// # Errors
+    /// The data folder has data, or the backups cannot be used. The folder then cannot be started.
+    pub fn run(&self, progress: Progress<'_>) -> anyhow::Result<Restored> {
+        let Self { source, chain, config, cluster } = *self;
+        self.check()?;
+        let (data, marker) = (&config.data, config.data.join(UNFINISHED));
+        clear(data, &format!("{} {:?}", chain.last.digest(), source.at_ms))?;
+        let entropy: Arc<dyn Entropy> = Arc::new(SystemEntropy);
+        let files = data_keys::open(config, data_keys::root_key(config)?.as_ref(), &entropy)?;
+        let engine = RocksEngine::open(data, Options { files: files.clone(), ..Options::default() })?;
+        let archive =
+            config.archive.enabled.then(|| Archive::open_with(&data.join(crate::driver::archive::FOLDER), &files));
+        let (archive, now_ms) = (archive.transpose()?.map(Arc::new), SystemClock::new().wall_ms());
+        let target = Target { engine: &engine, archive, cluster: Some(cluster), entropy: &SystemEntropy, now_ms };
+        let restored = region::rebuild(source, chain, &target, progress)?;
+        // The marks are removed next, so an attempt that is cut off from here on cannot be continued.
+        fs::File::create(&marker)?.sync_all()?;
+        let (_, place) = cluster.node_named(&config.node).context("the configuration was checked")?;
+        region::lead(&engine, cluster.groups, place.id, true)?;
+        drop(engine);
+        fs::write(data.join(DONE), serde_json::to_vec(&restored)?)
+            .and_then(|()| fs::File::open(data.join(DONE))?.sync_all())?;
+        // The node starts only with this label, so it comes last.
+        let mut label = Label::of(cluster, &config.node, false);
+        label.incarnation = restored.incarnation;
+        label.write(data)?;
+        fs::remove_file(marker)?;
+        Ok(restored)
+    }
+}
+
+/// Prepares an empty folder. Keeps the data groups that an earlier restore of the same subject has left.
+fn clear(data: &Path, subject: &str) -> anyhow::Result<()> {
+    crate::birth::make_private(data)?;
+    let marker = data.join(UNFINISHED);
+    if fs::read(&marker).is_ok_and(|before| before == subject.as_bytes()) {
+        // The control plane is small, and is changed after it was compared with its backup.
+        return remove(&directory_of(data, CONTROL));
+    }
+    fs::File::create(&marker).and_then(|emptied| emptied.sync_all()).with_context(|| marker.display().to_string())?;
+    crate::birth::contents(data)?.iter().filter(|path| **path != marker).try_for_each(|path| remove(path))?;
+    fs::write(&marker, subject).with_context(|| marker.display().to_string())
+}
+
+/// Removes a file or a folder, if it is there.
+pub(crate) fn remove(path: &Path) -> anyhow::Result<()> {
+    match if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) } {
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+            Err(error).with_context(|| path.display().to_string())
+        }
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,82 @@
+//! Finds the newest control plane that can be read. Its erasures and legal holds count for every earlier moment.
+
+use super::Source;
+use crate::driver::backup::write::CONTROL;
+use ::backup::Manifest;
+use ::backup::segment::{Segment, is_damage};
+use anyhow::Context as _;
+use machine::control::Control;
+use machine::keys::{self, KEYSPACES};
+use machine::rebuild::objects;
+use model::cluster::Cluster;
+use std::io;
+use storage::{Batch, Engine as _, MemoryEngine};
+
+/// The newest control plane.
+pub(super) struct Latest {
+    pub(super) control: Control,
+    /// The last backup that has this control plane.
+    pub(super) manifest: Manifest,
+    /// Whether later backups may have another one, and are damaged.
+    pub(super) is_outdated: bool,
+}
+
+/// Backups in a row that have the same objects, with the segment of the first one.
+struct Run {
+    segment: Option<Segment>,
+    last: Manifest,
+}
+
+impl Source {
+    pub(super) fn latest(&self, cluster: &Cluster) -> anyhow::Result<Latest> {
+        let nothing = "no backup has a control plane that can be read";
+        let numbers = self.catalog.numbers(0)?.context(nothing)?;
+        let mut end = *numbers.end();
+        loop {
+            let last = self.catalog.last_readable(*numbers.start()..=end)?.context(nothing)?;
+            for run in self.runs(&last)?.into_iter().rev() {
+                match run.segment.map(|segment| self.objects_in(&segment, &run.last, cluster)) {
+                    Some(Ok(Some(control))) => {
+                        return Ok(Latest {
+                            control,
+                            is_outdated: run.last.number < *numbers.end(),
+                            manifest: run.last,
+                        });
+                    }
+                    Some(Err(error)) if !is_damage(&error) => return Err(error.into()),
+                    _ => {}
+                }
+            }
+            end = last.full.saturating_sub(1);
+        }
+    }
+
+    /// Returns the runs in the chain of a backup.
+    fn runs(&self, last: &Manifest) -> anyhow::Result<Vec<Run>> {
+        let mut runs: Vec<Run> = Vec::new();
+        for (_, manifest) in self.catalog.manifests(last.full..=last.number) {
+            let manifest = match manifest {
+                Err(error) if error.is_damage() => continue,
+                manifest => manifest?,
+            };
+            let part = manifest.parts.get(CONTROL).context("a backup has no control plane")?;
+            match runs.last_mut().filter(|run| run.last.parts[CONTROL].state.objects == part.state.objects) {
+                Some(run) => run.last = manifest,
+                None => runs.push(Run { segment: part.whole.clone().or_else(|| part.news.clone()), last: manifest }),
+            }
+        }
+        Ok(runs)
+    }
+
+    /// Returns the objects in a segment, if they are those of a manifest.
+    fn objects_in(&self, segment: &Segment, of: &Manifest, cluster: &Cluster) -> io::Result<Option<Control>> {
+        let (space, mut rows) = (MemoryEngine::new().space(CONTROL, &KEYSPACES)?, Batch::default());
+        self.read(self.open(segment), &|_| {}, |batch| {
+            batch.writes().filter(|(keyspace, ..)| *keyspace == keys::DATA).for_each(|row| rows.push(row));
+            Ok(())
+        })?;
+        space.write(rows)?;
+        let is_it = hex::encode(objects(&*space, |_| Ok(()))?) == of.parts[CONTROL].state.objects;
+        is_it.then(|| Control::load(&*space, cluster)).transpose()
+    }
+}

@@ -1,0 +1,98 @@
+//! The state of a tenant after a restore: what it was at the moment, less what was erased since.
+
+use super::table::Constraint;
+use super::{Model, Presence};
+use serde_json::Value;
+use std::time::Duration;
+
+/// The knowledge about a tenant's tables at one time.
+#[derive(Clone, Debug)]
+pub struct Sketch(Vec<Outline>);
+
+#[derive(Clone, Debug)]
+struct Outline {
+    view: Value,
+    changed_from: u64,
+    constraint: Constraint,
+    presence: Presence,
+    retired: Vec<String>,
+}
+
+/// The time within which a restored moment lies by any clock, with the tables at both ends.
+#[derive(Clone, Debug)]
+pub struct Window {
+    pub from: (Duration, Sketch),
+    pub to: (Duration, Sketch),
+}
+
+/// The description that a table must have after a restore.
+pub struct Expected {
+    pub table: usize,
+    /// The oldest one that it may have.
+    pub view: Value,
+    /// Whether no change of it was under way.
+    pub is_exact: bool,
+}
+
+impl Model {
+    pub fn sketch(&self) -> Sketch {
+        let outlines = self.tables.iter().map(|table| Outline {
+            view: table.view.clone(),
+            changed_from: table.changed_from,
+            constraint: table.constraint,
+            presence: table.presence,
+            retired: table.retired.clone(),
+        });
+        Sketch(outlines.collect())
+    }
+
+    /// Takes that the cluster is restored to a moment. Returns the tables that are certain to be there.
+    pub fn rewind(&mut self, window: &Window) -> Vec<Expected> {
+        let (Window { from: (from, before), to: (to, after) }, mut expected) = (window, Vec::new());
+        self.losses += 1;
+        self.applied.clear();
+        self.shown.clear();
+        for (id, write) in self.writes.iter_mut().enumerate() {
+            if write.is_refused || self.erasures.iter().any(|erasure| erasure.write == id) {
+                continue;
+            }
+            (write.is_refused, write.is_undone) = (write.sent > *to, write.sent > *to);
+            write.acknowledged.take_if(|at| *at >= *from);
+            write.may_be_lost |= write.acknowledged.is_none();
+        }
+        // A hold that was in force at the moment is again.
+        self.holds.retain(|(placed, _)| placed < from);
+        for (_, ended) in &mut self.holds {
+            *ended = ended.filter(|ended| ended <= to);
+        }
+        for (place, table) in self.tables.iter_mut().enumerate() {
+            let known = before.0.get(place).zip(after.0.get(place));
+            let known =
+                known.filter(|(before, after)| before.presence == after.presence && !before.presence.is_in_doubt);
+            table.presence.is_in_doubt = known.is_none();
+            table.presence.discards += u64::from(known.is_none());
+            let Some((before, after)) = known else { continue };
+            table.constraint =
+                if before.constraint == after.constraint { after.constraint } else { Constraint::Requested };
+            (table.view, table.changed_from, table.retired) = (before.view.clone(), 0, after.retired.clone());
+            table.versions.clear();
+            expected.push(Expected {
+                table: place,
+                view: before.view.clone(),
+                is_exact: after.changed_from < table.version(),
+            });
+        }
+        expected
+    }
+
+    /// Returns whether a write that a restore has taken back gave a record this tag.
+    pub fn had_tag(&self, table: usize, key: &str, tag: &str) -> bool {
+        let entries = self.tables[table].records.get(key).into_iter().flatten();
+        entries.filter(|entry| self.writes[entry.write].is_undone).any(|entry| match &entry.change {
+            super::Change::Put(fields) | super::Change::Patch(fields) => {
+                matches!(fields.get("tag"), Some(super::Effect::Set(value)) if value == tag)
+            }
+            super::Change::Delete => false,
+        })
+    }
+}

@@ -1,0 +1,153 @@
+//! Backups, and the cluster after a restore. Whoever runs the workload destroys the cluster and restores it.
+
+use super::client::Client;
+use super::draw::{NOTE_KEYS, note_key};
+use super::verify::{self, Verdict, unserved};
+use super::{Run, Workload, items, setup};
+use crate::model::rewind::{Expected, Sketch, Window};
+use crate::model::table::Role;
+use crate::{Check, Node, Random, Route};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A moment that can be restored, with the state of each tenant around it.
+pub struct Point {
+    unix_ms: u64,
+    windows: Vec<Window>,
+}
+
+impl Run {
+    fn sketches(&self) -> Vec<(Duration, Sketch)> {
+        self.tenants.iter().map(|tenant| (self.now(), tenant.model.lock().sketch())).collect()
+    }
+
+    /// Has a region backed up, and waits for it.
+    async fn back_up(&self, region: usize) -> Result<(), String> {
+        let (node, status) = (Node { region, index: 0 }, Route::Backups.call(&[]).bearer(&self.admin));
+        let before = self.insist(node, &Route::BackUp.call(&[]).bearer(&self.admin)).await?.body;
+        let is_made = async || {
+            let now = self.attempt(node, &status).await?.body;
+            let is_later = now["last"]["moment_ms"].as_u64() >= before["requested_ms"].as_u64();
+            is_later.then_some(()).ok_or_else(|| format!("{} is not backed up: {now}", self.regions[region].0))
+        };
+        self.until(&is_made).await
+    }
+}
+
+impl Client {
+    /// Asks for backups until the run is over.
+    pub async fn request_backups(mut self) {
+        while self.pause(100, 1_500).await {
+            self.roam();
+            let call = Route::BackUp.call(&[]).bearer(&self.run.admin).query("full", self.random.percent(12));
+            let node = self.node();
+            self.run.ask(node, &call).await;
+        }
+    }
+
+    /// Notes moments until the run is over.
+    pub async fn note_points(mut self) {
+        let run = Arc::clone(&self.run);
+        while self.pause(0, 1_000).await {
+            let from = run.sketches();
+            tokio::time::sleep(run.settings.skew).await;
+            let unix_ms = run.cluster.unix_ms();
+            tokio::time::sleep(run.settings.skew).await;
+            let windows = from.into_iter().zip(run.sketches()).map(|(from, to)| Window { from, to }).collect();
+            // The checks at the end of a run write too.
+            run.points.lock().extend((!run.is_over()).then_some(Point { unix_ms, windows }));
+        }
+    }
+
+    /// Checks that the tables are those of the moment, and that a legal hold of then is in force.
+    async fn judge_restored(&mut self, expected: Vec<Expected>) -> Verdict {
+        let (node, name) = (self.node(), self.tenant().name);
+        for Expected { table, view, is_exact } in expected {
+            self.await_table(table).await.map_err(|why| (Check::Backups, why))?;
+            let found = self.model().tables[table].view.clone();
+            if is_exact && found["version"] != view["version"] {
+                return Err((Check::Backups, format!("{name} has {found}, and at the moment it had {view}")));
+            }
+        }
+        let holds =
+            self.run.insist(node, &Route::Retention.call(&[]).bearer(&self.run.admin)).await.map_err(unserved)?;
+        let must_hold =
+            !self.model().may_be_held && self.model().holds.last().is_some_and(|(_, ended)| ended.is_none());
+        if must_hold && items(&holds, "holds").iter().all(|hold| hold["tenant"] != name) {
+            return Err((Check::Backups, format!("the legal hold on {name} is gone")));
+        }
+        Ok(())
+    }
+
+    /// Reads the versions and the audit log of some records in each region.
+    async fn judge_restored_past(&mut self) -> Verdict {
+        verify::replicate(self).await.map_err(unserved)?;
+        for region in self.tenant().regions.clone() {
+            for _ in 0..4 {
+                let (node, key) = (Node { region, index: 0 }, note_key(self.random.below(NOTE_KEYS)));
+                let Some(table) = self.table(Role::Notes) else { return Ok(()) };
+                self.versions(node, table, &key).await;
+                self.audited(node, table, &key).await;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Workload {
+    /// Has all regions of a cluster at rest backed up.
+    pub async fn back_up(&self) {
+        // A clock that was ahead has dated earlier backups.
+        tokio::time::sleep(self.run.settings.skew).await;
+        for region in 0..self.run.regions.len() {
+            if let Err(why) = self.run.back_up(region).await {
+                return self.run.violation(Check::Backups, &why);
+            }
+        }
+    }
+
+    /// Returns the moments to which the cluster may be restored, in the order in which to try them. The last one is `None`,
+    /// for the last backups.
+    pub fn moments(&self) -> Vec<Option<u64>> {
+        let mut random = Random::new(self.run.swarm.seed, 0xbac0 + self.run.restores);
+        let mut points: Vec<(u64, u64)> =
+            self.run.points.lock().iter().map(|point| (random.draw(), point.unix_ms)).collect();
+        points.sort_unstable();
+        let count = if random.percent(20) { 0 } else { points.len() };
+        points.into_iter().take(count).map(|(_, unix_ms)| Some(unix_ms)).chain([None]).collect()
+    }
+
+    /// Tells the model that the cluster was restored to one of the [moments](Self::moments), and compares both.
+    pub async fn restored(&mut self, at_ms: Option<u64>) {
+        if let Err((check, why)) = self.rewind(at_ms).await {
+            self.run.violation(check, &why);
+        }
+    }
+
+    async fn rewind(&mut self, at_ms: Option<u64>) -> Verdict {
+        let run = Arc::get_mut(&mut self.run).expect("the clients rest");
+        run.restores += 1;
+        run.report.get_mut().erased.clear();
+        // Later moments are of a history that the model does not keep.
+        run.points.get_mut().retain(|point| at_ms.is_none_or(|at_ms| point.unix_ms <= at_ms));
+        let windows = match run.points.lock().last().filter(|_| at_ms.is_some()) {
+            Some(point) => point.windows.clone(),
+            None => run.sketches().into_iter().map(|now| Window { from: now.clone(), to: now }).collect(),
+        };
+        let expected: Vec<_> =
+            run.tenants.iter().zip(&windows).map(|(tenant, window)| tenant.model.lock().rewind(window)).collect();
+        setup::log_in_again(run).await.map_err(unserved)?;
+        let client =
+            |tenant| Client::new(&self.run, tenant, Random::new(self.run.swarm.seed, 0xbac1 + self.run.restores));
+        client(0).keep_changes_long().await;
+        for (mut client, expected) in
+            expected.into_iter().enumerate().map(|(tenant, expected)| (client(tenant), expected))
+        {
+            if !client.model().presence.is_in_doubt {
+                client.judge_restored(expected).await?;
+                client.judge_restored_past().await?;
+            }
+        }
+        verify::all(&self.run, Vec::new()).await
+    }
+}

@@ -1,0 +1,79 @@
+//! The place of a simulated cluster's backups: in memory, and not encrypted, because age draws its keys from the system.
+
+use backup::store::{Download, Page};
+use backup::{Decrypt, Encrypt, Store, Upload};
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind, Write};
+use std::sync::Arc;
+
+/// The number of names in a page.
+const PAGE_NAMES: usize = 16;
+
+/// The files.
+#[derive(Clone, Default)]
+pub struct Vault(Arc<Mutex<BTreeMap<String, Vec<u8>>>>);
+
+impl Store for Vault {
+    fn list(&self, folder: &str, after: &str) -> io::Result<Page> {
+        let (files, folder) = (self.0.lock(), format!("{folder}/"));
+        let mut names = files.keys().filter(|name| name.starts_with(&folder) && name.as_str() > after).cloned();
+        Ok(Page { names: names.by_ref().take(PAGE_NAMES).collect(), has_more: names.next().is_some() })
+    }
+
+    fn open(&self, name: &str, _version: Option<&str>) -> io::Result<Download> {
+        Ok(Box::new(io::Cursor::new(self.0.lock().get(name).ok_or(ErrorKind::NotFound)?.clone())))
+    }
+
+    fn create(&self, name: &str) -> io::Result<Box<dyn Upload>> {
+        Ok(Box::new(File { vault: self.clone(), name: name.to_owned(), bytes: Vec::new() }))
+    }
+
+    fn remove(&self, names: &[String]) -> io::Result<()> {
+        self.0.lock().retain(|name, _| !names.contains(name));
+        Ok(())
+    }
+
+    fn place(&self) -> String {
+        "memory".into()
+    }
+}
+
+impl Encrypt for Vault {
+    fn encrypt(&self, to: Box<dyn Upload>) -> io::Result<Box<dyn Upload>> {
+        Ok(to)
+    }
+}
+
+impl Decrypt for Vault {
+    fn decrypt(&self, from: Download) -> io::Result<Download> {
+        Ok(from)
+    }
+}
+
+struct File {
+    vault: Vault,
+    name: String,
+    bytes: Vec<u8>,
+}
+
+impl Write for File {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.bytes.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl Upload for File {
+    fn commit(self: Box<Self>) -> io::Result<()> {
+        let mut files = self.vault.0.lock();
+        if files.contains_key(&self.name) {
+            return Err(ErrorKind::AlreadyExists.into());
+        }
+        files.insert(self.name, self.bytes);
+        Ok(())
+    }
+}

@@ -1,0 +1,86 @@
+//! Destroys the cluster, and restores each region from its backups as the manual says.
+
+use super::{World, audit_key};
+use crate::clock::EPOCH_MS;
+use crate::plant::Plant;
+use crate::random::{Random, SeededEntropy};
+use backup::{Catalog, ManifestError};
+use machine::keys::KEYSPACES;
+use model::cluster::Region;
+use node::restore::Source;
+use node::restore::region::{self, Restored, Target};
+use node::start::Disk;
+use std::sync::Arc;
+use storage::{Batch, Engine as _, Keyspace, MemoryEngine};
+
+impl World {
+    fn source(&self, region: &Region, at_ms: Option<u64>) -> Source {
+        let (store, signer) = (Arc::new(self.vault.clone()), audit_key(self.seed).verifying_key());
+        let catalog = Catalog { store, cluster: self.cluster.name.clone(), region: region.name.clone(), signer };
+        Source { catalog, cipher: Arc::new(self.vault.clone()), at_ms, defect: self.plant.and_then(Plant::defect) }
+    }
+
+    /// Returns whether the backups of all regions claim to cover a moment.
+    pub fn is_covered(&self, at_ms: Option<u64>) -> bool {
+        let mut chains = self.cluster.regions.iter().map(|region| self.source(region, at_ms).catalog.chain(at_ms));
+        !chains.any(|chain| chain.is_err_and(|broken| matches!(broken.cause, ManifestError::Nothing(_))))
+    }
+
+    /// Restores each region to a disk of its own.
+    ///
+    /// # Errors
+    /// The finding, if one cannot be restored.
+    pub fn rebuild(&self, at_ms: Option<u64>) -> Result<Vec<(MemoryEngine, Restored)>, String> {
+        let entropy = SeededEntropy::new(Random::new(self.seed, self.trace.now_us()));
+        let rebuild = |of: &Region| {
+            let (source, engine, now_ms) =
+                (self.source(of, at_ms), MemoryEngine::auto_sync(), EPOCH_MS + self.trace.now_us() / 1_000);
+            let target =
+                Target { engine: &engine, archive: None, cluster: Some(&self.cluster), entropy: &entropy, now_ms };
+            let restored = source.chain().and_then(|chain| region::rebuild(&source, &chain, &target, &|_| {}));
+            restored
+                .map(|restored| (engine, restored))
+                .map_err(|error| format!("backups: {} at {at_ms:?}: {error:#}", of.name))
+        };
+        self.cluster.regions.iter().map(rebuild).collect()
+    }
+
+    /// Destroys all nodes, and waits until the cluster is back as it was at a moment.
+    ///
+    /// # Errors
+    /// The finding, if a region cannot be restored.
+    pub async fn restore(&mut self, at_ms: Option<u64>) -> Result<(), String> {
+        self.trace
+            .tell(format!("the cluster is destroyed, and restored to {:?} ms", at_ms.map(|at_ms| at_ms - EPOCH_MS)));
+        for id in self.all() {
+            self.crash(id, 0).await;
+            (self.machine(id).disk, self.machine(id).incarnation) = (None, 0);
+        }
+        let (regions, mut random) = (self.rebuild(at_ms)?, Random::new(self.seed, self.trace.now_us()));
+        let may_start = |one: &Restored| {
+            regions.iter().all(|(_, other)| !other.restore.knowledge.is_beyond(&one.restore.knowledge))
+        };
+        let first =
+            (0..regions.len()).filter(|region| may_start(&regions[*region].1)).max_by_key(|_| random.below(1_000));
+        let (mut disks, lost) = (Vec::new(), |restored| Disk::Lost(Box::new(|_| Ok(())), restored));
+        for (place, (engine, restored)) in regions.into_iter().enumerate() {
+            let (nodes, starts) = (self.of_region(place), first == Some(place));
+            let led = region::lead(&engine, self.cluster.groups, nodes[0], starts);
+            led.and_then(|()| if starts { Ok(()) } else { give_up_control(&engine) })
+                .map_err(|error| format!("backups: {error}"))?;
+            engine.sync_at_once(false);
+            (self.machine(nodes[0]).disk, self.machine(nodes[0]).incarnation) =
+                (Some(engine.crash()), restored.incarnation);
+            disks.push((nodes[0], if starts { Disk::Restored } else { lost(Some(Box::new(restored))) }));
+            disks.extend(nodes[1..].iter().map(|id| (*id, lost(None))));
+        }
+        self.come_back(disks).await;
+        Ok(())
+    }
+}
+
+fn give_up_control(engine: &MemoryEngine) -> std::io::Result<()> {
+    let (space, mut batch) = (engine.space("control", &KEYSPACES)?, Batch::default());
+    (0..).take(KEYSPACES.len()).for_each(|keyspace| batch.delete_range(Keyspace(keyspace), [0], [u8::MAX; 9]));
+    space.write(batch).and_then(|()| space.flush())
+}

@@ -1,0 +1,262 @@
+//! Clusters that have lost all disks come back from their backups.
+
+use crate::backups::{CONTACTS, back_up, backed_up, done, fails, files, now, run};
+use crate::bed::{Bed, holdfast, said, until};
+use crate::client::Client;
+use crate::people::{self, Tenant, person, record};
+use reqwest::Method;
+use serde_json::{Value, json};
+use std::fs;
+use std::path::Path;
+use std::process::{Command, Output};
+
+const NODES: [&str; 3] = ["eu-1", "us-1", "ap-1"];
+
+pub fn restore(bed: &Bed, node: &str, more: &[&str]) -> Output {
+    holdfast(
+        &[&["restore", "region", "--config", &bed.config(node), "--identity", &bed.path("backup.key")], more].concat(),
+    )
+}
+
+/// Leaves a node with a new file system.
+pub fn destroy(bed: &mut Bed, node: &str) {
+    bed.kill(node);
+    fs::remove_dir_all(bed.path(&format!("nodes/{node}/data"))).unwrap();
+    fs::create_dir_all(bed.path(&format!("nodes/{node}/data/lost+found"))).unwrap();
+}
+
+/// Starts the first node as usual, and the others with `--rejoin`.
+pub async fn start(bed: &mut Bed, nodes: &[&str]) {
+    bed.restart(nodes[0]).await;
+    nodes[1..].iter().for_each(|node| bed.spawn(node, &["--rejoin"]));
+    for node in nodes {
+        bed.ready(node).await;
+    }
+}
+
+/// Creates a service account, whose secret outlives a restore. Returns a client of each node.
+async fn program(bed: &Bed, by: &Client, name: &str, tenant: &str, roles: &[&str]) -> Vec<Client> {
+    let grants: Vec<Value> = roles.iter().map(|role| json!({"role": role})).collect();
+    let created =
+        by.post("/v1/programs", json!({"name": name, "tenant": tenant, "grants": grants})).await.is(201).json();
+    let clients: Vec<Client> =
+        bed.cluster.nodes().map(|(_, node)| bed.client(&node.name).with(created["secret"].as_str().unwrap())).collect();
+    for client in &clients {
+        until("the account is known", async || (client.get("/v1/me").await.status == 200).then_some(())).await;
+    }
+    clients
+}
+
+/// Restores a region without the private key on its node.
+fn restore_by_handover(bed: &Bed, node: &str, at: &str) -> Output {
+    let (key, handover, config) =
+        (bed.path(&format!("{at}.key")), bed.path(&format!("{at}.handover")), bed.config(node));
+    done(&Command::new("age-keygen").args(["-o", &key]).output().expect("age is installed, as by ./dev test"));
+    let public = done(&Command::new("age-keygen").args(["-y", &key]).output().unwrap());
+    let on_node =
+        |more: &[&str]| holdfast(&[&["restore", "region", "--config", &config, "--identity", &key], more].concat());
+    fails(&on_node(&["--dry-run"]), "none of the given identities opens it");
+    let in_zone = ["--config", &config, "--identity", &bed.path("backup.key"), "--at", at];
+    done(&holdfast(&[&["restore", "handover", "--for", public.trim(), "--out", &handover], &in_zone[..]].concat()));
+    on_node(&["--handover", &handover])
+}
+
+/// The accounts of a cluster of three regions, with a client for each region.
+struct People {
+    admin: Vec<Client>,
+    acme: Vec<Client>,
+    /// The account of a tenant that only us may hold, at us.
+    local: Client,
+}
+
+const LOCAL: &str = "/v1/tenants/local/tables/notes/records/a";
+
+impl People {
+    async fn create(bed: &Bed) -> Self {
+        let first = people::first(bed, &bed.client("eu-1")).await;
+        let admin = program(bed, &first, "operator", "platform", &["platform-admin"]).await;
+        admin.iter().for_each(|admin| drop(back_up(bed, admin)));
+        let acme = Tenant::create(&first, "acme").await.admin;
+        let stock = json!({"name": "stock", "kind": "int", "merge": "counter", "minimum": 0});
+        acme.ask(Method::PATCH, CONTACTS).json(&json!({"add_fields": [stock], "history_days": 9})).send().await.is(200);
+        let acme = program(bed, &acme, "app", "acme", &["tenant-admin", "agent"]).await;
+        first.post("/v1/tenants", json!({"name": "local", "allowed_regions": ["us"]})).await.is(201);
+        let owner = person(&first, "lou", "local", json!([{"role": "tenant-admin"}])).await;
+        let local = program(bed, &owner, "local-app", "local", &["tenant-admin", "agent"]).await.remove(1);
+        local
+            .post("/v1/tenants/local/tables", json!({"name": "notes", "fields": [{"name": "v", "kind": "int"}]}))
+            .await
+            .is(201);
+        Self { admin, acme, local }
+    }
+
+    async fn erase(&self, key: &str) {
+        self.acme[0].post("/v1/tenants/acme/erasures", json!({"records": {"contacts": [key]}})).await.is(202);
+    }
+
+    /// Returns what each region shows of the records and their past, once all regions are equal.
+    async fn state(&self, bed: &Bed) -> Value {
+        until("all regions are equal", async || {
+            run(bed, &self.admin[0], &["cluster", "compare"]).status.success().then_some(())
+        })
+        .await;
+        let mut state = vec![self.local.get(LOCAL).await.is(200).json()];
+        for (region, path) in
+            self.acme.iter().flat_map(|region| ["records", "records/grace/versions"].map(|path| (region, path)))
+        {
+            let mut found = region.get(&format!("{CONTACTS}/{path}")).await.is(200).json();
+            found["records"].as_array_mut().into_iter().for_each(|all| all.retain(|one| one["key"] != "erased-later"));
+            let versions =
+                found["versions"].as_array().map(|all| all.iter().map(|one| one["record"].clone()).collect());
+            state.push(versions.unwrap_or(found));
+        }
+        state.into()
+    }
+}
+
+#[tokio::test]
+async fn three_regions_come_back_with_nothing_missing_twice_in_a_row() {
+    let Some(mut bed) = backed_up("eu,us,ap", "1").await else { return };
+    let people = People::create(&bed).await;
+    let (admin, acme) = (&people.admin, &people.acme);
+    people.local.put(LOCAL, json!({"fields": {"v": 1}})).await.is(201);
+    for key in ["grace", "anew", "erased-later"] {
+        acme[1].put(&record("acme", key), json!({"fields": {"name": key, "stock": 5}})).await.is(201);
+    }
+    acme[1].patch(&record("acme", "grace"), json!({"set": {"city": "Bern"}})).await.is(200);
+    people.erase("anew").await;
+    acme[0].put(&record("acme", "anew"), json!({"fields": {"name": "another one"}})).await.is(201);
+    admin[0].ask(Method::DELETE, "/v1/tenants/local").send().await.is(202);
+    back_up(&bed, &admin[0]);
+    admin[1].post("/v1/tenants/local/restore", json!({})).await.is(200);
+    let (expected, at) = (people.state(&bed).await, now().await);
+    acme[2].patch(&record("acme", "grace"), json!({"set": {"name": "a mistake"}})).await.is(200);
+    people.erase("erased-later").await;
+    let trial = admin[0].post("/v1/tenants", json!({"name": "trial"})).await.is(201).json()["id"].clone();
+    admin[0].ask(Method::DELETE, "/v1/tenants/trial").send().await.is(202);
+    admin[0]
+        .ask(Method::PATCH, "/v1/retention")
+        .json(&json!({"holds": [{"tenant": "local", "reason": "file 7"}]}))
+        .send()
+        .await
+        .is(200);
+    fails(&restore(&bed, "eu-1", &["--dry-run"]), "there is data");
+
+    for (round, order) in [NODES, ["ap-1", "us-1", "eu-1"]].into_iter().enumerate() {
+        admin.iter().for_each(|admin| drop(back_up(&bed, admin)));
+        NODES.iter().for_each(|node| destroy(&mut bed, node));
+        let told = done(&restore(&bed, "eu-1", &["--at", &at]));
+        assert!(told.contains("local are only in the backups of us") && told.contains("stays: file 7"), "{told}");
+        done(&restore(&bed, "ap-1", &["--at", &at]));
+        done(&if round == 0 { restore_by_handover(&bed, "us-1", &at) } else { restore(&bed, "us-1", &["--at", &at]) });
+        start(&mut bed, &order).await;
+        for region in acme {
+            region.get(&record("acme", "erased-later")).await.is(404);
+        }
+        assert_eq!(people.state(&bed).await, expected, "round {round}");
+        assert_eq!(admin[0].get("/v1/retention").await.is(200).json()["holds"][0]["tenant"], "local");
+        assert_ne!(admin[0].post("/v1/tenants", json!({"name": "newco"})).await.is(201).json()["id"], trial);
+        acme[2].patch(&record("acme", "grace"), json!({"increment": {"stock": -5}})).await.is(200);
+        for admin in admin {
+            done(&run(&bed, admin, &["audit", "verify"]));
+            let entries = admin.get("/v1/audit/entries?action=backup.create").await.is(200).json();
+            assert!(entries.to_string().contains(r#""number":1"#), "each region has its own log back: {entries}");
+        }
+    }
+    for (node, admin) in NODES.iter().zip(admin) {
+        back_up(&bed, admin);
+        done(&holdfast(&["backup", "verify", "--config", &bed.config(node), "--identity", &bed.path("backup.key")]));
+    }
+    bed.assert_no_panic();
+}
+
+#[tokio::test]
+async fn a_restore_that_is_cut_off_goes_on_and_regions_of_different_moments_do_not_mix() {
+    let Some(mut bed) = backed_up("eu,us", "1").await else { return };
+    let admin = people::first(&bed, &bed.client("eu-1")).await;
+    let admins = program(&bed, &admin, "operator", "platform", &["platform-admin"]).await;
+    let acme = Tenant::create(&admin, "acme").await;
+    admins.iter().for_each(|admin| done(&run(&bed, admin, &["backup", "now", "--full"])).clear());
+    acme.agent.put(&record("acme", "grace"), json!({"fields": {"name": "Grace"}})).await.is(201);
+    let (last, at) = (back_up(&bed, &admin)["number"].as_u64().unwrap(), now().await);
+    admins.iter().for_each(|admin| drop(back_up(&bed, admin)));
+    NODES[..2].iter().for_each(|node| destroy(&mut bed, node));
+    let is_needed = |path: &std::path::PathBuf| path.display().to_string().contains(&format!("/eu/{last:010}-data"));
+    let needed = files(Path::new(&bed.path("backups"))).into_iter().find(is_needed).unwrap();
+    fs::rename(&needed, bed.path("aside")).unwrap();
+    for more in [&["--dry-run"][..], &[]] {
+        fails(&restore(&bed, "eu-1", more), "the last moment before this damage");
+    }
+    fails(&holdfast(&["start", "--config", &bed.config("eu-1"), "--first"]), "a restore into this folder");
+    fs::rename(bed.path("aside"), needed).unwrap();
+    done(&restore(&bed, "eu-1", &[]));
+    done(&restore(&bed, "us-1", &["--at", &at]));
+    bed.restart("eu-1").await;
+    let start_us = |more: &[&str]| holdfast(&[&["start", "--config", &bed.config("us-1")], more].concat());
+    fails(&start_us(&[]), "start this one with --rejoin");
+    fails(&start_us(&["--rejoin"]), "the cluster was restored without --at");
+    // Without its backups, a region gets everything from the others.
+    fs::remove_dir_all(bed.path("nodes/us-1/data")).unwrap();
+    bed.spawn("us-1", &["--rejoin"]);
+    bed.ready("us-1").await;
+    acme.agent.get(&record("acme", "grace")).await.problem(401, "session-invalid");
+    people::login(&bed.client("us-1"), "acme-ann", people::CHOSEN, None)
+        .await
+        .get(&record("acme", "grace"))
+        .await
+        .is(200);
+    bed.assert_no_panic();
+}
+
+/// Returns the number of rows of the groups in the last full backup.
+fn rows_in_full_backup(bed: &Bed, admin: &Client) -> u64 {
+    let made: Value = serde_json::from_str(&done(&run(bed, admin, &["backup", "now", "--full", "--json"]))).unwrap();
+    let path = bed.path(&format!("backups/{}/eu/{:010}.manifest", bed.cluster.name, made["number"].as_u64().unwrap()));
+    let manifest: Value = serde_json::from_str(fs::read_to_string(path).unwrap().lines().next().unwrap()).unwrap();
+    manifest["parts"]
+        .as_object()
+        .unwrap()
+        .values()
+        .map(|part| part["whole"]["rows"].as_u64().unwrap_or(u64::MAX / 8))
+        .sum()
+}
+
+#[tokio::test]
+async fn archived_events_come_back_to_a_replaced_node_and_with_a_restore() {
+    /// An archive writes files at once when it has this many events.
+    const EVENTS: u64 = 50_000;
+    let nodes = ["eu-1", "eu-2", "eu-3"];
+    let Some(mut bed) = backed_up("eu", "3").await else { return };
+    let admin = people::first(&bed, &bed.client("eu-1")).await;
+    let soc = program(&bed, &admin, "collector", "platform", &["soc"]).await;
+    admin.ask(Method::PATCH, "/v1/retention").json(&json!({"logs": {"events": 1}})).send().await.is(200);
+    for _ in 0..EVENTS / 1_000 {
+        let events = "{\"message\":\"marked\"}\n".repeat(1_000);
+        soc[0].ask(Method::POST, "/v1/events").body("application/x-ndjson", events).send().await.is(202);
+    }
+    until("most events are only in the archives", async || {
+        (rows_in_full_backup(&bed, &admin) < EVENTS / 2).then_some(())
+    })
+    .await;
+    let has_all = async |soc: &Client| {
+        let search = json!({"sql": "SELECT count(*) AS n FROM events WHERE message = 'marked'"});
+        let job = until("the node has all events", async || {
+            Some(soc.post("/v1/events/search", search.clone()).await.json()).filter(|job| job["rows"][0]["n"] == EVENTS)
+        });
+        let notes = job.await["notes"].to_string();
+        assert!(!notes.contains("missing"), "{notes}");
+    };
+    destroy(&mut bed, "eu-3");
+    bed.spawn("eu-3", &["--rejoin"]);
+    bed.ready("eu-3").await;
+    has_all(&soc[2]).await;
+
+    nodes.iter().for_each(|node| destroy(&mut bed, node));
+    let told = restore(&bed, "eu-2", &[]);
+    assert!(!done(&told).contains("no archive"), "{}", said(&told));
+    start(&mut bed, &["eu-2", "eu-1", "eu-3"]).await;
+    for soc in &soc {
+        has_all(soc).await;
+    }
+    bed.assert_no_panic();
+}
