@@ -104,7 +104,7 @@ pub struct Node {
     /// The archive of past events. Nodes of the simulator have none.
     pub(crate) archive: std::sync::OnceLock<crate::driver::archive::ArchiveWorker>,
     /// The place of the region's backups, if there is one.
-    pub(crate) backup: std::sync::OnceLock<Arc<crate::driver::backup::Destination>>,
+    pub backup: std::sync::OnceLock<Arc<crate::driver::backup::Destination>>,
     /// The operator's list of leaked passwords, if there is one.
     pub(crate) leaked: std::sync::OnceLock<Arc<crate::leaked::Leaked>>,
     /// The settings of logins and sessions. Nodes of the simulator have none.

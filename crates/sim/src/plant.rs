@@ -120,11 +120,11 @@ pub const TRIALS: &[Trial] = {
         model("deletion-forgotten", Inside(D::DeletionForgotten), "convergence", &[Deletes])
             .under(&[Fault::Sever])
             .at(37),
-        model("deletion-not-restored", Inside(D::DeletionNotRestored), "backups", &[Backups, Leavers]),
-        model("timeline-reused", Inside(D::TimelineReused), "backups", &[Backups]),
-        model("cut-forgotten", Inside(D::CutForgotten), "records", &[Backups, Erasures]),
-        model("erased-returns", Inside(D::ErasedReturns), "removal", &[Backups, Erasures]),
-        model("versions-not-restored", Inside(D::VersionsNotRestored), "history", &[Backups]),
+        model("deletion-not-restored", Inside(D::DeletionNotRestored), "backups", &[Backups, Leavers]).at(516),
+        model("timeline-reused", Inside(D::TimelineReused), "backups", &[Backups]).at(82),
+        model("cut-forgotten", Inside(D::CutForgotten), "records", &[Backups, Erasures]).at(40),
+        model("erased-returns", Inside(D::ErasedReturns), "removal", &[Backups, Erasures]).at(40),
+        model("versions-not-restored", Inside(D::VersionsNotRestored), "history", &[Backups]).at(14),
         model("values-left", Plant::ValuesLeft, "removal", &[Erasures]).at(4),
         model("tenant-mixed", Plant::TenantMixed, "records", &[]).at(7),
         model("lying-fsync", Plant::LyingFsync, "records", &[]).under(&[Fault::Flicker]).at(15),

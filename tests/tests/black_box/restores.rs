@@ -3,7 +3,7 @@
 use crate::backups::{CONTACTS, back_up, backed_up, done, fails, files, now, run};
 use crate::bed::{Bed, holdfast, said, until};
 use crate::client::Client;
-use crate::people::{self, Tenant, person, record};
+use crate::people::{self, Codes, Tenant, person, record};
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::fs;
@@ -35,12 +35,22 @@ pub async fn start(bed: &mut Bed, nodes: &[&str]) {
 }
 
 /// Creates a service account, whose secret outlives a restore. Returns a client of each node.
-async fn program(bed: &Bed, by: &Client, name: &str, tenant: &str, roles: &[&str]) -> Vec<Client> {
-    let grants: Vec<Value> = roles.iter().map(|role| json!({"role": role})).collect();
-    let created =
-        by.post("/v1/programs", json!({"name": name, "tenant": tenant, "grants": grants})).await.is(201).json();
-    let clients: Vec<Client> =
-        bed.cluster.nodes().map(|(_, node)| bed.client(&node.name).with(created["secret"].as_str().unwrap())).collect();
+async fn program(bed: &Bed, by: &Client, name: &str, tenant: &str, grant: Value) -> Vec<Client> {
+    let new = json!({"name": name, "tenant": tenant, "grants": [grant]});
+    let create = async || Some(by.post("/v1/programs", new.clone()).await).filter(|created| created.status != 409);
+    let created = until("all nodes know each other's edition", create).await.is(201).json();
+    everywhere(bed, created["secret"].as_str().unwrap()).await
+}
+
+/// Logs the platform's administrator in. Returns a client of each node.
+async fn administrator(bed: &Bed, codes: &mut Codes) -> Vec<Client> {
+    let session =
+        people::login(&bed.client("eu-1"), &bed.first.login, &bed.first.password, Some(codes.next().await)).await;
+    everywhere(bed, &session.token.unwrap()).await
+}
+
+async fn everywhere(bed: &Bed, token: &str) -> Vec<Client> {
+    let clients: Vec<Client> = bed.cluster.nodes().map(|(_, node)| bed.client(&node.name).with(token)).collect();
     for client in &clients {
         until("the account is known", async || (client.get("/v1/me").await.status == 200).then_some(())).await;
     }
@@ -64,6 +74,8 @@ fn restore_by_handover(bed: &Bed, node: &str, at: &str) -> Output {
 /// The accounts of a cluster of three regions, with a client for each region.
 struct People {
     admin: Vec<Client>,
+    /// The administrator of acme, until the first restore.
+    eraser: Client,
     acme: Vec<Client>,
     /// The account of a tenant that only us may hold, at us.
     local: Client,
@@ -72,26 +84,33 @@ struct People {
 const LOCAL: &str = "/v1/tenants/local/tables/notes/records/a";
 
 impl People {
-    async fn create(bed: &Bed) -> Self {
-        let first = people::first(bed, &bed.client("eu-1")).await;
-        let admin = program(bed, &first, "operator", "platform", &["platform-admin"]).await;
+    async fn create(bed: &Bed, codes: &mut Codes) -> Self {
+        let admin = administrator(bed, codes).await;
+        let first = admin[0].clone();
         admin.iter().for_each(|admin| drop(back_up(bed, admin)));
-        let acme = Tenant::create(&first, "acme").await.admin;
+        let eraser = Tenant::create(&first, "acme").await.admin;
         let stock = json!({"name": "stock", "kind": "int", "merge": "counter", "minimum": 0});
-        acme.ask(Method::PATCH, CONTACTS).json(&json!({"add_fields": [stock], "history_days": 9})).send().await.is(200);
-        let acme = program(bed, &acme, "app", "acme", &["tenant-admin", "agent"]).await;
+        eraser
+            .ask(Method::PATCH, CONTACTS)
+            .json(&json!({"add_fields": [stock], "history_days": 9}))
+            .send()
+            .await
+            .is(200);
+        let acme = program(bed, &eraser, "app", "acme", json!({"role": "agent", "tables": {"contacts": null}})).await;
         first.post("/v1/tenants", json!({"name": "local", "allowed_regions": ["us"]})).await.is(201);
         let owner = person(&first, "lou", "local", json!([{"role": "tenant-admin"}])).await;
-        let local = program(bed, &owner, "local-app", "local", &["tenant-admin", "agent"]).await.remove(1);
-        local
+        owner
             .post("/v1/tenants/local/tables", json!({"name": "notes", "fields": [{"name": "v", "kind": "int"}]}))
             .await
             .is(201);
-        Self { admin, acme, local }
+        let local = program(bed, &owner, "local-app", "local", json!({"role": "agent", "tables": {"notes": null}}))
+            .await
+            .remove(1);
+        Self { admin, eraser, acme, local }
     }
 
     async fn erase(&self, key: &str) {
-        self.acme[0].post("/v1/tenants/acme/erasures", json!({"records": {"contacts": [key]}})).await.is(202);
+        self.eraser.post("/v1/tenants/acme/erasures", json!({"records": {"contacts": [key]}})).await.is(202);
     }
 
     /// Returns what each region shows of the records and their past, once all regions are equal.
@@ -117,8 +136,9 @@ impl People {
 #[tokio::test]
 async fn three_regions_come_back_with_nothing_missing_twice_in_a_row() {
     let Some(mut bed) = backed_up("eu,us,ap", "1").await else { return };
-    let people = People::create(&bed).await;
-    let (admin, acme) = (&people.admin, &people.acme);
+    let mut codes = Codes::new(&bed.first.totp);
+    let mut people = People::create(&bed, &mut codes).await;
+    let (mut admin, acme) = (people.admin.clone(), &people.acme.clone());
     people.local.put(LOCAL, json!({"fields": {"v": 1}})).await.is(201);
     for key in ["grace", "anew", "erased-later"] {
         acme[1].put(&record("acme", key), json!({"fields": {"name": key, "stock": 5}})).await.is(201);
@@ -150,6 +170,8 @@ async fn three_regions_come_back_with_nothing_missing_twice_in_a_row() {
         done(&restore(&bed, "ap-1", &["--at", &at]));
         done(&if round == 0 { restore_by_handover(&bed, "us-1", &at) } else { restore(&bed, "us-1", &["--at", &at]) });
         start(&mut bed, &order).await;
+        admin = administrator(&bed, &mut codes).await;
+        people.admin.clone_from(&admin);
         for region in acme {
             region.get(&record("acme", "erased-later")).await.is(404);
         }
@@ -157,13 +179,13 @@ async fn three_regions_come_back_with_nothing_missing_twice_in_a_row() {
         assert_eq!(admin[0].get("/v1/retention").await.is(200).json()["holds"][0]["tenant"], "local");
         assert_ne!(admin[0].post("/v1/tenants", json!({"name": "newco"})).await.is(201).json()["id"], trial);
         acme[2].patch(&record("acme", "grace"), json!({"increment": {"stock": -5}})).await.is(200);
-        for admin in admin {
+        for admin in &admin {
             done(&run(&bed, admin, &["audit", "verify"]));
             let entries = admin.get("/v1/audit/entries?action=backup.create").await.is(200).json();
             assert!(entries.to_string().contains(r#""number":1"#), "each region has its own log back: {entries}");
         }
     }
-    for (node, admin) in NODES.iter().zip(admin) {
+    for (node, admin) in NODES.iter().zip(&admin) {
         back_up(&bed, admin);
         done(&holdfast(&["backup", "verify", "--config", &bed.config(node), "--identity", &bed.path("backup.key")]));
     }
@@ -173,8 +195,8 @@ async fn three_regions_come_back_with_nothing_missing_twice_in_a_row() {
 #[tokio::test]
 async fn a_restore_that_is_cut_off_goes_on_and_regions_of_different_moments_do_not_mix() {
     let Some(mut bed) = backed_up("eu,us", "1").await else { return };
-    let admin = people::first(&bed, &bed.client("eu-1")).await;
-    let admins = program(&bed, &admin, "operator", "platform", &["platform-admin"]).await;
+    let admins = administrator(&bed, &mut Codes::new(&bed.first.totp)).await;
+    let admin = admins[0].clone();
     let acme = Tenant::create(&admin, "acme").await;
     admins.iter().for_each(|admin| done(&run(&bed, admin, &["backup", "now", "--full"])).clear());
     acme.agent.put(&record("acme", "grace"), json!({"fields": {"name": "Grace"}})).await.is(201);
@@ -228,7 +250,7 @@ async fn archived_events_come_back_to_a_replaced_node_and_with_a_restore() {
     let nodes = ["eu-1", "eu-2", "eu-3"];
     let Some(mut bed) = backed_up("eu", "3").await else { return };
     let admin = people::first(&bed, &bed.client("eu-1")).await;
-    let soc = program(&bed, &admin, "collector", "platform", &["soc"]).await;
+    let soc = program(&bed, &admin, "collector", "platform", json!({"role": "soc"})).await;
     admin.ask(Method::PATCH, "/v1/retention").json(&json!({"logs": {"events": 1}})).send().await.is(200);
     for _ in 0..EVENTS / 1_000 {
         let events = "{\"message\":\"marked\"}\n".repeat(1_000);

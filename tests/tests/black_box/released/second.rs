@@ -81,7 +81,9 @@ pub async fn is_restored() {
 }
 
 async fn is_whole(bed: &Bed, has_archive: bool) {
-    let expected: Expected = serde_json::from_str(&stored(RELEASE, "expected.json")).unwrap();
+    let mut expected: Expected = serde_json::from_str(&stored(RELEASE, "expected.json")).unwrap();
+    // Dead letters are a node's own, as the archive was in that release.
+    expected.reads.retain(|read| has_archive || !read.path.contains("dead-letters"));
     let mut tokens = Tokens::new();
     for login in expected.reads.iter().map(|read| &read.r#as).collect::<BTreeSet<_>>() {
         tokens.insert(login.clone(), token(bed, &expected, login).await);

@@ -36,6 +36,8 @@ pub const TASK: &str = "backup";
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// The time that a group has to confirm that this node has all its entries.
 const CURRENT_WAIT: Duration = Duration::from_secs(1);
+/// The number of attempts to write the audit log entry of a backup.
+const RECORD_ATTEMPTS: u32 = 4;
 /// The pause after a failed backup, and the time for which one may wait before it counts as failed.
 const RETRY_AFTER_MS: u64 = 30_000;
 /// The longest time for which new entries of audit logs wait, if nothing else is new.
@@ -224,7 +226,14 @@ impl BackupTask {
         // The digest is in the audit log before the backup can be used, so that none exists unrecorded.
         let new =
             serde_json::json!({"number": number, "full": full, "bytes": bytes, "manifest_blake3": manifest.digest()});
-        record(node, audit::Action::BackupCreate, Some(new.to_string()), None).await?;
+        let mut attempts = 1;
+        // A change of leaders or a moment of overload must not waste what was written.
+        while let Err(error) = record(node, audit::Action::BackupCreate, Some(new.to_string()), None).await {
+            attempts += 1;
+            if attempts > RECORD_ATTEMPTS {
+                return Err(error);
+            }
+        }
         let key = Arc::clone(&node.audit_key);
         let manifest = self.0.with(node, move |all| manifest.store(&*all.store, &key).map(|()| manifest)).await?;
         tracing::info!(number, full, bytes, "the region was backed up");
