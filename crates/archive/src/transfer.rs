@@ -147,7 +147,11 @@ mod tests {
         source.roll(0).unwrap();
         std::fs::write(&source.files()[1].path, b"damaged").unwrap();
         let mut pieces = Vec::new();
-        source.export().send(|piece| Ok(pieces.push(piece.to_vec()))).unwrap();
+        let keep = |piece: &[u8]| {
+            pieces.push(piece.to_vec());
+            Ok(())
+        };
+        source.export().send(keep).unwrap();
         for count in [pieces.len() - 1, pieces.len()] {
             let mut import = Import::new(Arc::new(Archive::open(to.path()).unwrap()));
             assert!(import.archive.is_new() && import.archive.files().is_empty());

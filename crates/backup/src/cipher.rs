@@ -11,11 +11,13 @@ use age_core::format::{FILE_KEY_BYTES, FileKey, Stanza};
 use keyring::{Secret, SigningKey};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::io::{self, BufReader, Read, Write};
+use std::io::{self, BufReader, BufWriter, Read, Write};
 use zeroize::Zeroizing;
 
 /// The beginning of a handover, which names its version.
 const HANDOVER: &[u8] = b"holdfast handover 1\n";
+/// The size of a header for hundreds of recipients, in bytes.
+const HEADER_BYTES_MAX: usize = 32 * 1024;
 /// The size of the hash by which a handover names a file's header, in bytes.
 const TAG_BYTES: usize = 16;
 
@@ -62,13 +64,14 @@ impl Recipients {
 
 impl Encrypt for Recipients {
     fn encrypt(&self, to: Box<dyn Upload>) -> io::Result<Box<dyn Upload>> {
-        Ok(Box::new(self.wrap(to)?))
+        // The library turns an error that occurs in the header into a text for developers.
+        Ok(Box::new(self.wrap(BufWriter::with_capacity(HEADER_BYTES_MAX, to))?))
     }
 }
 
-impl Upload for age::stream::StreamWriter<Box<dyn Upload>> {
+impl Upload for age::stream::StreamWriter<BufWriter<Box<dyn Upload>>> {
     fn commit(self: Box<Self>) -> io::Result<()> {
-        self.finish()?.commit()
+        self.finish()?.into_inner().map_err(io::IntoInnerError::into_error)?.commit()
     }
 }
 

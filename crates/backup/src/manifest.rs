@@ -173,15 +173,14 @@ impl Manifest {
 
     /// Reads a manifest and verifies its signature.
     pub(crate) fn read(store: &dyn Store, name: &str, key: &VerifyingKey) -> Result<Self, ManifestError> {
-        let malformed = || ManifestError::Malformed(name.to_owned());
-        let json = signed::read(store, name, PURPOSE, key).map_err(|refused| match refused {
+        let parse = |json: &str| {
+            let is_it = |one: &Self| one.version == VERSION && one.prefix() + ENDING == name && one.json() == json;
+            serde_json::from_str(json).ok().filter(is_it)
+        };
+        signed::read(store, name, (PURPOSE, key), parse).map_err(|refused| match refused {
             Refused::Io(error) => error.into(),
-            Refused::Malformed => malformed(),
+            Refused::Malformed => ManifestError::Malformed(name.to_owned()),
             Refused::NotSigned => ManifestError::NotSigned(name.to_owned()),
-        })?;
-        let manifest: Self = serde_json::from_str(&json).map_err(|_| malformed())?;
-        // The name is not signed: a copy under another name must not count as another backup.
-        let is_named = format!("{}{ENDING}", manifest.prefix()) == name && manifest.json() == json;
-        if is_named && manifest.version == VERSION { Ok(manifest) } else { Err(malformed()) }
+        })
     }
 }

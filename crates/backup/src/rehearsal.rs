@@ -67,8 +67,9 @@ impl Rehearsal {
 
     /// Reads a report. Returns `None` unless the zone has written it under this name.
     pub fn read(store: &dyn Store, name: &str, zone: &VerifyingKey) -> io::Result<Option<Self>> {
-        match signed::read(store, name, PURPOSE, zone) {
-            Ok(json) => Ok(serde_json::from_str(&json).ok().filter(|report: &Self| report.name() == name)),
+        let parse = |json: &str| serde_json::from_str(json).ok().filter(|report: &Self| report.name() == name);
+        match signed::read(store, name, (PURPOSE, zone), parse) {
+            Ok(report) => Ok(Some(report)),
             Err(Refused::Io(error)) => Err(error),
             Err(Refused::Malformed | Refused::NotSigned) => Ok(None),
         }

@@ -31,9 +31,16 @@ pub(crate) fn write(store: &dyn Store, name: &str, purpose: &[u8], json: &str, k
     upload.commit()
 }
 
-/// Returns the JSON of a file that this key has signed for this purpose, also if somebody has overwritten it since.
-pub(crate) fn read(store: &dyn Store, name: &str, purpose: &[u8], key: &VerifyingKey) -> Result<String, Refused> {
-    let read = |version: Option<&str>| read_version(store, (name, version), purpose, key);
+/// Returns what `parse` makes of the JSON in a file that this key has signed for this purpose, also if somebody has
+/// overwritten it since. The name is not signed, so `parse` must refuse the JSON of another file.
+pub(crate) fn read<T>(
+    store: &dyn Store,
+    name: &str,
+    (purpose, key): (&[u8], &VerifyingKey),
+    parse: impl Fn(&str) -> Option<T>,
+) -> Result<T, Refused> {
+    let read =
+        |version: Option<&str>| parse(&read_version(store, (name, version), purpose, key)?).ok_or(Refused::Malformed);
     match read(None) {
         Err(Refused::Io(error)) if error.kind() != io::ErrorKind::NotFound => Err(Refused::Io(error)),
         Err(refused) => store.versions(name).iter().find_map(|version| read(Some(version)).ok()).ok_or(refused),

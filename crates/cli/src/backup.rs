@@ -199,6 +199,9 @@ fn list(catalog: &Catalog, as_json: bool) -> Result<()> {
         true => println!("{}", serde_json::to_string_pretty(&manifests.iter().map(view).collect::<Vec<_>>())?),
         false => println!("{}", show::table(["backup", "moment", "kind", "bytes", "by"], manifests.iter().map(row))),
     }
+    if manifests.is_empty() && faults.is_empty() {
+        eprintln!("{} has no backup of {}/{}", catalog.store.place(), catalog.cluster, catalog.region);
+    }
     faults.iter().take(FAULTS_SHOWN).for_each(|fault| eprintln!("{fault}"));
     ensure!(
         faults.is_empty(),

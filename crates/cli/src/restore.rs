@@ -124,20 +124,21 @@ fn restore_region(backups: &Backups, opening: &Opening, dry_run: bool) -> Result
     }
     restored.notes.iter().for_each(|note| println!("{}", crate::show::plain(note)));
     let (own, place) = cluster.node_named(&config.node).context("the configuration was checked")?;
-    if cluster.regions.len() > 1 {
-        let (restores, entries) = restored.restore.knowledge.progress;
-        println!("Restore the other regions in the same way; only their backups have their audit logs and events.");
-        println!(
-            "Start the region with the newest control plane first. This one has: restores {restores}, entries {entries}."
-        );
-        if let Some(first) = own.nodes.iter().min_by_key(|node| node.id).filter(|first| first.id != place.id) {
-            println!("If that is another region, restore this one on {}: only its first node can rejoin.", first.name);
-        }
+    let (restores, entries) = restored.restore.knowledge.progress;
+    if let Some(first) =
+        own.nodes.iter().min_by_key(|node| node.id).filter(|first| first.id != place.id && cluster.regions.len() > 1)
+    {
+        println!("This node can only start a cluster. To rejoin one, restore the region on {}.", first.name);
     }
-    if !dry_run {
-        println!("Start one restored node as usual, and then all other nodes of the cluster with --rejoin.");
-        println!("All sessions have ended. What was changed later has to be done again, such as disabling accounts.");
+    match cluster.regions.len() {
+        1 => println!("Start the restored node as usual, and then the others with --rejoin."),
+        _ => println!(
+            "If other regions still run, start all nodes of this one with --rejoin.\n\
+             Otherwise restore each region. Start the one with the newest control plane as usual, and then all other nodes with \
+             --rejoin. This one has: restores {restores}, entries {entries}."
+        ),
     }
+    println!("A cluster that starts from backups has no sessions, and lacks later changes, such as disabled accounts.");
     Ok(())
 }
 
@@ -150,7 +151,9 @@ fn hand_over(backups: &Backups, opening: &Opening, recipient: &str, out: &Path) 
     let bar = bar("testing", chain.size_bytes())?;
     let restored = scratch::rehearse(&source, &chain, None, opening.scratch(), &|size_bytes| bar.inc(size_bytes));
     bar.finish_and_clear();
-    let (moment, of) = (time(restored?.moment_ms), source.catalog);
+    let restored = restored?;
+    restored.notes.iter().for_each(|note| println!("{}", crate::show::plain(note)));
+    let (moment, of) = (time(restored.moment_ms), source.catalog);
     let subject = Handover { cluster: of.cluster, region: of.region, at_ms: source.at_ms };
     let handover = identities.hand_over(&serde_json::to_string(&subject)?, &recipients)?;
     std::fs::File::create_new(out)

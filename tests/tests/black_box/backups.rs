@@ -318,6 +318,14 @@ async fn damage_blocks_only_the_moments_that_need_it_and_a_full_backup_heals_the
     back_up(&bed, &admin);
     done(&verify(&[]));
 
+    // A stray file lies ahead, and then the place is emptied.
+    fs::write(format!("{folder}/{}/eu/0000000099.manifest", bed.cluster.name), "").unwrap();
+    done(&run(&bed, &admin, &["backup", "now", "--full"]));
+    done(&verify(&[]));
+    fs::remove_dir_all(format!("{folder}/{}", bed.cluster.name)).unwrap();
+    back_up(&bed, &admin);
+    done(&verify(&[]));
+
     fs::rename(&folder, bed.path("away")).unwrap();
     fails(&run(&bed, &admin, &["backup", "now"]), "mount its disk");
     assert!(said(&run(&bed, &admin, &["cluster", "status"])).contains("backups of region eu"));

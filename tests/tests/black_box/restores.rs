@@ -195,7 +195,8 @@ async fn three_regions_come_back_with_nothing_missing_twice_in_a_row() {
 #[tokio::test]
 async fn a_restore_that_is_cut_off_goes_on_and_regions_of_different_moments_do_not_mix() {
     let Some(mut bed) = backed_up("eu,us", "1").await else { return };
-    let admins = administrator(&bed, &mut Codes::new(&bed.first.totp)).await;
+    let mut codes = Codes::new(&bed.first.totp);
+    let admins = administrator(&bed, &mut codes).await;
     let admin = admins[0].clone();
     let acme = Tenant::create(&admin, "acme").await;
     admins.iter().for_each(|admin| done(&run(&bed, admin, &["backup", "now", "--full"])).clear());
@@ -206,19 +207,25 @@ async fn a_restore_that_is_cut_off_goes_on_and_regions_of_different_moments_do_n
     let is_needed = |path: &std::path::PathBuf| path.display().to_string().contains(&format!("/eu/{last:010}-data"));
     let needed = files(Path::new(&bed.path("backups"))).into_iter().find(is_needed).unwrap();
     fs::rename(&needed, bed.path("aside")).unwrap();
-    for more in [&["--dry-run"][..], &[]] {
+    for more in [&["--at", &at, "--dry-run"][..], &["--at", &at]] {
         fails(&restore(&bed, "eu-1", more), "the last moment before this damage");
     }
     fails(&holdfast(&["start", "--config", &bed.config("eu-1"), "--first"]), "a restore into this folder");
     fs::rename(bed.path("aside"), needed).unwrap();
-    done(&restore(&bed, "eu-1", &[]));
-    done(&restore(&bed, "us-1", &["--at", &at]));
+    done(&restore(&bed, "eu-1", &["--at", &at]));
+    done(&restore(&bed, "us-1", &[]));
     bed.restart("eu-1").await;
     let start_us = |more: &[&str]| holdfast(&[&["start", "--config", &bed.config("us-1")], more].concat());
     fails(&start_us(&[]), "start this one with --rejoin");
-    fails(&start_us(&["--rejoin"]), "the cluster was restored without --at");
+    fails(&start_us(&["--rejoin"]), "the cluster was restored with --at");
     // Without its backups, a region gets everything from the others.
     fs::remove_dir_all(bed.path("nodes/us-1/data")).unwrap();
+    bed.spawn("us-1", &["--rejoin"]);
+    bed.ready("us-1").await;
+    // It can be restored later all the same, also after it has made backups.
+    back_up(&bed, &administrator(&bed, &mut codes).await[1]);
+    destroy(&mut bed, "us-1");
+    done(&restore(&bed, "us-1", &["--at", &at]));
     bed.spawn("us-1", &["--rejoin"]);
     bed.ready("us-1").await;
     acme.agent.get(&record("acme", "grace")).await.problem(401, "session-invalid");

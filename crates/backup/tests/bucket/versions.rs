@@ -36,6 +36,8 @@ fn a_manifest_is_read_from_its_older_version() {
     let catalog = backups("manifests");
     let change =
         |method: &str, number| SERVER.s3(&format!("{method} /manifests/of/main/{}", catalog.name(number)), b"x");
+    let signed = std::io::read_to_string(catalog.store.open(&catalog.name(2), None).unwrap()).unwrap();
+    SERVER.s3(&format!("PUT /manifests/of/main/{}", catalog.name(1)), signed.as_bytes());
     change("DELETE", 2);
     change("PUT", 3);
     change("DELETE", 3);

@@ -63,12 +63,10 @@ pub fn news(
     })
 }
 
-/// Undoes the changes after a time, from the audit log entry `first` on, and removes all rows.
-pub fn back_to(space: &dyn StateStore, first: u64, at_ms: u64) -> io::Result<()> {
+/// Undoes the changes after a time, and removes all rows.
+pub fn back_to(space: &dyn StateStore, at_ms: u64) -> io::Result<()> {
     let mut batch = Batch::default();
-    for (row, value) in
-        space.scan(keys::CHANGE, Bound::Included(&keys::number(first)), Bound::Unbounded, true, usize::MAX)?
-    {
+    for (row, value) in space.scan(keys::CHANGE, Bound::Unbounded, Bound::Unbounded, true, usize::MAX)? {
         let key = &row[NUMBER_BYTES..];
         match stored::<Before>(&value)? {
             (time_ms, _) if time_ms <= at_ms => break,

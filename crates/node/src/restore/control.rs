@@ -93,7 +93,7 @@ impl Source {
             }
             _ => {}
         }
-        undo::back_to(&**space, first_entry, cut_ms.unwrap_or(u64::MAX))?;
+        undo::back_to(&**space, cut_ms.unwrap_or(u64::MAX))?;
         histories.take(last, &**space)?;
         let described =
             space.get(keys::META, keys::META_DESCRIPTION)?.context("the backup has no description of its cluster")?;

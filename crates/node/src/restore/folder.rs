@@ -89,7 +89,10 @@ impl Job<'_> {
         if let Some(found) =
             crate::birth::contents(&config.data)?.first().filter(|_| !config.data.join(UNFINISHED).exists())
         {
-            bail!("{}: there is data, which a restore never replaces: move it away first", found.display());
+            bail!(
+                "{}: there is data, which a restore never replaces: move it away first. `holdfast backup verify` tests backups beside a running node",
+                found.display()
+            );
         }
         data_keys::root_key(config).map(drop)
     }

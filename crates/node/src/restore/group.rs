@@ -102,14 +102,15 @@ impl Source {
                     rebuild.keep_versions(*tenant, *table, *days)?;
                 }
             }
-            let cut_ms = self.cut_ms(chain).filter(|_| place + 1 == chain.links.len());
+            // A backup can have changes from shortly after its moment, but none from after that of the next one.
+            let cut_ms = self.cut_ms(chain).filter(|_| place > 0 && place + 2 >= chain.links.len());
             if let Some(file) = file {
                 rebuild.begin(here, cut_ms.map(|at_ms| Hlc::new(at_ms, u16::MAX)));
                 let mut pieces = Pieces::new(&mut rebuild, place == 0, mark);
                 self.read(file, progress, |batch| pieces.push(batch))?;
                 pieces.finish()?;
             }
-            // The last backup is used only up to the moment, so its hashes are those of a later one.
+            // The hashes of a backup that is used only up to the moment are those of a later one.
             if cut_ms.is_none() && state_of(rebuild.reached()?).digest() != step.state {
                 return Err(invalid(format!(
                     "group {}: the state that comes out is not the one that was backed up",

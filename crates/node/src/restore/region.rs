@@ -37,6 +37,8 @@ pub struct Restored {
     pub incarnation: u16,
     /// The time of the full backup that was used.
     pub full_ms: u64,
+    /// The timeline of the region's last backup.
+    pub last_timeline: u64,
     /// The restore, if the region starts the cluster.
     pub restore: Restore,
     /// The things that are missing or need attention, for people.
@@ -99,7 +101,8 @@ pub fn rebuild(
     }
     let notes = notes(chain, &plane, &latest, cluster, region);
     let (number, moment_ms) = (chain.last.number, source.at_ms.unwrap_or(chain.last.moment_ms));
-    Ok(Restored { number, moment_ms, incarnation: incarnation + 1, full_ms, restore, notes })
+    let last_timeline = latest.manifest.timeline;
+    Ok(Restored { number, moment_ms, incarnation: incarnation + 1, full_ms, last_timeline, restore, notes })
 }
 
 /// Returns the id of a region, if two descriptions place data in the same way.
@@ -139,6 +142,10 @@ fn notes(chain: &Chain, plane: &Plane, latest: &Latest, cluster: &Cluster, here:
             let regions = tenant.allowed_regions.iter().map(name).collect::<Vec<_>>().join(" or ");
             notes.push(format!("The records of tenant {} are only in the backups of {regions}.", tenant.name));
         }
+        let is_gone = latest.control.is_deleted(tenant.id) && !control.is_deleted(tenant.id);
+        notes.extend(is_gone.then(|| {
+            format!("Tenant {} was deleted later and stays so: see `holdfast tenants restore`.", tenant.name)
+        }));
         let hold = latest
             .control
             .retention
@@ -196,7 +203,8 @@ impl Restored {
         if theirs.from != own.from {
             return Some(OTHER_HISTORY.into());
         }
-        own.knowledge.is_beyond(&theirs.knowledge).then(|| {
+        // A region that has run in this cluster without its data has learned from it.
+        (self.last_timeline != theirs.id && own.knowledge.is_beyond(&theirs.knowledge)).then(|| {
             "the backups of this region know of tables, erasures or legal holds that the cluster lacks: stop all nodes, empty \
              their data folders, restore the regions again, and start this one first"
                 .into()

@@ -55,8 +55,7 @@ impl Disk {
                 let Some(other) = rejoin::other_cluster(&start.cluster, &*start.world.link, &start.name).await else {
                     return Ok(Back::Restored);
                 };
-                let reason =
-                    format!("node {other} runs already: start this one with --rejoin, or stop all others first");
+                let reason = format!("node {other} runs already: start this one with --rejoin");
                 return Err(StartFailed::Restored(reason));
             }
             _ => return Ok(Back::Whole),

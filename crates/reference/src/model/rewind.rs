@@ -69,13 +69,13 @@ impl Model {
             let known = before.0.get(place).zip(after.0.get(place));
             let known =
                 known.filter(|(before, after)| before.presence == after.presence && !before.presence.is_in_doubt);
+            table.versions.clear();
             table.presence.is_in_doubt = known.is_none();
             table.presence.discards += u64::from(known.is_none());
             let Some((before, after)) = known else { continue };
             table.constraint =
                 if before.constraint == after.constraint { after.constraint } else { Constraint::Requested };
             (table.view, table.changed_from, table.retired) = (before.view.clone(), 0, after.retired.clone());
-            table.versions.clear();
             expected.push(Expected {
                 table: place,
                 view: before.view.clone(),

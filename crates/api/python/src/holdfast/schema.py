@@ -449,6 +449,10 @@ class Backups(TypedDict):
 
     classes: list[BackupClass]
     """The continuity classes from which the interval follows."""
+    concerns: list[str]
+    """The weaknesses of the place."""
+    environment: NotRequired[str | None]
+    """The environment of that place, as configured. It is the cluster's."""
     every_seconds: int
     """The interval between two backups while there is something new."""
     failed: NotRequired[str | None]
@@ -460,10 +464,18 @@ class Backups(TypedDict):
     keep_days: int
     """The number of days that can be restored."""
     last: NotRequired[LastBackup | None]
+    lock_days: NotRequired[int | None]
+    """The number of days for which the place's object lock keeps a file; none without a lock, or before the first
+    backup.
+    """
     region: str
     """The region."""
+    requested_ms: NotRequired[int | None]
+    """In the response to a request for a backup: the time that it will cover, in milliseconds since 1970."""
     signer: str
     """The public key that the region signs them with, in base64."""
+    site: NotRequired[str | None]
+    """The site of that place, as configured."""
     to: NotRequired[str | None]
     """The place of the backups; none if the region is not backed up."""
 
@@ -980,6 +992,17 @@ class ErasedRegion(TypedDict):
     """The region."""
 
 
+class ErasedTable(TypedDict):
+    """A table in which records are erased. It may have been dropped since."""
+
+    copies: list[str]
+    """The tables that were copied or restored from it, or it from them, and may still have the records."""
+    ids: list[int]
+    """Its id, that of the table which it was restored from, and so on."""
+    name: str
+    """Its name, under which `keys` has the records."""
+
+
 class ErasureList(TypedDict):
     """A list of erasures."""
 
@@ -1012,6 +1035,8 @@ class ErasureView(TypedDict):
     """The regions that have to erase it."""
     requested_ms: int
     """The time of the request, in Unix milliseconds."""
+    tables: NotRequired[list[ErasedTable]]
+    """The tables of these records, for users of the tenant."""
     tenant: str
     """The tenant."""
     whole: bool
@@ -1802,6 +1827,7 @@ class NewTable(TypedDict):
     """Indexes, each a list of fields."""
     name: str
     """The name, unique in the tenant."""
+    restored_from: NotRequired[TableSource | None]
     strong: NotRequired[bool]
     """Whether all writes take effect in the tenant's home region. Unique indexes need it, and switch it on."""
     unique_indexes: NotRequired[list[list[str]]]
@@ -2683,7 +2709,7 @@ class Stuck(TypedDict):
     since_ms: NotRequired[int | None]
     """The time since when it has lasted, in Unix milliseconds, if known."""
     what: str
-    """The affected node, region, group, link or clock."""
+    """The affected node, region, group, link, clock or backups."""
     why: str
     """The reason."""
 
@@ -2724,6 +2750,10 @@ class TableChanges(TypedDict):
     """Fields to remove. Their values are hidden for good, also if a new field gets the same name."""
     strong: NotRequired[bool | None]
     """Whether all writes take effect in the tenant's home region."""
+    swap_with: NotRequired[str | None]
+    """The table to exchange names with, and with them grants, references and the time of expiry. Allows no other
+    change.
+    """
 
 
 _TableCopy = TypedDict("_TableCopy", {"from": NotRequired[str | None]})
@@ -2762,11 +2792,21 @@ class TableRetention(TypedDict):
     """The tenant."""
 
 
+class TableSource(TypedDict):
+    """The table whose records another one began with."""
+
+    moment_ms: int
+    """The moment of the records, in Unix milliseconds."""
+    table: int
+    """Its id."""
+
+
 class TableView(TypedDict):
     """A table."""
 
     combine_reads: bool
     """Whether a session's reads by key share entries of the audit log, as the records of a query do."""
+    copied_from: NotRequired[TableSource | None]
     fields: list[FieldSpec]
     """The fields of the table."""
     history_days: int
@@ -2779,6 +2819,7 @@ class TableView(TypedDict):
     """The name, unique in the tenant."""
     pending_regions: NotRequired[list[str]]
     """In the response to a change: the regions that may not enforce its constraints yet."""
+    restored_from: NotRequired[TableSource | None]
     strong: bool
     """Whether all writes take effect in the tenant's home region."""
     version: int

@@ -36,6 +36,9 @@ pub const TASK: &str = "backup";
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// The time that a group has to confirm that this node has all its entries.
 const CURRENT_WAIT: Duration = Duration::from_secs(1);
+/// The time within which all groups should have done so, in milliseconds, and the number of attempts at that.
+const CURRENT_MS_MAX: u64 = 50;
+const CURRENT_ATTEMPTS: u32 = 3;
 /// The number of attempts to write the audit log entry of a backup.
 const RECORD_ATTEMPTS: u32 = 4;
 /// The pause after a failed backup, and the time for which one may wait before it counts as failed.
@@ -159,16 +162,12 @@ impl BackupTask {
         every_ms: u64,
         now_ms: u64,
     ) -> io::Result<()> {
-        if progress.last.is_none() {
-            let known = progress.status.number;
-            let (number, found) = self.0.with(node, move |all| last(&all, known).map_err(io::Error::other)).await?;
-            if let Some(found) = &found {
-                progress.covered_ms = found.moment_ms.min(now_ms);
-                progress.status = Status { failed: progress.status.failed.take(), ..Status::after(found) };
-            }
-            progress.last = Some((number, found));
+        let asked = Asked::of(node);
+        // A full backup has to follow whatever lies at the place by now.
+        if progress.last.is_none() || (progress.status.full_ms + 1..=now_ms).contains(&asked.full_ms) {
+            self.find_last(node, progress, now_ms).await?;
         }
-        let (asked, (number, last)) = (Asked::of(node), progress.last.clone().unwrap_or_default());
+        let (number, last) = progress.last.clone().unwrap_or_default();
         let (is_due, is_full) = match &last {
             None => (true, true),
             Some(last) => {
@@ -192,7 +191,11 @@ impl BackupTask {
         if !is_due {
             return Ok(());
         }
-        catch_up(node).await?;
+        // The place may have been emptied, or its disk swapped.
+        let ends: Vec<u64> = last.iter().flat_map(|last| [last.full, last.number]).collect();
+        let is_there = self.0.with(node, move |all| are_readable(&all, &ends)).await?;
+        let (last, is_full) = (last.filter(|_| is_there), is_full || !is_there);
+        let now_ms = catch_up(node).await?;
         // A clock that went back must not change the order.
         let moment_ms = now_ms.max(progress.status.moment_ms);
         let writing = Writing { node: Arc::clone(node), to: Arc::clone(&self.0), number, last, is_full, moment_ms };
@@ -210,6 +213,17 @@ impl BackupTask {
             size("full").set(manifest.size_bytes() as f64);
         }
         progress.last = Some((manifest.number, Some(manifest)));
+        Ok(())
+    }
+
+    async fn find_last(&self, node: &Node, progress: &mut Progress, now_ms: u64) -> io::Result<()> {
+        let known = progress.status.number;
+        let (number, found) = self.0.with(node, move |all| last(&all, known).map_err(io::Error::other)).await?;
+        if let Some(found) = &found {
+            progress.covered_ms = found.moment_ms.min(now_ms);
+            progress.status = Status { failed: progress.status.failed.take(), ..Status::after(found) };
+        }
+        progress.last = Some((number, found));
         Ok(())
     }
 
@@ -255,23 +269,40 @@ fn last(all: &Catalog, known: u64) -> Result<(u64, Option<Manifest>), ManifestEr
     }
 }
 
-/// Waits until this node has all that the region has acknowledged, so that a backup has everything up to its moment.
-async fn catch_up(node: &Node) -> io::Result<()> {
+fn are_readable(all: &Catalog, numbers: &[u64]) -> io::Result<bool> {
+    match numbers.iter().find_map(|number| all.manifest(*number).err()) {
+        Some(error) if !error.is_damage() => Err(io::Error::other(error)),
+        damage => {
+            Ok(damage.inspect(|error| tracing::error!(%error, "the chain is broken: a full backup follows")).is_none())
+        }
+    }
+}
+
+/// Waits until this node has all that the region has acknowledged until a time, and returns that time.
+async fn catch_up(node: &Node) -> io::Result<u64> {
     let is_current = async |group: &consensus::Group| {
         let applied = async { group.wait_applied(group.read_index().await?).await.ok() };
         tokio::time::timeout(CURRENT_WAIT, applied).await.is_ok_and(|applied| applied.is_some())
     };
-    for data in node.data.values().filter(|_| node.edition() >= Edition::Second) {
-        if !is_current(&data.group).await {
-            let reason = format!("group {} has no leader with a majority", data.group.id().name());
-            return Err(io::Error::new(io::ErrorKind::WouldBlock, reason));
-        }
-    }
     // A region that is cut off is backed up with the control plane as it knows it.
     if node.control.group.is_led() {
         is_current(&node.control.group).await;
     }
-    Ok(())
+    let mut since_ms = 0;
+    // A full backup cannot leave out what came during the wait, so a long one is repeated.
+    for _ in 0..CURRENT_ATTEMPTS {
+        since_ms = node.world.clock.wall_ms();
+        for data in node.data.values().filter(|_| node.edition() >= Edition::Second) {
+            if !is_current(&data.group).await {
+                let reason = format!("group {} has no leader with a majority", data.group.id().name());
+                return Err(io::Error::new(io::ErrorKind::WouldBlock, reason));
+            }
+        }
+        if node.world.clock.wall_ms() <= since_ms + CURRENT_MS_MAX {
+            break;
+        }
+    }
+    Ok(since_ms)
 }
 
 /// Returns the draft of an audit log entry about the region's backups.

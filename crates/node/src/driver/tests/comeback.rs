@@ -74,7 +74,7 @@ async fn a_node_that_lost_its_disk_is_taken_in_again_by_its_region() {
 async fn where_all_disks_are_lost_nothing_comes_back_and_that_is_said() {
     let mut machines = Machines::start(&[1]).await;
     machines.kill(1).await;
-    let begins = Disk::Lost(Box::new(|_| Ok(())));
+    let begins = Disk::Lost(Box::new(|_| Ok(())), None);
     let failed = machines.begin(1, MemoryEngine::auto_sync(), begins).await;
     assert!(matches!(failed, Err(StartFailed::NothingKept(NothingKept))));
 }

@@ -144,7 +144,7 @@ impl Machines {
         let machines = &*self;
         let back = join_all(ids.iter().map(async |id| {
             let disk = MemoryEngine::auto_sync();
-            let start = machines.prepared(*id, disk.clone(), Disk::Lost(Box::new(|_| Ok(()))));
+            let start = machines.prepared(*id, disk.clone(), Disk::Lost(Box::new(|_| Ok(())), None));
             let mut running = Running::start(start).await.unwrap();
             running.come_back().await;
             (*id, Life { running, disk })
