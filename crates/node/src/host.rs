@@ -114,7 +114,7 @@ async fn serve(mut prepared: Prepared, background: Handle) -> anyhow::Result<()>
     }
     birth.done(&node.cluster, &config.node)?;
     if config.archive.enabled {
-        driver::archive::keep(&node, &config, &files).context("the archive of events")?;
+        driver::archive::keep(&node, &config, &files, birth.begins == Begins::Lost).context("the archive of events")?;
     }
     let _ = node.logins.set(logins);
     if let Some(leaked) = leaked {

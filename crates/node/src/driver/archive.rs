@@ -64,8 +64,8 @@ pub struct ArchiveWorker {
     pub is_awaited: AtomicBool,
 }
 
-/// Opens the node's archive.
-pub fn keep(node: &Node, config: &Config, files: &Files) -> anyhow::Result<()> {
+/// Opens the node's archive. The region's log may be removing events that a node had archived before it `has_lost` its disk.
+pub fn keep(node: &Node, config: &Config, files: &Files, has_lost: bool) -> anyhow::Result<()> {
     let archive = Archive::open_with(&config.data.join(FOLDER), files).context("it cannot be opened")?;
     let has_begun_anew = node.region.incarnation > 0;
     if !archive.is_new() && copy::lacks(node, &archive) {
@@ -73,7 +73,7 @@ pub fn keep(node: &Node, config: &Config, files: &Files) -> anyhow::Result<()> {
     }
     let (kept, rules) = (config.archive.clone(), RuleSource::of(config));
     let worker = ArchiveWorker {
-        is_awaited: AtomicBool::new(archive.is_new() && (has_begun_anew || copy::lacks(node, &archive))),
+        is_awaited: AtomicBool::new(archive.is_new() && (has_lost || has_begun_anew || copy::lacks(node, &archive))),
         archive: Arc::new(archive),
         jobs: Jobs::default(),
         starts: Semaphore::new(STARTS_MAX),

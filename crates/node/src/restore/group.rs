@@ -128,7 +128,7 @@ impl Source {
 mod tests {
     use super::*;
     use crate::driver::bed::CLUSTER;
-    use machine::keys::{DUTY, KEYSPACES};
+    use machine::keys::{CONFLICT, KEYSPACES};
     use model::cluster::Cluster;
     use storage::{Engine as _, MemoryEngine};
 
@@ -141,7 +141,7 @@ mod tests {
         let mut pieces = Pieces::new(&mut rebuild, true, mark);
         for key in keys {
             let mut batch = Batch::default();
-            batch.put(DUTY, [*key], b"");
+            batch.put(CONFLICT, [*key], b"");
             pieces.push(&batch)?;
         }
         if ends { pieces.finish() } else { Ok(()) }
@@ -157,7 +157,7 @@ mod tests {
             assert_eq!(attempt(&space, b"abc", true).is_ok(), goes_on, "after {first}");
             if goes_on {
                 attempt(&space, b"abc", true).unwrap();
-                assert!(b"abc".iter().all(|key| space.get(DUTY, &[*key]).unwrap().is_some()));
+                assert!(b"abc".iter().all(|key| space.get(CONFLICT, &[*key]).unwrap().is_some()));
             }
         }
     }

@@ -46,6 +46,9 @@ pub(super) async fn fill(node: &Node, archive: &Arc<Archive>) {
             }
         }
     }
+    if node.region.incarnation == 0 && !lacks(node, archive) {
+        return;
+    }
     tracing::warn!("no other node has given its archive: earlier events are missing here, and searches say so");
     while let Err(error) = archive.note_gap(node.world.clock.wall_ms()) {
         tracing::error!(%error, "events cannot be archived: they wait in the region's log");
