@@ -2,9 +2,9 @@
 //! does.
 #![no_main]
 
-use detection::normalise::normalise;
+use events::normalise::normalise;
 use detection::rules::{RuleSet, load_texts};
-use detection::{RawEvent, SourceKind};
+use events::{RawEvent, SourceKind};
 use libfuzzer_sys::fuzz_target;
 use std::sync::LazyLock;
 

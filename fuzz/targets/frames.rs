@@ -1,8 +1,8 @@
 //! Frames of syslog over TCP: the same bytes give the same frames, in whatever pieces they arrive.
 #![no_main]
 
-use detection::source::framing::Framer;
-use detection::source::ndjson::{LINES_MAX, read};
+use events::source::framing::Framer;
+use events::source::ndjson::{LINES_MAX, read};
 use libfuzzer_sys::fuzz_target;
 
 const SIZE_BYTES_MAX: usize = 64;
@@ -19,7 +19,7 @@ fuzz_target!(|input: (u8, &[u8])| {
     assert_eq!(whole, cut(usize::from(piece).max(1)));
     assert!(whole.iter().all(|frame| frame.len() <= SIZE_BYTES_MAX));
     for frame in &whole {
-        let _ = detection::source::syslog::parse(frame, 1_795_467_600_000);
+        let _ = events::source::syslog::parse(frame, 1_795_467_600_000);
     }
     assert!(read(&bytes.to_vec().into(), LINES_MAX).iter().all(|found| !found.bytes.is_empty()));
 });

@@ -5,7 +5,7 @@
 use detection::report::{Known, check, explain_all};
 use detection::rules::load_texts;
 use detection::sigma::Pipeline;
-use detection::{RawEvent, SourceKind};
+use events::{RawEvent, SourceKind};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|text: &str| {
@@ -14,7 +14,7 @@ fuzz_target!(|text: &str| {
     let line = br#"{"time":1795467600000,"product":"p","x":"a","y":["b",1,null],"CommandLine":"cmd /c -enc QQ=="}"#;
     let source = SourceKind::Ndjson;
     let raw = RawEvent { source, received_ms: 1_795_467_600_000, position: None, bytes: line.to_vec().into() };
-    let event = detection::normalise::normalise(&raw).expect("the line is sound");
+    let event = events::normalise::normalise(&raw).expect("the line is sound");
     let mut worker = rules.program().worker();
     rules.program().run_raw(&mut worker, &raw).expect("the line is sound");
     // The compiled rules and their plain evaluation match the same rules.

@@ -1,7 +1,7 @@
 //! Parsing, redaction and normalisation in the pipeline: CEF, key-value pairs, syslog, JSON, regular expressions.
 #![no_main]
 
-use detection::SourceKind;
+use events::SourceKind;
 use libfuzzer_sys::fuzz_target;
 use pipeline::record::Record;
 use pipeline::transform::{Outputs, Transform, TransformConfig};

@@ -3,8 +3,8 @@
 use super::Tour;
 use crate::report::{date, machine};
 use crate::verdict::Verdict;
-use ::audit::bia::format_duration_ms;
 use anyhow::{Context as _, Result};
+use model::duration;
 use serde_json::json;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
@@ -19,10 +19,10 @@ pub(super) fn step(tour: &mut Tour, elapsed: Duration) {
             outage.what.to_owned(),
             outage.promise.class.to_string(),
             outage.recovery.rto_slo_ms.map_or("none".into(), |rto| format!("{rto} ms")),
-            format_duration_ms(target.rto_ms),
+            duration::format(target.rto_ms),
             outage.rto.to_string(),
             format!("{} ms ({} writes)", outage.loss.window_ms, outage.loss.writes),
-            format_duration_ms(target.rpo_ms),
+            duration::format(target.rpo_ms),
             outage.rpo.to_string(),
         ]);
     }

@@ -1,8 +1,8 @@
 //! The audit log entries that a question may read: all of a tenant, or only those that name no record.
 
 use crate::Tenants;
-use detection::Event;
-use detection::normalise::class;
+use events::Event;
+use events::normalise::class;
 use serde::{Deserialize, Serialize};
 
 /// The part that occurs in every name of a record.

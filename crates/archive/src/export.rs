@@ -11,8 +11,8 @@ use arrow_array::builder::StringBuilder;
 use arrow_array::{ArrayRef, RecordBatch};
 use arrow_schema::{DataType, Field, Schema, SchemaRef};
 use bytes::Bytes;
-use detection::source::text;
 use encryption::Files;
+use events::source::text;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, LazyLock};
@@ -109,7 +109,7 @@ mod tests {
     use arrow_array::cast::AsArray as _;
     use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
 
-    const HOUR_MS: u64 = 3_600_000;
+    use model::duration::HOUR_MS;
     const NOW_MS: u64 = 1_795_467_600_000;
 
     fn row(tenant: &str, sequence: u64, time_ms: u64) -> Row {

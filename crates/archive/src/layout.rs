@@ -4,13 +4,13 @@
 //! receipt are strays: they lie in the hour of their receipt, in separate files (`stray-…`). So a source with a broken
 //! clock can create rows, but no folders.
 
+pub use model::duration::HOUR_MS;
+
 use encryption::Files;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// An hour in milliseconds.
-pub const HOUR_MS: u64 = 3_600_000;
 /// The longest time between an event and its receipt with which the event still lies in the hour in which it happened.
 pub const NEAR_MS: u64 = 24 * HOUR_MS;
 /// The number of hexadecimal digits of the content hash in a file's name.

@@ -9,7 +9,7 @@ use crate::row::{Arrived, RAW_COLUMNS, raw_events, schema};
 use arrow_array::cast::AsArray as _;
 use arrow_array::types::TimestampMillisecondType;
 use arrow_array::{Array as _, RecordBatch};
-use detection::SourceKind;
+use events::SourceKind;
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
 use std::sync::Arc;

@@ -5,11 +5,9 @@
 
 use crate::archive::{Archive, FileEntry};
 use crate::layout::{NEAR_MS, Partition, Span, day_text};
+use model::duration::DAY_MS;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-
-/// A day in milliseconds.
-const DAY_MS: u64 = 24 * 3_600_000;
 
 /// A legal hold: a span of a tenant's events that must not be removed.
 #[derive(Clone, Debug, PartialEq, Eq)]

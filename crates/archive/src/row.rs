@@ -9,11 +9,12 @@ use arrow_array::types::{Int64Type, TimestampMillisecondType};
 use arrow_array::{Array as _, ArrayRef, RecordBatch};
 use arrow_schema::{DataType, Field, Schema, SchemaRef, TimeUnit};
 use bytes::Bytes;
+use detection::EntityKind;
 use detection::alert::fields_of;
-use detection::normalise::OWN_PRODUCT;
-use detection::normalise::audit::{AuditFields, SERVICE};
-use detection::source::{audit, text};
-use detection::{EntityKind, Event, Owner, Position, RawEvent, SourceKind};
+use events::normalise::OWN_PRODUCT;
+use events::normalise::audit::{AuditFields, SERVICE};
+use events::source::{audit, text};
+use events::{Event, Owner, Position, RawEvent, SourceKind};
 use std::borrow::{Borrow, Cow};
 use std::sync::{Arc, LazyLock};
 
@@ -256,7 +257,7 @@ fn named<'a>(parts: &Parts<'a>, kind: EntityKind) -> Option<Cow<'a, str>> {
 }
 
 /// The `class_uid` of operations on records.
-pub const DATASTORE: u32 = detection::normalise::class::DATASTORE;
+pub const DATASTORE: u32 = events::normalise::class::DATASTORE;
 
 /// The `source` of audit log entries.
 pub const AUDIT: &str = source_name(SourceKind::Audit);
@@ -398,7 +399,7 @@ pub fn raw_events(batch: &RecordBatch) -> Option<Vec<Arrived>> {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use detection::normalise::normalise;
+    use events::normalise::normalise;
 
     pub(crate) fn entry(tenant: &str, sequence: u64, time_ms: u64, line: &str) -> Entry {
         let position = Some(Position { stream: "events/eu".into(), sequence });

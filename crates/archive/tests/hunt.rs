@@ -8,10 +8,11 @@ use archive::hunt::{ALERTS_MAX, Found, Hunt, run};
 use archive::question::{Limits, Progress};
 use archive::{Archive, ArchiveError, Entry, Span, Tenants};
 use common::{NOW_MS, leaf};
+use detection::AlertId;
 use detection::engine::{Detector, Effect, Input, Options};
-use detection::normalise::normalise_for;
 use detection::rules::{RuleSet, load_texts};
-use detection::{AlertId, Event, Owner, Position, RawEvent, SourceKind};
+use events::normalise::normalise_for;
+use events::{Event, Owner, Position, RawEvent, SourceKind};
 use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};
 

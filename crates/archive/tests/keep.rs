@@ -9,11 +9,10 @@ use archive::question::Progress;
 use archive::retain::{Hold, Policy, Why};
 use archive::{Archive, ArchiveError, Span, Tenants};
 use common::{NOW_MS, event, filled};
+use model::duration::DAY_MS;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 use std::path::Path;
-
-const DAY_MS: u64 = 24 * HOUR_MS;
 
 fn sequences(archive: &Archive) -> Vec<i64> {
     let progress = Progress::default();

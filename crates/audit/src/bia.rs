@@ -4,10 +4,8 @@
 //! measured recovery with [`Bia::target`]. A [`Bia`] can only be created by [`Bia::parse`], so it always satisfies all
 //! rules. The terms are those of ISO 22301 and ISO/TS 22317.
 
-mod duration;
 mod rules;
 
-pub use duration::{NotADuration, format_duration_ms, parse_duration_ms};
 pub use rules::{BiaError, Rule};
 
 use std::collections::BTreeMap;

@@ -16,7 +16,7 @@ use crate::upkeep::{Watched, watch_over};
 use crate::voting::Voting;
 use bytes::Bytes;
 use futures::future::OptionFuture;
-use model::{GroupId, NodeId};
+use model::{Defect, GroupId, NodeId};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, Fatal, ForwardReason, ForwardToLeader, InitializeError, RaftError};
 use openraft::{EmptyNode, RaftMetrics, ReadPolicy, ServerState};
@@ -90,7 +90,7 @@ impl Group {
         let config = options.config().validate();
         let config = config.map_err(|error| StartError::Options { group, reason: error.to_string() })?;
         let mut store = LogStore::open(group, log)?;
-        store.syncs_commits = options.syncs_commits && !options.plant_commit_forgotten;
+        store.syncs_commits = options.syncs_commits && !options.defect.has(Defect::CommitForgotten);
         let (state, applied) =
             StateMachine::open(Arc::clone(&machine)).map_err(|source| StartError::Disk { group, source })?;
         store.check_reaches(state.applied())?;

@@ -1,6 +1,6 @@
 //! The options of a group and all limits of this crate.
 
-use model::{GroupId, NodeId};
+use model::{Defect, GroupId, NodeId, Planted};
 use openraft::{Config, SnapshotPolicy};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -85,13 +85,8 @@ pub struct GroupOptions {
     /// Whether this node was a member and has lost its log. It then starts no election before [`crate::Group::caught_up`]:
     /// a part of the log may name it as the only voter. A restart before that must set this again.
     pub has_lost_log: bool,
-    /// **For tests only.** Writes the committed position with the next entries only.
-    pub plant_commit_forgotten: bool,
-    /// **For tests only.** Lets a restarted leader continue without an election. This loses acknowledged writes if it
-    /// crashed before its own sync.
-    pub plant_leader_restore: bool,
-    /// **For tests only.** Lets a restarted node vote at once, although it may have granted a lease before.
-    pub plant_early_votes: bool,
+    /// **For tests only.** A planted defect.
+    pub defect: Planted,
 }
 
 impl GroupOptions {
@@ -107,9 +102,7 @@ impl GroupOptions {
             keep_bytes: 64 * 1024 * 1024,
             syncs_commits: false,
             has_lost_log: false,
-            plant_commit_forgotten: false,
-            plant_leader_restore: false,
-            plant_early_votes: false,
+            defect: Planted::NONE,
         }
     }
 
@@ -127,7 +120,7 @@ impl GroupOptions {
             max_in_snapshot_log_to_keep: u64::MAX,
             replication_lag_threshold: self.checkpoint_entries.saturating_mul(2),
             // A restarted leader may have lost unsynced entries, so it must win a new election.
-            enable_leader_restore: Some(self.plant_leader_restore),
+            enable_leader_restore: Some(self.defect.has(Defect::LeaderRestored)),
             // Switched on by `Voting::begin_campaigns`.
             enable_elect: false,
             enable_pre_vote: Some(true),

@@ -10,6 +10,7 @@ use crate::serve::Lanes;
 use crate::shipment::blocking;
 use crate::status::{Pulse, Role};
 use crate::types::{LogId, Raft};
+use model::Defect;
 use openraft::async_runtime::watch::WatchReceiver;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -89,7 +90,7 @@ pub(crate) async fn watch_over(
         let alive = tokio::select! {
             biased;
             _ = beats.tick() => {
-                if !options.plant_commit_forgotten {
+                if !options.defect.has(Defect::CommitForgotten) {
                     committed = store.save_resting_commit(committed);
                 }
                 if let Some(step) = abandoned_step(raft).filter(|_| leads && steps.is_empty()) {

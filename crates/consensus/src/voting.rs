@@ -6,6 +6,7 @@
 use crate::log::LogStore;
 use crate::options::GroupOptions;
 use crate::types::Raft;
+use model::Defect;
 use openraft::async_runtime::watch::WatchReceiver;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -27,7 +28,8 @@ impl Voting {
     pub fn new(options: &GroupOptions, has_log: bool, stored_ms: u64) -> Self {
         let set_ms = options.timing.election_max_ms;
         let granted_ms = if has_log { set_ms.max(stored_ms) } else { stored_ms };
-        let wait = if options.plant_early_votes { Duration::ZERO } else { Duration::from_millis(granted_ms) };
+        let wait =
+            if options.defect.has(Defect::EarlyVotes) { Duration::ZERO } else { Duration::from_millis(granted_ms) };
         Self { from: Instant::now() + wait, set_ms, stored_ms, stated_ms: AtomicU64::new(set_ms.min(stored_ms)) }
     }
 

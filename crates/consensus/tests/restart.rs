@@ -4,7 +4,7 @@
 mod support;
 
 use consensus::{GroupOptions, Timing};
-use model::NodeId;
+use model::{Defect, NodeId};
 use std::time::Duration;
 use support::{GROUP, World};
 
@@ -29,8 +29,11 @@ async fn survives(options: fn(NodeId) -> GroupOptions, number: u64, after: Durat
 #[tokio::test(start_paused = true)]
 async fn with_synced_commits_a_node_starts_with_all_that_it_had_applied() {
     let synced = |node| GroupOptions { syncs_commits: true, ..GroupOptions::new(GROUP, node) };
-    let planted =
-        |node| GroupOptions { syncs_commits: true, plant_commit_forgotten: true, ..GroupOptions::new(GROUP, node) };
+    let planted = |node| GroupOptions {
+        syncs_commits: true,
+        defect: Defect::CommitForgotten.into(),
+        ..GroupOptions::new(GROUP, node)
+    };
     for number in 1..=3 {
         assert!(survives(synced, number, Duration::ZERO).await, "node {number}");
         assert!(!survives(planted, number, Duration::from_secs(5)).await, "node {number}");

@@ -4,9 +4,9 @@
 #![expect(clippy::disallowed_methods, reason = "an example measures in real time")]
 
 use detection::engine::{Detector, Input, Options};
-use detection::event::{Event, Fields, LogSource};
 use detection::rules::{RuleSet, load_texts};
-use detection::{EventId, Position};
+use events::event::Fields;
+use events::{Event, EventId, LogSource, Position};
 use std::time::Instant;
 
 const NOW_MS: u64 = 1_795_467_600_000;

@@ -2,9 +2,9 @@
 //!
 //! The module holds pure data. An alert's id is a hash of its content, so that a replay writes the same record again.
 
-use crate::event::Event;
 use crate::id::{AlertId, Digest, EventId, SemanticHash};
 use crate::whom::Whom;
+use events::Event;
 use rustc_hash::FxBuildHasher;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -358,4 +358,16 @@ fn distinct(events: &[Arc<EventSummary>]) -> BTreeSet<Entity> {
     }
     // Sorting once is faster than keeping the entities sorted.
     BTreeSet::from_iter(entities)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn variants_keep_their_numbers() {
+        use EntityKind as Entity;
+        let entities = (Entity::User, Entity::Address, Entity::Session, Entity::Host, Entity::Tenant, Entity::Node);
+        assert_eq!(model::codec::encode(&(entities, Entity::Region, Entity::Badge)), [1, 0, 1, 2, 3, 4, 5, 6, 7]);
+    }
 }

@@ -22,19 +22,20 @@ pub use reload::Reloaded;
 pub use rows::{RestoreError, Restored, Row};
 pub use shadow::Shadow;
 
-use crate::alert::{Alert, EventSummary, Lately};
+use crate::alert::{Alert, EventSummary, Lately, entity_fields};
 use crate::correlation::{
     Amount, Correlator, Entry, EvictionCounts, GroupKey, Growth, Held, Occurrence, OrderKey, Outcome, Source,
     Watermark, Watermarks, parts,
 };
-use crate::event::{Event, Fields};
 use crate::id::{AlertId, Digest, EventId};
-use crate::match_record::{MatchRecord, SENT};
 use crate::program::Worker;
-use crate::rules::{Feed, Origin, RuleSet, TENANT_FIELD};
+use crate::rules::{Feed, Origin, RuleSet};
 use crate::sigma::view::whole;
 use crate::whom::Whom;
 use blind::Blind;
+use events::Event;
+use events::event::{Fields, TENANT_FIELD};
+use events::match_record::{MatchRecord, SENT};
 use late::LaneKey;
 use quota::Quotas;
 use serde_json::Value;
@@ -285,7 +286,7 @@ impl Detector {
             if let (Some(carries), Some(tuples)) = (&rule.carries, &mut self.tuples)
                 && event.text("api.operation") != Some(SENT)
             {
-                tuples.push(MatchRecord::of(&rule.header.reference.id, event, carries, &summary.text));
+                tuples.push(match_record(&rule.header.reference.id, event, carries, &summary.text));
             }
             if rules.rule_alerts[place] {
                 let mut alert = Alert::new(
@@ -489,4 +490,23 @@ pub(crate) fn text_of(fields: &Fields, name: &str) -> Option<String> {
     hash.part(text.as_bytes());
     let begin = &text[..text.floor_char_boundary(TEXT_BYTES_MAX / 2)];
     Some(format!("{begin}\u{2026}{}", EventId::of(hash)))
+}
+
+/// Returns the match record of an event. `text` is the text that an alert may show.
+fn match_record(rule: &Arc<str>, event: &Event, carries: &BTreeSet<String>, text: &str) -> MatchRecord {
+    let field = |name: &str| Some((name.to_owned(), text_of(&event.fields, name)?));
+    let mut fields: BTreeMap<String, String> = carries.iter().filter_map(|name| field(name)).collect();
+    fields.extend(entity_fields().chain([TENANT_FIELD]).filter_map(field));
+    if !text.is_empty() {
+        fields.entry("message".to_owned()).or_insert_with(|| text.to_owned());
+    }
+    MatchRecord {
+        rule: Arc::clone(rule),
+        event: event.id,
+        sequence: event.position.as_ref().map_or(0, |position| position.sequence),
+        time_ms: event.time_ms,
+        class_uid: event.class_uid,
+        activity_id: event.activity_id,
+        fields,
+    }
 }

@@ -5,14 +5,14 @@
 //! stored.
 
 use crate::report::Forecast;
+use model::duration::HOUR_MS;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The most rules whose alerts are counted individually.
 pub const RULES_MAX: usize = crate::rules::RULES_MAX;
-const HOUR_MS: u64 = 3_600_000;
-const DAY_MS: f64 = 86_400_000.0;
+const DAY_MS: f64 = model::duration::DAY_MS as f64;
 
 /// The id of a rule set: its [`crate::rules::RuleSet::fingerprint`].
 pub type SetId = crate::id::SemanticHash;

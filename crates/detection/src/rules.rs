@@ -12,9 +12,9 @@ mod shard;
 mod tenancy;
 
 pub use build::{load_texts, load_texts_with};
+pub use events::event::TENANT_FIELD;
 pub use files::{load_dir, load_tree};
 pub use parts::Difference;
-pub use tenancy::TENANT_FIELD;
 
 pub(crate) use build::{Builder, Group};
 pub(crate) use files::{read_file, read_folder};

@@ -13,6 +13,6 @@ pub use logs::LogKind;
 pub use request::{Access, Act, Circle, Refused, Stage, Step, Wish};
 
 /// The time between two reviews of an access: a quarter.
-pub const REVIEW_MS: u64 = 91 * crate::DAY_MS;
+pub const REVIEW_MS: u64 = 91 * model::duration::DAY_MS;
 /// The time without a use after which reviews propose to end an access.
-pub const UNUSED_MS: u64 = 30 * crate::DAY_MS;
+pub const UNUSED_MS: u64 = 30 * model::duration::DAY_MS;

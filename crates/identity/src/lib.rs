@@ -36,5 +36,3 @@ pub use role::{Action, Grant, Role};
 pub use session::{Issued, ScopeError, Session, SessionError, TenantScope};
 pub use token::{KeyId, SessionKey, SessionKeys};
 pub use vector::{VectorToken, VectorTokenError};
-
-const DAY_MS: u64 = 24 * 60 * 60 * 1000;

@@ -6,8 +6,9 @@ use crate::passkey::Passkey;
 use crate::password::PasswordHash;
 use crate::program::Program;
 use crate::recovery::RecoveryCode;
-use crate::{Account, DAY_MS, Role};
+use crate::{Account, Role};
 use model::UserId;
+use model::duration::DAY_MS;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 

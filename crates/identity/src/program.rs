@@ -3,17 +3,19 @@
 //!
 //! Secrets overlap, so that a program gets the next one while the current one still works.
 
+pub use model::network::{Network, NotANetwork};
+
 use crate::session::{Claims, Holder};
-use crate::{Account, DAY_MS, Login, Profile, Role, Session, SessionError};
+use crate::{Account, Login, Profile, Role, Session, SessionError};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use keyring::mac::{MacKey, sha256};
+use model::duration::DAY_MS;
 use model::entropy::Entropy;
 use model::{SessionId, UserId};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::net::IpAddr;
-use std::str::FromStr;
 use std::sync::Arc;
 
 /// The beginning of every secret, by which scanners find those that were published by mistake.
@@ -56,18 +58,6 @@ impl fmt::Debug for ProgramSecret {
         write!(f, "ProgramSecret(.., until {})", self.expires_ms)
     }
 }
-
-/// A network, such as `10.1.0.0/16`, or a single address.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Network {
-    address: IpAddr,
-    prefix: u8,
-}
-
-/// The text is not a network.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("an address such as 10.1.2.3, or a network such as 10.1.0.0/16")]
-pub struct NotANetwork;
 
 impl Role {
     /// Whether programs can have the role. Administrators are people.
@@ -142,34 +132,4 @@ pub fn verify(
         second_factor: false,
     };
     Ok(Session::proven(claims, account))
-}
-
-impl Network {
-    /// Returns whether an address is in the network.
-    pub fn contains(&self, address: IpAddr) -> bool {
-        let bits = |address: IpAddr| match address {
-            IpAddr::V4(address) => (u128::from(u32::from(address)) << 96, 32),
-            IpAddr::V6(address) => (u128::from(address), 128),
-        };
-        let ((own, own_size), (other, size)) = (bits(self.address), bits(address));
-        let differing = own ^ other;
-        own_size == size && (self.prefix == 0 || differing >> (128 - u32::from(self.prefix)) == 0)
-    }
-}
-
-impl FromStr for Network {
-    type Err = NotANetwork;
-    fn from_str(text: &str) -> Result<Self, NotANetwork> {
-        let (address, prefix) = text.split_once('/').map_or((text, None), |(address, prefix)| (address, Some(prefix)));
-        let address: IpAddr = address.parse().map_err(|_| NotANetwork)?;
-        let longest = if address.is_ipv4() { 32 } else { 128 };
-        let prefix = prefix.map_or(Ok(longest), str::parse).map_err(|_| NotANetwork)?;
-        if prefix > longest { Err(NotANetwork) } else { Ok(Self { address, prefix }) }
-    }
-}
-
-impl fmt::Display for Network {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.address, self.prefix)
-    }
 }

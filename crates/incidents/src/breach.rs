@@ -3,9 +3,8 @@
 //! GDPR art. 33(1): 72 hours to the authority; art. 33(2): the processor notifies the controller without undue delay;
 //! NIS2 art. 23(4): early warning within 24 hours, notification within 72. Pure: computes deadlines and sends nothing.
 
+use model::duration::HOUR_MS;
 use serde::{Deserialize, Serialize};
-
-const HOUR_MS: u64 = 3_600_000;
 
 /// A kind of reporting obligation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

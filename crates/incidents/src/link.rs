@@ -7,14 +7,13 @@
 
 use detection::alert::{Entity, EntityKind};
 use detection::entity;
+use model::duration::HOUR_MS;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The number of hours that count for rarity.
 pub const WINDOW_HOURS: u32 = 128;
 /// The most entities whose hours are recorded. Beyond it, those not seen for longest are dropped and count as rare.
 pub const TRACKED_MAX: usize = 100_000;
-
-const HOUR_MS: u64 = 3_600_000;
 
 /// The hours in which alerts had each entity.
 #[derive(Debug, Default)]

@@ -5,7 +5,6 @@
 //! large, even in the middle of an entry, together with the number of commands already applied. After a crash, the
 //! remaining commands follow.
 
-use crate::Defect;
 use crate::command::Outcome;
 use crate::data::{Basis, Begun, DataMachine, State, Step, invalid};
 use crate::entry::{Effects, Entry};
@@ -14,6 +13,7 @@ use crate::keys;
 use crate::view::View;
 use bytes::Bytes;
 use consensus::{Committed, Machine};
+use model::Defect;
 use model::codec::{decode, encode};
 use std::io;
 use std::sync::Arc;

@@ -3,7 +3,6 @@
 //! A copy has the records of one moment: the one at which it began. Records are copied piece by piece, as ordinary
 //! transactions. If one changes before its turn comes, what it was is set aside for the copy.
 
-use crate::Defect;
 use crate::command::{Condition, CopyCommand, Deferral, OperationChange, Outcome, RecordOperation, Transact};
 use crate::data::{DataMachine, Step, stored};
 use crate::entry::Edition;
@@ -12,7 +11,7 @@ use crate::keys;
 use crate::page::PAGE_BYTES;
 use crate::view::View;
 use model::codec::encode;
-use model::{FieldId, Merge, Record, TableId, TenantId, Value, limit};
+use model::{Defect, FieldId, Merge, Record, TableId, TenantId, Value, limit};
 use replication::evolve::seen;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

@@ -1,10 +1,9 @@
 //! Tests of copies: they have the records of one moment, whatever is written meanwhile.
 
-use crate::Defect;
 use crate::command::{Command, Condition, CopyCommand, OperationChange, RecordOperation, Select};
 use crate::draft::AuditDraft;
 use crate::tests::{Bed, COUNT, NAME, TABLE, TENANT, text, transact};
-use model::{Merge, TableId, Value};
+use model::{Defect, Merge, TableId, Value};
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 
@@ -99,7 +98,7 @@ proptest! {
 #[test]
 fn a_planted_torn_copy_is_found() {
     let mut bed = Bed::new(1);
-    bed.machine = bed.machine.planted(Some(Defect::CopyTorn));
+    bed.machine = bed.machine.planted(Defect::CopyTorn.into());
     let writes: Vec<Write> = (0..80).map(|number| (399 - number, Some((7, 1)))).collect();
     let [before, copy] = copied(&mut bed, &writes);
     assert_ne!(before, copy);

@@ -10,14 +10,13 @@ use crate::draft::AuditDraft;
 use crate::entry::Edition;
 use crate::fence::Fences;
 use crate::index::Derived;
-use crate::keys;
 use crate::log_writer::AuditLogWriter;
 use crate::transact::Rules;
 use crate::values::{Applied, ProgressOfRegions, Values, Vectors};
 use crate::view::View;
-use crate::{Defect, Sizes};
+use crate::{Sizes, keys};
 use model::codec::{CodecError, decode, encode};
-use model::{GroupId, Hlc, Origin, PartitionId, Record, TableId, TenantId, VersionVector};
+use model::{Defect, GroupId, Hlc, Origin, PartitionId, Planted, Record, TableId, TenantId, VersionVector};
 use parking_lot::Mutex;
 use replication::{Change, Conflict, Op, Position, Writer, convergence, merge, stamp};
 use serde::{Deserialize, Serialize};
@@ -25,7 +24,8 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::SeqCst;
 use storage::chunks::Chunked;
 use storage::{Batch, StateStore};
 use tokio::sync::watch;
@@ -99,7 +99,7 @@ pub struct DataMachine {
     pub(super) applying: AtomicU64,
     /// See [`consensus::Machine::last_change`]; 0 until the first entry after a start or a snapshot is applied.
     pub(super) last_change: AtomicU64,
-    defect: Option<Defect>,
+    defect: Planted,
     pub(super) sizes: Sizes,
 }
 
@@ -160,14 +160,14 @@ impl DataMachine {
             platform_changed: watch::Sender::new(()),
             applying: AtomicU64::new(0),
             last_change: AtomicU64::new(0),
-            defect: None,
+            defect: Planted::NONE,
             sizes: Sizes::default(),
         })
     }
 
     /// Sets an artificial defect. **For tests only.**
     #[must_use]
-    pub fn planted(self, defect: Option<Defect>) -> Self {
+    pub fn planted(self, defect: Planted) -> Self {
         Self { defect, ..self }
     }
 
@@ -178,8 +178,9 @@ impl DataMachine {
     }
 
     /// Whether this artificial defect is set.
+    #[inline]
     pub fn has(&self, defect: Defect) -> bool {
-        self.defect == Some(defect)
+        self.defect.has(defect)
     }
 
     /// Makes the state equal to the applied one, unless it is.

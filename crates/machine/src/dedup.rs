@@ -4,12 +4,12 @@
 //! deduplicated by position. Other events are deduplicated by identity; a limited number of identities is kept for a
 //! limited time. The time is taken from the log entry, so that all replicas forget the same identities.
 
-use crate::Defect;
 use crate::command::{DedupKey, Idempotency, Identity, Ingest, Outcome, Refusal};
 use crate::data::{DataMachine, State, Step, stored};
 use crate::draft::AuditDraft;
 use crate::keys;
 use crate::view::View;
+use model::Defect;
 use model::codec::encode;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeSet, VecDeque};

@@ -92,7 +92,7 @@ impl Step<'_> {
             self.view.get(keys::DUTY, &keys::earlier_erasure(records.erasure))?.as_deref().map(stored).transpose()?;
         let changes = self.state.values.vector(tenant.partition(self.machine.partitions));
         let has_fenced = own.iter().flatten().chain(&records.earlier).any(|earlier| changes.covers(earlier));
-        self.erase_records(tenant, records, has_fenced && !self.machine.has(crate::Defect::CutForgotten))?;
+        self.erase_records(tenant, records, has_fenced && !self.machine.has(model::Defect::CutForgotten))?;
         let done = self.own_changes(tenant);
         self.view.put(keys::DUTY, row, encode(&done));
         Ok(done)

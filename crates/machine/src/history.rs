@@ -2,7 +2,6 @@
 //!
 //! Each region keeps what its own records were, in the order in which changes took effect there.
 
-use crate::Defect;
 use crate::data::{Step, stored};
 use crate::entry::Edition;
 use crate::keys;
@@ -10,13 +9,13 @@ use crate::look::is_cut;
 use crate::page::PAGE_BYTES;
 use crate::reader::Reader;
 use model::codec::encode;
-use model::{Hlc, Record, TableId, TenantId};
+use model::duration::DAY_MS;
+use model::{Defect, Hlc, Record, TableId, TenantId};
 use std::io;
 use std::ops::Bound;
 
 /// The number of outdated versions that one change of a record removes.
 const REMOVED_AT_ONCE: usize = 8;
-const DAY_MS: u64 = 24 * 3600 * 1000;
 
 /// A version of a record, and the time at which it began in this region.
 pub type Version = (Hlc, Record);

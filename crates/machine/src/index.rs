@@ -4,7 +4,6 @@
 //! which indexes a table has; a driver brings that here, and has existing records indexed piece by piece while others are
 //! written.
 
-use crate::Defect;
 use crate::command::{Deferral, IndexCommand, Outcome};
 use crate::copy::Copying;
 use crate::data::{DataMachine, Step, stored};
@@ -16,7 +15,7 @@ use crate::page::PAGE_BYTES;
 use crate::view::View;
 use model::codec::encode;
 use model::index::{after_all, append, value_of};
-use model::{EvolvedFields, Index, Record, TableId, TenantId};
+use model::{Defect, EvolvedFields, Index, Record, TableId, TenantId};
 use replication::evolve::seen;
 use serde::{Deserialize, Serialize};
 use std::io;

@@ -5,13 +5,12 @@
 //! Therefore two nodes that both believe to hold a lease do no harm, and no clock is needed. A report that is too large
 //! for one command is split into parts, which are stored until the last one arrives and then take effect together.
 
-use crate::Defect;
 use crate::command::{Condition, Lease, OperationChange, Outcome, Refused, Report, Row, Transact};
 use crate::data::{Step, stored};
 use crate::keys;
 use crate::look::DUTIES_MAX;
-use model::NodeId;
 use model::codec::encode;
+use model::{Defect, NodeId};
 use std::io;
 use std::ops::Bound;
 

@@ -10,7 +10,6 @@ mod count;
 mod counter;
 pub mod data;
 pub mod dedup;
-mod defect;
 pub mod draft;
 pub mod duplicates;
 pub mod entry;
@@ -41,7 +40,7 @@ pub mod values;
 pub mod view;
 mod views;
 
-pub use defect::Defect;
+pub use model::Defect;
 pub use snapshot::Sizes;
 
 #[cfg(test)]

@@ -143,12 +143,12 @@ fn seen(detail: &Detail) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use detection::normalise::normalise;
-    use detection::{Position, RawEvent, SourceKind};
+    use events::normalise::normalise;
+    use events::{Position, RawEvent, SourceKind};
 
     #[test]
     fn detection_knows_the_action_of_a_match_record() {
-        assert_eq!(Action::TupleSent.as_str(), detection::match_record::SENT);
+        assert_eq!(Action::TupleSent.as_str(), events::match_record::SENT);
     }
 
     #[test]

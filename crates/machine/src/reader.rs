@@ -4,10 +4,10 @@
 
 use crate::data::{DataMachine, stored};
 use crate::index::{IndexState, derived};
+use crate::keys;
 use crate::snapshot::Positions;
 use crate::view::View;
-use crate::{Defect, keys};
-use model::{Origin, PartitionId, RegionId, TableId, TenantId, VersionVector};
+use model::{Defect, Origin, PartitionId, RegionId, TableId, TenantId, VersionVector};
 use std::io;
 use std::ops::Bound;
 use std::sync::Arc;

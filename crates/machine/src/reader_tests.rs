@@ -1,6 +1,5 @@
 //! Tests of readers: an answer is of one moment and of limited size, whatever is written between its steps.
 
-use crate::Defect;
 use crate::command::{Command, Condition, Found, IndexCommand, IndexRange, OperationChange, Outcome, Select};
 use crate::index::Phase;
 use crate::keys::KEYSPACES;
@@ -8,7 +7,7 @@ use crate::page::PAGE_BYTES;
 use crate::reader::Reader;
 use crate::tests::{Bed, NAME, TABLE, TENANT, text, transact};
 use model::limit::VALUE_BYTES_MAX;
-use model::{Hlc, Index, Merge, VersionVector};
+use model::{Defect, Hlc, Index, Merge, VersionVector};
 use storage::{Engine as _, MemoryEngine};
 
 fn by_name() -> Index {
@@ -18,7 +17,7 @@ fn by_name() -> Index {
 /// Returns a region whose table has an index, and keeps versions.
 fn bed(defect: Option<Defect>) -> Bed {
     let mut bed = Bed::new(1);
-    bed.machine = bed.machine.planted(defect);
+    bed.machine = bed.machine.planted(defect.into());
     let (tenant, table, indexes) = (TENANT, TABLE, vec![by_name()]);
     bed.one(Command::Index(IndexCommand::Define { tenant, table, indexes, history_days: 1, evolved: [].into() }));
     bed.one(Command::Index(IndexCommand::Build { tenant, table }));

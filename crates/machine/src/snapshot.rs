@@ -13,9 +13,9 @@ pub use verify::{Summary, Unsound};
 
 use crate::command::{IdempotencyRow, Outcome, Written};
 use crate::data::{DataMachine, Step, stored};
-use crate::{Defect, keys};
+use crate::keys;
 use model::codec::encode;
-use model::{FieldId, Hlc, Origin, PartitionId, Record, RegionId, TableId, Tenant, TenantId, VersionVector};
+use model::{Defect, FieldId, Hlc, Origin, PartitionId, Record, RegionId, TableId, Tenant, TenantId, VersionVector};
 use replication::join::{Copy, Place, join};
 use replication::{Conflict, Position, Side, stamp};
 use serde::{Deserialize, Serialize};

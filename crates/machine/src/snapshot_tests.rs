@@ -1,12 +1,11 @@
 //! Tests of snapshots: a region that lacks changes which are gone ends with the same records as the others.
 
-use crate::Defect;
 use crate::command::{Command, Condition, OperationChange, Outcome};
 use crate::forget::ForgetCommand;
 use crate::keys;
 use crate::snapshot::{Content, Cursor, Ends, Scope, SnapshotCommand, Transfer, Unsound, adoptable};
 use crate::tests::{Bed, COUNT, NAME, TABLE, TENANT, text, transact};
-use model::{FieldId, Hlc, Merge, Origin, RegionId, Tenant, Value, VersionVector};
+use model::{Defect, FieldId, Hlc, Merge, Origin, RegionId, Tenant, Value, VersionVector};
 use proptest::prelude::*;
 use replication::{Digest, Position};
 use std::collections::BTreeSet;
@@ -163,7 +162,7 @@ fn a_forgotten_deletion_right_before_a_large_record_is_noticed() {
 #[test]
 fn a_piece_that_skips_or_lacks_something_is_refused() {
     let mut one = Bed::new(1);
-    one.machine = one.machine.planted(Some(Defect::SnapshotSkips));
+    one.machine = one.machine.planted(Defect::SnapshotSkips.into());
     write(&mut one, ["big".to_owned()], &large());
     write(&mut one, (0..9).map(|number| format!("k{number}")), &upsert("small"));
     let scope = Scope { tenants: BTreeSet::from([TENANT]), ..Scope::default() };

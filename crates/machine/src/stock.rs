@@ -3,12 +3,11 @@
 //! A region takes only from the accounts that it holds, so the sum stays at zero or above without any agreement. A region
 //! that holds too little asks the others, and each hands some over with a change of its own.
 
-use crate::Defect;
 use crate::command::{EvolvedTables, Outcome};
 use crate::data::Step;
 use crate::draft::AuditDraft;
 use model::counter::Account;
-use model::{FieldId, FieldState, Origin, RegionId, TableId, TenantId};
+use model::{Defect, FieldId, FieldState, Origin, RegionId, TableId, TenantId};
 use replication::evolve::{place, seen};
 use replication::{FieldWrite, Op};
 use serde::{Deserialize, Serialize};

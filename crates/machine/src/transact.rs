@@ -1,7 +1,6 @@
 //! Transactions: checks preconditions and applies operations. Writes one change log entry for the transaction and one
 //! audit log entry for each operation.
 
-use crate::Defect;
 use crate::apply::BATCH_BYTES;
 use crate::command::{
     Condition, Deferral, IDEMPOTENCY_KEPT_MS, Idempotency, IdempotencyRow, KnownTable, KnownTables, OperationChange,
@@ -15,7 +14,7 @@ use crate::keys;
 use crate::stock::Want;
 use identity::FieldMask;
 use model::codec::encode;
-use model::{FieldId, FieldState, Hlc, Merge, Record, RegionId, Stamp, TableId, TenantId, Value, limit};
+use model::{Defect, FieldId, FieldState, Hlc, Merge, Record, RegionId, Stamp, TableId, TenantId, Value, limit};
 use replication::evolve::{place, seen};
 use replication::{Body, Change, Digest, FieldChange, FieldWrite, Header, Op, OpKind, Position, observe};
 use std::collections::{BTreeMap, BTreeSet};
@@ -250,7 +249,7 @@ impl Step<'_> {
         let seen = self.state.values.vector(partition);
         let deps = seen.iter().filter(|(other, _)| *other != origin).collect();
         let hlc =
-            if self.machine.has(crate::Defect::ClockOrdered) { Hlc::new(self.wall_ms, 0) } else { self.tick(latest) };
+            if self.machine.has(model::Defect::ClockOrdered) { Hlc::new(self.wall_ms, 0) } else { self.tick(latest) };
         (Header { origin, sequence: sequence + 1, hlc, deps, tenant, partition, schema_version }, chain)
     }
 

@@ -2,14 +2,13 @@
 //!
 //! All writes of such a table take effect in the tenant's home region, whose leader checks them one after the other.
 
-use crate::Defect;
 use crate::command::Refusal;
 use crate::data::{Step, stored};
 use crate::index::{Derived, IndexState, Phase, record_of};
 use crate::keys;
 use crate::transact::Rules;
 use model::index::{after_all, append, value_of};
-use model::{FieldId, Index, Record, TableId, TenantId, Value};
+use model::{Defect, FieldId, Index, Record, TableId, TenantId, Value};
 use replication::evolve::seen;
 use replication::{FieldWrite, Op, OpKind};
 use std::collections::BTreeSet;

@@ -77,7 +77,7 @@ impl FieldKind {
 }
 
 /// The length of a day in milliseconds.
-const DAY_MS: i64 = 24 * 3600 * 1000;
+const DAY_MS: i64 = crate::duration::DAY_MS.cast_signed();
 
 impl Value {
     /// Returns the type of the value; `None` for null and removed values.

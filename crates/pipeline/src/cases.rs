@@ -8,9 +8,9 @@ use crate::record::{Record, nested};
 use crate::source::Last;
 use crate::topology::described::source_kind;
 use crate::topology::{ALERTS, AUDIT, DETECTOR, Finding, INCIDENTS, Topology};
-use detection::SourceKind;
-use detection::event::Fields;
-use detection::source::text;
+use events::SourceKind;
+use events::event::Fields;
+use events::source::text;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
@@ -141,7 +141,7 @@ fn seen(record: Record) -> Record {
 
 fn told(line: &str) -> Option<Fields> {
     let mut fields = Fields::new();
-    detection::normalise::flatten(&serde_json::from_str(line).ok()?, &mut fields);
+    events::normalise::flatten(&serde_json::from_str(line).ok()?, &mut fields);
     Some(fields)
 }
 

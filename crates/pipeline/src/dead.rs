@@ -9,8 +9,8 @@ mod line;
 
 use crate::record::{Record, Stored};
 use crate::transform::Refusal;
-use detection::{Reject, SourceKind};
 use encryption::Files;
+use events::{Reject, SourceKind};
 use line::Lines;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;

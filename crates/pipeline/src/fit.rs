@@ -4,8 +4,8 @@
 
 use crate::record::Record;
 use crate::transform::Refusal;
-use detection::RawEvent;
-use detection::normalise::Unread;
+use events::RawEvent;
+use events::normalise::Unread;
 
 /// Returns the event as passed to detection, and which parts could not be read. A tenant that the event names is
 /// ignored: the source determines the owner.
@@ -20,8 +20,8 @@ pub(crate) fn fit(record: &Record) -> Result<(RawEvent, Unread), Refusal> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use detection::normalise::normalise_for;
-    use detection::{Owner, SourceKind};
+    use events::normalise::normalise_for;
+    use events::{Owner, SourceKind};
     use serde_json::json;
 
     fn record(source: SourceKind, raw: &str) -> Record {
@@ -50,11 +50,11 @@ mod tests {
     #[test]
     fn a_line_that_names_no_host_is_of_the_one_that_sent_it() {
         let of = |stream: &str, line: &str| {
-            let position = Some(detection::Position { stream: stream.into(), sequence: 7 });
+            let position = Some(events::Position { stream: stream.into(), sequence: 7 });
             let bytes = line.to_owned().into();
             let raw = RawEvent { source: SourceKind::Syslog, received_ms: 1_781_489_104_000, position, bytes };
             let (raw, unread) = fit(&Record::from(raw)).unwrap();
-            let event = detection::normalise::normalise(&raw).unwrap();
+            let event = events::normalise::normalise(&raw).unwrap();
             assert_eq!(event.raw, line);
             (event.text("device.hostname").map(str::to_owned), unread.time)
         };
@@ -84,7 +84,7 @@ mod tests {
 
     #[test]
     fn an_event_that_a_transform_made_too_large_is_refused() {
-        let text = "x".repeat(detection::event::RAW_SIZE_BYTES_MAX);
+        let text = "x".repeat(events::event::RAW_SIZE_BYTES_MAX);
         let mut record = Record::from(RawEvent {
             source: SourceKind::Syslog,
             received_ms: 1,

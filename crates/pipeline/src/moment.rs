@@ -1,6 +1,6 @@
-//! Timestamps in a configured format or time zone. For all others [`detection::source::time`] is enough.
+//! Timestamps in a configured format or time zone. For all others [`events::source::time`] is enough.
 
-use detection::source::time::{self, Around};
+use events::source::time::{self, Around};
 use jiff::Timestamp;
 use jiff::fmt::strtime::{self, BrokenDownTime};
 use jiff::tz::TimeZone;

@@ -10,8 +10,8 @@ use crate::runtime::Sinks;
 use crate::sink::{Notice, Refused, Sink, Topic};
 use crate::topology::{ALERTS, INCIDENTS, Topology};
 use async_trait::async_trait;
-use detection::SourceKind;
-use detection::event::Fields;
+use events::SourceKind;
+use events::event::Fields;
 use model::time::Clock;
 use serde_json::Value;
 use std::sync::Arc;
@@ -81,7 +81,7 @@ fn record(notice: &Notice) -> Record {
     let mut fields = Fields::new();
     if let Ok(Value::Object(body)) = serde_json::from_str(&notice.body) {
         // Conditions cannot see parts that are nested too deeply or too large. The notification is delivered anyway.
-        detection::normalise::flatten(&body, &mut fields);
+        events::normalise::flatten(&body, &mut fields);
     }
     let topic = serde_json::to_value(notice.topic).unwrap_or_default();
     let severity = notice.severity.name();

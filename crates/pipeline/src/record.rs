@@ -8,11 +8,11 @@ use crate::transform::schema::CLASSES;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
-use detection::event::{Fields, HOST_FIELD};
-use detection::normalise::{Unread, class, normalise_and_tell};
-use detection::rules::TENANT_FIELD;
-use detection::source::text;
-use detection::{Event, EventId, Owner, Position, RawEvent, RejectReason, Severity, SourceKind};
+use detection::Severity;
+use events::event::{Fields, HOST_FIELD, TENANT_FIELD};
+use events::normalise::{Unread, class, normalise_and_tell};
+use events::source::text;
+use events::{Event, EventId, Owner, Position, RawEvent, RejectReason, SourceKind};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use std::borrow::Cow;
@@ -335,7 +335,7 @@ mod tests {
         let record =
             Record { source: SourceKind::Syslog, received_ms: 5, position, tenant: None, raw, fields: Some(made) };
         let id = record.id();
-        let event = detection::normalise::normalise(&record.into_raw_event()).unwrap();
+        let event = events::normalise::normalise(&record.into_raw_event()).unwrap();
         assert_eq!((event.id, event.class_uid, event.time_ms), (id, 3002, 1_795_467_600_000));
         assert_eq!(event.text("user.name"), Some("ann"));
         assert_eq!(event.logsource.services, ["login".into(), "auth".into()]);

@@ -5,7 +5,7 @@ mod text;
 
 use crate::source::Cut;
 use crate::table;
-use detection::source::text::line;
+use events::source::text::line;
 use std::io::{self, Read};
 use text::{Piece, Text};
 

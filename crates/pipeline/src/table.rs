@@ -5,7 +5,7 @@
 
 use crate::source::{Cut, DELIMITERS, line_count};
 use csv_core::ReadRecordResult;
-use detection::source::text;
+use events::source::text;
 use std::cell::RefCell;
 
 /// The maximum number of rows before the header, such as titles, dates or `sep=;`. Comments do not count.

@@ -5,8 +5,8 @@
 
 use archive::question::{Ask, Limits, Progress, Question};
 use archive::{Archive, Entry, Span, Tenants};
-use detection::normalise::normalise;
-use detection::{Position, RawEvent, SourceKind};
+use events::normalise::normalise;
+use events::{Position, RawEvent, SourceKind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 

@@ -10,11 +10,11 @@ use datafusion::common::{DataFusionError, Result, ScalarValue};
 use datafusion::logical_expr::{
     ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, TypeSignature, Volatility,
 };
+use model::Network;
 use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, Visitor};
 use serde_json::Value;
 use std::borrow::Cow;
 use std::fmt;
-use std::net::IpAddr;
 use std::sync::Arc;
 
 /// Returns all functions of this module.
@@ -98,9 +98,9 @@ impl ScalarUDFImpl for Function {
                 Arc::new(texts.iter().map(judge).collect::<BooleanArray>())
             }
             (Kind::InNetwork, [network]) => {
-                let network = Network::parse(network)
+                let network = Network::with_prefix(network)
                     .ok_or_else(|| DataFusionError::Plan(format!("'{network}' is not a network like 10.0.0.0/8")))?;
-                let judge = |text: Option<&str>| text?.parse().ok().map(|address| network.has(address));
+                let judge = |text: Option<&str>| text?.parse().ok().map(|address| network.contains(address));
                 Arc::new(texts.iter().map(judge).collect::<BooleanArray>())
             }
             _ => return Err(DataFusionError::Plan("the wrong number of arguments".into())),
@@ -205,31 +205,6 @@ impl Pattern {
     }
 }
 
-/// A network: an address and the number of its leading bits that count.
-struct Network {
-    address: IpAddr,
-    bits: u32,
-}
-
-impl Network {
-    fn parse(text: &str) -> Option<Self> {
-        let (address, bits) = text.split_once('/')?;
-        let (address, bits): (IpAddr, u32) = (address.parse().ok()?, bits.parse().ok()?);
-        (bits <= if address.is_ipv4() { 32 } else { 128 }).then_some(Self { address, bits })
-    }
-    fn has(&self, address: IpAddr) -> bool {
-        match (self.address, address) {
-            (IpAddr::V4(one), IpAddr::V4(other)) => {
-                (one.to_bits() ^ other.to_bits()).checked_shr(32 - self.bits).unwrap_or(0) == 0
-            }
-            (IpAddr::V6(one), IpAddr::V6(other)) => {
-                (one.to_bits() ^ other.to_bits()).checked_shr(128 - self.bits).unwrap_or(0) == 0
-            }
-            _ => false,
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -262,18 +237,19 @@ mod tests {
 
     #[test]
     fn networks_have_their_addresses() {
-        let has = |network: &str, address: &str| Network::parse(network).unwrap().has(address.parse().unwrap());
+        let has =
+            |network: &str, address: &str| Network::with_prefix(network).unwrap().contains(address.parse().unwrap());
         assert!(has("10.0.0.0/8", "10.255.0.1") && !has("10.0.0.0/8", "11.0.0.1"));
         assert!(has("0.0.0.0/0", "1.2.3.4") && has("::/0", "::1") && !has("::/0", "1.2.3.4"));
         assert!(has("2001:db8::/32", "2001:db8::1") && !has("2001:db8::/32", "2001:db9::1"));
-        assert!(Network::parse("10.0.0.0/33").is_none());
+        assert!(Network::with_prefix("10.0.0.0/33").is_none());
     }
 
     proptest! {
         #[test]
         fn arbitrary_texts_never_panic(name in "\\PC{0,12}", fields in "\\PC{0,80}", pattern in "[a*?]{0,12}", text in "[aA]{0,20}") {
             let _ = Finder::new(&name).value(&fields);
-            let _ = Network::parse(&text);
+            let _ = Network::with_prefix(&text);
             let regex = regex_of(&pattern);
             prop_assert_eq!(Pattern::new(&pattern).fits(&text), regex_fits(&regex, &text.to_lowercase()));
         }

@@ -257,13 +257,13 @@ fn an_answer_is_bounded_in_bytes_over_all_the_hours_it_is_found_in() {
     let line = format!(r#"{{"message":"{}"}}"#, "x".repeat(50_000));
     for sequence in 0..300 {
         let mut entry = event("acme", sequence);
-        let raw = detection::RawEvent {
+        let raw = events::RawEvent {
             source: entry.source,
             received_ms: NOW_MS,
             position: entry.event.position.clone(),
             bytes: line.clone().into(),
         };
-        entry.event = detection::normalise::normalise(&raw).unwrap();
+        entry.event = events::normalise::normalise(&raw).unwrap();
         entry.event.time_ms = NOW_MS + sequence % 20 * 3_600_000;
         entry.event.received_ms = entry.event.time_ms;
         archive.take("events/eu", sequence, Some(entry), NOW_MS);

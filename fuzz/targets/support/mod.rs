@@ -1,8 +1,8 @@
 //! An archive with a few events.
 
 use archive::{Archive, Entry};
-use detection::normalise::normalise;
-use detection::{Position, RawEvent, SourceKind};
+use events::normalise::normalise;
+use events::{Position, RawEvent, SourceKind};
 
 /// The evening of 2026-11-23.
 pub const NOW_MS: u64 = 1_795_467_600_000;

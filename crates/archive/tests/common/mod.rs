@@ -4,8 +4,8 @@
 #![allow(dead_code)]
 
 use archive::{Archive, Entry};
-use detection::normalise::normalise;
-use detection::{Position, RawEvent, SourceKind};
+use events::normalise::normalise;
+use events::{Position, RawEvent, SourceKind};
 use std::path::Path;
 
 /// The evening of 2026-11-23.

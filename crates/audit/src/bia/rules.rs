@@ -6,8 +6,8 @@ use std::fmt;
 use serde::Deserialize;
 use toml::Spanned;
 
-use super::duration::parse_duration_ms;
 use super::{ASSETS_MAX, Asset, Bia, Class, Disruption, Impact, Impacts, Minimum, TEXT_SIZE_BYTES_MAX, Target};
+use model::duration;
 
 /// The error for an invalid analysis.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -29,7 +29,7 @@ pub enum Rule {
     Syntax(Box<str>),
     /// Durations have a known form.
     #[error("{0}")]
-    Duration(#[from] super::NotADuration),
+    Duration(#[from] duration::NotADuration),
     /// Each of the classes 0 to 3 is described once.
     #[error("the classes 0, 1, 2 and 3 must each be described once")]
     Classes,
@@ -200,7 +200,7 @@ fn classes(offset: usize, raw: Vec<RawClass>) -> Result<Classes, Broken> {
 fn target(disruption: Disruption, raw: Spanned<RawTarget>) -> Result<Target, Broken> {
     let at = raw.span().start;
     let raw = raw.into_inner();
-    let duration = |text: &str| parse_duration_ms(text).map_err(|error| (at, Rule::Duration(error)));
+    let duration = |text: &str| duration::parse(text).map_err(|error| (at, Rule::Duration(error)));
     let rpo_ms = duration(&raw.rpo)?;
     let rpo_remote_ms = raw.rpo_remote.as_deref().map_or(Ok(rpo_ms), duration)?;
     if rpo_remote_ms > rpo_ms {
@@ -234,7 +234,7 @@ fn asset(bia: &Bia, raw: RawAsset) -> Result<Asset, Broken> {
         targets.insert(disruption, own);
     }
     let mtpd_at = raw.mtpd.span().start;
-    let mtpd_ms = parse_duration_ms(raw.mtpd.get_ref()).map_err(|error| (mtpd_at, Rule::Duration(error)))?;
+    let mtpd_ms = duration::parse(raw.mtpd.get_ref()).map_err(|error| (mtpd_at, Rule::Duration(error)))?;
     let depends_on = raw.depends_on.into_iter().map(Spanned::into_inner).collect();
     let (description, owner, impacts) = (raw.description, raw.owner, raw.impacts);
     let asset = Asset { name: name.clone(), description, owner, class, impacts, mtpd_ms, mbco, depends_on, targets };

@@ -5,7 +5,7 @@ use crate::proxy::Proxy;
 use crate::server::SERVER;
 use archive::export::{self, Row};
 use archive::row::Entry;
-use detection::{RawEvent, SourceKind};
+use events::{RawEvent, SourceKind};
 use pipeline::sink::parquet::Parquet;
 use pipeline::sink::{Bulk as _, Refused};
 use serde_json::json;
@@ -30,8 +30,7 @@ async fn the_sink_uploads_into_a_locked_bucket_with_a_session_token() {
     };
     let bytes = r#"{"time":1795467600000,"user":{"name":"Ann"}}"#.into();
     let raw = RawEvent { source: SourceKind::Ndjson, received_ms: 1_795_467_600_000, position: None, bytes };
-    let entry =
-        Entry { tenant: "acme".into(), source: raw.source, event: detection::normalise::normalise(&raw).unwrap() };
+    let entry = Entry { tenant: "acme".into(), source: raw.source, event: events::normalise::normalise(&raw).unwrap() };
     let rows = Arc::new(vec![Row { entry, line: None }]);
 
     let refused = sink("another token").put(Arc::clone(&rows)).await;

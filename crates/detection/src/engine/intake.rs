@@ -5,8 +5,9 @@
 
 use super::streams::Coming;
 use super::{Arrived, Detector, Effect};
-use crate::event::{Event, HOST_FIELD, Owner, Position, RawEvent, Reject};
-use crate::normalise::normalise_for;
+use events::event::HOST_FIELD;
+use events::normalise::normalise_for;
+use events::{Event, Owner, Position, RawEvent, Reject};
 use std::sync::Arc;
 
 impl Detector {

@@ -7,9 +7,10 @@
 use super::{Detector, Effect, Input, Options};
 use crate::alert::Alert;
 use crate::correlation::{EvictionCounts, GroupKey};
-use crate::event::{Event, HOST_FIELD};
 use crate::id::{AlertId, EventId};
 use crate::rules::{Origin, RuleSet};
+use events::Event;
+use events::event::HOST_FIELD;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -5,11 +5,11 @@
 
 use crate::alert::{Alert, EventSummary, RuleReference, Severity};
 use crate::id::{Digest, EventId, SemanticHash};
+use model::duration::HOUR_MS;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-const HOUR_MS: u64 = 3_600_000;
 /// The maximum number of counters, one for each hour, tenant and rule. The oldest hours are dropped first.
 const USES_MAX: usize = 100_000;
 

@@ -9,8 +9,8 @@
 
 use super::Options;
 use crate::correlation::{Delta, EvictionCounts, Pace, Watermark};
-use crate::event::Event;
 use crate::id::{Digest, EventId};
+use events::Event;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

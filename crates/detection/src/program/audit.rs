@@ -1,12 +1,12 @@
-//! The fast path for the platform's own audit events. It fills the same fields as [`crate::normalise`].
+//! The fast path for the platform's own audit events. It fills the same fields as [`events::normalise`].
 
 use super::intake::{Intake, Origin};
 use super::item::{Item, Kind, Odd};
 use super::scan::{self, Sink};
 use super::slots::{FieldIndex, Slots};
-use crate::normalise::{OCSF_VERSION, OWN_PRODUCT, UNKNOWN, audit as ocsf, class};
 use crate::sigma::FieldId;
-use crate::source::audit::has_failed;
+use events::normalise::{OCSF_VERSION, OWN_PRODUCT, UNKNOWN, audit as ocsf, class};
+use events::source::audit::has_failed;
 
 /// The keys of an audit event, in the order of their indexes in [`key`].
 const KEYS: [&str; 17] = [

@@ -1,18 +1,18 @@
 //! The fast path from a raw event to slots. It gives the fields that rules use the same values as the normaliser.
 //!
 //! It accepts only events that it reads with certainty. All others are refused with `Odd` and go through
-//! [`crate::normalise`], which alone explains why an event is rejected.
+//! [`events::normalise`], which alone explains why an event is rejected.
 
 use super::item::{Item, Kind, Odd};
 use super::scan::{self, Sink};
 use super::slots::{FieldIndex, Slots};
 use super::source::SourceFields;
-use crate::event::{HOST_FIELD, Owner};
-use crate::normalise::source::{Class, OS_FIELD};
-use crate::normalise::{category_of, class, journal, json, windows};
-use crate::rules::TENANT_FIELD;
 use crate::sigma::{FieldId, FieldNames};
-use crate::source::time;
+use events::Owner;
+use events::event::{HOST_FIELD, TENANT_FIELD};
+use events::normalise::source::{Class, OS_FIELD};
+use events::normalise::{category_of, class, journal, json, windows};
+use events::source::time;
 use rustc_hash::FxHashSet;
 
 /// The maximum number of objects and arrays in one event. Events with more take the slow path.

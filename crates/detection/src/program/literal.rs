@@ -1,7 +1,7 @@
 //! Required literals: folded texts of which a value must contain at least one for a pattern to match it.
 
 use crate::sigma::pattern::{Pattern, Token};
-use crate::sigma::view::{fold, fold_character};
+use events::source::text::{fold, fold_character};
 use regex_syntax::hir::{Class, Hir, HirKind};
 
 /// The maximum number of alternatives of a regular expression that are used.

@@ -17,11 +17,12 @@ mod scan;
 mod slots;
 mod source;
 
-use crate::event::{Event, LogSource, Owner, RAW_SIZE_BYTES_MAX, RawEvent, Reject, SourceKind};
-use crate::normalise::{OWN_PRODUCT, normalise_for};
 use crate::sigma::matcher::Node;
 use crate::sigma::{FieldId, FieldNames, LogSourceFilter, Rule};
 use audit::AuditFields;
+use events::event::RAW_SIZE_BYTES_MAX;
+use events::normalise::{OWN_PRODUCT, normalise_for};
+use events::{Event, LogSource, Owner, RawEvent, Reject, SourceKind};
 use flat::{NO, Steps, YES};
 use intake::{Intake, Origin, Paths, SystemFields};
 use item::Odd;

@@ -9,6 +9,7 @@ use super::probe::prefix_of;
 use crate::sigma::FieldId;
 use crate::sigma::matcher::{Matcher, Node, Test};
 use crate::sigma::pattern::Pattern;
+use std::net::IpAddr;
 
 /// A literal test on a field.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -140,7 +141,10 @@ fn of_matcher(field: FieldId, matcher: &Matcher) -> Option<Prefilter> {
             None => vec![LiteralTest::Present],
         },
         Matcher::Cidr(network) => {
-            let (is_v4, bits, address) = network.parts();
+            let (is_v4, bits, address) = match network.parts() {
+                (IpAddr::V4(address), bits) => (true, bits, address.to_bits().into()),
+                (IpAddr::V6(address), bits) => (false, bits, address.to_bits()),
+            };
             vec![LiteralTest::Network(is_v4, bits, prefix_of(address, bits, if is_v4 { 32 } else { 128 }))]
         }
         Matcher::Exists(true) | Matcher::Compare(..) | Matcher::Moment(..) | Matcher::FieldReference { .. } => {

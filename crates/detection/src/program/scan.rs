@@ -4,7 +4,7 @@
 //! accept a text that is not JSON.
 
 use super::item::{Item, Kind, Odd};
-use crate::source::text::ACCENTS;
+use events::source::text::ACCENTS;
 use memchr::memchr2;
 
 /// The maximum nesting depth. Deeper objects go to the full parser.
@@ -12,7 +12,7 @@ const DEPTH_MAX: usize = 16;
 /// The maximum number of values and containers, below the limit of the full parser. Lines with more go there.
 const VALUES_MAX: usize = 384;
 /// The maximum length of a path with its dots, below the limit of the full parser. Longer ones go there.
-const PATH_BYTES_MAX: usize = crate::event::NAME_BYTES_MAX - 1;
+const PATH_BYTES_MAX: usize = events::event::NAME_BYTES_MAX - 1;
 /// The maximum number of values inside arrays. Lines with more go to the full parser.
 const ELEMENTS_MAX: usize = 192;
 /// The maximum length of a number. Longer ones go to the full parser.

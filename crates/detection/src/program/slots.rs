@@ -7,10 +7,10 @@ mod forms;
 
 use super::item::{Item, Kind, NONE, Odd, Part};
 use super::scan::Escapes;
-use crate::event::Event;
-use crate::normalise::containers::of_fields;
 use crate::sigma::FieldId;
 use crate::sigma::view::{raw_line, whole};
+use events::Event;
+use events::normalise::containers::of_fields;
 use rustc_hash::FxHashMap;
 use serde_json::Value;
 use std::fmt::Write as _;

@@ -6,11 +6,11 @@
 
 use super::item::{Kind, Odd};
 use super::slots::Slots;
-use crate::event::LogSource;
-use crate::normalise::source::{Class, complete};
-use crate::normalise::windows::{self, field};
-use crate::normalise::{is_own_product, ocsf};
 use crate::sigma::{FieldId, FieldNames};
+use events::LogSource;
+use events::normalise::source::{Class, complete};
+use events::normalise::windows::{self, field};
+use events::normalise::{is_own_product, ocsf};
 use std::fmt::Write as _;
 use std::sync::Arc;
 

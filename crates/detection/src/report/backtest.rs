@@ -3,9 +3,9 @@
 
 use crate::AlertId;
 use crate::engine::{Detector, Effect, Options};
-use crate::event::{Owner, RawEvent};
 use crate::program::Worker;
 use crate::rules::RuleSet;
+use events::{Owner, RawEvent};
 use serde::{Deserialize, Serialize};
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
@@ -15,7 +15,7 @@ use std::sync::Arc;
 const ALERTS_MAX: usize = 1_000_000;
 /// A time after all events, so that no past event is ahead of it.
 const NOW_MS: u64 = u64::MAX / 4;
-const DAY_MS: f64 = 86_400_000.0;
+const DAY_MS: f64 = model::duration::DAY_MS as f64;
 /// The minimum time span. Events of less than an hour count as those of an hour.
 const SPAN_MIN_MS: u64 = 3_600_000;
 

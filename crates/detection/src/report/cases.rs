@@ -3,10 +3,10 @@
 //! The rule pack's `README.md` describes the format of the files.
 
 use crate::engine::{Detector, Effect, Input, Options};
-use crate::event::{Position, RawEvent, SourceKind};
-use crate::normalise::normalise;
 use crate::rules::RuleSet;
 use crate::sigma::yaml::weigh;
+use events::normalise::normalise;
+use events::{Position, RawEvent, SourceKind};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};

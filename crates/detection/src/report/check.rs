@@ -2,13 +2,13 @@
 
 use super::fed;
 use super::never::{self, Verdict};
-use crate::event::{Event, LogSource};
-use crate::normalise::OWN_PRODUCT;
 use crate::program::ProgramSize;
 use crate::rules::RuleSet;
 use crate::sigma::matcher::{Matcher, Node};
 use crate::sigma::view::FieldId;
 use crate::sigma::{Header, LogSourceFilter, Rule, RuleError};
+use events::normalise::OWN_PRODUCT;
+use events::{Event, LogSource};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -293,8 +293,8 @@ fn fields_of(node: &Node, fields: &mut BTreeSet<FieldId>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::event::{RawEvent, SourceKind};
-    use crate::normalise::normalise;
+    use events::normalise::normalise;
+    use events::{RawEvent, SourceKind};
     use serde_json::json;
 
     #[test]

@@ -6,8 +6,8 @@
 use crate::alert::Alert;
 use crate::correlation::{Measure, Shape, number, parts};
 use crate::engine::{Detector, Effect, Input, Options, text_of};
-use crate::event::Event;
 use crate::rules::{CorrelationPlan, Feed, Origin, RuleSet};
+use events::Event;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

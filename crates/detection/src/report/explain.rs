@@ -1,10 +1,10 @@
 //! Explanations why a rule matched an event or did not, for each selection and with the values of the tested fields.
 
-use crate::event::{Event, LogSource};
 use crate::rules::RuleSet;
 use crate::sigma::matcher::{Node, Selection, Test};
 use crate::sigma::view::View;
 use crate::sigma::{ExtraKind, FieldId, FieldNames, LogSourceFilter, Rule, Taxonomy};
+use events::{Event, LogSource};
 use serde::Serialize;
 
 /// The maximum number of values, and of patterns, that are listed for a field.

@@ -3,8 +3,9 @@
 
 use super::check::{FindingKind, Known, is_known, schema_of};
 use crate::correlation::{Measure, Shape, within};
-use crate::rules::{CorrelationPlan, Feed, Origin, RuleSet, TENANT_FIELD};
+use crate::rules::{CorrelationPlan, Feed, Origin, RuleSet};
 use crate::sigma::Bound;
+use events::event::TENANT_FIELD;
 use std::collections::BTreeSet;
 
 /// Returns the problems of correlations, with their positions. `dead` tells for each rule whether it never matches.

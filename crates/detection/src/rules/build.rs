@@ -4,7 +4,6 @@
 //! change them. If a tenant's filter narrows such a rule, the tenant gets a copy and all others keep the original.
 
 use super::bitmap::Bitmap;
-use super::tenancy::TENANT_FIELD;
 use super::{COST_BYTES_MAX, FILTERS_OF_RULE_MAX, Origin, RULES_MAX, RuleSet, Tenancy, error_at, keys_of, resolve};
 use crate::id::{Digest, SemanticHash};
 use crate::program::Program;
@@ -13,6 +12,7 @@ use crate::sigma::matcher::Selection;
 use crate::sigma::{
     Audience, Correlation, Document, Filter, FilterTarget, Header, Pipeline, Reason, RuleError, Taxonomy, parse_with,
 };
+use events::event::TENANT_FIELD;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;

@@ -2,7 +2,7 @@
 
 use super::{FILES_MAX, RuleSet, load_texts_with};
 use crate::sigma::{FILE_SIZE_BYTES_MAX, Pipeline, Reason, RuleError};
-use crate::source::text;
+use events::source::text;
 use std::path::{Path, PathBuf};
 
 /// The maximum depth of subfolders.

@@ -1,15 +1,15 @@
 //! Correlations across the regions of a cluster.
 //!
 //! Such a correlation reads match records instead of events. In every region, the rules that feed it send the necessary
-//! fields of each matching event as a match record ([`crate::MatchRecord`]). A region that reads the records has a rule on
+//! fields of each matching event as a match record ([`events::MatchRecord`]). A region that reads the records has a rule on
 //! match records for each of these rules, which feeds the correlation in its place. So the correlation is judged like
 //! any other, and events stay in their region.
 
 use super::{Origin, RuleSet};
-use crate::match_record::RULE_FIELD;
-use crate::normalise::{MATCH_RECORDS, OWN_PRODUCT};
 use crate::program::Program;
 use crate::sigma::{Document, FieldNames, Rule, parse};
+use events::match_record::RULE_FIELD;
+use events::normalise::{MATCH_RECORDS, OWN_PRODUCT};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -132,6 +132,6 @@ pub(super) fn root(parents: &mut [usize], mut place: usize) -> usize {
 fn shard_of(id: &str, of: u32) -> u32 {
     let mut hash = Digest::new("holdfast rules shard 1");
     hash.part(id.as_bytes());
-    let number = u64::from_le_bytes(hash.first_eight());
+    let number = u64::from_le_bytes(hash.first::<8>());
     u32::try_from(number % u64::from(of)).expect("it is less than a u32")
 }

@@ -7,12 +7,9 @@
 use super::RuleSet;
 use super::bitmap::Bitmap;
 use crate::sigma::Audience;
+use events::event::TENANT_FIELD;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-
-/// The field that holds the tenant of an event. The platform's own events contain it; for others it is set according to
-/// the source that delivered them.
-pub const TENANT_FIELD: &str = "metadata.tenant_uid";
 
 /// The rules and limits of one tenant.
 #[derive(Clone, Debug, Default)]

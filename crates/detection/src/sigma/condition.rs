@@ -5,7 +5,7 @@ use super::error::Reason;
 use super::grammar::{self, Formula, Words};
 use super::matcher::{Node, Selection};
 use super::pipeline::name_pattern;
-use super::view::fold;
+use events::source::text::fold;
 use std::sync::Arc;
 
 /// The selections of a rule, in the order in which they are written.

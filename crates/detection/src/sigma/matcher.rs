@@ -6,6 +6,7 @@
 use super::moment::MomentPart;
 use super::pattern::Pattern;
 use super::view::{FieldId, Item, View};
+use model::Network;
 use regex::Regex;
 use std::fmt;
 use std::net::IpAddr;
@@ -101,43 +102,6 @@ pub(crate) enum Part {
     End,
 }
 
-/// An address with the number of its significant leading bits.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Network {
-    address: IpAddr,
-    bits: u8,
-}
-
-impl Network {
-    pub(crate) fn read(text: &str) -> Option<Self> {
-        let (address, bits) = text.split_once('/')?;
-        let address: IpAddr = address.parse().ok()?;
-        let bits: u8 = bits.parse().ok()?;
-        (bits <= if address.is_ipv4() { 32 } else { 128 }).then_some(Self { address, bits })
-    }
-
-    /// Returns whether the address is IPv4, the prefix length in bits, and the address as a number.
-    pub(crate) fn parts(self) -> (bool, u8, u128) {
-        match self.address {
-            IpAddr::V4(address) => (true, self.bits, u128::from(address.to_bits())),
-            IpAddr::V6(address) => (false, self.bits, address.to_bits()),
-        }
-    }
-
-    fn contains(self, address: IpAddr) -> bool {
-        let same = |a: u128, b: u128, width: u32| {
-            let ignored = width - u32::from(self.bits);
-            a.checked_shr(ignored).unwrap_or(0) == b.checked_shr(ignored).unwrap_or(0)
-        };
-        match (self.address, address) {
-            (IpAddr::V4(a), IpAddr::V4(b)) => same(u128::from(a.to_bits()), u128::from(b.to_bits()), 32),
-            (IpAddr::V6(a), IpAddr::V6(b)) => same(a.to_bits(), b.to_bits(), 128),
-            (IpAddr::V4(_), IpAddr::V6(b)) => b.to_ipv4_mapped().is_some_and(|b| self.contains(b.into())),
-            _ => false,
-        }
-    }
-}
-
 impl Node {
     /// Returns the number of its parts.
     pub(crate) fn size(&self) -> usize {
@@ -194,7 +158,9 @@ impl Matcher {
             Self::Folded(pattern) => pattern.matches(folded),
             Self::Cased(pattern) => pattern.matches(text),
             Self::Regex(regex) => regex.is_match(text),
-            Self::Cidr(network) => text.parse().is_ok_and(|address| network.contains(address)),
+            Self::Cidr(network) => {
+                text.parse().is_ok_and(|ip: IpAddr| network.contains(ip) || network.contains(ip.to_canonical()))
+            }
             Self::Compare(order, bound) => number(text).is_some_and(|number| order.holds(number, *bound)),
             Self::Moment(part, order, bound) => part.of(text).is_some_and(|number| order.holds(number, *bound)),
             Self::Null | Self::Exists(_) | Self::FieldReference { .. } => false,
@@ -232,7 +198,7 @@ impl fmt::Display for Matcher {
             Self::Folded(pattern) => pattern.fmt(f),
             Self::Cased(pattern) => write!(f, "{pattern} (case counts)"),
             Self::Regex(regex) => write!(f, "matches /{regex}/"),
-            Self::Cidr(network) => write!(f, "is in {}/{}", network.address, network.bits),
+            Self::Cidr(network) => write!(f, "is in {network}"),
             Self::Compare(order, bound) => write!(f, "{} {bound}", order.sign()),
             Self::Moment(part, order, bound) => write!(f, "{part:?} {} {bound}", order.sign()),
             Self::FieldReference { part, .. } => f.write_str(match part {

@@ -31,7 +31,7 @@ pub use view::{FieldId, FieldNames, View};
 pub(crate) use rule::{ExtraKind, Taxonomy};
 
 use crate::alert::{RuleReference, Severity};
-use crate::event::LogSource;
+use events::LogSource;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -121,7 +121,7 @@ impl LogSourceFilter {
 
 /// Returns whether two labels of log sources are equal.
 fn is_same(one: &str, other: &str) -> bool {
-    one == other || view::fold(one.trim()) == view::fold(other.trim())
+    one == other || events::source::text::fold(one.trim()) == events::source::text::fold(other.trim())
 }
 
 /// The type of a correlation.

@@ -3,15 +3,15 @@
 mod placeholder;
 mod words;
 
-use super::VALUES_MAX;
 use super::budget::{Budget, PART_COST_BYTES};
 use super::effect::Effect;
-use super::encode;
 use super::error::Reason;
-use super::matcher::{Matcher, Network, Node, Order, Part, Test};
+use super::matcher::{Matcher, Node, Order, Part, Test};
 use super::pattern::{Pattern, Token, read, widen_dashes};
 use super::rule::Taxonomy;
 use super::view::{FieldId, FieldNames, whole_of};
+use super::{VALUES_MAX, encode};
+use model::Network;
 use regex::RegexBuilder;
 use serde_yaml_ng::Value;
 use std::sync::Arc;
@@ -177,7 +177,7 @@ fn of_text(
 ) -> Result<(), Reason> {
     match modifiers.special {
         Some(Special::Cidr) => {
-            matchers.push(Matcher::Cidr(Network::read(&text).ok_or(Reason::BadCidr { text })?));
+            matchers.push(Matcher::Cidr(Network::with_prefix(&text).ok_or(Reason::BadCidr { text })?));
         }
         Some(Special::FieldReference) => {
             for name in reading.forth(&text) {

@@ -1,6 +1,6 @@
 //! Parts of a point in time in UTC, which the modifiers `minute` to `year` compare.
 
-use crate::source::time;
+use events::source::time;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 

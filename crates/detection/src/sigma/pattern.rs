@@ -1,6 +1,6 @@
 //! Sigma patterns with the wildcards `*` and `?`. A preceding `\` makes a wildcard literal.
 
-use super::view::{fold, fold_character};
+use events::source::text::{fold, fold_character};
 use std::fmt;
 
 /// An element of a pattern.

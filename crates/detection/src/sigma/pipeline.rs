@@ -6,10 +6,9 @@
 
 use super::error::{Reason, RuleError};
 use super::pattern::{Pattern, read};
-use super::scan;
-use super::view::fold;
 use super::yaml::{self, log_source, strings};
-use super::{FILE_SIZE_BYTES_MAX, LogSourceFilter};
+use super::{FILE_SIZE_BYTES_MAX, LogSourceFilter, scan};
+use events::source::text::fold;
 use regex::{Regex, RegexBuilder};
 use serde_yaml_ng::{Mapping, Value};
 use std::collections::BTreeMap;

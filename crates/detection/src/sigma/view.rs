@@ -1,8 +1,8 @@
 //! An event as seen by the reference evaluator: interned fields, with each value as text and folded to lower case.
 
-use crate::event::Event;
-use crate::normalise::containers::of_fields;
-use crate::source::text;
+use events::Event;
+use events::normalise::containers::of_fields;
+use events::source::text::{self, fold};
 use serde_json::Value;
 use std::borrow::Cow;
 use std::cell::OnceCell;
@@ -99,24 +99,6 @@ pub(crate) fn whole(number: &serde_json::Number) -> Option<String> {
 /// Returns the same for a floating-point number.
 pub(crate) fn whole_of(number: f64) -> Option<String> {
     (number.fract() == 0.0 && number.abs() < WHOLE_MAX).then(|| (number as i64).to_string())
-}
-
-/// Folds a text to lower case, character by character, for comparisons between rules and events.
-pub(crate) fn fold(text: &str) -> Cow<'_, str> {
-    if text.is_ascii() {
-        if text.bytes().any(|byte| byte.is_ascii_uppercase()) {
-            Cow::Owned(text.to_ascii_lowercase())
-        } else {
-            Cow::Borrowed(text)
-        }
-    } else {
-        Cow::Owned(text.chars().flat_map(fold_character).collect())
-    }
-}
-
-/// Folds one character to lower case. The long s becomes an s, as in regular expressions that ignore case.
-pub(crate) fn fold_character(character: char) -> impl Iterator<Item = char> {
-    if character == 'ſ' { 's'.to_lowercase() } else { character.to_lowercase() }
 }
 
 /// Returns the raw bytes as text if they are a line that may hold more than the fields.

@@ -4,6 +4,7 @@ mod weigh;
 
 use super::LogSourceFilter;
 use super::error::Reason;
+use model::duration::{DAY_MS, HOUR_MS, MINUTE_MS, SECOND_MS};
 use serde_yaml_ng::{Mapping, Value};
 use std::sync::Arc;
 
@@ -44,20 +45,20 @@ pub(super) fn log_source(source: &Mapping) -> Result<LogSourceFilter, String> {
     Ok(LogSourceFilter { product: part("product")?, category: part("category")?, service: part("service")? })
 }
 
-/// Parses a duration such as `5m` or `24h` and returns milliseconds.
+/// Parses a `timespan` into milliseconds. Sigma's specification has its own units: `M` is months.
 pub(super) fn milliseconds(text: &str) -> Option<u64> {
     let text = text.trim();
     let unit = text.chars().last()?;
     let count: u64 = text[..text.len() - unit.len_utf8()].trim().parse().ok()?;
     let unit_ms = match unit {
-        's' => 1_000,
-        'm' => 60_000,
-        'h' => 3_600_000,
-        'd' => 86_400_000,
-        'w' => 7 * 86_400_000,
+        's' => SECOND_MS,
+        'm' => MINUTE_MS,
+        'h' => HOUR_MS,
+        'd' => DAY_MS,
+        'w' => 7 * DAY_MS,
         // The specification defines a month as 30 days and a year as 365.
-        'M' => 30 * 86_400_000,
-        'y' => 365 * 86_400_000,
+        'M' => 30 * DAY_MS,
+        'y' => 365 * DAY_MS,
         _ => return None,
     };
     count.checked_mul(unit_ms).filter(|ms| (1..=TIMESPAN_MAX_MS).contains(ms))

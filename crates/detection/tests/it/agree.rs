@@ -5,12 +5,11 @@
 use crate::random;
 use crate::support;
 
-use detection::event::{Event, RawEvent};
-use detection::normalise::{normalise, normalise_for};
 use detection::program::Program;
 use detection::rules::{RuleSet, load_texts, load_tree};
 use detection::sigma::{Pipeline, View};
-use detection::{Owner, Position, SourceKind};
+use events::normalise::{normalise, normalise_for};
+use events::{Event, Owner, Position, RawEvent, SourceKind};
 use proptest::prelude::*;
 use random::{event, rule, rules_of};
 use serde_json::{Value, json};

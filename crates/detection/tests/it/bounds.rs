@@ -4,8 +4,8 @@
 use crate::support;
 
 use detection::engine::{COVERAGE_DEGRADED, Detector, Effect, Input, Options};
-use detection::event::Event;
 use detection::rules::{RuleSet, load_texts};
+use events::Event;
 use serde_json::json;
 use std::collections::BTreeSet;
 use support::{NOW_MS, plain};

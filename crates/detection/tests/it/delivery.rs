@@ -4,10 +4,10 @@
 
 use crate::support;
 
+use detection::AlertId;
 use detection::engine::{Detector, Effect, Input, Options};
-use detection::event::Event;
 use detection::rules::{RuleSet, load_texts};
-use detection::{AlertId, EventId, Position};
+use events::{Event, EventId, Position};
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;
 use proptest::test_runner::TestRunner;

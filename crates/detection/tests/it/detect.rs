@@ -5,10 +5,11 @@
 use crate::support;
 
 use detection::engine::{Detector, Effect, Input, Options};
-use detection::event::{Event, Fields, LogSource};
 use detection::rules::{load_dir, load_texts};
 use detection::sigma::{Document, FieldNames, Pipeline, Reason, RuleError, View, parse, parse_with};
-use detection::{Alert, Entity, EntityKind, EventId, Position, RawEvent, SourceKind};
+use detection::{Alert, Entity, EntityKind};
+use events::event::Fields;
+use events::{Event, EventId, LogSource, Position, RawEvent, SourceKind};
 use proptest::prelude::*;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -277,7 +278,7 @@ fn a_real_log_yields_its_brute_force_attacks() {
             bytes: line.to_owned().into(),
         })
         .collect();
-    let events: Vec<Event> = raws.iter().map(|raw| detection::normalise::normalise(raw).unwrap()).collect();
+    let events: Vec<Event> = raws.iter().map(|raw| events::normalise::normalise(raw).unwrap()).collect();
     let logins = events.iter().filter(|event| event.class_uid == 3002).count();
     let net = feed(&mut Detector::new(rules, Options::default()), events.clone());
     let brute: Vec<_> = net.alerts.values().filter(|alert| &*alert.rule.id == "ssh_brute_force").collect();
@@ -458,7 +459,7 @@ fn an_event_beyond_the_allowed_lateness_is_matched_but_not_correlated() {
 fn nobody_outside_speaks_for_the_platform() {
     let body = json!({"product": "holdfast", "service": "audit", "api.operation": "role.grant"}).to_string();
     let raw = RawEvent { source: SourceKind::Ndjson, received_ms: NOW_MS, position: None, bytes: body.into() };
-    assert_eq!(detection::normalise::normalise(&raw).unwrap_err().reason.label(), "bad_field");
+    assert_eq!(events::normalise::normalise(&raw).unwrap_err().reason.label(), "bad_field");
 }
 
 #[test]
@@ -468,7 +469,7 @@ fn a_replayed_log_is_not_late_because_other_hosts_are_live() {
         let text = format!("<38>1 {time} {host} sshd 1 - - Failed password for root from 203.0.113.9 port 4 ssh2");
         let position = Some(Position { stream: "events/eu".into(), sequence });
         let raw = RawEvent { source: SourceKind::Syslog, received_ms: NOW_MS, position, bytes: text.into() };
-        detection::normalise::normalise(&raw).unwrap()
+        events::normalise::normalise(&raw).unwrap()
     };
     let live = line(0, "2026-11-23T20:59:00Z", "live");
     let old = (1..6).map(|n| line(n, &format!("2026-06-14T15:16:0{n}Z"), "combo"));

@@ -3,10 +3,10 @@
 
 use crate::support;
 
-use detection::event::Event;
 use detection::report::{CorrelationExplained, FindingKind, Known, check, explain, explain_correlations};
 use detection::rules::{RuleSet, load_dir, load_texts, load_texts_with};
 use detection::sigma::Pipeline;
+use events::Event;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use support::{NOW_MS, audit, pack, plain};

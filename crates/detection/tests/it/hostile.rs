@@ -1,11 +1,11 @@
 //! Hostile rule files, pipelines and test cases are parsed or refused quickly and in bounded memory.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
-use detection::normalise::normalise;
 use detection::report;
 use detection::rules::{RuleSet, load_texts};
 use detection::sigma::{Pipeline, Reason};
-use detection::{RawEvent, SourceKind};
+use events::normalise::normalise;
+use events::{RawEvent, SourceKind};
 use proptest::prelude::*;
 use serde_json::{Value, json};
 

@@ -5,11 +5,10 @@
 use crate::support;
 
 use detection::engine::{Detector, Options};
-use detection::event::RawEvent;
 use detection::report::{self, FindingKind, Known};
 use detection::rules::{RuleSet, load_texts_with};
 use detection::sigma::Pipeline;
-use detection::{Position, SourceKind};
+use events::{Position, RawEvent, SourceKind};
 use serde_json::{Value, json};
 use support::{NOW_MS, feed, plain};
 

@@ -4,9 +4,9 @@
 use crate::support;
 
 use detection::engine::{COVERAGE_DEGRADED, Detector, Effect, Input, Options, ReprocessSpans, judge_again};
-use detection::event::Event;
 use detection::rules::{RuleSet, load_texts};
 use detection::{Alert, AlertId};
+use events::Event;
 use proptest::prelude::*;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -83,8 +83,7 @@ fn what_no_state_can_take_in_is_judged_again_from_stored_events() {
             }
         }
         // The reprocessing request went with the last step's alerts; a copy of the late event triggers it again.
-        let (_, lanes) =
-            run(&mut detector, &[Event { id: detection::EventId::from_bytes([9; 16]), ..events[4].clone() }]);
+        let (_, lanes) = run(&mut detector, &[Event { id: events::EventId::from_bytes([9; 16]), ..events[4].clone() }]);
         assert_eq!(lanes.len(), 1, "{correlation}");
         let lane = ReprocessSpans { events: BTreeSet::from([events[4].id]), ..lanes[0].clone() };
         assert_eq!((&*lane.rule, lane.group["user"].as_str()), ("x", "ann"));
@@ -408,7 +407,7 @@ fn an_event_that_is_delivered_again_when_it_is_late_is_still_recognised() {
     let first = |place| {
         let mut event = from("h", 0, (place, 0, "a", "ann"));
         event.fields.insert("metadata.uid".into(), "u-1".into());
-        event.id = detection::EventId::from_bytes([place as u8; 16]);
+        event.id = events::EventId::from_bytes([place as u8; 16]);
         event
     };
     let (effects, _) = live(&mut detector, &[first(1), from("h", 90, (2, 90, "c", "bob")), first(3)]);

@@ -3,10 +3,9 @@
 
 use crate::support::NOW_MS;
 
-use detection::event::RawEvent;
 use detection::rules::load_texts_with;
 use detection::sigma::Pipeline;
-use detection::{Position, SourceKind};
+use events::{Position, RawEvent, SourceKind};
 use serde_json::{Value, json};
 
 /// Returns the OCSF classes of events in a Sigma category.

@@ -4,8 +4,8 @@
 use crate::support;
 
 use detection::engine::{Detector, Effect, Input, Options};
-use detection::event::Event;
 use detection::rules::{RuleSet, load_texts};
+use events::Event;
 use proptest::prelude::*;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};

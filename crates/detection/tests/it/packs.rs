@@ -4,10 +4,10 @@
 use crate::support;
 
 use detection::engine::{Detector, Effect, Options};
-use detection::packs;
 use detection::report::{listing, tenants};
 use detection::rules::RuleSet;
-use detection::{Alert, AlertId, Event};
+use detection::{Alert, AlertId, packs};
+use events::Event;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

@@ -6,11 +6,11 @@ use crate::random;
 use crate::support;
 
 use detection::engine::{Detector, Input, Options};
-use detection::event::{RAW_SIZE_BYTES_MAX, RawEvent};
-use detection::normalise::normalise;
 use detection::rules::{RuleSet, load_dir, load_texts, load_tree};
 use detection::sigma::Pipeline;
-use detection::{Position, SourceKind};
+use events::event::RAW_SIZE_BYTES_MAX;
+use events::normalise::normalise;
+use events::{Position, RawEvent, SourceKind};
 use proptest::prelude::*;
 use serde_json::{Value, json};
 use support::{NOW_MS, data, pack, unpacked};

@@ -5,9 +5,9 @@
 use crate::support;
 
 use detection::engine::{Detector, Effect, Input, Options};
-use detection::normalise::normalise;
 use detection::rules::{RuleSet, load_texts};
-use detection::{Event, EventId, MatchRecord, Position, RawEvent, SourceKind};
+use events::normalise::normalise;
+use events::{Event, EventId, MatchRecord, Position, RawEvent, SourceKind};
 use proptest::prelude::*;
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -155,7 +155,7 @@ fn that_a_tuple_was_sent_sends_no_other() {
                correlation: {type: event_count, rules: [any], timespan: 1m, condition: {gte: 2}}\n";
     let (rules, errors) = load_texts(vec![("a.yml".to_owned(), any.to_owned())]);
     assert!(errors.is_empty(), "{errors:?}");
-    let body = json!({"action": detection::match_record::SENT, "outcome": "success", "user": "detector"});
+    let body = json!({"action": events::match_record::SENT, "outcome": "success", "user": "detector"});
     assert_eq!(sent(rules.across_regions(), &[audit(1, 0, body)]).0, []);
 }
 

@@ -4,14 +4,13 @@
 
 use crate::support;
 
-use detection::event::{Event, RawEvent};
-use detection::normalise::normalise;
 use detection::report::{self, FindingKind, Known, Part, backtest, check, coverage, explain, explain_all};
 use detection::rules::{RuleSet, load_dir, load_texts, load_texts_with};
 use detection::sigma::{
     Aggregate, CorrelationKind, Document, FieldNames, LogSourceFilter, Pipeline, Reason, RuleExpression, parse,
 };
-use detection::{LogSource, Position, SourceKind};
+use events::normalise::normalise;
+use events::{Event, LogSource, Position, RawEvent, SourceKind};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use support::{NOW_MS, data, pack, unpacked};

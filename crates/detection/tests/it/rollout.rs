@@ -2,19 +2,18 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
 use crate::support;
+use model::duration::HOUR_MS;
 
 use detection::engine::{Detector, Input as DetectorInput, Options};
 use detection::report::{Forecast, backtest};
 use detection::rollout::{Effect, Fault, Input, Phase, Rollout, RolloutLimits, SetId};
 use detection::rules::{RuleSet, load_texts};
-use detection::{RawEvent, SourceKind};
+use events::{RawEvent, SourceKind};
 use proptest::prelude::*;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use support::{NOW_MS, audit};
-
-const HOUR_MS: u64 = 3_600_000;
 
 fn rules(action: &str) -> RuleSet {
     let text = format!(

@@ -57,12 +57,12 @@ fn ids(rules: &RuleSet) -> BTreeSet<String> {
     single.chain(rules.correlations().iter().map(|plan| plan.header.reference.id.to_string())).collect()
 }
 
-fn alerts(rules: RuleSet, events: &[detection::Event]) -> BTreeSet<AlertId> {
+fn alerts(rules: RuleSet, events: &[events::Event]) -> BTreeSet<AlertId> {
     feed(&mut Detector::new(rules, Options::default()), events.iter().cloned()).alerts.into_keys().collect()
 }
 
 /// Returns audit events, each given by its action, its user and its time in seconds.
-fn events_of(events: &[(usize, u64, u64)]) -> Vec<detection::Event> {
+fn events_of(events: &[(usize, u64, u64)]) -> Vec<events::Event> {
     let event = |(place, (action, user, at_s)): (usize, &(usize, u64, u64))| {
         let outcome = if ACTIONS[*action] == "login" { "success" } else { "failure" };
         let body = json!({"action": ACTIONS[*action], "outcome": outcome, "user": format!("u{user}")});
@@ -83,7 +83,7 @@ fn homes(rules: &RuleSet, of: u32) -> BTreeMap<String, u32> {
 }
 
 /// Returns the alerts of all shards, and checks that no two shards raise the same one.
-fn of_shards(rules: &RuleSet, of: u32, events: &[detection::Event]) -> BTreeSet<AlertId> {
+fn of_shards(rules: &RuleSet, of: u32, events: &[events::Event]) -> BTreeSet<AlertId> {
     let mut together = BTreeSet::new();
     for number in 0..of {
         for id in alerts(rules.shard(number, of), events) {

@@ -4,8 +4,8 @@
 use crate::support;
 
 use detection::engine::{COVERAGE_DEGRADED, Detector, Effect, Input, Options, RestoreError};
-use detection::event::Event;
 use detection::rules::{RuleSet, load_texts};
+use events::Event;
 use proptest::prelude::*;
 use serde_json::json;
 use std::collections::BTreeMap;

@@ -3,11 +3,10 @@
 
 use crate::support::NOW_MS;
 
-use detection::event::RawEvent;
-use detection::normalise::normalise;
 use detection::rules::load_texts;
 use detection::sigma::View;
-use detection::{Position, SourceKind};
+use events::normalise::normalise;
+use events::{Position, RawEvent, SourceKind};
 use serde_json::{Value, json};
 
 fn raw(source: SourceKind, event: &Value) -> RawEvent {

@@ -4,11 +4,10 @@
 
 use crate::support::NOW_MS;
 
-use detection::event::RawEvent;
-use detection::normalise::normalise;
 use detection::rules::{RuleSet, load_texts};
 use detection::sigma::View;
-use detection::{LogSource, Position, SourceKind};
+use events::normalise::normalise;
+use events::{LogSource, Position, RawEvent, SourceKind};
 use serde_json::{Value, json};
 
 const SYSMON: &str = "Microsoft-Windows-Sysmon/Operational";
@@ -69,8 +68,8 @@ fn hits_as(rules: &RuleSet, source: SourceKind, event: &Value) -> Vec<String> {
 
 /// Returns the event as flattened by a transform, with dotted names.
 fn flat(event: &Value) -> Value {
-    let mut fields = detection::event::Fields::new();
-    detection::normalise::flatten(event.as_object().unwrap(), &mut fields);
+    let mut fields = events::event::Fields::new();
+    events::normalise::flatten(event.as_object().unwrap(), &mut fields);
     json!(fields)
 }
 

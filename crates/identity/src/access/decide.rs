@@ -1,10 +1,8 @@
 //! The rules of the workflow: the people who may do something with an access, and the stage that follows.
 
 use super::{Access, Act, Circle, Concept, Group, Office, Refused, Stage, Step, Wish};
-use crate::DAY_MS;
 use model::UserId;
-
-const HOUR_MS: u64 = 60 * 60 * 1000;
+use model::duration::{DAY_MS, HOUR_MS};
 
 impl Circle<'_> {
     /// Returns whether the person who acts is this one, or acts for them.

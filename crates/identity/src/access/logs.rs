@@ -1,6 +1,6 @@
 //! The logs that people look through regularly.
 
-use crate::DAY_MS;
+use model::duration::DAY_MS;
 use serde::{Deserialize, Serialize};
 
 /// A log that people look through. New variants go last.

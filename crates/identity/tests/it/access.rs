@@ -4,11 +4,10 @@ use identity::access::{
     Access, Act, Circle, Concept, Deputy, Group, GroupRole, Office, REVIEW_MS, Refused, Stage, Term, Wish,
 };
 use identity::{Grant, Role};
+use model::duration::{DAY_MS, HOUR_MS};
 use model::{TenantId, UserId};
 use std::collections::{BTreeMap, BTreeSet};
 
-const HOUR_MS: u64 = 60 * 60 * 1000;
-const DAY_MS: u64 = 24 * HOUR_MS;
 const NOW_MS: u64 = 1_800_000_000_000;
 const JOINER: UserId = UserId::new(1);
 const SUPERIOR: UserId = UserId::new(2);

@@ -6,13 +6,13 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use identity::session::LIFETIME_MS_MAX;
 use identity::token::TOKEN_CHARACTERS_MAX;
 use identity::{Account, Grant, Role, ScopeError, Session, SessionError, SessionKeys, VectorToken, VectorTokenError};
+use model::duration::HOUR_MS;
 use model::{Origin, RegionId, TenantId, VersionVector};
 use proptest::prelude::*;
 use std::net::IpAddr;
 use std::sync::Arc;
 
 const NOW_MS: u64 = 1_800_000_000_000;
-const HOUR_MS: u64 = 3_600_000;
 
 fn home() -> IpAddr {
     "192.0.2.1".parse().unwrap()

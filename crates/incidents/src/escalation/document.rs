@@ -16,6 +16,7 @@ use crate::Priority;
 use crate::risk::Criticality;
 use detection::alert::{Entity, Severity};
 use detection::entity;
+use model::duration;
 use raw::{RawAsset, RawBook, RawPerson, RawPolicy, RawStep, RawTeam, RawWebhook};
 use std::collections::BTreeMap;
 use std::ops::{Range, RangeInclusive};
@@ -152,7 +153,7 @@ impl Reader<'_> {
     }
 
     fn span(&mut self, text: &Name, what: &'static str, range_ms: &RangeInclusive<u64>) -> Option<u64> {
-        let found = span_ms(text.get_ref()).filter(|span_ms| range_ms.contains(span_ms));
+        let found = duration::parse(text.get_ref()).ok().filter(|span_ms| range_ms.contains(span_ms));
         if found.is_none() {
             let range = "5m to 24h for a window and 1h to 720h for a half-life, written as 90m or 2h";
             self.fault(text.span(), Reason::OutOfRange { what, range });
@@ -281,7 +282,7 @@ impl Reader<'_> {
             found
         });
         let events_within_ms = within.and_then(|text| {
-            let found = span_ms(text.get_ref()).filter(|span_ms| EVENTS_WITHIN_MS.contains(span_ms));
+            let found = duration::parse(text.get_ref()).ok().filter(|span_ms| EVENTS_WITHIN_MS.contains(span_ms));
             if found.is_none() {
                 let range = "1m to 366d, written as 90m, 24h or 7d";
                 self.fault(text.span(), Reason::OutOfRange { what: "events_within", range });
@@ -298,7 +299,8 @@ impl Reader<'_> {
         }
         let notify = self.targets(&raw.notify);
         let within = &raw.acknowledge_within;
-        let Some(acknowledge_within_ms) = span_ms(within.get_ref()).filter(|span_ms| ACKNOWLEDGE_MS.contains(span_ms))
+        let Some(acknowledge_within_ms) =
+            duration::parse(within.get_ref()).ok().filter(|span_ms| ACKNOWLEDGE_MS.contains(span_ms))
         else {
             let range = "5s to 24h, written as 90s, 15m or 1h";
             self.fault(within.span(), Reason::OutOfRange { what: "acknowledge_within", range });
@@ -351,20 +353,4 @@ fn is_here(address: &str) -> bool {
     let host = host.unwrap_or_default();
     !authority.contains('@')
         && (host == "localhost" || host.parse::<std::net::IpAddr>().is_ok_and(|address| address.is_loopback()))
-}
-
-/// Parses a duration such as 90s, 15m, 1h or 7d.
-fn span_ms(text: &str) -> Option<u64> {
-    let (digits, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
-    let unit_ms = match unit {
-        "s" => 1_000,
-        "m" => 60_000,
-        "h" => 3_600_000,
-        "d" => 24 * 3_600_000,
-        _ => return None,
-    };
-    if !digits.bytes().all(|byte| byte.is_ascii_digit()) {
-        return None;
-    }
-    digits.parse::<u64>().ok()?.checked_mul(unit_ms)
 }

@@ -1,6 +1,7 @@
 //! On-call schedules and due notifications: the right people at the right time, and nobody twice.
 
 use crate::incident_support;
+use model::duration::MINUTE_MS;
 
 use detection::EntityKind::User;
 use detection::{IncidentId, NotificationId, Severity};
@@ -9,8 +10,6 @@ use incidents::escalation::{Due, EscalationConfig, Notification, Standing, State
 use incidents::{Cause, IncidentCommand, IncidentEngine, Input, Status};
 use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};
-
-const MINUTE_MS: u64 = 60_000;
 
 fn at(text: &str) -> u64 {
     let at: jiff::Timestamp = text.parse().expect("a time of these tests");

@@ -1,6 +1,7 @@
 //! Failover during an escalation: each step is sent once, none is lost, and an acknowledgement stops everything.
 
 use crate::incident_support;
+use model::duration::MINUTE_MS;
 
 use detection::EntityKind::{Host, User};
 use detection::{IncidentId, NotificationId, Severity};
@@ -11,8 +12,6 @@ use incidents::risk::{Criticality, Weights};
 use incidents::{IncidentCommand, IncidentEngine, Input};
 use proptest::prelude::*;
 use std::collections::BTreeMap;
-
-const MINUTE_MS: u64 = 60_000;
 
 const DOCUMENT: &str = "version = 1\n\
          [[person]]\nlogin = \"ann\"\nemail = \"ann@example.org\"\n\

@@ -334,7 +334,7 @@ fn the_largest_alert_and_the_longest_texts_are_stored_or_refused() {
     let long = "\u{1f}\"ö".repeat(100);
     let entities = (0..60).map(|n| Entity { kind: User, name: format!("{n}{long}").into() }).collect();
     let summary = |n: u8| EventSummary {
-        id: detection::EventId::from_bytes([n; 16]),
+        id: events::EventId::from_bytes([n; 16]),
         time_ms: NOW_MS,
         class_uid: 0,
         activity_id: 0,

@@ -5,13 +5,12 @@ use crate::data::stored;
 use crate::keys;
 use crate::view::View;
 use model::codec::encode;
+use model::duration::{DAY_MS, HOUR_MS};
 use model::{TableId, TenantId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io;
 
-const HOUR_MS: u64 = 3600 * 1000;
-const DAY_MS: u64 = 24 * HOUR_MS;
 /// Three years, one of them with a leap day.
 const AUDIT_LOG_MS_MIN: u64 = 1_096 * DAY_MS;
 

@@ -8,12 +8,12 @@ use super::retention::{self, RetentionChange};
 use super::table::{TableDetails, keep_details};
 use super::{Control, begin};
 use crate::entry::Edition;
+use crate::keys;
 use crate::view::View;
-use crate::{Defect, keys};
 use identity::SessionKey;
 use model::cluster::Cluster;
 use model::codec::encode;
-use model::{RegionId, TableId};
+use model::{Defect, Planted, RegionId, TableId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -94,7 +94,7 @@ pub struct Beginning<'a> {
     /// The present time, in Unix milliseconds.
     pub now_ms: u64,
     /// **For tests only.** An artificial defect.
-    pub defect: Option<Defect>,
+    pub defect: Planted,
 }
 
 /// Changes a restored control plane so that a cluster can go on with it. Its region gets the next incarnation.
@@ -165,7 +165,7 @@ fn carry_erasures(control: &mut Control, view: &mut View, cluster: &Cluster, beg
         let known = Erasure { subject: subject_in(control, latest, known), ..Erasure::clone(known) };
         erasure::put(control, view, *id, known.clone());
         erasure::again(control, view, *id, &regions);
-        let is_back = known.is_in_backups(region, full_ms) && beginning.defect != Some(Defect::ErasedReturns);
+        let is_back = known.is_in_backups(region, full_ms) && !beginning.defect.has(Defect::ErasedReturns);
         // The erasure of a tenant that does not exist here stays known for later restores.
         if !control.tenants.contains_key(&known.tenant) || known.ended_ms.is_some() && !is_back {
             erasure::put(control, view, *id, Erasure { ended_ms: known.ended_ms.or(Some(beginning.now_ms)), ..known });

@@ -1,13 +1,12 @@
 //! Reading the pieces of a snapshot. Records change between two pieces, so a place never relies on what was there.
 
 use super::{ALL_FIELDS, Content, Cursor, PIECE_ROWS, Piece, Scope, Stage, Summary, after};
-use crate::Defect;
 use crate::command::{IdempotencyRow, Written};
 use crate::data::{DataMachine, stored};
 use crate::look::is_cut;
 use crate::reader::Reader;
 use model::codec::encode;
-use model::{FieldId, Hlc, PartitionId, Record, TenantId};
+use model::{Defect, FieldId, Hlc, PartitionId, Record, TenantId};
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 use std::io;

@@ -4,7 +4,7 @@
 //! therefore arrive in the same stream.
 
 use crate::record::Record;
-use detection::Position;
+use events::Position;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

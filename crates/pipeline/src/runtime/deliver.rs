@@ -11,7 +11,7 @@ use crate::record::Record;
 use crate::sink::{Notice, Refused, Sink};
 use crate::transform::Refusal;
 use async_trait::async_trait;
-use detection::RawEvent;
+use events::RawEvent;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc::UnboundedReceiver;

@@ -103,7 +103,7 @@ impl Disk {
                     self.counters.wait(began.elapsed());
                 }
                 Err(NotAppended::TooLarge) => {
-                    let refusal = Refusal::Rejected(detection::RejectReason::TooLarge {
+                    let refusal = Refusal::Rejected(events::RejectReason::TooLarge {
                         limit_bytes: crate::buffer::RECORD_BYTES_MAX as u64,
                     });
                     let place = records.len() - lines.len();

@@ -12,7 +12,7 @@ use crate::plan::{Entry, Made, Plan};
 use crate::record::Record;
 use crate::source::Batch;
 use crate::transform::Refusal;
-use detection::{RawEvent, Reject};
+use events::{RawEvent, Reject};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

@@ -83,7 +83,7 @@ impl Sender {
 mod tests {
     use super::super::ack::Ticket;
     use super::*;
-    use detection::SourceKind;
+    use events::SourceKind;
     use futures::FutureExt as _;
 
     fn records(count: usize, bytes: usize) -> Vec<Record> {

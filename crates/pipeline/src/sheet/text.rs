@@ -2,7 +2,7 @@
 
 use crate::source::{Cut, line_count};
 use bytes::{Bytes, BytesMut};
-use detection::source::text::Encoding;
+use events::source::text::Encoding;
 use std::io::{self, Read};
 
 /// The number of bytes that are read at once.

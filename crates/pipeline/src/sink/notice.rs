@@ -3,8 +3,8 @@
 //! Pure: the same change always gives the same notification, including its key.
 
 use super::{Notice, Topic};
-use detection::normalise::OCSF_VERSION;
 use detection::{Alert, Entity, EntityKind, EventSummary, Severity};
+use events::normalise::OCSF_VERSION;
 use incidents::{AlertLine, Entry, Incident, Status};
 use serde_json::{Value, json};
 use std::sync::Arc;

@@ -252,7 +252,7 @@ mod tests {
         let check = |notice: &Notice, has_body: bool| {
             let line = line(notice, 13, &"h".repeat(255));
             assert!(line.len() <= LINE_SIZE_BYTES_MAX, "{}", line.len());
-            let parsed = detection::source::syslog::parse(line.as_bytes(), 0).unwrap();
+            let parsed = events::source::syslog::parse(line.as_bytes(), 0).unwrap();
             let last = &parsed.parameters.last().unwrap().1;
             assert_eq!(last == "body", has_body, "{last}");
             parsed.message
@@ -269,11 +269,11 @@ mod tests {
         fn whatever_a_notice_says_comes_back_by_our_own_parser(subject in "[^ ]\\PC{0,40}", key in ".{0,40}", body in ".{0,80}") {
             let line = line(&notice(&subject, &key, &body), 13, "-");
             prop_assert!(!line.contains(['\n', '\r', '\0']));
-            let parsed = detection::source::syslog::parse(line.as_bytes(), 0).unwrap();
+            let parsed = events::source::syslog::parse(line.as_bytes(), 0).unwrap();
             prop_assert_eq!(parsed.message_id.as_deref(), Some("incident"));
             // The parser normalises a whole line (NFC) if there is an accent anywhere in it.
-            let normal = |text: &str| detection::source::text::line(format!("{text} \u{301}").as_bytes()).into_owned();
-            let is_changed = detection::source::text::line(line.as_bytes()) != line;
+            let normal = |text: &str| events::source::text::line(format!("{text} \u{301}").as_bytes()).into_owned();
+            let is_changed = events::source::text::line(line.as_bytes()) != line;
             for (place, value) in [(0, &key), (3, &body)] {
                 let expect: String = without_controls(value).collect();
                 let expect = if is_changed { normal(&expect) } else { format!("{expect} \u{301}") };

@@ -3,8 +3,8 @@
 use super::counters::add;
 use super::{BATCH_BYTES_MAX, BATCH_EVENTS_MAX, Batch, Counters};
 use bytes::Bytes;
-use detection::event::REJECT_SAMPLE_BYTES_MAX;
-use detection::{Position, RawEvent, Reject, RejectReason, SourceKind};
+use events::event::REJECT_SAMPLE_BYTES_MAX;
+use events::{Position, RawEvent, Reject, RejectReason, SourceKind};
 use model::time::Clock;
 use std::net::IpAddr;
 use std::sync::Arc;

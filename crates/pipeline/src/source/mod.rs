@@ -1,7 +1,7 @@
 //! Sources of raw events.
 //!
 //! A source only splits its input into events and assigns positions. Parsing is pure and happens later
-//! (`detection::source`, `detection::normalise`). When the channel is full, a source waits, and so does its peer.
+//! (`events::source`, `events::normalise`). When the channel is full, a source waits, and so does its peer.
 
 pub mod badge;
 pub mod config;
@@ -24,9 +24,9 @@ pub use net::{CONNECTIONS_MAX, HANDSHAKE_TIME_MAX, PEER_CONNECTIONS_MAX};
 pub use web::{BODY_SIZE_BYTES, BODY_SIZE_BYTES_MAX};
 
 use bytes::Bytes;
-use detection::source::ndjson;
-use detection::source::syslog::count;
-use detection::{RawEvent, Reject, SourceKind};
+use events::source::ndjson;
+use events::source::syslog::count;
+use events::{RawEvent, Reject, SourceKind};
 use futures::future::BoxFuture;
 use std::iter::{RepeatN, repeat_n};
 use std::net::SocketAddr;

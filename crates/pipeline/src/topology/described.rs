@@ -3,7 +3,7 @@
 use crate::sink::SinkConfig;
 use crate::source::SourceConfig;
 use crate::source::file::Format;
-use detection::SourceKind;
+use events::SourceKind;
 
 /// Returns the source's type as written in topology files.
 pub(crate) fn source_type(config: &SourceConfig) -> &'static str {

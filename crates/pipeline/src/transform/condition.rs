@@ -4,7 +4,7 @@
 
 use crate::record::Record;
 use detection::sigma::{self, Document, FieldNames, Rule, View};
-use detection::{Event, EventId, LogSource};
+use events::{Event, EventId, LogSource};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
@@ -99,11 +99,11 @@ impl Condition {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use detection::SourceKind;
+    use events::SourceKind;
 
     fn record(fields: Value, raw: &'static str) -> Record {
         let mut flat = Default::default();
-        detection::normalise::flatten(fields.as_object().unwrap(), &mut flat);
+        events::normalise::flatten(fields.as_object().unwrap(), &mut flat);
         let fields = (!flat.is_empty()).then_some(flat);
         Record { source: SourceKind::Ndjson, received_ms: 0, position: None, tenant: None, raw: raw.into(), fields }
     }

@@ -9,8 +9,8 @@ mod list;
 use super::{BadTransform, Outputs, Transform};
 use crate::record::Record;
 use arc_swap::ArcSwap;
-use detection::RejectReason;
-use detection::event::FIELDS_MAX;
+use events::RejectReason;
+use events::event::FIELDS_MAX;
 use list::{Columns, List, Stamp};
 use serde::Deserialize;
 use serde_json::Value;
@@ -170,7 +170,7 @@ pub fn fuzz(text: &str, value: &str) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use detection::{RawEvent, SourceKind};
+    use events::{RawEvent, SourceKind};
     use serde_json::json;
 
     fn look_up(enrich: &Enrich, field: &str, value: Value) -> Value {

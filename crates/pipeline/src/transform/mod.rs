@@ -15,7 +15,7 @@ pub mod schema;
 
 use crate::record::Record;
 use condition::BadCondition;
-use detection::RejectReason;
+use events::RejectReason;
 use serde::Deserialize;
 use std::path::Path;
 use std::sync::Arc;

@@ -7,9 +7,9 @@
 use super::{BadTransform, Outputs, Refusal, Transform, schema};
 use crate::moment::Times;
 use crate::record::Record;
-use detection::RejectReason;
-use detection::event::{FIELDS_MAX, Fields};
-use detection::normalise::{OCSF_VERSION, Unread, category_of, is_own_product, when};
+use events::RejectReason;
+use events::event::{FIELDS_MAX, Fields};
+use events::normalise::{OCSF_VERSION, Unread, category_of, is_own_product, when};
 use serde::Deserialize;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -245,7 +245,7 @@ fn complete(fields: &mut Fields) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use detection::SourceKind;
+    use events::SourceKind;
     use proptest::prelude::*;
     use serde_json::json;
 

@@ -9,9 +9,9 @@ mod pairs;
 use super::{BadTransform, Outputs, Refusal, Transform, regex};
 use crate::record::Record;
 use crate::table;
-use detection::RejectReason;
-use detection::event::{FIELDS_MAX, Fields, RAW_SIZE_BYTES_MAX};
-use detection::source::text;
+use events::RejectReason;
+use events::event::{FIELDS_MAX, Fields, RAW_SIZE_BYTES_MAX};
+use events::source::text;
 use regex::Regex;
 use serde::Deserialize;
 use serde_json::Value;
@@ -196,12 +196,12 @@ fn json(text: &str, out: &mut Outputs) -> Result<Fields, Refusal> {
         serde_json::from_str(text).map_err(|error| RejectReason::NotJson { column: error.column() as u64 })?;
     let object = value.as_object().ok_or(RejectReason::NotAnObject)?;
     let mut fields = Fields::new();
-    out.unread += u64::from(!detection::normalise::flatten(object, &mut fields));
+    out.unread += u64::from(!events::normalise::flatten(object, &mut fields));
     Ok(fields)
 }
 
 fn syslog(text: &str, record: &Record) -> Result<Fields, Refusal> {
-    let line = detection::source::syslog::parse(text.as_bytes(), record.received_ms)?;
+    let line = events::source::syslog::parse(text.as_bytes(), record.received_ms)?;
     let mut fields = Fields::new();
     let texts = [
         ("host", line.host.or_else(|| record.sender().map(str::to_owned))),
@@ -226,7 +226,7 @@ fn syslog(text: &str, record: &Record) -> Result<Fields, Refusal> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use detection::SourceKind;
+    use events::SourceKind;
     use proptest::prelude::*;
     use serde_json::json;
 

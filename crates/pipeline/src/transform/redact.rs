@@ -7,7 +7,7 @@ use super::condition::{Condition, ConditionConfig};
 use super::{BadTransform, Outputs, Refusal, Transform, regex};
 use crate::record::Record;
 use bytes::Bytes;
-use detection::source::text;
+use events::source::text;
 use regex::Regex;
 use serde::Deserialize;
 use serde_json::Value;
@@ -273,7 +273,7 @@ fn luhn(digits: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use detection::SourceKind;
+    use events::SourceKind;
     use proptest::prelude::*;
     use serde_json::json;
 

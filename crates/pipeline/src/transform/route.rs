@@ -80,7 +80,7 @@ impl Transform for Route {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use detection::SourceKind;
+    use events::SourceKind;
 
     #[test]
     fn a_record_goes_every_way_it_fits_or_the_way_of_the_rest() {

@@ -66,7 +66,7 @@ impl Transform for Sample {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use detection::SourceKind;
+    use events::SourceKind;
     use proptest::prelude::*;
 
     fn passes(sample: &Sample, user: &str, severity: u64) -> bool {

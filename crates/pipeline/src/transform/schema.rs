@@ -6,8 +6,8 @@
 //! every event needs are checked. Activities added by later versions are accepted.
 
 use super::Refusal;
-use detection::event::Fields;
-use detection::normalise::{category_of, class};
+use events::event::Fields;
+use events::normalise::{category_of, class};
 use serde_json::Value;
 use std::ops::Bound;
 
@@ -166,7 +166,7 @@ mod tests {
             "severity_id": 1, "time": 5, "user": {"name": "ann"}, "service": {"name": "sshd"},
             "metadata": {"version": "1.4.0", "product": {"name": "x"}}});
         let mut fields = Fields::new();
-        detection::normalise::flatten(object.as_object().unwrap(), &mut fields);
+        events::normalise::flatten(object.as_object().unwrap(), &mut fields);
         fields
     }
 

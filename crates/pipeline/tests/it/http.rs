@@ -115,13 +115,13 @@ async fn equal_lines_count_as_often_as_they_are_sent_and_a_repeated_request_once
         }
         let taken = async {
             // The batch is not acknowledged, so the client sends it again.
-            running.batches.recv().await.unwrap().events.iter().map(detection::RawEvent::id).collect::<Vec<_>>()
+            running.batches.recv().await.unwrap().events.iter().map(events::RawEvent::id).collect::<Vec<_>>()
         };
         let (answer, ids) = tokio::join!(request.send(), taken);
         assert_eq!(answer.unwrap().status().as_u16(), 503);
         ids
     };
-    let is_one = |ids: &[detection::EventId]| ids.iter().collect::<std::collections::BTreeSet<_>>().len() == 1;
+    let is_one = |ids: &[events::EventId]| ids.iter().collect::<std::collections::BTreeSet<_>>().len() == 1;
     let timed = "{\"time\":\"2026-06-15T02:04:59Z\",\"status\":401}\n".repeat(3);
     let first = post(&timed, "").await;
     assert!(first.len() == 3 && first[0] != first[1] && first[1] != first[2]);

@@ -3,8 +3,9 @@
 
 use crate::ocsf_schema as ocsf;
 
-use detection::normalise::OCSF_VERSION;
-use detection::{Alert, Entity, EntityKind, EventId, EventSummary, RuleReference, SemanticHash, Severity};
+use detection::{Alert, Entity, EntityKind, EventSummary, RuleReference, SemanticHash, Severity};
+use events::EventId;
+use events::normalise::OCSF_VERSION;
 use incidents::{Effect, IncidentCommand, IncidentEngine, Input, Options};
 use pipeline::sink::{Notice, Topic};
 use serde_json::Value;

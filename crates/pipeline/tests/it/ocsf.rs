@@ -4,7 +4,7 @@
 
 use crate::ocsf_schema as ocsf;
 
-use detection::{RawEvent, SourceKind};
+use events::{RawEvent, SourceKind};
 use ocsf::faults;
 use pipeline::record::Record;
 use pipeline::transform::{Outputs, TransformConfig};

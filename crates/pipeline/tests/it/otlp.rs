@@ -4,8 +4,8 @@
 use crate::support;
 use encryption::Files;
 
-use detection::event::RAW_SIZE_BYTES_MAX;
-use detection::normalise::normalise;
+use events::event::RAW_SIZE_BYTES_MAX;
+use events::normalise::normalise;
 use opentelemetry_proto::tonic::collector::logs::v1::logs_service_client::LogsServiceClient;
 use opentelemetry_proto::tonic::collector::logs::v1::{ExportLogsServiceRequest, ExportLogsServiceResponse};
 use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue, any_value};

@@ -5,7 +5,7 @@ use crate::support;
 use encryption::Files;
 
 use bytes::Bytes;
-use detection::SourceKind;
+use events::SourceKind;
 use parquet::file::reader::{FileReader as _, SerializedFileReader};
 use parquet::record::Field;
 use pipeline::dead;

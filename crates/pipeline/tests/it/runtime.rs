@@ -6,7 +6,7 @@ use crate::support;
 use encryption::Files;
 
 use async_trait::async_trait;
-use detection::{RawEvent, SourceKind};
+use events::{RawEvent, SourceKind};
 use parking_lot::Mutex;
 use pipeline::dead::{self, Act, Doing};
 use pipeline::runtime::{Inlet, Pipeline, Sinks, Witness, dead_letters_folder};

@@ -184,7 +184,7 @@ async fn syslog_goes_over_tls_and_finds_its_receiver_again() {
     let check = |line: String, key: &str| {
         let (size, line) = line.split_once(' ').unwrap();
         assert_eq!(size.parse::<usize>().unwrap(), line.len());
-        let parsed = detection::source::syslog::parse(line.as_bytes(), NOW_MS).unwrap();
+        let parsed = events::source::syslog::parse(line.as_bytes(), NOW_MS).unwrap();
         assert_eq!((parsed.message.as_str(), parsed.parameters[0].2.as_str()), ("Brute force", key));
     };
     let (first, second) = ([notice("a")], [notice("b")]);

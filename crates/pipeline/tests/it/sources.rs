@@ -5,7 +5,7 @@ use crate::support;
 use encryption::Files;
 
 use bytes::Bytes;
-use detection::RejectReason;
+use events::RejectReason;
 use pipeline::source::syslog::{SILENCE_SECONDS_MAX, SyslogTcp, SyslogUdp};
 use pipeline::source::{Batch, CONNECTIONS_MAX, Counters, Source, SourceConfig, Surroundings, channel};
 use std::collections::{BTreeMap, BTreeSet};
@@ -302,7 +302,7 @@ async fn batch(from: &mut Receiver<Batch>) -> Batch {
 }
 
 fn texts(batch: &Batch) -> Vec<(u64, String)> {
-    let one = |raw: &detection::RawEvent| {
+    let one = |raw: &events::RawEvent| {
         let place = raw.position.as_ref().unwrap().sequence;
         (place, String::from_utf8(raw.bytes.to_vec()).unwrap())
     };
@@ -429,7 +429,7 @@ async fn badge_rows_are_events_and_bad_rows_say_their_line() {
     let (out, mut from) = channel();
     let _task = tokio::spawn(open(&config, folder.path()).await.run(out));
     let batch = batch(&mut from).await;
-    let events: Vec<_> = batch.events.iter().map(|raw| detection::normalise::normalise(raw).unwrap()).collect();
+    let events: Vec<_> = batch.events.iter().map(|raw| events::normalise::normalise(raw).unwrap()).collect();
     assert_eq!(events.iter().map(|event| event.text("user.name").unwrap()).collect::<Vec<_>>(), ["Ann\nLee", "bob"]);
     assert_eq!((events[0].time_ms, events[1].text("status")), (1_795_508_100_000, Some("Failure")));
     let reason = RejectReason::BadRow { line: 4, column: "when".into() };

@@ -5,8 +5,8 @@
 
 use archive::question::{Answer, Limits, Progress, Question};
 use archive::{Archive, ArchiveError, Entry};
-use detection::normalise::normalise;
-use detection::{Position, RawEvent, SourceKind};
+use events::normalise::normalise;
+use events::{Position, RawEvent, SourceKind};
 use std::path::Path;
 use std::sync::Arc;
 

@@ -6,7 +6,7 @@ use crate::program::escape::{escaped, is_unusual};
 use crate::program::item::{Item, Kind, NONE, Part};
 use crate::program::scan::Escapes;
 use crate::sigma::FieldId;
-use crate::sigma::view::fold_character;
+use events::source::text::fold_character;
 
 /// The characters outside ASCII that fold to ASCII.
 const FOLDED_TO_ASCII: [&str; 3] = ["\u{130}", "\u{17f}", "\u{212a}"];
@@ -192,7 +192,7 @@ impl Slots {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sigma::view::fold;
+    use events::source::text::fold;
 
     #[test]
     fn only_those_characters_are_folded_to_ascii() {

@@ -2,9 +2,9 @@
 #![allow(dead_code, reason = "each test program uses some of it")]
 
 use detection::engine::{Detector, Effect, Input};
-use detection::event::Event;
-use detection::normalise::normalise;
-use detection::{Alert, AlertId, Position, RawEvent, SourceKind};
+use detection::{Alert, AlertId};
+use events::normalise::normalise;
+use events::{Event, Position, RawEvent, SourceKind};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

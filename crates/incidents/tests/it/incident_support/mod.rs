@@ -1,7 +1,10 @@
 //! Helpers for incident tests: alerts, commands and concurrent regions.
 #![allow(dead_code, reason = "each test file uses its own part")]
 
-use detection::{Alert, Entity, EntityKind, EventId, EventSummary, IncidentId, RuleReference, SemanticHash, Severity};
+pub use model::duration::HOUR_MS;
+
+use detection::{Alert, Entity, EntityKind, EventSummary, IncidentId, RuleReference, SemanticHash, Severity};
+use events::EventId;
 use incidents::{
     Change, ChangeKind, Effect, Entry, Incident, IncidentCommand, IncidentEngine, IncidentIndex, Input, Options,
     Refusal,
@@ -9,7 +12,6 @@ use incidents::{
 use model::RegionId;
 use std::collections::BTreeMap;
 
-pub const HOUR_MS: u64 = 3_600_000;
 /// 2026-11-23 21:00:00 UTC.
 pub const NOW_MS: u64 = 1_795_467_600_000;
 

@@ -10,7 +10,7 @@ use super::file::{self, Chunk, Cut, Follow};
 use super::{Batch, Source, Surroundings};
 use crate::moment::Times;
 use crate::resource::{Invalid, OpenError};
-use detection::{Position, RawEvent, Reject, RejectReason, SourceKind};
+use events::{Position, RawEvent, Reject, RejectReason, SourceKind};
 use row::{Header, Reading};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

@@ -6,8 +6,8 @@
 use super::{BadgeConfig, Column};
 use crate::moment::Times;
 use crate::table;
-use detection::RejectReason;
-use detection::source::badge::{BadgeUse, Direction, Outcome};
+use events::RejectReason;
+use events::source::badge::{BadgeUse, Direction, Outcome};
 use std::collections::BTreeMap;
 
 /// The maximum number of unconfigured columns that are kept.

@@ -3,7 +3,7 @@
 //!
 //! Pure: computes a length from bytes.
 
-use detection::source::ndjson::first_value;
+use events::source::ndjson::first_value;
 
 /// The delimiters that are always recognised in tables, whatever the settings say.
 pub(crate) const DELIMITERS: [u8; 4] = *b",;\t|";

@@ -17,7 +17,7 @@ pub(super) use tail::{Chunk, Settings};
 
 use super::{Batch, Last, Source, Surroundings};
 use crate::resource::{self, Invalid, OpenError};
-use detection::{Position, RawEvent, Reject, SourceKind};
+use events::{Position, RawEvent, Reject, SourceKind};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

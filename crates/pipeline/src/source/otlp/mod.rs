@@ -17,7 +17,7 @@ use super::{Batch, Counters, Source, Surroundings};
 use crate::resource::{Invalid, OpenError, Resource};
 use crate::tls::ServerTls;
 use bytes::Bytes;
-use detection::SourceKind;
+use events::SourceKind;
 use futures::future::BoxFuture;
 use hyper::service::service_fn;
 use model::time::Clock;

@@ -3,8 +3,8 @@
 //! Pure. Equal records give equal lines, so that duplicates can be detected. The content is validated later.
 
 use super::super::handover::{Framed, Spoiled};
-use detection::RejectReason;
-use detection::event::RAW_SIZE_BYTES_MAX;
+use events::RejectReason;
+use events::event::RAW_SIZE_BYTES_MAX;
 use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
 use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue, any_value};
 use opentelemetry_proto::tonic::logs::v1::LogRecord;

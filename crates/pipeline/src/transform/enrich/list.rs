@@ -3,7 +3,8 @@
 use super::Matches;
 use crate::table;
 use crate::transform::BadTransform;
-use detection::source::text;
+use events::source::text;
+use model::Network;
 use serde_json::{Map, Value};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -158,14 +159,9 @@ fn mask(length: u8) -> u128 {
 
 /// Returns the address bits of a network and the length of its prefix.
 fn network(text: &str) -> Option<(u128, u8)> {
-    let (address, length) = match text.trim().split_once('/') {
-        Some((address, length)) => (address, Some(length.parse::<u8>().ok()?)),
-        None => (text.trim(), None),
-    };
-    let address: IpAddr = address.parse().ok()?;
-    let (before, most) = if address.is_ipv4() { (96, 32) } else { (0, 128) };
-    let length = length.unwrap_or(most);
-    (length <= most).then(|| (bits(address) & mask(before + length), before + length))
+    let (address, length) = text.trim().parse::<Network>().ok()?.parts();
+    let length = if address.is_ipv4() { 96 + length } else { length };
+    Some((bits(address) & mask(length), length))
 }
 
 type Rows = Vec<(u64, Map<String, Value>)>;

@@ -5,8 +5,8 @@
 //! contain spaces. The escapes `\=`, `\\`, `\n` and `\r` are decoded.
 
 use crate::transform::Refusal;
-use detection::RejectReason;
-use detection::event::{FIELDS_MAX, Fields};
+use events::RejectReason;
+use events::event::{FIELDS_MAX, Fields};
 use serde_json::Value;
 
 /// The maximum length of a key, in bytes. A longer word before an equals sign belongs to the previous value.

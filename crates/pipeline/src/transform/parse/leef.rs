@@ -4,8 +4,8 @@
 //! Text before `LEEF:`, such as a syslog header, is skipped.
 
 use crate::transform::Refusal;
-use detection::RejectReason;
-use detection::event::{FIELDS_MAX, Fields};
+use events::RejectReason;
+use events::event::{FIELDS_MAX, Fields};
 
 const HEADER: [&str; 5] = ["version", "vendor", "product", "product_version", "event_id"];
 

@@ -2,9 +2,9 @@
 //! brackets around the whole text.
 
 use crate::transform::Refusal;
-use detection::RejectReason;
-use detection::event::{FIELDS_MAX, Fields};
-use detection::source::syslog::priority;
+use events::RejectReason;
+use events::event::{FIELDS_MAX, Fields};
+use events::source::syslog::priority;
 
 pub(super) fn parse(text: &str, between_pairs: char, between: char) -> Result<Fields, Refusal> {
     let mut fields = Fields::new();

@@ -1,8 +1,8 @@
 //! Topologies whose events come from the test. The audit stream replaces any source, because it needs no socket.
 
 use super::{NOW_MS, SOON, clock};
-use detection::{Position, RawEvent, SourceKind};
 use encryption::Files;
+use events::{Position, RawEvent, SourceKind};
 use futures::future::BoxFuture;
 use pipeline::dead;
 use pipeline::runtime::{Host, Sinks};

@@ -7,7 +7,7 @@ pub mod smtp;
 pub mod tls;
 
 use bytes::Bytes;
-use detection::Position;
+use events::Position;
 use pipeline::source::{Batch, channel};
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -4,8 +4,8 @@ use super::super::checkpoint::Place;
 use super::super::cut::{Cut, line_count, trimmed};
 use super::{RECORDS_MAX, Record};
 use bytes::Bytes;
-use detection::RejectReason;
-use detection::source::text::Encoding;
+use events::RejectReason;
+use events::source::text::Encoding;
 
 /// The records found so far, and the progress in the bytes.
 pub(super) struct Found {

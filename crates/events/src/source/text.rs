@@ -8,7 +8,7 @@ use unicode_normalization::UnicodeNormalization;
 
 const MARK: &[u8] = b"\xef\xbb\xbf";
 /// The first bytes of combining accents (U+0300 to U+036F) in UTF-8.
-pub(crate) const ACCENTS: [u8; 2] = [0xcc, 0xcd];
+pub const ACCENTS: [u8; 2] = [0xcc, 0xcd];
 /// The characters of Windows-1252 in the range in which Latin-1 has control characters.
 const WINDOWS_1252: [char; 32] = [
     '€', '\u{fffd}', '‚', 'ƒ', '„', '…', '†', '‡', 'ˆ', '‰', 'Š', '‹', 'Œ', '\u{fffd}', 'Ž', '\u{fffd}', '\u{fffd}',
@@ -98,6 +98,24 @@ fn windows_1252(byte: u8) -> char {
         0x80..0xa0 => WINDOWS_1252[usize::from(byte - 0x80)],
         _ => char::from(byte),
     }
+}
+
+/// Folds a text to lower case, character by character, for comparisons between rules and events.
+pub fn fold(text: &str) -> Cow<'_, str> {
+    if text.is_ascii() {
+        if text.bytes().any(|byte| byte.is_ascii_uppercase()) {
+            Cow::Owned(text.to_ascii_lowercase())
+        } else {
+            Cow::Borrowed(text)
+        }
+    } else {
+        Cow::Owned(text.chars().flat_map(fold_character).collect())
+    }
+}
+
+/// Folds one character to lower case. The long s becomes an s, as in regular expressions that ignore case.
+pub fn fold_character(character: char) -> impl Iterator<Item = char> {
+    if character == 'ſ' { 's'.to_lowercase() } else { character.to_lowercase() }
 }
 
 #[cfg(test)]

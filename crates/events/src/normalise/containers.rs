@@ -41,7 +41,7 @@ fn walk(path: &mut String, value: &Value, found: &mut BTreeSet<String>) {
 }
 
 /// Returns the containers of fields that were flattened earlier: the parts of their names before each dot.
-pub(crate) fn of_fields(fields: &Fields) -> impl Iterator<Item = &str> {
+pub fn of_fields(fields: &Fields) -> impl Iterator<Item = &str> {
     let mut last = "";
     let outer = fields.keys().filter_map(move |name| {
         let outer = name.rsplit_once('.')?.0;

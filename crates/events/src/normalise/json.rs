@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 
 /// The fields in which products store the time of an event, in order of precedence. The first one with a valid time
 /// counts.
-pub(crate) const TIME_FIELDS: [&str; 79] = [
+pub const TIME_FIELDS: [&str; 79] = [
     "time",
     "time_ms",
     "@timestamp",

@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 /// The service of the platform's audit events, for rules' `logsource`.
 pub const SERVICE: &str = "audit";
 /// OCSF's number for non-relational databases.
-pub(crate) const DATABASE_TYPE: u32 = 6;
+pub const DATABASE_TYPE: u32 = 6;
 /// OCSF's number for activities that it does not define.
 const OTHER: u32 = 99;
 
@@ -161,7 +161,7 @@ pub(super) fn draft(bytes: &[u8]) -> Result<Draft, RejectReason> {
 }
 
 /// Returns the OCSF severity of an action.
-pub(crate) fn severity_of(action: &str, failed: bool) -> u32 {
+pub fn severity_of(action: &str, failed: bool) -> u32 {
     match (action, failed) {
         ("denied" | "session.refused", _) => 3,
         (_, true) => 2,
@@ -170,7 +170,7 @@ pub(crate) fn severity_of(action: &str, failed: bool) -> u32 {
 }
 
 /// Returns the OCSF class and activity of an action.
-pub(crate) fn class_of(action: &str) -> (u32, u32) {
+pub fn class_of(action: &str) -> (u32, u32) {
     let (thing, verb) = action.split_once('.').unwrap_or((action, ""));
     match (thing, verb) {
         ("login", _) => (class::AUTHENTICATION, 1),

@@ -1,7 +1,7 @@
 //! Sigma's names for OCSF events, by their class, activity and operating system.
 
 /// Returns the product for an operating system, given as OCSF's `device.os.type_id`.
-pub(crate) fn product(os_type_id: u64) -> Option<&'static str> {
+pub fn product(os_type_id: u64) -> Option<&'static str> {
     match os_type_id {
         100 => Some("windows"),
         200 => Some("linux"),
@@ -11,7 +11,7 @@ pub(crate) fn product(os_type_id: u64) -> Option<&'static str> {
 }
 
 /// Returns the categories of events of a class and activity.
-pub(crate) fn categories(class_uid: u32, activity_id: u32) -> &'static [&'static str] {
+pub fn categories(class_uid: u32, activity_id: u32) -> &'static [&'static str] {
     match (class_uid, activity_id) {
         (1001, 1) => &["file_event"],
         (1001, 2 | 14) => &["file_access"],

@@ -93,7 +93,7 @@ pub fn parse(bytes: &[u8]) -> Result<AuditEvent<'_>, RejectReason> {
 }
 
 /// Returns whether an outcome is a failure, or `None` if it is not a valid outcome.
-pub(crate) fn has_failed(outcome: &str) -> Option<bool> {
+pub fn has_failed(outcome: &str) -> Option<bool> {
     match outcome {
         "success" => Some(false),
         "failure" | "denied" => Some(true),

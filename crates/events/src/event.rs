@@ -21,6 +21,10 @@ pub const NAME_BYTES_MAX: usize = 512;
 /// The field that holds the host that wrote an event.
 pub const HOST_FIELD: &str = "device.hostname";
 
+/// The field that holds the tenant of an event. The platform's own events contain it; for others it is set according to
+/// the source that delivered them.
+pub const TENANT_FIELD: &str = "metadata.tenant_uid";
+
 /// The kind of source of a raw event, which determines how it is parsed. New variants go last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -73,7 +77,7 @@ impl RawEvent {
     }
 
     /// Returns the sender and the line of a [`SourceKind::SyslogFrom`].
-    pub(crate) fn sender_and_line(&self) -> Option<(&str, Bytes)> {
+    pub fn sender_and_line(&self) -> Option<(&str, Bytes)> {
         let end = memchr::memchr(b' ', &self.bytes)?;
         Some((std::str::from_utf8(&self.bytes[..end]).ok()?, self.bytes.slice(end + 1..)))
     }
@@ -278,14 +282,11 @@ impl Event {
 #[cfg(test)]
 mod tests {
     use super::SourceKind as Source;
-    use crate::EntityKind as Entity;
     use model::codec::encode;
 
     #[test]
     fn variants_keep_their_numbers() {
         let sources = (Source::Audit, Source::Syslog, Source::Ndjson, Source::Otlp, Source::Badge, Source::Parsed);
         assert_eq!(encode(&(sources, Source::Tuple, Source::SyslogFrom)), [1, 0, 1, 2, 3, 4, 5, 6, 7]);
-        let entities = (Entity::User, Entity::Address, Entity::Session, Entity::Host, Entity::Tenant, Entity::Node);
-        assert_eq!(encode(&(entities, Entity::Region, Entity::Badge)), [1, 0, 1, 2, 3, 4, 5, 6, 7]);
     }
 }

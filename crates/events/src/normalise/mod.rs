@@ -4,26 +4,26 @@
 
 pub mod audit;
 mod badge;
-pub(crate) mod containers;
+pub mod containers;
 mod flat;
-pub(crate) mod journal;
-pub(crate) mod json;
+pub mod journal;
+pub mod json;
 mod match_record;
-pub(crate) mod ocsf;
+pub mod ocsf;
 mod otlp;
-pub(crate) mod source;
+pub mod source;
 mod syslog;
-pub(crate) mod windows;
+pub mod windows;
 
 pub use flat::flatten;
 pub use json::{says_when, when};
-pub(crate) use match_record::SERVICE as MATCH_RECORDS;
+pub use match_record::SERVICE as MATCH_RECORDS;
 pub use source::is_own_product;
 
 use crate::event::{
     Event, FIELDS_MAX, Fields, LogSource, Owner, RAW_SIZE_BYTES_MAX, RawEvent, Reject, RejectReason, SourceKind,
+    TENANT_FIELD,
 };
-use crate::rules::TENANT_FIELD;
 use bytes::Bytes;
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -32,7 +32,7 @@ use std::collections::BTreeSet;
 pub const OCSF_VERSION: &str = "1.4.0";
 
 /// The value of names that OCSF requires and the event does not contain.
-pub(crate) const UNKNOWN: &str = "unknown";
+pub const UNKNOWN: &str = "unknown";
 
 /// The product of the platform's own events, for rules' `logsource`.
 pub const OWN_PRODUCT: &str = "holdfast";

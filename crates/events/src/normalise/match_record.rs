@@ -5,7 +5,7 @@ use crate::event::{Event, LogSource, Position, RawEvent, RejectReason};
 use crate::match_record::{MatchRecord, RULE_FIELD};
 
 /// The service of match records, for rules' `logsource`.
-pub(crate) const SERVICE: &str = "tuple";
+pub const SERVICE: &str = "tuple";
 /// The maximum number of a class or an activity.
 const UID_MAX: u32 = 1_000_000;
 

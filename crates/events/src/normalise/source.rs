@@ -4,7 +4,7 @@
 
 use super::{OWN_PRODUCT, json, ocsf, windows};
 use crate::event::{Fields, LogSource};
-use crate::sigma::view::fold;
+use crate::source::text::fold;
 use serde_json::{Map, Value};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -43,14 +43,14 @@ const RESERVED: [&str; 8] =
     ["activity_id", "category", "category_uid", "class_uid", "product", "service", "severity_id", "type_uid"];
 
 /// The field for the operating system of an OCSF event.
-pub(crate) const OS_FIELD: &str = "device.os.type_id";
+pub const OS_FIELD: &str = "device.os.type_id";
 
 /// The class of an OCSF event; zeros if the event is not OCSF.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Class {
-    pub(crate) class_uid: u32,
-    pub(crate) activity_id: u32,
-    pub(crate) os_type_id: u64,
+pub struct Class {
+    pub class_uid: u32,
+    pub activity_id: u32,
+    pub os_type_id: u64,
 }
 
 /// Returns whether a field of this name describes the event as a whole.
@@ -94,7 +94,7 @@ fn texts(fields: &Fields, name: &str) -> Vec<Arc<str>> {
 }
 
 /// Adds to a log source what follows from it and from the structure of the event.
-pub(crate) fn complete(mut source: LogSource, windows: Option<&windows::Known>, class: Class) -> LogSource {
+pub fn complete(mut source: LogSource, windows: Option<&windows::Known>, class: Class) -> LogSource {
     if let Some(known) = windows
         && source.product.as_deref().is_none_or(|product| fold(product.trim()) == known.product)
     {

@@ -1,10 +1,48 @@
-//! Artificial defects that tests set in a node, to show that a checker finds them. They are never set in production.
+//! Defects that tests plant in a node, to show that a checker finds them.
+//!
+//! Only the simulator and tests turn on the feature `defects`; the packaged program contains none of them.
+
+/// The defect that is planted in a node, if any. Without the feature `defects` it is empty and cannot be set.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Planted(#[cfg(feature = "defects")] Option<Defect>);
+
+#[cfg(not(feature = "defects"))]
+impl Planted {
+    /// No defect.
+    pub const NONE: Self = Self();
+
+    /// Always false, so the compiler removes the defective branch.
+    #[inline(always)]
+    pub fn has(self, _: Defect) -> bool {
+        false
+    }
+}
+
+#[cfg(feature = "defects")]
+impl Planted {
+    /// No defect.
+    pub const NONE: Self = Self(None);
+
+    /// Returns whether this defect is planted.
+    pub fn has(self, defect: Defect) -> bool {
+        self.0 == Some(defect)
+    }
+}
+
+#[cfg(feature = "defects")]
+impl<D: Into<Option<Defect>>> From<D> for Planted {
+    fn from(defect: D) -> Self {
+        Self(defect.into())
+    }
+}
 
 /// An artificial defect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Defect {
-    /// A restarted leader continues without an election: see `consensus::GroupOptions::plant_leader_restore`.
+    /// A restarted leader continues without an election, and loses the writes that it had not synced.
     LeaderRestored,
+    /// A restarted node votes at once, although it may have granted a lease before.
+    EarlyVotes,
     /// Reports take effect even if their lease has ended.
     Unfenced,
     /// Events that are delivered again are not recognised.

@@ -6,40 +6,40 @@
 mod table;
 mod values;
 
-pub(crate) use table::{DEFENDER, Known, SYSMON, SYSMON_ON_LINUX, known};
+pub use table::{DEFENDER, Known, SYSMON, SYSMON_ON_LINUX, known};
 
 use crate::event::{FIELDS_MAX, Fields};
 use serde_json::{Map, Value};
 use std::collections::BTreeSet;
 
 /// The id of the security event for a new process.
-pub(crate) const PROCESS_CREATED: u32 = 4688;
+pub const PROCESS_CREATED: u32 = 4688;
 /// The id of Sysmon's event for an added or deleted registry key. Its category depends on its type.
-pub(crate) const KEY_CHANGED: u32 = 12;
+pub const KEY_CHANGED: u32 = 12;
 /// The ids of Defender's events that name a threat and its file.
 const THREATS: [u32; 12] = [1006, 1007, 1008, 1009, 1010, 1011, 1012, 1017, 1018, 1019, 1115, 1116];
 /// The number of fields that are reserved for those that every event gets.
 const FIELDS_LEFT: usize = 16;
 
 /// The field names of a flat event, in which nothing is nested or renamed.
-pub(crate) mod field {
+pub mod field {
     /// The channel.
-    pub(crate) const CHANNEL: &str = "Channel";
+    pub const CHANNEL: &str = "Channel";
     /// The event's number.
-    pub(crate) const EVENT_ID: &str = "EventID";
+    pub const EVENT_ID: &str = "EventID";
     /// The provider's name in rules; `PROVIDERS` holds its names in shippers.
-    pub(crate) const PROVIDER: &str = "Provider_Name";
-    pub(crate) const PROVIDERS: [&str; 2] = ["ProviderName", "SourceName"];
+    pub const PROVIDER: &str = "Provider_Name";
+    pub const PROVIDERS: [&str; 2] = ["ProviderName", "SourceName"];
     /// Lists of values without names.
-    pub(crate) const VALUES: [&str; 2] = ["StringInserts", "EventData"];
+    pub const VALUES: [&str; 2] = ["StringInserts", "EventData"];
     /// The time in every event of Sysmon. If it is missing, only the message contains the values.
-    pub(crate) const SYSMON_TIME: &str = "UtcTime";
+    pub const SYSMON_TIME: &str = "UtcTime";
     /// The type of a change to a registry key.
-    pub(crate) const TYPE: &str = "EventType";
+    pub const TYPE: &str = "EventType";
 }
 
 /// Fields of the security event for a new process that have other names in rules.
-pub(crate) const OF_PROCESS: [(&str, &str); 4] = [
+pub const OF_PROCESS: [(&str, &str); 4] = [
     ("NewProcessName", "Image"),
     ("ParentProcessName", "ParentImage"),
     ("MandatoryLabel", "IntegrityLevel"),
@@ -143,19 +143,19 @@ const FLAT: Shape = Shape {
 };
 
 /// The full names of the fields that identify an event in a layout other than the flat one of [`field`].
-pub(crate) struct Names {
+pub struct Names {
     /// The channel.
-    pub(crate) channel: String,
+    pub channel: String,
     /// The fields that may hold the id.
-    pub(crate) event_id: Vec<String>,
+    pub event_id: Vec<String>,
     /// Pairs of a field and the name that rules use.
-    pub(crate) system: Vec<(String, &'static str)>,
+    pub system: Vec<(String, &'static str)>,
     /// The common prefix of all these names; empty if they have none.
-    pub(crate) root: &'static str,
+    pub root: &'static str,
 }
 
 /// Returns the names of each layout.
-pub(crate) fn names() -> impl Iterator<Item = Names> {
+pub fn names() -> impl Iterator<Item = Names> {
     SHAPES.iter().map(|shape| {
         let whole = |name: &&str| format!("{}{name}", shape.root);
         Names {
@@ -168,7 +168,7 @@ pub(crate) fn names() -> impl Iterator<Item = Names> {
 }
 
 /// The prefixes of value names in nested events.
-pub(crate) const DATA: [&str; 2] = ["Event.EventData.", "winlog.event_data."];
+pub const DATA: [&str; 2] = ["Event.EventData.", "winlog.event_data."];
 
 /// The fields that may hold the message, depending on the layout.
 const MESSAGES: [&str; 4] = ["Message", "message", "Description", "description"];
@@ -320,7 +320,7 @@ impl Added {
 }
 
 /// Returns whether a name is only the position of a value: `param1`.
-pub(crate) fn is_number(name: &str) -> bool {
+pub fn is_number(name: &str) -> bool {
     name.strip_prefix("param").is_some_and(|number| number.parse::<u32>().is_ok())
 }
 

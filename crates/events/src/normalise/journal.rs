@@ -6,7 +6,7 @@ use crate::source::text;
 use serde_json::{Map, Value};
 
 /// The fields that every entry with a readable message has.
-pub(crate) const FIELDS: [&str; 2] = ["MESSAGE", "SYSLOG_IDENTIFIER"];
+pub const FIELDS: [&str; 2] = ["MESSAGE", "SYSLOG_IDENTIFIER"];
 
 /// Returns the syslog line that an object corresponds to, if it is a journal entry. A message that is stored as a list
 /// of its bytes, because it is not valid text, becomes a text in the object too.

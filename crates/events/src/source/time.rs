@@ -11,12 +11,12 @@ use serde_json::Value;
 /// The earliest valid time. From here on seconds have at least nine digits, milliseconds twelve, and so on.
 const EARLIEST_MS: u64 = 100_000_000_000;
 /// A time of receipt for checks whose result does not depend on it.
-pub(crate) const ANY_MS: u64 = 1_800_000_000_000;
+pub const ANY_MS: u64 = 1_800_000_000_000;
 /// The maximum time by which a time without a year may be ahead of its receipt. Otherwise it belongs to an earlier
 /// year.
 const AHEAD_MAX_MS: u64 = 24 * 60 * 60 * 1_000;
-const DAY_MS: i64 = 24 * 60 * 60 * 1_000;
-const MINUTE_MS: i64 = 60 * 1_000;
+const DAY_MS: i64 = model::duration::DAY_MS.cast_signed();
+const MINUTE_MS: i64 = model::duration::MINUTE_MS.cast_signed();
 
 /// The context that supplies what a time omits.
 #[derive(Clone, Copy, Debug)]
@@ -93,7 +93,7 @@ pub fn of_text(text: &str, around: Around<'_>) -> Option<u64> {
 
 /// Parses the time at the beginning of a line. Returns it with the rest of the line. A number counts as a time only if
 /// it has a fraction.
-pub(crate) fn leading<'a>(text: &'a str, around: Around<'_>) -> Option<(u64, &'a str)> {
+pub fn leading<'a>(text: &'a str, around: Around<'_>) -> Option<(u64, &'a str)> {
     let mut at = Cursor(text);
     if let Some(moment) = Moment::read(&mut at, Place::Line) {
         return Some((moment.ms(around)?, at.0));

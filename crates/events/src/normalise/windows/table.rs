@@ -2,13 +2,13 @@
 
 /// The Sigma names for an event, determined by its channel and id.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Known {
+pub struct Known {
     /// The product: `windows`, except for Sysmon on Linux.
-    pub(crate) product: &'static str,
+    pub product: &'static str,
     /// The services of its channel.
-    pub(crate) services: Vec<&'static str>,
+    pub services: Vec<&'static str>,
     /// The categories of the event.
-    pub(crate) categories: &'static [&'static str],
+    pub categories: &'static [&'static str],
 }
 
 /// The services by channel, in lower case. A name without a slash also stands for all channels below it.
@@ -74,9 +74,9 @@ const SERVICES: &[(&str, &str)] = &[
 ];
 
 /// The channels of Defender, and of Sysmon on Windows and on Linux, in lower case.
-pub(crate) const DEFENDER: &str = "microsoft-windows-windows defender/operational";
-pub(crate) const SYSMON: &str = "microsoft-windows-sysmon/operational";
-pub(crate) const SYSMON_ON_LINUX: &str = "linux-sysmon/operational";
+pub const DEFENDER: &str = "microsoft-windows-windows defender/operational";
+pub const SYSMON: &str = "microsoft-windows-sysmon/operational";
+pub const SYSMON_ON_LINUX: &str = "linux-sysmon/operational";
 
 /// Returns whether Windows has a channel with this name.
 pub(super) fn is_channel(channel: &str) -> bool {
@@ -86,7 +86,7 @@ pub(super) fn is_channel(channel: &str) -> bool {
 
 /// Returns the Sigma names for an event, by its channel, its id and the type that Sysmon gives to changes of a registry
 /// key.
-pub(crate) fn known(channel: &str, event_id: u32, event_type: &str) -> Known {
+pub fn known(channel: &str, event_id: u32, event_type: &str) -> Known {
     let channel = channel.to_lowercase();
     let (product, services) = match channel.as_str() {
         SYSMON => ("windows", vec!["sysmon"]),

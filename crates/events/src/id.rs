@@ -1,0 +1,122 @@
+//! Identifiers computed by hashing, such as that of an event.
+//!
+//! They depend on content alone, so a replay computes the same ones.
+
+/// A string that is not the lower-case hexadecimal form of an identifier.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("not an identifier in hexadecimal")]
+pub struct NotAnId;
+
+/// Defines an identifier that is a [`Digest`] cut to a number of bytes, written in lower-case hexadecimal.
+#[macro_export]
+macro_rules! hashed_id {
+    ($(#[$doc:meta])* $name:ident, $size:literal) => {
+        $(#[$doc])*
+        #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        pub struct $name([u8; $size]);
+
+        impl $name {
+            /// Returns the identifier with these bytes.
+            pub const fn from_bytes(bytes: [u8; $size]) -> Self {
+                Self(bytes)
+            }
+            /// Returns its bytes.
+            pub const fn as_bytes(&self) -> &[u8; $size] {
+                &self.0
+            }
+            /// Returns a finished hash, cut to the size of the identifier.
+            pub fn of(hash: $crate::id::Digest) -> Self {
+                Self(hash.first())
+            }
+        }
+        impl std::fmt::Display for $name {
+            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                let digit = |half: u8| b"0123456789abcdef"[usize::from(half)];
+                let digits = self.0.map(|byte| [byte >> 4, byte & 15].map(digit));
+                f.write_str(str::from_utf8(digits.as_flattened()).expect("digits are ASCII"))
+            }
+        }
+        impl std::fmt::Debug for $name {
+            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                std::fmt::Display::fmt(self, f)
+            }
+        }
+        impl std::str::FromStr for $name {
+            type Err = $crate::id::NotAnId;
+            fn from_str(text: &str) -> Result<Self, Self::Err> {
+                $crate::id::parse_hex(text).map(Self)
+            }
+        }
+        impl serde::Serialize for $name {
+            fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+                serializer.collect_str(self)
+            }
+        }
+        impl<'de> serde::Deserialize<'de> for $name {
+            fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+                <String as serde::Deserialize>::deserialize(deserializer)?.parse().map_err(serde::de::Error::custom)
+            }
+        }
+    };
+}
+
+hashed_id!(
+    /// The id of an event: a hash of its stream and position, or of its content if it has no position.
+    EventId, 16
+);
+
+/// Parses exactly `N` bytes in lower-case hexadecimal.
+pub fn parse_hex<const N: usize>(text: &str) -> Result<[u8; N], NotAnId> {
+    if text.len() != 2 * N {
+        return Err(NotAnId);
+    }
+    let mut bytes = [0; N];
+    for (byte, pair) in bytes.iter_mut().zip(text.as_bytes().chunks_exact(2)) {
+        *byte = nibble(pair[0])? << 4 | nibble(pair[1])?;
+    }
+    Ok(bytes)
+}
+
+fn nibble(digit: u8) -> Result<u8, NotAnId> {
+    match digit {
+        b'0'..=b'9' => Ok(digit - b'0'),
+        b'a'..=b'f' => Ok(digit - b'a' + 10),
+        _ => Err(NotAnId),
+    }
+}
+
+/// A BLAKE3 hash of parts, each with its length, so that no two lists of parts collide.
+pub struct Digest(blake3::Hasher);
+
+impl Digest {
+    /// Returns a new hash. `domain` separates hashes for different purposes.
+    pub fn new(domain: &str) -> Self {
+        let mut hash = Self(blake3::Hasher::new());
+        hash.part(domain.as_bytes());
+        hash
+    }
+    /// Adds one part.
+    pub fn part(&mut self, bytes: &[u8]) -> &mut Self {
+        self.0.update(&(bytes.len() as u64).to_le_bytes());
+        self.0.update(bytes);
+        self
+    }
+    /// Returns the first `N` bytes of the hash so far, at most 32.
+    pub fn first<const N: usize>(&self) -> [u8; N] {
+        let mut bytes = [0; N];
+        bytes.copy_from_slice(&self.0.finalize().as_bytes()[..N]);
+        bytes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_id_survives_its_text() {
+        let id = EventId::of(Digest::new("test"));
+        assert_eq!(id.to_string().parse(), Ok(id));
+        assert_eq!("zz".parse::<EventId>(), Err(NotAnId));
+    }
+}
