@@ -146,7 +146,12 @@ fn hand_over(backups: &Backups, opening: &Opening, recipient: &str, out: &Path) 
     let (recipients, identities) =
         (Recipients::parse(&[recipient.to_owned()]).context("--for")?, opening.identities()?);
     anyhow::ensure!(!out.exists(), "{}: there is such a file already", out.display());
-    let source = Source { catalog: backups.catalog()?, cipher: identities.clone(), at_ms: backups.at, defect: None };
+    let source = Source {
+        catalog: backups.catalog()?,
+        cipher: identities.clone(),
+        at_ms: backups.at,
+        defect: model::Planted::NONE,
+    };
     let chain = source.chain()?;
     let bar = bar("testing", chain.size_bytes())?;
     let restored = scratch::rehearse(&source, &chain, None, opening.scratch(), &|size_bytes| bar.inc(size_bytes));

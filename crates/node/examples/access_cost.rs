@@ -123,7 +123,7 @@ async fn start(folder: &Path) -> Result<Running> {
         journals: Arc::new(MemoryJournals::default()),
         disk: Disk::New,
         bootstrap: Some((SessionKey::generate(KeyId::FIRST, &SystemEntropy), account)),
-        defect: None,
+        defect: model::Planted::NONE,
         sizes: machine::Sizes::default(),
     };
     Ok(Running::start(start).await?)

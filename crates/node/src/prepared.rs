@@ -42,7 +42,7 @@ pub struct Prepared {
     /// Warnings that do not prevent the start.
     pub concerns: Vec<String>,
     /// **For tests only.** A defect to plant. No file and no flag of the program sets it.
-    pub defect: Option<machine::Defect>,
+    pub defect: model::Planted,
     pub(crate) birth: Birth,
     pub(crate) bootstrap: Option<(identity::SessionKey, identity::Account)>,
     pub(crate) audit_key: SigningKey,
@@ -120,7 +120,7 @@ impl Prepared {
             config,
             cluster,
             concerns,
-            defect: None,
+            defect: model::Planted::NONE,
             birth,
             bootstrap,
             audit_key,

@@ -99,7 +99,7 @@ pub struct Start {
     /// The first session key and administrator. Only set at the first start of a cluster.
     pub bootstrap: Option<(SessionKey, Account)>,
     /// **For tests only.** A defect that is planted in this node.
-    pub defect: Option<Defect>,
+    pub defect: model::Planted,
     /// **For tests only.** Other sizes than the default ones.
     pub sizes: machine::Sizes,
 }
@@ -173,8 +173,7 @@ impl Groups<'_> {
             first_beat: tokio::time::Instant::now() + world.until_beat(Duration::from_millis(timing.heartbeat_ms)),
             has_lost_log: self.has_lost_log,
             syncs_commits: id == GroupId::CONTROL,
-            plant_commit_forgotten: self.start.defect == Some(Defect::CommitForgotten),
-            plant_leader_restore: self.start.defect == Some(Defect::LeaderRestored),
+            defect: self.start.defect,
             ..GroupOptions::new(id, self.place.id)
         };
         Group::start(options, world.engine.log(), Arc::clone(&world.link), machine).await

@@ -130,7 +130,7 @@ fn main() -> anyhow::Result<ExitCode> {
 fn host(options: &Host) -> anyhow::Result<()> {
     let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
     let said = Said { first: options.first, rejoin: options.rejoin, secrets: options.bootstrap.as_deref() };
-    cli::start::run(&options.config, said, |prepared| prepared.defect = options.plant.plant.defect())
+    cli::start::run(&options.config, said, |prepared| prepared.defect = options.plant.plant.defect().into())
 }
 
 /// Ends the process with a violation if the run takes too long: virtual time stands still when a task of the node spins

@@ -301,7 +301,7 @@ impl World {
             journals: Arc::new(machine.journals.clone()),
             bootstrap: matches!(disk, start::Disk::New).then(|| self.shape.bootstrap.clone()),
             disk,
-            defect: self.plant.and_then(Plant::defect),
+            defect: self.plant.and_then(Plant::defect).into(),
             sizes: self.shape.sizes,
         };
         (start, engine, tasks)

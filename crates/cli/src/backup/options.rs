@@ -103,7 +103,7 @@ impl Opening {
             );
             at_ms = subject.at_ms;
         }
-        Ok(Source { catalog, cipher: identities, at_ms, defect: None })
+        Ok(Source { catalog, cipher: identities, at_ms, defect: model::Planted::NONE })
     }
 }
 

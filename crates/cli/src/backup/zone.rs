@@ -61,7 +61,7 @@ impl Zone {
             let signer = VerifyingKey::from_base64(signer).with_context(|| format!("regions.{name}"))?;
             let (store, cluster, region) = (backup::open(&self.from, access.as_ref())?, cluster.into(), region.into());
             let catalog = Catalog { store, cluster, region, signer };
-            Ok(Source { catalog, cipher: read_identities(&self.identity)?, at_ms: None, defect: None })
+            Ok(Source { catalog, cipher: read_identities(&self.identity)?, at_ms: None, defect: model::Planted::NONE })
         };
         self.regions.iter().map(source).collect()
     }

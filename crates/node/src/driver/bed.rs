@@ -130,7 +130,7 @@ impl Bed {
             journals: Arc::new(MemoryJournals::default()),
             disk: Disk::New,
             bootstrap: with.bootstrap,
-            defect: with.defect,
+            defect: with.defect.into(),
             sizes: machine::Sizes::default(),
         };
         let running = Running::start(start).await.unwrap();

@@ -70,7 +70,7 @@ impl Source {
                 first_entry = Moment::of(&**space)?.audit_size;
                 before = space.scan(keys::DATA, Bound::Unbounded, Bound::Unbounded, false, usize::MAX)?;
             }
-            if step.has_objects && self.defect != Some(Defect::DeletionNotRestored) {
+            if step.has_objects && !self.defect.has(Defect::DeletionNotRestored) {
                 rows.clear_objects();
             }
             file.map_or(Ok(()), |file| {

@@ -95,7 +95,7 @@ impl Source {
         let taken = chain.links.iter().take(mark.segment).filter_map(|link| link.steps.get(&name)?.segment.as_ref());
         progress(taken.map(|segment| segment.size_bytes).sum());
         self.steps(chain, (&name, mark.segment), |place, step, file| {
-            let history = plane.history.get(&place).filter(|_| self.defect != Some(Defect::VersionsNotRestored));
+            let history = plane.history.get(&place).filter(|_| !self.defect.has(Defect::VersionsNotRestored));
             for ((tenant, table), days) in history.into_iter().flatten() {
                 let is_here = plane.control.tenants.get(tenant).is_some_and(|owner| owner.allows(here.region));
                 if is_here && cluster.group(*tenant) == group {

@@ -32,7 +32,7 @@ pub struct Source {
     /// The moment to restore, in milliseconds since 1970; none for the last one.
     pub at_ms: Option<u64>,
     /// **For tests only.** An artificial defect.
-    pub defect: Option<Defect>,
+    pub defect: model::Planted,
 }
 
 /// Receives the size of each piece of the backups that was read, in bytes.

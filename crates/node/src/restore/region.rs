@@ -71,7 +71,7 @@ pub fn rebuild(
     let cluster = target.cluster.unwrap_or(&plane.cluster);
     let region = same_region(cluster, &plane.cluster, &source.catalog.region)?;
     let latest = source.latest(&plane.cluster)?;
-    let is_reused = source.defect == Some(Defect::TimelineReused);
+    let is_reused = source.defect.has(Defect::TimelineReused);
     let mut id = [1; 8];
     if !is_reused {
         target.entropy.fill(&mut id);

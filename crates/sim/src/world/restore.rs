@@ -17,7 +17,12 @@ impl World {
     fn source(&self, region: &Region, at_ms: Option<u64>) -> Source {
         let (store, signer) = (Arc::new(self.vault.clone()), audit_key(self.seed).verifying_key());
         let catalog = Catalog { store, cluster: self.cluster.name.clone(), region: region.name.clone(), signer };
-        Source { catalog, cipher: Arc::new(self.vault.clone()), at_ms, defect: self.plant.and_then(Plant::defect) }
+        Source {
+            catalog,
+            cipher: Arc::new(self.vault.clone()),
+            at_ms,
+            defect: self.plant.and_then(Plant::defect).into(),
+        }
     }
 
     /// Returns whether the backups of all regions claim to cover a moment.

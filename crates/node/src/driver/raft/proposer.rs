@@ -183,7 +183,7 @@ pub struct BatchSender {
     /// The environment: clock, randomness, disk and network.
     pub world: World,
     /// **For tests only.** A planted defect.
-    pub defect: Option<Defect>,
+    pub defect: model::Planted,
 }
 
 impl BatchSender {
@@ -297,8 +297,8 @@ impl BatchSender {
     async fn propose_here(&self, commands: Vec<Bytes>) -> Answer {
         self.clocks.asked().await;
         loop {
-            let base = match self.defect {
-                Some(Defect::BaseIgnored) => self.group.applied().unwrap_or(0),
+            let base = match self.defect.has(Defect::BaseIgnored) {
+                true => self.group.applied().unwrap_or(0),
                 _ => self.group.settled().await.map_err(failed)?,
             };
             let mut nonce = [0; 16];

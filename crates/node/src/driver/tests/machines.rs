@@ -117,7 +117,7 @@ impl Machines {
             journals: Arc::new(MemoryJournals::default()),
             disk: begins,
             bootstrap,
-            defect: None,
+            defect: model::Planted::NONE,
             sizes: machine::Sizes::default(),
         }
     }

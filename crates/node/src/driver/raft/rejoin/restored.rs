@@ -33,7 +33,7 @@ impl Comeback {
         &self,
         control: &ControlGroup,
         restored: &Restored,
-        defect: Option<Defect>,
+        defect: model::Planted,
     ) -> Result<u16, String> {
         if let Some(first) = self.near().first().filter(|first| **first < self.place.id) {
             let first = self.names(&[*first].into());
@@ -55,8 +55,7 @@ impl Comeback {
         for (id, erasure) in known.erasures.iter().filter(|(_, erasure)| known.tenants.contains_key(&erasure.tenant)) {
             // The region has done its part, or some of it, after the full backup.
             let is_begun = !erasure.regions.contains_key(&self.region.id) && known.is_fenced(*id, self.region.id);
-            if is_begun
-                || erasure.is_in_backups(self.region.id, restored.full_ms) && defect != Some(Defect::ErasedReturns)
+            if is_begun || erasure.is_in_backups(self.region.id, restored.full_ms) && !defect.has(Defect::ErasedReturns)
             {
                 self.erase_again(control, *id).await;
             }
