@@ -3,7 +3,7 @@
 //! `holdfast init` creates it on free ports. Dropping the [`Lab`] kills all processes, and removes the folder unless
 //! something failed or it is kept.
 
-use crate::process::{Birth, NodeProcess};
+use crate::process::{Birth, NodeProcess, POLL};
 use anyhow::{Context as _, Result, bail};
 use model::cluster::{Cluster, Environment};
 use serde::Deserialize;
@@ -14,8 +14,6 @@ use std::time::{Duration, Instant};
 
 /// The time until a cluster must be ready.
 pub const READY_WITHIN: Duration = Duration::from_secs(60);
-/// The interval of polling.
-pub const POLL: Duration = Duration::from_millis(50);
 /// The time limit of a health check.
 const HEALTH_WITHIN: Duration = Duration::from_secs(2);
 

@@ -8,20 +8,14 @@ mod store;
 mod summary;
 mod transfers;
 
-use crate::access::Pass;
-use crate::bank::Statement;
-use crate::check::audit::Expected;
 use crate::cluster::Lab;
-use crate::measure::{Loss, Recovery};
 use crate::place;
 use crate::tenancy::Site;
-use crate::verdict::{Promise, Verdict};
 use anyhow::{Context as _, Result, bail};
-use serde::Serialize;
-use serde_json::{Map, Value, json};
 use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Instant, SystemTime};
+use tour::Tour;
 
 /// Options of the demonstration.
 #[derive(clap::Args, Debug)]
@@ -38,120 +32,6 @@ pub struct Options {
     /// Operations per second of the writers and readers in steps 2 and 3, over all regions.
     #[arg(long, default_value_t = 240, value_parser = clap::value_parser!(u32).range(3..=5_000))]
     pub rate: u32,
-}
-
-/// A step in the report.
-#[derive(Serialize)]
-struct Step {
-    number: usize,
-    title: &'static str,
-    seconds: f64,
-    lines: Vec<String>,
-    measured: Map<String, Value>,
-}
-
-/// An injected outage, with the measured recovery and its target.
-#[derive(Serialize)]
-struct Outage {
-    what: &'static str,
-    promise: Promise,
-    recovery: Recovery,
-    elsewhere: Recovery,
-    loss: Loss,
-    rto: Verdict,
-    rpo: Verdict,
-}
-
-/// The state that all steps share.
-struct Tour {
-    lab: Lab,
-    site: Site,
-    bia: audit::bia::Bia,
-    rate: u32,
-    /// The Raft group with the tenant's data.
-    group: String,
-    /// Sessions of agents, one for each region.
-    agents: Vec<Pass>,
-    /// The operations that must be in the audit log.
-    kept: Vec<Expected>,
-    outages: Vec<Outage>,
-    /// The result of the transfers during the outages.
-    transfers: Option<Statement>,
-    steps: Vec<Step>,
-    from_ms: u64,
-    syslog: SocketAddr,
-    log: Option<PathBuf>,
-    /// The expectations that were not met.
-    shortfalls: Vec<String>,
-}
-
-const TENANT: &str = "acme";
-const TABLE: &str = "orders";
-
-impl Tour {
-    fn begin(&mut self, title: &'static str) -> Instant {
-        let number = self.steps.len() + 1;
-        println!("\n{number}. {title}");
-        self.steps.push(Step { number, title, seconds: 0.0, lines: Vec::new(), measured: Map::new() });
-        Instant::now()
-    }
-
-    fn end(&mut self, began: Instant) {
-        let seconds = began.elapsed().as_secs_f64();
-        println!("   {seconds:.1} s");
-        if let Some(step) = self.steps.last_mut() {
-            step.seconds = seconds;
-        }
-    }
-
-    fn say(&mut self, line: impl Into<String>) {
-        let line = line.into();
-        println!("   {line}");
-        if let Some(step) = self.steps.last_mut() {
-            step.lines.push(line);
-        }
-    }
-
-    fn measured(&mut self, name: &str, value: impl Serialize) {
-        if let Some(step) = self.steps.last_mut() {
-            step.measured.insert(name.to_owned(), json!(value));
-        }
-    }
-
-    /// Reports an expectation that was not met. The demonstration goes on and fails in the end.
-    fn fall_short(&mut self, what: impl Into<String>) {
-        let what = what.into();
-        println!("   NOT AS IT SHOULD BE: {what}");
-        self.shortfalls.push(what);
-    }
-
-    fn table(&self) -> String {
-        format!("/v1/tenants/{TENANT}/tables/{TABLE}")
-    }
-
-    fn keep(
-        &mut self,
-        request: String,
-        actions: &'static [&'static str],
-        outcome: &'static str,
-        resource: Option<String>,
-    ) {
-        self.kept.push(Expected { request, actions, outcome, resource });
-    }
-    fn keep_login(&mut self, request: String) {
-        self.keep(request, &["login"], "success", None);
-    }
-    fn keep_change(&mut self, request: String, key: &str) {
-        self.keep(request, &["record.put", "record.patch"], "success", Some(format!("/records/{key}")));
-    }
-    fn keep_view(&mut self, request: String, key: &str) {
-        self.keep(request, &["record.view"], "success", Some(format!("/records/{key}")));
-    }
-}
-
-/// Formats a duration in milliseconds.
-fn ms(duration: Duration) -> String {
-    format!("{:.0} ms", duration.as_secs_f64() * 1_000.0)
 }
 
 /// Runs all six steps. Fails if an expectation was not met.

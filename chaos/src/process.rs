@@ -2,7 +2,6 @@
 //!
 //! Dropping a [`NodeProcess`] kills its process, unless it was released.
 
-use crate::cluster::POLL;
 use anyhow::{Context as _, Result, bail};
 use std::fs::File;
 use std::os::unix::process::CommandExt as _;
@@ -188,6 +187,9 @@ impl Drop for NodeProcess {
         }
     }
 }
+
+/// The interval of polling.
+pub const POLL: Duration = Duration::from_millis(50);
 
 #[cfg(test)]
 mod tests {

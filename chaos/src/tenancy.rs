@@ -2,7 +2,8 @@
 
 use crate::access::{Authenticator, Pass, change_password, login};
 use crate::client::{Answer, Client, Endpoint, call, endpoints};
-use crate::cluster::{Lab, POLL};
+use crate::cluster::Lab;
+use crate::process::POLL;
 use anyhow::{Context as _, Result, bail};
 use holdfast_client::Method;
 use model::TenantId;

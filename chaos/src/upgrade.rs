@@ -5,13 +5,16 @@
 //! fail for good.
 
 use crate::bank::{Rules, Statement};
+use crate::check::Finding;
 use crate::client::call;
-use crate::cluster::{Lab, POLL, READY_WITHIN};
+use crate::cluster::{Lab, READY_WITHIN};
 use crate::doors::{Forcing, House, Judged};
 use crate::drill::{Stage, examine};
 use crate::history::Tally;
+use crate::process::POLL;
 use crate::tenancy::Site;
-use crate::{check::Finding, place, probe, workload::Load};
+use crate::workload::Load;
+use crate::{place, probe};
 use anyhow::{Context as _, Result};
 use clap::Parser;
 use holdfast_client::Method;

@@ -11,7 +11,6 @@ use crate::client::{Client, Endpoint, call};
 use crate::history::{Act, Operation, Outcome};
 use crate::tenancy::Site;
 use anyhow::{Result, bail};
-use attempt::Errand;
 use compass::Compass;
 use holdfast_client::Method;
 use serde_json::json;
@@ -101,7 +100,7 @@ pub async fn prepare(site: &Site, settings: &Settings, run: u64) -> Result<()> {
             if began.elapsed() >= PREPARED_WITHIN {
                 bail!("{} has {} of {} records after {PREPARED_WITHIN:?}", endpoint.node, found.len(), keys.len());
             }
-            tokio::time::sleep(crate::cluster::POLL).await;
+            tokio::time::sleep(crate::process::POLL).await;
         }
     }
     Ok(())
@@ -291,4 +290,17 @@ pub(crate) const fn mix(number: u64) -> u64 {
     mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     mixed ^ (mixed >> 31)
+}
+
+/// An operation for a client to carry out.
+struct Errand {
+    act: Act,
+    /// The client's region.
+    home: usize,
+    /// The session's consistency token.
+    seen: Option<String>,
+    /// The number of the operation, which is part of its idempotency key.
+    number: u64,
+    /// Whether another region may serve the operation when all nodes of its own refuse connections.
+    may_leave: bool,
 }

@@ -1,6 +1,7 @@
 //! Compares which rules two engines match on the same events, as a second check of correctness.
 
-use super::{RawEvent, feed};
+use super::RawEvent;
+use super::rate::feed;
 use anyhow::{Result, ensure};
 use detection::engine::{Detector, Effect, Options};
 use detection::rules::RuleSet;
@@ -65,7 +66,7 @@ pub(super) fn matches(rules: &RuleSet, raws: &[RawEvent]) -> Result<Vec<Matched>
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::detection::raw;
+    use crate::detection::events::raw;
     use detection::SourceKind;
     use detection::rules::load_texts;
 

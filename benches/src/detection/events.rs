@@ -1,7 +1,7 @@
 //! The generated load: audit events, syslog lines, and rules over the audit events.
 
-use super::raw;
-use detection::{RawEvent, SourceKind};
+use bytes::Bytes;
+use detection::{Position, RawEvent, SourceKind};
 
 /// The time of the first event. Any value will do.
 pub(super) const BEGIN_MS: u64 = 1_795_467_600_000;
@@ -86,4 +86,9 @@ fn syslog_line(number: u64) -> String {
         format!("Accepted password for user{user} from 198.51.100.{address} port {} ssh2", 1_024 + number % 60_000)
     };
     format!("<38>1 {at} host{} sshd {} - - {message}", number % 30, 1_000 + number % 30_000)
+}
+
+pub(super) fn raw(sequence: u64, source: SourceKind, text: String) -> RawEvent {
+    let position = Some(Position { stream: "bench".into(), sequence });
+    RawEvent { source, received_ms: BEGIN_MS + sequence / EVENTS_PER_MS, position, bytes: Bytes::from(text) }
 }

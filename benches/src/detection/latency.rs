@@ -5,7 +5,7 @@
 //! clock alternately offers arithmetic that takes as long as an event.
 
 use super::events::BEGIN_MS;
-use super::{Rate, Rules};
+use super::rate::{Rate, Rules};
 use anyhow::{Context as _, Result, ensure};
 use detection::RawEvent;
 use detection::engine::Input;

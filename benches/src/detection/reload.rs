@@ -1,7 +1,8 @@
 //! Measures the cost of new rules while events come in: compiling them, and then taking over the state. Checks that the
 //! reload changes no alert.
 
-use super::{RawEvent, feed, thread_seconds};
+use super::RawEvent;
+use super::rate::{feed, thread_seconds};
 use anyhow::{Result, bail, ensure};
 use detection::engine::{Detector, Effect, Options};
 use detection::rules::RuleSet;

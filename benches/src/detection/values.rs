@@ -1,7 +1,8 @@
 //! Measures the cost of counting distinct values, in windows that hold from a hundred to a hundred thousand of them.
 
-use super::events::BEGIN_MS;
-use super::{RawEvent, SourceKind, raw, thread_seconds};
+use super::events::{BEGIN_MS, raw};
+use super::rate::thread_seconds;
+use super::{RawEvent, SourceKind};
 use anyhow::{Result, bail, ensure};
 use detection::engine::{Detector, Input, Options};
 use detection::rules::load_texts;

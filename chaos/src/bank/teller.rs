@@ -3,8 +3,8 @@
 use super::{ACCOUNT_COUNT, ACCOUNTS, RECEIPTS, Rules, Shared, TOTAL, account};
 use crate::check::bank::{Page, Transfer};
 use crate::client::{CALL_WITHIN, Endpoint, call};
-use crate::cluster::POLL;
 use crate::history::Outcome;
+use crate::process::POLL;
 use crate::workload::mix;
 use holdfast_client::{Failure, Method, Request};
 use serde_json::{Value, json};

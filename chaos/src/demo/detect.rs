@@ -1,6 +1,7 @@
 //! Step 4: detection. Attacks the platform's own API and replays a log; the alerts become incidents.
 
-use super::{Tour, log};
+use super::log;
+use super::tour::Tour;
 use crate::access::attempt;
 use crate::client::{Client, call};
 use crate::report::date;

@@ -1,6 +1,6 @@
 //! Sends the log of another machine, given or generated, as syslog over TCP.
 
-use super::Tour;
+use super::tour::Tour;
 use crate::report::date;
 use anyhow::{Context as _, Result};
 use std::fmt::Write as _;

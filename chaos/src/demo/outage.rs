@@ -1,17 +1,17 @@
 //! Steps 2 and 3: outages under load. First a leader is killed, then a whole region.
 
-use super::{Outage, Tour, ms, transfers};
+use super::tour::{Outage, Tour, ms};
+use super::transfers;
 use crate::bank::Bank;
-use crate::check;
 use crate::client::Endpoint;
 use crate::cluster::READY_WITHIN;
 use crate::drill::expected;
 use crate::history::{Operation, Tally};
 use crate::measure::{self, Loss, Window};
 use crate::phase::Clients;
-use crate::probe;
 use crate::verdict::{promise, recovery_point, recovery_time};
 use crate::workload::{Load, Settings, prefixes, prepare};
+use crate::{check, probe};
 use anyhow::{Context as _, Result};
 use audit::bia::Disruption;
 use std::collections::BTreeSet;

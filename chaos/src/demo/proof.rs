@@ -1,6 +1,6 @@
 //! Step 5: verifies the audit log, and checks that it has everything that steps 1 to 4 did.
 
-use super::Tour;
+use super::tour::Tour;
 use crate::check::audit::{self, Expected};
 use crate::probe;
 use anyhow::Result;

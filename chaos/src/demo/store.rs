@@ -1,6 +1,6 @@
 //! Step 1: the store. Shows the control plane, sessions, replication, merging per field, and conflicts.
 
-use super::{TABLE, TENANT, Tour, ms};
+use super::tour::{TABLE, TENANT, Tour, ms};
 use crate::access::Pass;
 use crate::client::{Answer, Endpoint, call};
 use crate::tenancy::{AGENT, MANAGER, Person};

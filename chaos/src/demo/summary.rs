@@ -1,6 +1,6 @@
 //! Step 6: compares the measurements with the targets, and lists the cluster's addresses and files.
 
-use super::Tour;
+use super::tour::Tour;
 use crate::report::{date, machine};
 use crate::verdict::Verdict;
 use anyhow::{Context as _, Result};

@@ -1,7 +1,7 @@
 //! Transfers between accounts during steps 2 and 3. Their sum must be right on every page, and in every region in the
 //! end.
 
-use super::{TENANT, Tour};
+use super::tour::{TENANT, Tour};
 use crate::access::Pass;
 use crate::bank::{Bank, Rules};
 use anyhow::Result;

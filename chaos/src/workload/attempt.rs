@@ -1,6 +1,6 @@
 //! Carries out one operation with as many attempts as its time allows, and determines its outcome.
 
-use super::Shared;
+use super::{Errand, Shared};
 use crate::client::{Answer, CALL_WITHIN, WAITING_CALL_WITHIN, call};
 use crate::history::{Act, Operation, Outcome};
 use holdfast_client::{Failure, Method, Request};
@@ -11,19 +11,6 @@ use std::time::Duration;
 const OPERATION_WITHIN_US: u64 = 10_000_000;
 /// The pause after all nodes of the region were tried without success.
 const ROUND_PAUSE: Duration = Duration::from_millis(25);
-
-/// An operation for a client to carry out.
-pub(super) struct Errand {
-    pub(super) act: Act,
-    /// The client's region.
-    pub(super) home: usize,
-    /// The session's consistency token.
-    pub(super) seen: Option<String>,
-    /// The number of the operation, which is part of its idempotency key.
-    pub(super) number: u64,
-    /// Whether another region may serve the operation when all nodes of its own refuse connections.
-    pub(super) may_leave: bool,
-}
 
 /// The result of one attempt.
 enum Attempt {

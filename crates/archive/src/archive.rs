@@ -9,6 +9,7 @@ use crate::disk::{self, failed};
 use crate::file::Access;
 pub use crate::file::FileEntry;
 use crate::find::find;
+use crate::keys::{folder, path, stored};
 use crate::layout::{self, FileName, Partition, Span};
 use crate::open::{Open, sorted};
 use crate::row::{self, Entry, Row};
@@ -419,6 +420,40 @@ fn read_commit(path: &Path, files: &Files) -> Result<Commit, ArchiveError> {
         }
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Commit::default()),
         Err(error) => Err(failed(path)(error)),
+    }
+}
+
+impl Archive {
+    /// Returns the way to a new file of a tenant. The caller has locked the commit.
+    pub(crate) fn files_for(&self, tenant: &str) -> Result<Files, ArchiveError> {
+        if self.files.key().is_some() {
+            let path = path(self.root(), &self.files, tenant);
+            disk::make_folder(self.root(), &folder(self.root()))?;
+            self.files.draw_tenant_key(&path).map_err(failed(&path))?;
+        }
+        stored(self.root(), &self.files, tenant)
+    }
+
+    /// Removes the events of a tenant, and its key. Returns the name of the key, if it had one.
+    ///
+    /// # Errors
+    /// A file cannot be written or removed. Trying again is safe.
+    pub fn erase(&self, tenant: &str, now_ms: u64) -> Result<Option<String>, ArchiveError> {
+        self.roll(now_ms)?;
+        let partitions = || -> Vec<Partition> {
+            self.state.read().files.keys().filter(|partition| *partition.tenant == *tenant).cloned().collect()
+        };
+        self.remove(&partitions());
+        let _one_at_a_time = self.commit.lock();
+        let path = path(self.root(), &self.files, tenant);
+        if !partitions().is_empty() {
+            return Err(failed(&path)(std::io::Error::other("events of the tenant still arrive")));
+        }
+        let key = stored(self.root(), &self.files, tenant)?.tenant_key().map(str::to_owned);
+        if key.is_some() {
+            std::fs::remove_file(&path).map_err(failed(&path))?;
+        }
+        Ok(key)
     }
 }
 

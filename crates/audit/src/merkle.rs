@@ -9,8 +9,6 @@ use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use sha2::{Digest as _, Sha256};
 
-use crate::tile::HEIGHT;
-
 /// The size of a hash, in bytes.
 pub const HASH_SIZE_BYTES: usize = 32;
 
@@ -200,6 +198,9 @@ impl std::fmt::Debug for Hash {
         write!(formatter, "Hash({self})")
     }
 }
+
+/// The number of tree levels in a tile.
+pub const HEIGHT: u8 = 8;
 
 #[cfg(test)]
 pub(crate) mod tests {

@@ -3,8 +3,7 @@
 //! Generating a proof reads stored hashes through a closure; verifying needs only the proof. Verification takes sizes
 //! and indexes only from the caller, never from the proof.
 
-use crate::merkle::{Hash, empty_root, fold, node_hash};
-use crate::tile::HEIGHT;
+use crate::merkle::{HEIGHT, Hash, empty_root, fold, node_hash};
 
 /// The number of hashes in the longest proof: one for each level, and one more for consistency.
 pub const PROOF_HASHES_MAX: usize = 65;

@@ -3,13 +3,13 @@
 //! Paths are relative to the log's prefix: `tile/<L>/<N>[.p/<W>]` and `tile/entries/<N>[.p/<W>]`. Only one spelling of
 //! each path and one encoding of each bundle is accepted.
 
+pub use crate::merkle::HEIGHT;
+
 use std::fmt;
 use std::str::FromStr;
 
 use crate::merkle::{HASH_SIZE_BYTES, Hash};
 
-/// The number of tree levels in a tile.
-pub const HEIGHT: u8 = 8;
 /// The number of hashes in a full tile, and of entries in a full bundle.
 pub const WIDTH: u16 = 1 << HEIGHT;
 /// The size of the largest entry in bytes, as its length prefix can express it.

@@ -13,8 +13,8 @@ use std::collections::BTreeMap;
 
 use crate::checkpoint::{Checkpoint, CheckpointError, NoteKey};
 use crate::event::{AuditEvent, DetailDigest};
-use crate::merkle::{Frontier, Hash, leaf_hash};
-use crate::tile::{HEIGHT, Kind, LEVEL_MAX, Tile, WIDTH, decode_entries, decode_hashes};
+use crate::merkle::{Frontier, HEIGHT, Hash, leaf_hash};
+use crate::tile::{Kind, LEVEL_MAX, Tile, WIDTH, decode_entries, decode_hashes};
 
 /// The place where a log is stored: a directory, an API or a database.
 pub trait Source {

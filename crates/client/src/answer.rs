@@ -106,3 +106,11 @@ fn innermost<'a>(error: &'a (dyn Cause + 'static)) -> &'a (dyn Cause + 'static) 
         };
     }
 }
+
+impl Problem {
+    /// Reads a refusal. An answer without a problem document gives one without details.
+    pub(crate) fn read(answer: &Answer) -> Self {
+        let problem: Self = serde_json::from_slice(&answer.body).unwrap_or_default();
+        Self { status: answer.status, ..problem }
+    }
+}

@@ -5,8 +5,8 @@ use crate::connect::{addresses, connections};
 use crate::error::{Error, Kind, Problem};
 use crate::nodes::Nodes;
 use crate::request::{Request, WITHIN};
-use crate::table::Table;
 use http::{Method, StatusCode};
+use rustls::pki_types::pem::PemObject as _;
 use serde::Deserialize;
 use serde_json::json;
 use std::path::Path;
@@ -132,11 +132,6 @@ impl Cluster {
     /// are then refused with [`Kind::Behind`] until it is back, or until the client goes on without them.
     pub fn forget(&self) {
         *self.seen.lock().unwrap_or_else(PoisonError::into_inner) = None;
-    }
-
-    /// Returns a tenant's table.
-    pub fn table(&self, tenant: &str, name: &str) -> Table {
-        Table::new(self.clone(), tenant, name)
     }
 
     /// Sends a request to any path of the API.
@@ -278,6 +273,23 @@ fn may_be_done(problem: &Problem) -> bool {
         Kind::Other => matches!(problem.status.as_u16(), 500 | 502 | 504),
         _ => false,
     }
+}
+
+/// Connects as the environment says.
+///
+/// `HOLDFAST_API` has the addresses of nodes, with commas inside a region and spaces between regions, the nearest region
+/// first; `HOLDFAST_CA` and `HOLDFAST_TOKEN` are as for the command line.
+///
+/// # Errors
+/// [`Error::Settings`] if `HOLDFAST_API` is not set, or something cannot be used.
+#[allow(clippy::disallowed_methods, reason = "it exists to read the environment")]
+pub fn connect() -> Result<Cluster, Error> {
+    let named = std::env::var("HOLDFAST_API").map_err(|_| Error::Settings("HOLDFAST_API is not set".into()))?;
+    let cluster = Cluster::new(&named, std::env::var_os("HOLDFAST_CA").as_deref().map(Path::new))?;
+    Ok(match std::env::var("HOLDFAST_TOKEN") {
+        Ok(token) => cluster.with_token(&token),
+        Err(_) => cluster,
+    })
 }
 
 #[cfg(test)]

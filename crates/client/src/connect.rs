@@ -1,6 +1,5 @@
 //! Connections: addresses, authorities, and what the environment says about them.
 
-use crate::cluster::Cluster;
 use crate::error::Error;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
@@ -10,23 +9,6 @@ use std::time::Duration;
 
 /// The time limit of a connection. A node that takes longer is passed over.
 const CONNECT_WITHIN: Duration = Duration::from_secs(2);
-
-/// Connects as the environment says.
-///
-/// `HOLDFAST_API` has the addresses of nodes, with commas inside a region and spaces between regions, the nearest region
-/// first; `HOLDFAST_CA` and `HOLDFAST_TOKEN` are as for the command line.
-///
-/// # Errors
-/// [`Error::Settings`] if `HOLDFAST_API` is not set, or something cannot be used.
-#[allow(clippy::disallowed_methods, reason = "it exists to read the environment")]
-pub fn connect() -> Result<Cluster, Error> {
-    let named = std::env::var("HOLDFAST_API").map_err(|_| Error::Settings("HOLDFAST_API is not set".into()))?;
-    let cluster = Cluster::new(&named, std::env::var_os("HOLDFAST_CA").as_deref().map(Path::new))?;
-    Ok(match std::env::var("HOLDFAST_TOKEN") {
-        Ok(token) => cluster.with_token(&token),
-        Err(_) => cluster,
-    })
-}
 
 /// Reads addresses: the nodes of each region.
 pub(crate) fn addresses(text: &str) -> Result<Vec<Vec<String>>, Error> {

@@ -1,6 +1,5 @@
 //! Errors: refusals with their reason, and the two ways of getting no answer.
 
-use crate::answer::Answer;
 use http::StatusCode;
 use serde::{Deserialize, Deserializer};
 use std::fmt;
@@ -126,14 +125,6 @@ fn violations<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Violatio
     Option::deserialize(deserializer).map(Option::unwrap_or_default)
 }
 
-impl Problem {
-    /// Reads a refusal. An answer without a problem document gives one without details.
-    pub(crate) fn read(answer: &Answer) -> Self {
-        let problem: Self = serde_json::from_slice(&answer.body).unwrap_or_default();
-        Self { status: answer.status, ..problem }
-    }
-}
-
 impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:", self.status)?;
@@ -149,6 +140,7 @@ impl fmt::Display for Problem {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::answer::Answer;
     use bytes::Bytes;
     use http::HeaderMap;
 

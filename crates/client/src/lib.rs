@@ -12,8 +12,7 @@ mod request;
 mod table;
 
 pub use answer::{Answer, Failure};
-pub use cluster::Cluster;
-pub use connect::connect;
+pub use cluster::{Cluster, connect};
 pub use error::{Error, Kind, Problem, Violation};
 pub use http::{Method, StatusCode};
 pub use request::{Request, encode};

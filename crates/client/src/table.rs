@@ -3,6 +3,8 @@
 pub(crate) mod find;
 pub(crate) mod follow;
 
+pub use record::Record;
+
 use crate::answer::Answer;
 use crate::cluster::Cluster;
 use crate::error::{Error, Kind};
@@ -10,33 +12,8 @@ use crate::request::{Request, encode};
 use find::{Find, Records};
 use follow::Changes;
 use http::Method;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
-
-/// A record. Its `etag` changes with each write.
-#[derive(Clone, Debug, PartialEq, Deserialize)]
-#[non_exhaustive]
-pub struct Record {
-    /// The key.
-    pub key: String,
-    /// The values by the names of their fields.
-    pub fields: Map<String, Value>,
-    /// The version, for writes that depend on it.
-    pub etag: String,
-    /// The time of the last change, in Unix milliseconds.
-    pub updated_ms: u64,
-}
-
-impl Record {
-    /// Reads the fields as a type of yours.
-    ///
-    /// # Errors
-    /// [`Error::Unreadable`] if they do not fit it.
-    pub fn read<T: DeserializeOwned>(&self) -> Result<T, Error> {
-        T::deserialize(&self.fields).map_err(|error| Error::Unreadable(format!("record {}: {error}", self.key)))
-    }
-}
 
 /// A change of some fields of a record.
 #[derive(Clone, Debug, Default)]
@@ -203,4 +180,11 @@ impl Table {
 /// Returns the precondition that a record has this etag, or that it exists.
 fn tag(etag: Option<&str>) -> String {
     etag.map_or_else(|| "*".to_owned(), |etag| format!("\"{etag}\""))
+}
+
+impl Cluster {
+    /// Returns a tenant's table.
+    pub fn table(&self, tenant: &str, name: &str) -> Table {
+        Table::new(self.clone(), tenant, name)
+    }
 }

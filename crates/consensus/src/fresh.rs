@@ -92,7 +92,7 @@ impl Lease {
         let term = metrics.current_term;
         let last = metrics.last_applied.as_ref().filter(|last| term_of(last) == term)?;
         let leads = metrics.running_state.is_ok() && metrics.state == ServerState::Leader;
-        let is_heard = || crate::group::quorum_age(metrics).is_some_and(|age| age < self.longest);
+        let is_heard = || crate::status::quorum_age(metrics).is_some_and(|age| age < self.longest);
         let is_held = leads && self.ended_in.load(Ordering::SeqCst) < term && (is_alone(metrics) || is_heard());
         is_held.then(|| last.index())
     }

@@ -6,20 +6,21 @@ use crate::gate::Gate;
 use crate::load::Commits;
 use crate::log::LogStore;
 use crate::machine::Machine;
+use crate::members::{change, refusal};
 use crate::network::Factory;
 use crate::options::{COMMAND_BYTES_MAX, GroupOptions};
 use crate::serve::{self, Lanes};
-use crate::state::StateMachine;
-use crate::status::{GroupStatus, Pulse, Role};
-use crate::types::{Command, LogId, Raft, Types};
+use crate::state::{Raft, StateMachine};
+use crate::status::{GroupStatus, Pulse, Role, leader, pulse, quorum_age, role};
+use crate::types::{Command, LogId};
 use crate::upkeep::{Watched, watch_over};
 use crate::voting::Voting;
 use bytes::Bytes;
 use futures::future::OptionFuture;
 use model::{Defect, GroupId, NodeId};
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::errors::{ClientWriteError, Fatal, ForwardReason, ForwardToLeader, InitializeError, RaftError};
-use openraft::{EmptyNode, RaftMetrics, ReadPolicy, ServerState};
+use openraft::errors::{ClientWriteError, Fatal, ForwardReason, InitializeError, RaftError};
+use openraft::{ChangeMembers, EmptyNode, ReadPolicy};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -389,7 +390,8 @@ impl Group {
 
     /// Answers a call of [`transport::Service::Raft`] for this group. Returns `None` to refuse it.
     pub async fn handle_call(&self, peer: &Peer, request: Bytes) -> Option<Bytes> {
-        serve::answer(self, &self.inner.lanes, &self.inner.voting, peer, &request).await
+        let (inner, read_index) = (&self.inner, self.read_index_for(peer.node));
+        serve::answer(&inner.raft, self.id(), &inner.lanes, &inner.voting, peer, &request, read_index).await
     }
 
     /// Serves a stream of [`transport::Service::Snapshot`] whose first frame named this group.
@@ -429,27 +431,49 @@ async fn awake(time: Duration) {
     }
 }
 
-pub(crate) fn leader(forward: &ForwardToLeader<Types>) -> Option<NodeId> {
-    forward.leader_id.map(NodeId::new)
-}
-
-fn role(metrics: &RaftMetrics<Types>) -> Role {
-    match (&metrics.running_state, metrics.state) {
-        (Err(_), _) | (_, ServerState::Shutdown) => Role::Stopped,
-        (_, ServerState::Learner) => Role::Learner,
-        (_, ServerState::Follower) => Role::Follower,
-        (_, ServerState::Candidate) => Role::Candidate,
-        (_, ServerState::Leader) => Role::Leader,
+impl Group {
+    /// Adds a learner and waits until it has every entry that was committed before this call. Has no timeout. Works on
+    /// the leader only.
+    pub async fn add_learner(&self, node: NodeId) -> Result<(), ChangeError> {
+        self.teach(node).await.map(|_| ())
     }
-}
 
-pub(crate) fn pulse(raft: &Raft) -> Pulse {
-    let metrics = raft.metrics();
-    let metrics = metrics.borrow_watched();
-    Pulse { role: role(&metrics), term: metrics.current_term, leader: metrics.current_leader.map(NodeId::new) }
-}
+    /// Does the same as [`Group::add_learner`], then makes the node a voter.
+    pub async fn add_voter(&self, node: NodeId) -> Result<(), ChangeError> {
+        let members = self.teach(node).await?;
+        change(self.raft(), ChangeMembers::AddVoterIds([node.get()].into()), members).await
+    }
 
-/// Returns the time since the leader sent the last message that a quorum has answered.
-pub(crate) fn quorum_age(metrics: &RaftMetrics<Types>) -> Option<Duration> {
-    metrics.last_quorum_acked.as_ref().map(|acked| openraft::Instant::elapsed(&**acked))
+    /// Removes a voter or a learner, and all that the leader knows about its log. Commits an entry even if the node is
+    /// no member, so that a leader that was replaced cannot succeed. Works on the leader only.
+    pub async fn remove_member(&self, node: NodeId) -> Result<(), ChangeError> {
+        let members = self.raft().metrics().borrow_watched().membership_config.clone();
+        let nodes = BTreeSet::from([node.get()]);
+        let is_voter = members.voter_ids().any(|id| id == node.get());
+        let removal = if is_voter { ChangeMembers::RemoveVoters(nodes) } else { ChangeMembers::RemoveNodes(nodes) };
+        change(self.raft(), removal, *members.log_id()).await
+    }
+
+    /// Returns the entry with the members at the time at which the learner had caught up.
+    async fn teach(&self, node: NodeId) -> Result<Option<LogId>, ChangeError> {
+        // openraft's own wait ends while thousands of entries are missing, which may be all.
+        let added = self.raft().add_learner(node.get(), EmptyNode {}, false).await.map_err(refusal)?.log_id;
+        let mut changes = self.raft().metrics();
+        loop {
+            {
+                let metrics = changes.borrow_watched();
+                let members = &metrics.membership_config;
+                let Some(matched) = &metrics.replication else {
+                    return Err(ChangeError::NotLeader { leader: metrics.current_leader.map(NodeId::new) });
+                };
+                if matched.get(&node.get()).is_some_and(|matched| *matched >= Some(added)) {
+                    return Ok(*members.log_id());
+                }
+                if *members.log_id() >= Some(added) && members.get_node(&node.get()).is_none() {
+                    return Err(ChangeError::Refused { reason: "the learner was removed meanwhile".into() });
+                }
+            }
+            changes.changed().await.map_err(|_| ChangeError::Stopped)?;
+        }
+    }
 }

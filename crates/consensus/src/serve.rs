@@ -2,10 +2,10 @@
 //!
 //! A request that claims to come from another node than the one in the peer's certificate is refused.
 
-use crate::group::Group;
 use crate::options::{SNAPSHOT_IDLE, SNAPSHOT_WORD};
 use crate::shipment::{Shipment, blocking, is_acceptable};
-use crate::types::{Raft, Snapshot, Types, Vote};
+use crate::state::Raft;
+use crate::types::{Snapshot, Types, Vote};
 use crate::voting::Voting;
 use crate::wire::{Answer, Offer, Order, Piece, Question, Receipt, Request};
 use bytes::Bytes;
@@ -80,14 +80,16 @@ impl Lanes {
 
 /// Answers one request. Returns `None` to refuse it.
 pub(crate) async fn answer(
-    group: &Group,
+    raft: &Raft,
+    group: GroupId,
     lanes: &Lanes,
     voting: &Voting,
     peer: &Peer,
     request: &[u8],
+    read_index: impl Future<Output = Option<u64>>,
 ) -> Option<Bytes> {
-    let (request, raft): (Request, _) = (codec::decode(request).ok()?, group.raft());
-    if request.group != group.id() || !speaks_for_itself(&request.body, peer) {
+    let request: Request = codec::decode(request).ok()?;
+    if request.group != group || !speaks_for_itself(&request.body, peer) {
         return None;
     }
     let answer = match request.body {
@@ -100,7 +102,7 @@ pub(crate) async fn answer(
         Question::Vote(request) => Answer::Vote(raft.vote(request).await.ok()?),
         Question::PreVote(request) => Answer::PreVote(raft.pre_vote(request).await.ok()?),
         Question::Transfer(request) => Answer::Transfer(raft.handle_transfer_leader(request).await.ok()?),
-        Question::ReadIndex => Answer::ReadIndex(group.read_index_for(peer.node).await),
+        Question::ReadIndex => Answer::ReadIndex(read_index.await),
     };
     Some(codec::encode(&answer).into())
 }

@@ -230,6 +230,8 @@ impl RaftSnapshotBuilder<Types> for Builder {
     }
 }
 
+pub(crate) type Raft = openraft::Raft<Types, crate::state::StateMachine>;
+
 #[cfg(test)]
 mod tests {
     use super::*;

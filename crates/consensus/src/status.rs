@@ -1,8 +1,13 @@
 //! Status of a group on this node.
 
+use crate::state::Raft;
+use crate::types::Types;
 use model::{GroupId, NodeId};
+use openraft::errors::ForwardToLeader;
+use openraft::{RaftMetrics, ServerState};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 /// The role of this node in the group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -71,4 +76,29 @@ pub struct GroupStatus {
     pub silent: bool,
     /// The error that stopped the group on this node, if any.
     pub fault: Option<String>,
+}
+
+pub(crate) fn leader(forward: &ForwardToLeader<Types>) -> Option<NodeId> {
+    forward.leader_id.map(NodeId::new)
+}
+
+pub(crate) fn role(metrics: &RaftMetrics<Types>) -> Role {
+    match (&metrics.running_state, metrics.state) {
+        (Err(_), _) | (_, ServerState::Shutdown) => Role::Stopped,
+        (_, ServerState::Learner) => Role::Learner,
+        (_, ServerState::Follower) => Role::Follower,
+        (_, ServerState::Candidate) => Role::Candidate,
+        (_, ServerState::Leader) => Role::Leader,
+    }
+}
+
+pub(crate) fn pulse(raft: &Raft) -> Pulse {
+    let metrics = raft.metrics();
+    let metrics = metrics.borrow_watched();
+    Pulse { role: role(&metrics), term: metrics.current_term, leader: metrics.current_leader.map(NodeId::new) }
+}
+
+/// Returns the time since the leader sent the last message that a quorum has answered.
+pub(crate) fn quorum_age(metrics: &RaftMetrics<Types>) -> Option<Duration> {
+    metrics.last_quorum_acked.as_ref().map(|acked| openraft::Instant::elapsed(&**acked))
 }

@@ -44,4 +44,3 @@ pub(crate) type Vote = openraft::alias::VoteOf<Types>;
 pub(crate) type StoredMembership = openraft::alias::StoredMembershipOf<Types>;
 pub(crate) type SnapshotMeta = openraft::alias::SnapshotMetaOf<Types>;
 pub(crate) type Snapshot = openraft::alias::SnapshotOf<Types, crate::shipment::Shipment>;
-pub(crate) type Raft = openraft::Raft<Types, crate::state::StateMachine>;

@@ -1,15 +1,15 @@
 //! Watches a running group: heartbeats, checkpoints, purges of the log, status changes, and a leader that hears no quorum.
 
 use crate::gate::{Gate, is_silent};
-use crate::group::{pulse, quorum_age};
 use crate::log::LogStore;
 use crate::machine::Machine;
 use crate::members::abandoned_step;
 use crate::options::{GroupOptions, SNAPSHOT_KEEP_BYTES};
 use crate::serve::Lanes;
 use crate::shipment::blocking;
-use crate::status::{Pulse, Role};
-use crate::types::{LogId, Raft};
+use crate::state::Raft;
+use crate::status::{Pulse, Role, pulse, quorum_age};
+use crate::types::LogId;
 use model::Defect;
 use openraft::async_runtime::watch::WatchReceiver;
 use std::sync::Arc;

@@ -5,7 +5,7 @@
 
 use crate::log::LogStore;
 use crate::options::GroupOptions;
-use crate::types::Raft;
+use crate::state::Raft;
 use model::Defect;
 use openraft::async_runtime::watch::WatchReceiver;
 use std::sync::atomic::{AtomicU64, Ordering};

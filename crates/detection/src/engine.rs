@@ -22,22 +22,23 @@ pub use reload::Reloaded;
 pub use rows::{RestoreError, Restored, Row};
 pub use shadow::Shadow;
 
-use crate::alert::{Alert, EventSummary, Lately, entity_fields};
+use crate::alert::Alert;
 use crate::correlation::{
     Amount, Correlator, Entry, EvictionCounts, GroupKey, Growth, Held, Occurrence, OrderKey, Outcome, Source,
     Watermark, Watermarks, parts,
 };
+use crate::entity::{Lately, entity_fields};
 use crate::id::{AlertId, Digest, EventId};
 use crate::program::Worker;
 use crate::rules::{Feed, Origin, RuleSet};
 use crate::sigma::view::whole;
+use crate::summary::EventSummary;
 use crate::whom::Whom;
-use blind::Blind;
 use events::Event;
 use events::event::{Fields, TENANT_FIELD};
 use events::match_record::{MatchRecord, SENT};
-use late::LaneKey;
 use quota::Quotas;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -155,7 +156,7 @@ impl Detector {
             .collect();
         let streams = Streams::new(&options);
         let worker = rules.program.worker();
-        let reaches = late::reaches(&rules);
+        let reaches = crate::rules::reaches(&rules);
         Self {
             options,
             rules,
@@ -510,3 +511,23 @@ fn match_record(rule: &Arc<str>, event: &Event, carries: &BTreeSet<String>, text
         fields,
     }
 }
+
+/// The lost state of one rule.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Blind {
+    title: Arc<str>,
+    /// The time of the last alert about it.
+    told_ms: u64,
+    /// The state that was lost since then.
+    lost: EvictionCounts,
+}
+
+#[cfg(test)]
+impl Blind {
+    fn example(lost: EvictionCounts) -> Self {
+        Self { title: "X".into(), told_ms: 1, lost }
+    }
+}
+
+/// The key of a span: correlation, group and beginning.
+type LaneKey = (usize, GroupKey, u64);

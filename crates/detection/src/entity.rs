@@ -2,8 +2,13 @@
 //!
 //! Placeholders for a missing name are no entities, because they would join unrelated alerts.
 
-use crate::alert::{Entity, EntityKind, SUMMARY_TEXT_CHARACTERS_MAX};
+use events::Event;
+use rustc_hash::FxBuildHasher;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::hash::BuildHasher as _;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 
 /// Placeholders that logs contain instead of a name.
 const NOBODY: [&str; 12] =
@@ -97,6 +102,131 @@ pub fn joins_nothing(entity: &Entity) -> bool {
         }
         _ => false,
     }
+}
+
+/// The maximum number of characters of a field's text in a summary.
+pub const SUMMARY_TEXT_CHARACTERS_MAX: usize = 256;
+
+/// The number of places in the cache of recent entities.
+const LATELY_MAX: usize = 1_024;
+
+/// The kind of an entity. New variants go last.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum EntityKind {
+    /// A login name.
+    User,
+    /// A network address, or the name a log gives for one.
+    Address,
+    /// A session.
+    Session,
+    /// A host that wrote logs.
+    Host,
+    /// A tenant.
+    Tenant,
+    /// A node of the platform.
+    Node,
+    /// A region of the platform.
+    Region,
+    /// A badge of a person or visitor.
+    Badge,
+}
+
+/// A person or thing that an alert concerns.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Entity {
+    /// The kind.
+    pub kind: EntityKind,
+    /// Its name, in lower case for users, addresses and hosts.
+    pub name: Arc<str>,
+}
+
+/// The fields that name entities, with the kinds of these entities. OCSF's fields come first, then those of products
+/// with other names.
+const ENTITY_FIELDS: [(&str, EntityKind); 31] = [
+    ("user.name", EntityKind::User),
+    ("actor.user.name", EntityKind::User),
+    ("src_endpoint.ip", EntityKind::Address),
+    ("src_endpoint.name", EntityKind::Address),
+    ("actor.session.uid", EntityKind::Session),
+    ("session.uid", EntityKind::Session),
+    ("unmapped.badge", EntityKind::Badge),
+    ("device.hostname", EntityKind::Host),
+    ("metadata.tenant_uid", EntityKind::Tenant),
+    ("unmapped.node", EntityKind::Node),
+    ("cloud.region", EntityKind::Region),
+    // Windows.
+    ("TargetUserName", EntityKind::User),
+    ("SubjectUserName", EntityKind::User),
+    ("User", EntityKind::User),
+    ("IpAddress", EntityKind::Address),
+    ("SourceIp", EntityKind::Address),
+    ("Computer", EntityKind::Host),
+    // AWS, Microsoft 365.
+    ("userIdentity.userName", EntityKind::User),
+    ("sourceIPAddress", EntityKind::Address),
+    ("UserId", EntityKind::User),
+    ("ClientIP", EntityKind::Address),
+    // Elastic's schema.
+    ("source.ip", EntityKind::Address),
+    ("client.ip", EntityKind::Address),
+    ("host.name", EntityKind::Host),
+    // Plain JSON.
+    ("username", EntityKind::User),
+    ("user", EntityKind::User),
+    ("src_ip", EntityKind::Address),
+    ("source_ip", EntityKind::Address),
+    ("client_ip", EntityKind::Address),
+    ("hostname", EntityKind::Host),
+    ("host", EntityKind::Host),
+];
+
+/// Returns the fields that name entities.
+pub(crate) fn entity_fields() -> impl Iterator<Item = &'static str> {
+    ENTITY_FIELDS.iter().map(|(field, _)| *field)
+}
+
+/// Returns the fields that name entities of a kind, the most precise first.
+pub fn fields_of(kind: EntityKind) -> impl Iterator<Item = &'static str> {
+    ENTITY_FIELDS.iter().filter(move |(_, of)| *of == kind).map(|(field, _)| *field)
+}
+
+/// A cache of recently named entities. Most events name the same few, which can then be shared.
+#[derive(Debug, Default)]
+pub struct Lately(Vec<Option<(Box<str>, Entity)>>);
+
+impl Lately {
+    /// Returns the entities that an event concerns.
+    pub fn entities(&mut self, event: &Event) -> BTreeSet<Entity> {
+        let named = ENTITY_FIELDS.iter().filter_map(|&(field, kind)| {
+            let text = event.text(field).filter(|text| !text.is_empty())?;
+            Some(self.entity(kind, text))
+        });
+        named.collect()
+    }
+
+    /// Returns the entity of this kind with this name.
+    pub(crate) fn entity(&mut self, kind: EntityKind, text: &str) -> Entity {
+        if text.len() > SUMMARY_TEXT_CHARACTERS_MAX {
+            return entity(kind, text);
+        }
+        self.0.resize(LATELY_MAX, None);
+        let hash = FxBuildHasher.hash_one((kind, text));
+        let place = &mut self.0[hash as usize % LATELY_MAX];
+        match place {
+            Some((known, entity)) if entity.kind == kind && **known == *text => entity.clone(),
+            _ => place.insert((text.into(), entity(kind, text))).1.clone(),
+        }
+    }
+}
+
+pub(crate) fn entity(kind: EntityKind, text: &str) -> Entity {
+    let text: String = text.chars().take(SUMMARY_TEXT_CHARACTERS_MAX).collect();
+    let name = match kind {
+        EntityKind::User | EntityKind::Address | EntityKind::Host => text.to_lowercase(),
+        _ => text,
+    };
+    Entity { kind, name: name.into() }
 }
 
 #[cfg(test)]

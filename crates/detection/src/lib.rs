@@ -15,6 +15,7 @@ pub mod report;
 pub mod rollout;
 pub mod rules;
 pub mod sigma;
+mod summary;
 pub mod whom;
 
 pub use alert::{Alert, Entity, EntityKind, EventSummary, RuleReference, Severity};

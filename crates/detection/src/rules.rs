@@ -402,3 +402,34 @@ fn plan(set: &mut RuleSet, correlation: Correlation, origins: &[Origin]) -> Resu
         odd_aliases,
     })
 }
+
+impl RuleSet {
+    /// Returns how far before an event other events may lie that affect the results for it, in milliseconds.
+    pub fn reach_ms(&self) -> u64 {
+        reaches(self).into_iter().max().unwrap_or(0)
+    }
+}
+
+/// Returns for each correlation the maximum time between entries that affect each other, in this correlation or in
+/// those that it feeds.
+pub(crate) fn reaches(rules: &RuleSet) -> Vec<u64> {
+    let mut reaches: Vec<u64> = Vec::with_capacity(rules.correlations.len());
+    for (place, plan) in rules.correlations.iter().enumerate() {
+        let below = below(rules, place).map(|other| reaches[other]).max().unwrap_or(0);
+        reaches.push(plan.timespan_ms.saturating_add(below));
+    }
+    for place in (0..reaches.len()).rev() {
+        for other in below(rules, place) {
+            reaches[other] = reaches[other].max(reaches[place]);
+        }
+    }
+    reaches
+}
+
+/// Returns the correlations that feed another one. They precede it in the list.
+pub(crate) fn below(rules: &RuleSet, place: usize) -> impl Iterator<Item = usize> {
+    rules.correlations[place].feeds.iter().filter_map(|feed| match feed.origin {
+        Origin::Rule(_) => None,
+        Origin::Correlation(other) => Some(other),
+    })
+}

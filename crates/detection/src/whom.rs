@@ -3,8 +3,8 @@
 //! The number of names is limited, and occurrences beyond the limit are counted. An attack on ten thousand names lists
 //! the first of them.
 
-use crate::alert::{Entity, EntityKind, EventSummary};
-use crate::entity;
+use crate::entity::{self, Entity, EntityKind};
+use crate::summary::EventSummary;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

@@ -2,52 +2,16 @@
 //!
 //! A changed, swapped or missing chunk does not open, so that every byte read is one that was written there.
 
+use crate::chunks::{CHUNK_BYTES, SEALED_BYTES, damaged};
 use crate::files::Files;
-use crate::head::{HEAD_BYTES, Head, Layout};
+use crate::head::{HEAD_BYTES, Layout};
 use keyring::chunk::TAG_SIZE_BYTES;
-use keyring::seal::DoesNotOpen;
 use keyring::{ChunkKey, Secret};
 use std::fs::File;
 use std::io::{self, Read};
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::sync::Arc;
-
-/// The content of a chunk. Only the last one may be shorter.
-const CHUNK_BYTES: usize = 64 << 10;
-const SEALED_BYTES: usize = CHUNK_BYTES + TAG_SIZE_BYTES;
-
-/// Returns the bytes of a file with this content.
-pub(crate) fn seal(secret: &Secret, head: &Head, content: &[u8]) -> Vec<u8> {
-    let key = ChunkKey::new(secret);
-    let count = content.len().div_ceil(CHUNK_BYTES).max(1);
-    let mut sealed = Vec::with_capacity(HEAD_BYTES + content.len() + count * TAG_SIZE_BYTES);
-    sealed.extend_from_slice(head);
-    for number in 0..count {
-        let begin = number * CHUNK_BYTES;
-        let start = sealed.len();
-        sealed.extend_from_slice(&content[begin..content.len().min(begin + CHUNK_BYTES)]);
-        let tag = key.seal(number as u64, number + 1 == count, &mut sealed[start..]);
-        sealed.extend_from_slice(&tag);
-    }
-    sealed
-}
-
-/// Returns the content of a file from its bytes after the head.
-pub(crate) fn unseal(secret: &Secret, sealed: &[u8]) -> io::Result<Vec<u8>> {
-    let key = ChunkKey::new(secret);
-    let count = sealed.len().div_ceil(SEALED_BYTES);
-    let mut content = Vec::with_capacity(sealed.len());
-    for (number, chunk) in sealed.chunks(SEALED_BYTES).enumerate() {
-        let mut chunk = chunk.to_vec();
-        content.extend_from_slice(key.open(number as u64, number + 1 == count, &mut chunk).map_err(damaged)?);
-    }
-    if count == 0 { Err(damaged(DoesNotOpen)) } else { Ok(content) }
-}
-
-fn damaged(_: DoesNotOpen) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, "a part of it is damaged or missing: it does not open")
-}
 
 /// An open file, encrypted or not, that is read at any position. Its content must not change meanwhile.
 #[derive(Clone, Debug)]

@@ -1,6 +1,6 @@
 //! Reads and writes the files of a node, encrypted if it has a key.
 
-use crate::content::{seal, unseal};
+use crate::chunks::{seal, unseal};
 use crate::head::{HEAD_BYTES, Head, Hold, Layout, StoreKey, is_marked};
 use crate::records::Records;
 use keyring::Secret;

@@ -7,6 +7,7 @@
 //! [`Files`] is the one way to these formats. Without a store key it writes everything as it is, and it reads what was
 //! written that way with a key too. This crate never creates a store key where there may have been one.
 
+mod chunks;
 pub mod content;
 mod files;
 pub mod head;

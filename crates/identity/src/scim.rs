@@ -6,41 +6,23 @@
 mod path;
 mod schema;
 
+pub use error::ScimError;
 pub use path::{Filter, project};
 pub use schema::{PAGE_MAX, discovery, list};
 
 use crate::account::PERSON_BYTES_MAX;
 use crate::profile::is_email;
 use crate::{Login, LoginError};
-use schema::{CORE, ENTERPRISE, USER};
+use error::refuse;
+use schema::{CORE, ENTERPRISE, USER, member};
 use serde_json::{Value, json};
 
 /// The highest number of operations of a patch.
 const OPERATIONS_MAX: usize = 100;
 
-/// The reason why a request is refused.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{detail}")]
-pub struct ScimError {
-    /// The `scimType`, such as `invalidValue`.
-    pub kind: &'static str,
-    /// The cause, for people.
-    pub detail: String,
-}
-
 /// The checked attributes of a user, under the names of the standard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct User(Value);
-
-fn refuse(kind: &'static str, detail: impl Into<String>) -> ScimError {
-    ScimError { kind, detail: detail.into() }
-}
-
-/// Returns a member of an object, whatever the case of its name.
-fn member<'a>(object: &'a Value, name: &str) -> &'a Value {
-    let found = object.as_object().into_iter().flatten().find(|(key, _)| key.eq_ignore_ascii_case(name));
-    found.map_or(&Value::Null, |(_, value)| value)
-}
 
 impl User {
     /// Reads a user.

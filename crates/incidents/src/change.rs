@@ -2,8 +2,9 @@
 //!
 //! The stored form is versioned JSON. Decoding never panics and refuses oversized input.
 
+use crate::alert_line::AlertLine;
 use crate::breach::ClockKind;
-use crate::state::{AlertLine, Priority, Status};
+use crate::status::{Priority, Status};
 use crate::{CHANGE_SIZE_BYTES_MAX, REASON_SIZE_BYTES_MAX, TEXT_SIZE_BYTES_MAX};
 use detection::alert::{Entity, Severity};
 use detection::id::{AlertId, ChangeId, Digest, IncidentId, NotificationId};

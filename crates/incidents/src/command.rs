@@ -1,8 +1,11 @@
 //! Inputs and outputs of the incident engine.
 
+pub use crate::refusal::Refusal;
+
 use crate::breach::ClockKind;
 use crate::change::Change;
-use crate::state::{Entry, Incident, Priority, Status};
+use crate::state::{Entry, Incident};
+use crate::status::{Priority, Status};
 use detection::alert::{Alert, Severity};
 use detection::id::{AlertId, ChangeId, IncidentId, NotificationId, VersionId};
 use detection::whom::Whom;
@@ -176,61 +179,4 @@ pub enum Effect {
         /// The reason.
         reason: Refusal,
     },
-}
-
-/// The reason why a command is refused, or why a concurrent change from another region is void.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-#[serde(rename_all = "snake_case")]
-pub enum Refusal {
-    /// The incident, alert or change does not exist.
-    #[error("no such incident, alert or change")]
-    Unknown,
-    /// The incident has changed since the author read it.
-    #[error("the incident has changed since it was seen")]
-    Changed,
-    /// The incident is closed.
-    #[error("the incident is closed")]
-    Closed,
-    /// The incident is already acknowledged.
-    #[error("the incident is already acknowledged")]
-    AlreadyAcknowledged,
-    /// The command would change nothing.
-    #[error("nothing would change")]
-    NoEffect,
-    /// A post-mortem, comment or assignee without text.
-    #[error("a text is required")]
-    TextRequired,
-    /// A text exceeds its size limit.
-    #[error("the text is too long")]
-    TextTooLong,
-    /// The command needs a reason.
-    #[error("a reason is required")]
-    ReasonRequired,
-    /// The history has reached its limit.
-    #[error("the history is full")]
-    HistoryFull,
-    /// The current status does not allow the new one.
-    #[error("the incident cannot go there from where it stands")]
-    Transition,
-    /// A reporting obligation is open.
-    #[error("a breach clock is still running")]
-    ClockRunning,
-    /// The incidents belong to different tenants.
-    #[error("the incidents belong to different tenants")]
-    OtherTenant,
-    /// The incident would exceed its size limit.
-    #[error("the incident would become too large")]
-    TooLarge,
-    /// The alerts are not all in this incident, or are all of its alerts.
-    #[error("only some of the incident's own alerts can be split off")]
-    NotAPart,
-    /// A change that cannot be undone.
-    #[error("only merges, splits and undoings can be undone")]
-    NotUndoable,
-    /// The change has been undone.
-    #[error("undone")]
-    Undone,
-    /// A time is out of range.
-    #[error("the time is out of range")]
-    TimeOutOfRange,
 }

@@ -3,11 +3,14 @@
 //! Deterministic: the same inputs in the same order make the same changes. Changes contain the engine's decisions, so
 //! an engine with other options folds them to the same incidents.
 
+use crate::alert_line::AlertLine;
 use crate::change::{Change, ChangeKind, DETECTOR};
-use crate::command::{Effect, IncidentCommand, Input, Refusal};
+use crate::command::{Effect, IncidentCommand, Input};
 use crate::index::IncidentIndex;
 use crate::link::{Presence, joining, score};
-use crate::state::{AlertLine, Incident, Status};
+use crate::refusal::Refusal;
+use crate::state::Incident;
+use crate::status::Status;
 use crate::{ALERTS_MAX, ALERTS_MERGED_MAX, ENTITIES_MAX, HISTORY_MAX, LOG_MAX, SPAN_MAX_MS};
 use detection::alert::{Alert, Entity};
 use detection::id::{AlertId, ChangeId, Digest, IncidentId};

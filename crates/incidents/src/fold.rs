@@ -3,7 +3,7 @@
 //! Depends on the set of changes alone. Changes that concurrent ones made impossible are void, never an error.
 
 use crate::change::{Change, ChangeKind, Order};
-use crate::command::Refusal;
+use crate::refusal::Refusal;
 use crate::state::{Cause, Entry, Incident};
 use detection::id::{AlertId, ChangeId, IncidentId};
 use std::collections::{BTreeMap, BTreeSet};

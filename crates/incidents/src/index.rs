@@ -6,8 +6,8 @@
 
 use crate::LOG_MAX;
 use crate::change::{Change, ChangeKind, Order};
-use crate::command::Refusal;
 use crate::fold::{Folded, fold};
+use crate::refusal::Refusal;
 use crate::state::{Entry, Incident};
 use detection::id::{AlertId, Digest, IncidentId, VersionId};
 use std::collections::{BTreeMap, BTreeSet};

@@ -5,6 +5,7 @@
 //! incidents, in whatever order and batches the changes arrived. Pure: no clock and no store; the caller stores the
 //! changes and carries out the effects.
 
+mod alert_line;
 pub mod breach;
 mod change;
 mod command;
@@ -15,10 +16,12 @@ pub mod graph;
 mod index;
 pub mod link;
 pub mod mute;
+mod refusal;
 mod request;
 pub mod risk;
 mod rules;
 mod state;
+mod status;
 pub mod timeline;
 
 pub use change::{AHEAD_MS_MAX, Change, ChangeError, ChangeKind, Order};

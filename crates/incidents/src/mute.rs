@@ -3,7 +3,8 @@
 //! Muted alerts still open and join incidents, and their risk counts: [`super::risk`] ignores mutes. An incident is
 //! quiet only while all of its alerts are muted.
 
-use crate::state::{AlertLine, Incident};
+use crate::alert_line::AlertLine;
+use crate::state::Incident;
 use crate::{REASON_SIZE_BYTES_MAX, SUPPRESSION_MAX_MS};
 use detection::alert::Entity;
 use detection::entity;

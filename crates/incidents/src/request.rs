@@ -1,8 +1,9 @@
 //! Commands on incidents: checks that need no other incident, and the conversion to changes.
 
 use crate::change::ChangeKind;
-use crate::command::{IncidentCommand, Refusal};
-use crate::state::Status;
+use crate::command::IncidentCommand;
+use crate::refusal::Refusal;
+use crate::status::Status;
 use detection::id::{Digest, IncidentId};
 use model::Hlc;
 

@@ -4,9 +4,11 @@
 //! one noisy rule does not outweigh several quiet ones. Critical assets and attacks that progress from tactic to tactic
 //! raise the score. Suppression does not lower it.
 
+use crate::alert_line::AlertLine;
 use crate::breach::Clock;
 use crate::link::decayed;
-use crate::state::{AlertLine, Incident, Priority};
+use crate::state::Incident;
+use crate::status::Priority;
 use detection::alert::{Entity, Severity};
 use detection::attack::{Mapping, Tactic};
 use serde::{Deserialize, Serialize};

@@ -1,10 +1,12 @@
 //! The effect of each kind of change on incidents, and its preconditions.
 
+use crate::alert_line::AlertLine;
 use crate::breach::{Clock, ClockKind};
 use crate::change::{Change, ChangeKind, Order};
-use crate::command::Refusal;
 use crate::fold::Folded;
-use crate::state::{Acknowledgement, Alarm, AlertLine, Cause, Incident, Status, Suppression};
+use crate::refusal::Refusal;
+use crate::state::{Acknowledgement, Alarm, Cause, Incident, Suppression};
+use crate::status::Status;
 use crate::{ALERTS_MERGED_MAX, CLOCKS_MAX, NOTIFIED_MAX, SUPPRESSION_MAX_MS};
 use detection::alert::Severity;
 use detection::id::{AlertId, IncidentId};

@@ -1,163 +1,18 @@
 //! The current state of an incident: the result of folding its changes.
 
+pub use crate::alert_line::AlertLine;
+pub use crate::status::{Priority, Status};
+
+use crate::EVENTS_MAX;
 use crate::breach::Clock;
 use crate::change::{Change, ChangeKind};
-use crate::command::Refusal;
-use crate::{EVENTS_MAX, EVENTS_OF_ALERT_MAX};
-use detection::alert::{Alert, Entity, EventSummary, Severity};
+use crate::refusal::Refusal;
+use detection::alert::{Entity, EventSummary, Severity};
 use detection::id::{AlertId, ChangeId, Digest, IncidentId, NotificationId};
 use detection::whom::Whom;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-
-/// The most tags that an incident lists for one alert.
-const TAGS_MAX: usize = 24;
-/// The most characters of a rule's id or title in an alert's summary. With this bound and [`TAG_CHARACTERS_MAX`], a
-/// summary without events always fits into a change.
-const NAME_CHARACTERS_MAX: usize = 256;
-/// The most characters of a tag in an alert's summary; see [`NAME_CHARACTERS_MAX`].
-const TAG_CHARACTERS_MAX: usize = 128;
-
-/// The status of an incident, as in an OCSF Incident Finding.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Status {
-    /// Nobody has looked at the incident.
-    New,
-    /// Someone works on the incident.
-    InProgress,
-    /// Work is paused until something else has happened.
-    OnHold,
-    /// The cause is gone; the post-mortem may still be missing.
-    Resolved,
-    /// The incident is done and has a post-mortem.
-    Closed,
-}
-
-impl Status {
-    /// Returns OCSF's `status_id` of class 2005.
-    pub const fn ocsf_id(self) -> u32 {
-        match self {
-            Self::New => 1,
-            Self::InProgress => 2,
-            Self::OnHold => 3,
-            Self::Resolved => 4,
-            Self::Closed => 5,
-        }
-    }
-    /// Returns whether a person may set the status `to`. Closing has its own kind of change.
-    pub(super) const fn may_become(self, to: Self) -> bool {
-        match to {
-            Self::New | Self::Closed => false,
-            Self::InProgress => true,
-            Self::OnHold => matches!(self, Self::New | Self::InProgress),
-            Self::Resolved => matches!(self, Self::New | Self::InProgress | Self::OnHold),
-        }
-    }
-}
-
-/// The urgency of an incident, in OCSF's priorities. Severity is the possible damage, risk the likelihood; priority
-/// decides which incident is handled first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Priority {
-    /// Handled when there is time.
-    Low,
-    /// Handled in turn.
-    Medium,
-    /// Handled before others.
-    High,
-    /// Handled immediately.
-    Critical,
-}
-
-impl Priority {
-    /// Returns the priority with a lower-case name.
-    pub fn from_name(name: &str) -> Option<Self> {
-        let all = [("low", Self::Low), ("medium", Self::Medium), ("high", Self::High), ("critical", Self::Critical)];
-        all.into_iter().find(|(known, _)| *known == name).map(|(_, priority)| priority)
-    }
-}
-
-/// The summary of an alert in its incident.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AlertLine {
-    /// The rule's id.
-    pub rule: Arc<str>,
-    /// The rule's title.
-    pub title: Arc<str>,
-    /// The rule's severity.
-    pub severity: Severity,
-    /// The rule's tags, as written in the rule.
-    pub tags: Vec<Arc<str>>,
-    /// The entities concerned; if there are very many, only the first.
-    pub entities: BTreeSet<Entity>,
-    /// The number of events for each entity, in the order of `entities`; empty if they were not counted.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub events_of: Vec<u64>,
-    /// The number of times that an entity outside `entities` was concerned.
-    #[serde(default, skip_serializing_if = "is_zero")]
-    pub beyond: u64,
-    /// The number of events so far, including those that only extend the burst.
-    pub count: u64,
-    /// The time of the first event.
-    pub first_ms: u64,
-    /// The time of the last event.
-    pub last_ms: u64,
-    /// The first and the last events of the alert.
-    pub events: Vec<Arc<EventSummary>>,
-}
-
-impl AlertLine {
-    /// Summarises an alert.
-    pub fn of(alert: &Alert) -> Self {
-        let (count, half) = (alert.events.len(), EVENTS_OF_ALERT_MAX / 2);
-        let ends = alert.events.iter().enumerate().filter(|(place, _)| *place < half || *place + half >= count);
-        let whom = alert.whom();
-        Self {
-            rule: cut(&alert.rule.id, NAME_CHARACTERS_MAX),
-            title: cut(&alert.rule.title, NAME_CHARACTERS_MAX),
-            severity: alert.severity,
-            tags: alert.rule.tags.iter().take(TAGS_MAX).map(|tag| cut(tag, TAG_CHARACTERS_MAX)).collect(),
-            entities: whom.iter().map(|(entity, _)| entity.clone()).collect(),
-            events_of: whom.iter().map(|(_, events)| events).collect(),
-            beyond: whom.beyond(),
-            count: count as u64 + alert.events_left_out,
-            first_ms: alert.first_ms,
-            last_ms: alert.last_ms,
-            events: ends.map(|(_, event)| event.clone()).collect(),
-        }
-    }
-
-    /// Returns the entities concerned with their numbers of events; one each if they were not counted.
-    pub fn whom(&self) -> Whom {
-        let events = self.events_of.iter().copied().chain(std::iter::repeat(1));
-        Whom::of(self.entities.iter().cloned().zip(events), self.beyond)
-    }
-
-    /// Adds later counts of the same burst. Returns whether they changed anything.
-    pub(super) fn learn(&mut self, later: &Whom) -> bool {
-        let mut whom = self.whom();
-        if later.is_empty() || !whom.learn(later) {
-            return false;
-        }
-        self.entities = whom.iter().map(|(entity, _)| entity.clone()).collect();
-        self.events_of = whom.iter().map(|(_, events)| events).collect();
-        self.beyond = whom.beyond();
-        true
-    }
-}
-
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde asks so")]
-const fn is_zero(number: &u64) -> bool {
-    *number == 0
-}
-
-fn cut(text: &Arc<str>, characters_max: usize) -> Arc<str> {
-    let end = text.char_indices().nth(characters_max).map(|(end, _)| end);
-    end.map_or_else(|| text.clone(), |end| text[..end].into())
-}
 
 /// The reason why people are notified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -3,10 +3,11 @@
 //! Pure: the caller passes the stored alerts, which have all of their events. For a missing alert, the events of its
 //! summary are used.
 
+use crate::alert_line::AlertLine;
 use crate::change::ChangeKind;
-use crate::command::Refusal;
 use crate::index::IncidentIndex;
-use crate::state::{AlertLine, Entry, Incident};
+use crate::refusal::Refusal;
+use crate::state::{Entry, Incident};
 use detection::alert::{Alert, EventSummary};
 use detection::id::{AlertId, EventId};
 use serde::Serialize;

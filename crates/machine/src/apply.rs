@@ -6,11 +6,10 @@
 //! remaining commands follow.
 
 use crate::command::Outcome;
-use crate::data::{Basis, Begun, DataMachine, State, Step, invalid};
-use crate::entry::{Effects, Entry};
-use crate::evaluate::EFFECTS_BYTES_MAX;
+use crate::data::{Basis, Begun, DataMachine, State, Step};
+use crate::entry::{BATCH_BYTES, EFFECTS_BYTES_MAX, Effects, Entry, OUTDATED, WRITTEN};
 use crate::keys;
-use crate::view::View;
+use crate::view::{View, invalid};
 use bytes::Bytes;
 use consensus::{Committed, Machine};
 use model::Defect;
@@ -20,16 +19,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use storage::{Batch, StateStore};
 
-/// The size in bytes at which a batch is written, after the current command. Smaller in tests.
-pub(super) const BATCH_BYTES: usize = if cfg!(test) { 1 << 20 } else { 16 << 20 };
-
 /// The memory reserved for the row with the applied position, in bytes.
 const POSITION_BYTES: usize = 256;
-
-/// The answer to an entry with effects that were written.
-pub const WRITTEN: &[u8] = &[1];
-/// The answer to an entry with effects that came too late: others were written after their base.
-pub const OUTDATED: &[u8] = &[0];
 
 impl State {
     /// Adds the values that share rows to the writes.

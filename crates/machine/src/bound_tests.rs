@@ -1,14 +1,13 @@
 //! Tests for the limits of one log entry, in numbers, memory and time, and for the unchanged effect of entries of the
 //! first release.
 
-use crate::apply::BATCH_BYTES;
 use crate::command::{
-    Command, Condition, Found, OperationChange, Outcome, Read, RecordOperation, Refusal, Select, Transact,
+    Command, Condition, Found, OperationChange, Outcome, PAGE_BYTES, Read, RecordOperation, Refusal, Select, Transact,
 };
 use crate::draft::AuditDraft;
-use crate::entry::{Edition, Effects};
+use crate::entry::{BATCH_BYTES, Edition, Effects};
 use crate::keys::{self, KEYSPACES};
-use crate::page::{ENTRY_BYTES, PAGE_BYTES};
+use crate::page::ENTRY_BYTES;
 use crate::tests::{Bed, COUNT, NAME, TABLE, TENANT, transact};
 use model::codec::encode;
 use model::{FieldId, FieldState, Merge, Record, Stamp, Value, limit};

@@ -2,24 +2,25 @@
 //!
 //! Everything in a command was decided before it was proposed, except what depends on the state.
 
+pub(crate) mod remove;
 mod report;
 mod write;
 
+pub use outcome::{Found, IDEMPOTENCY_KEPT_MS, IdempotencyRow, Outcome, Refusal, Refused, Written};
 pub use report::{Report, Row};
-pub use write::{Deferral, EvolvedTables, Exact, KnownTable, KnownTables, Write};
+pub use write::{
+    Condition, Deferral, EvolvedTables, Exact, Idempotency, KnownTable, KnownTables, OperationChange, RecordOperation,
+    Transact, Write, record,
+};
 
 use crate::draft::AuditDraft;
-use crate::fence::Fence;
-use crate::forget::ForgetCommand;
 use crate::snapshot::SnapshotCommand;
-use crate::stock::Handover;
-use model::{
-    EvolvedFields, FieldId, Hlc, Index, Merge, NodeId, PartitionId, Record, RegionId, Stamp, TableId, TenantId, Value,
-    VersionVector,
-};
+use model::{EvolvedFields, FieldId, Index, Merge, NodeId, PartitionId, RegionId, TableId, TenantId, VersionVector};
+use remove::{Fence, ForgetCommand};
 use replication::Change;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use write::Handover;
 
 /// A command to a data group. New variants go last.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -214,114 +215,6 @@ pub struct Lease {
     pub number: u64,
 }
 
-/// A transaction: all operations take effect, or none.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Transact {
-    /// The tenant.
-    pub tenant: TenantId,
-    /// The version of the tables that the operations were made for.
-    pub schema_version: u32,
-    /// The operations, in order.
-    pub operations: Vec<RecordOperation>,
-    /// The client's idempotency key with a digest of the request.
-    pub idempotency: Option<Idempotency>,
-    /// The common part of the audit log entries. Each operation gets its own entry.
-    pub draft: AuditDraft,
-    /// The trace that the transaction belongs to, if it is recorded.
-    pub trace: Option<replication::Trace>,
-}
-
-/// Returns a transaction on one record of the platform.
-pub fn record(
-    table: TableId,
-    key: String,
-    condition: Condition,
-    set: Vec<(FieldId, Merge, Value)>,
-    draft: AuditDraft,
-) -> Transact {
-    let resource = draft.resource.clone().unwrap_or_else(|| format!("platform/{}/{key}", table.get()));
-    let change = OperationChange::Upsert { set, increment: Vec::new() };
-    let operation = RecordOperation { table, key, condition, seen: None, change, resource, names: BTreeMap::new() };
-    Transact {
-        tenant: TenantId::PLATFORM,
-        schema_version: 1,
-        operations: vec![operation],
-        idempotency: None,
-        draft,
-        trace: None,
-    }
-}
-
-/// An operation on one record.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct RecordOperation {
-    /// The table.
-    pub table: TableId,
-    /// The key of the record.
-    pub key: String,
-    /// The precondition.
-    pub condition: Condition,
-    /// The fields that the caller may see, which determine the entity tag; `None` for all.
-    pub seen: Option<BTreeSet<FieldId>>,
-    /// The change.
-    pub change: OperationChange,
-    /// The name of the record in the audit log.
-    pub resource: String,
-    /// The names of the fields in the audit log.
-    pub names: BTreeMap<FieldId, String>,
-}
-
-/// A change of a record. New variants go last.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub enum OperationChange {
-    /// Replaces the fields that the caller may see; omitted ones are removed. In the first edition they become null.
-    Put(Vec<(FieldId, Merge, Value)>),
-    /// Changes some fields.
-    Patch {
-        /// The new values.
-        set: Vec<(FieldId, Merge, Value)>,
-        /// The amounts to add to counters.
-        increment: Vec<(FieldId, i64)>,
-    },
-    /// Changes some fields, and creates the record if it does not exist. Used for the platform's own tables.
-    Upsert {
-        /// The new values.
-        set: Vec<(FieldId, Merge, Value)>,
-        /// The amounts to add to counters.
-        increment: Vec<(FieldId, i64)>,
-    },
-    /// Deletes the record.
-    Delete,
-    /// Changes nothing; only the precondition is checked.
-    Check,
-}
-
-/// The precondition of an operation. New variants go last.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Condition {
-    /// No precondition.
-    Nothing,
-    /// For a put without a precondition: it may create the record, but not overwrite it.
-    BeAbsentOrStated,
-    /// The record exists.
-    Exist,
-    /// The record does not exist.
-    BeAbsent,
-    /// The record exists and has one of these versions.
-    BeAt(Vec<Stamp>),
-    /// The record does not exist, or has none of these versions.
-    NotBeAt(Vec<Stamp>),
-}
-
-/// An idempotency key with the digest of its request.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Idempotency {
-    /// The client's key.
-    pub key: String,
-    /// The digest of the request.
-    pub digest: [u8; 32],
-}
-
 /// A read of one record or of a range of a table.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Read {
@@ -377,109 +270,5 @@ pub struct IndexRange {
     pub limit: u32,
 }
 
-/// The outcome of a command. New variants go last.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub enum Outcome {
-    /// The transaction is durable in this region.
-    Written(Written),
-    /// The transaction was refused and changed nothing.
-    Refused(Refusal),
-    /// The records that were read, with the version vector at that time.
-    Records(Found),
-    /// The command was executed and has no result.
-    Noted,
-    /// The command could not be decoded, and changed nothing.
-    Malformed,
-    /// The result for changes of other regions, or for events.
-    Taken {
-        /// The number of changes or events that were stored. Events that were stored before do not count.
-        applied: u32,
-        /// The reason why the remaining ones were refused.
-        refused: Option<String>,
-    },
-    /// The lease of the report has ended: nothing was done.
-    Fenced,
-    /// The report took effect, except for some of its transactions.
-    Partly(Refused),
-    /// Nothing was read, because other reads of the same entry have reached the size limit. The caller reads the local
-    /// state after the entry was applied.
-    Crowded,
-    /// The transaction is durable in this region. Contains the record of each operation that the transaction left.
-    WrittenAs(Written, Vec<Option<Record>>),
-    /// The transaction cannot be judged yet. Nothing was changed or recorded.
-    Deferred(Deferral),
-    /// The fence stands. Every write that passed before it is among these changes.
-    Reached(VersionVector),
-    /// Stock was handed over with these changes. The flag tells whether it is all that was asked for.
-    Handed(VersionVector, bool),
-}
-
-/// Transactions of a report that were refused.
-#[derive(Clone, Debug, PartialEq, Default, Serialize, Deserialize)]
-pub struct Refused {
-    /// The number of refused transactions.
-    pub count: u32,
-    /// The first of them: resource and reason.
-    pub first: Vec<(String, Refusal)>,
-}
-
-/// The result of a read.
-#[derive(Clone, Debug, PartialEq, Default, Serialize, Deserialize)]
-pub struct Found {
-    /// The existing records, by key.
-    pub records: Vec<(String, Record)>,
-    /// The key to continue after, if there may be more records; for an index the key of its entry, in hexadecimal.
-    pub more: Option<String>,
-    /// The partition's version vector.
-    pub vector: VersionVector,
-}
-
-/// The result of a durable transaction.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Written {
-    /// The stamp of the transaction.
-    pub stamp: Stamp,
-    /// The partition's version vector after it.
-    pub vector: VersionVector,
-    /// For each operation: whether the record existed before, and its new version as the caller sees it.
-    pub operations: Vec<(bool, Option<Stamp>)>,
-    /// Whether this is the stored result of an earlier request with the same idempotency key.
-    pub replayed: bool,
-}
-
-/// The reason why a transaction was refused. Numbers are indexes of operations. New variants go last.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Refusal {
-    /// The record does not exist.
-    NotFound(u32),
-    /// The record exists, and overwriting it needs a precondition.
-    PreconditionRequired(u32),
-    /// The precondition does not hold.
-    PreconditionFailed(u32),
-    /// The idempotency key was used for another request.
-    IdempotencyReuse,
-    /// The transaction exceeds a limit of what regions exchange.
-    TooLarge,
-    /// The counter in this field would leave its range.
-    OutOfRange(u32, FieldId),
-    /// The records to change are too large together.
-    RecordsTooLarge,
-    /// Another record has the same values in the unique index with this id.
-    NotUnique(u32, u16),
-    /// The counter in this field would fall below zero, or this region's part of it would.
-    BelowZero(u32, FieldId),
-}
-
-/// The time for which results are kept for idempotency keys.
-pub const IDEMPOTENCY_KEPT_MS: u64 = 24 * 3600 * 1000;
-
-/// The stored result of a request with an idempotency key.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct IdempotencyRow {
-    /// The digest of the request; `None` if another region executed it.
-    pub digest: Option<[u8; 32]>,
-    /// The result.
-    pub written: Written,
-    /// The time of the transaction.
-    pub hlc: Hlc,
-}
+/// The stored size in bytes at which a page ends, after the current record.
+pub const PAGE_BYTES: usize = 1024 * 1024;

@@ -15,6 +15,7 @@ pub mod platform;
 pub mod retention;
 pub mod rotation;
 pub mod source;
+mod state;
 pub mod table;
 pub mod timeline;
 pub mod undo;
@@ -22,131 +23,26 @@ mod user;
 #[cfg(test)]
 mod user_tests;
 
-use crate::apply::{OUTDATED, WRITTEN};
-use crate::data::invalid;
-use crate::entry::{Edition, Effects, Entry};
-use crate::evaluate::{EFFECTS_BYTES_MAX, Prepare, Prepared, edition, stored_edition};
+use crate::entry::{EFFECTS_BYTES_MAX, Edition, Effects, Entry, OUTDATED, WRITTEN};
+use crate::evaluate::{Prepare, Prepared, edition, stored_edition};
 use crate::log_writer::AuditLogWriter;
-use crate::view::View;
+use crate::view::{View, invalid};
 use crate::{grant, keys};
-use access::AccessBook;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use consensus::Committed;
-use destroy::Discarded;
-use erasure::{Cut, Erasure};
-use identity::{Account, Profile, SessionKey};
-use model::cluster::{Cluster, Region};
+use model::cluster::Cluster;
 use model::codec::{decode, encode};
-use model::{Hlc, Quota, RegionId, Table, TableId, Tenant, TenantId, UserId, VersionVector};
+use model::{Hlc, Quota, RegionId, Tenant, TenantId};
 use parking_lot::Mutex;
-use retention::Retention;
-use rotation::Rotation;
-use std::collections::{BTreeMap, BTreeSet};
+use state::put_tenant;
 use std::io;
 use std::sync::Arc;
 use storage::{Batch, StateStore};
-use table::TableDetails;
 use tokio::sync::watch;
 
-pub use command::{ControlCommand, ControlOutcome};
-
-/// A version of the control plane's state, on which decisions about requests are based.
-#[derive(Clone, Debug, Default)]
-pub struct Control {
-    /// The tenants, by id.
-    pub tenants: BTreeMap<TenantId, Arc<Tenant>>,
-    /// The ids of the tenants, by name.
-    pub tenant_ids: BTreeMap<String, TenantId>,
-    /// The users, by id.
-    pub users: BTreeMap<UserId, Arc<Account>>,
-    /// The ids of the users, by login.
-    pub user_ids: BTreeMap<String, UserId>,
-    /// The profiles of users that were created or changed since the first release, by id.
-    pub profiles: BTreeMap<UserId, Arc<Profile>>,
-    /// People's access, and the permissions concepts that it follows.
-    pub access: AccessBook,
-    /// The keys that sign sessions, the newest last.
-    pub keys: Vec<SessionKey>,
-    /// The incarnations of regions that lost all their disks.
-    pub incarnations: BTreeMap<RegionId, u16>,
-    /// The indexes and retired fields of tables that were changed.
-    pub table_details: BTreeMap<(TenantId, TableId), Arc<TableDetails>>,
-    /// The limits on the requests of tenants that have some.
-    pub quotas: BTreeMap<TenantId, Quota>,
-    /// The times for which data is kept.
-    pub retention: Retention,
-    /// The erasures, by number.
-    pub erasures: BTreeMap<u64, Arc<Erasure>>,
-    /// The rotations of store keys, by number.
-    pub rotations: BTreeMap<u64, Arc<Rotation>>,
-    /// The erasures of deleted tenants.
-    deleted: BTreeMap<TenantId, u64>,
-    /// The tenants and tables whose destruction is decided.
-    destroyed: BTreeSet<Discarded>,
-    /// The changes that a region had made when it fenced off the data of an erasure, by erasure and region.
-    fenced: BTreeMap<(u64, RegionId), VersionVector>,
-    /// The progress that erasures had made before a restore began them again, by number.
-    pub cuts: BTreeMap<u64, Cut>,
-    /// The tables that others were copied or restored from, by the other one.
-    pub sources: BTreeMap<(TenantId, TableId), source::Source>,
-    /// The names that tables had before they were swapped. The audit log has their records under these too.
-    pub former_names: BTreeMap<(TenantId, TableId), BTreeSet<String>>,
-    /// The restores of the cluster.
-    pub timeline: timeline::Timeline,
-    /// The edition that all nodes of all regions support, for good. Its commands and messages may be sent to any node.
-    pub edition: Edition,
-    /// The version number, increased by every change. Caches of derived values use it as a key.
-    pub version: u64,
-}
-
-impl Control {
-    /// Returns the tenant with this name, unless it was deleted.
-    pub fn tenant(&self, name: &str) -> Option<&Arc<Tenant>> {
-        self.tenants.get(self.tenant_ids.get(name)?).filter(|tenant| !self.is_deleted(tenant.id))
-    }
-    /// Returns the user with this login, unless the tenant was deleted.
-    pub fn user(&self, login: &str) -> Option<&Arc<Account>> {
-        self.account(*self.user_ids.get(login)?)
-    }
-    /// Returns the user with this id, unless the tenant was deleted.
-    pub fn account(&self, id: UserId) -> Option<&Arc<Account>> {
-        self.users.get(&id).filter(|account| !self.is_deleted(account.tenant))
-    }
-    /// Returns the indexes and retired fields of a table, if it was ever changed.
-    pub fn details(&self, tenant: TenantId, table: TableId) -> Option<Arc<TableDetails>> {
-        self.table_details.get(&(tenant, table)).cloned()
-    }
-    /// Returns a tenant's dropped tables, with the times at which they were dropped.
-    pub fn dropped_tables(&self, tenant: TenantId) -> impl Iterator<Item = (&Table, u64)> {
-        let all = self.table_details.range((tenant, TableId::new(0))..=(tenant, TableId::new(u32::MAX)));
-        all.filter_map(|(_, details)| details.dropped.as_ref().map(|(table, at_ms)| (table, *at_ms)))
-    }
-    /// Returns the copies of a tenant's tables that are being made, with the tables that are copied.
-    pub fn copies(&self, tenant: TenantId) -> impl Iterator<Item = (&Table, TableId)> {
-        let all = self.table_details.range((tenant, TableId::new(0))..=(tenant, TableId::new(u32::MAX)));
-        all.filter_map(|(_, details)| details.copying.as_ref().map(|(table, from)| (table, *from)))
-    }
-    /// Returns all tables of a tenant that may have records, also dropped ones and unfinished copies. Lists of two versions
-    /// must not be combined instead: a table that is restored in between would be in neither.
-    pub fn all_tables(&self, tenant: TenantId) -> impl Iterator<Item = &Table> {
-        let visible = self.tenants.get(&tenant).into_iter().flat_map(|tenant| &tenant.tables);
-        let dropped = self.dropped_tables(tenant).map(|(table, _)| table);
-        visible.chain(dropped).chain(self.copies(tenant).map(|(table, _)| table))
-    }
-    /// Returns a region's present incarnation.
-    pub fn incarnation(&self, region: &Region) -> u16 {
-        self.incarnations.get(&region.id).copied().unwrap_or(region.incarnation)
-    }
-    fn keep_tenant(&mut self, tenant: Tenant) {
-        self.tenant_ids.insert(tenant.name.clone(), tenant.id);
-        self.tenants.insert(tenant.id, Arc::new(tenant));
-    }
-    fn keep_user(&mut self, account: Account) {
-        self.user_ids.insert(account.login.as_str().to_owned(), account.id);
-        self.users.insert(account.id, Arc::new(account));
-    }
-}
+pub use command::ControlCommand;
+pub use state::{Control, ControlOutcome};
 
 /// The state machine of the control group.
 pub struct ControlMachine {
@@ -339,11 +235,6 @@ impl ControlMachine {
         put_tenant(control, view, tenant.clone());
         ControlOutcome::Tenant(tenant)
     }
-}
-
-fn put_tenant(control: &mut Control, view: &mut View, tenant: Tenant) {
-    view.put(keys::DATA, [b"t".as_slice(), &tenant.id.get().to_be_bytes()].concat(), encode(&tenant));
-    control.keep_tenant(tenant);
 }
 
 fn set_quota(control: &mut Control, view: &mut View, tenant: TenantId, quota: Quota) -> ControlOutcome {

@@ -3,17 +3,19 @@
 //! A copy has the records of one moment: the one at which it began. Records are copied piece by piece, as ordinary
 //! transactions. If one changes before its turn comes, what it was is set aside for the copy.
 
-use crate::command::{Condition, CopyCommand, Deferral, OperationChange, Outcome, RecordOperation, Transact};
-use crate::data::{DataMachine, Step, stored};
+pub use crate::derived::Copying;
+
+use crate::command::{
+    Condition, CopyCommand, Deferral, OperationChange, Outcome, PAGE_BYTES, RecordOperation, Transact,
+};
+use crate::data::{DataMachine, Step};
+use crate::derived::derived;
 use crate::entry::Edition;
-use crate::index::derived;
 use crate::keys;
-use crate::page::PAGE_BYTES;
-use crate::view::View;
+use crate::view::{View, stored};
 use model::codec::encode;
 use model::{Defect, FieldId, Merge, Record, TableId, TenantId, Value, limit};
 use replication::evolve::seen;
-use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Bound;
@@ -24,19 +26,6 @@ use storage::Keyspace;
 const COPIED_AT_ONCE: usize = 100;
 /// The size in bytes at which a transaction of copied values ends, after the current value.
 const TRANSACTION_BYTES: usize = limit::TRANSACTION_BYTES_MAX / 4;
-
-/// The progress of a copy, stored with the table that is copied.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Copying {
-    /// The new table.
-    pub to: TableId,
-    /// The last record that was copied; empty at the beginning.
-    pub after: String,
-    /// Whether all are copied.
-    pub is_whole: bool,
-    /// The number of records that were copied.
-    pub count: u64,
-}
 
 /// The next records of a table, or of those that were set aside. These are `None` if they did not exist.
 #[derive(Default)]
@@ -82,7 +71,7 @@ impl Step<'_> {
     /// finished does not make it again.
     pub(super) fn copy(&mut self, command: CopyCommand) -> io::Result<Outcome> {
         let (tenant, from) = (command.tenant, command.from);
-        let mut derived = crate::index::Derived::clone(&*self.derived(tenant, from)?);
+        let mut derived = crate::derived::Derived::clone(&*self.derived(tenant, from)?);
         let is_past = derived.copying.as_ref().zip(command.to).is_some_and(|(copying, to)| to < copying.to);
         if self.is_closed(tenant)? || is_past && self.edition >= Edition::Third {
             return Ok(Outcome::Deferred(Deferral::Outdated));

@@ -1,11 +1,10 @@
 //! Counting records without reading them, where an index allows it.
 
-use crate::command::IndexRange;
-use crate::data::stored;
+use crate::command::{IndexRange, PAGE_BYTES};
 use crate::index::record_of;
 use crate::keys;
-use crate::page::PAGE_BYTES;
 use crate::reader::Reader;
+use crate::view::stored;
 use model::index::after_all;
 use model::{Record, TableId, TenantId};
 use replication::evolve::seen;

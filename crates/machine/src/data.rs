@@ -4,18 +4,17 @@
 //! hashes, audit log entry and applied log index. Nothing here reads a clock or the control plane, because all replicas
 //! must reach the same result from the same entry.
 
+use crate::command::write::Rules;
 use crate::command::{Command, Outcome, Refusal};
 use crate::dedup::Recent;
+use crate::derived::{Derived, Fences};
 use crate::draft::AuditDraft;
 use crate::entry::Edition;
-use crate::fence::Fences;
-use crate::index::Derived;
 use crate::log_writer::AuditLogWriter;
-use crate::transact::Rules;
 use crate::values::{Applied, ProgressOfRegions, Values, Vectors};
-use crate::view::View;
+use crate::view::{View, stored};
 use crate::{Sizes, keys};
-use model::codec::{CodecError, decode, encode};
+use model::codec::encode;
 use model::{Defect, GroupId, Hlc, Origin, PartitionId, Planted, Record, TableId, TenantId, VersionVector};
 use parking_lot::Mutex;
 use replication::{Change, Conflict, Op, Position, Writer, convergence, merge, stamp};
@@ -283,14 +282,6 @@ impl DataMachine {
         let applied = self.applied.lock();
         (applied.frontier.size(), *applied.frontier.root().as_bytes())
     }
-}
-
-pub(super) fn stored<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
-    decode(bytes).map_err(invalid)
-}
-
-pub(super) fn invalid(error: CodecError) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, error)
 }
 
 impl Step<'_> {

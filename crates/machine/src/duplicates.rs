@@ -1,12 +1,12 @@
 //! Finding records that have the same values, in the order of an index.
 
-use crate::data::stored;
-use crate::index::{derived, record_of};
+use crate::command::PAGE_BYTES;
+use crate::derived::derived;
+use crate::index::record_of;
 use crate::keys;
-use crate::page::PAGE_BYTES;
 use crate::reader::Reader;
 use crate::unique::long;
-use crate::view::View;
+use crate::view::{View, stored};
 use model::index::{after_all, value_of};
 use model::{EvolvedFields, Index, Record, TableId, TenantId, Value};
 use replication::evolve::seen;

@@ -6,6 +6,7 @@
 //! which a leader uses once every node of the group has reported that it supports it.
 
 use bytes::Bytes;
+use consensus::COMMAND_BYTES_MAX;
 use model::codec::{self, CodecError};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
@@ -147,6 +148,19 @@ impl Entry {
         Ok(Self { wall_ms, nonce, commands, edition: Edition::First })
     }
 }
+
+/// The size in bytes at which a batch is written, after the current command. Smaller in tests.
+pub(super) const BATCH_BYTES: usize = if cfg!(test) { 1 << 20 } else { 16 << 20 };
+
+/// The answer to an entry with effects that were written.
+pub const WRITTEN: &[u8] = &[1];
+/// The answer to an entry with effects that came too late: others were written after their base.
+pub const OUTDATED: &[u8] = &[0];
+
+/// The size in bytes at which an entry takes no more effects, after the current command.
+pub(crate) const EFFECTS_BYTES: usize = COMMAND_BYTES_MAX / 4;
+/// The size limit of the effects of an entry, in bytes. Keys and values count, not what the encoding adds.
+pub(super) const EFFECTS_BYTES_MAX: usize = COMMAND_BYTES_MAX / 2;
 
 #[cfg(test)]
 mod tests {

@@ -1,27 +1,15 @@
 //! Removing what is left of erased data in one region. The records themselves are deleted by changes, in all regions.
 
+pub use crate::command::remove::EraseCommand;
+
 use crate::command::Outcome;
 use crate::data::{DataMachine, Step};
 use crate::keys;
 use crate::kinds::{self, Erasure};
 use model::{PartitionId, TenantId, VersionVector};
-use serde::{Deserialize, Serialize};
 use std::io;
 use std::ops::Bound;
 use storage::Keyspace;
-
-/// A command that removes what is left of erased data. New variants go last.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub enum EraseCommand {
-    /// Removes rows of records of which nothing is visible, by key. Unlike a forgotten deletion, the totals of counters go
-    /// too: nobody may use the keys again.
-    Remains(Vec<Vec<u8>>),
-    /// Removes rows beside the records: earlier versions, conflicts, answers to requests, and the old and new values of audit
-    /// log entries.
-    Rows(Vec<(u8, Vec<u8>)>),
-    /// Removes everything that belongs to a tenant, except for its records.
-    Tenant(TenantId),
-}
 
 /// The keyspaces in which single rows can be removed. The others have what regions compare or replicas count on.
 const REMOVABLE: [Keyspace; 4] = [keys::CONFLICT, keys::IDEMPOTENCY, keys::HISTORY, keys::AUDIT_DETAIL];

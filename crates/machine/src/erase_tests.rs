@@ -1,14 +1,13 @@
 //! Tests of erasures: what a region removes, and what the control plane remembers.
 
+use crate::command::remove::{EraseCommand, Expired, ForgetCommand};
 use crate::command::{Command, Condition, Idempotency, OperationChange, Outcome};
 use crate::control::erasure::{Erased, ErasureChange, Subject};
 use crate::control::retention::{Kept, RetentionChange};
 use crate::control::{ControlCommand, ControlMachine, ControlOutcome};
 use crate::draft::AuditDraft;
 use crate::entry::{Edition, Entry};
-use crate::erase::EraseCommand;
 use crate::evaluate::Prepare as _;
-use crate::forget::{Expired, ForgetCommand};
 use crate::keys::{self, KEYSPACES};
 use crate::log_writer::AuditLogWriter;
 use crate::tests::{Bed, COUNT, NAME, TABLE, TENANT, account, cluster, text, transact};

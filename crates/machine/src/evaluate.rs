@@ -8,14 +8,12 @@
 //! and the commands are evaluated again. The same holds for reads: the answer is given away only once the entry with its
 //! audit log entry has taken effect, and thus nothing was written between.
 
-use crate::apply::WRITTEN;
 use crate::command::Outcome;
-use crate::data::{Basis, Begun, DataMachine, Step, stored};
-use crate::entry::{Edition, Effects, Entry};
+use crate::data::{Basis, Begun, DataMachine, Step};
+use crate::entry::{EFFECTS_BYTES, EFFECTS_BYTES_MAX, Edition, Effects, Entry, WRITTEN};
 use crate::keys;
-use crate::view::View;
+use crate::view::{View, stored};
 use bytes::Bytes;
-use consensus::COMMAND_BYTES_MAX;
 use model::codec::{decode, encode};
 use std::collections::BTreeSet;
 use std::io;
@@ -23,10 +21,6 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use storage::StateStore;
 
-/// The size in bytes at which an entry takes no more effects, after the current command.
-const EFFECTS_BYTES: usize = COMMAND_BYTES_MAX / 4;
-/// The size limit of the effects of an entry, in bytes. Keys and values count, not what the encoding adds.
-pub(super) const EFFECTS_BYTES_MAX: usize = COMMAND_BYTES_MAX / 2;
 /// The number of rows of the audit log from which they are stored as a chunk. Fewer take less room if the engine compresses
 /// them together with their neighbours.
 const CHUNK_ROWS_MIN: usize = 16;

@@ -1,12 +1,11 @@
 //! Tests of evaluation on the leader: its effects have the same result in every replica, or none in any.
 
+use crate::command::remove::{EraseCommand, ForgetCommand};
 use crate::command::{Command, Condition, OperationChange, Outcome, Read, Select};
 use crate::control::{ControlCommand, ControlMachine, ControlOutcome};
 use crate::draft::AuditDraft;
 use crate::entry::{Edition, Effects, Entry};
-use crate::erase::EraseCommand;
 use crate::evaluate::Prepare as _;
-use crate::forget::ForgetCommand;
 use crate::keys::{self, KEYSPACES};
 use crate::log_writer::AuditLogWriter;
 use crate::tests::{Bed, COUNT, NAME, TABLE, TENANT, cluster, text, transact};
@@ -112,9 +111,9 @@ fn effects_after_another_entry_change_nothing_and_are_evaluated_again() {
         bed.write(&first.entry, true).unwrap();
         let answer = bed.write(&late.entry, true).unwrap();
         assert_eq!(bed.value(TENANT, "a", COUNT), Some(Value::Int(101)));
-        assert_ne!(answer, crate::apply::WRITTEN);
+        assert_ne!(answer, crate::entry::WRITTEN);
     }
-    assert_eq!(late.outcomes(crate::apply::OUTDATED), None, "nobody sees what was read");
+    assert_eq!(late.outcomes(crate::entry::OUTDATED), None, "nobody sees what was read");
     let Outcome::Written(_) = old.one(add("a", 10)) else { panic!("it is written now") };
     assert_eq!(old.value(TENANT, "a", COUNT), Some(Value::Int(111)));
     assert_eq!(old.leaves().len(), 3);

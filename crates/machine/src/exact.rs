@@ -1,11 +1,11 @@
 //! Transactions whose answer has the records that they leave, so that a caller knows the number that its increment led to.
 
-use crate::command::{Exact, IDEMPOTENCY_KEPT_MS, Outcome, Refusal, Transact, Write};
-use crate::data::{Step, stored};
+use crate::command::write::Rules;
+use crate::command::{Exact, IDEMPOTENCY_KEPT_MS, Outcome, PAGE_BYTES, Refusal, Transact, Write};
+use crate::data::Step;
 use crate::draft::AuditDraft;
 use crate::keys;
-use crate::page::PAGE_BYTES;
-use crate::transact::Rules;
+use crate::view::stored;
 use model::codec::encode;
 use model::{FieldId, Record, TableId, TenantId};
 use std::io;

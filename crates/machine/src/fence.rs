@@ -4,69 +4,19 @@
 //! that was built without knowing of the decision is deferred. The answer to a fence names all writes that passed before
 //! it, so that whoever has the answers of all regions knows which changes to wait for.
 
-use crate::command::{Deferral, KnownTable, Outcome};
-use crate::data::{Step, stored};
-use crate::draft::AuditDraft;
+pub use crate::command::remove::{ErasedRecords, Fence};
+
+use crate::command::Outcome;
+use crate::data::Step;
+use crate::derived::Fences;
 use crate::keys;
+use crate::view::stored;
 use model::codec::encode;
-use model::{Hlc, Record, TableId, TenantId, VersionVector};
-use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use model::{Hlc, TableId, TenantId, VersionVector};
 use std::io;
 
 /// The place of a whole tenant's fences. No table has this id.
 const TENANT: TableId = TableId::new(0);
-
-/// A fence for a tenant's writes. Raising it again changes nothing. New variants go last.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub enum Fence {
-    /// Writes of the table have to know this version of it.
-    Constraints(TableId, u32),
-    /// Records of the table that were last changed before this time wait until the home region has judged them.
-    Expiry(TableId, Hlc),
-    /// The tenant takes no more writes.
-    Tenant,
-    /// Records are erased, with everything that this region has written to them so far.
-    Records(ErasedRecords),
-}
-
-/// The records of an erasure.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct ErasedRecords {
-    /// The number of the erasure.
-    pub erasure: u64,
-    /// The time of the request, in Unix milliseconds.
-    pub at_ms: u64,
-    /// The keys, by table.
-    pub keys: BTreeMap<TableId, BTreeSet<String>>,
-    /// The changes that this region had made with its first fence, if the erasure was begun again.
-    pub earlier: Option<VersionVector>,
-    /// The audit draft.
-    pub draft: AuditDraft,
-}
-
-/// The fences of a table in this region.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Fences {
-    /// The version of the table that its indexes follow.
-    pub(super) defined: u32,
-    /// See [`Fence::Constraints`].
-    pub(super) constraints: u32,
-    /// See [`Fence::Expiry`].
-    pub(super) expiry: Hlc,
-}
-
-impl Fences {
-    /// Returns why a change of a record has to wait, if it has to.
-    pub(super) fn defer(self, known: &KnownTable, old: Option<&Record>) -> Option<Deferral> {
-        if known.version < self.constraints {
-            return Some(Deferral::Outdated);
-        }
-        // A hold or a longer time may have ended the expiry without lifting its fence.
-        let before = self.expiry.min(known.expires_before);
-        old.filter(|old| before > Hlc::ZERO && old.exists() && old.version().hlc < before).map(|_| Deferral::Expiring)
-    }
-}
 
 impl Step<'_> {
     pub(super) fn fence(&mut self, tenant: TenantId, fence: Fence) -> io::Result<Outcome> {

@@ -1,9 +1,8 @@
 //! Tests of fences: constraints, expiry and erasure against writes that do not know of them.
 
+use crate::command::remove::{ErasedRecords, Expired, Fence, ForgetCommand};
 use crate::command::{Command, Deferral, IndexCommand, OperationChange, Outcome, Refusal, Write};
 use crate::draft::AuditDraft;
-use crate::fence::{ErasedRecords, Fence};
-use crate::forget::{Expired, ForgetCommand};
 use crate::stock_tests::{exchange, write};
 use crate::tests::{Bed, COUNT, NAME, TABLE, TENANT, text};
 use model::{FieldId, Hlc, Index, Merge, Value};

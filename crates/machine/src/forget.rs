@@ -3,77 +3,19 @@
 //! The leader of a group finds out what that is, and removes it through the log, so that all replicas stay equal. What
 //! other regions have to know about is not removed here: records are deleted by changes like any other.
 
+pub use crate::command::remove::{Expired, ForgetCommand};
+
 use crate::command::{IDEMPOTENCY_KEPT_MS, IdempotencyRow, Outcome};
-use crate::data::{DataMachine, Step, stored};
+use crate::data::{DataMachine, Step};
 use crate::draft::AuditDraft;
-use crate::erase::EraseCommand;
 use crate::keys;
+use crate::view::stored;
 use model::codec::encode;
-use model::{Hlc, NodeId, Origin, PartitionId, Record, TableId, TenantId, VersionVector, limit};
+use model::{Hlc, NodeId, Origin, PartitionId, Record, VersionVector, limit};
 use replication::{Body, Change, Op, Position, observe};
-use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Bound;
-
-/// A command that removes something. New variants go last.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub enum ForgetCommand {
-    /// Removes the change log up to these changes.
-    Changes(Vec<(PartitionId, Origin, u64)>),
-    /// Tells the first received event that a node still needs.
-    Needs {
-        /// The node.
-        node: NodeId,
-        /// The number of the event.
-        event: u64,
-    },
-    /// Removes received events before this number.
-    Events(u64),
-    /// Removes the results of requests whose time is over, by key.
-    Requests(Vec<Vec<u8>>),
-    /// Removes a tenant's conflicts that were found before this time.
-    Conflicts(TenantId, Hlc),
-    /// Removes these earlier versions of records.
-    Versions(Vec<Vec<u8>>),
-    /// Removes records of which only the deletion is left.
-    Deletions {
-        /// The partition.
-        partition: PartitionId,
-        /// The changes that all regions have.
-        stable: VersionVector,
-        /// Records that were deleted at this time or later stay. A clock that was ahead by less cannot have stamped the
-        /// deletion later than the next write of the record, which would stay hidden where the deletion is still there.
-        before: Hlc,
-        /// The keys.
-        records: Vec<Vec<u8>>,
-    },
-    /// Deletes records of a table or tenant that takes no more writes. This is a change like any other, for all regions.
-    Records(Expired),
-    /// Removes what is left of erased data.
-    Erase(EraseCommand),
-    /// Removes the entries of the audit log before this one.
-    Entries(u64, AuditDraft),
-    /// Deletes records whose time is over, in all regions, and spares writes that come meanwhile. Third edition.
-    Expire(Expired),
-}
-
-/// Records of a table whose time is over.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Expired {
-    /// The tenant.
-    pub tenant: TenantId,
-    /// The table.
-    pub table: TableId,
-    /// The version of the table.
-    pub schema_version: u32,
-    /// The keys, at most as many as a transaction has operations.
-    pub keys: Vec<String>,
-    /// Records that were changed at this time or later stay.
-    pub before: Hlc,
-    /// The audit draft. The entry does not contain the values, which would then be kept longer than the records.
-    pub draft: AuditDraft,
-}
 
 impl Step<'_> {
     pub(super) fn forget(&mut self, command: ForgetCommand) -> io::Result<Outcome> {

@@ -1,8 +1,8 @@
 //! Tests of removing what is over.
 
+use crate::command::remove::{Expired, ForgetCommand};
 use crate::command::{Command, Condition, IDEMPOTENCY_KEPT_MS, Idempotency, OperationChange, Outcome};
 use crate::draft::AuditDraft;
-use crate::forget::{Expired, ForgetCommand};
 use crate::keys;
 use crate::tests::{Bed, NAME, TABLE, TENANT, text, transact};
 use model::{Hlc, Merge, VersionVector};

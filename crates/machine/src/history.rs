@@ -2,12 +2,13 @@
 //!
 //! Each region keeps what its own records were, in the order in which changes took effect there.
 
-use crate::data::{Step, stored};
+use crate::command::PAGE_BYTES;
+use crate::data::Step;
 use crate::entry::Edition;
 use crate::keys;
 use crate::look::is_cut;
-use crate::page::PAGE_BYTES;
 use crate::reader::Reader;
+use crate::view::stored;
 use model::codec::encode;
 use model::duration::DAY_MS;
 use model::{Defect, Hlc, Record, TableId, TenantId};

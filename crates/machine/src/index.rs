@@ -4,59 +4,25 @@
 //! which indexes a table has; a driver brings that here, and has existing records indexed piece by piece while others are
 //! written.
 
-use crate::command::{Deferral, IndexCommand, Outcome};
-use crate::copy::Copying;
-use crate::data::{DataMachine, Step, stored};
+pub use crate::derived::{Derived, IndexState, Phase};
+
+use crate::command::{Deferral, IndexCommand, Outcome, PAGE_BYTES};
+use crate::data::{DataMachine, Step};
+use crate::derived::{Fences, derived};
 use crate::entry::Edition;
 use crate::evaluate::stored_edition;
-use crate::fence::Fences;
 use crate::keys;
-use crate::page::PAGE_BYTES;
-use crate::view::View;
+use crate::view::{View, stored};
 use model::codec::encode;
 use model::index::{after_all, append, value_of};
 use model::{Defect, EvolvedFields, Index, Record, TableId, TenantId};
 use replication::evolve::seen;
-use serde::{Deserialize, Serialize};
 use std::io;
 use std::ops::Bound;
 use std::sync::Arc;
 
 /// The number of records that one command indexes, and of entries of a dropped index that it removes.
 const BUILT_AT_ONCE: usize = 500;
-
-/// An index as it is stored with a group's data.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct IndexState {
-    /// The index.
-    pub index: Index,
-    /// The progress.
-    pub phase: Phase,
-}
-
-/// Everything that a region derives from the records of a table, beside the records.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Derived {
-    /// The indexes.
-    pub indexes: Vec<IndexState>,
-    /// The number of days for which earlier versions of records are kept; 0 for none.
-    pub history_days: u16,
-    /// The fields whose type or merge rule was changed.
-    pub evolved: EvolvedFields,
-    /// The copy of the table that is being made, in the tenant's home region.
-    pub copying: Option<Copying>,
-}
-
-/// The progress of an index. New variants go last.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Phase {
-    /// Records that existed before it are being indexed; those up to this key are. New ones are indexed at once.
-    Building(String),
-    /// All records are indexed.
-    Ready,
-    /// The table does not have it any more, and its entries are being removed.
-    Dropped,
-}
 
 /// An entry: its key, and the place in it at which the key of its record begins.
 type Row = (Vec<u8>, [u8; 2]);
@@ -77,12 +43,6 @@ pub fn entry(tenant: TenantId, table: TableId, index: &Index, key: &str, record:
 pub(super) fn record_of<'a>(row: &'a [u8], place: &[u8]) -> Option<&'a str> {
     let place = usize::from(u16::from_be_bytes(place.try_into().ok()?));
     std::str::from_utf8(row.get(place..)?).ok()
-}
-
-/// Returns what is derived from a table.
-pub(super) fn derived(view: &View, tenant: TenantId, table: TableId) -> io::Result<Derived> {
-    let row = view.get(keys::DUTY, &keys::indexes(tenant, table))?;
-    Ok(row.as_deref().map(stored).transpose()?.unwrap_or_default())
 }
 
 impl DataMachine {

@@ -1,8 +1,9 @@
 //! Tests of indexes: they hold exactly what the records hold, and queries find what a search through all records finds.
 
 use crate::command::{Command, Condition as Needs, IndexCommand, IndexRange, OperationChange, Outcome, Read, Select};
+use crate::derived::{IndexState, Phase};
 use crate::draft::AuditDraft;
-use crate::index::{IndexState, Phase, entry};
+use crate::index::entry;
 use crate::keys;
 use crate::tests::{Bed, COUNT, NAME, TABLE, TENANT, text, transact};
 use model::codec::decode;

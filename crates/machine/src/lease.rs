@@ -6,9 +6,10 @@
 //! for one command is split into parts, which are stored until the last one arrives and then take effect together.
 
 use crate::command::{Condition, Lease, OperationChange, Outcome, Refused, Report, Row, Transact};
-use crate::data::{Step, stored};
+use crate::data::Step;
 use crate::keys;
 use crate::look::DUTIES_MAX;
+use crate::view::stored;
 use model::codec::encode;
 use model::{Defect, NodeId};
 use std::io;

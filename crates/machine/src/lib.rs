@@ -10,6 +10,7 @@ mod count;
 mod counter;
 pub mod data;
 pub mod dedup;
+mod derived;
 pub mod draft;
 pub mod duplicates;
 pub mod entry;

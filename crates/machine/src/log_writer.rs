@@ -1,11 +1,10 @@
 //! The audit log writer of a group. An entry is stored in the same batch as the operation that it describes.
 
-use crate::data::stored;
 use crate::draft::AuditDraft;
 use crate::entry::Edition;
 use crate::keys;
 use crate::values::frontier;
-use crate::view::View;
+use crate::view::{View, stored};
 use audit::event::{DetailDigest, Salt};
 use audit::merkle::leaf_hash;
 use audit::{Action, AuditEvent, Detail, Frontier, Outcome};

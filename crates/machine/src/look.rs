@@ -1,10 +1,10 @@
 //! Reads of a data group's state by other parts of the node: changes for other regions, hashes, conflicts, events.
 
-use crate::command::Lease;
-use crate::data::{DataMachine, stored};
+use crate::command::{Lease, PAGE_BYTES};
+use crate::data::DataMachine;
 use crate::keys;
-use crate::page::PAGE_BYTES;
 use crate::reader::Reader;
+use crate::view::stored;
 use model::{Hlc, Origin, PartitionId, TenantId, VersionVector};
 use replication::{Change, Conflict, convergence};
 use std::collections::{BTreeMap, VecDeque};

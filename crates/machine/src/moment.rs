@@ -3,11 +3,12 @@
 //! The changes, the audit log and the received events are numbered without gaps. So what is new since an earlier moment
 //! is found without looking at the rest.
 
-use crate::data::{DataMachine, stored};
+use crate::data::DataMachine;
 use crate::keys;
 use crate::kinds::{self, Backup};
 use crate::log_writer::first_entry;
 use crate::values::Applied;
+use crate::view::stored;
 use model::{Origin, PartitionId, VersionVector};
 use replication::{Change, Header, convergence};
 use std::collections::BTreeMap;

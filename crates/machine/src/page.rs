@@ -1,19 +1,19 @@
 //! Reads of records, limited in size so that one request cannot fill the memory of every replica.
 
+pub use crate::command::PAGE_BYTES;
+
 use crate::command::{Found, IndexRange, Outcome, Read, Refusal, Select};
-use crate::data::{DataMachine, Step, stored};
+use crate::data::{DataMachine, Step};
+use crate::derived::Phase;
 use crate::entry::Edition;
-use crate::index::{self, Phase};
-use crate::keys;
 use crate::reader::Reader;
-use crate::view::View;
+use crate::view::{View, stored};
+use crate::{index, keys};
 use model::index::after_all;
 use model::{FieldState, Record, Stamp, TableId, TenantId, VersionVector};
 use std::io;
 use std::ops::Bound;
 
-/// The stored size in bytes at which a page ends, after the current record.
-pub const PAGE_BYTES: usize = 1024 * 1024;
 /// The stored size of all records read by one entry, in bytes, from which on its other reads are skipped.
 pub const ENTRY_BYTES: usize = 8 * PAGE_BYTES;
 
@@ -103,7 +103,7 @@ impl Question<'_> {
     /// records than it could, or none, and still not be the last one.
     fn by_index(&self, view: &View, range: &IndexRange) -> io::Result<Page> {
         let mut page = Page::default();
-        let states = index::derived(view, self.tenant, self.table)?.indexes;
+        let states = crate::derived::derived(view, self.tenant, self.table)?.indexes;
         if !states.iter().any(|state| state.index.id == range.index && state.phase == Phase::Ready) {
             return Err(io::Error::new(io::ErrorKind::NotFound, NO_INDEX));
         }

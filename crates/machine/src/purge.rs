@@ -2,10 +2,9 @@
 //!
 //! They take what a record had, not what it gets meanwhile: a region that knows of them may use the key again at once.
 
+use crate::command::remove::{ErasedRecords, Expired};
 use crate::data::Step;
 use crate::draft::AuditDraft;
-use crate::fence::ErasedRecords;
-use crate::forget::Expired;
 use model::counter::Tallies;
 use model::{FieldId, FieldState, Hlc, Record, RegionId, Stamp, TenantId, limit};
 use replication::stamp::{self, SKEW_MS_MAX};

@@ -2,11 +2,11 @@
 //!
 //! A reader never sees a later write, and never asks the values in memory: they belong to another moment.
 
-use crate::data::{DataMachine, stored};
-use crate::index::{IndexState, derived};
+use crate::data::DataMachine;
+use crate::derived::{IndexState, derived};
 use crate::keys;
 use crate::snapshot::Positions;
-use crate::view::View;
+use crate::view::{View, stored};
 use model::{Defect, Origin, PartitionId, RegionId, TableId, TenantId, VersionVector};
 use std::io;
 use std::ops::Bound;

@@ -1,9 +1,10 @@
 //! Tests of readers: an answer is of one moment and of limited size, whatever is written between its steps.
 
-use crate::command::{Command, Condition, Found, IndexCommand, IndexRange, OperationChange, Outcome, Select};
-use crate::index::Phase;
+use crate::command::{
+    Command, Condition, Found, IndexCommand, IndexRange, OperationChange, Outcome, PAGE_BYTES, Select,
+};
+use crate::derived::Phase;
 use crate::keys::KEYSPACES;
-use crate::page::PAGE_BYTES;
 use crate::reader::Reader;
 use crate::tests::{Bed, NAME, TABLE, TENANT, text, transact};
 use model::limit::VALUE_BYTES_MAX;

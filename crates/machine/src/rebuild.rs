@@ -8,14 +8,14 @@
 //! interruption the rows since the last mark lead to the same state.
 
 use crate::command::Outcome;
-use crate::data::{Basis, Begun, DataMachine, Observer, Step, stored};
+use crate::data::{Basis, Begun, DataMachine, Observer, Step};
+use crate::derived::Derived;
 use crate::entry::Edition;
-use crate::index::Derived;
+use crate::keys;
 use crate::log_writer::AuditLogWriter;
-use crate::moment::Moment;
+use crate::moment::{self, Moment};
 use crate::values::{Scalars, frontier};
-use crate::view::View;
-use crate::{keys, moment};
+use crate::view::{View, stored};
 use audit::merkle::leaf_hash;
 use audit::{Frontier, Hash};
 use consensus::Machine as _;

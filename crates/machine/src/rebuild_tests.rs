@@ -1,8 +1,8 @@
 //! Tests of backups: whatever regions write and exchange, the state that is rebuilt is the one that was backed up.
 
+use crate::command::remove::ForgetCommand;
 use crate::command::{Command, Condition, OperationChange};
 use crate::draft::AuditDraft;
-use crate::forget::ForgetCommand;
 use crate::keys::{self, KEYSPACES};
 use crate::log_writer::{AuditLogWriter, first_entry};
 use crate::moment::{self, Moment};

@@ -1,7 +1,7 @@
 //! Tests of snapshots: a region that lacks changes which are gone ends with the same records as the others.
 
+use crate::command::remove::ForgetCommand;
 use crate::command::{Command, Condition, OperationChange, Outcome};
-use crate::forget::ForgetCommand;
 use crate::keys;
 use crate::snapshot::{Content, Cursor, Ends, Scope, SnapshotCommand, Transfer, Unsound, adoptable};
 use crate::tests::{Bed, COUNT, NAME, TABLE, TENANT, text, transact};

@@ -3,49 +3,17 @@
 //! A region takes only from the accounts that it holds, so the sum stays at zero or above without any agreement. A region
 //! that holds too little asks the others, and each hands some over with a change of its own.
 
-use crate::command::{EvolvedTables, Outcome};
+pub use crate::command::write::{Handover, Want};
+
+use crate::command::Outcome;
 use crate::data::Step;
 use crate::draft::AuditDraft;
 use model::counter::Account;
-use model::{Defect, FieldId, FieldState, Origin, RegionId, TableId, TenantId};
+use model::{Defect, FieldState, Origin, RegionId};
 use replication::evolve::{place, seen};
 use replication::{FieldWrite, Op};
-use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io;
-
-/// Stock that a transaction lacks in its region.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Want {
-    /// The table.
-    pub table: TableId,
-    /// The key of the record.
-    pub key: String,
-    /// The counter.
-    pub field: FieldId,
-    /// The missing amount.
-    pub amount: i64,
-}
-
-/// The request of another region for stock. Carrying it out twice only moves more.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Handover {
-    /// The tenant.
-    pub tenant: TenantId,
-    /// The region that asks.
-    pub to: RegionId,
-    /// The tenant's home region.
-    pub home: RegionId,
-    /// The number of the tenant's regions. A region hands over its share for each of them at least, so that it is not asked
-    /// for every unit.
-    pub regions: u16,
-    /// The stock, at most one counter of each record.
-    pub wants: Vec<Want>,
-    /// The fields whose type or merge rule was changed.
-    pub evolved: EvolvedTables,
-    /// The audit draft.
-    pub draft: AuditDraft,
-}
 
 /// The stock of a counter as one region sees it.
 #[derive(Clone, Copy, Debug, Default)]

@@ -1,49 +1,25 @@
 //! Transactions: checks preconditions and applies operations. Writes one change log entry for the transaction and one
 //! audit log entry for each operation.
 
-use crate::apply::BATCH_BYTES;
+use crate::command::write::{PLAIN, Rules};
 use crate::command::{
-    Condition, Deferral, IDEMPOTENCY_KEPT_MS, Idempotency, IdempotencyRow, KnownTable, KnownTables, OperationChange,
-    Outcome, RecordOperation, Refusal, Transact, Written,
+    Condition, Deferral, IDEMPOTENCY_KEPT_MS, Idempotency, IdempotencyRow, KnownTable, OperationChange, Outcome,
+    RecordOperation, Refusal, Transact, Written,
 };
 use crate::counter::{Counters, Limit};
-use crate::data::{Step, stored};
+use crate::data::Step;
 use crate::draft::AuditDraft;
-use crate::entry::Edition;
+use crate::entry::{BATCH_BYTES, Edition};
 use crate::keys;
 use crate::stock::Want;
+use crate::view::stored;
 use identity::FieldMask;
 use model::codec::encode;
-use model::{Defect, FieldId, FieldState, Hlc, Merge, Record, RegionId, Stamp, TableId, TenantId, Value, limit};
+use model::{Defect, FieldId, FieldState, Hlc, Merge, Record, Stamp, TenantId, Value, limit};
 use replication::evolve::{place, seen};
 use replication::{Body, Change, Digest, FieldChange, FieldWrite, Header, Op, OpKind, Position, observe};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io;
-
-/// For tables of which a command says nothing.
-static PLAIN: KnownTable = KnownTable {
-    version: 0,
-    floors: BTreeSet::new(),
-    unique: Vec::new(),
-    evolved: BTreeMap::new(),
-    expires_before: Hlc::ZERO,
-};
-
-/// The rules by which a transaction is judged.
-#[derive(Default)]
-pub(super) struct Rules {
-    pub(super) tables: KnownTables,
-    /// The tenant's home region; `None` for commands of earlier editions, and for the platform's own records.
-    pub(super) home: Option<RegionId>,
-    /// See [`crate::command::Write::has_asked`].
-    pub(super) has_asked: bool,
-}
-
-impl Rules {
-    pub(super) fn of(&self, table: TableId) -> &KnownTable {
-        self.tables.get(&table).unwrap_or(&PLAIN)
-    }
-}
 
 /// The reason why a transaction does not take effect.
 enum Stop {

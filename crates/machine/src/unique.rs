@@ -3,10 +3,12 @@
 //! All writes of such a table take effect in the tenant's home region, whose leader checks them one after the other.
 
 use crate::command::Refusal;
-use crate::data::{Step, stored};
-use crate::index::{Derived, IndexState, Phase, record_of};
+use crate::command::write::Rules;
+use crate::data::Step;
+use crate::derived::{Derived, IndexState, Phase};
+use crate::index::record_of;
 use crate::keys;
-use crate::transact::Rules;
+use crate::view::stored;
 use model::index::{after_all, append, value_of};
 use model::{Defect, FieldId, Index, Record, TableId, TenantId, Value};
 use replication::evolve::seen;

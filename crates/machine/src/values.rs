@@ -2,8 +2,8 @@
 //! node evaluated the commands or only wrote their effects.
 
 use crate::command::Lease;
-use crate::data::stored;
 use crate::keys;
+use crate::view::stored;
 use audit::Frontier;
 use model::{Hlc, Origin, PartitionId, RegionId, TenantId, VersionVector};
 use replication::Position;

@@ -1,9 +1,9 @@
 //! The numbers of the variants that are stored or sent. A variant that moves changes the meaning of stored data.
 
-use crate::command::Deferral;
+use crate::command::remove::{EraseCommand, Expired, Fence, ForgetCommand};
 use crate::command::{
-    Command, Condition, CopyCommand, DedupKey, Exact, Found, Idempotency, IndexCommand, Ingest, OperationChange,
-    Outcome, Read, Refusal, Refused, Report, Select, Views, Written,
+    Command, Condition, CopyCommand, DedupKey, Deferral, Exact, Found, Idempotency, IndexCommand, Ingest,
+    OperationChange, Outcome, Read, Refusal, Refused, Report, Select, Views, Written,
 };
 use crate::control::access::AccessOrder;
 use crate::control::destroy::Discarded;
@@ -12,13 +12,10 @@ use crate::control::retention::{Kept, RetentionChange};
 use crate::control::rotation::RotationChange;
 use crate::control::table::TableChange;
 use crate::control::{ControlCommand, ControlOutcome};
+use crate::derived::Phase;
 use crate::draft::AuditDraft;
 use crate::entry::Edition;
-use crate::erase::EraseCommand;
-use crate::fence::Fence;
 use crate::fence_tests::erasure;
-use crate::forget::{Expired, ForgetCommand};
-use crate::index::Phase;
 use crate::snapshot::SnapshotCommand;
 use crate::stock_tests::{handover, write};
 use crate::tests::{NAME, TABLE, TENANT, account, transact};

@@ -2,6 +2,7 @@
 //!
 //! Commands of one batch see each other's effects; the store receives all of them atomically.
 
+use model::codec::{CodecError, decode};
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, btree_map};
 use std::io;
@@ -226,6 +227,14 @@ impl Iterator for Rows<'_> {
             }
         }
     }
+}
+
+pub(super) fn stored<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
+    decode(bytes).map_err(invalid)
+}
+
+pub(super) fn invalid(error: CodecError) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, error)
 }
 
 #[cfg(test)]

@@ -1,8 +1,9 @@
 //! Audit log entries of reads that were answered before. A node sends them in batches, and each is written once.
 
 use crate::command::{Outcome, Views};
-use crate::data::{Step, stored};
+use crate::data::Step;
 use crate::keys;
+use crate::view::stored;
 use model::Hlc;
 use model::codec::encode;
 use std::io;

@@ -2,51 +2,22 @@
 //!
 //! Pure: tests run the same computation as a node, without network access. Only the list files of transforms are read.
 
+pub use crate::topology::parts::{CASES_MAX, Case};
+
 use crate::fit::fit;
 use crate::plan::{Entry, Made, Plan};
 use crate::record::{Record, nested};
 use crate::source::Last;
+use crate::topology::Finding;
 use crate::topology::described::source_kind;
-use crate::topology::{ALERTS, AUDIT, DETECTOR, Finding, INCIDENTS, Topology};
+use crate::topology::parts::{ALERTS, AUDIT, DETECTOR, INCIDENTS, Topology, received_ms};
 use events::SourceKind;
 use events::event::Fields;
 use events::source::text;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-
-/// The maximum number of tests in a file.
-pub const CASES_MAX: usize = 1_000;
-/// The default time of receipt: 2026-01-01.
-const RECEIVED_MS: u64 = 1_767_225_600_000;
-
-/// A test.
-#[derive(Clone, Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Case {
-    /// The claim that the test verifies, which is its name.
-    pub name: String,
-    /// The source that receives the lines.
-    input: Arc<str>,
-    lines: Vec<String>,
-    /// The time of receipt, in milliseconds since 1970.
-    #[serde(default = "received_ms")]
-    received_ms: u64,
-    /// For each sink, the exact sequence of events. Each event must have at least the listed fields.
-    #[serde(default)]
-    expect: BTreeMap<Arc<str>, Vec<Map<String, Value>>>,
-    /// For each component, the reasons of its dead letters.
-    #[serde(default)]
-    dead_letters: BTreeMap<Arc<str>, Vec<String>>,
-    /// The line of the test in its file.
-    #[serde(skip)]
-    pub(crate) line: u32,
-}
-
-fn received_ms() -> u64 {
-    RECEIVED_MS
-}
 
 /// The results of a test run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]

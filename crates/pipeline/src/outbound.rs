@@ -8,7 +8,7 @@ use crate::record::{Record, nested};
 use crate::resource::OpenError;
 use crate::runtime::Sinks;
 use crate::sink::{Notice, Refused, Sink, Topic};
-use crate::topology::{ALERTS, INCIDENTS, Topology};
+use crate::topology::parts::{ALERTS, INCIDENTS, Topology};
 use async_trait::async_trait;
 use events::SourceKind;
 use events::event::Fields;

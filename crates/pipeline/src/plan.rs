@@ -6,7 +6,8 @@
 mod way;
 
 use crate::record::Record;
-use crate::topology::{Finding, Input, OWN_SOURCES, Topology};
+use crate::topology::Finding;
+use crate::topology::parts::{Input, OWN_SOURCES, Topology};
 use crate::transform::{BadTransform, Outputs, Refusal, Transform};
 use std::collections::BTreeMap;
 use std::sync::Arc;

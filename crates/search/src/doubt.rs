@@ -4,7 +4,8 @@
 //! Only events that the caller may see are examined, so hints reveal nothing about others.
 
 use super::scan::EventsTable;
-use super::{ArchiveError, Limits, Progress, Question, ask, functions, refused, session};
+use super::{ArchiveError, Limits, Progress, Question, ask, functions, session};
+use crate::session::refused;
 use archive::Snapshot;
 use datafusion::arrow::array::AsArray as _;
 use datafusion::arrow::record_batch::RecordBatch;

@@ -24,6 +24,7 @@ use datafusion::prelude::{DataFrame, SessionContext, col};
 use futures::TryStreamExt as _;
 use scan::EventsTable;
 use serde_json::Value;
+use session::refused;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -212,19 +213,6 @@ fn json(batch: &RecordBatch) -> Result<Vec<u8>, ArchiveError> {
     let written = writer.write(batch).and_then(|()| writer.finish());
     written.map_err(|error| ArchiveError::Question(format!("the answer has no JSON form: {error}")))?;
     Ok(writer.into_inner())
-}
-
-/// Converts an error of the engine into one for the caller.
-fn refused(error: DataFusionError, limits: Limits) -> ArchiveError {
-    match error.find_root() {
-        DataFusionError::ResourcesExhausted(_) => ArchiveError::Memory(limits.memory_bytes),
-        root @ DataFusionError::External(why) => match why.downcast_ref() {
-            Some(ArchiveError::Cancelled) => ArchiveError::Cancelled,
-            Some(ArchiveError::Timeout) => ArchiveError::Timeout,
-            _ => ArchiveError::Question(root.strip_backtrace()),
-        },
-        root => ArchiveError::Question(root.strip_backtrace()),
-    }
 }
 
 /// Checks a question without data: plans it over an empty table.

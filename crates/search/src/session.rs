@@ -3,13 +3,14 @@
 //! Only functions whose results are no larger than their arguments are allowed, because the engine does not account for
 //! the memory of results.
 
-use super::{ArchiveError, Limits, functions, refused};
-use datafusion::execution::TaskContext;
+use super::{ArchiveError, Limits, functions};
+use datafusion::error::DataFusionError;
 use datafusion::execution::disk_manager::{DiskManagerBuilder, DiskManagerMode};
 use datafusion::execution::memory_pool::GreedyMemoryPool;
 use datafusion::execution::runtime_env::{RuntimeEnv, RuntimeEnvBuilder};
-use datafusion::execution::{SessionStateBuilder, SessionStateDefaults};
+use datafusion::execution::{SessionStateBuilder, SessionStateDefaults, TaskContext};
 use datafusion::prelude::{SessionConfig, SessionContext};
+use futures::TryStreamExt as _;
 use std::sync::Arc;
 
 /// The allowed scalar functions.
@@ -84,6 +85,19 @@ pub(super) fn context(limits: Limits) -> Result<SessionContext, ArchiveError> {
 /// Creates the context of one plan, with its own memory pool.
 pub(super) fn task(limits: Limits) -> Result<TaskContext, ArchiveError> {
     Ok(TaskContext::default().with_session_config(config()).with_runtime(runtime(limits)?))
+}
+
+/// Converts an error of the engine into one for the caller.
+pub(crate) fn refused(error: DataFusionError, limits: Limits) -> ArchiveError {
+    match error.find_root() {
+        DataFusionError::ResourcesExhausted(_) => ArchiveError::Memory(limits.memory_bytes),
+        root @ DataFusionError::External(why) => match why.downcast_ref() {
+            Some(ArchiveError::Cancelled) => ArchiveError::Cancelled,
+            Some(ArchiveError::Timeout) => ArchiveError::Timeout,
+            _ => ArchiveError::Question(root.strip_backtrace()),
+        },
+        root => ArchiveError::Question(root.strip_backtrace()),
+    }
 }
 
 #[cfg(test)]

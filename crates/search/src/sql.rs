@@ -2,7 +2,8 @@
 //! small.
 
 use super::scan::EventsTable;
-use super::{ArchiveError, Limits, refused};
+use super::{ArchiveError, Limits};
+use crate::session::refused;
 use archive::row::BLOOM;
 use datafusion::common::tree_node::{Transformed, TreeNode as _, TreeNodeRecursion};
 use datafusion::common::{JoinType, ScalarValue};

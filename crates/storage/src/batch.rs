@@ -1,6 +1,5 @@
 //! Writes that take effect together, in the form in which a log entry carries them.
 
-use crate::engine::Keyspace;
 use std::io;
 
 /// The highest number of bytes of an encoded number.
@@ -148,6 +147,10 @@ fn take_write<'a>(bytes: &mut &'a [u8]) -> Option<Write<'a>> {
     };
     Some((Keyspace(first & !RANGE), key, update))
 }
+
+/// A keyspace of a state store, by its position in the list given when the store was opened.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Keyspace(pub u8);
 
 #[cfg(test)]
 mod tests {

@@ -6,8 +6,8 @@
 //! The keys in a chunk differ only in their last byte. Its own key is that of its last row, followed by the last byte of its
 //! first row. So a search for any of its rows finds it next.
 
-use crate::batch::{Batch, Update, Write};
-use crate::engine::{Checkpoint, Install, Keyspace, StateStore};
+use crate::batch::{Batch, Keyspace, Update, Write};
+use crate::engine::{Checkpoint, Install, StateStore};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::io;

@@ -4,6 +4,8 @@
 //! the log is synced on every commit. A state store has no write-ahead log: after a crash, the Raft log is replayed
 //! from the last flush.
 
+pub use crate::batch::Keyspace;
+
 use crate::batch::Batch;
 use crate::many;
 use model::GroupId;
@@ -92,10 +94,6 @@ pub struct LogCounters {
     /// Bytes appended.
     pub bytes: u64,
 }
-
-/// A keyspace of a state store, by its position in the list given when the store was opened.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Keyspace(pub u8);
 
 /// The state store of one group.
 pub trait StateStore: Send + Sync + 'static {

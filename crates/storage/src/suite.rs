@@ -2,8 +2,8 @@
 //!
 //! Used by the tests of each engine and of crates with their own engines; never by a node.
 
-use crate::batch::Batch;
-use crate::engine::{Checkpoint, Engine, FileMeta, Install, Keyspace, Log, LogWrite, StateStore};
+use crate::batch::{Batch, Keyspace};
+use crate::engine::{Checkpoint, Engine, FileMeta, Install, Log, LogWrite, StateStore};
 use model::GroupId;
 use std::io;
 use std::ops::Bound::{Excluded, Included, Unbounded};

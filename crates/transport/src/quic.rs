@@ -8,22 +8,28 @@
 //! Received data must never cause a panic, and each service has its own limits.
 
 mod dial;
+mod hello;
 mod serve;
 mod slot;
 mod stream;
 mod tls;
 
+pub use error::QuicError;
+pub use slot::PeerStatus;
+
 use crate::frame::{Answer, Decoder, LENGTH_BYTES, OPENING_BYTES, Opening, length};
-use crate::identity::{Identity, IdentityError};
+use crate::identity::Identity;
 use crate::link::{FRAME_BYTES_MAX, FrameStream, Handler, Link, LinkError, Peer, Service};
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
+use error::Code;
 use model::NodeId;
 use model::address::Address;
 use model::entropy::Entropy;
 use model::time::Clock;
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
-use quinn::{Connection, Endpoint, EndpointConfig, MtuDiscoveryConfig, TransportConfig, VarInt};
+use quinn::{Endpoint, EndpointConfig, MtuDiscoveryConfig, TransportConfig, VarInt};
+use shared::{Places, Shared};
 use slot::Slot;
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -31,7 +37,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
-use stream::{QuicStream, SendHalf};
+use stream::{COPY_BYTES_MAX, QuicStream, SendHalf};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -55,33 +61,12 @@ const SEND_WINDOW_BYTES: u64 = 16 * 1024 * 1024;
 /// Maximum size of a packet's content. Each connection finds out what its path carries. `quinn` hands the kernel up to
 /// ten packets at once, which fail without an error if they are together larger than a UDP packet may be.
 const PACKET_BYTES_MAX: u16 = 65_507 / 10;
-/// Maximum number of refusals in the status.
-const REFUSALS_MAX: usize = 16;
 /// Timeout for opening a stream, including dialling and waiting for another stream to end.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum time that `close` waits until the other nodes have been notified.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
-/// Maximum size of a body that is copied behind its header, to save a write.
-const COPY_BYTES_MAX: usize = 4096;
 /// Priority of calls over streams, so that a snapshot does not delay heartbeats.
 const CALL_PRIORITY: i32 = 1;
-
-/// The reason for closing a connection or stream, as sent to the other side.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[repr(u32)]
-enum Code {
-    Closing = 0,
-    Malformed = 1,
-    Abandoned = 2,
-    NotLetIn = 3,
-    Replaced = 4,
-}
-
-impl From<Code> for VarInt {
-    fn from(code: Code) -> Self {
-        Self::from_u32(code as u32)
-    }
-}
 
 /// The options of a link.
 pub struct QuicOptions {
@@ -103,37 +88,6 @@ pub struct QuicOptions {
     pub entropy: Arc<dyn Entropy>,
 }
 
-/// An error of creating a link or replacing its certificate.
-#[derive(Debug, thiserror::Error)]
-pub enum QuicError {
-    /// The certificate of this node is not valid PEM.
-    #[error("the node's certificate cannot be read")]
-    Certificate,
-    /// The key is not valid PEM or belongs to another certificate.
-    #[error("the node's private key cannot be read, or is not that of its certificate")]
-    Key,
-    /// An authority's certificate cannot be read, or there is none.
-    #[error("the authority's certificate cannot be read")]
-    Roots,
-    /// The certificate does not name a node.
-    #[error(transparent)]
-    Identity(#[from] IdentityError),
-    /// The new certificate belongs to another node.
-    #[error("the new certificate is of '{0}'")]
-    OtherIdentity(Box<Identity>),
-    /// The TLS library returned an error.
-    #[error(transparent)]
-    Tls(#[from] rustls::Error),
-    /// The link cannot listen on the address.
-    #[error("cannot listen on {address}: {error}")]
-    Bind {
-        /// The address.
-        address: SocketAddr,
-        /// The I/O error.
-        error: io::Error,
-    },
-}
-
 /// The status and counters of a link since its start.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct QuicStatus {
@@ -149,59 +103,10 @@ pub struct QuicStatus {
     pub overloaded: u64,
 }
 
-/// The status of the connection to another node.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct PeerStatus {
-    /// The address at which the node is dialled.
-    pub address: Option<Address>,
-    /// The round-trip time of the current connection, if there is one.
-    pub rtt: Option<Duration>,
-    /// The largest packet that the current connection carries, in bytes, if there is one.
-    pub packet_bytes: Option<u16>,
-    /// Number of packets sent on the current connection, if there is one.
-    pub sent_packets: Option<u64>,
-    /// Number of connections made by either side.
-    pub connects: u64,
-    /// Number of failed attempts to dial.
-    pub failures: u64,
-    /// The reason of the latest failure or loss of a connection. Cleared when a new connection is made.
-    pub error: Option<String>,
-    /// Number of bytes sent in bodies and frames.
-    pub sent_bytes: u64,
-    /// Number of bytes received in bodies and frames.
-    pub received_bytes: u64,
-    /// Number of its streams that violated the protocol.
-    pub malformed: u64,
-}
-
 /// The network interface of a node over QUIC. Dropping it stops all of its tasks.
 pub struct QuicLink {
     shared: Arc<Shared>,
     credentials: Arc<tls::Credentials>,
-}
-
-/// State shared by the tasks of a link.
-struct Shared {
-    endpoint: Endpoint,
-    client: quinn::ClientConfig,
-    identity: Identity,
-    allowed: Arc<dyn Fn(&Peer) -> bool + Send + Sync>,
-    entropy: Arc<dyn Entropy>,
-    boot: u64,
-    slots: Mutex<BTreeMap<NodeId, Arc<Slot>>>,
-    handler: OnceLock<Arc<dyn Handler>>,
-    tasks: Mutex<JoinSet<()>>,
-    services: BTreeMap<Service, Places>,
-    accepted: AtomicU64,
-    refused: AtomicU64,
-    refusals: Mutex<VecDeque<(SocketAddr, String)>>,
-    overloaded: AtomicU64,
-}
-
-/// The limits of one service. They are separate, so that services that wait for each other cannot block each other.
-struct Places {
-    calls: Semaphore,
-    kib: Semaphore,
 }
 
 impl QuicLink {
@@ -379,65 +284,6 @@ async fn exchange(
     }
 }
 
-impl Shared {
-    /// Opens a stream to a node, over its connection or a new one. If this fails, nothing was sent.
-    async fn open(
-        self: &Arc<Self>,
-        to: NodeId,
-    ) -> Result<(Arc<Slot>, quinn::SendStream, quinn::RecvStream), LinkError> {
-        let slot = self.slots.lock().expect("no holder panics").get(&to).cloned();
-        let slot = slot.ok_or(LinkError::Unreachable(to))?;
-        // The loss of a connection may only be detected on use. In that case one new connection is tried.
-        for _ in 0..2 {
-            let connection: Connection = dial::connection(self, &slot).await?;
-            if let Ok((send, receive)) = connection.open_bi().await {
-                return Ok((slot, send, receive));
-            }
-        }
-        Err(LinkError::Unreachable(to))
-    }
-
-    fn slot_or_new(&self, node: NodeId) -> Arc<Slot> {
-        let mut slots = self.slots.lock().expect("no holder panics");
-        slots.entry(node).or_insert_with(|| Slot::new(node, None)).clone()
-    }
-
-    /// Returns the identity of the node at the other end of a connection, if it is allowed.
-    fn authenticate(&self, connection: &Connection) -> Result<Identity, IdentityError> {
-        let chain = connection.peer_identity().ok_or(IdentityError::NotACertificate)?;
-        let chain = chain.downcast::<Vec<rustls::pki_types::CertificateDer<'static>>>();
-        let chain = chain.map_err(|_| IdentityError::NotACertificate)?;
-        let identity = Identity::of_certificate(chain.first().ok_or(IdentityError::NotACertificate)?)?;
-        self.identity.accepts(&identity, &*self.allowed)?;
-        if identity.node == self.identity.node {
-            // The peer is a second process with this node's certificate, or this process itself.
-            return Err(IdentityError::OtherNode { expected: self.identity.node, found: identity.node });
-        }
-        Ok(identity)
-    }
-
-    fn count_refusal(&self, address: SocketAddr, reason: String) {
-        self.refused.fetch_add(1, Ordering::Relaxed);
-        let mut refusals = self.refusals.lock().expect("no holder panics");
-        // Logs repeated refusals with the same address and reason only once.
-        if !refusals.iter().any(|(known, why)| *known == address && *why == reason) {
-            tracing::warn!(%address, %reason, "a connection was refused");
-        }
-        if refusals.len() == REFUSALS_MAX {
-            refusals.pop_front();
-        }
-        refusals.push_back((address, reason));
-    }
-
-    fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        let mut tasks = self.tasks.lock().expect("no holder panics");
-        while let Some(done) = tasks.try_join_next() {
-            serve::report(done);
-        }
-        tasks.spawn(task);
-    }
-}
-
 fn listen(
     address: SocketAddr,
     server: QuicServerConfig,
@@ -477,4 +323,23 @@ fn transport(keep_alive: Option<Duration>) -> TransportConfig {
         .initial_rtt(Duration::from_millis(100))
         .datagram_receive_buffer_size(None);
     transport
+}
+
+impl Shared {
+    /// Opens a stream to a node, over its connection or a new one. If this fails, nothing was sent.
+    async fn open(
+        self: &Arc<Self>,
+        to: NodeId,
+    ) -> Result<(Arc<Slot>, quinn::SendStream, quinn::RecvStream), LinkError> {
+        let slot = self.slots.lock().expect("no holder panics").get(&to).cloned();
+        let slot = slot.ok_or(LinkError::Unreachable(to))?;
+        // The loss of a connection may only be detected on use. In that case one new connection is tried.
+        for _ in 0..2 {
+            let connection: Connection = dial::connection(self, &slot).await?;
+            if let Ok((send, receive)) = connection.open_bi().await {
+                return Ok((slot, send, receive));
+            }
+        }
+        Err(LinkError::Unreachable(to))
+    }
 }

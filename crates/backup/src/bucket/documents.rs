@@ -1,7 +1,7 @@
 //! The requests that the library lacks: the versions of a file, and the bucket's lock.
 
-use super::Shared;
 use super::access::{FIRST_PAUSE, RETRIES};
+use super::client::Shared;
 use crate::store::Lock;
 use bytes::Bytes;
 use http::StatusCode;

@@ -3,8 +3,8 @@
 //! The library resumes a broken download only a few times, only in its first minutes, and not after silence. A large file
 //! takes longer, so it is asked for again as long as each request brings something.
 
-use super::Shared;
 use super::access::SILENT_FOR_MAX;
+use super::client::Shared;
 use bytes::Bytes;
 use futures::TryStreamExt as _;
 use futures::stream::BoxStream;

@@ -1,6 +1,6 @@
 //! A file on its way into a bucket. Large ones are sent in parts.
 
-use super::{ALGORITHM, Shared};
+use super::client::{ALGORITHM, Shared};
 use crate::store::Upload;
 use bytes::Bytes;
 use object_store::aws::AmazonS3;

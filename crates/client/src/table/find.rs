@@ -1,6 +1,6 @@
 //! Records found by their fields or keys, read page by page.
 
-use super::Record;
+use super::record::Record;
 use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::request::Request;

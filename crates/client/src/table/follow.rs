@@ -1,6 +1,6 @@
 //! Changes of a table as they happen.
 
-use super::Record;
+use super::record::Record;
 use crate::answer::Answer;
 use crate::cluster::Cluster;
 use crate::error::Error;

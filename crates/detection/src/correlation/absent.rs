@@ -3,9 +3,8 @@
 //! Each entry begins a window that lasts the timespan. Without an order, a negated rule must not match within one
 //! timespan of all the positive matches. With an order, it must not match at its place in the order.
 
+use super::entry::{Entry, OrderKey, Satisfied};
 use super::shape::Way;
-use super::window_state::Satisfied;
-use super::{Entry, OrderKey};
 use crate::id::EventId;
 use crate::rules::CorrelationPlan;
 use std::collections::BTreeMap;

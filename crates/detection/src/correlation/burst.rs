@@ -4,9 +4,10 @@
 //! so that the result does not depend on the order of arrival. A burst consists of all events from its first one to the
 //! last one that satisfied a window: any event between two satisfied windows belongs to the second.
 
-use super::reading::Said;
-use crate::alert::{Alert, EventSummary};
+use super::entry::Said;
+use crate::alert::Alert;
 use crate::id::{AlertId, EventId};
+use crate::summary::EventSummary;
 use crate::whom::Whom;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

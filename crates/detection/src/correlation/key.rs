@@ -2,10 +2,10 @@
 
 use super::burst::{Bursts, Growth, Role};
 use super::delta::Delta;
+use super::entry::{Entry, GroupKey, Held, KEY_BYTES, OPEN_MAX, OrderKey, Pace, Watermarks};
 use super::pending::PendingEntries;
 use super::reading::{Of, Outcome, Reading};
 use super::window_state::{Beyond, Chain};
-use super::{Entry, GroupKey, Held, KEY_BYTES, OPEN_MAX, OrderKey, Pace, Watermarks};
 use crate::id::AlertId;
 use crate::rules::CorrelationPlan;
 use serde::{Deserialize, Serialize};

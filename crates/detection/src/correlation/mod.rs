@@ -11,153 +11,28 @@ mod delta;
 mod key;
 mod pending;
 mod reading;
-pub(crate) mod rows;
 mod shape;
 mod window;
 mod window_state;
 
 pub(crate) use burst::Growth;
 pub(crate) use delta::Delta;
-pub(crate) use reading::{EvictionCounts, Occurrence, Outcome};
+pub use entry::OPEN_MAX;
+pub(crate) use entry::{Amount, Entry, GroupKey, Held, Occurrence, OrderKey, Pace, Source, Watermark, Watermarks};
+pub(crate) use reading::{EvictionCounts, Outcome};
 pub(crate) use shape::{Measure, Shape, number, parts, within};
 
-use crate::alert::{Alert, EventSummary};
-use crate::id::EventId;
+use crate::alert::{Alert, RuleReference};
+use crate::id::{Digest, EventId};
 use crate::rules::CorrelationPlan;
-use key::KeyState;
+use crate::summary::EventSummary;
+use burst::Bursts;
+use key::{KeyRow, KeyState};
+use model::codec::{CodecError, decode, encode};
 use reading::Of;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-
-/// The maximum number of pending entries of one key. Beyond it the older half is finalised early.
-pub const OPEN_MAX: usize = 65_536;
-
-/// The approximate memory use of an entry in bytes, without its texts but with its places in trees.
-const ENTRY_BYTES: usize = 256;
-/// The approximate memory use of an entity in bytes, without its name.
-const ENTITY_BYTES: usize = 48;
-/// The approximate memory use of a key in bytes, without its values.
-const KEY_BYTES: usize = 1_024;
-
-/// The order of entries: event time, then position in the stream, then id.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct OrderKey {
-    pub(crate) time_ms: u64,
-    pub(crate) sequence: u64,
-    pub(crate) id: EventId,
-    /// The number of the rule within the correlation.
-    pub(crate) slot: u32,
-}
-
-/// The progress of a stream. It decides how long windows wait for the stream.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Pace {
-    /// Events arrive soon after they happen. The stream holds windows open.
-    Steady,
-    /// Events arrive long after they happened, for example from a replayed log. Windows of other streams do not wait.
-    Behind,
-    /// No events arrive, or their timestamps do not advance. The detector's clock closes windows instead.
-    Silent,
-}
-
-/// The event time up to which a stream is complete.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Watermark {
-    pub(crate) time_ms: u64,
-    pub(crate) pace: Pace,
-    /// The watermark as it would be if event time had advanced with the clock since the newest event.
-    pub(crate) quiet_ms: u64,
-    /// Events up to this time may belong to keys that were dropped.
-    pub(crate) gap_ms: u64,
-}
-
-impl Watermark {
-    /// The watermark at the end of all input.
-    pub(crate) const END: Self = Self { time_ms: u64::MAX, pace: Pace::Steady, quiet_ms: u64::MAX, gap_ms: 0 };
-}
-
-/// The watermarks of all streams.
-#[derive(Clone, Copy)]
-pub(crate) struct Watermarks<'a> {
-    /// Returns the watermark of a stream, or `None` if the stream was forgotten.
-    pub(crate) of: &'a dyn Fn(u32) -> Option<Watermark>,
-    /// The earliest watermark of all steady streams, including those that do not feed the key yet.
-    pub(crate) floor_ms: u64,
-    /// The earliest watermark of all streams that are not behind. Silent streams advance with the clock.
-    pub(crate) slowest_ms: u64,
-}
-
-/// The origin of an entry.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Source<'a> {
-    /// The time of receipt.
-    pub(crate) received_ms: u64,
-    pub(crate) streams: &'a [u32],
-    /// Whether the entry is older than the watermark of its stream.
-    pub(crate) is_late: bool,
-}
-
-/// The value of an entry that a correlation counts, compares or sums.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) enum Amount {
-    /// The text of the counted fields.
-    Text(Arc<str>),
-    /// A number in fixed-point units, or the number of the rule if no field is counted.
-    Number(i128),
-}
-
-/// An item that a correlation counts: an event that matched a rule, or a satisfied window of another correlation.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Entry {
-    pub(crate) key: OrderKey,
-    /// The value that is counted, compared or summed.
-    pub(crate) value: Option<Amount>,
-    /// Whether the clock of an event was ahead, so that its time of receipt is used instead.
-    pub(crate) is_clamped: bool,
-    /// The events behind the entry; if there are many, only the first ones.
-    pub(crate) events: Arc<[Arc<EventSummary>]>,
-    /// The approximate memory use in bytes.
-    pub(crate) bytes: usize,
-}
-
-impl Entry {
-    pub(crate) fn new(key: OrderKey, value: Option<Amount>, of: Occurrence) -> Self {
-        let Occurrence { is_clamped, events, .. } = of;
-        let text = if let Some(Amount::Text(text)) = &value { text.len() } else { 0 };
-        let bytes = ENTRY_BYTES + text + events.iter().map(|event| summary_bytes(event)).sum::<usize>();
-        Self { key, value, is_clamped, events, bytes }
-    }
-}
-
-fn summary_bytes(event: &EventSummary) -> usize {
-    let names = event.entities.iter().map(|entity| ENTITY_BYTES + entity.name.len());
-    size_of::<EventSummary>() + event.text.len() + names.sum::<usize>()
-}
-
-/// The values of the fields by which a correlation groups.
-pub(crate) type GroupKey = Vec<String>;
-
-/// The approximate size of correlation state.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Held {
-    pub(crate) entries: usize,
-    pub(crate) bytes: usize,
-}
-
-impl Held {
-    /// Replaces the size `before` of one part with its size `now`.
-    pub(crate) fn change(&mut self, before: Self, now: Self) {
-        self.entries = (self.entries + now.entries).saturating_sub(before.entries);
-        self.bytes = (self.bytes + now.bytes).saturating_sub(before.bytes);
-    }
-}
-
-impl std::iter::Sum for Held {
-    fn sum<I: Iterator<Item = Self>>(all: I) -> Self {
-        all.fold(Self::default(), |sum, one| Self { entries: sum.entries + one.entries, bytes: sum.bytes + one.bytes })
-    }
-}
 
 /// The result of advancing the watermarks.
 #[derive(Debug, Default)]
@@ -179,8 +54,8 @@ pub(crate) struct Correlator {
     held: Held,
     /// The name of its rows. It derives from the rule's id and meaning, so state survives a reload that changes
     /// neither.
-    name: rows::Name,
-    bursts_name: rows::Name,
+    name: Name,
+    bursts_name: Name,
     /// Keys that changed since they were last stored.
     changed: BTreeSet<GroupKey>,
     /// Keys with entries that wait for [`Self::settle`].
@@ -191,7 +66,7 @@ pub(crate) struct Correlator {
 
 impl Correlator {
     pub(crate) fn new(plan: Arc<CorrelationPlan>, tenant: Arc<str>, keys_max: usize) -> Self {
-        let [name, bursts_name] = rows::names(&plan.header.reference);
+        let [name, bursts_name] = names(&plan.header.reference);
         let (changed, gone) = (BTreeSet::new(), BTreeSet::new());
         Self {
             plan,
@@ -415,5 +290,227 @@ fn alert_maker<'a>(
         let key = plan.group_by.iter().cloned().zip(group.iter().cloned()).collect();
         let owner = plan.header.audience.owner(tenant, group).unwrap_or_else(|| tenant.clone());
         Alert::new(owner, plan.header.reference.clone(), plan.header.severity, key, events.iter().cloned())
+    }
+}
+
+/// The size of the name of a correlation or of a key, in bytes.
+pub(crate) const NAME_BYTES: usize = 16;
+/// The size of an entry's order key in bytes.
+const ORDER_BYTES: usize = 8 + 8 + 16 + 4;
+
+/// The hashed name of a correlation or of one of its keys.
+pub(crate) type Name = [u8; NAME_BYTES];
+
+/// The stored form of an entry, without its order key.
+#[derive(Debug, Serialize, Deserialize)]
+struct EntryRow {
+    value: Option<Amount>,
+    is_clamped: bool,
+    events: Vec<Arc<EventSummary>>,
+}
+
+/// Returns the names of a rule's state and of its burst reports. They derive from the rule's id and meaning.
+pub(crate) fn names(rule: &RuleReference) -> [Name; 2] {
+    ["holdfast correlation state 1", "holdfast correlation bursts 1"].map(|domain| {
+        let mut hash = Digest::new(domain);
+        hash.part(rule.id.as_bytes()).part(rule.semantic_hash.as_bytes());
+        *EventId::of(hash).as_bytes()
+    })
+}
+
+fn name_of(group: &GroupKey) -> Name {
+    let mut hash = Digest::new("holdfast correlation key 1");
+    for part in group {
+        hash.part(part.as_bytes());
+    }
+    *EventId::of(hash).as_bytes()
+}
+
+/// The decoded rows of one key: its own, its entries and its bursts.
+#[derive(Debug, Default)]
+pub(crate) struct Stored {
+    key: Option<KeyRow>,
+    entries: BTreeMap<OrderKey, Entry>,
+    bursts: Option<Bursts>,
+}
+
+impl Stored {
+    /// Decodes a row. `place` is the part of its key after the names of correlation and group key.
+    pub(crate) fn read(&mut self, place: &[u8], bytes: &[u8]) -> Result<(), CodecError> {
+        if place.is_empty() {
+            self.key = Some(decode(bytes)?);
+            return Ok(());
+        }
+        let key = OrderKey::from_bytes(place).ok_or(CodecError::Malformed)?;
+        let EntryRow { value, is_clamped, events } = decode(bytes)?;
+        let of = Occurrence { key, is_clamped, events: events.into() };
+        self.entries.insert(key, Entry::new(key, value, of));
+        Ok(())
+    }
+
+    /// Decodes the row of burst reports.
+    pub(crate) fn read_bursts(&mut self, bytes: &[u8]) -> Result<(), CodecError> {
+        self.bursts = Some(decode(bytes)?);
+        Ok(())
+    }
+
+    /// Returns the highest stream number in the key's row.
+    pub(crate) fn highest_stream(&self) -> Option<u32> {
+        self.key.as_ref()?.streams.last().copied()
+    }
+}
+
+impl Correlator {
+    /// Returns the name of its state rows.
+    pub(crate) fn name(&self) -> Name {
+        self.name
+    }
+
+    /// Returns the name of its burst rows.
+    pub(crate) fn bursts_name(&self) -> Name {
+        self.bursts_name
+    }
+
+    /// Restores a key from its stored rows.
+    pub(crate) fn restore(&mut self, stored: Stored) -> Result<(), CodecError> {
+        // A key's row is deleted together with its entries, so entries without it are damaged.
+        let row = stored.key.ok_or(CodecError::Malformed)?;
+        let group = row.group.clone();
+        let state = {
+            let make = alert_maker(&self.plan, &self.tenant, &group);
+            let of = Of { plan: &self.plan, make: &make };
+            KeyState::restore(of, row, stored.entries.into_values(), stored.bursts)
+        };
+        self.held.change(Held::default(), state.held());
+        self.keys.insert(group, state);
+        Ok(())
+    }
+
+    /// Returns the keys of all its stored rows, which are to be deleted.
+    pub(crate) fn into_stored_rows(mut self) -> BTreeSet<Vec<u8>> {
+        let groups: Vec<GroupKey> = self.keys.keys().cloned().collect();
+        groups.iter().for_each(|group| self.forget(group));
+        self.gone
+    }
+
+    /// Marks the whole state as changed, because the detector that takes it over has stored none of it.
+    pub(crate) fn begin_storing(&mut self) {
+        self.gone.clear();
+        for (group, state) in &mut self.keys {
+            let mut entries = Delta::default();
+            state.entries().for_each(|entry| entries.put(entry.key));
+            state.changed.entries = entries;
+            (state.changed.is_stored, state.changed.is_listed) = (false, true);
+            self.changed.insert(group.clone());
+        }
+    }
+
+    /// Drops a key and lists its stored rows for deletion.
+    fn forget(&mut self, group: &GroupKey) {
+        let Some(state) = self.keys.remove(group) else { return };
+        self.held.change(state.held(), Held::default());
+        self.changed.remove(group);
+        if !state.changed.is_stored {
+            return;
+        }
+        let prefix = self.prefix(group);
+        let stored = state.entries().filter(|entry| !state.changed.entries.is_fresh(&entry.key));
+        self.gone.extend(stored.map(|entry| [&prefix[..], &entry.key.to_bytes()].concat()));
+        if !state.bursts().is_empty() {
+            self.gone.insert(row_key(&self.bursts_name, group));
+        }
+        let mut changed = state.changed.entries;
+        changed.take(|key, is_there| {
+            if !is_there {
+                self.gone.insert([&prefix[..], &key.to_bytes()].concat());
+            }
+        });
+        self.gone.insert(prefix);
+    }
+
+    /// Adds the rows that changed since the last call to `rows`; `None` deletes a row.
+    pub(crate) fn take_rows(&mut self, rows: &mut BTreeMap<Vec<u8>, Option<Vec<u8>>>) {
+        rows.extend(std::mem::take(&mut self.gone).into_iter().map(|key| (key, None)));
+        for group in std::mem::take(&mut self.changed) {
+            let prefix = self.prefix(&group);
+            let Some(state) = self.keys.get_mut(&group) else { continue };
+            let mut entries = std::mem::take(&mut state.changed.entries);
+            entries.take(|key, is_there| {
+                let entry = state.entry(&key).filter(|_| is_there);
+                let row = entry.map(|entry| {
+                    let (value, is_clamped) = (entry.value.clone(), entry.is_clamped);
+                    encode(&EntryRow { value, is_clamped, events: entry.events.to_vec() })
+                });
+                rows.insert([&prefix[..], &key.to_bytes()].concat(), row);
+            });
+            rows.insert(prefix, Some(encode(&state.row(&group))));
+            let bursts = Some(state.bursts()).filter(|bursts| !bursts.is_empty()).map(encode);
+            let bursts = bursts.map(|row| (row_key(&self.bursts_name, &group), Some(row)));
+            rows.extend(bursts);
+            state.changed.is_listed = false;
+            state.changed.is_stored = true;
+        }
+    }
+
+    fn prefix(&self, group: &GroupKey) -> Vec<u8> {
+        row_key(&self.name, group)
+    }
+}
+
+/// Returns the key of a group's row under one of its correlation's names.
+fn row_key(name: &Name, group: &GroupKey) -> Vec<u8> {
+    [&[ROW_KIND][..], name, &name_of(group)].concat()
+}
+
+/// The first byte in the key of every row of a correlation.
+pub(crate) const ROW_KIND: u8 = 3;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::entity::{Entity, EntityKind};
+    use crate::id::AlertId;
+    use std::fmt::Debug;
+
+    /// The encoding of an entry after its value.
+    const ENTRY: &str =
+        "0101203037303730373037303730373037303730373037303730373037303730373037ac02ba170102696e010003616e6e";
+    /// The encoding of a key's row up to the last judged entry.
+    const KEY: &str = "010203616e6e016201ac0202010288270190030301403039303930393039303930393039303930393039\
+                       30393039303930393039303930393039303930393039303930393039303930393039303930393039303930390201";
+
+    /// Checks that a row is encoded as expected and decodes to the same value.
+    #[track_caller]
+    fn check<T: Serialize + for<'a> Deserialize<'a> + Debug>(row: &T, golden: &str) {
+        let hex: String = encode(row).iter().map(|byte| format!("{byte:02x}")).collect();
+        assert_eq!(hex, golden, "a row that is written otherwise needs a name of its own, and its old form a reader");
+        let read: T = decode(&encode(row)).expect("what is written can be read");
+        assert_eq!(format!("{read:?}"), format!("{row:?}"));
+    }
+
+    fn entry(value: Option<Amount>) -> EntryRow {
+        let entities = BTreeSet::from([Entity { kind: EntityKind::User, name: "ann".into() }]);
+        let id = EventId::from_bytes([7; 16]);
+        let event = EventSummary { id, time_ms: 300, class_uid: 3002, activity_id: 1, text: "in".into(), entities };
+        EntryRow { value, is_clamped: true, events: vec![Arc::new(event)] }
+    }
+
+    #[test]
+    fn entries_are_written_as_they_were() {
+        check(&entry(None), &format!("0100{ENTRY}"));
+        check(&entry(Some(Amount::Text("x".into()))), &format!("0101000178{ENTRY}"));
+        check(&entry(Some(Amount::Number(-3))), &format!("01010105{ENTRY}"));
+        let key = OrderKey { time_ms: 1, sequence: 2, id: EventId::from_bytes([3; 16]), slot: 4 };
+        assert_eq!(OrderKey::from_bytes(&key.to_bytes()), Some(key));
+        assert_eq!(key.to_bytes()[..17], [0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 2, 3]);
+        assert_eq!(key.to_bytes()[32..], [0, 0, 0, 4]);
+    }
+
+    #[test]
+    fn keys_are_written_as_they_were() {
+        check(&KeyRow::example(AlertId::from_bytes([9; 32]), None), &format!("{KEY}00"));
+        let judged = OrderKey { time_ms: 1, sequence: 2, id: EventId::from_bytes([3; 16]), slot: 4 };
+        let id = "3033".repeat(16);
+        check(&KeyRow::example(AlertId::from_bytes([9; 32]), Some(judged)), &format!("{KEY}01010220{id}04"));
     }
 }

@@ -5,12 +5,13 @@
 //! arrive together are evaluated together, when the caller settles them.
 
 use super::burst::Role;
-use super::reading::{Of, Outcome, Reading, Said};
+use super::entry::{Entry, OrderKey, Said};
+use super::reading::{Of, Outcome, Reading};
 use super::shape::Shape;
-use super::{Entry, OrderKey};
-use crate::alert::{Alert, EventSummary};
+use crate::alert::Alert;
 use crate::id::AlertId;
 use crate::rules::CorrelationPlan;
+use crate::summary::EventSummary;
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
 use std::ops::RangeInclusive;

@@ -1,12 +1,13 @@
 //! Evaluation of a key's entries: window state, current burst and effects on other correlations.
 
 use super::burst::{Growth, Role};
+use super::entry::{Entry, Occurrence, OrderKey, Said, Satisfied};
 use super::window::EVIDENCE_MAX;
-use super::window_state::{Chain, Satisfied, WindowState};
-use super::{Entry, OrderKey};
-use crate::alert::{Alert, EventSummary};
+use super::window_state::{Chain, WindowState};
+use crate::alert::Alert;
 use crate::id::AlertId;
 use crate::rules::CorrelationPlan;
+use crate::summary::EventSummary;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::sync::Arc;
@@ -16,14 +17,6 @@ use std::sync::Arc;
 pub(super) struct Of<'a> {
     pub(super) plan: &'a CorrelationPlan,
     pub(super) make: &'a dyn Fn(&[Arc<EventSummary>]) -> Alert,
-}
-
-/// A satisfied window, as counted by correlations of correlations.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Occurrence {
-    pub(crate) key: OrderKey,
-    pub(crate) is_clamped: bool,
-    pub(crate) events: Arc<[Arc<EventSummary>]>,
 }
 
 /// The changes caused by an insertion or removal.
@@ -132,13 +125,6 @@ impl Outcome {
         self.appeared.push(said.occurrence.clone());
         self.raised.extend(said.alert.clone());
     }
-}
-
-/// A satisfied window, with an alert if a burst begins with it.
-#[derive(Clone, Debug)]
-pub(super) struct Said {
-    pub(super) occurrence: Occurrence,
-    pub(super) alert: Option<Arc<Alert>>,
 }
 
 /// The window state, the current burst and that burst's alert.

@@ -3,9 +3,8 @@
 //! Each window begins with the first entry after the previous window and lasts the timespan. State is bounded: entries
 //! beyond a limit are counted but not kept, and the caller learns how many were lost.
 
+use super::entry::{Amount, Entry, OrderKey, Satisfied};
 use super::shape::{Measure, number, within};
-use super::window_state::Satisfied;
-use super::{Amount, Entry, OrderKey};
 use crate::rules::CorrelationPlan;
 use crate::sigma::Bound;
 use std::collections::BTreeMap;

@@ -5,14 +5,12 @@
 //! Reading only the kept entries yields the same state again, which is how it is restored.
 
 use super::absent::Absent;
+use super::entry::{Amount, Entry, OrderKey, Satisfied};
 use super::shape::Shape;
 use super::window::Window;
-use super::{Amount, Entry, OrderKey};
-use crate::alert::EventSummary;
 use crate::rules::CorrelationPlan;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
 
 /// The maximum number of values kept for a sum. Beyond it the oldest are dropped.
 const SUMMED_MAX: usize = 100_000;
@@ -37,31 +35,6 @@ pub(super) enum WindowState {
     Window(Window),
     /// Entries whose windows are judged once they have ended.
     Absent(Absent),
-}
-
-/// A satisfied window: the entry that identifies it, and its events, each once and ordered by time.
-#[derive(Debug)]
-pub(super) struct Satisfied {
-    pub(super) key: OrderKey,
-    pub(super) events: Arc<[Arc<EventSummary>]>,
-    /// Whether the clock of one of the events was ahead.
-    pub(super) is_clamped: bool,
-}
-
-impl Satisfied {
-    pub(super) fn of(key: OrderKey, entries: Vec<&Entry>) -> Self {
-        Self::of_most(key, entries, usize::MAX)
-    }
-
-    /// Makes a satisfied window from at most `events_max` of the events.
-    fn of_most(key: OrderKey, entries: Vec<&Entry>, events_max: usize) -> Self {
-        let is_clamped = entries.iter().any(|entry| entry.is_clamped);
-        let events = entries.into_iter().flat_map(|entry| entry.events.iter().cloned());
-        let mut events: Vec<_> = events.take(events_max).collect();
-        events.sort_by_key(|event| (event.time_ms, event.id));
-        events.dedup_by_key(|event| event.id);
-        Self { key, events: events.into(), is_clamped }
-    }
 }
 
 /// The part of a state that cannot be derived from its kept entries.

@@ -1,10 +1,10 @@
 //! Alerts about lost state. Users of the detector must know when a limit may have caused it to miss something.
 
-use super::{Detector, Effect};
-use crate::alert::{Alert, EventSummary, RuleReference, Severity};
+use super::{Blind, Detector, Effect};
+use crate::alert::{Alert, RuleReference, Severity};
 use crate::correlation::EvictionCounts;
 use crate::id::{Digest, EventId, SemanticHash};
-use serde::{Deserialize, Serialize};
+use crate::summary::EventSummary;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -13,23 +13,6 @@ const TOLD_EVERY_MS: u64 = 3_600_000;
 
 /// The rule id of these alerts.
 pub const COVERAGE_DEGRADED: &str = "holdfast-coverage-degraded";
-
-/// The lost state of one rule.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Blind {
-    title: Arc<str>,
-    /// The time of the last alert about it.
-    told_ms: u64,
-    /// The state that was lost since then.
-    lost: EvictionCounts,
-}
-
-#[cfg(test)]
-impl Blind {
-    pub(super) fn example(lost: EvictionCounts) -> Self {
-        Self { title: "X".into(), told_ms: 1, lost }
-    }
-}
 
 impl Detector {
     /// Records lost state of a rule. Raises an alert at once, unless the last one was raised within the hour.

@@ -8,7 +8,7 @@ use super::{Detector, Effect, Input, Options};
 use crate::alert::Alert;
 use crate::correlation::{EvictionCounts, GroupKey};
 use crate::id::{AlertId, EventId};
-use crate::rules::{Origin, RuleSet};
+use crate::rules::{RuleSet, below};
 use events::Event;
 use events::event::HOST_FIELD;
 use serde::{Deserialize, Serialize};
@@ -40,9 +40,6 @@ pub struct ReprocessSpans {
     #[serde(default)]
     pub apart: bool,
 }
-
-/// The key of a span: correlation, group and beginning.
-pub(super) type LaneKey = (usize, GroupKey, u64);
 
 impl Detector {
     /// Returns the spans that must be read again, since the last call. The caller must take them together with the
@@ -87,37 +84,6 @@ impl Detector {
             }
         }
     }
-}
-
-impl RuleSet {
-    /// Returns how far before an event other events may lie that affect the results for it, in milliseconds.
-    pub fn reach_ms(&self) -> u64 {
-        reaches(self).into_iter().max().unwrap_or(0)
-    }
-}
-
-/// Returns for each correlation the maximum time between entries that affect each other, in this correlation or in
-/// those that it feeds.
-pub(super) fn reaches(rules: &RuleSet) -> Vec<u64> {
-    let mut reaches: Vec<u64> = Vec::with_capacity(rules.correlations.len());
-    for (place, plan) in rules.correlations.iter().enumerate() {
-        let below = below(rules, place).map(|other| reaches[other]).max().unwrap_or(0);
-        reaches.push(plan.timespan_ms.saturating_add(below));
-    }
-    for place in (0..reaches.len()).rev() {
-        for other in below(rules, place) {
-            reaches[other] = reaches[other].max(reaches[place]);
-        }
-    }
-    reaches
-}
-
-/// Returns the correlations that feed another one. They precede it in the list.
-fn below(rules: &RuleSet, place: usize) -> impl Iterator<Item = usize> {
-    rules.correlations[place].feeds.iter().filter_map(|feed| match feed.origin {
-        Origin::Rule(_) => None,
-        Origin::Correlation(other) => Some(other),
-    })
 }
 
 /// Returns the correlation that requested the span, and all correlations that it feeds directly or through others.

@@ -3,8 +3,9 @@
 //!
 //! The order of events decides which alerts exceed the quota, but not whether some do and whether this is reported.
 
-use crate::alert::{Alert, EventSummary, RuleReference, Severity};
+use crate::alert::{Alert, RuleReference, Severity};
 use crate::id::{Digest, EventId, SemanticHash};
+use crate::summary::EventSummary;
 use model::duration::HOUR_MS;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,8 +1,7 @@
 //! Replacement of a detector's rules between two of its steps. Correlations with the same meaning keep their state.
 
-use super::{Detector, late};
-use crate::correlation::Correlator;
-use crate::correlation::rows::Name;
+use super::Detector;
+use crate::correlation::{Correlator, Name};
 use crate::rules::{RuleSet, key_of};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -102,7 +101,7 @@ impl Detector {
         self.lanes = moved.collect();
         self.held = self.correlators.iter().map(Correlator::held).sum();
         self.feeds = rules.feeds();
-        self.reaches = late::reaches(&rules);
+        self.reaches = crate::rules::reaches(&rules);
         self.worker = rules.program.worker();
         self.rules = rules;
         reloaded

@@ -3,11 +3,9 @@
 //! Only state that cannot be derived is stored: streams, remembered events, and the keys of each correlation with their
 //! entries. Restoring evaluates the entries again and reports nothing twice.
 
-use super::blind::Blind;
 use super::streams::{Remembered, Stream};
-use super::{Detector, Options};
-use crate::correlation::Correlator;
-use crate::correlation::rows::{NAME_BYTES, Name, ROW_KIND, Stored};
+use super::{Blind, Detector, Options};
+use crate::correlation::{Correlator, NAME_BYTES, Name, ROW_KIND, Stored};
 use crate::id::EventId;
 use crate::rules::RuleSet;
 use model::codec::{CodecError, decode, encode};

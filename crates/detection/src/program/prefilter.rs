@@ -5,7 +5,6 @@
 
 use super::escape::shown;
 use super::literal;
-use super::probe::prefix_of;
 use crate::sigma::FieldId;
 use crate::sigma::matcher::{Matcher, Node, Test};
 use crate::sigma::pattern::Pattern;
@@ -169,4 +168,9 @@ fn chance(sign: &LiteralTest) -> f64 {
             0.3 * CHARACTER_CHANCE.powi(i32::try_from(length).unwrap_or(i32::MAX))
         }
     }
+}
+
+/// Returns the leading bits of an address.
+pub(super) fn prefix_of(address: u128, bits: u8, width: u32) -> u128 {
+    address.checked_shr(width.saturating_sub(u32::from(bits))).unwrap_or(0)
 }

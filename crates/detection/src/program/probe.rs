@@ -3,12 +3,13 @@
 //! Hash tables find exact values, networks, and literals at the start or end of a text. One automaton finds all other
 //! literals in a single pass over the value.
 
-use super::prefilter::{Anchor, LiteralTest, Prefilter};
+use super::prefilter::{Anchor, LiteralTest, Prefilter, prefix_of};
 use super::slots::Slots;
 use crate::sigma::FieldId;
 use aho_corasick::automaton::{Automaton, StateID};
+use aho_corasick::dfa::DFA;
 use aho_corasick::nfa::contiguous::NFA;
-use aho_corasick::{Anchored, MatchKind, dfa::DFA, packed};
+use aho_corasick::{Anchored, MatchKind, packed};
 use rustc_hash::FxHashMap;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -231,11 +232,6 @@ impl Networks {
             }
         }
     }
-}
-
-/// Returns the leading bits of an address.
-pub(super) fn prefix_of(address: u128, bits: u8, width: u32) -> u128 {
-    address.checked_shr(width.saturating_sub(u32::from(bits))).unwrap_or(0)
 }
 
 impl Literals {

@@ -1,7 +1,8 @@
 //! Detection of correlations that can never fire: too few of their rules match, the fields that they use do not exist,
 //! or no number lies within their bounds.
 
-use super::check::{FindingKind, Known, is_known, schema_of};
+use super::known::{Known, is_known, schema_of};
+use super::never::FindingKind;
 use crate::correlation::{Measure, Shape, within};
 use crate::rules::{CorrelationPlan, Feed, Origin, RuleSet};
 use crate::sigma::Bound;

@@ -9,6 +9,7 @@ mod correlated;
 mod coverage;
 mod explain;
 mod fed;
+mod known;
 mod listing;
 mod never;
 

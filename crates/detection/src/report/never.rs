@@ -4,8 +4,9 @@
 
 use crate::program::flat::{NO, Steps, YES};
 use crate::program::predicate::Predicates;
-use crate::sigma::Rule;
 use crate::sigma::view::FieldId;
+use crate::sigma::{LogSourceFilter, Rule};
+use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The maximum number of steps in a search. If it is reached, the rule counts as able to match.
@@ -93,4 +94,37 @@ impl Search<'_> {
             .iter()
             .any(|text| about.iter().all(|(predicate, answer)| predicate.takes(text).is_none_or(|t| t == *answer)))
     }
+}
+
+/// The kind of problem that a rule has.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case", tag = "finding")]
+pub enum FindingKind {
+    /// Its conditions contradict each other, unless a field is a list.
+    Contradiction,
+    /// No known log source fits the rule.
+    UnmatchedSource {
+        /// The log source that the rule needs.
+        source: LogSourceFilter,
+    },
+    /// The rule uses a field that its events do not have.
+    UnknownField {
+        /// The field.
+        field: String,
+        /// Whether the rule can never match without such fields. Otherwise only a part of it cannot.
+        never: bool,
+    },
+    /// Too few rules of the correlation can match.
+    NeverFed,
+    /// No number lies within the bounds of the correlation.
+    EmptyBounds,
+    /// An alias of the correlation has no effect, or none for some of its rules.
+    OddAlias {
+        /// The problem.
+        why: String,
+    },
+    /// The filter narrows no rule.
+    NarrowsNothing,
+    /// The rule has no prefilter, so it is evaluated for every event of its log source.
+    EvaluatedAlways,
 }

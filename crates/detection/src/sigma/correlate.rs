@@ -1,8 +1,8 @@
 //! Correlation documents: types, thresholds, and conditions over rules.
 
-use super::document::{Failure, at, flag, header, missing, wrong};
 use super::error::Reason;
 use super::grammar::{self, Formula};
+use super::keys::{Failure, at, flag, header, missing, wrong};
 use super::yaml::{canonical, milliseconds, strings};
 use super::{Aggregate, Bound, Comparison, Correlation, CorrelationKind, RuleExpression, THRESHOLD_MAX};
 use crate::id::{Digest, SemanticHash};

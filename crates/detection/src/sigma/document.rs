@@ -1,18 +1,16 @@
 //! Rule files: YAML documents, each of which is a rule on single events, a filter of rules, or a correlation.
 
 use super::budget::{Budget, FILE_COST_BYTES_MAX};
-use super::condition::{self, Selections};
-use super::correlate;
-use super::effect::Effect;
+use super::effect::{Effect, Reading, Taxonomy};
 use super::error::{Reason, RuleError};
-use super::matcher::{Node, Selection};
-use super::modifier::{self, Reading};
+use super::keys::{Failure, at, header, missing, wrong};
+use super::matcher::Selection;
 use super::pipeline::Pipeline;
-use super::rule::{Body, Extra, ExtraKind, Filter, FilterTarget, Rule, Taxonomy};
+use super::rule::{Body, Extra, ExtraKind, Filter, FilterTarget, Rule};
+use super::selection::{mapping, selection, selections};
 use super::view::FieldNames;
 use super::yaml::{self, canonical, log_source, strings};
-use super::{Audience, Correlation, DEPTH_MAX, FILE_SIZE_BYTES_MAX, Header, LogSourceFilter, scan};
-use crate::alert::{RuleReference, Severity};
+use super::{Correlation, FILE_SIZE_BYTES_MAX, LogSourceFilter, condition, correlate, scan};
 use crate::id::{Digest, SemanticHash};
 use serde_yaml_ng::{Mapping, Value};
 use std::sync::Arc;
@@ -66,31 +64,6 @@ pub fn parse_with(
     (documents, errors)
 }
 
-/// The maximum number of characters in a title, id, name or tag. Every alert of the rule contains them.
-const NAME_CHARACTERS_MAX: usize = 256;
-
-/// The maximum number of characters of a description that are kept.
-const DESCRIPTION_CHARACTERS_MAX: usize = 2_000;
-
-fn is_too_long(text: &str) -> bool {
-    text.trim().chars().nth(NAME_CHARACTERS_MAX).is_some()
-}
-
-/// An error with the key at which it occurs.
-pub(super) type Failure = (Option<String>, Reason);
-
-pub(super) fn at(key: &str) -> impl Fn(Reason) -> Failure + '_ {
-    move |reason| (Some(key.to_owned()), reason)
-}
-
-pub(super) fn wrong(key: &str, expected: &'static str) -> Failure {
-    (Some(key.to_owned()), Reason::Wrong { key: key.to_owned(), expected })
-}
-
-pub(super) fn missing(key: &str) -> Failure {
-    (None, Reason::Missing { key: key.to_owned() })
-}
-
 fn document(
     file: &Arc<str>,
     line: u32,
@@ -123,71 +96,6 @@ fn source_of(root: &Mapping) -> Result<LogSourceFilter, Failure> {
     let source = root.get("logsource").ok_or_else(|| missing("logsource"))?;
     let source = source.as_mapping().ok_or_else(|| wrong("logsource", "a mapping"))?;
     log_source(source).map_err(|key| wrong(&key, "a text"))
-}
-
-pub(super) fn header(
-    file: &Arc<str>,
-    line: u32,
-    root: &Mapping,
-    semantic_hash: SemanticHash,
-) -> Result<Header, Failure> {
-    let text = |key: &str| match root.get(key) {
-        None | Some(Value::Null) => Ok(None),
-        Some(Value::String(text)) if is_too_long(text) => Err(wrong(key, "a text of at most 256 characters")),
-        Some(Value::String(text)) if !text.trim().is_empty() => Ok(Some(Arc::<str>::from(text.trim()))),
-        Some(_) => Err(wrong(key, "a text")),
-    };
-    let title = text("title")?.ok_or_else(|| missing("title"))?;
-    let name = text("name")?;
-    let id = text("id")?.or_else(|| name.clone()).unwrap_or_else(|| title.clone());
-    let severity = match root.get("level") {
-        None | Some(Value::Null) => Severity::Medium,
-        Some(level) => level
-            .as_str()
-            .and_then(|level| Severity::from_name(&level.to_ascii_lowercase()))
-            .ok_or_else(|| wrong("level", "informational, low, medium, high or critical"))?,
-    };
-    let tags = match root.get("tags") {
-        None | Some(Value::Null) => Vec::new(),
-        Some(Value::Sequence(tags)) if tags.iter().filter_map(Value::as_str).any(is_too_long) => {
-            return Err(wrong("tags", "a list of texts of at most 256 characters"));
-        }
-        Some(Value::Sequence(tags)) => tags.iter().filter_map(Value::as_str).map(Arc::from).collect(),
-        Some(_) => return Err(wrong("tags", "a list")),
-    };
-    let reference = RuleReference { id, title, semantic_hash, tags };
-    let (always_alerts, shadow) = (flag(root, "alerts")?, flag(root, "shadow")?);
-    let across_regions = flag(root, "across_regions")?;
-    let references = root.get("references").and_then(strings).unwrap_or_default();
-    let description = root.get("description").and_then(Value::as_str).map(str::trim).filter(|text| !text.is_empty());
-    let description = description.map(|text| text.chars().take(DESCRIPTION_CHARACTERS_MAX).collect::<String>().into());
-    let runbook = references.into_iter().find(|reference| !reference.contains("://")).map(Arc::from);
-    let is_experimental = root.get("status").and_then(Value::as_str) == Some("experimental");
-    let audience = Audience::Platform;
-    let file = file.clone();
-    Ok(Header {
-        reference,
-        name,
-        severity,
-        always_alerts,
-        shadow,
-        description,
-        runbook,
-        is_experimental,
-        across_regions,
-        audience,
-        file,
-        line,
-    })
-}
-
-/// Returns whether a key is true. Any value other than true or false is an error.
-pub(super) fn flag(mapping: &Mapping, key: &str) -> Result<bool, Failure> {
-    match mapping.get(key) {
-        None | Some(Value::Null) => Ok(false),
-        Some(Value::Bool(flag)) => Ok(*flag),
-        Some(_) => Err(wrong(key, "true or false")),
-    }
 }
 
 fn rule(file: &Arc<str>, line: u32, root: &Mapping, reading: &mut Reading<'_>) -> Result<Rule, Failure> {
@@ -257,60 +165,4 @@ fn filter(
     hash.part(canonical(Some(body)).as_bytes());
     let header = header(file, line, root, SemanticHash::of(hash))?;
     Ok(Filter { header, source, target, body: Arc::new(Body { fields: filter.clone(), text: text.to_owned() }) })
-}
-
-pub(super) fn selections(
-    whole: &str,
-    body: &Mapping,
-    other_keys: &[&str],
-    reading: &mut Reading<'_>,
-) -> Result<Selections, Failure> {
-    let mut selections = Selections::new();
-    for (name, value) in body {
-        let name = name.as_str().ok_or_else(|| wrong(whole, "a mapping with texts as keys"))?;
-        match name {
-            "condition" => {}
-            "timeframe" => return Err(at(name)(Reason::Unsupported { what: "timeframe".to_owned() })),
-            name if other_keys.contains(&name) => {}
-            name => {
-                let node = selection(name, value, reading, 0)?;
-                selections.push(Arc::new(Selection { name: name.to_owned(), node }));
-            }
-        }
-    }
-    Ok(selections)
-}
-
-fn selection(name: &str, value: &Value, reading: &mut Reading<'_>, depth: usize) -> Result<Node, Failure> {
-    if depth > DEPTH_MAX {
-        return Err((Some(name.to_owned()), Reason::TooDeep));
-    }
-    match value {
-        Value::Mapping(fields) => mapping(name, fields, reading),
-        Value::Sequence(values) if values.iter().any(|value| value.is_mapping() || value.is_sequence()) => {
-            let nodes =
-                values.iter().map(|value| selection(name, value, reading, depth + 1)).collect::<Result<Vec<_>, _>>()?;
-            Ok(Node::Any(nodes))
-        }
-        Value::Sequence(values) if !values.is_empty() => modifier::keywords(values, reading).map_err(at(name)),
-        Value::String(_) | Value::Number(_) => {
-            modifier::keywords(std::slice::from_ref(value), reading).map_err(at(name))
-        }
-        _ => Err(wrong(name, "a mapping or a list")),
-    }
-}
-
-fn mapping(name: &str, fields: &Mapping, reading: &mut Reading<'_>) -> Result<Node, Failure> {
-    if fields.is_empty() {
-        return Err(wrong(name, "a mapping of at least one field"));
-    }
-    let mut nodes = Vec::with_capacity(fields.len());
-    for (key, value) in fields {
-        let key = key.as_str().ok_or_else(|| wrong(name, "a mapping with texts as keys"))?;
-        nodes.extend(modifier::field(key, value, reading).map_err(at(key))?);
-    }
-    if nodes.is_empty() {
-        return Err(at(name)(Reason::Emptied { name: name.to_owned() }));
-    }
-    Ok(Node::All(nodes))
 }

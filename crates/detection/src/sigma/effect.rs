@@ -1,9 +1,12 @@
 //! The changes that a pipeline makes to a rule. They are part of the rule's meaning, like its own text.
 
-use super::modifier::Reading;
-use super::pipeline::Filling;
+use super::LogSourceFilter;
+use super::budget::Budget;
+use super::pipeline::{Filling, Pipeline};
+use super::view::FieldNames;
 use crate::id::{Digest, SemanticHash};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 /// Hashes of all changes that a pipeline made while a rule was read. Empty if it changed nothing.
 #[derive(Debug, Default)]
@@ -68,4 +71,37 @@ impl Reading<'_> {
         }
         drops
     }
+}
+
+/// The names that a rule's author uses: the log source as written, and the pipeline that translates fields.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Taxonomy {
+    pub(crate) source: LogSourceFilter,
+    pub(crate) pipeline: Arc<Pipeline>,
+}
+
+impl Taxonomy {
+    /// Returns the names that events use for a field of the rule. If there are several, any of them may hold the value.
+    pub(crate) fn forth(&self, field: &str) -> Vec<String> {
+        self.pipeline.forth(&self.source, field)
+    }
+
+    /// Returns the names that the rule uses for a field of events.
+    pub(crate) fn back(&self, field: &str) -> Vec<String> {
+        self.pipeline.back(&self.source, field)
+    }
+
+    /// Returns whether rules are read in the same way under both.
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.pipeline, &other.pipeline) && self.source == other.source
+    }
+}
+
+/// The context in which a rule is read.
+pub(super) struct Reading<'a> {
+    pub(super) names: &'a mut FieldNames,
+    pub(super) taxonomy: Taxonomy,
+    pub(super) budget: &'a mut Budget,
+    /// The changes made by the pipeline.
+    pub(super) effect: Effect,
 }

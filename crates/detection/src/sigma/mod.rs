@@ -11,6 +11,7 @@ mod effect;
 mod encode;
 mod error;
 mod grammar;
+mod keys;
 pub(crate) mod matcher;
 mod modifier;
 mod moment;
@@ -19,6 +20,7 @@ mod pipeline;
 pub(crate) mod renumber;
 mod rule;
 mod scan;
+mod selection;
 pub(crate) mod view;
 pub(crate) mod yaml;
 
@@ -28,7 +30,8 @@ pub use pipeline::Pipeline;
 pub use rule::{Filter, FilterTarget, Rule};
 pub use view::{FieldId, FieldNames, View};
 
-pub(crate) use rule::{ExtraKind, Taxonomy};
+pub(crate) use effect::Taxonomy;
+pub(crate) use rule::ExtraKind;
 
 use crate::alert::{RuleReference, Severity};
 use events::LogSource;

@@ -4,12 +4,11 @@ mod placeholder;
 mod words;
 
 use super::budget::{Budget, PART_COST_BYTES};
-use super::effect::Effect;
+use super::effect::Reading;
 use super::error::Reason;
 use super::matcher::{Matcher, Node, Order, Part, Test};
 use super::pattern::{Pattern, Token, read, widen_dashes};
-use super::rule::Taxonomy;
-use super::view::{FieldId, FieldNames, whole_of};
+use super::view::{FieldId, whole_of};
 use super::{VALUES_MAX, encode};
 use model::Network;
 use regex::RegexBuilder;
@@ -24,15 +23,6 @@ const REGEX_SIZES_BYTES: [usize; 3] = [64 * 1024, 512 * 1024, 4 * 1024 * 1024];
 const REGEX_TEXT_BYTES_MAX: usize = 4 * 1024;
 /// The maximum length of a pattern with inner wildcards. Matching compares each character of a text at most that often.
 const GLOB_CHARACTERS_MAX: usize = 2 * 1024;
-
-/// The context in which a rule is read.
-pub(super) struct Reading<'a> {
-    pub(super) names: &'a mut FieldNames,
-    pub(super) taxonomy: Taxonomy,
-    pub(super) budget: &'a mut Budget,
-    /// The changes made by the pipeline.
-    pub(super) effect: Effect,
-}
 
 /// Compiles a key of a selection, `field|modifier|…`, and its values. Returns `None` if the pipeline drops the field.
 pub(super) fn field(key: &str, value: &Value, reading: &mut Reading<'_>) -> Result<Option<Node>, Reason> {

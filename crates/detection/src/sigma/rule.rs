@@ -2,12 +2,12 @@
 
 use super::budget::Budget;
 use super::condition::{self, Selections};
-use super::document::{Failure, at, missing, selections, wrong};
-use super::effect::Effect;
+use super::effect::{Effect, Reading, Taxonomy};
 use super::error::RuleError;
+use super::keys::{Failure, at, missing, wrong};
 use super::matcher::{Node, Selection};
-use super::modifier::Reading;
 use super::pipeline::Pipeline;
+use super::selection::selections;
 use super::view::{FieldNames, View};
 use super::{Header, LogSourceFilter, scan};
 use crate::id::{Digest, SemanticHash};
@@ -37,30 +37,6 @@ pub struct Rule {
     /// The fields of matching events that are sent to correlations across regions. `None` if no such correlation uses
     /// the rule.
     pub(crate) carries: Option<Arc<BTreeSet<String>>>,
-}
-
-/// The names that a rule's author uses: the log source as written, and the pipeline that translates fields.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Taxonomy {
-    pub(crate) source: LogSourceFilter,
-    pub(crate) pipeline: Arc<Pipeline>,
-}
-
-impl Taxonomy {
-    /// Returns the names that events use for a field of the rule. If there are several, any of them may hold the value.
-    pub(crate) fn forth(&self, field: &str) -> Vec<String> {
-        self.pipeline.forth(&self.source, field)
-    }
-
-    /// Returns the names that the rule uses for a field of events.
-    pub(crate) fn back(&self, field: &str) -> Vec<String> {
-        self.pipeline.back(&self.source, field)
-    }
-
-    /// Returns whether rules are read in the same way under both.
-    pub(crate) fn is_same(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.pipeline, &other.pipeline) && self.source == other.source
-    }
 }
 
 /// An additional condition that must hold together with a rule's own conditions.

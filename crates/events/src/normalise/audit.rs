@@ -3,7 +3,8 @@
 //! `api.operation` always holds the action and `actor.user.name` the actor. Authentication events also have
 //! `user.name`.
 
-use super::{Draft, OCSF_VERSION, UNKNOWN, category_of, class};
+use super::draft::Draft;
+use super::ocsf::{OCSF_VERSION, UNKNOWN, category_of, class};
 use crate::event::{LogSource, RejectReason};
 use crate::source::audit::{self, AuditEvent, Text};
 use serde::Serialize;
@@ -149,7 +150,7 @@ pub(super) fn draft(bytes: &[u8]) -> Result<Draft, RejectReason> {
         activity_id: flat.activity_id,
         severity_id: flat.severity_id,
         logsource: LogSource {
-            product: Some(super::OWN_PRODUCT.into()),
+            product: Some(super::ocsf::OWN_PRODUCT.into()),
             services: vec![SERVICE.into()],
             ..LogSource::default()
         },

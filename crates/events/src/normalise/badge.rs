@@ -4,7 +4,8 @@
 //! `device.location.desc` the site. Rules that compare a person's location with the origin of their logins join on
 //! `user.name`.
 
-use super::{Draft, OCSF_VERSION, UNKNOWN, class};
+use super::draft::Draft;
+use super::ocsf::{OCSF_VERSION, UNKNOWN, class};
 use crate::event::{LogSource, RejectReason};
 use crate::source::badge::{self, BadgeUse, Direction, Outcome};
 

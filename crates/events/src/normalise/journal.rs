@@ -1,6 +1,7 @@
 //! Entries of systemd's journal as JSON. They hold the same data as a syslog line, each part in its own field.
 
-use super::{Draft, syslog};
+use super::draft::Draft;
+use super::syslog;
 use crate::source::syslog::Syslog;
 use crate::source::text;
 use serde_json::{Map, Value};

@@ -2,104 +2,19 @@
 //!
 //! A field with an invalid value is treated as missing, and this is reported.
 
-use super::{Draft, class, containers, flat, journal, source};
+pub use super::names::TIME_FIELDS;
+
+use super::draft::Draft;
+use super::ocsf::class;
+use super::{containers, flat, journal, source};
 use crate::event::{Fields, RejectReason};
-use crate::source::time::Around;
-use crate::source::{text, time};
+use crate::source::text;
+use crate::source::time::{self, Around};
 use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-/// The fields in which products store the time of an event, in order of precedence. The first one with a valid time
-/// counts.
-pub const TIME_FIELDS: [&str; 79] = [
-    "time",
-    "time_ms",
-    "@timestamp",
-    "timestamp",
-    "TimeCreated",
-    "UtcTime",
-    // Clouds and their services: AWS, Kubernetes, Microsoft Entra and 365, Okta, Google Workspace, Azure, Cloudflare,
-    // CrowdStrike, Salesforce, Snowflake, Slack.
-    "eventTime",
-    "requestReceivedTimestamp",
-    "createdDateTime",
-    "activityDateTime",
-    "CreationTime",
-    "published",
-    "id.time",
-    "TimeGenerated",
-    "timeGenerated",
-    "eventTimestamp",
-    "query_timestamp",
-    "EdgeStartTimestamp",
-    "event.UTCTimestamp",
-    "metadata.eventCreationTime",
-    "UTCTimestamp",
-    "EventDate",
-    "EVENT_TIMESTAMP",
-    "date_create",
-    // Collectors and dumps of Windows events.
-    "EventTime",
-    "SystemTime",
-    "System.TimeCreated.SystemTime",
-    "Event.System.TimeCreated.SystemTime",
-    "Event.System.TimeCreated.@SystemTime",
-    "Event.System.TimeCreated.#attributes.SystemTime",
-    "TimeCreated.value",
-    // Systems and devices: journald, rsyslog, syslog-ng, osquery, Fortinet, Palo Alto, CEF, LEEF.
-    "__REALTIME_TIMESTAMP",
-    "timereported",
-    "ISODATE",
-    "DATE",
-    "unixTime",
-    "calendarTime",
-    "eventtime",
-    "time_generated",
-    "receive_time",
-    "rt",
-    "devTime",
-    // Telephony: Asterisk, FreeSWITCH.
-    "EventTV",
-    "Event-Date-Timestamp",
-    // Programs' own logs: Zeek, log4j, Envoy, MongoDB, Splunk, and other common names.
-    "ts",
-    "Timestamp",
-    "TimeStamp",
-    "timeStamp",
-    "time_stamp",
-    "TIMESTAMP",
-    "event_time",
-    "event_timestamp",
-    "eventDateTime",
-    "eventDate",
-    "datetime",
-    "dateTime",
-    "DateTime",
-    "Datetime",
-    "timeMillis",
-    "instant.epochSecond",
-    "time_iso8601",
-    "time_local",
-    "asctime",
-    "start_time",
-    "startTime",
-    "t.$date",
-    "_time",
-    "@t",
-    "log_time",
-    "logTime",
-    "occurred_at",
-    "occurredAt",
-    "event.created",
-    "date",
-    "Date",
-    "Time",
-    "created_at",
-    "createdAt",
-    "created",
-];
 /// Pairs of separate fields for date and time, which a zone may accompany. All of them are among [`TIME_FIELDS`].
 const COLUMNS: [[&str; 2]; 2] = [["date", "time"], ["Date", "Time"]];
 /// The names of that zone, used by Fortinet and Sophos.

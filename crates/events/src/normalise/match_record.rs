@@ -1,6 +1,8 @@
 //! Match records from this and other regions, converted to events with the fields that they contain.
 
-use super::{Draft, OWN_PRODUCT, json};
+use super::draft::Draft;
+use super::json;
+use super::ocsf::OWN_PRODUCT;
 use crate::event::{Event, LogSource, Position, RawEvent, RejectReason};
 use crate::match_record::{MatchRecord, RULE_FIELD};
 

@@ -35,3 +35,42 @@ pub fn categories(class_uid: u32, activity_id: u32) -> &'static [&'static str] {
         _ => &[],
     }
 }
+
+/// The version of OCSF whose field names are used.
+pub const OCSF_VERSION: &str = "1.4.0";
+
+/// The value of names that OCSF requires and the event does not contain.
+pub const UNKNOWN: &str = "unknown";
+
+/// The product of the platform's own events, for rules' `logsource`.
+pub const OWN_PRODUCT: &str = "holdfast";
+
+/// OCSF classes used here.
+pub mod class {
+    /// Base Event.
+    pub const BASE: u32 = 0;
+    /// Process Activity.
+    pub const PROCESS: u32 = 1007;
+    /// Detection Finding.
+    pub const DETECTION_FINDING: u32 = 2004;
+    /// Incident Finding.
+    pub const INCIDENT_FINDING: u32 = 2005;
+    /// Account Change.
+    pub const ACCOUNT_CHANGE: u32 = 3001;
+    /// Authentication.
+    pub const AUTHENTICATION: u32 = 3002;
+    /// User Access Management.
+    pub const USER_ACCESS: u32 = 3005;
+    /// Network Activity.
+    pub const NETWORK: u32 = 4001;
+    /// API Activity.
+    pub const API_ACTIVITY: u32 = 6003;
+    /// Datastore Activity.
+    pub const DATASTORE: u32 = 6005;
+}
+
+/// Returns the OCSF category of a class. Class numbers of an extension begin with the extension's number and have the
+/// same categories.
+pub const fn category_of(class_uid: u32) -> u32 {
+    class_uid / 1_000 % 100
+}

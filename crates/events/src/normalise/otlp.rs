@@ -3,7 +3,9 @@
 //! Attributes take precedence over the body, and both over the resource. Fields that have another name in OCSF are
 //! added under that name. The resource and the scope are kept under `unmapped`.
 
-use super::{Draft, OCSF_VERSION, UNKNOWN, json, source};
+use super::draft::Draft;
+use super::ocsf::{OCSF_VERSION, UNKNOWN};
+use super::{json, source};
 use crate::event::RejectReason;
 use crate::source::time;
 use serde_json::{Map, Value};

@@ -2,7 +2,8 @@
 //!
 //! The event's own labels take precedence. If it names its category, no category or service is derived.
 
-use super::{OWN_PRODUCT, json, ocsf, windows};
+use super::ocsf::{self, OWN_PRODUCT};
+use super::{json, windows};
 use crate::event::{Fields, LogSource};
 use crate::source::text::fold;
 use serde_json::{Map, Value};
@@ -38,10 +39,6 @@ const AUTH: [u8; 2] = [4, 10];
 /// The syslog facility for scheduled programs.
 const CRON: u8 = 9;
 
-/// Fields that describe the event as a whole. No other field may take one of these names.
-const RESERVED: [&str; 8] =
-    ["activity_id", "category", "category_uid", "class_uid", "product", "service", "severity_id", "type_uid"];
-
 /// The field for the operating system of an OCSF event.
 pub const OS_FIELD: &str = "device.os.type_id";
 
@@ -51,11 +48,6 @@ pub struct Class {
     pub class_uid: u32,
     pub activity_id: u32,
     pub os_type_id: u64,
-}
-
-/// Returns whether a field of this name describes the event as a whole.
-pub(super) fn is_reserved(name: &str) -> bool {
-    RESERVED.contains(&name) || json::TIME_FIELDS.contains(&name)
 }
 
 /// Returns whether a product claims to be the platform. Only its own audit stream may do so.

@@ -1,6 +1,8 @@
 //! Syslog lines as OCSF. Logins by sshd, su, sudo and PAM become Authentication events, all others base events.
 
-use super::{Draft, OCSF_VERSION, UNKNOWN, Unread, class, source};
+use super::draft::{Draft, Unread};
+use super::ocsf::{OCSF_VERSION, UNKNOWN, class};
+use super::source;
 use crate::event::{HOST_FIELD, RawEvent, RejectReason};
 use crate::source::syslog::{self, Syslog};
 use std::net::IpAddr;

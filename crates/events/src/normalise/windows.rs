@@ -6,18 +6,13 @@
 mod table;
 mod values;
 
-pub use table::{DEFENDER, Known, SYSMON, SYSMON_ON_LINUX, known};
+pub use table::{DEFENDER, KEY_CHANGED, Known, PROCESS_CREATED, SYSMON, SYSMON_ON_LINUX, known};
 
 use crate::event::{FIELDS_MAX, Fields};
 use serde_json::{Map, Value};
 use std::collections::BTreeSet;
+use table::THREATS;
 
-/// The id of the security event for a new process.
-pub const PROCESS_CREATED: u32 = 4688;
-/// The id of Sysmon's event for an added or deleted registry key. Its category depends on its type.
-pub const KEY_CHANGED: u32 = 12;
-/// The ids of Defender's events that name a threat and its file.
-const THREATS: [u32; 12] = [1006, 1007, 1008, 1009, 1010, 1011, 1012, 1017, 1018, 1019, 1115, 1116];
 /// The number of fields that are reserved for those that every event gets.
 const FIELDS_LEFT: usize = 16;
 
@@ -240,7 +235,7 @@ struct Added(std::collections::BTreeMap<String, Value>);
 
 impl Added {
     fn put(&mut self, name: &str, value: Value) {
-        let is_free = !name.is_empty() && !name.contains('.') && !super::source::is_reserved(name);
+        let is_free = !name.is_empty() && !name.contains('.') && !super::names::is_reserved(name);
         if is_free && !self.0.contains_key(name) {
             self.0.insert(name.to_owned(), value);
         }

@@ -1,7 +1,7 @@
 //! Paths to attributes, and their uses: filters, patches, and the choice of attributes in answers.
 
-use super::schema::{Attribute, CORE, ENTERPRISE, Kind, USER};
-use super::{ScimError, member, refuse};
+use super::error::{ScimError, refuse};
+use super::schema::{Attribute, CORE, ENTERPRISE, Kind, USER, member};
 use serde_json::{Value, json};
 
 /// A filter `ATTRIBUTE eq VALUE`, with which directories look a user up.

@@ -1,6 +1,6 @@
 //! The attributes that are kept of a user. The same table checks requests and describes the service.
 
-use super::{ScimError, member, refuse};
+use super::error::{ScimError, refuse};
 use crate::profile::{NAME_BYTES_MAX, is_name};
 use serde_json::{Map, Value, json};
 
@@ -137,4 +137,10 @@ fn features() -> Value {
         "authenticationSchemes": [{"type": "oauthbearertoken", "name": "Bearer token",
             "description": "The secret of a program with the role provisioner"}],
     })
+}
+
+/// Returns a member of an object, whatever the case of its name.
+pub(super) fn member<'a>(object: &'a Value, name: &str) -> &'a Value {
+    let found = object.as_object().into_iter().flatten().find(|(key, _)| key.eq_ignore_ascii_case(name));
+    found.map_or(&Value::Null, |(_, value)| value)
 }

@@ -2,8 +2,10 @@
 //!
 //! Every name refers to an existing item; nothing here is checked again.
 
-use super::due::State;
+pub use super::state::Urgency;
+
 use super::rota::Schedule;
+use super::state::State;
 use crate::Priority;
 use crate::risk::Criticality;
 use detection::alert::{Entity, Severity};
@@ -116,17 +118,6 @@ pub struct Conditions {
     pub risk_min: u64,
     /// The longest time between the last event and the start of the escalation.
     pub events_within_ms: Option<u64>,
-}
-
-/// The urgency of an incident, against which conditions are checked.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Urgency {
-    /// The priority; see [`crate::risk::priority`].
-    pub priority: Priority,
-    /// The risk score, in points.
-    pub risk: u64,
-    /// The time of the last event.
-    pub last_ms: u64,
 }
 
 impl Conditions {

@@ -11,6 +11,7 @@ mod error;
 mod remind;
 mod rota;
 mod run;
+mod state;
 pub mod ticket;
 
 pub use config::{Called, Channel, Conditions, EscalationConfig, Person, Policy, Step, Target, Team, Urgency, Webhook};

@@ -4,7 +4,8 @@
 //! they sent. So after a failover a stored step is not repeated, and a step that was not stored has sent nothing.
 
 use super::config::EscalationConfig;
-use super::due::{Begun, Due, Notification, Reached, Standing, State, due};
+use super::due::{Due, Notification, Reached, Standing, due};
+use super::state::{Begun, State};
 use crate::Cause;
 use detection::id::{IncidentId, NotificationId};
 use serde::{Deserialize, Serialize};

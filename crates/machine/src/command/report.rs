@@ -1,6 +1,6 @@
 //! The report of a leased task, and the encoding of its rows.
 
-use super::Transact;
+use super::write::Transact;
 use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 

@@ -1,6 +1,9 @@
 //! Permissions concepts, and people's access under them.
 
-use super::{Control, ControlOutcome};
+pub use super::state::AccessBook;
+
+use super::ControlOutcome;
+use super::state::Control;
 use crate::draft::AuditDraft;
 use crate::keys;
 use crate::view::View;
@@ -9,26 +12,13 @@ use identity::{Account, Grant};
 use model::codec::encode;
 use model::{RegionId, TenantId, UserId};
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The highest number of grants that an account can have with all its groups.
 const GRANTS_MAX: usize = 64;
 /// The highest number of requests of one person that are not decided.
 pub const WAITING_MAX: usize = 16;
-
-/// The concepts and accesses of all tenants.
-#[derive(Clone, Debug, Default)]
-pub struct AccessBook {
-    /// The permissions concepts, by tenant.
-    pub concepts: BTreeMap<TenantId, Arc<Concept>>,
-    /// The end of the last review of each log, in Unix milliseconds, by tenant, log and region.
-    pub reviewed: BTreeMap<(TenantId, LogKind, RegionId), u64>,
-    /// Every access that was ever asked for, by number.
-    pub accesses: BTreeMap<u64, Arc<Access>>,
-    /// The numbers of each person's accesses.
-    of_user: BTreeMap<UserId, BTreeSet<u64>>,
-}
 
 /// Something that somebody does with an access.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

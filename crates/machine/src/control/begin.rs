@@ -1,6 +1,7 @@
 //! Beginnings: of the cluster, and of a region that lost its disks.
 
-use super::{Control, ControlOutcome, user};
+use super::state::Control;
+use super::{ControlOutcome, user};
 use crate::keys;
 use crate::view::View;
 use identity::{Account, SessionKey};

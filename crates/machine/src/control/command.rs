@@ -1,16 +1,15 @@
 //! The commands to the control plane, and their outcomes.
 
 use super::access::AccessOrder;
-use super::destroy::Discarded;
 use super::erasure::ErasureChange;
 use super::retention::RetentionChange;
 use super::rotation::RotationChange;
-use super::source::Source;
+use super::state::{Discarded, Source};
 use super::table::TableChange;
 use crate::draft::AuditDraft;
 use identity::access::{Access, Concept, LogKind};
 use identity::{Account, Profile, SessionKey};
-use model::{FieldKind, Merge, Quota, RegionId, Table, TableId, Tenant, TenantId, UserId};
+use model::{FieldKind, Merge, Quota, RegionId, TableId, TenantId};
 use serde::{Deserialize, Serialize};
 
 /// A command to the control plane. New variants go last.
@@ -238,31 +237,4 @@ pub enum ControlCommand {
         /// The audit draft.
         draft: AuditDraft,
     },
-}
-
-/// The outcome of a control command. New variants go last.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub enum ControlOutcome {
-    /// The tenant was created or changed.
-    Tenant(Tenant),
-    /// The table was created or changed.
-    Table(Table),
-    /// The user was created or changed.
-    User(UserId),
-    /// The entry was recorded.
-    Noted,
-    /// The name is taken, or the object has changed in the meantime.
-    Exists,
-    /// The object does not exist.
-    Missing,
-    /// The command violates a rule.
-    Invalid(String),
-    /// The region's new incarnation, which it never had before.
-    Incarnation(u16),
-    /// The number of the erasure that has begun.
-    Erasure(u64),
-    /// The access after the act.
-    Access(Box<Access>),
-    /// The number of the rotation that has begun.
-    Rotation(u64),
 }

@@ -1,8 +1,8 @@
 //! Copies of tables: a new table stays hidden until it has all records.
 
-use super::source::{self, Source};
-use super::table::{TableDetails, is_taken, keep_details, next_id};
-use super::{Control, ControlOutcome, put_tenant};
+use super::state::{Control, Source, TableDetails, put_tenant};
+use super::table::{is_taken, keep_details, next_id};
+use super::{ControlOutcome, source};
 use crate::entry::Edition;
 use crate::view::View;
 use model::{Table, TableId, Tenant, TenantId};

@@ -3,22 +3,15 @@
 //! No node deletes their records because its own copy of this state says that the time is over. The decision is an entry of
 //! the log: it comes before a restore or a hold, which then fail or are too late, or it is refused after them.
 
-use super::retention::{Kept, RetentionChange};
-use super::{Control, ControlOutcome};
+pub use super::state::Discarded;
+
+use super::ControlOutcome;
+use super::retention::RetentionChange;
+use super::state::{Control, Kept};
 use crate::keys;
 use crate::view::View;
+use model::TenantId;
 use model::codec::encode;
-use model::{TableId, TenantId};
-use serde::{Deserialize, Serialize};
-
-/// Data that can be restored for a time, and is destroyed after it. New variants go last.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Discarded {
-    /// A deleted tenant.
-    Tenant(TenantId),
-    /// A dropped table.
-    Table(TenantId, TableId),
-}
 
 impl Discarded {
     /// Returns the tenant.

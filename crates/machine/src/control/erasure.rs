@@ -2,10 +2,12 @@
 //!
 //! A driver in each region does the work. An erasure stays here afterwards: it is the certificate.
 
-use super::destroy::Discarded;
-use super::retention::{Kept, RetentionChange};
-use super::table::{TableDetails, keep_details};
-use super::{Control, ControlOutcome, access, put_tenant, retention, user};
+pub use super::state::{Cut, Erased, Erasure, Subject};
+
+use super::retention::{self, RetentionChange};
+use super::state::{Control, Discarded, Kept, TableDetails, put_tenant};
+use super::table::keep_details;
+use super::{ControlOutcome, access, user};
 use crate::keys;
 use crate::view::View;
 use identity::Profile;
@@ -17,60 +19,6 @@ use std::sync::Arc;
 
 /// The most by which the clocks of an erasure and of a backup are taken to differ, in milliseconds.
 const CLOCKS_MS: u64 = 60_000;
-
-/// The data that an erasure removes. New variants go last.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Subject {
-    /// Everything of the tenant.
-    Tenant,
-    /// Records, by table and key, with their earlier versions and values. The keys stay known, as in the audit log, so that
-    /// no restore brings the records back.
-    Records(BTreeMap<TableId, BTreeSet<String>>),
-}
-
-/// An erasure, and its progress.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Erasure {
-    /// The tenant.
-    pub tenant: TenantId,
-    /// The data.
-    pub subject: Subject,
-    /// The time of the request, in Unix milliseconds.
-    pub at_ms: u64,
-    /// The time at which the data begins to leave. A deleted tenant can be taken back until then.
-    pub begins_ms: u64,
-    /// The changes of the tenant's partition up to the one that deleted the last record; none before.
-    pub deleted: Option<VersionVector>,
-    /// The number of old and new values that were removed from the control plane's audit log.
-    pub values: u64,
-    /// Whether these were all.
-    pub has_all_values: bool,
-    /// The regions in which nothing is left.
-    pub regions: BTreeMap<RegionId, Erased>,
-    /// The time at which nothing was left anywhere but in backups.
-    pub ended_ms: Option<u64>,
-}
-
-/// The message of a region in which nothing is left.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Erased {
-    /// The time, in Unix milliseconds.
-    pub at_ms: u64,
-    /// The number of old and new values that the node which tells this has removed from the region's audit log.
-    pub values: u64,
-    /// The time at which the last backup with the data expires, in Unix milliseconds; none if the region has no backups.
-    pub backups_until_ms: Option<u64>,
-}
-
-/// The progress that an erasure had made before a restore began it again. It tells the erased records from new ones with
-/// the same keys.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Cut {
-    /// The changes that each region had made with its first fence, as far as it had told.
-    pub fences: BTreeMap<RegionId, VersionVector>,
-    /// The time at which the erasure had ended, in Unix milliseconds.
-    pub ended_ms: Option<u64>,
-}
 
 /// A change of erasures. New variants go last.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,6 +1,7 @@
 //! Changes of a field's type and merge rule.
 
-use super::table::{TableDetails, names};
+use super::state::TableDetails;
+use super::table::names;
 use model::{Evolved, FieldId, FieldKind, Merge, Table};
 
 /// The highest number of places in records that a field may have had.

@@ -1,12 +1,10 @@
 //! The objects of the control plane from their rows (`docs/data-on-disk.md`).
 
-use super::destroy::Discarded;
-use super::erasure::Cut;
-use super::source::Source;
-use super::{Control, platform, table};
-use crate::data::stored;
+use super::state::{Control, Cut, Discarded, Source};
+use super::{platform, table};
 use crate::evaluate::stored_edition;
 use crate::keys;
+use crate::view::stored;
 use identity::Profile;
 use identity::access::Concept;
 use model::cluster::Cluster;

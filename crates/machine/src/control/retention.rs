@@ -1,39 +1,19 @@
 //! How long things are kept: a time for each kind of log and each table, and legal holds, which win over all of them.
 
-use super::{Control, ControlOutcome};
-use crate::data::stored;
+pub use super::state::{Kept, Retention};
+
+use super::ControlOutcome;
+use super::state::Control;
 use crate::keys;
-use crate::view::View;
+use crate::view::{View, stored};
 use model::codec::encode;
 use model::duration::{DAY_MS, HOUR_MS};
 use model::{TableId, TenantId};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 use std::io;
 
 /// Three years, one of them with a leap day.
 const AUDIT_LOG_MS_MIN: u64 = 1_096 * DAY_MS;
-
-/// A kind of data that is kept for a time. New variants go last.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Kept {
-    /// Changes that all regions have, for followers.
-    Changes,
-    /// Changes that a region lacks. It gets a snapshot instead if it returns later.
-    MissingChanges,
-    /// Events received from other systems, once they are archived.
-    Events,
-    /// Values that lost against concurrent writes.
-    Conflicts,
-    /// Dropped tables, which can be taken back until then.
-    DroppedTables,
-    /// The remains of deleted records once all regions have deleted them.
-    Deletions,
-    /// Deleted tenants, which can be taken back until then.
-    DeletedTenants,
-    /// Entries of the audit logs, with old and new values.
-    AuditLog,
-}
 
 impl Kept {
     /// Every kind.
@@ -97,16 +77,6 @@ pub enum RetentionChange {
     Table(TenantId, TableId, Option<u64>),
     /// Places a tenant's data under a legal hold with a reason, or ends the hold.
     Hold(TenantId, Option<String>),
-}
-
-/// The times for which data is kept.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Retention {
-    times: BTreeMap<Kept, u64>,
-    /// The time after which unchanged records are deleted, by table, in milliseconds.
-    pub tables: BTreeMap<(TenantId, TableId), u64>,
-    /// The reasons of legal holds, by tenant.
-    pub holds: BTreeMap<TenantId, String>,
 }
 
 impl Retention {

@@ -1,6 +1,9 @@
 //! Rotations of the store keys of all nodes, and what each node has told about them. Keys are never here, only names.
 
-use super::{Control, ControlOutcome};
+pub use super::state::{Replaced, Rotation};
+
+use super::ControlOutcome;
+use super::state::Control;
 use crate::keys;
 use crate::view::View;
 use model::NodeId;
@@ -8,30 +11,6 @@ use model::codec::encode;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-
-/// A rotation, which is the certificate once all nodes have done their part.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Rotation {
-    /// The time of the request, in Unix milliseconds.
-    pub at_ms: u64,
-    /// Whether deleted data leaves the files first, so that no key opens it afterwards.
-    pub destroys: bool,
-    /// The erasures for which this is the first such rotation since their end.
-    pub erasures: BTreeSet<u64>,
-    /// The nodes that have done their part.
-    pub nodes: BTreeMap<NodeId, Replaced>,
-}
-
-/// The message of a node that has done its part.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Replaced {
-    /// The time, in Unix milliseconds.
-    pub at_ms: u64,
-    /// The name of the new store key; none if the node's data is not encrypted.
-    pub key: Option<String>,
-    /// The names of the destroyed keys: of the store, then of tenants.
-    pub destroyed: Vec<String>,
-}
 
 /// A change of rotations. New variants go last.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,26 +1,17 @@
 //! Tables that have the records of another one: copies, and tables from backups, which can take their source's place.
 
+pub use super::state::Source;
+
 use super::retention::{self, RetentionChange};
-use super::table::{self, TableChange, TableDetails, keep_details};
-use super::{Control, ControlOutcome, access, put_tenant, user};
+use super::state::{Control, TableDetails, put_tenant};
+use super::table::{self, TableChange, keep_details};
+use super::{ControlOutcome, access, user};
 use crate::keys;
 use crate::view::View;
 use identity::{Account, Grant};
 use model::codec::encode;
 use model::{FieldId, Table, TableId, Tenant, TenantId};
-use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-
-/// The table whose records another one began with.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Source {
-    /// The table.
-    pub table: TableId,
-    /// The moment of the records, in Unix milliseconds.
-    pub moment_ms: u64,
-    /// Whether they are from a backup. Otherwise the other table is a copy.
-    pub is_restored: bool,
-}
 
 impl Control {
     /// Returns a table, the one that it was restored from, and so on.

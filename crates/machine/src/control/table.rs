@@ -1,15 +1,15 @@
 //! Tables: creating and changing them.
 
-use super::destroy::Discarded;
-use super::{Control, ControlOutcome, put_tenant};
-use crate::data::stored;
+pub use super::state::TableDetails;
+
+use super::ControlOutcome;
+use super::state::{Control, Discarded, put_tenant};
 use crate::keys;
-use crate::view::View;
+use crate::view::{View, stored};
 use model::codec::{decode, encode};
 use model::index::{INDEX_FIELDS_MAX, INDEXES_MAX};
-use model::{EvolvedFields, Field, FieldId, FieldKind, FieldRule, Index, Merge, Table, TableId, Tenant, TenantId};
+use model::{Field, FieldId, FieldKind, FieldRule, Index, Merge, Table, TableId, Tenant, TenantId};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
@@ -39,33 +39,6 @@ pub enum TableChange {
     ChangeField(String, FieldKind, Merge),
     /// Sets whether a session's reads by key share entries of the audit log.
     SetCombineReads(bool),
-}
-
-/// A table's properties that the first release does not have. They have a row of their own, so that the rows of tenants
-/// are as before.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct TableDetails {
-    /// The fields that it had before.
-    pub retired: Vec<Field>,
-    /// The indexes.
-    pub indexes: Vec<Index>,
-    /// The id of the next index.
-    pub next_index: u16,
-    /// The rules of fields that have some.
-    pub rules: BTreeMap<FieldId, FieldRule>,
-    /// Whether all writes take effect in the tenant's home region, one after the other.
-    pub is_strong: bool,
-    /// The number of days for which earlier versions of records are kept; 0 for none.
-    pub history_days: u16,
-    /// The table and the time at which it was dropped, in Unix milliseconds, if it was. Its records stay.
-    pub dropped: Option<(Table, u64)>,
-    /// The fields whose type or merge rule was changed.
-    pub evolved: EvolvedFields,
-    /// The table and the one that it is a copy of, until it has all records.
-    pub copying: Option<(Table, TableId)>,
-    /// Whether a session's reads by key share entries of the audit log. Stored after the others, and only if it is set.
-    #[serde(skip)]
-    pub combines_reads: bool,
 }
 
 pub(super) fn create(

@@ -2,11 +2,12 @@
 //!
 //! Some things that happened after that moment must not be undone: erasures, legal holds, and the use of ids.
 
-use super::destroy::{self, Discarded};
-use super::erasure::{self, Erasure, Subject};
+pub use super::state::{Knowledge, Restore, Timeline};
+
 use super::retention::{self, RetentionChange};
-use super::table::{TableDetails, keep_details};
-use super::{Control, begin};
+use super::state::{Control, Discarded, Erasure, Subject, TableDetails};
+use super::table::keep_details;
+use super::{begin, destroy, erasure};
 use crate::entry::Edition;
 use crate::keys;
 use crate::view::View;
@@ -14,7 +15,6 @@ use identity::SessionKey;
 use model::cluster::Cluster;
 use model::codec::encode;
 use model::{Defect, Planted, RegionId, TableId};
-use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Bound;
@@ -23,38 +23,6 @@ use storage::StateStore;
 
 /// The number of ids that a restore leaves out, because the backups of other regions may have some that it does not know.
 const IDS_SKIPPED: u32 = 1_000;
-
-/// The restores that have led to the present state.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Timeline {
-    /// The restores, the last one last.
-    pub restores: Vec<Restore>,
-    /// The lowest id of new tenants, tables and users.
-    pub ids_from: u32,
-}
-
-/// A restore of the cluster.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Restore {
-    /// The timeline that it has begun, a random number.
-    pub id: u64,
-    /// The timeline that it has left.
-    pub from: u64,
-    /// The moment at which it has left it, in Unix milliseconds; none for the last backup.
-    pub at_ms: Option<u64>,
-    /// The knowledge of the backups that the control plane has come from.
-    pub knowledge: Knowledge,
-}
-
-/// The knowledge of a region's backups about the cluster. The control plane must come from backups that lack nothing which
-/// those of another region know.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Knowledge {
-    /// The number of restores, and of entries in the control plane's audit log, in the last backup.
-    pub progress: (u64, u64),
-    /// The digest of the tenants and tables at the moment, and of the last erasures, holds and incarnations.
-    pub digest: [u8; 32],
-}
 
 impl Knowledge {
     /// Sums up the control plane at the restored moment, and that of the last backup with the size of its audit log.

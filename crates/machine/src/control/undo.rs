@@ -2,7 +2,7 @@
 //!
 //! A row has the number of the first audit log entry of its change and the object's key, with the time and the value before.
 
-use crate::data::stored;
+use crate::view::stored;
 use crate::{keys, moment};
 use model::codec::encode;
 use std::collections::BTreeSet;

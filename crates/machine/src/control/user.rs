@@ -1,6 +1,7 @@
 //! Accounts and their profiles: creating and changing them.
 
-use super::{Control, ControlOutcome};
+use super::ControlOutcome;
+use super::state::Control;
 use crate::keys;
 use crate::view::View;
 use identity::{Account, Profile};

@@ -205,7 +205,7 @@ fn a_critical_role_of_a_group_shortens_the_life_of_a_password() {
     const LIFE_MS: u64 = identity::profile::CRITICAL_PASSWORD_MS_MAX;
     let mut plane = Plane::new();
     plane.run(Edition::Second, 0, &create("ann", &[]));
-    let mut control = super::Control::clone(&plane.machine.control());
+    let mut control = super::state::Control::clone(&plane.machine.control());
     let ann = Account::clone(control.user("ann").unwrap());
     assert!(!control.standing(ann.id, LIFE_MS).unwrap().must_change);
     let mut concept = concept(ann.id);

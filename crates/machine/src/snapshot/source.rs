@@ -1,12 +1,15 @@
 //! Reading the pieces of a snapshot. Records change between two pieces, so a place never relies on what was there.
 
-use super::{ALL_FIELDS, Content, Cursor, PIECE_ROWS, Piece, Scope, Stage, Summary, after};
+use super::Summary;
+use super::piece::{ALL_FIELDS, Content, Cursor, PIECE_ROWS, Piece, Scope, Stage, after};
+use super::verify::end_of;
 use crate::command::{IdempotencyRow, Written};
-use crate::data::{DataMachine, stored};
+use crate::data::DataMachine;
 use crate::look::is_cut;
 use crate::reader::Reader;
+use crate::view::stored;
 use model::codec::encode;
-use model::{Defect, FieldId, Hlc, PartitionId, Record, TenantId};
+use model::{Defect, FieldId, Hlc, PartitionId, Record};
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 use std::io;
@@ -82,11 +85,6 @@ impl DataMachine {
         let end = last.map_or(end, |(key, _)| after(key));
         Ok((rows, end))
     }
-}
-
-/// Returns the first key after those of a tenant.
-pub(super) fn end_of(tenant: TenantId) -> Vec<u8> {
-    (tenant.get() + 1).to_be_bytes().to_vec()
 }
 
 fn decoded<T: DeserializeOwned, C: FromIterator<(Vec<u8>, T)>>(rows: Rows) -> io::Result<C> {

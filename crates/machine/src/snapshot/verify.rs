@@ -2,13 +2,12 @@
 //!
 //! Pieces that pass, one after the other, are the whole partition. Nothing here uses the code that cuts pieces.
 
-use super::source::end_of;
-use super::{ALL_FIELDS, Content, Cursor, PIECE_ROWS, Piece, Scope, Stage, after};
-use crate::data::stored;
+use super::piece::{ALL_FIELDS, Content, Cursor, PIECE_ROWS, Piece, Scope, Stage, after};
 use crate::keys;
 use crate::reader::Reader;
+use crate::view::stored;
 use model::codec::encode;
-use model::{FieldId, Record};
+use model::{FieldId, Record, TenantId};
 use replication::Digest;
 use replication::convergence::Sum;
 use serde::{Deserialize, Serialize};
@@ -132,4 +131,9 @@ impl Piece {
         }
         self.fields.1 = ALL_FIELDS.1;
     }
+}
+
+/// Returns the first key after those of a tenant.
+pub(super) fn end_of(tenant: TenantId) -> Vec<u8> {
+    (tenant.get() + 1).to_be_bytes().to_vec()
 }

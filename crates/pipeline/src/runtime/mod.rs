@@ -23,7 +23,7 @@ use crate::plan::{NoPlan, Plan};
 use crate::resource::OpenError;
 use crate::sink::Sink;
 use crate::source::{self, Source, Surroundings};
-use crate::topology::{OWN_SINKS, Topology};
+use crate::topology::parts::{OWN_SINKS, Topology};
 use bulk::Worker;
 use dead_letters::DeadLetterQueue;
 use deliver::{Delivery, Outlet};

@@ -2,12 +2,10 @@
 //!
 //! This module validates settings and opens sinks. Each type of sink is documented in its own module.
 
-use super::{Notice, Sink, Topic, directory, mail, otlp, parquet, syslog, webhook};
+use super::{Sink, directory, mail, otlp, parquet, syslog, webhook};
 use crate::resource::{Invalid, OpenError, Resource};
-use detection::Severity;
 use model::time::Clock;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -27,31 +25,6 @@ pub enum SinkConfig {
     Directory(directory::DirectoryConfig),
     /// Parquet files in a folder or an object store.
     Parquet(parquet::ParquetConfig),
-}
-
-/// A filter for notifications. A notification must match all fields.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Wants {
-    /// The topics; empty for all topics of the sink's inputs but `access`.
-    #[serde(default)]
-    pub topics: BTreeSet<Topic>,
-    /// The minimum severity.
-    #[serde(default)]
-    pub severity_min: Severity,
-    /// The tenants; empty for all.
-    #[serde(default)]
-    pub tenants: BTreeSet<String>,
-}
-
-impl Wants {
-    /// Returns whether a notification matches.
-    pub fn admit(&self, notice: &Notice) -> bool {
-        // Sinks of the SOC must not begin to write to tenants' people unasked.
-        (self.topics.is_empty() && notice.topic != Topic::Access || self.topics.contains(&notice.topic))
-            && notice.severity >= self.severity_min
-            && (self.tenants.is_empty() || self.tenants.contains(&notice.tenant))
-    }
 }
 
 impl SinkConfig {

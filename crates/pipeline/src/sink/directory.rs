@@ -3,8 +3,7 @@
 //! A notification is accepted when its line is synced to disk. An incomplete line after a crash is removed before the
 //! next write. If a notification is written twice, both lines have the same key.
 
-use super::config::Wants;
-use super::{Notice, Refused, Sink, message};
+use super::{Notice, Refused, Sink, Wants, message};
 use crate::resource::{Invalid, OpenError};
 use async_trait::async_trait;
 use serde::{Deserialize, Serialize};

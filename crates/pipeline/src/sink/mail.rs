@@ -3,8 +3,7 @@
 //! If the server's reply is lost, the mail is sent again with the same `Message-ID`. If the server refuses some
 //! recipients, the others still receive the mail. The content of a notification cannot add headers or SMTP commands.
 
-use super::config::Wants;
-use super::{Notice, Refused, Sink, Topic};
+use super::{Notice, Refused, Sink, Topic, Wants};
 use crate::resource::{Invalid, OpenError, resolve, secret};
 use async_trait::async_trait;
 use lettre::message::header::{ContentType, Header, HeaderName, HeaderValue};

@@ -13,11 +13,13 @@ pub mod parquet;
 pub mod syslog;
 pub mod webhook;
 
-pub use config::{SinkConfig, Wants};
+pub use config::SinkConfig;
 
 use archive::export::Row;
 use async_trait::async_trait;
 use detection::Severity;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -142,4 +144,29 @@ pub trait Bulk: Send + Sync {
     /// # Errors
     /// The sink cannot take the events now, or never will. In the second case they become dead letters.
     async fn put(&self, rows: Arc<Vec<Row>>) -> Result<(), Refused>;
+}
+
+/// A filter for notifications. A notification must match all fields.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Wants {
+    /// The topics; empty for all topics of the sink's inputs but `access`.
+    #[serde(default)]
+    pub topics: BTreeSet<Topic>,
+    /// The minimum severity.
+    #[serde(default)]
+    pub severity_min: Severity,
+    /// The tenants; empty for all.
+    #[serde(default)]
+    pub tenants: BTreeSet<String>,
+}
+
+impl Wants {
+    /// Returns whether a notification matches.
+    pub fn admit(&self, notice: &Notice) -> bool {
+        // Sinks of the SOC must not begin to write to tenants' people unasked.
+        (self.topics.is_empty() && notice.topic != Topic::Access || self.topics.contains(&notice.topic))
+            && notice.severity >= self.severity_min
+            && (self.tenants.is_empty() || self.tenants.contains(&notice.tenant))
+    }
 }

@@ -3,9 +3,7 @@
 //! Repeated records have the same attribute `holdfast.key`. If a receiver accepts only some records of a request, the
 //! request is not repeated. The protocol demands this, because the receiver does not say which records it accepted.
 
-use super::config::Wants;
-use super::http;
-use super::{Notice, Refused, Sink};
+use super::{Notice, Refused, Sink, Wants, http};
 use crate::resource::{Invalid, OpenError, resolve, secret};
 use crate::tls::ClientTls;
 use async_trait::async_trait;

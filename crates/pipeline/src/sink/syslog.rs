@@ -4,8 +4,7 @@
 //! lines in transit are lost if the connection then breaks. Use a webhook if that matters. The sink checks before each
 //! write whether the receiver has closed the connection.
 
-use super::config::Wants;
-use super::{Notice, Refused, Sink};
+use super::{Notice, Refused, Sink, Wants};
 use crate::resource::{Invalid, OpenError};
 use crate::tls::ClientTls;
 use async_trait::async_trait;

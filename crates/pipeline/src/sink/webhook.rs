@@ -6,9 +6,7 @@
 //! notification; the time is not. If `quoted_key` is set, the key is in quotes, as in
 //! draft-ietf-httpapi-idempotency-key-header.
 
-use super::config::Wants;
-use super::http;
-use super::{Notice, Refused, Sink, message};
+use super::{Notice, Refused, Sink, Wants, http, message};
 use crate::resource::{Invalid, OpenError, resolve, secret};
 use crate::tls::ClientTls;
 use async_trait::async_trait;

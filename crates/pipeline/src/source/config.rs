@@ -2,13 +2,10 @@
 //!
 //! This module validates settings and opens sources. Each type of source is documented in its own module.
 
-use super::{Counters, Source, badge, file, http, otlp, syslog};
+use super::{Source, Surroundings, badge, file, http, otlp, syslog};
 use crate::resource::{Invalid, OpenError, Resource};
-use encryption::Files;
-use model::time::Clock;
 use serde::{Deserialize, Serialize};
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::path::Path;
 
 /// A source: `type = "syslog"`, `"otlp"`, `"http"`, `"file"` or `"badge_csv"`, and the settings of that type.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,26 +21,6 @@ pub enum SourceConfig {
     File(file::FileConfig),
     /// Records of badge readers and visitors, as CSV files.
     BadgeCsv(badge::BadgeConfig),
-}
-
-/// The environment of a source.
-#[derive(Clone)]
-pub struct Surroundings {
-    /// The clock for times of receipt.
-    pub clock: Arc<dyn Clock>,
-    /// The folder for checkpoints, one file per source.
-    pub folder: PathBuf,
-    /// The way to those files.
-    pub files: Files,
-    /// The counters of the source, which continue when it is reopened.
-    pub counters: Arc<Counters>,
-}
-
-impl Surroundings {
-    /// Returns the path of a source's checkpoint file.
-    pub fn checkpoint(&self, name: &str) -> PathBuf {
-        self.folder.join(format!("{name}.checkpoint.json"))
-    }
 }
 
 impl SourceConfig {

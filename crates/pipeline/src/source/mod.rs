@@ -16,7 +16,7 @@ pub mod otlp;
 pub mod syslog;
 mod web;
 
-pub use config::{SourceConfig, Surroundings};
+pub use config::SourceConfig;
 pub use counters::{Counters, GAUGES};
 pub(crate) use file::{Cut, DELIMITERS, line_count};
 pub(crate) use handover::sender;
@@ -24,12 +24,15 @@ pub use net::{CONNECTIONS_MAX, HANDSHAKE_TIME_MAX, PEER_CONNECTIONS_MAX};
 pub use web::{BODY_SIZE_BYTES, BODY_SIZE_BYTES_MAX};
 
 use bytes::Bytes;
+use encryption::Files;
 use events::source::ndjson;
 use events::source::syslog::count;
 use events::{RawEvent, Reject, SourceKind};
 use futures::future::BoxFuture;
+use model::time::Clock;
 use std::iter::{RepeatN, repeat_n};
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
 
@@ -50,7 +53,7 @@ const LAST_BYTES_MAX: usize = 1024;
 impl Last {
     /// Returns a syslog line as often as it was logged.
     pub fn said(&mut self, line: Bytes) -> RepeatN<Bytes> {
-        match count(&line, &self.0, syslog::REPEATED_MAX.min(line.len())) {
+        match count(&line, &self.0, REPEATED_MAX.min(line.len())) {
             (times, true) => repeat_n(self.0.clone(), times),
             (times, false) => {
                 // A copy, because the slice would keep the whole input buffer in memory.
@@ -99,3 +102,26 @@ pub trait Source: Send + 'static {
     /// Sends events until the input ends or the receiver is dropped. Dropping the future stops the source immediately.
     fn run(self: Box<Self>, out: mpsc::Sender<Batch>) -> BoxFuture<'static, std::io::Result<()>>;
 }
+
+/// The environment of a source.
+#[derive(Clone)]
+pub struct Surroundings {
+    /// The clock for times of receipt.
+    pub clock: Arc<dyn Clock>,
+    /// The folder for checkpoints, one file per source.
+    pub folder: PathBuf,
+    /// The way to those files.
+    pub files: Files,
+    /// The counters of the source, which continue when it is reopened.
+    pub counters: Arc<Counters>,
+}
+
+impl Surroundings {
+    /// Returns the path of a source's checkpoint file.
+    pub fn checkpoint(&self, name: &str) -> PathBuf {
+        self.folder.join(format!("{name}.checkpoint.json"))
+    }
+}
+
+/// The maximum number of events that a message such as "repeated 3 times" can stand for.
+pub const REPEATED_MAX: usize = 100;

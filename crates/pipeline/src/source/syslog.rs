@@ -32,8 +32,6 @@ pub const LINE_SIZE_BYTES_MAX: usize = 64 * 1024;
 pub const SILENCE_SECONDS_MAX: u64 = 600;
 /// The largest connection limit that the topology file may set.
 pub const LISTENER_CONNECTIONS_MAX: usize = 4096;
-/// The maximum number of events that a message such as "repeated 3 times" can stand for.
-pub const REPEATED_MAX: usize = 100;
 /// The number of UDP senders whose state is remembered.
 const SENDERS_MAX: usize = 4096;
 /// The number of bytes read at once.

@@ -1,178 +1,12 @@
 //! Checks of a topology. Each finding has a line, the error and advice.
 
-use super::{ALERTS, AUDIT, COPIES_MAX, DETECTOR, INCIDENTS, Kind, OWN_SINKS, OWN_SOURCES, Topology};
+pub use super::finding::{Finding, Problem};
+
+use super::parts::{ALERTS, AUDIT, COPIES_MAX, DETECTOR, INCIDENTS, Kind, OWN_SINKS, OWN_SOURCES, Topology};
 use crate::resource::Resource;
 use crate::sink::SinkConfig;
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::sync::Arc;
-
-/// An error in a topology.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
-pub struct Finding {
-    /// The file's name, as the caller gave it.
-    pub file: Arc<str>,
-    /// The line, from 1.
-    pub line: u32,
-    /// The component with the error.
-    pub component: Option<Arc<str>>,
-    /// The error.
-    #[serde(serialize_with = "as_text")]
-    pub problem: Problem,
-}
-
-fn as_text<S: serde::Serializer>(problem: &Problem, serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.collect_str(problem)
-}
-
-impl fmt::Display for Finding {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}: ", self.file, self.line)?;
-        if let Some(component) = &self.component {
-            write!(f, "{component}: ")?;
-        }
-        write!(f, "{}", self.problem)
-    }
-}
-
-/// The possible errors, with advice on how to correct them.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
-pub enum Problem {
-    /// The file is too large.
-    #[error("the file is larger than 1 MiB")]
-    TooLarge,
-    /// The file is not valid TOML.
-    #[error("not TOML: {why}")]
-    NotToml {
-        /// The parser's message.
-        why: String,
-    },
-    /// The file has an unknown section.
-    #[error("there is no section '{name}': use sources, transforms, sinks and tests")]
-    UnknownSection {
-        /// Its name.
-        name: String,
-    },
-    /// A component or section is not a table.
-    #[error("'{name}' must be a table")]
-    NotATable {
-        /// Its name.
-        name: String,
-    },
-    /// There are too many components or tests.
-    #[error("too many: split the file over several nodes")]
-    TooMany,
-    /// A component's name is invalid.
-    #[error("a name is made of 1 to 64 lower-case letters, digits, '_' and '-'")]
-    BadName,
-    /// The name is reserved for the platform.
-    #[error("this name is the platform's own: choose another")]
-    OwnName,
-    /// Another component has the same name.
-    #[error("another component has this name: names are unique over sources, transforms and sinks")]
-    Duplicate,
-    /// A built-in sink has a setting that belongs elsewhere.
-    #[error("the platform's own sink has no setting '{key}': only inputs and buffer")]
-    OwnSinkHasNoSettings {
-        /// The key of the setting.
-        key: String,
-    },
-    /// Settings are invalid.
-    #[error("{why}")]
-    BadSettings {
-        /// The setting and the reason.
-        why: String,
-    },
-    /// The tenant's name is invalid.
-    #[error("tenant must be the name of a tenant")]
-    BadTenant,
-    /// A transform or sink has no inputs.
-    #[error("it needs inputs = [...]: the names of those it listens to")]
-    NoInputs,
-    /// The inputs are not a list of names.
-    #[error("inputs must be a list of names")]
-    BadInputs,
-    /// An input does not exist.
-    #[error("there is no '{name}' to listen to{}", hint(.near))]
-    UnknownInput {
-        /// The unknown name.
-        name: String,
-        /// The most similar name that exists.
-        near: Option<String>,
-    },
-    /// An input is listed twice.
-    #[error("it listens to '{name}' twice")]
-    RepeatedInput {
-        /// The input.
-        name: String,
-    },
-    /// Transforms form a cycle.
-    #[error("events would go round for ever: {path}")]
-    Cycle {
-        /// The components of the cycle.
-        path: String,
-    },
-    /// No component listens to an output.
-    #[error("nobody listens to '{name}': what comes out of it would vanish; add it to a component's inputs{}", .more)]
-    Unheard {
-        /// The output.
-        name: String,
-        /// A further way to correct it.
-        more: &'static str,
-    },
-    /// Alerts, incidents or audit events would reach the detector.
-    #[error("'{source_name}' must not reach the detector: {why}")]
-    Feedback {
-        /// The built-in source.
-        source_name: String,
-        /// The reason.
-        why: &'static str,
-    },
-    /// Alerts or incidents would reach a sink that accepts only events.
-    #[error("'{source_name}' must not reach it: it holds events only; use a sink of another type")]
-    NoEvents {
-        /// The built-in source.
-        source_name: String,
-    },
-    /// Too many paths lead from a source to one component.
-    #[error("one event would reach it by {copies} ways: at most {COPIES_MAX}")]
-    TooManyCopies {
-        /// The number of paths.
-        copies: u64,
-    },
-    /// Two components claim the same resource.
-    #[error("{what} is taken by '{other}' already: only one component can have it")]
-    Taken {
-        /// The resource.
-        what: String,
-        /// The component that claimed it first.
-        other: String,
-    },
-    /// A transform does not compile, or a component's file cannot be used.
-    #[error("{why}")]
-    DoesNotOpen {
-        /// The reason.
-        why: String,
-    },
-    /// The section `tests` is not a list of tests.
-    #[error("tests must be [[tests]] with name, input, lines and expect")]
-    BadTests,
-    /// A test names an unknown component.
-    #[error("the test '{test}' names '{name}', which is not in the topology")]
-    UnknownInTest {
-        /// The name of the test.
-        test: String,
-        /// The unknown name.
-        name: String,
-    },
-    /// A file for tests also describes components.
-    #[error("a file of tests has [[tests]] only")]
-    NotOnlyTests,
-}
-
-fn hint(near: &Option<String>) -> String {
-    near.as_ref().map(|near| format!(": did you mean '{near}'?")).unwrap_or_default()
-}
 
 /// Checks a component's name. Names appear in metric labels, folder names and in `component.output`.
 pub(super) fn name_fault(name: &str, section: &str) -> Option<Problem> {
@@ -322,7 +156,7 @@ impl Checking<'_> {
                 let problem = Problem::Feedback { source_name: source.into(), why };
                 self.found(self.line_of(DETECTOR), DETECTOR, problem);
             }
-            let takes_events = |sink: &&super::SinkEntry| matches!(sink.config, Some(SinkConfig::Parquet(_)));
+            let takes_events = |sink: &&super::parts::SinkEntry| matches!(sink.config, Some(SinkConfig::Parquet(_)));
             for sink in self.topology.sinks.iter().filter(takes_events) {
                 if source != AUDIT && reached.contains(&*sink.name) {
                     self.found(sink.line, &sink.name, Problem::NoEvents { source_name: source.into() });

@@ -1,6 +1,7 @@
 //! Diagrams of a topology: text for terminals, Mermaid for documents, DOT for Graphviz.
 
-use super::{Kind, OWN_SOURCES, Topology, described};
+use super::described;
+use super::parts::{Kind, OWN_SOURCES, Topology};
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::sync::Arc;

@@ -4,135 +4,22 @@
 
 mod check;
 pub(crate) mod described;
+mod finding;
 pub mod graph;
 mod read;
 
 pub use check::{Finding, Problem};
+pub use parts::{
+    ALERTS, AUDIT, COMPONENTS_MAX, COPIES_MAX, DETECTOR, FILE_BYTES_MAX, INCIDENTS, Input, Kind, OWN_SINKS,
+    OWN_SOURCES, SinkEntry, SourceEntry, Topology, TransformEntry,
+};
 pub(crate) use read::tests;
 
-use crate::buffer::BufferConfig;
-use crate::cases::Case;
 use crate::resource::OpenError;
-use crate::sink::SinkConfig;
-use crate::source::SourceConfig;
-use crate::transform::TransformConfig;
 use model::time::Clock;
-use std::collections::BTreeMap;
+use parts::Lines;
 use std::path::PathBuf;
 use std::sync::Arc;
-
-/// The maximum number of components in a topology.
-pub const COMPONENTS_MAX: usize = 256;
-/// The maximum number of copies of one event that can reach the same component by different paths.
-pub const COPIES_MAX: u64 = 64;
-/// The maximum size of a topology file, in bytes.
-pub const FILE_BYTES_MAX: usize = 1024 * 1024;
-
-/// The platform's audit stream.
-pub const AUDIT: &str = "audit";
-/// The alerts of this region.
-pub const ALERTS: &str = "alerts";
-/// The changes of incidents in this region.
-pub const INCIDENTS: &str = "incidents";
-/// The built-in sources, which need no description.
-pub const OWN_SOURCES: [&str; 3] = [AUDIT, ALERTS, INCIDENTS];
-/// The region's event log, which detection reads.
-pub const DETECTOR: &str = "detector";
-/// The built-in sinks, which need no description. The archive reads the region's event log, so it is not a sink here.
-pub const OWN_SINKS: [&str; 1] = [DETECTOR];
-
-/// A topology as described in its file.
-#[derive(Clone, Debug, Default)]
-pub struct Topology {
-    /// The folder of the file. Relative paths of components start here.
-    pub folder: PathBuf,
-    /// The sources.
-    pub sources: Vec<SourceEntry>,
-    /// The transforms.
-    pub transforms: Vec<TransformEntry>,
-    /// The sinks, including the detector if it has inputs.
-    pub sinks: Vec<SinkEntry>,
-    /// The user's tests in the same file.
-    pub tests: Vec<Case>,
-}
-
-/// A source.
-#[derive(Clone, Debug)]
-pub struct SourceEntry {
-    /// Its name.
-    pub name: Arc<str>,
-    /// The line of its description.
-    pub line: u32,
-    /// Its type and settings.
-    pub config: SourceConfig,
-    /// The disk buffer behind the source, for senders that cannot wait.
-    pub buffer: Option<BufferConfig>,
-    /// The tenant that owns the source's events; `None` for the platform's tenant. A tenant that an event names is
-    /// ignored.
-    pub tenant: Option<Arc<str>>,
-    pub(crate) lines: Lines,
-}
-
-/// A transform.
-#[derive(Clone, Debug)]
-pub struct TransformEntry {
-    /// Its name.
-    pub name: Arc<str>,
-    /// The line of its description.
-    pub line: u32,
-    /// The components that it listens to.
-    pub inputs: Vec<Input>,
-    /// Its type and settings.
-    pub config: TransformConfig,
-}
-
-/// A described or built-in sink.
-#[derive(Clone, Debug)]
-pub struct SinkEntry {
-    /// Its name.
-    pub name: Arc<str>,
-    /// The line of its description; 0 if it has none.
-    pub line: u32,
-    /// The components that it listens to.
-    pub inputs: Vec<Input>,
-    /// Its type and settings; `None` for built-in sinks.
-    pub config: Option<SinkConfig>,
-    /// The disk buffer in front of the sink.
-    pub buffer: Option<BufferConfig>,
-    pub(crate) lines: Lines,
-}
-
-/// A connection from another component.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Input {
-    /// The component's name, or `component.output`.
-    pub name: Arc<str>,
-    /// The line of the input; 0 if it was added by default.
-    pub line: u32,
-}
-
-impl Input {
-    /// Returns the component's name without the output.
-    pub fn component(&self) -> &str {
-        self.name.split_once('.').map_or(&self.name, |(component, _)| component)
-    }
-}
-
-/// The line of each setting of a component, by key.
-pub(crate) type Lines = BTreeMap<String, u32>;
-
-/// The kind of a component.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
-    /// A described source.
-    Source,
-    /// A built-in source.
-    OwnSource,
-    /// A transform.
-    Transform,
-    /// A sink.
-    Sink,
-}
 
 impl Topology {
     /// Reads and checks a topology. Returns all components that could be read, and the findings sorted by line. The

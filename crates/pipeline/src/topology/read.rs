@@ -1,10 +1,10 @@
 //! The parser of topology files. It keeps the line of each component. An invalid component does not affect others.
 
-use super::check::{Finding, Problem, name_fault};
-use super::{
-    COMPONENTS_MAX, FILE_BYTES_MAX, Input, Lines, OWN_SINKS, SinkEntry, SourceEntry, Topology, TransformEntry,
+use super::check::name_fault;
+use super::finding::{Finding, Problem};
+use super::parts::{
+    COMPONENTS_MAX, Case, FILE_BYTES_MAX, Input, Lines, OWN_SINKS, SinkEntry, SourceEntry, Topology, TransformEntry,
 };
-use crate::cases::{self, Case};
 use serde::de::DeserializeOwned;
 use std::ops::Range;
 use std::path::PathBuf;
@@ -216,7 +216,7 @@ impl<'t> Reading<'t> {
         let mut tests = Vec::new();
         for value in values.iter() {
             let line = self.line(value.span());
-            if tests.len() >= cases::CASES_MAX {
+            if tests.len() >= super::parts::CASES_MAX {
                 self.found(line, None, Problem::TooMany);
                 break;
             }

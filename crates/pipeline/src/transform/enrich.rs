@@ -6,6 +6,8 @@
 
 mod list;
 
+pub use list::Matches;
+
 use super::{BadTransform, Outputs, Transform};
 use crate::record::Record;
 use arc_swap::ArcSwap;
@@ -34,19 +36,6 @@ pub struct EnrichConfig {
     /// The kind of comparison.
     #[serde(default)]
     matches: Matches,
-}
-
-/// The kind of comparison.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Matches {
-    /// Equal texts; case is ignored.
-    #[default]
-    Same,
-    /// Equal texts, including case.
-    Exactly,
-    /// The key is a network or an address. The longest prefix that contains the value wins.
-    Network,
 }
 
 impl EnrichConfig {

@@ -13,35 +13,11 @@ pub mod route;
 pub mod sample;
 pub mod schema;
 
+pub use config::{TYPES, TransformConfig};
+pub use refusal::Refusal;
+
 use crate::record::Record;
 use condition::BadCondition;
-use events::RejectReason;
-use serde::Deserialize;
-use std::path::Path;
-use std::sync::Arc;
-
-/// The settings of a transform.
-#[derive(Clone, Debug, Deserialize)]
-#[serde(tag = "type", rename_all = "snake_case")]
-pub enum TransformConfig {
-    /// Parses lines, or texts in fields.
-    Parse(parse::ParseConfig),
-    /// Converts fields to OCSF.
-    Normalise(normalise::NormaliseConfig),
-    /// Adds values from lists.
-    Enrich(enrich::EnrichConfig),
-    /// Passes on records that meet a condition.
-    Filter(filter::FilterConfig),
-    /// Distributes records to several outputs.
-    Route(route::RouteConfig),
-    /// Removes confidential data.
-    Redact(redact::RedactConfig),
-    /// Passes on a share of the records.
-    Sample(sample::SampleConfig),
-}
-
-/// The names of all transforms, for messages.
-pub const TYPES: [&str; 7] = ["parse", "normalise", "enrich", "filter", "route", "redact", "sample"];
 
 /// The reason why a transform cannot be opened.
 #[derive(Debug, thiserror::Error)]
@@ -90,45 +66,6 @@ pub enum BadTransform {
     },
 }
 
-impl TransformConfig {
-    /// Compiles the transform. Paths of files are relative to `folder`.
-    ///
-    /// # Errors
-    /// The settings are invalid, or a file cannot be used.
-    pub fn open(&self, folder: &Path) -> Result<Box<dyn Transform>, BadTransform> {
-        Ok(match self {
-            Self::Parse(config) => Box::new(config.open()?),
-            Self::Normalise(config) => Box::new(config.open()?),
-            Self::Enrich(config) => Box::new(config.open(folder)?),
-            Self::Filter(config) => Box::new(config.open()?),
-            Self::Route(config) => Box::new(config.open()?),
-            Self::Redact(config) => Box::new(config.open(folder)?),
-            Self::Sample(config) => Box::new(config.open()?),
-        })
-    }
-
-    /// Returns the name of the transform's type.
-    pub fn type_name(&self) -> &'static str {
-        match self {
-            Self::Parse(_) => "parse",
-            Self::Normalise(_) => "normalise",
-            Self::Enrich(_) => "enrich",
-            Self::Filter(_) => "filter",
-            Self::Route(_) => "route",
-            Self::Redact(_) => "redact",
-            Self::Sample(_) => "sample",
-        }
-    }
-
-    /// Returns the names of the outputs; empty if the only output has the transform's own name.
-    pub fn outputs(&self) -> Vec<Arc<str>> {
-        match self {
-            Self::Route(config) => config.outputs(),
-            _ => Vec::new(),
-        }
-    }
-}
-
 /// An operation that processes one record at a time.
 pub trait Transform: Send + Sync {
     /// Processes a record and adds the result to `out`.
@@ -162,67 +99,6 @@ impl Outputs {
     /// Passes a record to the only output.
     pub fn pass(&mut self, record: Record) {
         self.passed.push((0, record));
-    }
-}
-
-/// The reason why a record became a dead letter.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
-    /// The event could not be extracted or parsed.
-    #[error(transparent)]
-    Rejected(#[from] RejectReason),
-    /// The regular expression does not match.
-    #[error("the expression does not match")]
-    NoMatch,
-    /// The text is not valid CEF.
-    #[error("not CEF: {0}")]
-    NotCef(&'static str),
-    /// The text is not valid LEEF.
-    #[error("not LEEF: {0}")]
-    NotLeef(&'static str),
-    /// The text contains no key-value pairs.
-    #[error("no pair of a key and a value")]
-    NoPairs,
-    /// The field to parse is missing or not a text.
-    #[error("field {0} is missing or not a text")]
-    NoText(String),
-    /// An attribute that the OCSF class requires is missing or has the wrong type.
-    #[error("class {class_uid} of OCSF: {attribute} {why}")]
-    NotOcsf {
-        /// The class.
-        class_uid: u32,
-        /// The attribute.
-        attribute: String,
-        /// The reason.
-        why: &'static str,
-    },
-    /// A sink has rejected the record permanently.
-    #[error("{0}")]
-    Sink(String),
-    /// Records were damaged in a disk buffer.
-    #[error("{bytes} bytes of the buffer are damaged, with {records} records or more")]
-    Damaged {
-        /// The number of skipped bytes.
-        bytes: u64,
-        /// The number of missing records.
-        records: u64,
-    },
-}
-
-impl Refusal {
-    /// Returns a short stable code, which is also used as a metric label.
-    pub fn label(&self) -> &'static str {
-        match self {
-            Self::Rejected(reason) => reason.label(),
-            Self::NoMatch => "no_match",
-            Self::NotCef(_) => "not_cef",
-            Self::NotLeef(_) => "not_leef",
-            Self::NoPairs => "no_pairs",
-            Self::NoText(_) => "no_text",
-            Self::NotOcsf { .. } => "not_ocsf",
-            Self::Sink(_) => "sink_refused",
-            Self::Damaged { .. } => "damaged",
-        }
     }
 }
 

@@ -4,7 +4,8 @@
 //! fields to OCSF names, and other fields are kept under `unmapped`. If the timestamp cannot be read, the time of
 //! receipt is used and the rest of the event is kept.
 
-use super::{BadTransform, Outputs, Refusal, Transform, schema};
+use super::refusal::Refusal;
+use super::{BadTransform, Outputs, Transform, schema};
 use crate::moment::Times;
 use crate::record::Record;
 use events::RejectReason;

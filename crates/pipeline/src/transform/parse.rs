@@ -6,7 +6,8 @@ mod cef;
 mod leef;
 mod pairs;
 
-use super::{BadTransform, Outputs, Refusal, Transform, regex};
+use super::refusal::Refusal;
+use super::{BadTransform, Outputs, Transform, regex};
 use crate::record::Record;
 use crate::table;
 use events::RejectReason;

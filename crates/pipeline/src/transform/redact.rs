@@ -4,7 +4,8 @@
 //! still contains all data, so it is removed from parsed events.
 
 use super::condition::{Condition, ConditionConfig};
-use super::{BadTransform, Outputs, Refusal, Transform, regex};
+use super::refusal::Refusal;
+use super::{BadTransform, Outputs, Transform, regex};
 use crate::record::Record;
 use bytes::Bytes;
 use events::source::text;

@@ -5,7 +5,7 @@
 //! Source: <https://schema.ocsf.io/1.4.0/>. For other classes, including those of extensions, only the attributes that
 //! every event needs are checked. Activities added by later versions are accepted.
 
-use super::Refusal;
+use super::refusal::Refusal;
 use events::event::Fields;
 use events::normalise::{category_of, class};
 use serde_json::Value;

@@ -4,41 +4,15 @@
 //! other write that was sent and not refused. A write replaces those that it certainly saw; of concurrent ones any may
 //! win. With one writer and no faults that leaves exactly one state.
 
-use super::seen::Seen;
+pub use super::change::{Change, Effect, Effects, Entry};
+
+use super::seen::{Seen, WriteId};
+use super::state::{Erasure, Model, Write};
 use super::table::{Rule, rule};
-use super::{Erasure, Model, Write, WriteId};
 use crate::Check;
 use serde_json::Value;
-use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
-
-/// The write of a field.
-#[derive(Clone, Debug)]
-pub enum Effect {
-    Set(Value),
-    Add(i64),
-}
-
-/// The fields of a write, by their stems.
-pub type Effects = BTreeMap<String, Effect>;
-
-/// The change of a record.
-#[derive(Clone, Debug)]
-pub enum Change {
-    Put(Effects),
-    Patch(Effects),
-    Delete,
-}
-
-/// The part of a write that concerns one record.
-#[derive(Clone, Debug)]
-pub struct Entry {
-    pub write: WriteId,
-    pub change: Change,
-    /// Whether the node that took it knew the table as it is. Otherwise `score` may have had either merge rule there.
-    pub is_settled: bool,
-}
 
 /// An entry as one request may see it.
 struct Step<'a> {

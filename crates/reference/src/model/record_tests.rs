@@ -1,9 +1,9 @@
 //! Tests that the model allows what the documentation allows, and no more.
 
-use super::record::{Change, Effect, Entry};
+use super::change::{Change, Effect, Entry};
 use super::seen::Seen;
+use super::state::{Erasure, Model, Write};
 use super::table::Table;
-use super::{Erasure, Model, Write};
 use serde_json::{Value, json};
 use std::time::Duration;
 

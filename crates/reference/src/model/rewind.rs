@@ -1,7 +1,7 @@
 //! The state of a tenant after a restore: what it was at the moment, less what was erased since.
 
-use super::table::Constraint;
-use super::{Model, Presence};
+use super::state::Model;
+use super::table::{Constraint, Presence};
 use serde_json::Value;
 use std::time::Duration;
 

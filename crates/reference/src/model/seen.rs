@@ -1,7 +1,5 @@
 //! Sets of writes.
 
-use super::WriteId;
-
 /// The writes that somebody has certainly seen.
 #[derive(Clone, Debug, Default)]
 pub struct Seen(Vec<u64>);
@@ -29,3 +27,6 @@ impl FromIterator<WriteId> for Seen {
         seen
     }
 }
+
+/// The number of a write, in the order in which the requests were sent.
+pub type WriteId = usize;

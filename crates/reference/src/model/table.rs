@@ -1,7 +1,6 @@
 //! A table: its description as clients last got it, and the writes of its records.
 
-use super::Presence;
-use super::record::Entry;
+use super::change::Entry;
 use crate::Node;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -123,4 +122,13 @@ impl Table {
         *known = version.max(*known);
         before.filter(|before| *before > version)
     }
+}
+
+/// Data that may be hidden: a table that is dropped, or a tenant that is deleted.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Presence {
+    /// Whether it is discarded now, or may be. Its records are then not judged.
+    pub is_in_doubt: bool,
+    /// The number of times that it was discarded. A node that is behind may hide it at any later time.
+    pub discards: u64,
 }

@@ -3,8 +3,9 @@
 use super::client::Client;
 use super::draw::ITEMS;
 use super::pages::Query;
+use super::run::{Answer, items, next_page};
+use super::setup;
 use super::write::{Condition, Operation};
-use super::{Answer, items, next_page, setup};
 use crate::model::record::{Change, Effect};
 use crate::model::table::{Constraint, Role, stem};
 use crate::model::{Erasure, Write};

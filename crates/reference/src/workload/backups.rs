@@ -1,20 +1,17 @@
 //! Backups, and the cluster after a restore. Whoever runs the workload destroys the cluster and restores it.
 
+pub use super::run::Point;
+
 use super::client::Client;
 use super::draw::{NOTE_KEYS, note_key};
+use super::run::{Run, items};
 use super::verify::{self, Verdict, unserved};
-use super::{Run, Workload, items, setup};
+use super::{Workload, setup};
 use crate::model::rewind::{Expected, Sketch, Window};
 use crate::model::table::Role;
 use crate::{Check, Node, Random, Route};
 use std::sync::Arc;
 use std::time::Duration;
-
-/// A moment that can be restored, with the state of each tenant around it.
-pub struct Point {
-    unix_ms: u64,
-    windows: Vec<Window>,
-}
 
 impl Run {
     fn sketches(&self) -> Vec<(Duration, Sketch)> {

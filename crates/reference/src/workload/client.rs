@@ -1,6 +1,6 @@
 //! A client of a tenant: it moves between regions with its session, and sends one request at a time.
 
-use super::{Answer, Run, Tenant};
+use super::run::{Answer, Run, Tenant};
 use crate::model::seen::Seen;
 use crate::model::table::Role;
 use crate::model::{Model, Presence};

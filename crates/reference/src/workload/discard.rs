@@ -3,7 +3,8 @@
 //! A request whose outcome is unknown may take effect at any later time. The model then gives the table or tenant up.
 
 use super::client::Client;
-use super::{Answer, setup};
+use super::run::Answer;
+use super::setup;
 use crate::model::table::{Role, Table};
 use crate::model::{Model, Presence};
 use crate::route::Call;

@@ -1,7 +1,6 @@
 //! Draws writes: keys, values of every type, and the transactions of bank, stock and seats.
 
 use super::client::Client;
-use super::setup::UNITS;
 use super::write::{Condition, Operation};
 use crate::Feature;
 use crate::model::record::{Change, Effect, Effects};
@@ -203,3 +202,8 @@ impl Client {
         }
     }
 }
+
+/// The balance with which each account begins.
+pub const BALANCE: i64 = 100;
+/// The stock with which each item begins.
+pub const UNITS: i64 = 20;

@@ -1,7 +1,7 @@
 //! A follower of a table's changes, who moves between regions and now and then stays away.
 
 use super::client::{Client, Level, Moment};
-use super::{Answer, items};
+use super::run::{Answer, items};
 use crate::model::record::{Change, Effect};
 use crate::model::table::{Rule, rule, stem};
 use crate::{Check, Node, Response, Route};

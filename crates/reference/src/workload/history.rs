@@ -1,7 +1,7 @@
 //! Reads of the past: versions, conflicts, and the values in the audit log.
 
 use super::client::{Client, Moment};
-use super::{Answer, items, next_page};
+use super::run::{Answer, items, next_page};
 use crate::model::record::is_same;
 use crate::model::table::{Role, Rule, rule, stem};
 use crate::{Check, Node, Response, Route};

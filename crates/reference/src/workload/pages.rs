@@ -1,9 +1,8 @@
 //! Lists over several pages, counts, and the sum of the bank.
 
 use super::client::{Client, Level, Moment};
-use super::draw::GROUPS;
-use super::setup::BALANCE;
-use super::{items, next_page};
+use super::draw::{BALANCE, GROUPS};
+use super::run::{items, next_page};
 use crate::model::record::History;
 use crate::model::table::Role;
 use crate::route::Call;

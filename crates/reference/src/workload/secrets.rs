@@ -1,7 +1,7 @@
 //! Programs that may read two fields, and lose their secrets. A node that has refused a secret never takes it again.
 
 use super::client::Client;
-use super::{Answer, items};
+use super::run::{Answer, items};
 use crate::{Check, Feature, Node, Route};
 use serde_json::json;
 use std::collections::BTreeSet;

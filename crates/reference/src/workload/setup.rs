@@ -1,9 +1,9 @@
 //! The beginning of a run, all through the API: accounts, retention times, tables, and their first records.
 
 use super::client::Client;
-use super::draw::{ITEMS, NOTE_KEYS};
+use super::draw::{BALANCE, ITEMS, NOTE_KEYS, UNITS};
+use super::run::{Device, Run, Tenant};
 use super::write::{Condition, Operation};
-use super::{Run, Tenant};
 use crate::model::Model;
 use crate::model::record::{Change, Effect};
 use crate::model::table::{Constraint, Role, Table};
@@ -18,34 +18,6 @@ pub(super) const KEPT_LONG_S: u64 = 86_400;
 const FIRST: Node = Node { region: 0, index: 0 };
 const GIVEN: &str = "Correct-Horse-7-Battery";
 const CHOSEN: &str = "Better-Zebra-9-Stapler";
-/// The time for which a one-time code is the current one, in milliseconds.
-const STEP_MS: u64 = 30_000;
-/// The balance with which each account begins.
-pub const BALANCE: i64 = 100;
-/// The stock with which each item begins.
-pub const UNITS: i64 = 20;
-
-/// A device that makes one-time codes. A node takes the previous, the current and the next one, each once.
-pub struct Device {
-    secret: Option<String>,
-    used: u64,
-}
-
-impl Device {
-    async fn code(&mut self, run: &Run) -> Option<String> {
-        let secret = self.secret.as_ref()?;
-        loop {
-            // The previous code must still be taken when it arrives.
-            let (now_ms, step) = (run.cluster.unix_ms(), self.used + 1);
-            let step = step.max((now_ms + STEP_MS / 10) / STEP_MS - 1);
-            if step <= now_ms / STEP_MS + 1 {
-                self.used = step;
-                return Some(run.cluster.code(secret, step * STEP_MS));
-            }
-            tokio::time::sleep(Duration::from_millis(STEP_MS - now_ms % STEP_MS + 300)).await;
-        }
-    }
-}
 
 async fn log_in(run: &Run, login: &str, password: &str, device: &mut Device) -> Result<String, String> {
     let body = json!({"login": login, "password": password, "totp": device.code(run).await});

@@ -1,7 +1,7 @@
 //! Sends writes, enters them in the model, and judges their responses.
 
-use super::Answer;
 use super::client::{Client, Moment};
+use super::run::Answer;
 use crate::model::record::{Change, Effect, Effects, Entry};
 use crate::model::table::{Constraint, Role, Rule, rule, stem};
 use crate::model::{Model, Write, WriteId};

@@ -6,52 +6,25 @@
 
 mod log;
 mod space;
+mod state;
 
-use crate::engine::{Done, Engine, Log, LogCounters, LogWrite, StateStore};
+pub(crate) use state::Core;
+pub use state::QUEUE_LENGTH_MAX;
+
+use crate::engine::{Engine, Log, StateStore};
 use log::MemoryLog;
 use model::GroupId;
 use parking_lot::Mutex;
-use space::{MemorySpace, SpaceState};
-use std::collections::{BTreeMap, VecDeque};
+use space::MemorySpace;
+use state::State;
+use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
-
-/// Maximum number of queued submissions; further ones are refused.
-///
-/// Without it, a driver that never syncs would grow the queue without bound.
-pub const QUEUE_LENGTH_MAX: usize = 1 << 16;
 
 /// The simulated storage of one node.
 #[derive(Clone)]
 pub struct MemoryEngine {
     core: Arc<Core>,
-}
-
-/// State shared by the engine, its log and its state stores.
-pub(crate) struct Core {
-    state: Mutex<State>,
-}
-
-#[derive(Default)]
-struct State {
-    /// Set by a crash. Every later access through this engine fails.
-    is_dead: bool,
-    syncs_at_once: bool,
-    lies: bool,
-    is_full: bool,
-    /// The writes to state stores until the power is cut, if it will be.
-    writes_left: Option<usize>,
-    failed: Option<String>,
-    queue: VecDeque<Submission>,
-    log: log::LogState,
-    spaces: BTreeMap<String, SpaceState>,
-    counters: LogCounters,
-}
-
-struct Submission {
-    writes: Vec<LogWrite>,
-    wants_sync: bool,
-    done: Done,
 }
 
 impl MemoryEngine {
@@ -114,7 +87,7 @@ impl MemoryEngine {
                 state.log.unsynced.iter().for_each(|write| durable.apply(write));
             }
             dropped.iter().take(count).flat_map(|s| &s.writes).for_each(|write| durable.apply(write));
-            next.log = log::LogState::restored(durable);
+            next.log = state::LogState::restored(durable);
             next.spaces = state.spaces.iter().map(|(name, space)| (name.clone(), space.restored())).collect();
             next.syncs_at_once = state.syncs_at_once;
             next.lies = state.lies;
@@ -177,91 +150,6 @@ impl Engine for MemoryEngine {
         state.check_alive()?;
         state.spaces.entry(name.to_owned()).or_default().open(keyspaces)?;
         Ok(Arc::new(MemorySpace::new(self.core.clone(), name)))
-    }
-}
-
-impl Core {
-    fn submit(&self, submission: Submission) {
-        let mut state = self.state.lock();
-        if state.is_dead {
-            drop(state);
-            return; // The node has crashed, so the callback is dropped uncalled.
-        }
-        if let Some(reason) = state.failed.clone() {
-            drop(state);
-            return (submission.done)(Err(io::Error::other(reason)));
-        }
-        if state.queue.len() >= QUEUE_LENGTH_MAX {
-            drop(state);
-            return (submission.done)(Err(io::Error::new(io::ErrorKind::WouldBlock, "the log's queue is full")));
-        }
-        state.queue.push_back(submission);
-        let at_once = state.syncs_at_once;
-        drop(state);
-        if at_once {
-            self.sync_some(usize::MAX);
-        }
-    }
-
-    fn sync_some(&self, count: usize) -> usize {
-        let mut state = self.state.lock();
-        if state.is_dead {
-            return 0;
-        }
-        let result = state.check_room();
-        // After a failure every queued submission fails, because callbacks must keep the order of the log.
-        let count = if result.is_err() { state.queue.len() } else { count.min(state.queue.len()) };
-        let batch: Vec<Submission> = state.queue.drain(..count).collect();
-        if result.is_ok() {
-            state.write(&batch);
-        }
-        drop(state);
-        for submission in batch {
-            (submission.done)(result.as_ref().map(|_| ()).map_err(|e| io::Error::new(e.kind(), e.to_string())));
-        }
-        count
-    }
-}
-
-impl State {
-    fn check_alive(&self) -> io::Result<()> {
-        if self.is_dead { Err(io::Error::new(io::ErrorKind::BrokenPipe, "this node has crashed")) } else { Ok(()) }
-    }
-
-    /// Returns an error if the disk takes no writes. After the first such error all writes fail until a restart.
-    fn check_room(&mut self) -> io::Result<()> {
-        self.check_alive()?;
-        if let Some(reason) = &self.failed {
-            return Err(io::Error::other(reason.clone()));
-        }
-        if self.is_full {
-            self.failed = Some("no space left on the disk".into());
-            return Err(io::Error::new(io::ErrorKind::StorageFull, "no space left on the disk"));
-        }
-        Ok(())
-    }
-
-    /// Counts a write to a state store towards [`MemoryEngine::cut_after`]. Returns whether it is durable at once.
-    fn count_write(&mut self) -> io::Result<bool> {
-        let Some(left) = &mut self.writes_left else { return Ok(false) };
-        *left = left.checked_sub(1).ok_or_else(|| io::Error::other("the power is gone"))?;
-        Ok(true)
-    }
-
-    fn write(&mut self, batch: &[Submission]) {
-        for write in batch.iter().flat_map(|submission| &submission.writes) {
-            self.log.write(write);
-            if let LogWrite::Append { entries, .. } = write {
-                self.counters.entries += entries.len() as u64;
-                self.counters.bytes += entries.iter().map(|(_, bytes)| bytes.len() as u64).sum::<u64>();
-            }
-        }
-        if batch.iter().any(|submission| submission.wants_sync) {
-            self.counters.syncs += 1;
-            if !self.lies {
-                self.log.sync();
-            }
-        }
     }
 }
 

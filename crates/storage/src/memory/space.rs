@@ -1,9 +1,9 @@
 //! The state store of a group in memory: a visible copy and the copy of the last flush.
 
-use super::{Core, State, log};
-use crate::batch::{Batch, Update};
+use super::state::{Core, Rows, SpaceState, State};
+use crate::batch::{Batch, Keyspace, Update};
 use crate::checked;
-use crate::engine::{Checkpoint, FileMeta, Install, Keyspace, StateStore};
+use crate::engine::{Checkpoint, FileMeta, Install, StateStore};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -11,57 +11,8 @@ use std::io;
 use std::ops::Bound;
 use std::sync::Arc;
 
-/// The rows of one keyspace, copied on write.
-type Rows = Arc<BTreeMap<Vec<u8>, Vec<u8>>>;
-
 /// Maximum size of one installed file. Simulated state is small.
 const FILE_BYTES_MAX: usize = 256 << 20;
-
-/// A state store on the simulated disk.
-#[derive(Default)]
-pub(super) struct SpaceState {
-    keyspaces: Vec<String>,
-    visible: Vec<Rows>,
-    durable: Vec<Rows>,
-}
-
-impl SpaceState {
-    /// Checks that the known keyspaces match and appends new ones.
-    pub(super) fn open(&mut self, keyspaces: &[&'static str]) -> io::Result<()> {
-        let known = self.keyspaces.len().min(keyspaces.len());
-        if keyspaces.len() > usize::from(u8::MAX) || self.keyspaces[..known] != keyspaces[..known] {
-            return Err(io::Error::new(io::ErrorKind::InvalidInput, "the space has other keyspaces"));
-        }
-        for name in &keyspaces[known..] {
-            crate::name::check(name)?;
-            self.keyspaces.push((*name).to_owned());
-            self.visible.push(Rows::default());
-            self.durable.push(Rows::default());
-        }
-        Ok(())
-    }
-
-    /// Returns the state after a crash.
-    pub(super) fn restored(&self) -> Self {
-        Self { keyspaces: self.keyspaces.clone(), visible: self.durable.clone(), durable: self.durable.clone() }
-    }
-
-    pub(super) fn flip(&mut self, keyspace: Keyspace, key: &[u8], bit: usize) -> bool {
-        let at = usize::from(keyspace.0);
-        let mut was_there = false;
-        for rows in [self.durable.get_mut(at), self.visible.get_mut(at)].into_iter().flatten() {
-            if let Some(stored) = Arc::make_mut(rows).get_mut(key) {
-                log::flip(stored, bit);
-                was_there = true;
-            }
-        }
-        was_there
-    }
-
-    fn rows(&self, keyspace: Keyspace) -> io::Result<&Rows> {
-        self.visible.get(usize::from(keyspace.0)).ok_or_else(no_keyspace)
-    }
-}
 
 /// A handle of one state store, valid until the next simulated crash.
 #[derive(Clone)]
@@ -300,8 +251,4 @@ pub(crate) fn is_empty_range(from: Bound<&[u8]>, to: Bound<&[u8]>) -> bool {
         (Bound::Included(from), Bound::Included(to)) => from > to,
         (Bound::Included(from) | Bound::Excluded(from), Bound::Excluded(to) | Bound::Included(to)) => from >= to,
     }
-}
-
-fn no_keyspace() -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidInput, "the space has no such keyspace")
 }

@@ -1,9 +1,9 @@
 //! A frozen copy of a state store: hard links to its tables and a copy of the files that list them.
 
+use super::core::Core;
 use super::disk::{self, Removal};
 use super::error::io_error;
 use super::generation::{CHECKPOINT_PREFIX, Generation};
-use super::space::Core;
 use super::stream_file::StreamFile;
 use crate::engine::{Checkpoint, FileMeta};
 use parking_lot::Mutex;

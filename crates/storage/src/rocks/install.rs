@@ -2,15 +2,14 @@
 //!
 //! Files are hashed and synced as they arrive, so that finishing is fast even for a large checkpoint.
 
+use super::core::Core;
 use super::disk::{self, Removal};
 use super::generation::{self, Generation};
-use super::space::Core;
 use super::stream_file::StreamFile;
 use crate::engine::{CHECKPOINT_FILES_MAX, FileMeta, Install};
 use std::collections::BTreeMap;
-use std::fs;
-use std::io;
 use std::sync::Arc;
+use std::{fs, io};
 
 pub(super) struct RocksInstall {
     space: Arc<Core>,

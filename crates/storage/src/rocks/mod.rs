@@ -5,6 +5,7 @@
 
 mod checkpoint;
 mod compact;
+mod core;
 mod disk;
 mod env;
 mod error;

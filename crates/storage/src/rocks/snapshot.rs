@@ -2,21 +2,15 @@
 //!
 //! Never uses the row cache, which has the present rows.
 
+use super::core::{Core, Scan, read_only};
 use super::error::io_error;
 use super::generation::Generation;
-use super::space::{Core, Scan, read_only};
-use crate::batch::Batch;
-use crate::engine::{Checkpoint, Install, Keyspace, StateStore};
-use parking_lot::{Condvar, Mutex};
+use crate::batch::{Batch, Keyspace};
+use crate::engine::{Checkpoint, Install, StateStore};
 use rocksdb::{ReadOptions, Snapshot};
-use std::collections::BTreeSet;
 use std::io;
 use std::ops::Bound;
 use std::sync::Arc;
-use std::time::Duration;
-
-/// The interval at which a wait for snapshots asks whether it should go on.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 self_cell::self_cell!(
     /// A snapshot with its database, which stays open even if a checkpoint replaces it.
@@ -26,32 +20,6 @@ self_cell::self_cell!(
         dependent: Snapshot,
     }
 );
-
-/// The open snapshots of a state store.
-#[derive(Default)]
-pub(super) struct Readers {
-    /// The number of the next snapshot, and those of the open ones.
-    open: Mutex<(u64, BTreeSet<u64>)>,
-    closed: Condvar,
-}
-
-impl Readers {
-    /// Waits until the snapshots that are open now are closed, while `goes_on`.
-    pub(super) fn wait_for_present(&self, goes_on: &dyn Fn() -> bool) -> io::Result<()> {
-        let next = self.open.lock().0;
-        loop {
-            let mut open = self.open.lock();
-            if open.1.first().is_none_or(|oldest| *oldest >= next) {
-                return Ok(());
-            }
-            self.closed.wait_for(&mut open, LOOK_EVERY);
-            drop(open);
-            if !goes_on() {
-                return Err(io::ErrorKind::Interrupted.into());
-            }
-        }
-    }
-}
 
 /// The entry of a snapshot among the open ones.
 struct Reader {

@@ -1,21 +1,22 @@
 //! The state store of one group: a database without a write-ahead log, because the Raft log is replayed instead.
 
 use super::checkpoint::{RocksCheckpoint, link_tables};
+use super::core::{Core, Readers, Scan};
 use super::disk::{self, Removal};
 use super::error::{OpenError, Part, io_error};
 use super::generation::{self, Generation};
 use super::install::RocksInstall;
 use super::options::{READ_AT_RANDOM, Shared};
-use super::snapshot::{Readers, RocksSnapshot};
-use crate::batch::{Batch, Update};
-use crate::engine::{Checkpoint, Install, Keyspace, StateStore};
+use super::snapshot::RocksSnapshot;
+use crate::batch::{Batch, Keyspace, Update};
+use crate::engine::{Checkpoint, Install, StateStore};
 use parking_lot::{RwLock, RwLockReadGuard};
-use rocksdb::{FlushOptions, ReadOptions, WriteBatch, WriteOptions};
+use rocksdb::{ReadOptions, WriteBatch, WriteOptions};
 use std::io;
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::AtomicU64;
 
 /// Maximum number of keyspaces in a state store.
 pub const KEYSPACES_MAX: usize = 64;
@@ -26,23 +27,6 @@ const BATCH_HEAD_BYTES: usize = 1024;
 /// A handle of an open state store.
 #[derive(Clone)]
 pub(super) struct RocksSpace(Arc<Core>);
-
-pub(super) struct Core {
-    pub(super) directory: PathBuf,
-    pub(super) part: Part,
-    pub(super) keyspaces: Vec<&'static str>,
-    /// Reads and writes take the read lock; only installing a checkpoint takes the write lock. A snapshot keeps its
-    /// generation open without the lock.
-    pub(super) generation: RwLock<Arc<Generation>>,
-    /// The open snapshots.
-    pub(super) readers: Readers,
-    /// Declared after the database, so that the directory lock is released last.
-    pub(super) shared: Arc<Shared>,
-    /// The number of the next directory; never reused while the process runs.
-    next_number: AtomicU64,
-    /// Whether this is a view of an earlier state, which takes no writes.
-    is_frozen: bool,
-}
 
 impl RocksSpace {
     pub(super) fn open(
@@ -99,40 +83,6 @@ fn check_keyspaces(keyspaces: &[&'static str]) -> io::Result<()> {
         }
     }
     Ok(())
-}
-
-impl Core {
-    pub(super) fn name_of(&self, keyspace: Keyspace) -> io::Result<&'static str> {
-        let name = self.keyspaces.get(usize::from(keyspace.0)).copied();
-        name.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "the space has no such keyspace"))
-    }
-
-    /// Returns a directory number that no other checkpoint or install of this state store uses.
-    pub(super) fn fresh_number(&self) -> u64 {
-        self.next_number.fetch_add(1, Ordering::Relaxed)
-    }
-
-    /// Stops the engine if `result` is an error, because the content of the disk is then unknown.
-    pub(super) fn strike<T>(&self, doing: &str, result: io::Result<T>) -> io::Result<T> {
-        result.inspect_err(|error| self.shared.strike(format!("{doing} {}: {error}", self.part)))
-    }
-
-    /// Returns an error if the store takes no writes.
-    fn check(&self) -> io::Result<()> {
-        if self.is_frozen {
-            return Err(read_only());
-        }
-        self.shared.check()
-    }
-
-    fn flush(&self, generation: &Generation) -> io::Result<()> {
-        self.check()?;
-        let families: Vec<_> = self.keyspaces.iter().map(|name| generation.family(name)).collect();
-        let all: Vec<_> = families.iter().collect();
-        let mut options = FlushOptions::default();
-        options.set_wait(true);
-        self.strike("flushing", generation.db.flush_cfs_opt(&all, &options).map_err(io_error))
-    }
 }
 
 impl StateStore for RocksSpace {
@@ -233,82 +183,6 @@ impl StateStore for RocksSpace {
         };
         self.0.keyspaces.iter().map(size_of).sum()
     }
-}
-
-/// The parameters of [`StateStore::scan_within`].
-pub(super) struct Scan<'a> {
-    pub(super) from: Bound<&'a [u8]>,
-    pub(super) to: Bound<&'a [u8]>,
-    pub(super) reverse: bool,
-    pub(super) limit: usize,
-    pub(super) bytes_max: usize,
-}
-
-impl Scan<'_> {
-    /// Reads the rows from a keyspace.
-    pub(super) fn of(
-        self,
-        generation: &Generation,
-        keyspace: &str,
-        mut options: ReadOptions,
-    ) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
-        let Self { from, to, reverse, limit, bytes_max } = self;
-        let (lower, upper) = (lower_bound(from), upper_bound(to));
-        let mut found = Vec::new();
-        if upper.as_ref().is_some_and(|upper| lower >= *upper) {
-            return Ok(found);
-        }
-        options.set_iterate_lower_bound(lower);
-        if let Some(upper) = upper {
-            options.set_iterate_upper_bound(upper);
-        }
-        let mut rows = generation.db.raw_iterator_cf_opt(&generation.family(keyspace), options);
-        if reverse {
-            rows.seek_to_last()
-        } else {
-            rows.seek_to_first()
-        }
-        let mut size_bytes = 0;
-        while found.len() < limit
-            && size_bytes < bytes_max
-            && let Some((key, value)) = rows.item()
-        {
-            size_bytes += value.len();
-            found.push((key.to_vec(), value.to_vec()));
-            if reverse { rows.prev() } else { rows.next() }
-        }
-        rows.status().map_err(io_error)?;
-        Ok(found)
-    }
-}
-
-/// Returns the error of a write to an earlier state.
-pub(super) fn read_only() -> io::Error {
-    io::Error::new(io::ErrorKind::ReadOnlyFilesystem, "this state is frozen")
-}
-
-/// Returns the first key inside the range.
-fn lower_bound(from: Bound<&[u8]>) -> Vec<u8> {
-    match from {
-        Bound::Unbounded => Vec::new(),
-        Bound::Included(key) => key.to_vec(),
-        Bound::Excluded(key) => next_key(key),
-    }
-}
-
-/// Returns the first key after the range, or `None` if it is unbounded.
-fn upper_bound(to: Bound<&[u8]>) -> Option<Vec<u8>> {
-    match to {
-        Bound::Unbounded => None,
-        Bound::Included(key) => Some(next_key(key)),
-        Bound::Excluded(key) => Some(key.to_vec()),
-    }
-}
-
-fn next_key(key: &[u8]) -> Vec<u8> {
-    let mut next = key.to_vec();
-    next.push(0);
-    next
 }
 
 /// Returns the path of a state store's directory in the data directory.

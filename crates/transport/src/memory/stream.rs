@@ -2,7 +2,7 @@
 //!
 //! A frame never overtakes another, and the end of a dead process never looks like a regular end of the stream.
 
-use super::{Seat, World};
+use super::world::{Seat, World};
 use crate::link::{FRAME_BYTES_MAX, FrameSink, FrameSource, FrameStream, LinkError};
 use async_trait::async_trait;
 use bytes::Bytes;

@@ -1,9 +1,11 @@
 //! Creates a connection to a node: dials, exchanges the hello, and wakes all waiting callers.
 
+use super::error::Code;
+use super::hello::{reason, refuse};
 use super::serve::serve_connection;
+use super::shared::Shared;
 use super::slot::{Established, Slot, Way};
-use super::{Code, Shared, stream};
-use crate::frame::{Decoder, HELLO_BYTES_MAX, Hello, LENGTH_BYTES, length, welcome_decode};
+use crate::frame::{Decoder, HELLO_BYTES_MAX, Hello, length, welcome_decode};
 use crate::identity::{Identity, IdentityError};
 use crate::link::LinkError;
 use bytes::Bytes;
@@ -39,25 +41,6 @@ enum DialError {
     Timeout,
     #[error("the other side does not speak this protocol")]
     Protocol,
-}
-
-/// Describes why a connection ended, including the reason given by the other side.
-pub(super) fn reason(error: &quinn::ConnectionError) -> String {
-    match error {
-        quinn::ConnectionError::ApplicationClosed(close) if close.error_code == Code::NotLetIn.into() => {
-            format!("refused by the other side: {}", printable(&close.reason))
-        }
-        quinn::ConnectionError::ApplicationClosed(close) => {
-            format!("closed by the other side: {}", printable(&close.reason))
-        }
-        other => other.to_string(),
-    }
-}
-
-/// Makes text from the other side safe to log.
-fn printable(bytes: &[u8]) -> String {
-    let text = String::from_utf8_lossy(&bytes[..bytes.len().min(200)]);
-    text.chars().map(|character| if character.is_control() { ' ' } else { character }).collect()
 }
 
 /// Returns the connection to a node, and dials if there is none. Fails at once if the last attempt was too recent.
@@ -119,11 +102,6 @@ async fn dial(shared: &Shared, to: NodeId, address: &Address) -> Result<(Identit
     }
 }
 
-/// Closes a connection and sends the reason to the other side.
-pub(super) fn refuse(connection: &Connection, reason: &str) {
-    connection.close(Code::NotLetIn.into(), reason.as_bytes());
-}
-
 /// Exchanges the hello. Returns the id of the other process's start, or `None` if the answer is malformed.
 async fn hello(connection: &Connection, hello: Hello) -> Result<Option<u64>, quinn::ConnectionError> {
     let (mut send, mut receive) = connection.open_bi().await?;
@@ -146,14 +124,4 @@ fn welcome(bytes: &[u8]) -> Option<u64> {
     decoder.push(bytes);
     let frame = decoder.frame().ok().flatten().filter(|_| decoder.is_empty())?;
     welcome_decode(&frame)
-}
-
-/// Reads the hello of a node that dialled. Returns `None` if it is malformed.
-pub(super) async fn hear(receive: &mut quinn::RecvStream) -> Option<Hello> {
-    let mut decoder = Decoder::default();
-    let bounded = |decoder: &mut Decoder| match decoder.announced()? {
-        Some(size_bytes) if size_bytes + LENGTH_BYTES > HELLO_BYTES_MAX => Err(crate::frame::FrameError::Malformed),
-        _ => decoder.frame(),
-    };
-    Hello::decode(&stream::read(&mut decoder, receive, bounded).await.ok().flatten()?)
 }

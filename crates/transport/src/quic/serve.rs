@@ -2,10 +2,11 @@
 //!
 //! A stream that violates the protocol is closed and counted; other streams are not affected.
 
-use super::dial::{hear, reason, refuse};
+use super::error::Code;
+use super::hello::{hear, reason, refuse};
+use super::shared::{Places, Shared, report};
 use super::slot::{Established, Slot};
-use super::stream::{self, QuicStream, ReadError, SendHalf};
-use super::{COPY_BYTES_MAX, Code, Places, Shared};
+use super::stream::{self, COPY_BYTES_MAX, QuicStream, ReadError, SendHalf};
 use crate::frame::{Answer, Decoder, FrameError, LENGTH_BYTES, Opening, length, welcome_encode};
 use crate::identity::IdentityError;
 use crate::link::{FRAME_BYTES_MAX, Handler, Peer, Service};
@@ -15,7 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::Semaphore;
-use tokio::task::{JoinError, JoinSet};
+use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 /// Maximum number of connections with an unfinished handshake or hello. Further ones are refused.
@@ -67,15 +68,6 @@ pub(super) async fn accept(shared: Arc<Shared>) {
     }
     while let Some(done) = tasks.join_next().await {
         report(done);
-    }
-}
-
-/// Logs a panic of a task. It is a bug, but must not stop the node.
-pub(super) fn report(done: Result<(), JoinError>) {
-    if let Err(error) = done
-        && error.is_panic()
-    {
-        tracing::error!(%error, "a task of a link panicked");
     }
 }
 

@@ -1,6 +1,6 @@
 //! The state of one other node: its address, its connection, and the time of the next attempt.
 
-use super::{Code, PeerStatus};
+use super::error::Code;
 use model::NodeId;
 use model::address::Address;
 use quinn::Connection;
@@ -213,6 +213,31 @@ fn backoff(failed: u32, random: u64) -> Duration {
     let longest = BACKOFF_MIN.saturating_mul(1 << failed.min(16)).min(BACKOFF_MAX);
     let half_ms = (longest.as_millis() / 2) as u64;
     longest - Duration::from_millis(random % (half_ms + 1))
+}
+
+/// The status of the connection to another node.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PeerStatus {
+    /// The address at which the node is dialled.
+    pub address: Option<Address>,
+    /// The round-trip time of the current connection, if there is one.
+    pub rtt: Option<Duration>,
+    /// The largest packet that the current connection carries, in bytes, if there is one.
+    pub packet_bytes: Option<u16>,
+    /// Number of packets sent on the current connection, if there is one.
+    pub sent_packets: Option<u64>,
+    /// Number of connections made by either side.
+    pub connects: u64,
+    /// Number of failed attempts to dial.
+    pub failures: u64,
+    /// The reason of the latest failure or loss of a connection. Cleared when a new connection is made.
+    pub error: Option<String>,
+    /// Number of bytes sent in bodies and frames.
+    pub sent_bytes: u64,
+    /// Number of bytes received in bodies and frames.
+    pub received_bytes: u64,
+    /// Number of its streams that violated the protocol.
+    pub malformed: u64,
 }
 
 #[cfg(test)]

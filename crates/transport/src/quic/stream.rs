@@ -3,8 +3,8 @@
 //! A stream dropped in the middle of a frame is reset, so that the other side never mistakes a partial frame for a
 //! whole one. A stream dropped between frames is finished normally.
 
+use super::error::Code;
 use super::slot::Slot;
-use super::{COPY_BYTES_MAX, Code};
 use crate::frame::{Decoder, FrameError, LENGTH_BYTES, length};
 use crate::link::{FRAME_BYTES_MAX, FrameSink, FrameSource, FrameStream, LinkError};
 use async_trait::async_trait;
@@ -198,3 +198,6 @@ impl FrameSource for Source {
         }
     }
 }
+
+/// Maximum size of a body that is copied behind its header, to save a write.
+pub(super) const COPY_BYTES_MAX: usize = 4096;

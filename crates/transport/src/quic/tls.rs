@@ -3,7 +3,7 @@
 //! Allows only TLS 1.3 and no resumption, because a resumed session would skip the certificate. Does not check DNS
 //! names: a node's identity is the node name in its certificate, which the hello exchange checks.
 
-use super::QuicError;
+use super::error::QuicError;
 use crate::identity::Identity;
 use arc_swap::ArcSwap;
 use keyring::{MacKey, Secret};
@@ -18,7 +18,8 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert, WebPkiClientVerifier};
 use rustls::sign::CertifiedKey;
 use rustls::time_provider::TimeProvider;
-use rustls::{DigitallySignedStruct, PeerMisbehaved, RootCertStore, SignatureScheme, version::TLS13};
+use rustls::version::TLS13;
+use rustls::{DigitallySignedStruct, PeerMisbehaved, RootCertStore, SignatureScheme};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;

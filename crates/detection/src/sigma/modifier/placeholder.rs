@@ -3,7 +3,7 @@
 //! A rule with a placeholder that has no values is refused. The placeholder would never match, so its negation would
 //! match everything.
 
-use super::Reading;
+use crate::sigma::effect::Reading;
 use crate::sigma::error::Reason;
 use crate::sigma::pipeline::{Filling, PLACEHOLDER_VALUES_MAX};
 

@@ -98,8 +98,8 @@ pub fn known(channel: &str, event_id: u32, event_type: &str) -> Known {
         Some(&"powershell") => of_powershell(event_id),
         Some(&"powershell-classic") => of_classic_powershell(event_id),
         // SigmaHQ's guide to this log source names both this event and Sysmon's.
-        Some(&"security") if event_id == super::PROCESS_CREATED => &["process_creation"],
-        Some(&"windefend") if super::THREATS.contains(&event_id) => &["antivirus"],
+        Some(&"security") if event_id == PROCESS_CREATED => &["process_creation"],
+        Some(&"windefend") if THREATS.contains(&event_id) => &["antivirus"],
         _ => &[],
     };
     Known { product, services, categories }
@@ -129,7 +129,7 @@ fn of_sysmon(event_id: u32, event_type: &str) -> &'static [&'static str] {
         10 => &["process_access"],
         11 => &["file_event"],
         // This id stands for two categories, which only the type distinguishes.
-        super::KEY_CHANGED => match event_type {
+        KEY_CHANGED => match event_type {
             "CreateKey" => &["registry_add"],
             "DeleteKey" | "DeleteValue" => &["registry_delete"],
             _ => &["registry_add", "registry_delete"],
@@ -168,3 +168,10 @@ fn of_classic_powershell(event_id: u32) -> &'static [&'static str] {
         _ => &[],
     }
 }
+
+/// The id of the security event for a new process.
+pub const PROCESS_CREATED: u32 = 4688;
+/// The id of Sysmon's event for an added or deleted registry key. Its category depends on its type.
+pub const KEY_CHANGED: u32 = 12;
+/// The ids of Defender's events that name a threat and its file.
+pub(super) const THREATS: [u32; 12] = [1006, 1007, 1008, 1009, 1010, 1011, 1012, 1017, 1018, 1019, 1115, 1116];

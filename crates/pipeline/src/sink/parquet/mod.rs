@@ -7,8 +7,7 @@ mod store;
 
 pub use store::BucketConfig;
 
-use super::config::Wants;
-use super::{Bulk, Notice, Refused, Roll, Sink};
+use super::{Bulk, Notice, Refused, Roll, Sink, Wants};
 use crate::resource::{Invalid, OpenError};
 use archive::export::{self, Row};
 use async_trait::async_trait;

@@ -5,6 +5,8 @@
 
 mod row;
 
+pub use row::{BadgeConfig, Column};
+
 use super::counters::add;
 use super::file::{self, Chunk, Cut, Follow};
 use super::{Batch, Source, Surroundings};
@@ -12,74 +14,8 @@ use crate::moment::Times;
 use crate::resource::{Invalid, OpenError};
 use events::{Position, RawEvent, Reject, RejectReason, SourceKind};
 use row::{Header, Reading};
-use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-
-/// The meaning of a column, as used by rules.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Column {
-    /// The time at which the door was used.
-    Time,
-    /// The date, if `time` contains only the time of day.
-    Date,
-    /// The number of the badge.
-    Badge,
-    /// The holder of the badge, as a login name if possible.
-    Person,
-    /// Whether the holder is an employee, a contractor or a visitor.
-    PersonKind,
-    /// The person whom a visitor visits.
-    Host,
-    /// The door or reader.
-    Door,
-    /// The building or place.
-    Site,
-    /// The platform's region that contains the site.
-    Region,
-    /// The direction: `in` or `out`.
-    Direction,
-    /// Whether the door opened: `granted` or `denied`.
-    Outcome,
-    /// The reason why the door did not open.
-    Reason,
-}
-
-/// The settings of a source of badge records.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct BadgeConfig {
-    /// The path patterns, such as `/srv/badges/*.csv`.
-    pub paths: Vec<PathBuf>,
-    /// The name of each column in the file. `time` and one of `badge` and `person` are required.
-    pub columns: BTreeMap<Column, String>,
-    /// The delimiter. If the header does not match with it, other common delimiters are tried.
-    #[serde(default = "comma")]
-    pub delimiter: char,
-    /// The format of timestamps, as for strftime. Without it, all usual unambiguous formats are accepted.
-    #[serde(default)]
-    pub time_format: Option<String>,
-    /// The translation of the file's words for `outcome` and `direction`: `{ erlaubt = "granted" }`.
-    #[serde(default)]
-    pub translate: BTreeMap<String, String>,
-    /// The time zone of timestamps that name none, such as `Europe/Berlin`.
-    #[serde(default = "utc")]
-    pub time_zone: String,
-    /// The interval between checks for new data, in milliseconds.
-    #[serde(default = "file::poll_milliseconds")]
-    pub poll_milliseconds: u64,
-}
-
-fn comma() -> char {
-    ','
-}
-
-fn utc() -> String {
-    "UTC".to_owned()
-}
 
 impl BadgeConfig {
     /// Returns all errors in the settings.

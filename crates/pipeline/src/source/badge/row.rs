@@ -3,12 +3,14 @@
 //! Pure. The table begins with the first row that contains all configured column names. Rows above it are ignored, and
 //! it also determines the delimiter. Every later row becomes an event or an error with its line and column.
 
-use super::{BadgeConfig, Column};
 use crate::moment::Times;
+use crate::source::file;
 use crate::table;
 use events::RejectReason;
 use events::source::badge::{BadgeUse, Direction, Outcome};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 
 /// The maximum number of unconfigured columns that are kept.
 const OTHER_MAX: usize = 64;
@@ -143,6 +145,69 @@ fn row(bytes: &[u8], delimiter: u8, line: u64) -> Result<csv::StringRecord, Reje
     let row = table::cells(bytes, delimiter);
     let is_fine = (1..=COLUMNS_MAX).contains(&row.len());
     if is_fine { Ok(row) } else { Err(RejectReason::BadRow { line, column: "all".to_owned() }) }
+}
+
+/// The meaning of a column, as used by rules.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Column {
+    /// The time at which the door was used.
+    Time,
+    /// The date, if `time` contains only the time of day.
+    Date,
+    /// The number of the badge.
+    Badge,
+    /// The holder of the badge, as a login name if possible.
+    Person,
+    /// Whether the holder is an employee, a contractor or a visitor.
+    PersonKind,
+    /// The person whom a visitor visits.
+    Host,
+    /// The door or reader.
+    Door,
+    /// The building or place.
+    Site,
+    /// The platform's region that contains the site.
+    Region,
+    /// The direction: `in` or `out`.
+    Direction,
+    /// Whether the door opened: `granted` or `denied`.
+    Outcome,
+    /// The reason why the door did not open.
+    Reason,
+}
+
+/// The settings of a source of badge records.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct BadgeConfig {
+    /// The path patterns, such as `/srv/badges/*.csv`.
+    pub paths: Vec<PathBuf>,
+    /// The name of each column in the file. `time` and one of `badge` and `person` are required.
+    pub columns: BTreeMap<Column, String>,
+    /// The delimiter. If the header does not match with it, other common delimiters are tried.
+    #[serde(default = "comma")]
+    pub delimiter: char,
+    /// The format of timestamps, as for strftime. Without it, all usual unambiguous formats are accepted.
+    #[serde(default)]
+    pub time_format: Option<String>,
+    /// The translation of the file's words for `outcome` and `direction`: `{ erlaubt = "granted" }`.
+    #[serde(default)]
+    pub translate: BTreeMap<String, String>,
+    /// The time zone of timestamps that name none, such as `Europe/Berlin`.
+    #[serde(default = "utc")]
+    pub time_zone: String,
+    /// The interval between checks for new data, in milliseconds.
+    #[serde(default = "file::poll_milliseconds")]
+    pub poll_milliseconds: u64,
+}
+
+fn comma() -> char {
+    ','
+}
+
+fn utc() -> String {
+    "UTC".to_owned()
 }
 
 #[cfg(test)]

@@ -11,16 +11,13 @@
 //! A last record without a newline is returned when the file has not changed for a while. If it continues later, the
 //! whole record is returned again as another one.
 
-mod found;
-
 use super::checkpoint::{Checkpoint, Mark, Place, Print};
-use super::cut::Cut;
+use super::cut::{Cut, line_count, trimmed};
 use super::find;
 use bytes::Bytes;
 use encryption::Files;
 use events::RejectReason;
 use events::source::text::Encoding;
-use found::Found;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io;
@@ -482,3 +479,68 @@ fn read_at(file: &File, offset: u64, size: usize) -> io::Result<Vec<u8>> {
 
 #[cfg(test)]
 mod tests;
+
+/// The records found so far, and the progress in the bytes.
+struct Found {
+    encoding: Encoding,
+    /// The number of bytes processed: `at` after decoding, `read` as stored in the file.
+    at: usize,
+    read: usize,
+    lines: u64,
+    skips: bool,
+    /// The part of the first record that was returned before.
+    begun: Bytes,
+    records: Vec<Record>,
+}
+
+impl Default for Found {
+    fn default() -> Self {
+        let (encoding, begun) = (Encoding::Bytes, Bytes::new());
+        Self { encoding, at: 0, read: 0, lines: 0, skips: false, begun, records: Vec::new() }
+    }
+}
+
+impl Found {
+    fn cut(&mut self, bytes: &Bytes, cut: Cut, is_last: bool, from: &Place) {
+        let most = cut.size_bytes_max();
+        let too_large = RejectReason::TooLarge { limit_bytes: most as u64 };
+        while self.records.len() < RECORDS_MAX && self.at < bytes.len() {
+            let rest = &bytes[self.at..];
+            let (offset, line) = (from.offset + self.read as u64, from.lines + self.lines + 1);
+            let newline = memchr::memchr(b'\n', rest).map(|end| end + 1);
+            if self.skips {
+                self.take(&rest[..newline.unwrap_or(rest.len())]);
+                self.skips = newline.is_none();
+                continue;
+            }
+            let end = cut.end(rest).or(is_last.then_some(rest.len()));
+            match end {
+                Some(end) => {
+                    let record = trimmed(&rest[..end]);
+                    let begun = std::mem::take(&mut self.begun);
+                    if record.len() > most {
+                        self.records.push(Record { offset, line, bytes: Err(too_large.clone()) });
+                    } else if !record.iter().all(u8::is_ascii_whitespace) {
+                        let whole = || Bytes::from([&begun, record].concat());
+                        let record = if begun.is_empty() { bytes.slice_ref(record) } else { whole() };
+                        self.records.push(Record { offset, line, bytes: Ok(record) });
+                    }
+                    self.take(&rest[..end]);
+                }
+                // The record has no end or an unclosed quote. Only its first line is rejected.
+                None if rest.len() > most => {
+                    self.records.push(Record { offset, line, bytes: Err(too_large.clone()) });
+                    self.take(&rest[..newline.unwrap_or(rest.len())]);
+                    self.skips = newline.is_none();
+                }
+                None => return,
+            }
+        }
+    }
+
+    fn take(&mut self, bytes: &[u8]) {
+        self.at += bytes.len();
+        self.read += self.encoding.width(bytes);
+        self.lines += line_count(bytes);
+    }
+}

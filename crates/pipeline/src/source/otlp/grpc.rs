@@ -3,7 +3,7 @@
 use super::super::counters::add;
 use super::super::net::Peer;
 use super::super::web::{Broken, Metered, Share};
-use super::{Form, Intake, Refusal};
+use super::intake::{Form, Intake, Refusal};
 use bytes::{Buf as _, Bytes};
 use futures::future::BoxFuture;
 use http_body_util::BodyExt as _;

@@ -6,7 +6,7 @@
 use super::super::counters::add;
 use super::super::net::Peer;
 use super::super::web::{Broken, read};
-use super::{Form, Intake, Refusal};
+use super::intake::{Form, Intake, Refusal};
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::body::Incoming;

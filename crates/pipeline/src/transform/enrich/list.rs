@@ -1,10 +1,10 @@
 //! Lists for lookups, loaded completely from disk.
 
-use super::Matches;
 use crate::table;
 use crate::transform::BadTransform;
 use events::source::text;
 use model::Network;
+use serde::Deserialize;
 use serde_json::{Map, Value};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -233,6 +233,19 @@ pub(super) fn fuzz(text: &str, value: &str) {
             }
         }
     }
+}
+
+/// The kind of comparison.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Matches {
+    /// Equal texts; case is ignored.
+    #[default]
+    Same,
+    /// Equal texts, including case.
+    Exactly,
+    /// The key is a network or an address. The longest prefix that contains the value wins.
+    Network,
 }
 
 #[cfg(test)]

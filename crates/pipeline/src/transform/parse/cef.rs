@@ -4,7 +4,7 @@
 //! Text before `CEF:`, such as a syslog header, is skipped. A value of the extension extends to the next key and may
 //! contain spaces. The escapes `\=`, `\\`, `\n` and `\r` are decoded.
 
-use crate::transform::Refusal;
+use crate::transform::refusal::Refusal;
 use events::RejectReason;
 use events::event::{FIELDS_MAX, Fields};
 use serde_json::Value;

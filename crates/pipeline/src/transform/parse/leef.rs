@@ -3,7 +3,7 @@
 //!
 //! Text before `LEEF:`, such as a syslog header, is skipped.
 
-use crate::transform::Refusal;
+use crate::transform::refusal::Refusal;
 use events::RejectReason;
 use events::event::{FIELDS_MAX, Fields};
 

@@ -1,7 +1,7 @@
 //! A parser for key-value pairs: `user=ann action="log in"`. Skips words without a value, a syslog priority, and
 //! brackets around the whole text.
 
-use crate::transform::Refusal;
+use crate::transform::refusal::Refusal;
 use events::RejectReason;
 use events::event::{FIELDS_MAX, Fields};
 use events::source::syslog::priority;

@@ -1,0 +1,123 @@
+//! The S3 client that a bucket, its uploads and its downloads share.
+
+use futures::{StreamExt as _, TryStreamExt as _};
+use object_store::ObjectStore as _;
+use object_store::aws::AmazonS3;
+use object_store::client::{HttpClient, HttpConnector as _};
+use object_store::list::PaginatedListStore as _;
+use object_store::path::Path;
+use std::fmt::Display;
+use std::io::{self, ErrorKind};
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
+use tokio::runtime::Runtime;
+
+
+/// The time limit of a request with all its attempts, which only a response that never ends reaches.
+const DONE_WITHIN: Duration = Duration::from_secs(1_800);
+/// The header that names the checksum of an upload. Some servers look only for it before they lock a file.
+pub(super) const ALGORITHM: &str = "x-amz-sdk-checksum-algorithm";
+
+pub(super) struct Shared {
+    /// The client that sends the checksums which an object lock demands, and one for servers that refuse them.
+    pub(super) s3: AmazonS3,
+    pub(super) without_checksums: AmazonS3,
+    pub(super) refuses_checksums: AtomicBool,
+    /// The client for files in one piece. It sends [`ALGORITHM`], which is refused on requests without a checksum.
+    pub(super) in_one_piece: AmazonS3,
+    /// The client, the URL and the region for the requests that the library lacks.
+    pub(super) http: HttpClient,
+    pub(super) url: String,
+    pub(super) region: String,
+    pub(super) bucket: String,
+    pub(super) prefix: String,
+    pub(super) runtime: OwnRuntime,
+}
+
+/// A runtime that may be dropped inside another one.
+pub(super) struct OwnRuntime(Option<Runtime>);
+
+impl OwnRuntime {
+    pub(super) fn block_on<T>(&self, work: impl Future<Output = T>) -> T {
+        self.0.as_ref().expect("only the drop takes it").block_on(work)
+    }
+}
+
+impl Drop for OwnRuntime {
+    fn drop(&mut self) {
+        self.0.take().into_iter().for_each(Runtime::shutdown_background);
+    }
+}
+
+impl Shared {
+    pub(super) fn path(&self, name: &str) -> io::Result<Path> {
+        Path::parse(format!("{}{name}", self.prefix)).map_err(|error| self.of(name, ErrorKind::InvalidInput, error))
+    }
+
+    pub(super) fn of(&self, name: &str, kind: ErrorKind, reason: impl Display) -> io::Error {
+        io::Error::new(kind, format!("s3://{}/{}{name}: {reason}", self.bucket, self.prefix))
+    }
+
+    /// Waits for a request about a file.
+    pub(super) fn ask<T>(&self, name: &str, request: impl Future<Output = object_store::Result<T>>) -> io::Result<T> {
+        let done = self.runtime.block_on(async { tokio::time::timeout(DONE_WITHIN, request).await });
+        done.map_err(|late| self.explain(name, &late.to_string()))?.map_err(|error| self.refused(name, &error))
+    }
+
+    pub(super) fn refused(&self, name: &str, error: &object_store::Error) -> io::Error {
+        use object_store::Error::{AlreadyExists, NotFound, Precondition};
+        let causes = std::iter::successors(Some(error as &dyn std::error::Error), |error| error.source());
+        let (said, cause) = (error.to_string(), causes.last().map(ToString::to_string).unwrap_or_default());
+        match error {
+            NotFound { .. } if !said.contains("NoSuchBucket") => {
+                self.of(name, ErrorKind::NotFound, "there is no such file")
+            }
+            AlreadyExists { .. } | Precondition { .. } => {
+                self.of(name, ErrorKind::AlreadyExists, "there is such a file already")
+            }
+            _ => self.explain(name, &cause),
+        }
+    }
+
+    /// Says what a refusal or a fault means.
+    pub(super) fn explain(&self, name: &str, said: &str) -> io::Error {
+        let part = |tag: &str| Some(said.split_once(&format!("<{tag}>"))?.1.split_once('<')?.0);
+        let has = |words: &[&str]| words.iter().any(|word| said.contains(word));
+        let (kind, advice) = match () {
+            () if has(&["NoSuchBucket"]) => {
+                (ErrorKind::InvalidInput, "there is no such bucket: create it, or correct its name")
+            }
+            () if has(&["RequestTimeTooSkewed"]) => (ErrorKind::PermissionDenied, "the clock of this machine is wrong"),
+            () if has(&["InvalidAccessKeyId", "SignatureDoesNotMatch", "ExpiredToken", "InvalidToken"]) => {
+                (ErrorKind::PermissionDenied, "the credentials are wrong")
+            }
+            () if has(&["PermanentRedirect", "redirect without LOCATION", "AuthorizationHeaderMalformed"]) => {
+                (ErrorKind::InvalidInput, "the bucket is in another region: correct its region and endpoint")
+            }
+            () if has(&["507 Insufficient", "XMinioStorageFull", "QuotaExceeded"]) => {
+                (ErrorKind::StorageFull, "the bucket is full: make room there, or keep backups for fewer days")
+            }
+            () if has(&["401 Unauthorized", "403 Forbidden", "AccessDenied"]) => (
+                ErrorKind::PermissionDenied,
+                "the credentials do not permit this: they need to list, read and write, and to delete unless backups are \
+                 locked",
+            ),
+            () if has(&["InternalError"]) => {
+                (ErrorKind::Other, "the server fails: see its log, and whether the bucket is full")
+            }
+            () if has(&["501 Not Implemented"]) => (ErrorKind::Unsupported, "the bucket refuses"),
+            () if has(&["status code", "<Code>"]) => (ErrorKind::Other, "the bucket refuses"),
+            () if has(&["certificate"]) => {
+                (ErrorKind::InvalidInput, "the server's certificate is not trusted: name the authority that signed it")
+            }
+            () => (
+                ErrorKind::TimedOut,
+                "the bucket does not answer: check its endpoint, the network and the server's load",
+            ),
+        };
+        // The rest of an error's body can have the signed request.
+        let detail = part("Code").map(|code| format!("{code} {}", part("Message").unwrap_or_default()));
+        self.of(name, kind, format!("{advice} ({:.300})", detail.as_deref().unwrap_or(said)))
+    }
+}
+

@@ -1,0 +1,204 @@
+//! The inputs and results of correlations: entries, their order, and the watermarks up to which they are complete.
+
+use crate::summary::EventSummary;
+use crate::id::EventId;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use super::ORDER_BYTES;
+use crate::alert::Alert;
+
+
+/// The maximum number of pending entries of one key. Beyond it the older half is finalised early.
+pub const OPEN_MAX: usize = 65_536;
+
+/// The approximate memory use of an entry in bytes, without its texts but with its places in trees.
+const ENTRY_BYTES: usize = 256;
+/// The approximate memory use of an entity in bytes, without its name.
+const ENTITY_BYTES: usize = 48;
+/// The approximate memory use of a key in bytes, without its values.
+pub(super) const KEY_BYTES: usize = 1_024;
+
+/// The order of entries: event time, then position in the stream, then id.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct OrderKey {
+    pub(crate) time_ms: u64,
+    pub(crate) sequence: u64,
+    pub(crate) id: EventId,
+    /// The number of the rule within the correlation.
+    pub(crate) slot: u32,
+}
+
+/// The progress of a stream. It decides how long windows wait for the stream.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Pace {
+    /// Events arrive soon after they happen. The stream holds windows open.
+    Steady,
+    /// Events arrive long after they happened, for example from a replayed log. Windows of other streams do not wait.
+    Behind,
+    /// No events arrive, or their timestamps do not advance. The detector's clock closes windows instead.
+    Silent,
+}
+
+/// The event time up to which a stream is complete.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Watermark {
+    pub(crate) time_ms: u64,
+    pub(crate) pace: Pace,
+    /// The watermark as it would be if event time had advanced with the clock since the newest event.
+    pub(crate) quiet_ms: u64,
+    /// Events up to this time may belong to keys that were dropped.
+    pub(crate) gap_ms: u64,
+}
+
+impl Watermark {
+    /// The watermark at the end of all input.
+    pub(crate) const END: Self = Self { time_ms: u64::MAX, pace: Pace::Steady, quiet_ms: u64::MAX, gap_ms: 0 };
+}
+
+/// The watermarks of all streams.
+#[derive(Clone, Copy)]
+pub(crate) struct Watermarks<'a> {
+    /// Returns the watermark of a stream, or `None` if the stream was forgotten.
+    pub(crate) of: &'a dyn Fn(u32) -> Option<Watermark>,
+    /// The earliest watermark of all steady streams, including those that do not feed the key yet.
+    pub(crate) floor_ms: u64,
+    /// The earliest watermark of all streams that are not behind. Silent streams advance with the clock.
+    pub(crate) slowest_ms: u64,
+}
+
+/// The origin of an entry.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Source<'a> {
+    /// The time of receipt.
+    pub(crate) received_ms: u64,
+    pub(crate) streams: &'a [u32],
+    /// Whether the entry is older than the watermark of its stream.
+    pub(crate) is_late: bool,
+}
+
+/// The value of an entry that a correlation counts, compares or sums.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Amount {
+    /// The text of the counted fields.
+    Text(Arc<str>),
+    /// A number in fixed-point units, or the number of the rule if no field is counted.
+    Number(i128),
+}
+
+/// An item that a correlation counts: an event that matched a rule, or a satisfied window of another correlation.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Entry {
+    pub(crate) key: OrderKey,
+    /// The value that is counted, compared or summed.
+    pub(crate) value: Option<Amount>,
+    /// Whether the clock of an event was ahead, so that its time of receipt is used instead.
+    pub(crate) is_clamped: bool,
+    /// The events behind the entry; if there are many, only the first ones.
+    pub(crate) events: Arc<[Arc<EventSummary>]>,
+    /// The approximate memory use in bytes.
+    pub(crate) bytes: usize,
+}
+
+impl Entry {
+    pub(crate) fn new(key: OrderKey, value: Option<Amount>, of: Occurrence) -> Self {
+        let Occurrence { is_clamped, events, .. } = of;
+        let text = if let Some(Amount::Text(text)) = &value { text.len() } else { 0 };
+        let bytes = ENTRY_BYTES + text + events.iter().map(|event| summary_bytes(event)).sum::<usize>();
+        Self { key, value, is_clamped, events, bytes }
+    }
+}
+
+fn summary_bytes(event: &EventSummary) -> usize {
+    let names = event.entities.iter().map(|entity| ENTITY_BYTES + entity.name.len());
+    size_of::<EventSummary>() + event.text.len() + names.sum::<usize>()
+}
+
+/// The values of the fields by which a correlation groups.
+pub(crate) type GroupKey = Vec<String>;
+
+/// The approximate size of correlation state.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Held {
+    pub(crate) entries: usize,
+    pub(crate) bytes: usize,
+}
+
+impl Held {
+    /// Replaces the size `before` of one part with its size `now`.
+    pub(crate) fn change(&mut self, before: Self, now: Self) {
+        self.entries = (self.entries + now.entries).saturating_sub(before.entries);
+        self.bytes = (self.bytes + now.bytes).saturating_sub(before.bytes);
+    }
+}
+
+impl std::iter::Sum for Held {
+    fn sum<I: Iterator<Item = Self>>(all: I) -> Self {
+        all.fold(Self::default(), |sum, one| Self { entries: sum.entries + one.entries, bytes: sum.bytes + one.bytes })
+    }
+}
+
+impl OrderKey {
+    pub(super) fn to_bytes(self) -> [u8; ORDER_BYTES] {
+        let mut bytes = [0; ORDER_BYTES];
+        bytes[..8].copy_from_slice(&self.time_ms.to_be_bytes());
+        bytes[8..16].copy_from_slice(&self.sequence.to_be_bytes());
+        bytes[16..32].copy_from_slice(self.id.as_bytes());
+        bytes[32..].copy_from_slice(&self.slot.to_be_bytes());
+        bytes
+    }
+
+    pub(super) fn from_bytes(bytes: &[u8]) -> Option<Self> {
+        let (time, rest) = bytes.split_first_chunk()?;
+        let (sequence, rest) = rest.split_first_chunk()?;
+        let (id, slot) = rest.split_first_chunk()?;
+        Some(Self {
+            time_ms: u64::from_be_bytes(*time),
+            sequence: u64::from_be_bytes(*sequence),
+            id: EventId::from_bytes(*id),
+            slot: u32::from_be_bytes(slot.try_into().ok()?),
+        })
+    }
+}
+
+
+/// A satisfied window, as counted by correlations of correlations.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Occurrence {
+    pub(crate) key: OrderKey,
+    pub(crate) is_clamped: bool,
+    pub(crate) events: Arc<[Arc<EventSummary>]>,
+}
+
+/// A satisfied window, with an alert if a burst begins with it.
+#[derive(Clone, Debug)]
+pub(super) struct Said {
+    pub(super) occurrence: Occurrence,
+    pub(super) alert: Option<Arc<Alert>>,
+}
+
+
+/// A satisfied window: the entry that identifies it, and its events, each once and ordered by time.
+#[derive(Debug)]
+pub(super) struct Satisfied {
+    pub(super) key: OrderKey,
+    pub(super) events: Arc<[Arc<EventSummary>]>,
+    /// Whether the clock of one of the events was ahead.
+    pub(super) is_clamped: bool,
+}
+
+impl Satisfied {
+    pub(super) fn of(key: OrderKey, entries: Vec<&Entry>) -> Self {
+        Self::of_most(key, entries, usize::MAX)
+    }
+
+    /// Makes a satisfied window from at most `events_max` of the events.
+    pub(super) fn of_most(key: OrderKey, entries: Vec<&Entry>, events_max: usize) -> Self {
+        let is_clamped = entries.iter().any(|entry| entry.is_clamped);
+        let events = entries.into_iter().flat_map(|entry| entry.events.iter().cloned());
+        let mut events: Vec<_> = events.take(events_max).collect();
+        events.sort_by_key(|event| (event.time_ms, event.id));
+        events.dedup_by_key(|event| event.id);
+        Self { key, events: events.into(), is_clamped }
+    }
+}
+

@@ -1,0 +1,44 @@
+//! Encrypts and decrypts the chunks of a file that is written once.
+
+use crate::head::{HEAD_BYTES, Head};
+use keyring::chunk::TAG_SIZE_BYTES;
+use keyring::seal::DoesNotOpen;
+use keyring::{ChunkKey, Secret};
+use std::io;
+use std::os::unix::fs::FileExt as _;
+
+/// The content of a chunk. Only the last one may be shorter.
+pub(crate) const CHUNK_BYTES: usize = 64 << 10;
+pub(crate) const SEALED_BYTES: usize = CHUNK_BYTES + TAG_SIZE_BYTES;
+
+/// Returns the bytes of a file with this content.
+pub(crate) fn seal(secret: &Secret, head: &Head, content: &[u8]) -> Vec<u8> {
+    let key = ChunkKey::new(secret);
+    let count = content.len().div_ceil(CHUNK_BYTES).max(1);
+    let mut sealed = Vec::with_capacity(HEAD_BYTES + content.len() + count * TAG_SIZE_BYTES);
+    sealed.extend_from_slice(head);
+    for number in 0..count {
+        let begin = number * CHUNK_BYTES;
+        let start = sealed.len();
+        sealed.extend_from_slice(&content[begin..content.len().min(begin + CHUNK_BYTES)]);
+        let tag = key.seal(number as u64, number + 1 == count, &mut sealed[start..]);
+        sealed.extend_from_slice(&tag);
+    }
+    sealed
+}
+
+/// Returns the content of a file from its bytes after the head.
+pub(crate) fn unseal(secret: &Secret, sealed: &[u8]) -> io::Result<Vec<u8>> {
+    let key = ChunkKey::new(secret);
+    let count = sealed.len().div_ceil(SEALED_BYTES);
+    let mut content = Vec::with_capacity(sealed.len());
+    for (number, chunk) in sealed.chunks(SEALED_BYTES).enumerate() {
+        let mut chunk = chunk.to_vec();
+        content.extend_from_slice(key.open(number as u64, number + 1 == count, &mut chunk).map_err(damaged)?);
+    }
+    if count == 0 { Err(damaged(DoesNotOpen)) } else { Ok(content) }
+}
+
+pub(crate) fn damaged(_: DoesNotOpen) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, "a part of it is damaged or missing: it does not open")
+}

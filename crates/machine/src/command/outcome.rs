@@ -1,0 +1,114 @@
+//! The outcomes of commands.
+
+use super::write::Deferral;
+use model::{FieldId, Hlc, Record, Stamp, VersionVector};
+use serde::{Deserialize, Serialize};
+
+
+/// The outcome of a command. New variants go last.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum Outcome {
+    /// The transaction is durable in this region.
+    Written(Written),
+    /// The transaction was refused and changed nothing.
+    Refused(Refusal),
+    /// The records that were read, with the version vector at that time.
+    Records(Found),
+    /// The command was executed and has no result.
+    Noted,
+    /// The command could not be decoded, and changed nothing.
+    Malformed,
+    /// The result for changes of other regions, or for events.
+    Taken {
+        /// The number of changes or events that were stored. Events that were stored before do not count.
+        applied: u32,
+        /// The reason why the remaining ones were refused.
+        refused: Option<String>,
+    },
+    /// The lease of the report has ended: nothing was done.
+    Fenced,
+    /// The report took effect, except for some of its transactions.
+    Partly(Refused),
+    /// Nothing was read, because other reads of the same entry have reached the size limit. The caller reads the local
+    /// state after the entry was applied.
+    Crowded,
+    /// The transaction is durable in this region. Contains the record of each operation that the transaction left.
+    WrittenAs(Written, Vec<Option<Record>>),
+    /// The transaction cannot be judged yet. Nothing was changed or recorded.
+    Deferred(Deferral),
+    /// The fence stands. Every write that passed before it is among these changes.
+    Reached(VersionVector),
+    /// Stock was handed over with these changes. The flag tells whether it is all that was asked for.
+    Handed(VersionVector, bool),
+}
+
+/// Transactions of a report that were refused.
+#[derive(Clone, Debug, PartialEq, Default, Serialize, Deserialize)]
+pub struct Refused {
+    /// The number of refused transactions.
+    pub count: u32,
+    /// The first of them: resource and reason.
+    pub first: Vec<(String, Refusal)>,
+}
+
+/// The result of a read.
+#[derive(Clone, Debug, PartialEq, Default, Serialize, Deserialize)]
+pub struct Found {
+    /// The existing records, by key.
+    pub records: Vec<(String, Record)>,
+    /// The key to continue after, if there may be more records; for an index the key of its entry, in hexadecimal.
+    pub more: Option<String>,
+    /// The partition's version vector.
+    pub vector: VersionVector,
+}
+
+/// The result of a durable transaction.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Written {
+    /// The stamp of the transaction.
+    pub stamp: Stamp,
+    /// The partition's version vector after it.
+    pub vector: VersionVector,
+    /// For each operation: whether the record existed before, and its new version as the caller sees it.
+    pub operations: Vec<(bool, Option<Stamp>)>,
+    /// Whether this is the stored result of an earlier request with the same idempotency key.
+    pub replayed: bool,
+}
+
+/// The reason why a transaction was refused. Numbers are indexes of operations. New variants go last.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Refusal {
+    /// The record does not exist.
+    NotFound(u32),
+    /// The record exists, and overwriting it needs a precondition.
+    PreconditionRequired(u32),
+    /// The precondition does not hold.
+    PreconditionFailed(u32),
+    /// The idempotency key was used for another request.
+    IdempotencyReuse,
+    /// The transaction exceeds a limit of what regions exchange.
+    TooLarge,
+    /// The counter in this field would leave its range.
+    OutOfRange(u32, FieldId),
+    /// The records to change are too large together.
+    RecordsTooLarge,
+    /// Another record has the same values in the unique index with this id.
+    NotUnique(u32, u16),
+    /// The counter in this field would fall below zero, or this region's part of it would.
+    BelowZero(u32, FieldId),
+}
+
+/// The time for which results are kept for idempotency keys.
+pub const IDEMPOTENCY_KEPT_MS: u64 = 24 * 3600 * 1000;
+
+/// The stored result of a request with an idempotency key.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct IdempotencyRow {
+    /// The digest of the request; `None` if another region executed it.
+    pub digest: Option<[u8; 32]>,
+    /// The result.
+    pub written: Written,
+    /// The time of the transaction.
+    pub hlc: Hlc,
+}
+

@@ -1,0 +1,348 @@
+//! The state of the control plane, as every node keeps it in memory, and the outcome of a change to it.
+
+use super::{table, timeline};
+use crate::entry::Edition;
+use crate::evaluate::edition;
+use crate::keys;
+use crate::view::View;
+use identity::access::{Access, Concept, LogKind};
+use identity::{Account, Profile, SessionKey};
+use model::cluster::Region;
+use model::codec::encode;
+use model::{
+    EvolvedFields, Field, FieldId, FieldRule, Index, NodeId, Quota, RegionId, Table, TableId, Tenant, TenantId, UserId,
+    VersionVector,
+};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// The outcome of a control command. New variants go last.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum ControlOutcome {
+    /// The tenant was created or changed.
+    Tenant(Tenant),
+    /// The table was created or changed.
+    Table(Table),
+    /// The user was created or changed.
+    User(UserId),
+    /// The entry was recorded.
+    Noted,
+    /// The name is taken, or the object has changed in the meantime.
+    Exists,
+    /// The object does not exist.
+    Missing,
+    /// The command violates a rule.
+    Invalid(String),
+    /// The region's new incarnation, which it never had before.
+    Incarnation(u16),
+    /// The number of the erasure that has begun.
+    Erasure(u64),
+    /// The access after the act.
+    Access(Box<Access>),
+    /// The number of the rotation that has begun.
+    Rotation(u64),
+}
+
+/// A version of the control plane's state, on which decisions about requests are based.
+#[derive(Clone, Debug, Default)]
+pub struct Control {
+    /// The tenants, by id.
+    pub tenants: BTreeMap<TenantId, Arc<Tenant>>,
+    /// The ids of the tenants, by name.
+    pub tenant_ids: BTreeMap<String, TenantId>,
+    /// The users, by id.
+    pub users: BTreeMap<UserId, Arc<Account>>,
+    /// The ids of the users, by login.
+    pub user_ids: BTreeMap<String, UserId>,
+    /// The profiles of users that were created or changed since the first release, by id.
+    pub profiles: BTreeMap<UserId, Arc<Profile>>,
+    /// People's access, and the permissions concepts that it follows.
+    pub access: AccessBook,
+    /// The keys that sign sessions, the newest last.
+    pub keys: Vec<SessionKey>,
+    /// The incarnations of regions that lost all their disks.
+    pub incarnations: BTreeMap<RegionId, u16>,
+    /// The indexes and retired fields of tables that were changed.
+    pub table_details: BTreeMap<(TenantId, TableId), Arc<TableDetails>>,
+    /// The limits on the requests of tenants that have some.
+    pub quotas: BTreeMap<TenantId, Quota>,
+    /// The times for which data is kept.
+    pub retention: Retention,
+    /// The erasures, by number.
+    pub erasures: BTreeMap<u64, Arc<Erasure>>,
+    /// The rotations of store keys, by number.
+    pub rotations: BTreeMap<u64, Arc<Rotation>>,
+    /// The erasures of deleted tenants.
+    pub(super) deleted: BTreeMap<TenantId, u64>,
+    /// The tenants and tables whose destruction is decided.
+    pub(super) destroyed: BTreeSet<Discarded>,
+    /// The changes that a region had made when it fenced off the data of an erasure, by erasure and region.
+    pub(super) fenced: BTreeMap<(u64, RegionId), VersionVector>,
+    /// The progress that erasures had made before a restore began them again, by number.
+    pub cuts: BTreeMap<u64, Cut>,
+    /// The tables that others were copied or restored from, by the other one.
+    pub sources: BTreeMap<(TenantId, TableId), Source>,
+    /// The names that tables had before they were swapped. The audit log has their records under these too.
+    pub former_names: BTreeMap<(TenantId, TableId), BTreeSet<String>>,
+    /// The restores of the cluster.
+    pub timeline: Timeline,
+    /// The edition that all nodes of all regions support, for good. Its commands and messages may be sent to any node.
+    pub edition: Edition,
+    /// The version number, increased by every change. Caches of derived values use it as a key.
+    pub version: u64,
+}
+
+impl Control {
+    /// Returns the tenant with this name, unless it was deleted.
+    pub fn tenant(&self, name: &str) -> Option<&Arc<Tenant>> {
+        self.tenants.get(self.tenant_ids.get(name)?).filter(|tenant| !self.is_deleted(tenant.id))
+    }
+    /// Returns the user with this login, unless the tenant was deleted.
+    pub fn user(&self, login: &str) -> Option<&Arc<Account>> {
+        self.account(*self.user_ids.get(login)?)
+    }
+    /// Returns the user with this id, unless the tenant was deleted.
+    pub fn account(&self, id: UserId) -> Option<&Arc<Account>> {
+        self.users.get(&id).filter(|account| !self.is_deleted(account.tenant))
+    }
+    /// Returns the indexes and retired fields of a table, if it was ever changed.
+    pub fn details(&self, tenant: TenantId, table: TableId) -> Option<Arc<TableDetails>> {
+        self.table_details.get(&(tenant, table)).cloned()
+    }
+    /// Returns a tenant's dropped tables, with the times at which they were dropped.
+    pub fn dropped_tables(&self, tenant: TenantId) -> impl Iterator<Item = (&Table, u64)> {
+        let all = self.table_details.range((tenant, TableId::new(0))..=(tenant, TableId::new(u32::MAX)));
+        all.filter_map(|(_, details)| details.dropped.as_ref().map(|(table, at_ms)| (table, *at_ms)))
+    }
+    /// Returns the copies of a tenant's tables that are being made, with the tables that are copied.
+    pub fn copies(&self, tenant: TenantId) -> impl Iterator<Item = (&Table, TableId)> {
+        let all = self.table_details.range((tenant, TableId::new(0))..=(tenant, TableId::new(u32::MAX)));
+        all.filter_map(|(_, details)| details.copying.as_ref().map(|(table, from)| (table, *from)))
+    }
+    /// Returns all tables of a tenant that may have records, also dropped ones and unfinished copies. Lists of two versions
+    /// must not be combined instead: a table that is restored in between would be in neither.
+    pub fn all_tables(&self, tenant: TenantId) -> impl Iterator<Item = &Table> {
+        let visible = self.tenants.get(&tenant).into_iter().flat_map(|tenant| &tenant.tables);
+        let dropped = self.dropped_tables(tenant).map(|(table, _)| table);
+        visible.chain(dropped).chain(self.copies(tenant).map(|(table, _)| table))
+    }
+    /// Returns a region's present incarnation.
+    pub fn incarnation(&self, region: &Region) -> u16 {
+        self.incarnations.get(&region.id).copied().unwrap_or(region.incarnation)
+    }
+    pub(super) fn keep_tenant(&mut self, tenant: Tenant) {
+        self.tenant_ids.insert(tenant.name.clone(), tenant.id);
+        self.tenants.insert(tenant.id, Arc::new(tenant));
+    }
+    pub(super) fn keep_user(&mut self, account: Account) {
+        self.user_ids.insert(account.login.as_str().to_owned(), account.id);
+        self.users.insert(account.id, Arc::new(account));
+    }
+}
+
+pub(super) fn put_tenant(control: &mut Control, view: &mut View, tenant: Tenant) {
+    view.put(keys::DATA, [b"t".as_slice(), &tenant.id.get().to_be_bytes()].concat(), encode(&tenant));
+    control.keep_tenant(tenant);
+}
+
+/// The concepts and accesses of all tenants.
+#[derive(Clone, Debug, Default)]
+pub struct AccessBook {
+    /// The permissions concepts, by tenant.
+    pub concepts: BTreeMap<TenantId, Arc<Concept>>,
+    /// The end of the last review of each log, in Unix milliseconds, by tenant, log and region.
+    pub reviewed: BTreeMap<(TenantId, LogKind, RegionId), u64>,
+    /// Every access that was ever asked for, by number.
+    pub accesses: BTreeMap<u64, Arc<Access>>,
+    /// The numbers of each person's accesses.
+    pub(super) of_user: BTreeMap<UserId, BTreeSet<u64>>,
+}
+
+/// Data that can be restored for a time, and is destroyed after it. New variants go last.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Discarded {
+    /// A deleted tenant.
+    Tenant(TenantId),
+    /// A dropped table.
+    Table(TenantId, TableId),
+}
+
+/// The data that an erasure removes. New variants go last.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Subject {
+    /// Everything of the tenant.
+    Tenant,
+    /// Records, by table and key, with their earlier versions and values. The keys stay known, as in the audit log, so that
+    /// no restore brings the records back.
+    Records(BTreeMap<TableId, BTreeSet<String>>),
+}
+
+/// An erasure, and its progress.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Erasure {
+    /// The tenant.
+    pub tenant: TenantId,
+    /// The data.
+    pub subject: Subject,
+    /// The time of the request, in Unix milliseconds.
+    pub at_ms: u64,
+    /// The time at which the data begins to leave. A deleted tenant can be taken back until then.
+    pub begins_ms: u64,
+    /// The changes of the tenant's partition up to the one that deleted the last record; none before.
+    pub deleted: Option<VersionVector>,
+    /// The number of old and new values that were removed from the control plane's audit log.
+    pub values: u64,
+    /// Whether these were all.
+    pub has_all_values: bool,
+    /// The regions in which nothing is left.
+    pub regions: BTreeMap<RegionId, Erased>,
+    /// The time at which nothing was left anywhere but in backups.
+    pub ended_ms: Option<u64>,
+}
+
+/// The message of a region in which nothing is left.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Erased {
+    /// The time, in Unix milliseconds.
+    pub at_ms: u64,
+    /// The number of old and new values that the node which tells this has removed from the region's audit log.
+    pub values: u64,
+    /// The time at which the last backup with the data expires, in Unix milliseconds; none if the region has no backups.
+    pub backups_until_ms: Option<u64>,
+}
+
+/// The progress that an erasure had made before a restore began it again. It tells the erased records from new ones with
+/// the same keys.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Cut {
+    /// The changes that each region had made with its first fence, as far as it had told.
+    pub fences: BTreeMap<RegionId, VersionVector>,
+    /// The time at which the erasure had ended, in Unix milliseconds.
+    pub ended_ms: Option<u64>,
+}
+
+/// A kind of data that is kept for a time. New variants go last.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Kept {
+    /// Changes that all regions have, for followers.
+    Changes,
+    /// Changes that a region lacks. It gets a snapshot instead if it returns later.
+    MissingChanges,
+    /// Events received from other systems, once they are archived.
+    Events,
+    /// Values that lost against concurrent writes.
+    Conflicts,
+    /// Dropped tables, which can be taken back until then.
+    DroppedTables,
+    /// The remains of deleted records once all regions have deleted them.
+    Deletions,
+    /// Deleted tenants, which can be taken back until then.
+    DeletedTenants,
+    /// Entries of the audit logs, with old and new values.
+    AuditLog,
+}
+
+/// The times for which data is kept.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Retention {
+    pub(super) times: BTreeMap<Kept, u64>,
+    /// The time after which unchanged records are deleted, by table, in milliseconds.
+    pub tables: BTreeMap<(TenantId, TableId), u64>,
+    /// The reasons of legal holds, by tenant.
+    pub holds: BTreeMap<TenantId, String>,
+}
+
+/// A rotation, which is the certificate once all nodes have done their part.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rotation {
+    /// The time of the request, in Unix milliseconds.
+    pub at_ms: u64,
+    /// Whether deleted data leaves the files first, so that no key opens it afterwards.
+    pub destroys: bool,
+    /// The erasures for which this is the first such rotation since their end.
+    pub erasures: BTreeSet<u64>,
+    /// The nodes that have done their part.
+    pub nodes: BTreeMap<NodeId, Replaced>,
+}
+
+/// The message of a node that has done its part.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Replaced {
+    /// The time, in Unix milliseconds.
+    pub at_ms: u64,
+    /// The name of the new store key; none if the node's data is not encrypted.
+    pub key: Option<String>,
+    /// The names of the destroyed keys: of the store, then of tenants.
+    pub destroyed: Vec<String>,
+}
+
+/// The table whose records another one began with.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Source {
+    /// The table.
+    pub table: TableId,
+    /// The moment of the records, in Unix milliseconds.
+    pub moment_ms: u64,
+    /// Whether they are from a backup. Otherwise the other table is a copy.
+    pub is_restored: bool,
+}
+
+/// A table's properties that the first release does not have. They have a row of their own, so that the rows of tenants
+/// are as before.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct TableDetails {
+    /// The fields that it had before.
+    pub retired: Vec<Field>,
+    /// The indexes.
+    pub indexes: Vec<Index>,
+    /// The id of the next index.
+    pub next_index: u16,
+    /// The rules of fields that have some.
+    pub rules: BTreeMap<FieldId, FieldRule>,
+    /// Whether all writes take effect in the tenant's home region, one after the other.
+    pub is_strong: bool,
+    /// The number of days for which earlier versions of records are kept; 0 for none.
+    pub history_days: u16,
+    /// The table and the time at which it was dropped, in Unix milliseconds, if it was. Its records stay.
+    pub dropped: Option<(Table, u64)>,
+    /// The fields whose type or merge rule was changed.
+    pub evolved: EvolvedFields,
+    /// The table and the one that it is a copy of, until it has all records.
+    pub copying: Option<(Table, TableId)>,
+    /// Whether a session's reads by key share entries of the audit log. Stored after the others, and only if it is set.
+    #[serde(skip)]
+    pub combines_reads: bool,
+}
+
+/// The restores that have led to the present state.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Timeline {
+    /// The restores, the last one last.
+    pub restores: Vec<Restore>,
+    /// The lowest id of new tenants, tables and users.
+    pub ids_from: u32,
+}
+
+/// A restore of the cluster.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Restore {
+    /// The timeline that it has begun, a random number.
+    pub id: u64,
+    /// The timeline that it has left.
+    pub from: u64,
+    /// The moment at which it has left it, in Unix milliseconds; none for the last backup.
+    pub at_ms: Option<u64>,
+    /// The knowledge of the backups that the control plane has come from.
+    pub knowledge: Knowledge,
+}
+
+/// The knowledge of a region's backups about the cluster. The control plane must come from backups that lack nothing which
+/// those of another region know.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Knowledge {
+    /// The number of restores, and of entries in the control plane's audit log, in the last backup.
+    pub progress: (u64, u64),
+    /// The digest of the tenants and tables at the moment, and of the last erasures, holds and incarnations.
+    pub digest: [u8; 32],
+}

@@ -1,0 +1,83 @@
+//! The state that a partition keeps beside its records: indexes, copies in progress, and fences.
+
+use crate::command::{Deferral, KnownTable};
+use crate::keys;
+use crate::view::{View, stored};
+use model::{EvolvedFields, Hlc, Index, Record, TableId, TenantId};
+use serde::{Deserialize, Serialize};
+use std::io;
+
+/// The progress of a copy, stored with the table that is copied.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Copying {
+    /// The new table.
+    pub to: TableId,
+    /// The last record that was copied; empty at the beginning.
+    pub after: String,
+    /// Whether all are copied.
+    pub is_whole: bool,
+    /// The number of records that were copied.
+    pub count: u64,
+}
+
+/// An index as it is stored with a group's data.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct IndexState {
+    /// The index.
+    pub index: Index,
+    /// The progress.
+    pub phase: Phase,
+}
+
+/// Everything that a region derives from the records of a table, beside the records.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Derived {
+    /// The indexes.
+    pub indexes: Vec<IndexState>,
+    /// The number of days for which earlier versions of records are kept; 0 for none.
+    pub history_days: u16,
+    /// The fields whose type or merge rule was changed.
+    pub evolved: EvolvedFields,
+    /// The copy of the table that is being made, in the tenant's home region.
+    pub copying: Option<Copying>,
+}
+
+/// The progress of an index. New variants go last.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Phase {
+    /// Records that existed before it are being indexed; those up to this key are. New ones are indexed at once.
+    Building(String),
+    /// All records are indexed.
+    Ready,
+    /// The table does not have it any more, and its entries are being removed.
+    Dropped,
+}
+
+/// Returns what is derived from a table.
+pub(super) fn derived(view: &View, tenant: TenantId, table: TableId) -> io::Result<Derived> {
+    let row = view.get(keys::DUTY, &keys::indexes(tenant, table))?;
+    Ok(row.as_deref().map(stored).transpose()?.unwrap_or_default())
+}
+
+/// The fences of a table in this region.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Fences {
+    /// The version of the table that its indexes follow.
+    pub(super) defined: u32,
+    /// See [`Fence::Constraints`].
+    pub(super) constraints: u32,
+    /// See [`Fence::Expiry`].
+    pub(super) expiry: Hlc,
+}
+
+impl Fences {
+    /// Returns why a change of a record has to wait, if it has to.
+    pub(super) fn defer(self, known: &KnownTable, old: Option<&Record>) -> Option<Deferral> {
+        if known.version < self.constraints {
+            return Some(Deferral::Outdated);
+        }
+        // A hold or a longer time may have ended the expiry without lifting its fence.
+        let before = self.expiry.min(known.expires_before);
+        old.filter(|old| before > Hlc::ZERO && old.exists() && old.version().hlc < before).map(|_| Deferral::Expiring)
+    }
+}

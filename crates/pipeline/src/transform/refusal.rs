@@ -1,0 +1,66 @@
+//! The reasons for which a transform refuses a record.
+
+use events::RejectReason;
+
+
+/// The reason why a record became a dead letter.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Refusal {
+    /// The event could not be extracted or parsed.
+    #[error(transparent)]
+    Rejected(#[from] RejectReason),
+    /// The regular expression does not match.
+    #[error("the expression does not match")]
+    NoMatch,
+    /// The text is not valid CEF.
+    #[error("not CEF: {0}")]
+    NotCef(&'static str),
+    /// The text is not valid LEEF.
+    #[error("not LEEF: {0}")]
+    NotLeef(&'static str),
+    /// The text contains no key-value pairs.
+    #[error("no pair of a key and a value")]
+    NoPairs,
+    /// The field to parse is missing or not a text.
+    #[error("field {0} is missing or not a text")]
+    NoText(String),
+    /// An attribute that the OCSF class requires is missing or has the wrong type.
+    #[error("class {class_uid} of OCSF: {attribute} {why}")]
+    NotOcsf {
+        /// The class.
+        class_uid: u32,
+        /// The attribute.
+        attribute: String,
+        /// The reason.
+        why: &'static str,
+    },
+    /// A sink has rejected the record permanently.
+    #[error("{0}")]
+    Sink(String),
+    /// Records were damaged in a disk buffer.
+    #[error("{bytes} bytes of the buffer are damaged, with {records} records or more")]
+    Damaged {
+        /// The number of skipped bytes.
+        bytes: u64,
+        /// The number of missing records.
+        records: u64,
+    },
+}
+
+impl Refusal {
+    /// Returns a short stable code, which is also used as a metric label.
+    pub fn label(&self) -> &'static str {
+        match self {
+            Self::Rejected(reason) => reason.label(),
+            Self::NoMatch => "no_match",
+            Self::NotCef(_) => "not_cef",
+            Self::NotLeef(_) => "not_leef",
+            Self::NoPairs => "no_pairs",
+            Self::NoText(_) => "no_text",
+            Self::NotOcsf { .. } => "not_ocsf",
+            Self::Sink(_) => "sink_refused",
+            Self::Damaged { .. } => "damaged",
+        }
+    }
+}
+

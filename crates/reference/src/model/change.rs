@@ -1,0 +1,32 @@
+//! The effects of writes on the fields of a record.
+
+use super::seen::WriteId;
+use serde_json::Value;
+use std::collections::BTreeMap;
+
+/// The write of a field.
+#[derive(Clone, Debug)]
+pub enum Effect {
+    Set(Value),
+    Add(i64),
+}
+
+/// The fields of a write, by their stems.
+pub type Effects = BTreeMap<String, Effect>;
+
+/// The change of a record.
+#[derive(Clone, Debug)]
+pub enum Change {
+    Put(Effects),
+    Patch(Effects),
+    Delete,
+}
+
+/// The part of a write that concerns one record.
+#[derive(Clone, Debug)]
+pub struct Entry {
+    pub write: WriteId,
+    pub change: Change,
+    /// Whether the node that took it knew the table as it is. Otherwise `score` may have had either merge rule there.
+    pub is_settled: bool,
+}

@@ -1,0 +1,70 @@
+//! The state of the model of a tenant.
+
+use super::seen::{WriteId, Seen};
+use super::table::{Presence, Table};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+
+/// A write or an erasure. Times count from the beginning of the run.
+#[derive(Clone, Debug, Default)]
+pub struct Write {
+    /// The region in which it takes effect, unless its table is just becoming strong.
+    pub region: Option<usize>,
+    pub sent: Duration,
+    /// The time of the response that said that it happened. Without one it may happen at any time.
+    pub acknowledged: Option<Duration>,
+    /// Whether a response said that nothing happened.
+    pub is_refused: bool,
+    /// Whether a restore has taken it back. It then counts as refused, but the audit log may have it.
+    pub is_undone: bool,
+    /// Whether another region has confirmed it.
+    pub is_remote: bool,
+    /// Whether its region lost its disks before another one was known to have it.
+    pub may_be_lost: bool,
+    /// The writes that its region certainly had before it.
+    pub saw: Seen,
+}
+
+/// A request to erase records.
+#[derive(Debug)]
+pub struct Erasure {
+    pub write: WriteId,
+    pub table: usize,
+    pub keys: Vec<String>,
+    /// The number in the cluster's list.
+    pub number: Option<u64>,
+    /// The regions that had not erased the records by the response.
+    pub pending: BTreeSet<usize>,
+    /// The time at which the list said that all regions had deleted the records.
+    pub deleted: Option<Duration>,
+}
+
+/// A tenant.
+#[derive(Debug, Default)]
+pub struct Model {
+    pub writes: Vec<Write>,
+    pub tables: Vec<Table>,
+    pub erasures: Vec<Erasure>,
+    pub presence: Presence,
+    /// Whether the tenant was deleted, and the time for restoring it is over.
+    pub is_destroyed: bool,
+    /// The writes that each region has certainly applied.
+    pub applied: BTreeMap<usize, Seen>,
+    /// The writes whose values each region has shown. A snapshot may have brought them without their changes.
+    pub shown: BTreeMap<usize, Seen>,
+    /// The times from which a legal hold was certain, and until which, if its end was asked for.
+    pub holds: Vec<(Duration, Option<Duration>)>,
+    /// Whether a request to place or end a hold has an unknown outcome.
+    pub may_be_held: bool,
+    /// The number of restores, and of times that a region lost its disks. Session tokens from before may name changes that
+    /// are lost.
+    pub losses: u64,
+    /// Whether a region has lost its disks, and with them its versions and its audit log.
+    pub has_lost_past: bool,
+    /// The most by which the time of the cluster may differ from the true one.
+    pub skew: Duration,
+    /// The acknowledged writes that got something that only one may get, and whether the constraint held before them.
+    pub claims: BTreeMap<String, (WriteId, bool)>,
+}
+

@@ -1,0 +1,235 @@
+//! The state of a run that all its clients share, and the sending of requests.
+
+use crate::model::Model;
+use crate::route::Call;
+use crate::{Administrator, Check, Cluster, Node, Response, Route, Sent, Swarm};
+use parking_lot::Mutex;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+use tokio::time::Instant;
+use crate::model::rewind::Window;
+
+
+/// The number of violations that are kept. The first ones matter most.
+const VIOLATIONS_MAX: usize = 10;
+/// The pause before a request is sent again.
+const RETRY_AFTER: Duration = Duration::from_millis(200);
+
+/// The facts about a run that its faults and its machine decide.
+#[derive(Clone, Copy, Debug)]
+pub struct Settings {
+    /// The most by which the time of the cluster may differ from the true one.
+    pub skew: Duration,
+    /// The mean pause of a client between two requests.
+    pub pause: Duration,
+    /// The size of a large value, in bytes.
+    pub large_bytes: usize,
+    /// The time that a healthy cluster has for anything that the workload waits for.
+    pub patience: Duration,
+}
+
+/// The result of a run.
+#[derive(Clone, Debug, Default)]
+pub struct Report {
+    /// The violations. Each begins with the [name](Check::name) of its check.
+    pub violations: Vec<String>,
+    /// The number of requests.
+    pub requests: u64,
+    /// The number of those that succeeded.
+    pub successes: u64,
+    /// The routes of these.
+    pub routes: BTreeSet<Route>,
+    /// Texts of erased data, which no node may store any more.
+    pub erased: Vec<String>,
+}
+
+/// A response, as far as it says what happened.
+pub(super) enum Answer {
+    /// The request was carried out.
+    Done(Response),
+    /// The request was judged and refused.
+    Refused(Response),
+    /// Nothing happened, and nothing is learned.
+    Unavailable,
+    /// The request may have been carried out, or may still be.
+    Unknown,
+}
+
+/// A tenant, and the tokens of those who work with it.
+pub(super) struct Tenant {
+    pub(super) name: &'static str,
+    /// The positions of its regions, the home region first.
+    pub(super) regions: Vec<usize>,
+    pub(super) admin: String,
+    pub(super) agent: String,
+    pub(super) auditor: String,
+    pub(super) model: Mutex<Model>,
+}
+
+/// The state that all tasks of a run share.
+pub(super) struct Run {
+    pub(super) cluster: Arc<dyn Cluster>,
+    pub(super) regions: Vec<(String, usize)>,
+    pub(super) swarm: Swarm,
+    pub(super) settings: Settings,
+    pub(super) began: Instant,
+    /// The token of the platform's administrator.
+    pub(super) admin: String,
+    pub(super) first: Administrator,
+    /// The second factors of all people, by login.
+    pub(super) devices: Mutex<BTreeMap<String, Device>>,
+    pub(super) tenants: Vec<Tenant>,
+    /// The moments that a restore can be judged at, the oldest first.
+    pub(super) points: Mutex<Vec<Point>>,
+    /// The number of restores so far.
+    pub(super) restores: u64,
+    pub(super) is_over: AtomicBool,
+    pub(super) report: Mutex<Report>,
+}
+
+impl Run {
+    pub(super) fn now(&self) -> Duration {
+        self.began.elapsed()
+    }
+
+    pub(super) fn is_over(&self) -> bool {
+        self.is_over.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn has_failed(&self) -> bool {
+        !self.report.lock().violations.is_empty()
+    }
+
+    pub(super) fn violation(&self, check: Check, why: &str) {
+        let line = format!("{}: at {:.3?} {why}", check.name(), self.now());
+        self.cluster.note(&line);
+        let violations = &mut self.report.lock().violations;
+        violations.extend((violations.len() < VIOLATIONS_MAX).then_some(line));
+    }
+
+    /// Returns the nodes of these regions.
+    pub(super) fn nodes(&self, regions: impl IntoIterator<Item = usize>) -> Vec<Node> {
+        let of = |region: usize| (0..self.regions[region].1).map(move |index| Node { region, index });
+        regions.into_iter().flat_map(of).collect()
+    }
+
+    pub(super) fn name(&self, node: Node) -> String {
+        format!("{}-{}", self.regions[node.region].0, node.index + 1)
+    }
+
+    /// Returns the positions of the regions in a list of names.
+    pub(super) fn positions(&self, names: &serde_json::Value) -> BTreeSet<usize> {
+        let is_named = |name: &String| names.as_array().into_iter().flatten().any(|named| named == name);
+        (0..self.regions.len()).filter(|region| is_named(&self.regions[*region].0)).collect()
+    }
+
+    /// Sends a request once.
+    pub(super) async fn ask(&self, node: Node, call: &Call) -> Answer {
+        let sent = self.cluster.send(node, &call.request).await;
+        let mut report = self.report.lock();
+        report.requests += 1;
+        let response = match sent {
+            Sent::Answered(response) => response,
+            Sent::NotSent => return Answer::Unavailable,
+            Sent::Lost => return Answer::Unknown,
+        };
+        let is = |kind: &str| response.body["type"].as_str().is_some_and(|found| found.ends_with(kind));
+        match response.status {
+            200..300 => {
+                report.successes += 1;
+                report.routes.insert(call.route);
+                Answer::Done(response)
+            }
+            503 if is("timeout") => Answer::Unknown,
+            425 | 429 | 503 => Answer::Unavailable,
+            // A region that is cut off for long refuses the sessions of others.
+            401 if is("session-expired") => Answer::Unavailable,
+            400..500 => Answer::Refused(response),
+            _ => {
+                drop(report);
+                self.unexpected(node, call, &response);
+                Answer::Unknown
+            }
+        }
+    }
+
+    pub(super) fn unexpected(&self, node: Node, call: &Call, response: &Response) {
+        let (request, node) = (&call.request, self.name(node));
+        self.violation(Check::Service, &format!("{node}: {} {} got {}", request.method, request.path, response.body));
+    }
+
+    /// Repeats an attempt until it has a result, for as long as a healthy cluster may take.
+    pub(super) async fn until<T, F>(&self, mut attempt: impl FnMut() -> F) -> Result<T, String>
+    where
+        F: Future<Output = Result<T, String>>,
+    {
+        let until = Instant::now() + self.settings.patience;
+        loop {
+            match attempt().await {
+                Err(_) if Instant::now() < until && !self.has_failed() => tokio::time::sleep(RETRY_AFTER).await,
+                result => return result,
+            }
+        }
+    }
+
+    /// Sends a request once, and returns why it did not succeed.
+    pub(super) async fn attempt(&self, node: Node, call: &Call) -> Result<Response, String> {
+        let why = match self.ask(node, call).await {
+            Answer::Done(response) => return Ok(response),
+            Answer::Refused(response) => response.body.to_string(),
+            Answer::Unavailable | Answer::Unknown => "no service".into(),
+        };
+        Err(format!("{}: {} {}: {why}", self.name(node), call.request.method, call.request.path))
+    }
+
+    /// Sends a request until it succeeds.
+    pub(super) async fn insist(&self, node: Node, call: &Call) -> Result<Response, String> {
+        self.until(|| self.attempt(node, call)).await
+    }
+}
+
+/// Returns the items of a list in a response.
+pub(super) fn items<'a>(response: &'a Response, name: &str) -> &'a [serde_json::Value] {
+    response.body[name].as_array().map_or(&[], Vec::as_slice)
+}
+
+/// Returns the token of the page after this one.
+pub(super) fn next_page(response: &Response) -> Option<String> {
+    response.body["next_page_token"].as_str().map(str::to_owned)
+}
+
+
+/// A moment that can be restored, with the state of each tenant around it.
+pub struct Point {
+    pub(super) unix_ms: u64,
+    pub(super) windows: Vec<Window>,
+}
+
+
+/// The time for which a one-time code is the current one, in milliseconds.
+const STEP_MS: u64 = 30_000;
+
+/// A device that makes one-time codes. A node takes the previous, the current and the next one, each once.
+pub struct Device {
+    pub(super) secret: Option<String>,
+    pub(super) used: u64,
+}
+
+impl Device {
+    pub(super) async fn code(&mut self, run: &Run) -> Option<String> {
+        let secret = self.secret.as_ref()?;
+        loop {
+            // The previous code must still be taken when it arrives.
+            let (now_ms, step) = (run.cluster.unix_ms(), self.used + 1);
+            let step = step.max((now_ms + STEP_MS / 10) / STEP_MS - 1);
+            if step <= now_ms / STEP_MS + 1 {
+                self.used = step;
+                return Some(run.cluster.code(secret, step * STEP_MS));
+            }
+            tokio::time::sleep(Duration::from_millis(STEP_MS - now_ms % STEP_MS + 300)).await;
+        }
+    }
+}
+

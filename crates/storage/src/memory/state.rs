@@ -1,0 +1,267 @@
+//! The state of the in-memory engine: a visible copy of log and stores, and the durable copy that survives a crash.
+
+use crate::batch::Keyspace;
+use crate::checked;
+use crate::engine::{Done, LogCounters, LogWrite};
+use model::GroupId;
+use parking_lot::Mutex;
+use std::collections::{BTreeMap, VecDeque};
+use std::io;
+use std::sync::Arc;
+
+/// The content of the log, visible and durable.
+#[derive(Default)]
+pub(super) struct LogState {
+    pub(super) visible: LogImage,
+    pub(super) durable: LogImage,
+    /// Writes that are in `visible` but not yet in `durable`, in order.
+    pub(super) unsynced: Vec<LogWrite>,
+}
+
+/// One copy of all groups' logs. Values carry a checksum, so that a flipped bit is detected.
+#[derive(Clone, Default)]
+pub(super) struct LogImage {
+    pub(super) entries: BTreeMap<(GroupId, u64), Arc<Vec<u8>>>,
+    pub(super) metas: BTreeMap<(GroupId, String), Arc<Vec<u8>>>,
+}
+
+impl LogImage {
+    pub(super) fn apply(&mut self, write: &LogWrite) {
+        match write {
+            LogWrite::Append { group, entries } => {
+                for (index, bytes) in entries {
+                    let stored = checked::wrap(&entry_key(*group, *index), bytes);
+                    self.entries.insert((*group, *index), Arc::new(stored));
+                }
+            }
+            LogWrite::TruncateAfter { group, after } => match after {
+                Some(u64::MAX) => {}
+                _ => self.remove(*group, after.map_or(0, |after| after + 1), u64::MAX),
+            },
+            LogWrite::PurgeUpto { group, upto } => self.remove(*group, 0, *upto),
+            LogWrite::Meta { group, key, value } => {
+                let stored = checked::wrap(key.as_bytes(), value);
+                self.metas.insert((*group, (*key).to_owned()), Arc::new(stored));
+            }
+        }
+    }
+
+    /// Removes `first..=last`.
+    fn remove(&mut self, group: GroupId, first: u64, last: u64) {
+        let gone: Vec<_> = self.entries.range((group, first)..=(group, last)).map(|(key, _)| *key).collect();
+        for key in gone {
+            self.entries.remove(&key);
+        }
+    }
+
+    fn flip(&mut self, group: GroupId, index: u64, bit: usize) -> bool {
+        let Some(stored) = self.entries.get_mut(&(group, index)) else { return false };
+        flip(Arc::make_mut(stored).as_mut_slice(), bit);
+        true
+    }
+}
+
+impl LogState {
+    pub(super) fn restored(durable: LogImage) -> Self {
+        Self { visible: durable.clone(), durable, unsynced: Vec::new() }
+    }
+
+    pub(super) fn write(&mut self, write: &LogWrite) {
+        self.visible.apply(write);
+        self.unsynced.push(write.clone());
+    }
+
+    pub(super) fn sync(&mut self) {
+        for write in self.unsynced.drain(..) {
+            self.durable.apply(&write);
+        }
+    }
+
+    pub(super) fn flip(&mut self, group: GroupId, index: u64, bit: usize) -> bool {
+        self.durable.flip(group, index, bit);
+        self.visible.flip(group, index, bit)
+    }
+}
+
+pub(super) fn entry_key(group: GroupId, index: u64) -> [u8; 10] {
+    let mut key = [0; 10];
+    key[..2].copy_from_slice(&group.get().to_be_bytes());
+    key[2..].copy_from_slice(&index.to_be_bytes());
+    key
+}
+
+/// Flips bit number `bit`, modulo the length. The checksum guarantees that there is at least one byte.
+pub(super) fn flip(stored: &mut [u8], bit: usize) {
+    let at = (bit / 8) % stored.len();
+    stored[at] ^= 1 << (bit % 8);
+}
+
+/// The rows of one keyspace, copied on write.
+pub(super) type Rows = Arc<BTreeMap<Vec<u8>, Vec<u8>>>;
+
+/// A state store on the simulated disk.
+#[derive(Default)]
+pub(super) struct SpaceState {
+    pub(super) keyspaces: Vec<String>,
+    pub(super) visible: Vec<Rows>,
+    pub(super) durable: Vec<Rows>,
+}
+
+impl SpaceState {
+    /// Checks that the known keyspaces match and appends new ones.
+    pub(super) fn open(&mut self, keyspaces: &[&'static str]) -> io::Result<()> {
+        let known = self.keyspaces.len().min(keyspaces.len());
+        if keyspaces.len() > usize::from(u8::MAX) || self.keyspaces[..known] != keyspaces[..known] {
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, "the space has other keyspaces"));
+        }
+        for name in &keyspaces[known..] {
+            crate::name::check(name)?;
+            self.keyspaces.push((*name).to_owned());
+            self.visible.push(Rows::default());
+            self.durable.push(Rows::default());
+        }
+        Ok(())
+    }
+
+    /// Returns the state after a crash.
+    pub(super) fn restored(&self) -> Self {
+        Self { keyspaces: self.keyspaces.clone(), visible: self.durable.clone(), durable: self.durable.clone() }
+    }
+
+    pub(super) fn flip(&mut self, keyspace: Keyspace, key: &[u8], bit: usize) -> bool {
+        let at = usize::from(keyspace.0);
+        let mut was_there = false;
+        for rows in [self.durable.get_mut(at), self.visible.get_mut(at)].into_iter().flatten() {
+            if let Some(stored) = Arc::make_mut(rows).get_mut(key) {
+                flip(stored, bit);
+                was_there = true;
+            }
+        }
+        was_there
+    }
+
+    pub(super) fn rows(&self, keyspace: Keyspace) -> io::Result<&Rows> {
+        self.visible.get(usize::from(keyspace.0)).ok_or_else(no_keyspace)
+    }
+}
+
+fn no_keyspace() -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidInput, "the space has no such keyspace")
+}
+
+/// Maximum number of queued submissions; further ones are refused.
+///
+/// Without it, a driver that never syncs would grow the queue without bound.
+pub const QUEUE_LENGTH_MAX: usize = 1 << 16;
+
+/// State shared by the engine, its log and its state stores.
+pub(crate) struct Core {
+    pub(super) state: Mutex<State>,
+}
+
+#[derive(Default)]
+pub(super) struct State {
+    /// Set by a crash. Every later access through this engine fails.
+    pub(super) is_dead: bool,
+    pub(super) syncs_at_once: bool,
+    pub(super) lies: bool,
+    pub(super) is_full: bool,
+    /// The writes to state stores until the power is cut, if it will be.
+    pub(super) writes_left: Option<usize>,
+    pub(super) failed: Option<String>,
+    pub(super) queue: VecDeque<Submission>,
+    pub(super) log: state::LogState,
+    pub(super) spaces: BTreeMap<String, SpaceState>,
+    pub(super) counters: LogCounters,
+}
+
+pub(super) struct Submission {
+    pub(super) writes: Vec<LogWrite>,
+    pub(super) wants_sync: bool,
+    pub(super) done: Done,
+}
+
+impl Core {
+    pub(super) fn submit(&self, submission: Submission) {
+        let mut state = self.state.lock();
+        if state.is_dead {
+            drop(state);
+            return; // The node has crashed, so the callback is dropped uncalled.
+        }
+        if let Some(reason) = state.failed.clone() {
+            drop(state);
+            return (submission.done)(Err(io::Error::other(reason)));
+        }
+        if state.queue.len() >= QUEUE_LENGTH_MAX {
+            drop(state);
+            return (submission.done)(Err(io::Error::new(io::ErrorKind::WouldBlock, "the log's queue is full")));
+        }
+        state.queue.push_back(submission);
+        let at_once = state.syncs_at_once;
+        drop(state);
+        if at_once {
+            self.sync_some(usize::MAX);
+        }
+    }
+
+    pub(super) fn sync_some(&self, count: usize) -> usize {
+        let mut state = self.state.lock();
+        if state.is_dead {
+            return 0;
+        }
+        let result = state.check_room();
+        // After a failure every queued submission fails, because callbacks must keep the order of the log.
+        let count = if result.is_err() { state.queue.len() } else { count.min(state.queue.len()) };
+        let batch: Vec<Submission> = state.queue.drain(..count).collect();
+        if result.is_ok() {
+            state.write(&batch);
+        }
+        drop(state);
+        for submission in batch {
+            (submission.done)(result.as_ref().map(|_| ()).map_err(|e| io::Error::new(e.kind(), e.to_string())));
+        }
+        count
+    }
+}
+
+impl State {
+    pub(super) fn check_alive(&self) -> io::Result<()> {
+        if self.is_dead { Err(io::Error::new(io::ErrorKind::BrokenPipe, "this node has crashed")) } else { Ok(()) }
+    }
+
+    /// Returns an error if the disk takes no writes. After the first such error all writes fail until a restart.
+    pub(super) fn check_room(&mut self) -> io::Result<()> {
+        self.check_alive()?;
+        if let Some(reason) = &self.failed {
+            return Err(io::Error::other(reason.clone()));
+        }
+        if self.is_full {
+            self.failed = Some("no space left on the disk".into());
+            return Err(io::Error::new(io::ErrorKind::StorageFull, "no space left on the disk"));
+        }
+        Ok(())
+    }
+
+    /// Counts a write to a state store towards [`MemoryEngine::cut_after`]. Returns whether it is durable at once.
+    pub(super) fn count_write(&mut self) -> io::Result<bool> {
+        let Some(left) = &mut self.writes_left else { return Ok(false) };
+        *left = left.checked_sub(1).ok_or_else(|| io::Error::other("the power is gone"))?;
+        Ok(true)
+    }
+
+    pub(super) fn write(&mut self, batch: &[Submission]) {
+        for write in batch.iter().flat_map(|submission| &submission.writes) {
+            self.log.write(write);
+            if let LogWrite::Append { entries, .. } = write {
+                self.counters.entries += entries.len() as u64;
+                self.counters.bytes += entries.iter().map(|(_, bytes)| bytes.len() as u64).sum::<u64>();
+            }
+        }
+        if batch.iter().any(|submission| submission.wants_sync) {
+            self.counters.syncs += 1;
+            if !self.lies {
+                self.log.sync();
+            }
+        }
+    }
+}

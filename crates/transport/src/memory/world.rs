@@ -1,0 +1,180 @@
+//! The state of the in-memory network: its nodes, and the conditions between them.
+
+use crate::link::{Handler, Peer};
+use model::NodeId;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+use tokio::sync::Notify;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+
+/// Time without a path after which a connection is lost, as over QUIC.
+pub const IDLE_TIMEOUT: Duration = Duration::from_secs(6);
+
+/// The quality of one direction between two nodes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Leg {
+    /// The minimum latency.
+    pub delay: Duration,
+    /// The maximum random delay added to each message. Calls can overtake one another, but frames of a stream cannot.
+    pub jitter: Duration,
+    /// The number of lost messages per million. A lost frame of a stream is resent, so it only arrives later.
+    pub loss_ppm: u32,
+}
+
+/// The quality of the network, determined for each message.
+pub trait Conditions: Send + Sync + 'static {
+    /// Returns the quality for a message that leaves now.
+    fn leg(&self, from: NodeId, to: NodeId) -> Leg;
+}
+
+impl<F: Fn(NodeId, NodeId) -> Leg + Send + Sync + 'static> Conditions for F {
+    fn leg(&self, from: NodeId, to: NodeId) -> Leg {
+        self(from, to)
+    }
+}
+
+/// Counters of the messages on a network.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Traffic {
+    /// Number of messages and frames sent.
+    pub sent: u64,
+    /// Number of these that were lost at random.
+    pub lost: u64,
+    /// Number of bytes sent in bodies and frames.
+    pub sent_bytes: u64,
+}
+
+/// A node, from its start to its end.
+pub(super) struct Seat {
+    pub(super) peer: Peer,
+    pub(super) ended: Mutex<Option<Ended>>,
+    pub(super) handler: Mutex<Option<Arc<dyn Handler>>>,
+    pub(super) tasks: Mutex<JoinSet<()>>,
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct Ended {
+    pub(super) at: Instant,
+    /// Whether it closed its connections. If not, others only detect its end after a timeout.
+    told: bool,
+}
+
+impl Seat {
+    pub(super) fn end(&self, told: bool) {
+        self.ended.lock().expect("no holder panics").get_or_insert_with(|| Ended { at: Instant::now(), told });
+        let handler = self.handler.lock().expect("no holder panics").take();
+        let mut tasks = std::mem::take(&mut *self.tasks.lock().expect("no holder panics"));
+        tasks.abort_all();
+        drop(handler);
+    }
+
+    pub(super) fn ended(&self) -> Option<Ended> {
+        *self.ended.lock().expect("no holder panics")
+    }
+
+    /// Runs a task of this node. If an earlier handler panicked, panics here, so that the test fails.
+    pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        if self.ended().is_some() {
+            return;
+        }
+        let mut panicked = None;
+        {
+            let mut tasks = self.tasks.lock().expect("no holder panics");
+            while let Some(done) = tasks.try_join_next() {
+                panicked = done.err().and_then(|error| error.try_into_panic().ok()).or(panicked);
+            }
+            tasks.spawn(task);
+        }
+        if let Some(panic) = panicked {
+            std::panic::resume_unwind(panic);
+        }
+    }
+}
+
+pub(super) struct State {
+    pub(super) random: u64,
+    pub(super) conditions: Arc<dyn Conditions>,
+    pub(super) cuts: BTreeMap<(NodeId, NodeId), Instant>,
+    pub(super) seats: BTreeMap<NodeId, Arc<Seat>>,
+    pub(super) traffic: Traffic,
+}
+
+impl State {
+    /// SplitMix64 (Steele, Lea and Flood, 2014).
+    fn draw(&mut self) -> u64 {
+        self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mut mixed = self.random;
+        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        mixed ^ (mixed >> 31)
+    }
+}
+
+pub(super) struct World {
+    pub(super) state: Mutex<State>,
+    /// Notified after each cut, heal, start and end.
+    pub(super) changed: Notify,
+}
+
+impl World {
+    pub(super) fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().expect("no holder panics")
+    }
+
+    /// Returns the node `to` and its handler, if a connection exists or can be made.
+    pub(super) fn route(&self, from: &Arc<Seat>, to: NodeId) -> Option<(Arc<Seat>, Arc<dyn Handler>)> {
+        let callee = self.state().seats.get(&to).filter(|callee| !Arc::ptr_eq(callee, from))?.clone();
+        if from.ended().is_some() || callee.ended().is_some() {
+            return None;
+        }
+        if self.gives_up_at(from, &callee).is_some_and(|at| at <= Instant::now()) {
+            return None;
+        }
+        let handler = callee.handler.lock().expect("no holder panics").clone()?;
+        Some((callee, handler))
+    }
+
+    /// Returns the delay of a message that leaves now, or `None` if it is lost.
+    pub(super) fn fate(&self, from: NodeId, to: NodeId, size_bytes: usize) -> Option<Duration> {
+        let (delay, lost) = self.chance(from, to, size_bytes);
+        (!lost).then_some(delay)
+    }
+
+    pub(super) fn chance(&self, from: NodeId, to: NodeId, size_bytes: usize) -> (Duration, bool) {
+        let mut state = self.state();
+        let leg = state.conditions.clone().leg(from, to);
+        let lost = leg.loss_ppm > 0 && state.draw() % 1_000_000 < u64::from(leg.loss_ppm);
+        let jitter_us = u64::try_from(leg.jitter.as_micros()).unwrap_or(u64::MAX - 1);
+        let extra = if jitter_us == 0 { 0 } else { state.draw() % (jitter_us + 1) };
+        state.traffic.sent += 1;
+        state.traffic.lost += u64::from(lost);
+        state.traffic.sent_bytes += size_bytes as u64;
+        (leg.delay + Duration::from_micros(extra), lost)
+    }
+
+    /// Returns whether a message that arrives now is delivered.
+    pub(super) fn passes(&self, from: &Seat, to: &Seat) -> bool {
+        let cut = self.state().cuts.contains_key(&(from.peer.node, to.peer.node));
+        !cut && from.ended().is_none() && to.ended().is_none()
+    }
+
+    pub(super) fn is_up(&self, one: &Seat, other: &Seat) -> bool {
+        self.passes(one, other) && self.passes(other, one)
+    }
+
+    /// Returns when the connection between two nodes will break if nothing changes, or `None` if it is intact.
+    pub(super) fn gives_up_at(&self, one: &Seat, other: &Seat) -> Option<Instant> {
+        let (a, b) = (one.peer.node, other.peer.node);
+        let cuts = {
+            let state = self.state();
+            [state.cuts.get(&(a, b)).copied(), state.cuts.get(&(b, a)).copied()]
+        };
+        let cut = cuts.into_iter().flatten().min().map(|since| since + IDLE_TIMEOUT);
+        let ended = |seat: &Seat| seat.ended().map(|end| if end.told { end.at } else { end.at + IDLE_TIMEOUT });
+        [cut, ended(one), ended(other)].into_iter().flatten().min()
+    }
+}
+

@@ -1,0 +1,96 @@
+//! The state that the tasks of a QUIC link share.
+
+use crate::identity::{Identity, IdentityError};
+use crate::link::{Handler, Peer, Service};
+use model::NodeId;
+use model::entropy::Entropy;
+use quinn::{Connection, Endpoint};
+use super::slot::Slot;
+use std::collections::{BTreeMap, VecDeque};
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, OnceLock};
+use tokio::sync::Semaphore;
+use tokio::task::{JoinSet, JoinError};
+
+
+/// Maximum number of refusals in the status.
+const REFUSALS_MAX: usize = 16;
+
+/// State shared by the tasks of a link.
+pub(super) struct Shared {
+    pub(super) endpoint: Endpoint,
+    pub(super) client: quinn::ClientConfig,
+    pub(super) identity: Identity,
+    pub(super) allowed: Arc<dyn Fn(&Peer) -> bool + Send + Sync>,
+    pub(super) entropy: Arc<dyn Entropy>,
+    pub(super) boot: u64,
+    pub(super) slots: Mutex<BTreeMap<NodeId, Arc<Slot>>>,
+    pub(super) handler: OnceLock<Arc<dyn Handler>>,
+    pub(super) tasks: Mutex<JoinSet<()>>,
+    pub(super) services: BTreeMap<Service, Places>,
+    pub(super) accepted: AtomicU64,
+    pub(super) refused: AtomicU64,
+    pub(super) refusals: Mutex<VecDeque<(SocketAddr, String)>>,
+    pub(super) overloaded: AtomicU64,
+}
+
+/// The limits of one service. They are separate, so that services that wait for each other cannot block each other.
+pub(super) struct Places {
+    pub(super) calls: Semaphore,
+    pub(super) kib: Semaphore,
+}
+
+impl Shared {
+
+    pub(super) fn slot_or_new(&self, node: NodeId) -> Arc<Slot> {
+        let mut slots = self.slots.lock().expect("no holder panics");
+        slots.entry(node).or_insert_with(|| Slot::new(node, None)).clone()
+    }
+
+    /// Returns the identity of the node at the other end of a connection, if it is allowed.
+    pub(super) fn authenticate(&self, connection: &Connection) -> Result<Identity, IdentityError> {
+        let chain = connection.peer_identity().ok_or(IdentityError::NotACertificate)?;
+        let chain = chain.downcast::<Vec<rustls::pki_types::CertificateDer<'static>>>();
+        let chain = chain.map_err(|_| IdentityError::NotACertificate)?;
+        let identity = Identity::of_certificate(chain.first().ok_or(IdentityError::NotACertificate)?)?;
+        self.identity.accepts(&identity, &*self.allowed)?;
+        if identity.node == self.identity.node {
+            // The peer is a second process with this node's certificate, or this process itself.
+            return Err(IdentityError::OtherNode { expected: self.identity.node, found: identity.node });
+        }
+        Ok(identity)
+    }
+
+    pub(super) fn count_refusal(&self, address: SocketAddr, reason: String) {
+        self.refused.fetch_add(1, Ordering::Relaxed);
+        let mut refusals = self.refusals.lock().expect("no holder panics");
+        // Logs repeated refusals with the same address and reason only once.
+        if !refusals.iter().any(|(known, why)| *known == address && *why == reason) {
+            tracing::warn!(%address, %reason, "a connection was refused");
+        }
+        if refusals.len() == REFUSALS_MAX {
+            refusals.pop_front();
+        }
+        refusals.push_back((address, reason));
+    }
+
+    pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        let mut tasks = self.tasks.lock().expect("no holder panics");
+        while let Some(done) = tasks.try_join_next() {
+            report(done);
+        }
+        tasks.spawn(task);
+    }
+}
+
+
+/// Logs a panic of a task. It is a bug, but must not stop the node.
+pub(super) fn report(done: Result<(), JoinError>) {
+    if let Err(error) = done
+        && error.is_panic()
+    {
+        tracing::error!(%error, "a task of a link panicked");
+    }
+}
+
