@@ -67,6 +67,6 @@ pub enum ArchiveError {
     #[error("cancelled")]
     Cancelled,
     /// The search took longer than it may.
-    #[error("the search took longer than it may: narrow the time span, or run it as a job")]
+    #[error("the search exceeded its time limit: narrow the time span, or run it as a job")]
     Timeout,
 }

@@ -73,7 +73,7 @@ impl Opened {
             return broken("it has other columns than this program writes");
         }
         if u64::try_from(footer.num_rows()) != Ok(entry.name.rows) {
-            return broken("its footer and its name say different numbers of events");
+            return broken("the event counts in its footer and its name differ");
         }
         Ok(Self { file, metadata, name })
     }

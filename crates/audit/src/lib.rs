@@ -1,5 +1,8 @@
 //! A tamper-evident audit log as a Merkle tree that anyone can verify, and the business impact analysis.
 //!
+//! Read [`AuditEvent`] first, one entry of the log. [`Frontier`] appends entries to the tree, a [`Checkpoint`] signs its
+//! root, and [`verify`] checks a whole log.
+//!
 //! The crate only computes and validates. It must never touch a clock, a disk or a socket; it reads hashes and entries
 //! through closures.
 //!

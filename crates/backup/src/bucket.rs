@@ -41,7 +41,7 @@ impl BucketStore {
         let rest = place.strip_prefix("s3://").unwrap_or_default();
         let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
         if bucket.is_empty() {
-            return Err(invalid("a bucket is written like s3://BUCKET/PREFIX".into()));
+            return Err(invalid("invalid bucket URL: use s3://BUCKET/PREFIX".into()));
         }
         let refused = |error: object_store::Error| invalid(error.to_string());
         let prefix = Path::parse(prefix).map_err(|error| invalid(error.to_string()))?.to_string();

@@ -40,7 +40,7 @@ pub enum NoAgeKey {
     #[error("not a recipient: `age-keygen -y FILE` prints one, which begins with age1")]
     Recipient,
     /// The text is not that of an X25519 identity.
-    #[error("not an identity: `age-keygen` draws one, which begins with AGE-SECRET-KEY-1")]
+    #[error("not an identity: `age-keygen` generates one, which begins with AGE-SECRET-KEY-1")]
     Identity,
 }
 

@@ -119,7 +119,9 @@ pub enum ManifestError {
     #[error("{0}: it is not signed by the key of its region, so somebody else may have written it")]
     NotSigned(String),
     /// A backup is missing or was replaced.
-    #[error("{0}: the backup before it is missing or was replaced, so what it continues is not there")]
+    #[error(
+        "{0}: the backup before it is missing or was replaced; restore that one to its folder, or use another backup"
+    )]
     Gap(String),
     /// There is no backup that can be used.
     #[error("{0}")]

@@ -88,7 +88,7 @@ impl Request {
 fn failure(error: &reqwest::Error) -> Failure {
     let cause = innermost(error);
     if !error.is_connect() && !error.is_builder() {
-        return Failure::Lost(if error.is_timeout() { "no answer in time".into() } else { cause.to_string() });
+        return Failure::Lost(if error.is_timeout() { "no response in time".into() } else { cause.to_string() });
     }
     let is_untrusted = matches!(cause.downcast_ref(), Some(rustls::Error::InvalidCertificate(_)));
     Failure::NotSent { why: cause.to_string(), is_untrusted }

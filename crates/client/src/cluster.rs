@@ -226,7 +226,7 @@ impl Course {
                 false
             }
             Err(Failure::Lost(why)) => {
-                self.why = format!("{node} does not answer: {why}");
+                self.why = format!("{node} does not respond: {why}");
                 true
             }
         };

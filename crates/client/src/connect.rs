@@ -15,12 +15,17 @@ pub(crate) fn addresses(text: &str) -> Result<Vec<Vec<String>>, Error> {
     let regions = text.split_whitespace().map(|region| region.split(',').filter(|url| !url.is_empty()).map(address));
     let mut regions: Vec<Vec<String>> = regions.map(Iterator::collect).collect::<Result<_, _>>()?;
     regions.retain(|region| !region.is_empty());
-    if regions.is_empty() { Err(Error::Settings("there is no address of a node".into())) } else { Ok(regions) }
+    if regions.is_empty() {
+        Err(Error::Settings("no node address is given: pass at least one".into()))
+    } else {
+        Ok(regions)
+    }
 }
 
 fn address(text: &str) -> Result<String, Error> {
     let is_one = reqwest::Url::parse(text).is_ok_and(|url| url.scheme() == "https" && url.has_host());
-    let wrong = || Error::Settings(format!("{text}: an address is like https://eu-1.example.com:8443"));
+    let wrong =
+        || Error::Settings(format!("{text}: HTTPS is required: use an address such as https://eu-1.example.com:8443"));
     if is_one { Ok(text.trim_end_matches('/').to_owned()) } else { Err(wrong()) }
 }
 

@@ -18,7 +18,7 @@ pub enum Error {
     #[error("the outcome is unknown: {0}")]
     OutcomeUnknown(String),
     /// An answer has another form than expected.
-    #[error("the answer cannot be read: {0}")]
+    #[error("the response cannot be parsed: {0}")]
     Unreadable(String),
     /// An address or a certificate cannot be used.
     #[error("{0}")]

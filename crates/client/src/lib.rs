@@ -1,6 +1,8 @@
 //! A client of Holdfast: typed tables, found by their fields and followed as they change.
 //!
-//! It turns to another node or region when one does not answer, and sees its own writes everywhere. It never repeats a
+//! Start with [`connect`], which returns a [`Cluster`]; [`Cluster::table`] returns a [`Table`] of [`Record`]s.
+//!
+//! It fails over to another node or region when one does not respond, and reads its own writes. It never retries a
 //! write that could take effect twice, and has no global state.
 
 mod answer;

@@ -1,7 +1,6 @@
 //! A Raft group on this node: starting it, proposing commands, and reading.
 
 use crate::error::{ChangeError, ProposeError, StartError};
-use crate::fresh::{Asker, Lease};
 use crate::gate::Gate;
 use crate::load::Commits;
 use crate::log::LogStore;
@@ -9,6 +8,7 @@ use crate::machine::Machine;
 use crate::members::{change, refusal};
 use crate::network::Factory;
 use crate::options::{COMMAND_BYTES_MAX, GroupOptions};
+use crate::read_index::{Lease, ReadIndexClient};
 use crate::serve::{self, Lanes};
 use crate::state::{Raft, StateMachine};
 use crate::status::{GroupStatus, Pulse, Role, leader, pulse, quorum_age, role};
@@ -67,7 +67,7 @@ struct Inner {
     lanes: Arc<Lanes>,
     lease: Arc<Lease>,
     voting: Arc<Voting>,
-    asker: Asker,
+    asker: ReadIndexClient,
     commits: Arc<Commits>,
     applied: watch::Receiver<Option<u64>>,
     /// The last log index at the start of this node.
@@ -125,7 +125,7 @@ impl Group {
         };
         tasks.spawn(watch_over(watched, applied.clone(), sender));
         let leader = pulse.clone();
-        let (asker, asking) = Asker::new(group, link, move || leader.borrow().leader);
+        let (asker, asking) = ReadIndexClient::new(group, link, move || leader.borrow().leader);
         tasks.spawn(asking);
         let inner = Inner {
             options,

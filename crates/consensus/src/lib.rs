@@ -1,10 +1,12 @@
 //! Orders the commands of a region: openraft on top of the shared log, links and snapshots.
 //!
+//! Read [`Group`] first: it is one Raft group on this node, started with [`GroupOptions`]. It hands committed commands to
+//! a [`Machine`], which the caller implements.
+//!
 //! Commands and results are opaque bytes. This crate never touches a disk or a socket itself; only [`storage`] and
 //! [`transport`] do.
 
 mod error;
-mod fresh;
 mod gate;
 mod group;
 mod load;
@@ -14,6 +16,7 @@ mod members;
 mod network;
 mod options;
 mod promise;
+mod read_index;
 mod restored;
 mod runtime;
 mod serve;

@@ -3,11 +3,11 @@
 //! Appends are pipelined: several are in flight at once, numbered so that the follower handles them in order. Every
 //! call has a timeout.
 
-use crate::fresh::Lease;
 use crate::gate::Gate;
 use crate::load::{Commits, Load, answers, load};
 use crate::log::size_of_entry;
 use crate::options::{APPENDS_IN_FLIGHT_MAX, FORGETFUL_PAUSE, GroupOptions, SNAPSHOT_CHUNK_BYTES, SNAPSHOT_IDLE};
+use crate::read_index::Lease;
 use crate::shipment::{Shipment, blocking, files_of};
 use crate::types::{Snapshot, Types, Vote};
 use crate::wire::{Answer, Offer, Order, Piece, Question, Receipt, Request};

@@ -2,12 +2,12 @@
 //!
 //! The module holds pure data. An alert's id is a hash of its content, so that a replay writes the same record again.
 
-pub use crate::entity::{Entity, EntityKind, Lately, SUMMARY_TEXT_CHARACTERS_MAX, fields_of};
+pub use crate::entity::{Entity, EntityCache, EntityKind, SUMMARY_TEXT_CHARACTERS_MAX, fields_of};
 pub use crate::summary::EventSummary;
 
 use crate::entity::entity;
+use crate::entity_counts::EntityCounts;
 use crate::id::{AlertId, Digest, EventId, SemanticHash};
-use crate::whom::Whom;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -136,8 +136,8 @@ impl Alert {
     }
 
     /// Returns the entities that it concerns, each with the number of its events.
-    pub fn whom(&self) -> Whom {
-        let mut whom = Whom::default();
+    pub fn whom(&self) -> EntityCounts {
+        let mut whom = EntityCounts::default();
         self.events.iter().for_each(|event| whom.note(event));
         if self.events_left_out > 0 {
             let listed: BTreeSet<&Entity> = self.events.iter().flat_map(|event| &event.entities).collect();

@@ -27,13 +27,13 @@ use crate::correlation::{
     Amount, Correlator, Entry, EvictionCounts, GroupKey, Growth, Held, Occurrence, OrderKey, Outcome, Source,
     Watermark, Watermarks, parts,
 };
-use crate::entity::{Lately, entity_fields};
+use crate::entity::{EntityCache, entity_fields};
+use crate::entity_counts::EntityCounts;
 use crate::id::{AlertId, Digest, EventId};
 use crate::program::Worker;
 use crate::rules::{Feed, Origin, RuleSet};
 use crate::sigma::view::whole;
 use crate::summary::EventSummary;
-use crate::whom::Whom;
 use events::Event;
 use events::event::{Fields, TENANT_FIELD};
 use events::match_record::{MatchRecord, SENT};
@@ -82,7 +82,7 @@ pub enum Effect {
         /// The time of the last event.
         last_ms: u64,
         /// The entities that the events concern.
-        whom: Whom,
+        whom: EntityCounts,
     },
 }
 
@@ -113,7 +113,7 @@ pub struct Detector {
     worker: Worker,
     streams: Streams,
     quotas: Quotas,
-    lately: Lately,
+    entity_cache: EntityCache,
     shadows: BTreeMap<Arc<str>, Shadow>,
     counts: Counts,
     swept_ms: u64,
@@ -165,7 +165,7 @@ impl Detector {
             worker,
             streams,
             quotas: Quotas::default(),
-            lately: Lately::default(),
+            entity_cache: EntityCache::default(),
             shadows: BTreeMap::new(),
             counts: Counts::default(),
             swept_ms: 0,
@@ -279,7 +279,7 @@ impl Detector {
         let tenant = event.text(TENANT_FIELD);
         let shows_text = rules.shows_text(tenant.filter(|tenant| **tenant != *self.options.tenant));
         let summary = if shows_text { EventSummary::of } else { EventSummary::tuple };
-        let summary = Arc::new(summary(event, &mut self.lately));
+        let summary = Arc::new(summary(event, &mut self.entity_cache));
         for place in hits {
             let Some(owner) = rules.owner(place, &self.options.tenant, tenant) else { continue };
             let rule = &rules.rules[place];
@@ -367,7 +367,7 @@ impl Detector {
                     self.held.change(before, correlator.held());
                     if outcome.late {
                         self.counts.late += u64::from(!source.is_late);
-                        self.too_late(now_ms, correlation, &group, (event, outcome.apart), effects);
+                        self.too_late(now_ms, correlation, &group, (event, outcome.isolated), effects);
                     }
                     (correlation, group, outcome)
                 }

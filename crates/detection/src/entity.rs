@@ -1,4 +1,4 @@
-//! Normalisation of entities: the same thing gets the same name, whichever source logged it.
+//! Entities: the users, addresses and hosts that events name. Each gets one name, whichever source logged it.
 //!
 //! Placeholders for a missing name are no entities, because they would join unrelated alerts.
 
@@ -193,9 +193,9 @@ pub fn fields_of(kind: EntityKind) -> impl Iterator<Item = &'static str> {
 
 /// A cache of recently named entities. Most events name the same few, which can then be shared.
 #[derive(Debug, Default)]
-pub struct Lately(Vec<Option<(Box<str>, Entity)>>);
+pub struct EntityCache(Vec<Option<(Box<str>, Entity)>>);
 
-impl Lately {
+impl EntityCache {
     /// Returns the entities that an event concerns.
     pub fn entities(&mut self, event: &Event) -> BTreeSet<Entity> {
         let named = ENTITY_FIELDS.iter().filter_map(|&(field, kind)| {

@@ -1,4 +1,7 @@
-//! Detection from raw events to alerts: normalisation to OCSF, Sigma rules, and correlation on event time.
+//! Detection from events to alerts: Sigma rules, and correlation on event time.
+//!
+//! Read [`rules::RuleSet`] first (loaded and compiled rules), then [`engine::Detector`], which takes events and returns
+//! [`Alert`]s. [`sigma`] parses rules and defines their meaning; [`program`] evaluates all of them at once.
 //!
 //! The crate reads no clock, uses no randomness and opens no connections; time is an argument. Only the loaders of
 //! rules and packs read files.
@@ -8,6 +11,7 @@ pub mod attack;
 mod correlation;
 pub mod engine;
 pub mod entity;
+pub mod entity_counts;
 pub mod id;
 pub mod packs;
 pub mod program;
@@ -16,13 +20,12 @@ pub mod rollout;
 pub mod rules;
 pub mod sigma;
 mod summary;
-pub mod whom;
 
 pub use alert::{Alert, Entity, EntityKind, EventSummary, RuleReference, Severity};
+pub use entity_counts::EntityCounts;
 pub use events::{
     Event, LogSource, MatchRecord, Owner, Position, RawEvent, Reject, RejectReason, SourceKind, normalise, source,
 };
 pub use id::{
     AlertId, ChangeId, EventId, IncidentId, MuteId, NotAnId, NotificationId, SemanticHash, TicketId, VersionId,
 };
-pub use whom::Whom;

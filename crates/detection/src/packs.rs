@@ -124,7 +124,7 @@ impl Loader<'_> {
         }
         for tenant in &document.tenant {
             if let Some(Some(_)) = named.insert(&tenant.get_ref().name, Some(tenant)) {
-                return Err(self.error(&tenant.span(), format!("tenant {} is told twice", tenant.get_ref().name)));
+                return Err(self.error(&tenant.span(), format!("tenant {} is listed twice", tenant.get_ref().name)));
             }
         }
         if named.len() > TENANTS_MAX {

@@ -297,7 +297,7 @@ fn odd_aliases(set: &RuleSet, correlation: &Correlation, origins: &[Origin]) -> 
         }
         for name in fields.keys() {
             if !correlation.rules.contains(name) && !keys.iter().any(|keys| is_of(keys, name)) {
-                odd.push(format!("the alias {alias} tells a field of {name}, which is not among its rules"));
+                odd.push(format!("the alias {alias} names a field of {name}, which is not among its rules"));
             }
         }
     }

@@ -1,6 +1,6 @@
 //! Summaries of events, as alerts and incidents list them.
 
-use crate::entity::{Entity, Lately, SUMMARY_TEXT_CHARACTERS_MAX};
+use crate::entity::{Entity, EntityCache, SUMMARY_TEXT_CHARACTERS_MAX};
 use crate::id::EventId;
 use events::Event;
 use serde::{Deserialize, Serialize};
@@ -29,25 +29,25 @@ pub struct EventSummary {
 
 impl EventSummary {
     /// Returns the summary of an event whose text must not leave its region.
-    pub fn tuple(event: &Event, lately: &mut Lately) -> Self {
+    pub fn tuple(event: &Event, entity_cache: &mut EntityCache) -> Self {
         Self {
             id: event.id,
             time_ms: event.time_ms,
             class_uid: event.class_uid,
             activity_id: event.activity_id,
             text: String::new(),
-            entities: lately.entities(event),
+            entities: entity_cache.entities(event),
         }
     }
 
     /// Returns the summary of an event.
-    pub fn of(event: &Event, lately: &mut Lately) -> Self {
+    pub fn of(event: &Event, entity_cache: &mut EntityCache) -> Self {
         let said = event.text("message").map(str::to_owned).or_else(|| action(event));
         let mut text = said.unwrap_or_else(|| String::from_utf8_lossy(&event.raw).trim().to_owned());
         if text.len() > SUMMARY_TEXT_CHARACTERS_MAX {
             text = text.chars().take(SUMMARY_TEXT_CHARACTERS_MAX).collect();
         }
-        Self { text, ..Self::tuple(event, lately) }
+        Self { text, ..Self::tuple(event, entity_cache) }
     }
 }
 

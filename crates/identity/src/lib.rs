@@ -1,5 +1,8 @@
 //! Identity and access: passwords, second factors, accounts, roles, sessions and policy decisions.
 //!
+//! Read [`Account`] and [`Role`] first, then [`Session`], the proof of authentication, and [`Policy`], which decides
+//! what a session may do. [`access`] has the workflow by which people request and are granted roles.
+//!
 //! The crate has no side effects: time is passed as `now_ms` (Unix milliseconds) and randomness as
 //! [`model::entropy::Entropy`]; nothing here reads a clock, draws randomness, waits or stores.
 //! It must never create a [`Session`] or a [`TenantScope`] from anything but a verified token, or derive a permission
@@ -17,10 +20,10 @@ pub mod passkey;
 pub mod password;
 pub mod policy;
 pub mod profile;
-pub mod program;
 pub mod recovery;
 pub mod role;
 pub mod scim;
+pub mod service_account;
 pub mod session;
 pub mod token;
 pub mod totp;

@@ -4,8 +4,8 @@
 use crate::access::Attestation;
 use crate::passkey::Passkey;
 use crate::password::PasswordHash;
-use crate::program::Program;
 use crate::recovery::RecoveryCode;
+use crate::service_account::ServiceAccount;
 use crate::{Account, Role};
 use model::UserId;
 use model::duration::DAY_MS;
@@ -35,7 +35,7 @@ pub struct Profile {
     /// The recovery codes that were not used.
     pub recovery: Vec<RecoveryCode>,
     /// The program whose account it is, if it is not a person's.
-    pub program: Option<Program>,
+    pub program: Option<ServiceAccount>,
     /// The person's superior, who signs requests for access.
     pub superior: Option<UserId>,
     /// The facts about the person that are on record, such as `identity` and `nda`.

@@ -1,6 +1,6 @@
 //! Sessions prove that a token was verified; scopes prove that a session belongs to a tenant.
 //!
-//! They can only be created by [`SessionKeys::verify`], [`crate::program::verify`] and [`Session::scope`]: their fields are private, and they
+//! They can only be created by [`SessionKeys::verify`], [`crate::service_account::verify`] and [`Session::scope`]: their fields are private, and they
 //! cannot be deserialised.
 
 use crate::token::{Kind, OpenError};

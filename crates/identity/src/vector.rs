@@ -25,10 +25,10 @@ pub struct VectorToken {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum VectorTokenError {
     /// The text is not a token, or its signature is wrong.
-    #[error("this is no position that a read or write has returned")]
+    #[error("invalid consistency token: send one that a read or write has returned, unchanged")]
     Malformed,
     /// The token was signed by a key that this cluster does not have (any more).
-    #[error("this position was signed by a key that the cluster does not have")]
+    #[error("the consistency token was signed by an unknown key: use one from a recent response")]
     UnknownKey,
     /// The token belongs to another cluster.
     #[error("the consistency token belongs to another cluster")]

@@ -2,7 +2,7 @@
 
 use crate::EVENTS_OF_ALERT_MAX;
 use detection::alert::{Alert, Entity, EventSummary, Severity};
-use detection::whom::Whom;
+use detection::entity_counts::EntityCounts;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -66,13 +66,13 @@ impl AlertLine {
     }
 
     /// Returns the entities concerned with their numbers of events; one each if they were not counted.
-    pub fn whom(&self) -> Whom {
+    pub fn whom(&self) -> EntityCounts {
         let events = self.events_of.iter().copied().chain(std::iter::repeat(1));
-        Whom::of(self.entities.iter().cloned().zip(events), self.beyond)
+        EntityCounts::of(self.entities.iter().cloned().zip(events), self.beyond)
     }
 
     /// Adds later counts of the same burst. Returns whether they changed anything.
-    pub(super) fn learn(&mut self, later: &Whom) -> bool {
+    pub(super) fn learn(&mut self, later: &EntityCounts) -> bool {
         let mut whom = self.whom();
         if later.is_empty() || !whom.learn(later) {
             return false;

@@ -7,8 +7,8 @@ use crate::breach::ClockKind;
 use crate::status::{Priority, Status};
 use crate::{CHANGE_SIZE_BYTES_MAX, REASON_SIZE_BYTES_MAX, TEXT_SIZE_BYTES_MAX};
 use detection::alert::{Entity, Severity};
+use detection::entity_counts::EntityCounts;
 use detection::id::{AlertId, ChangeId, Digest, IncidentId, NotificationId};
-use detection::whom::Whom;
 use model::{Hlc, RegionId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -62,7 +62,7 @@ pub enum ChangeKind {
         last_ms: u64,
         /// The entities concerned, as far as they were not recorded before.
         #[serde(default, skip_serializing_if = "Whom::is_empty")]
-        whom: Whom,
+        whom: EntityCounts,
     },
     /// A person acknowledged the incident.
     Acknowledged,

@@ -7,8 +7,8 @@ use crate::change::Change;
 use crate::state::{Entry, Incident};
 use crate::status::{Priority, Status};
 use detection::alert::{Alert, Severity};
+use detection::entity_counts::EntityCounts;
 use detection::id::{AlertId, ChangeId, IncidentId, NotificationId, VersionId};
-use detection::whom::Whom;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -33,7 +33,7 @@ pub enum Input {
         /// The time of the last event.
         last_ms: u64,
         /// The entities concerned.
-        whom: Whom,
+        whom: EntityCounts,
     },
     /// A command on an incident.
     Command {

@@ -13,8 +13,8 @@ use crate::state::Incident;
 use crate::status::Status;
 use crate::{ALERTS_MAX, ALERTS_MERGED_MAX, ENTITIES_MAX, HISTORY_MAX, LOG_MAX, SPAN_MAX_MS};
 use detection::alert::{Alert, Entity};
+use detection::entity_counts::EntityCounts;
 use detection::id::{AlertId, ChangeId, Digest, IncidentId};
-use detection::whom::Whom;
 use model::{Hlc, RegionId};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -137,7 +137,7 @@ impl IncidentEngine {
             }
             Input::Extended { alert, count, last_ms, whom } => {
                 let line = self.incidents.home(alert).and_then(|id| self.incidents.get(id)?.alerts.get(&alert));
-                let whom = line.map_or_else(Whom::default, |line| whom.news_to(&line.whom()));
+                let whom = line.map_or_else(EntityCounts::default, |line| whom.news_to(&line.whom()));
                 whom.iter().for_each(|(entity, _)| self.presence.note(entity, last_ms));
                 self.of_alert(now_ms, alert, ChangeKind::AlertExtended { alert, count, last_ms, whom }, effects);
             }

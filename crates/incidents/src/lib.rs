@@ -1,5 +1,8 @@
 //! Incidents: alerts about the same entities, handled by people until they are closed.
 //!
+//! Read [`Incident`] first, then [`IncidentEngine`], which turns each [`Input`] into [`Effect`]s. [`escalation`] computes
+//! which pages are due.
+//!
 //! Event-sourced: each [`Change`] records author, time, reason and kind, and is never edited. An incident is a fold
 //! over its changes in the order of clock, region and id. Nodes with the same changes therefore compute the same
 //! incidents, in whatever order and batches the changes arrived. Pure: no clock and no store; the caller stores the

@@ -48,7 +48,7 @@ pub struct Mute {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotMuted {
     /// The end is in the past, or further ahead than [`SUPPRESSION_MAX_MS`].
-    #[error("until when: a time at most seven days ahead")]
+    #[error("an end time is required, at most seven days ahead")]
     TimeOutOfRange,
     /// The reason is missing or too long.
     #[error("a reason is required, of at most {REASON_SIZE_BYTES_MAX} bytes")]

@@ -9,8 +9,8 @@ use crate::state::{Acknowledgement, Alarm, Cause, Incident, Suppression};
 use crate::status::Status;
 use crate::{ALERTS_MERGED_MAX, CLOCKS_MAX, NOTIFIED_MAX, SUPPRESSION_MAX_MS};
 use detection::alert::Severity;
+use detection::entity_counts::EntityCounts;
 use detection::id::{AlertId, IncidentId};
-use detection::whom::Whom;
 use std::collections::{BTreeMap, BTreeSet};
 
 impl Folded {
@@ -211,7 +211,7 @@ impl Incident {
         order: &Order,
         alert: AlertId,
         (count, last_ms): (u64, u64),
-        whom: &Whom,
+        whom: &EntityCounts,
     ) -> Result<(), Refusal> {
         let line = self.alerts.get_mut(&alert).ok_or(Refusal::Unknown)?;
         if !line.learn(whom) && count <= line.count {

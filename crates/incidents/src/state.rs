@@ -8,8 +8,8 @@ use crate::breach::Clock;
 use crate::change::{Change, ChangeKind};
 use crate::refusal::Refusal;
 use detection::alert::{Entity, EventSummary, Severity};
+use detection::entity_counts::EntityCounts;
 use detection::id::{AlertId, ChangeId, Digest, IncidentId, NotificationId};
-use detection::whom::Whom;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -159,12 +159,12 @@ impl Incident {
     }
     /// Returns the entities concerned with their numbers of events. The numbers are lower bounds, because several rules
     /// may have counted the same events.
-    pub fn whom(&self) -> Whom {
-        let mut by_rule: BTreeMap<&str, Whom> = BTreeMap::new();
+    pub fn whom(&self) -> EntityCounts {
+        let mut by_rule: BTreeMap<&str, EntityCounts> = BTreeMap::new();
         for line in self.alerts.values() {
             by_rule.entry(&line.rule).or_default().absorb(&line.whom());
         }
-        let mut whom = Whom::default();
+        let mut whom = EntityCounts::default();
         for of_rule in by_rule.values() {
             whom.learn(of_rule);
         }

@@ -1,5 +1,8 @@
 //! Keys for signing, message authentication, sealing and encryption at rest.
 //!
+//! There is one type for each use: [`SigningKey`] (Ed25519), [`MacKey`] (HMAC), [`SealKey`] for small values, and
+//! [`ChunkKey`] and [`StreamKey`] for files.
+//!
 //! This is the only crate that handles key material and calls aws-lc-rs. It generates no randomness itself (callers
 //! pass [`model::entropy::Entropy`]) and reads no files or clocks. It must never print a key, and never reveal why a
 //! sealed value could not be opened.

@@ -23,8 +23,9 @@ mod user;
 #[cfg(test)]
 mod user_tests;
 
-use crate::entry::{EFFECTS_BYTES_MAX, Edition, Effects, Entry, OUTDATED, WRITTEN};
-use crate::evaluate::{Prepare, Prepared, edition, stored_edition};
+use crate::compat::{Edition, edition, stored_edition};
+use crate::entry::{EFFECTS_BYTES_MAX, Effects, Entry, OUTDATED, WRITTEN};
+use crate::evaluate::{Prepare, Prepared};
 use crate::log_writer::AuditLogWriter;
 use crate::view::{View, invalid};
 use crate::{grant, keys};

@@ -8,9 +8,9 @@ pub use crate::derived::Copying;
 use crate::command::{
     Condition, CopyCommand, Deferral, OperationChange, Outcome, PAGE_BYTES, RecordOperation, Transact,
 };
+use crate::compat::Edition;
 use crate::data::{DataMachine, Step};
 use crate::derived::derived;
-use crate::entry::Edition;
 use crate::keys;
 use crate::view::{View, stored};
 use model::codec::encode;

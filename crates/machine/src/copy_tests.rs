@@ -2,7 +2,7 @@
 
 use crate::command::{Command, Condition, CopyCommand, OperationChange, RecordOperation, Select};
 use crate::draft::AuditDraft;
-use crate::tests::{Bed, COUNT, NAME, TABLE, TENANT, text, transact};
+use crate::tests::{COUNT, Fixture, NAME, TABLE, TENANT, text, transact};
 use model::{Defect, Merge, TableId, Value};
 use proptest::prelude::*;
 use std::collections::BTreeMap;
@@ -24,7 +24,7 @@ fn write((key, what): &Write) -> Command {
 }
 
 /// Writes many records at once.
-fn fill(bed: &mut Bed) {
+fn fill(fixture: &mut Fixture) {
     for part in 0..4 {
         let operations = |key| match write(&(key, Some((0, 1)))) {
             Command::Transact(transact) => transact.operations,
@@ -32,22 +32,22 @@ fn fill(bed: &mut Bed) {
         };
         let all = (part * 100..part * 100 + 100).flat_map(operations).collect();
         let first = transact(TENANT, "", Condition::Nothing, OperationChange::Check);
-        bed.one(Command::Transact(crate::command::Transact { operations: all, ..first }));
+        fixture.one(Command::Transact(crate::command::Transact { operations: all, ..first }));
     }
 }
 
-fn go_on(bed: &mut Bed, to: Option<TableId>) {
+fn go_on(fixture: &mut Fixture, to: Option<TableId>) {
     let fields = [(NAME, (Merge::Lww, "name".to_owned())), (COUNT, (Merge::Counter, "count".to_owned()))].into();
     let draft = AuditDraft::new(audit::Action::TableCopy);
     let command = CopyCommand { tenant: TENANT, from: TABLE, to, fields, evolved: [].into(), schema_version: 1, draft };
-    bed.one(Command::Copy(command));
+    fixture.one(Command::Copy(command));
 }
 
-fn records(bed: &Bed, table: TableId) -> BTreeMap<String, Vec<Value>> {
+fn records(fixture: &Fixture, table: TableId) -> BTreeMap<String, Vec<Value>> {
     let (mut all, mut after) = (BTreeMap::new(), None);
     loop {
         let select = Select::Range { from: String::new(), to: None, after, limit: 500 };
-        let found = bed.machine.read_local(TENANT, table, &select).unwrap();
+        let found = fixture.machine.read_local(TENANT, table, &select).unwrap();
         let values = |record: &model::Record| record.visible().map(|(_, state)| state.value()).collect();
         all.extend(found.records.iter().map(|(key, record)| (key.clone(), values(record))));
         after = found.more;
@@ -58,18 +58,18 @@ fn records(bed: &Bed, table: TableId) -> BTreeMap<String, Vec<Value>> {
 }
 
 /// Copies a table while it is written, and returns what it was when the copy began, and the copy.
-fn copied(bed: &mut Bed, writes: &[Write]) -> [BTreeMap<String, Vec<Value>>; 2] {
-    fill(bed);
-    go_on(bed, Some(COPY));
-    let before = records(bed, TABLE);
+fn copied(fixture: &mut Fixture, writes: &[Write]) -> [BTreeMap<String, Vec<Value>>; 2] {
+    fill(fixture);
+    go_on(fixture, Some(COPY));
+    let before = records(fixture, TABLE);
     let mut writes = writes.iter();
-    while !bed.machine.copying(TENANT, TABLE).unwrap().is_some_and(|copying| copying.is_whole) {
-        writes.by_ref().take(20).for_each(|one| drop(bed.one(write(one))));
-        go_on(bed, Some(COPY));
+    while !fixture.machine.copying(TENANT, TABLE).unwrap().is_some_and(|copying| copying.is_whole) {
+        writes.by_ref().take(20).for_each(|one| drop(fixture.one(write(one))));
+        go_on(fixture, Some(COPY));
     }
-    go_on(bed, None);
-    assert_eq!(bed.machine.copying(TENANT, TABLE).unwrap(), None);
-    let left = bed.machine.read_space().scan(
+    go_on(fixture, None);
+    assert_eq!(fixture.machine.copying(TENANT, TABLE).unwrap(), None);
+    let left = fixture.machine.read_space().scan(
         crate::keys::DUTY,
         std::ops::Bound::Included(b"s"),
         std::ops::Bound::Excluded(b"t"),
@@ -77,7 +77,7 @@ fn copied(bed: &mut Bed, writes: &[Write]) -> [BTreeMap<String, Vec<Value>>; 2] 
         1,
     );
     assert!(left.unwrap().is_empty(), "nothing stays aside");
-    [before, records(bed, COPY)]
+    [before, records(fixture, COPY)]
 }
 
 fn writes() -> impl Strategy<Value = Vec<Write>> {
@@ -89,7 +89,7 @@ proptest! {
 
     #[test]
     fn a_copy_has_the_records_of_one_moment(writes in writes()) {
-        let [before, copy] = copied(&mut Bed::new(1), &writes);
+        let [before, copy] = copied(&mut Fixture::new(1), &writes);
         prop_assert_eq!(before.len(), 400);
         prop_assert_eq!(before, copy);
     }
@@ -97,9 +97,9 @@ proptest! {
 
 #[test]
 fn a_planted_torn_copy_is_found() {
-    let mut bed = Bed::new(1);
-    bed.machine = bed.machine.planted(Defect::CopyTorn.into());
+    let mut fixture = Fixture::new(1);
+    fixture.machine = fixture.machine.planted(Defect::CopyTorn.into());
     let writes: Vec<Write> = (0..80).map(|number| (399 - number, Some((7, 1)))).collect();
-    let [before, copy] = copied(&mut bed, &writes);
+    let [before, copy] = copied(&mut fixture, &writes);
     assert_ne!(before, copy);
 }

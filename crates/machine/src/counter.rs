@@ -1,6 +1,6 @@
 //! Writes of counters: their range, their floor, and what setting one means.
 
-use crate::entry::Edition;
+use crate::compat::Edition;
 use crate::stock::Keeper;
 use model::counter::{Account, Tallies};
 use model::{FieldId, FieldState, Origin, Record};

@@ -6,10 +6,10 @@
 
 use crate::command::write::Rules;
 use crate::command::{Command, Outcome, Refusal};
+use crate::compat::Edition;
 use crate::dedup::Recent;
 use crate::derived::{Derived, Fences};
 use crate::draft::AuditDraft;
-use crate::entry::Edition;
 use crate::log_writer::AuditLogWriter;
 use crate::values::{Applied, ProgressOfRegions, Values, Vectors};
 use crate::view::{View, stored};

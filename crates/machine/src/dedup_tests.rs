@@ -1,7 +1,7 @@
 //! Tests for deduplication: each event is in the log once, however often it is delivered and whenever the log is read.
 
 use super::dedup::{REMEMBERED_MAX, REMEMBERED_MS};
-use super::tests::Bed;
+use super::tests::Fixture;
 use crate::command::{Command, DedupKey, Idempotency, Identity, Ingest, Outcome, Refusal};
 use crate::draft::AuditDraft;
 use model::codec::{decode, encode};
@@ -30,7 +30,7 @@ fn took(applied: u32) -> Outcome {
     Outcome::Taken { applied, refused: None }
 }
 
-impl Bed {
+impl Fixture {
     fn events(&self) -> Vec<String> {
         let kept = self.machine.events(0, usize::MAX).expect("memory does not fail");
         assert!(kept.iter().map(|(number, _)| *number).eq(0..kept.len() as u64), "numbers have no hole");
@@ -40,66 +40,70 @@ impl Bed {
 
 #[test]
 fn events_that_their_source_delivers_again_are_kept_once() {
-    let mut bed = Bed::new(1);
+    let mut fixture = Fixture::new(1);
     let places = |stream: &str, places: &[u64]| {
         let events: Vec<String> = places.iter().map(u64::to_string).collect();
         let events: Vec<&str> = events.iter().map(String::as_str).collect();
         ingest(&events, DedupKey::Places(stream.into(), places.to_vec()))
     };
-    bed.one(places("file/a", &[0, 17, 40]));
-    assert_eq!(bed.one(places("file/a", &[17, 40, 77])), took(1));
-    bed.one(places("file/b", &[17]));
-    bed.one(ingest(&["17"], DedupKey::Open));
-    assert_eq!(bed.events(), ["0", "17", "40", "77", "17", "17"]);
-    assert_eq!(bed.leaves().len(), 4, "what was delivered again is recorded too");
+    fixture.one(places("file/a", &[0, 17, 40]));
+    assert_eq!(fixture.one(places("file/a", &[17, 40, 77])), took(1));
+    fixture.one(places("file/b", &[17]));
+    fixture.one(ingest(&["17"], DedupKey::Open));
+    assert_eq!(fixture.events(), ["0", "17", "40", "77", "17", "17"]);
+    assert_eq!(fixture.leaves().len(), 4, "what was delivered again is recorded too");
 }
 
 #[test]
 fn an_event_that_comes_again_by_its_identity_is_kept_once_also_after_a_restart() {
-    let mut bed = Bed::new(1);
-    assert_eq!(bed.one(by_identity(&["a", "b", "a"])), took(2));
-    assert_eq!(bed.one(by_identity(&["b", "c"])), took(1));
-    bed.reopen();
-    assert_eq!(bed.one(by_identity(&["a", "c", "d"])), took(1));
-    assert_eq!(bed.one(ingest(&["a", "a"], DedupKey::Identities(vec![None, None]))), took(2), "nothing to be known by");
-    assert_eq!(bed.events(), ["a", "b", "c", "d", "a", "a"]);
+    let mut fixture = Fixture::new(1);
+    assert_eq!(fixture.one(by_identity(&["a", "b", "a"])), took(2));
+    assert_eq!(fixture.one(by_identity(&["b", "c"])), took(1));
+    fixture.reopen();
+    assert_eq!(fixture.one(by_identity(&["a", "c", "d"])), took(1));
+    assert_eq!(
+        fixture.one(ingest(&["a", "a"], DedupKey::Identities(vec![None, None]))),
+        took(2),
+        "nothing to be known by"
+    );
+    assert_eq!(fixture.events(), ["a", "b", "c", "d", "a", "a"]);
 }
 
 #[test]
 fn a_request_that_comes_again_is_kept_once_and_its_key_is_no_other_s() {
-    let mut bed = Bed::new(1);
-    assert_eq!(bed.one(request("k", &["a", "a"])), took(2));
-    assert_eq!(bed.one(request("k", &["a", "a"])), took(0));
-    bed.reopen();
-    assert_eq!(bed.one(request("k", &["b"])), Outcome::Refused(Refusal::IdempotencyReuse));
-    assert_eq!(bed.one(request("l", &["a", "a"])), took(2));
-    assert_eq!(bed.events(), ["a", "a", "a", "a"]);
-    let refused = bed.leaves().into_iter().filter(|leaf| leaf.outcome == audit::Outcome::Failure);
+    let mut fixture = Fixture::new(1);
+    assert_eq!(fixture.one(request("k", &["a", "a"])), took(2));
+    assert_eq!(fixture.one(request("k", &["a", "a"])), took(0));
+    fixture.reopen();
+    assert_eq!(fixture.one(request("k", &["b"])), Outcome::Refused(Refusal::IdempotencyReuse));
+    assert_eq!(fixture.one(request("l", &["a", "a"])), took(2));
+    assert_eq!(fixture.events(), ["a", "a", "a", "a"]);
+    let refused = fixture.leaves().into_iter().filter(|leaf| leaf.outcome == audit::Outcome::Failure);
     assert_eq!(refused.count(), 1, "a refusal is recorded");
 }
 
 #[test]
 fn identities_are_remembered_for_a_bounded_time_and_no_longer() {
-    let mut bed = Bed::new(1);
-    bed.one(by_identity(&["a"]));
-    bed.wall_ms += REMEMBERED_MS - 10;
-    assert_eq!(bed.one(by_identity(&["a", "b"])), took(1));
-    bed.wall_ms += 1;
-    bed.one(by_identity(&["c"]));
-    assert_eq!(bed.one(by_identity(&["a", "b"])), took(1), "a is forgotten, b is not");
-    bed.reopen();
-    assert_eq!(bed.one(by_identity(&["a", "b", "c"])), took(0));
+    let mut fixture = Fixture::new(1);
+    fixture.one(by_identity(&["a"]));
+    fixture.wall_ms += REMEMBERED_MS - 10;
+    assert_eq!(fixture.one(by_identity(&["a", "b"])), took(1));
+    fixture.wall_ms += 1;
+    fixture.one(by_identity(&["c"]));
+    assert_eq!(fixture.one(by_identity(&["a", "b"])), took(1), "a is forgotten, b is not");
+    fixture.reopen();
+    assert_eq!(fixture.one(by_identity(&["a", "b", "c"])), took(0));
 }
 
 #[test]
 fn a_flood_makes_the_door_forget_the_oldest_and_nothing_else() {
-    let mut bed = Bed::new(1);
-    bed.one(by_identity(&["first"]));
-    bed.one(by_identity(&["second"]));
+    let mut fixture = Fixture::new(1);
+    fixture.one(by_identity(&["first"]));
+    fixture.one(by_identity(&["second"]));
     let flood: Vec<String> = (0..REMEMBERED_MAX - 1).map(|number| number.to_string()).collect();
-    bed.one(by_identity(&flood.iter().map(String::as_str).collect::<Vec<_>>()));
-    assert_eq!(bed.one(by_identity(&["second", "0", "1"])), took(0));
-    assert_eq!(bed.one(by_identity(&["first"])), took(1));
+    fixture.one(by_identity(&flood.iter().map(String::as_str).collect::<Vec<_>>()));
+    assert_eq!(fixture.one(by_identity(&["second", "0", "1"])), took(0));
+    assert_eq!(fixture.one(by_identity(&["first"])), took(1));
 }
 
 #[test]
@@ -123,20 +127,20 @@ proptest! {
     fn each_identity_is_there_once(batches in proptest::collection::vec(
         (proptest::collection::vec(0u8..20, 1..6), any::<bool>()), 1..30))
     {
-        let mut bed = Bed::new(1);
+        let mut fixture = Fixture::new(1);
         let mut expected: Vec<String> = Vec::new();
         for (batch, reopens) in batches {
             let events: Vec<String> = batch.iter().map(u8::to_string).collect();
-            bed.one(by_identity(&events.iter().map(String::as_str).collect::<Vec<_>>()));
+            fixture.one(by_identity(&events.iter().map(String::as_str).collect::<Vec<_>>()));
             for event in events {
                 if !expected.contains(&event) {
                     expected.push(event);
                 }
             }
             if reopens {
-                bed.reopen();
+                fixture.reopen();
             }
         }
-        prop_assert_eq!(bed.events(), expected);
+        prop_assert_eq!(fixture.events(), expected);
     }
 }

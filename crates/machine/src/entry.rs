@@ -5,44 +5,15 @@
 //! replay entries after a restart. Therefore the effect of an entry never changes. New behaviour gets a new edition,
 //! which a leader uses once every node of the group has reported that it supports it.
 
+pub use crate::compat::Edition;
+
 use bytes::Bytes;
 use consensus::COMMAND_BYTES_MAX;
 use model::codec::{self, CodecError};
-use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::fmt::Display;
 use std::io;
 use std::ops::RangeInclusive;
-
-/// The edition of the rules by which an entry is applied. The order of the variants is part of the wire format.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Edition {
-    /// The rules of the first release: counters wrap, fields that a replaced record omits become null, reads have no
-    /// size limit, and after a leader's clock was ahead, time stands still until the real time has caught up.
-    #[default]
-    First,
-    /// The leader evaluates commands, and the log has their effects. Counters are limited to their range, omitted fields
-    /// are removed, reads and rewritten records are limited in size, and a clock that was far ahead has no effect once
-    /// the leader's clock is right.
-    Second,
-    /// Data is destroyed only after a decision of the control plane, regions hand stock to each other, and a write checks
-    /// the constraints of its table from the moment at which they were added.
-    Third,
-}
-
-impl Edition {
-    /// The newest edition that this program supports.
-    pub const NEWEST: Self = Self::Third;
-
-    /// Returns the newest edition that this program shares with one whose newest edition has this number, from 0.
-    pub const fn up_to(number: u8) -> Self {
-        match number {
-            0 => Self::First,
-            1 => Self::Second,
-            _ => Self::NEWEST,
-        }
-    }
-}
 
 /// The first byte of encoded effects. Encoded commands begin with [`codec::VERSION`].
 const EFFECTS: u8 = 2;

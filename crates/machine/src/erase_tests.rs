@@ -2,15 +2,16 @@
 
 use crate::command::remove::{EraseCommand, Expired, ForgetCommand};
 use crate::command::{Command, Condition, Idempotency, OperationChange, Outcome};
+use crate::compat::Edition;
 use crate::control::erasure::{Erased, ErasureChange, Subject};
 use crate::control::retention::{Kept, RetentionChange};
 use crate::control::{ControlCommand, ControlMachine, ControlOutcome};
 use crate::draft::AuditDraft;
-use crate::entry::{Edition, Entry};
+use crate::entry::Entry;
 use crate::evaluate::Prepare as _;
 use crate::keys::{self, KEYSPACES};
 use crate::log_writer::AuditLogWriter;
-use crate::tests::{Bed, COUNT, NAME, TABLE, TENANT, account, cluster, text, transact};
+use crate::tests::{COUNT, Fixture, NAME, TABLE, TENANT, account, cluster, text, transact};
 use consensus::{Committed, Machine as _};
 use identity::{Account, Role};
 use model::codec::{decode, encode};
@@ -21,28 +22,30 @@ use storage::{Engine as _, MemoryEngine};
 
 const OTHER: TenantId = TenantId::new(8);
 
-fn put(bed: &mut Bed, tenant: TenantId, key: &str) {
+fn put(fixture: &mut Fixture, tenant: TenantId, key: &str) {
     let set = vec![(NAME, Merge::Lww, text("a"))];
     let mut put =
         transact(tenant, key, Condition::Nothing, OperationChange::Upsert { set, increment: vec![(COUNT, 3)] });
     put.idempotency = Some(Idempotency { key: key.into(), digest: [0; 32] });
-    assert!(matches!(bed.one(Command::Transact(put)), Outcome::Written(_)));
+    assert!(matches!(fixture.one(Command::Transact(put)), Outcome::Written(_)));
 }
 
-fn erase(bed: &mut Bed, command: EraseCommand) {
-    assert_eq!(bed.one(Command::Forget(ForgetCommand::Erase(command))), Outcome::Noted);
+fn erase(fixture: &mut Fixture, command: EraseCommand) {
+    assert_eq!(fixture.one(Command::Forget(ForgetCommand::Erase(command))), Outcome::Noted);
 }
 
-fn rows(bed: &Bed, keyspace: storage::Keyspace, tenant: TenantId) -> usize {
+fn rows(fixture: &Fixture, keyspace: storage::Keyspace, tenant: TenantId) -> usize {
     let (from, to) = (tenant.get().to_be_bytes(), (tenant.get() + 1).to_be_bytes());
-    let space = bed.machine.read_space();
+    let space = fixture.machine.read_space();
     space.scan(keyspace, Bound::Included(&from), Bound::Excluded(&to), false, 99).unwrap().len()
 }
 
 #[test]
 fn nothing_but_the_log_is_left_of_an_erased_tenant_and_others_keep_everything() {
-    let mut bed = Bed::new(1);
-    [TENANT, OTHER].into_iter().for_each(|tenant| ["a", "b"].into_iter().for_each(|key| put(&mut bed, tenant, key)));
+    let mut fixture = Fixture::new(1);
+    [TENANT, OTHER]
+        .into_iter()
+        .for_each(|tenant| ["a", "b"].into_iter().for_each(|key| put(&mut fixture, tenant, key)));
     let expired = Expired {
         tenant: TENANT,
         table: TABLE,
@@ -51,38 +54,38 @@ fn nothing_but_the_log_is_left_of_an_erased_tenant_and_others_keep_everything() 
         before: Hlc::from_bits(u64::MAX),
         draft: AuditDraft::new(audit::Action::RecordErase),
     };
-    bed.one(Command::Forget(ForgetCommand::Records(expired)));
-    let hashes = bed.machine.digests().unwrap();
+    fixture.one(Command::Forget(ForgetCommand::Records(expired)));
+    let hashes = fixture.machine.digests().unwrap();
     let remains = ["a", "b"].map(|key| keys::record(TENANT, TABLE, key)).to_vec();
-    erase(&mut bed, EraseCommand::Remains(remains));
-    assert_eq!(rows(&bed, keys::DATA, TENANT), 1, "a record that exists is deleted by changes only");
-    assert_eq!(bed.machine.digests().unwrap(), hashes);
-    assert!(bed.machine.has_more_than_records(TENANT).unwrap());
-    erase(&mut bed, EraseCommand::Tenant(TENANT));
-    assert!(!bed.machine.has_more_than_records(TENANT).unwrap());
-    assert_eq!([keys::DATA, keys::IDEMPOTENCY].map(|keyspace| rows(&bed, keyspace, OTHER)), [2, 2]);
+    erase(&mut fixture, EraseCommand::Remains(remains));
+    assert_eq!(rows(&fixture, keys::DATA, TENANT), 1, "a record that exists is deleted by changes only");
+    assert_eq!(fixture.machine.digests().unwrap(), hashes);
+    assert!(fixture.machine.has_more_than_records(TENANT).unwrap());
+    erase(&mut fixture, EraseCommand::Tenant(TENANT));
+    assert!(!fixture.machine.has_more_than_records(TENANT).unwrap());
+    assert_eq!([keys::DATA, keys::IDEMPOTENCY].map(|keyspace| rows(&fixture, keyspace, OTHER)), [2, 2]);
 }
 
 #[test]
 fn only_rows_that_nothing_counts_on_are_removed_one_by_one() {
-    let mut bed = Bed::new(1);
-    put(&mut bed, TENANT, "a");
+    let mut fixture = Fixture::new(1);
+    put(&mut fixture, TENANT, "a");
     let record = (keys::DATA.0, keys::record(TENANT, TABLE, "a"));
     let (leaf, values) = ((keys::AUDIT_LEAF.0, keys::number(0).into()), (keys::AUDIT_DETAIL.0, keys::number(0).into()));
-    erase(&mut bed, EraseCommand::Rows(vec![record, leaf, values]));
-    let has = |keyspace| bed.machine.read_space().get(keyspace, &keys::number(0)).unwrap().is_some();
-    assert!(bed.value(TENANT, "a", NAME).is_some() && has(keys::AUDIT_LEAF) && !has(keys::AUDIT_DETAIL));
+    erase(&mut fixture, EraseCommand::Rows(vec![record, leaf, values]));
+    let has = |keyspace| fixture.machine.read_space().get(keyspace, &keys::number(0)).unwrap().is_some();
+    assert!(fixture.value(TENANT, "a", NAME).is_some() && has(keys::AUDIT_LEAF) && !has(keys::AUDIT_DETAIL));
 }
 
 #[test]
 fn the_change_log_tells_whether_it_still_has_erased_changes() {
-    let mut bed = Bed::new(1);
-    ["a", "b"].into_iter().for_each(|key| put(&mut bed, TENANT, key));
-    let (partition, origin) = (TENANT.partition(4), bed.machine.origin);
+    let mut fixture = Fixture::new(1);
+    ["a", "b"].into_iter().for_each(|key| put(&mut fixture, TENANT, key));
+    let (partition, origin) = (TENANT.partition(4), fixture.machine.origin);
     let upto = |last| [(origin, last)].into_iter().collect::<VersionVector>();
-    assert!(bed.machine.has_changes_upto(partition, &upto(1)).unwrap());
-    bed.one(Command::Forget(ForgetCommand::Changes(vec![(partition, origin, 1)])));
-    assert_eq!([1, 2].map(|last| bed.machine.has_changes_upto(partition, &upto(last)).unwrap()), [false, true]);
+    assert!(fixture.machine.has_changes_upto(partition, &upto(1)).unwrap());
+    fixture.one(Command::Forget(ForgetCommand::Changes(vec![(partition, origin, 1)])));
+    assert_eq!([1, 2].map(|last| fixture.machine.has_changes_upto(partition, &upto(last)).unwrap()), [false, true]);
 }
 
 /// Two replicas of the control plane: one evaluates, and the other writes the effects.

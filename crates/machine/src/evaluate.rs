@@ -9,17 +9,17 @@
 //! audit log entry has taken effect, and thus nothing was written between.
 
 use crate::command::Outcome;
+use crate::compat::{Edition, edition};
 use crate::data::{Basis, Begun, DataMachine, Step};
-use crate::entry::{EFFECTS_BYTES, EFFECTS_BYTES_MAX, Edition, Effects, Entry, WRITTEN};
+use crate::entry::{EFFECTS_BYTES, EFFECTS_BYTES_MAX, Effects, Entry, WRITTEN};
 use crate::keys;
-use crate::view::{View, stored};
+use crate::view::View;
 use bytes::Bytes;
 use model::codec::{decode, encode};
 use std::collections::BTreeSet;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
-use storage::StateStore;
 
 /// The number of rows of the audit log from which they are stored as a chunk. Fewer take less room if the engine compresses
 /// them together with their neighbours.
@@ -67,17 +67,6 @@ impl Prepared {
 pub trait Prepare: Send + Sync + 'static {
     /// Prepares commands for the log. `base` is the index of the last applied entry, read before the call.
     fn prepare(&self, base: u64, entry: Entry) -> io::Result<Prepared>;
-}
-
-/// Returns the edition for an entry, given the newest one that all nodes are known to support. A group never goes back to
-/// an earlier edition: an older node cannot follow any more, and one that is silent is none.
-pub(super) fn edition(known: Edition, space: &dyn StateStore) -> io::Result<Edition> {
-    if known == Edition::NEWEST { Ok(known) } else { Ok(known.max(stored_edition(space)?)) }
-}
-
-/// Returns the edition that a group has reached.
-pub(super) fn stored_edition(space: &dyn StateStore) -> io::Result<Edition> {
-    Ok(space.get(keys::META, keys::META_EDITION)?.as_deref().map(stored).transpose()?.unwrap_or_default())
 }
 
 /// The reason why an evaluation has to be repeated. Contains the place of the command.

@@ -2,13 +2,14 @@
 
 use crate::command::remove::{EraseCommand, ForgetCommand};
 use crate::command::{Command, Condition, OperationChange, Outcome, Read, Select};
+use crate::compat::Edition;
 use crate::control::{ControlCommand, ControlMachine, ControlOutcome};
 use crate::draft::AuditDraft;
-use crate::entry::{Edition, Effects, Entry};
+use crate::entry::{Effects, Entry};
 use crate::evaluate::Prepare as _;
 use crate::keys::{self, KEYSPACES};
 use crate::log_writer::AuditLogWriter;
-use crate::tests::{Bed, COUNT, NAME, TABLE, TENANT, cluster, text, transact};
+use crate::tests::{COUNT, Fixture, NAME, TABLE, TENANT, cluster, text, transact};
 use bytes::Bytes;
 use consensus::{Committed, Machine as _};
 use model::codec::{decode, encode};
@@ -35,7 +36,7 @@ fn encoded(commands: &[Command]) -> Vec<Bytes> {
     commands.iter().map(|command| Bytes::from(encode(command))).collect()
 }
 
-fn assert_equal(one: &Bed, other: &Bed) {
+fn assert_equal(one: &Fixture, other: &Fixture) {
     assert_eq!(one.machine.audit_head(), other.machine.audit_head());
     assert_eq!(one.machine.digests().unwrap(), other.machine.digests().unwrap());
     assert_eq!(one.machine.positions(), other.machine.positions());
@@ -45,13 +46,13 @@ fn assert_equal(one: &Bed, other: &Bed) {
 #[test]
 fn many_audit_log_entries_are_stored_as_chunks_and_read_like_single_ones() {
     let stored = MemoryEngine::new().space("data", &KEYSPACES).unwrap();
-    let (mut leader, mut executing) = (Bed::on(stored.clone(), 1), Bed::new(1));
+    let (mut leader, mut executing) = (Fixture::on(stored.clone(), 1), Fixture::new(1));
     executing.evaluates = false;
     let erased = EraseCommand::Rows(vec![(keys::AUDIT_DETAIL.0, keys::number(260).into())]);
-    for bed in [&mut leader, &mut executing] {
-        bed.apply(&(0..300).map(|by| add("a", by)).collect::<Vec<_>>());
-        bed.one(add("a", 1));
-        bed.one(Command::Forget(ForgetCommand::Erase(erased.clone())));
+    for fixture in [&mut leader, &mut executing] {
+        fixture.apply(&(0..300).map(|by| add("a", by)).collect::<Vec<_>>());
+        fixture.one(add("a", 1));
+        fixture.one(Command::Forget(ForgetCommand::Erase(erased.clone())));
     }
     let rows = |space: &dyn StateStore, log| space.scan(log, Unbounded, Unbounded, false, usize::MAX).unwrap();
     for (log, _) in keys::CHUNKED {
@@ -63,7 +64,7 @@ fn many_audit_log_entries_are_stored_as_chunks_and_read_like_single_ones() {
 
 #[test]
 fn a_replica_that_only_writes_reaches_the_leaders_state_and_can_lead() {
-    let (mut leader, mut follower) = (Bed::new(1), Bed::new(1));
+    let (mut leader, mut follower) = (Fixture::new(1), Fixture::new(1));
     let (mut seen, task) = (follower.machine.assignments(), "shard-0".to_owned());
     for round in 0..6 {
         let commands = [
@@ -74,8 +75,8 @@ fn a_replica_that_only_writes_reaches_the_leaders_state_and_can_lead() {
         ];
         let prepared = leader.prepare(encoded(&commands)).unwrap();
         assert!(Effects::decode(&prepared.entry).unwrap().is_some());
-        for bed in [&mut leader, &mut follower] {
-            bed.write(&prepared.entry, false).unwrap();
+        for fixture in [&mut leader, &mut follower] {
+            fixture.write(&prepared.entry, false).unwrap();
         }
         assert_equal(&leader, &follower);
         assert!(seen.has_changed().unwrap(), "who waits for a task learns that it was assigned");
@@ -88,29 +89,30 @@ fn a_replica_that_only_writes_reaches_the_leaders_state_and_can_lead() {
 
 #[test]
 fn a_log_with_effects_stays_with_them_while_a_node_is_silent() {
-    let mut bed = Bed::new(1);
-    let has_effects =
-        |bed: &Bed| Effects::decode(&bed.prepare(encoded(&[add("a", 1)])).unwrap().entry).unwrap().is_some();
-    bed.edition = Edition::First;
-    assert!(!has_effects(&bed), "a node of the first release may be in the group");
-    bed.edition = Edition::Second;
-    bed.one(add("a", 1));
-    bed.edition = Edition::First;
-    bed.reopen();
-    assert!(has_effects(&bed));
+    let mut fixture = Fixture::new(1);
+    let has_effects = |fixture: &Fixture| {
+        Effects::decode(&fixture.prepare(encoded(&[add("a", 1)])).unwrap().entry).unwrap().is_some()
+    };
+    fixture.edition = Edition::First;
+    assert!(!has_effects(&fixture), "a node of the first release may be in the group");
+    fixture.edition = Edition::Second;
+    fixture.one(add("a", 1));
+    fixture.edition = Edition::First;
+    fixture.reopen();
+    assert!(has_effects(&fixture));
 }
 
 #[test]
 fn effects_after_another_entry_change_nothing_and_are_evaluated_again() {
-    let (mut old, mut new) = (Bed::new(1), Bed::new(1));
+    let (mut old, mut new) = (Fixture::new(1), Fixture::new(1));
     old.one(add("a", 1));
     new.one(add("a", 1));
     let late = old.prepare(encoded(&[add("a", 10), read("a")])).unwrap();
     let first = new.prepare(encoded(&[add("a", 100)])).unwrap();
-    for bed in [&mut old, &mut new] {
-        bed.write(&first.entry, true).unwrap();
-        let answer = bed.write(&late.entry, true).unwrap();
-        assert_eq!(bed.value(TENANT, "a", COUNT), Some(Value::Int(101)));
+    for fixture in [&mut old, &mut new] {
+        fixture.write(&first.entry, true).unwrap();
+        let answer = fixture.write(&late.entry, true).unwrap();
+        assert_eq!(fixture.value(TENANT, "a", COUNT), Some(Value::Int(101)));
         assert_ne!(answer, crate::entry::WRITTEN);
     }
     assert_eq!(late.outcomes(crate::entry::OUTDATED), None, "nobody sees what was read");
@@ -121,19 +123,19 @@ fn effects_after_another_entry_change_nothing_and_are_evaluated_again() {
 
 #[test]
 fn a_command_that_panics_does_so_alone_and_is_in_no_log() {
-    let mut bed = Bed::new(1);
-    *bed.observer.panics_at.lock() = Some("read");
-    let outcomes = bed.apply(&[add("a", 1), read("a"), add("a", 1), read("a")]);
+    let mut fixture = Fixture::new(1);
+    *fixture.observer.panics_at.lock() = Some("read");
+    let outcomes = fixture.apply(&[add("a", 1), read("a"), add("a", 1), read("a")]);
     assert!(matches!(outcomes[..], [Outcome::Written(_), Outcome::Malformed, Outcome::Written(_), Outcome::Malformed]));
-    assert_eq!(bed.value(TENANT, "a", COUNT), Some(Value::Int(2)));
-    assert_eq!(bed.leaves().len(), 2);
-    *bed.observer.panics_at.lock() = None;
-    assert!(matches!(bed.one(read("a")), Outcome::Records(_)));
+    assert_eq!(fixture.value(TENANT, "a", COUNT), Some(Value::Int(2)));
+    assert_eq!(fixture.leaves().len(), 2);
+    *fixture.observer.panics_at.lock() = None;
+    assert!(matches!(fixture.one(read("a")), Outcome::Records(_)));
 }
 
 #[test]
 fn effects_are_split_between_entries_and_those_of_one_command_that_fit_into_none_are_left_to_all_replicas() {
-    let (mut leader, mut follower) = (Bed::new(1), Bed::new(1));
+    let (mut leader, mut follower) = (Fixture::new(1), Fixture::new(1));
     // Each patch adds a field, until the record alone is larger than an entry.
     let field = |number: usize| {
         let value = Value::Text("x".repeat(limit::VALUE_BYTES_MAX));
@@ -160,7 +162,7 @@ fn effects_are_split_between_entries_and_those_of_one_command_that_fit_into_none
 
 #[test]
 fn small_entries_with_large_effects_are_written_in_several_batches() {
-    let (mut leader, follower) = (Bed::new(1), Bed::new(1));
+    let (mut leader, follower) = (Fixture::new(1), Fixture::new(1));
     let mut entries = Vec::new();
     for number in 0..20 {
         let large = put(&number.to_string(), Value::Text("x".repeat(limit::VALUE_BYTES_MAX)));

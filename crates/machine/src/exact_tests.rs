@@ -4,19 +4,19 @@ use crate::command::{
     Command, Condition, Exact, Idempotency, IndexCommand, OperationChange, Outcome, Refusal, Transact, Written,
 };
 use crate::draft::AuditDraft;
-use crate::tests::{Bed, COUNT, NAME, TABLE, TENANT, text, transact};
+use crate::tests::{COUNT, Fixture, NAME, TABLE, TENANT, text, transact};
 use model::{FieldId, Hlc, Index, Merge, Record, Value};
 use proptest::prelude::*;
 
-fn define(bed: &mut Bed, indexes: Vec<Index>, history_days: u16) {
-    bed.one(Command::Index(IndexCommand::Define {
+fn define(fixture: &mut Fixture, indexes: Vec<Index>, history_days: u16) {
+    fixture.one(Command::Index(IndexCommand::Define {
         tenant: TENANT,
         table: TABLE,
         indexes,
         history_days,
         evolved: Default::default(),
     }));
-    bed.one(Command::Index(IndexCommand::Build { tenant: TENANT, table: TABLE }));
+    fixture.one(Command::Index(IndexCommand::Build { tenant: TENANT, table: TABLE }));
 }
 
 fn put(key: &str, fields: &[(FieldId, Value)]) -> Transact {
@@ -44,12 +44,12 @@ fn count(record: &Record) -> i64 {
 
 #[test]
 fn no_two_records_have_the_same_values_in_a_unique_index() {
-    let mut bed = Bed::new(1);
+    let mut fixture = Fixture::new(1);
     let unique = |id, fields: &[FieldId]| Index { id, fields: fields.to_vec(), unique: true };
-    define(&mut bed, vec![unique(3, &[NAME])], 0);
+    define(&mut fixture, vec![unique(3, &[NAME])], 0);
     let mut write = |transacts: &[Transact]| {
         let operations = transacts.iter().flat_map(|one| one.operations.clone()).collect();
-        bed.one(Command::Transact(Transact { operations, ..transacts[0].clone() }))
+        fixture.one(Command::Transact(Transact { operations, ..transacts[0].clone() }))
     };
     let long = |end: &str| text(&format!("{}{end}", "a".repeat(300)));
     let taken = |operation| Outcome::Refused(Refusal::NotUnique(operation, 3));
@@ -69,47 +69,47 @@ fn no_two_records_have_the_same_values_in_a_unique_index() {
 
 #[test]
 fn an_increment_tells_the_number_that_it_led_to_also_when_it_is_repeated() {
-    let mut bed = Bed::new(1);
-    let once = |bed: &mut Bed, key: &str| {
+    let mut fixture = Fixture::new(1);
+    let once = |fixture: &mut Fixture, key: &str| {
         let mut exact = add("next", 1);
         exact.transact.idempotency = Some(Idempotency { key: key.into(), digest: [0; 32] });
-        match bed.one(Command::Exact(exact)) {
+        match fixture.one(Command::Exact(exact)) {
             Outcome::WrittenAs(Written { replayed, .. }, records) => (count(records[0].as_ref().unwrap()), replayed),
             other => panic!("{other:?}"),
         }
     };
-    let told = ["x", "y", "x", "z", "y"].map(|key| once(&mut bed, key));
+    let told = ["x", "y", "x", "z", "y"].map(|key| once(&mut fixture, key));
     assert_eq!(told, [(1, false), (2, false), (1, true), (3, false), (2, true)]);
 }
 
 #[test]
 fn a_request_that_was_refused_for_want_of_stock_stays_refused_here() {
     // Another region may have carried it out, so that it must not happen here once there is stock again.
-    let mut bed = Bed::new(1);
-    let once = |bed: &mut Bed, by: i64, key: &str| {
+    let mut fixture = Fixture::new(1);
+    let once = |fixture: &mut Fixture, by: i64, key: &str| {
         let mut exact = add("stock", by);
         exact.transact.idempotency = Some(Idempotency { key: key.into(), digest: [0; 32] });
-        matches!(bed.one(Command::Exact(exact)), Outcome::WrittenAs(..))
+        matches!(fixture.one(Command::Exact(exact)), Outcome::WrittenAs(..))
     };
-    let told = [(-1, "x"), (5, "y"), (-1, "x"), (-1, "z")].map(|(by, key)| once(&mut bed, by, key));
+    let told = [(-1, "x"), (5, "y"), (-1, "x"), (-1, "z")].map(|(by, key)| once(&mut fixture, by, key));
     assert_eq!(told, [false, true, false, true]);
-    bed.wall_ms += 25 * 3_600_000;
-    assert!(once(&mut bed, -1, "x"));
+    fixture.wall_ms += 25 * 3_600_000;
+    assert!(once(&mut fixture, -1, "x"));
 }
 
 #[test]
 fn earlier_versions_are_kept_for_as_long_as_the_table_says() {
-    let mut bed = Bed::new(1);
-    (bed.wall_ms, bed.edition) = (10 * 86_400_000, crate::entry::Edition::Second);
-    bed.one(Command::Transact(put("a", &[(COUNT, Value::Int(0))])));
-    define(&mut bed, Vec::new(), 2);
-    let mut began = vec![bed.machine.hlc()];
+    let mut fixture = Fixture::new(1);
+    (fixture.wall_ms, fixture.edition) = (10 * 86_400_000, crate::compat::Edition::Second);
+    fixture.one(Command::Transact(put("a", &[(COUNT, Value::Int(0))])));
+    define(&mut fixture, Vec::new(), 2);
+    let mut began = vec![fixture.machine.hlc()];
     for number in 1..4 {
-        bed.wall_ms += 86_400_000;
-        bed.one(Command::Transact(put("a", &[(COUNT, Value::Int(number))])));
-        began.push(bed.machine.hlc());
+        fixture.wall_ms += 86_400_000;
+        fixture.one(Command::Transact(put("a", &[(COUNT, Value::Int(number))])));
+        began.push(fixture.machine.hlc());
     }
-    let reader = bed.machine.reader(TENANT.partition(4)).unwrap();
+    let reader = fixture.machine.reader(TENANT.partition(4)).unwrap();
     let at = |until: Hlc| {
         let (versions, _) = reader.versions(TENANT, TABLE, "a", until, 9).unwrap();
         versions.iter().map(|(_, record)| count(record)).collect::<Vec<_>>()
@@ -125,7 +125,7 @@ proptest! {
     fn a_counter_with_a_floor_never_falls_below_zero_in_any_region(
         steps in proptest::collection::vec((0..2_usize, -4..5_i64, any::<bool>()), 1..40),
     ) {
-        let mut beds = [Bed::new(1), Bed::new(2)];
+        let mut beds = [Fixture::new(1), Fixture::new(2)];
         for (region, by, exchanges) in steps {
             let outcome = beds[region].one(Command::Exact(add("stock", by)));
             let is_refused = matches!(outcome, Outcome::Refused(Refusal::BelowZero(0, COUNT)));
@@ -135,8 +135,8 @@ proptest! {
                     let changes = beds[from].exchange();
                     beds[to].one(changes);
                 }
-                let sums = beds.each_ref().map(|bed| {
-                    let found = bed.machine.read_local(TENANT, TABLE, &crate::command::Select::Key("stock".into())).unwrap();
+                let sums = beds.each_ref().map(|fixture| {
+                    let found = fixture.machine.read_local(TENANT, TABLE, &crate::command::Select::Key("stock".into())).unwrap();
                     found.records.first().map_or(0, |(_, record)| count(record))
                 });
                 prop_assert!(sums[0] >= 0 && sums[0] == sums[1], "{:?}", sums);

@@ -4,7 +4,7 @@ use crate::command::remove::{ErasedRecords, Expired, Fence, ForgetCommand};
 use crate::command::{Command, Deferral, IndexCommand, OperationChange, Outcome, Refusal, Write};
 use crate::draft::AuditDraft;
 use crate::stock_tests::{exchange, write};
-use crate::tests::{Bed, COUNT, NAME, TABLE, TENANT, text};
+use crate::tests::{COUNT, Fixture, NAME, TABLE, TENANT, text};
 use model::{FieldId, Hlc, Index, Merge, Value};
 
 pub(super) fn erasure(erasure: u64, at_ms: u64) -> Fence {
@@ -16,12 +16,12 @@ fn set(key: &str, field: FieldId, value: &str) -> Write {
     write(key, OperationChange::Upsert { set: vec![(field, Merge::Lww, text(value))], increment: Vec::new() })
 }
 
-fn is_written(bed: &mut Bed, write: Write) -> bool {
-    matches!(bed.one(Command::Write(write)), Outcome::Written(_))
+fn is_written(fixture: &mut Fixture, write: Write) -> bool {
+    matches!(fixture.one(Command::Write(write)), Outcome::Written(_))
 }
 
-fn fields(bed: &Bed) -> [Option<Value>; 2] {
-    [NAME, COUNT].map(|field| bed.value(TENANT, "a", field))
+fn fields(fixture: &Fixture) -> [Option<Value>; 2] {
+    [NAME, COUNT].map(|field| fixture.value(TENANT, "a", field))
 }
 
 fn define(version: u32, indexes: Vec<Index>) -> Command {
@@ -31,17 +31,17 @@ fn define(version: u32, indexes: Vec<Index>) -> Command {
 
 #[test]
 fn a_change_of_another_region_with_the_same_time_takes_no_version_away() {
-    let mut beds = [Bed::new(1), Bed::new(2)];
-    for (bed, value) in beds.iter_mut().zip(["here", "there"]) {
+    let mut beds = [Fixture::new(1), Fixture::new(2)];
+    for (fixture, value) in beds.iter_mut().zip(["here", "there"]) {
         let (indexes, evolved) = (Vec::new(), [].into());
-        bed.one(Command::Index(IndexCommand::Define {
+        fixture.one(Command::Index(IndexCommand::Define {
             tenant: TENANT,
             table: TABLE,
             indexes,
             history_days: 1,
             evolved,
         }));
-        assert!(is_written(bed, set("a", NAME, value)));
+        assert!(is_written(fixture, set("a", NAME, value)));
     }
     assert_eq!(beds[0].machine.hlc(), beds[1].machine.hlc());
     exchange(&mut beds);
@@ -53,42 +53,42 @@ fn a_change_of_another_region_with_the_same_time_takes_no_version_away() {
 
 #[test]
 fn writes_and_definitions_that_do_not_know_the_table_or_the_end_of_the_tenant_wait() {
-    let (mut bed, outdated) = (Bed::new(1), Outcome::Deferred(Deferral::Outdated));
-    bed.one(Command::Fence(TENANT, Fence::Constraints(TABLE, 2)));
-    bed.reopen();
+    let (mut fixture, outdated) = (Fixture::new(1), Outcome::Deferred(Deferral::Outdated));
+    fixture.one(Command::Fence(TENANT, Fence::Constraints(TABLE, 2)));
+    fixture.reopen();
     let mut knowing = set("a", NAME, "x");
-    assert_eq!(bed.one(Command::Write(knowing.clone())), outdated);
-    assert_eq!(bed.one(Command::Transact(knowing.transact.clone())), outdated);
+    assert_eq!(fixture.one(Command::Write(knowing.clone())), outdated);
+    assert_eq!(fixture.one(Command::Transact(knowing.transact.clone())), outdated);
     knowing.tables.values_mut().for_each(|table| table.version = 2);
-    assert!(is_written(&mut bed, knowing.clone()));
-    assert_eq!([3, 2].map(|version| bed.one(define(version, Vec::new()))), [Outcome::Noted, outdated.clone()]);
-    bed.one(Command::Fence(TENANT, Fence::Tenant));
-    assert_eq!(bed.one(Command::Write(knowing)), outdated);
+    assert!(is_written(&mut fixture, knowing.clone()));
+    assert_eq!([3, 2].map(|version| fixture.one(define(version, Vec::new()))), [Outcome::Noted, outdated.clone()]);
+    fixture.one(Command::Fence(TENANT, Fence::Tenant));
+    assert_eq!(fixture.one(Command::Write(knowing)), outdated);
 }
 
 #[test]
 fn a_unique_value_waits_for_its_index_and_an_earlier_duplicate_can_be_changed() {
-    let mut bed = Bed::new(1);
-    assert!(["a", "b"].into_iter().all(|key| is_written(&mut bed, set(key, NAME, "ann"))));
+    let mut fixture = Fixture::new(1);
+    assert!(["a", "b"].into_iter().all(|key| is_written(&mut fixture, set(key, NAME, "ann"))));
     let unique = |mut write: Write| {
         write.tables.values_mut().for_each(|table| table.unique = vec![4]);
         write
     };
     let claim = || Command::Write(unique(set("c", NAME, "ann")));
-    assert_eq!(bed.one(claim()), Outcome::Deferred(Deferral::Index));
-    bed.one(define(1, vec![Index { id: 4, fields: vec![NAME], unique: true }]));
-    assert_eq!(bed.one(claim()), Outcome::Deferred(Deferral::Index));
-    bed.one(Command::Index(IndexCommand::Build { tenant: TENANT, table: TABLE }));
-    assert_eq!(bed.one(claim()), Outcome::Refused(Refusal::NotUnique(0, 4)));
-    assert!(is_written(&mut bed, unique(set("a", COUNT, "other field"))));
+    assert_eq!(fixture.one(claim()), Outcome::Deferred(Deferral::Index));
+    fixture.one(define(1, vec![Index { id: 4, fields: vec![NAME], unique: true }]));
+    assert_eq!(fixture.one(claim()), Outcome::Deferred(Deferral::Index));
+    fixture.one(Command::Index(IndexCommand::Build { tenant: TENANT, table: TABLE }));
+    assert_eq!(fixture.one(claim()), Outcome::Refused(Refusal::NotUnique(0, 4)));
+    assert!(is_written(&mut fixture, unique(set("a", COUNT, "other field"))));
 }
 
 #[test]
 fn a_record_whose_time_is_over_takes_no_writes_and_its_key_can_be_used_again() {
-    let mut beds = [Bed::new(1), Bed::new(2)];
+    let mut beds = [Fixture::new(1), Fixture::new(2)];
     assert!(is_written(&mut beds[0], set("a", NAME, "old")));
     exchange(&mut beds);
-    beds.iter_mut().for_each(|bed| bed.wall_ms += 10_000);
+    beds.iter_mut().for_each(|fixture| fixture.wall_ms += 10_000);
     let before = Hlc::new(beds[0].wall_ms - 5_000, 0);
     beds[1].one(Command::Fence(TENANT, Fence::Expiry(TABLE, before)));
     let mut late = set("a", COUNT, "late");
@@ -104,7 +104,7 @@ fn a_record_whose_time_is_over_takes_no_writes_and_its_key_can_be_used_again() {
 
 #[test]
 fn a_region_that_learns_late_of_an_erasure_erases_what_it_wrote_meanwhile() {
-    let mut beds = [Bed::new(1), Bed::new(2)];
+    let mut beds = [Fixture::new(1), Fixture::new(2)];
     assert!(is_written(&mut beds[0], set("a", NAME, "person")));
     exchange(&mut beds);
     let fence = Command::Fence(TENANT, erasure(1, beds[0].wall_ms + 1));
@@ -119,14 +119,14 @@ fn a_region_that_learns_late_of_an_erasure_erases_what_it_wrote_meanwhile() {
 
 #[test]
 fn a_record_that_gets_an_erased_key_stays() {
-    let mut beds = [Bed::new(1), Bed::new(2)];
+    let mut beds = [Fixture::new(1), Fixture::new(2)];
     assert!(is_written(&mut beds[0], set("a", NAME, "person")));
     exchange(&mut beds);
     let fence = Command::Fence(TENANT, erasure(1, beds[1].wall_ms + 1));
     beds[1].one(fence.clone());
     assert!(is_written(&mut beds[1], set("a", COUNT, "another")));
     beds[0].wall_ms += 5_000;
-    beds.iter_mut().for_each(|bed| drop(bed.one(fence.clone())));
+    beds.iter_mut().for_each(|fixture| drop(fixture.one(fence.clone())));
     exchange(&mut beds);
     assert_eq!(beds.each_ref().map(fields), [[None, Some(text("another"))], [None, Some(text("another"))]]);
 }

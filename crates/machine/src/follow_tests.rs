@@ -1,7 +1,7 @@
 //! Tests of following changes: whoever moves between regions sees each change once, after those that it depends on.
 
 use crate::command::{Command, Condition, OperationChange, Outcome};
-use crate::tests::{Bed, NAME, TENANT, text, transact};
+use crate::tests::{Fixture, NAME, TENANT, text, transact};
 use model::limit::VALUE_BYTES_MAX;
 use model::{Merge, VersionVector};
 use proptest::prelude::*;
@@ -23,16 +23,16 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-fn write(bed: &mut Bed, value: &str) {
+fn write(fixture: &mut Fixture, value: &str) {
     let change = OperationChange::Put(vec![(NAME, Merge::Lww, text(value))]);
-    let done = bed.one(Command::Transact(transact(TENANT, "k", Condition::Nothing, change)));
+    let done = fixture.one(Command::Transact(transact(TENANT, "k", Condition::Nothing, change)));
     assert!(matches!(done, Outcome::Written(_)), "{done:?}");
 }
 
 /// Reads on, checks the order, and returns the number of changes.
-fn follow(bed: &Bed, seen: &mut VersionVector, limit: usize) -> usize {
+fn follow(fixture: &Fixture, seen: &mut VersionVector, limit: usize) -> usize {
     let (changes, after) =
-        bed.machine.reader(TENANT.partition(4)).unwrap().changes_beyond(seen, limit).unwrap().unwrap();
+        fixture.machine.reader(TENANT.partition(4)).unwrap().changes_beyond(seen, limit).unwrap().unwrap();
     assert!(changes.len() <= limit);
     for change in &changes {
         let header = &change.header;
@@ -46,7 +46,7 @@ fn follow(bed: &Bed, seen: &mut VersionVector, limit: usize) -> usize {
 
 #[test]
 fn a_page_that_ends_by_size_holds_back_what_depends_on_the_rest() {
-    let (mut first, mut second) = (Bed::new(1), Bed::new(2));
+    let (mut first, mut second) = (Fixture::new(1), Fixture::new(2));
     (0..70).for_each(|_| write(&mut first, &"x".repeat(VALUE_BYTES_MAX)));
     second.one(first.exchange());
     write(&mut second, "after all of them");
@@ -57,10 +57,10 @@ fn a_page_that_ends_by_size_holds_back_what_depends_on_the_rest() {
 
 #[test]
 fn no_change_is_passed_over_after_a_clock_that_was_ahead() {
-    let (mut first, mut second) = (Bed::new(1), Bed::new(2));
-    let put = |bed: &mut Bed, key: &str| {
+    let (mut first, mut second) = (Fixture::new(1), Fixture::new(2));
+    let put = |fixture: &mut Fixture, key: &str| {
         let change = OperationChange::Put(vec![(NAME, Merge::Lww, text("x"))]);
-        bed.one(Command::Transact(transact(TENANT, key, Condition::Nothing, change)));
+        fixture.one(Command::Transact(transact(TENANT, key, Condition::Nothing, change)));
     };
     let right_ms = first.wall_ms;
     first.wall_ms += 400 * 86_400_000;
@@ -76,7 +76,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
     #[test]
     fn a_follower_sees_each_change_once_and_after_its_causes(steps in proptest::collection::vec(step(), 1..60)) {
-        let mut beds: Vec<Bed> = (1..).take(REGIONS).map(Bed::new).collect();
+        let mut beds: Vec<Fixture> = (1..).take(REGIONS).map(Fixture::new).collect();
         let (mut seen, mut written) = (VersionVector::new(), 0);
         // In the end every region has everything, and the follower reads on until nothing is left.
         let pairs = (0..REGIONS * REGIONS * REGIONS).map(|n| Step::Exchange(n % REGIONS, n / REGIONS % REGIONS));

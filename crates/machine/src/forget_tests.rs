@@ -4,40 +4,44 @@ use crate::command::remove::{Expired, ForgetCommand};
 use crate::command::{Command, Condition, IDEMPOTENCY_KEPT_MS, Idempotency, OperationChange, Outcome};
 use crate::draft::AuditDraft;
 use crate::keys;
-use crate::tests::{Bed, NAME, TABLE, TENANT, text, transact};
+use crate::tests::{Fixture, NAME, TABLE, TENANT, text, transact};
 use model::{Hlc, Merge, VersionVector};
 use std::ops::Bound;
 
 const END: Hlc = Hlc::from_bits(u64::MAX);
 
-fn put(bed: &mut Bed, key: &str, request: Option<&str>) {
+fn put(fixture: &mut Fixture, key: &str, request: Option<&str>) {
     let set = vec![(NAME, Merge::Lww, text("a"))];
     let mut put = transact(TENANT, key, Condition::Nothing, OperationChange::Upsert { set, increment: vec![] });
     put.idempotency = request.map(|key| Idempotency { key: key.into(), digest: [0; 32] });
-    assert!(matches!(bed.one(Command::Transact(put)), Outcome::Written(_)));
+    assert!(matches!(fixture.one(Command::Transact(put)), Outcome::Written(_)));
 }
 
-fn rows(bed: &Bed, keyspace: storage::Keyspace) -> usize {
-    bed.machine.read_space().scan(keyspace, Bound::Unbounded, Bound::Unbounded, false, 99).unwrap().len()
+fn rows(fixture: &Fixture, keyspace: storage::Keyspace) -> usize {
+    fixture.machine.read_space().scan(keyspace, Bound::Unbounded, Bound::Unbounded, false, 99).unwrap().len()
 }
 
 #[test]
 fn results_of_requests_leave_after_their_time() {
-    let mut bed = Bed::new(1);
-    put(&mut bed, "k", Some("old"));
-    bed.wall_ms += IDEMPOTENCY_KEPT_MS / 2;
-    put(&mut bed, "k", Some("new"));
-    bed.wall_ms += IDEMPOTENCY_KEPT_MS / 2 + 10;
-    let (outdated, next) = bed.machine.outdated_requests(b"", bed.wall_ms, 99).unwrap();
+    let mut fixture = Fixture::new(1);
+    put(&mut fixture, "k", Some("old"));
+    fixture.wall_ms += IDEMPOTENCY_KEPT_MS / 2;
+    put(&mut fixture, "k", Some("new"));
+    fixture.wall_ms += IDEMPOTENCY_KEPT_MS / 2 + 10;
+    let (outdated, next) = fixture.machine.outdated_requests(b"", fixture.wall_ms, 99).unwrap();
     assert_eq!((outdated.len(), next), (1, None));
     let all = [outdated, vec![keys::idempotency(TENANT, "new")]].concat();
-    bed.one(Command::Forget(ForgetCommand::Requests(all)));
-    assert_eq!(rows(&bed, keys::IDEMPOTENCY), 1, "whose time is not over stays, even if the leader is told otherwise");
+    fixture.one(Command::Forget(ForgetCommand::Requests(all)));
+    assert_eq!(
+        rows(&fixture, keys::IDEMPOTENCY),
+        1,
+        "whose time is not over stays, even if the leader is told otherwise"
+    );
 }
 
 #[test]
 fn expired_records_are_deleted_for_all_regions_and_their_values_are_not_recorded() {
-    let (mut one, mut other) = (Bed::new(1), Bed::new(2));
+    let (mut one, mut other) = (Fixture::new(1), Fixture::new(2));
     ["a", "b", "c"].iter().for_each(|key| put(&mut one, key, None));
     other.one(one.exchange());
     let before = Hlc::new(one.wall_ms + 5, 0);
@@ -47,8 +51,8 @@ fn expired_records_are_deleted_for_all_regions_and_their_values_are_not_recorded
     let expired = Expired { tenant: TENANT, table: TABLE, schema_version: 1, keys, before, draft };
     one.one(Command::Forget(ForgetCommand::Records(expired.clone())));
     other.one(one.exchange());
-    for bed in [&one, &other] {
-        assert_eq!(["a", "b", "c"].map(|key| bed.value(TENANT, key, NAME).is_some()), [false, true, false]);
+    for fixture in [&one, &other] {
+        assert_eq!(["a", "b", "c"].map(|key| fixture.value(TENANT, key, NAME).is_some()), [false, true, false]);
     }
     assert_eq!(one.machine.digests().unwrap(), other.machine.digests().unwrap());
     let leaves = one.leaves();
@@ -62,14 +66,14 @@ fn expired_records_are_deleted_for_all_regions_and_their_values_are_not_recorded
 
 #[test]
 fn a_deletion_stays_until_all_regions_have_it() {
-    let mut bed = Bed::new(1);
-    put(&mut bed, "k", None);
-    bed.one(Command::Transact(transact(TENANT, "k", Condition::Nothing, OperationChange::Delete)));
+    let mut fixture = Fixture::new(1);
+    put(&mut fixture, "k", None);
+    fixture.one(Command::Transact(transact(TENANT, "k", Condition::Nothing, OperationChange::Delete)));
     let partition = TENANT.partition(4);
     let mut forget = |stable: VersionVector, before| {
         let records = vec![keys::record(TENANT, TABLE, "k")];
-        bed.one(Command::Forget(ForgetCommand::Deletions { partition, stable, before, records }));
-        rows(&bed, keys::DATA)
+        fixture.one(Command::Forget(ForgetCommand::Deletions { partition, stable, before, records }));
+        rows(&fixture, keys::DATA)
     };
     let origin = model::Origin::new(model::RegionId::new(1), 0);
     assert_eq!(forget([(origin, 1)].into_iter().collect(), END), 1);

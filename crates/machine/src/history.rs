@@ -3,11 +3,11 @@
 //! Each region keeps what its own records were, in the order in which changes took effect there.
 
 use crate::command::PAGE_BYTES;
+use crate::compat::Edition;
 use crate::data::Step;
-use crate::entry::Edition;
 use crate::keys;
-use crate::look::is_cut;
 use crate::reader::Reader;
+use crate::reads::is_cut;
 use crate::view::stored;
 use model::codec::encode;
 use model::duration::DAY_MS;

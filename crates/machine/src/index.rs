@@ -7,10 +7,9 @@
 pub use crate::derived::{Derived, IndexState, Phase};
 
 use crate::command::{Deferral, IndexCommand, Outcome, PAGE_BYTES};
+use crate::compat::{Edition, stored_edition};
 use crate::data::{DataMachine, Step};
 use crate::derived::{Fences, derived};
-use crate::entry::Edition;
-use crate::evaluate::stored_edition;
 use crate::keys;
 use crate::view::{View, stored};
 use model::codec::encode;

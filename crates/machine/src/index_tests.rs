@@ -5,7 +5,7 @@ use crate::derived::{IndexState, Phase};
 use crate::draft::AuditDraft;
 use crate::index::entry;
 use crate::keys;
-use crate::tests::{Bed, COUNT, NAME, TABLE, TENANT, text, transact};
+use crate::tests::{COUNT, Fixture, NAME, TABLE, TENANT, text, transact};
 use model::codec::decode;
 use model::index::{Compare, Condition, after_all, append};
 use model::{FieldId, Index, Merge, Record, Value};
@@ -19,8 +19,8 @@ fn by(id: u16, fields: &[FieldId]) -> Index {
     Index { id, fields: fields.to_vec(), unique: false }
 }
 
-fn define(bed: &mut Bed, indexes: Vec<Index>) {
-    bed.one(Command::Index(IndexCommand::Define {
+fn define(fixture: &mut Fixture, indexes: Vec<Index>) {
+    fixture.one(Command::Index(IndexCommand::Define {
         tenant: TENANT,
         table: TABLE,
         indexes,
@@ -29,9 +29,9 @@ fn define(bed: &mut Bed, indexes: Vec<Index>) {
     }));
 }
 
-fn build(bed: &mut Bed) {
-    while bed.machine.indexes(TENANT, TABLE).unwrap().iter().any(|state| state.phase != Phase::Ready) {
-        bed.one(Command::Index(IndexCommand::Build { tenant: TENANT, table: TABLE }));
+fn build(fixture: &mut Fixture) {
+    while fixture.machine.indexes(TENANT, TABLE).unwrap().iter().any(|state| state.phase != Phase::Ready) {
+        fixture.one(Command::Index(IndexCommand::Build { tenant: TENANT, table: TABLE }));
     }
 }
 
@@ -45,18 +45,18 @@ fn write(key: &str, name: Option<&str>, count: i64) -> Command {
     Command::Transact(transact(TENANT, key, Needs::Nothing, change))
 }
 
-fn records(bed: &Bed) -> BTreeMap<String, Record> {
-    let rows = bed.machine.read_space().scan(keys::DATA, Bound::Unbounded, Bound::Unbounded, false, usize::MAX);
+fn records(fixture: &Fixture) -> BTreeMap<String, Record> {
+    let rows = fixture.machine.read_space().scan(keys::DATA, Bound::Unbounded, Bound::Unbounded, false, usize::MAX);
     rows.unwrap().iter().map(|(key, row)| (keys::record_key(key).to_owned(), decode(row).unwrap())).collect()
 }
 
 /// Checks that the stored entries are those of the records.
-fn check(bed: &Bed) {
-    let states: Vec<IndexState> = bed.machine.indexes(TENANT, TABLE).unwrap();
+fn check(fixture: &Fixture) {
+    let states: Vec<IndexState> = fixture.machine.indexes(TENANT, TABLE).unwrap();
     let from = Bound::Included(b"y".as_slice());
-    let stored = bed.machine.read_space().scan(keys::DUTY, from, Bound::Excluded(b"z"), false, usize::MAX).unwrap();
+    let stored = fixture.machine.read_space().scan(keys::DUTY, from, Bound::Excluded(b"z"), false, usize::MAX).unwrap();
     let mut expected = BTreeMap::new();
-    for (key, record) in records(bed) {
+    for (key, record) in records(fixture) {
         expected.extend(
             states
                 .iter()
@@ -68,14 +68,14 @@ fn check(bed: &Bed) {
 }
 
 /// Reads a whole index page by page.
-fn find(bed: &mut Bed, mut range: IndexRange) -> Vec<String> {
+fn find(fixture: &mut Fixture, mut range: IndexRange) -> Vec<String> {
     let mut found = Vec::new();
     loop {
         let draft = AuditDraft::new(audit::Action::RecordQuery);
         let select = Select::Index(range.clone());
-        let local = bed.machine.read_local(TENANT, TABLE, &select).unwrap();
+        let local = fixture.machine.read_local(TENANT, TABLE, &select).unwrap();
         let read = Read { tenant: TENANT, table: TABLE, select, draft };
-        let Outcome::Records(page) = bed.one(Command::Read(read)) else { panic!("an index is read") };
+        let Outcome::Records(page) = fixture.one(Command::Read(read)) else { panic!("an index is read") };
         assert_eq!(page.records, local.records);
         found.extend(page.records.into_iter().map(|(key, _)| key));
         match page.more {
@@ -87,8 +87,8 @@ fn find(bed: &mut Bed, mut range: IndexRange) -> Vec<String> {
 
 #[test]
 fn an_index_that_is_not_there_or_not_ready_is_not_read() {
-    let mut bed = Bed::new(1);
-    bed.one(write("a", Some("ann"), 1));
+    let mut fixture = Fixture::new(1);
+    fixture.one(write("a", Some("ann"), 1));
     let range = IndexRange {
         index: 0,
         from: Vec::new(),
@@ -103,16 +103,16 @@ fn an_index_that_is_not_there_or_not_ready_is_not_read() {
         let draft = AuditDraft::new(audit::Action::RecordQuery);
         Command::Read(Read { tenant: TENANT, table: TABLE, select: Select::Index(range.clone()), draft })
     };
-    assert!(matches!(bed.one(read()), Outcome::Refused(_)));
-    define(&mut bed, vec![by(0, &[NAME])]);
-    assert!(matches!(bed.one(read()), Outcome::Refused(_)), "it lacks the record before it");
-    build(&mut bed);
-    assert!(matches!(bed.one(read()), Outcome::Records(found) if found.records.len() == 1));
-    define(&mut bed, Vec::new());
-    assert!(matches!(bed.one(read()), Outcome::Refused(_)));
-    build(&mut bed);
-    assert_eq!(bed.machine.indexes(TENANT, TABLE).unwrap(), []);
-    check(&bed);
+    assert!(matches!(fixture.one(read()), Outcome::Refused(_)));
+    define(&mut fixture, vec![by(0, &[NAME])]);
+    assert!(matches!(fixture.one(read()), Outcome::Refused(_)), "it lacks the record before it");
+    build(&mut fixture);
+    assert!(matches!(fixture.one(read()), Outcome::Records(found) if found.records.len() == 1));
+    define(&mut fixture, Vec::new());
+    assert!(matches!(fixture.one(read()), Outcome::Refused(_)));
+    build(&mut fixture);
+    assert_eq!(fixture.machine.indexes(TENANT, TABLE).unwrap(), []);
+    check(&fixture);
 }
 
 proptest! {
@@ -123,11 +123,11 @@ proptest! {
         defined_at in 0..60_usize,
         bound in 0..4_i64,
     ) {
-        let mut beds = [Bed::new(1), Bed::new(2)];
+        let mut beds = [Fixture::new(1), Fixture::new(2)];
         let indexes = vec![by(0, &[NAME]), by(1, &[NAME, COUNT]), by(2, &[COUNT])];
         for (at, (region, key, name, count)) in writes.into_iter().enumerate() {
             if at == defined_at {
-                beds.iter_mut().for_each(|bed| define(bed, indexes.clone()));
+                beds.iter_mut().for_each(|fixture| define(fixture, indexes.clone()));
             }
             // Deleting what is not there is refused, and changes nothing.
             beds[region].one(write(&format!("k{key}"), NAMES.get(name).copied(), count));
@@ -136,12 +136,12 @@ proptest! {
                 beds[1 - region].one(change);
             }
         }
-        for bed in &mut beds {
-            define(bed, indexes.clone());
-            build(bed);
-            bed.reopen();
-            check(bed);
-            let all = records(bed);
+        for fixture in &mut beds {
+            define(fixture, indexes.clone());
+            build(fixture);
+            fixture.reopen();
+            check(fixture);
+            let all = records(fixture);
             let expect = |conditions: &[Condition]| -> Vec<String> {
                 let found = all.iter().filter(|(_, record)| record.exists() && conditions.iter().all(|one| one.holds(record)));
                 found.map(|(key, _)| key.clone()).collect()
@@ -150,8 +150,8 @@ proptest! {
             let mut from = Vec::new();
             append(&mut from, &Value::Int(bound));
             let range = IndexRange { index: 2, from, to: None, after: None, descending: false, conditions: conditions.clone(), evolved: [].into(), limit: 2 };
-            let mut found = find(bed, range.clone());
-            let mut from_the_end = find(bed, IndexRange { descending: true, ..range });
+            let mut found = find(fixture, range.clone());
+            let mut from_the_end = find(fixture, IndexRange { descending: true, ..range });
             from_the_end.reverse();
             prop_assert_eq!(&found, &from_the_end);
             found.sort();
@@ -161,7 +161,7 @@ proptest! {
             append(&mut from, &text("ann"));
             let to = after_all(from.clone());
             let range = IndexRange { index: 1, from, to, after: None, descending: false, conditions: conditions.clone(), evolved: [].into(), limit: 2 };
-            let mut found = find(bed, range);
+            let mut found = find(fixture, range);
             found.sort();
             prop_assert_eq!(found, expect(&conditions));
         }

@@ -6,9 +6,10 @@
 //! for one command is split into parts, which are stored until the last one arrives and then take effect together.
 
 use crate::command::{Condition, Lease, OperationChange, Outcome, Refused, Report, Row, Transact};
+use crate::compat::set_aside;
 use crate::data::Step;
 use crate::keys;
-use crate::look::DUTIES_MAX;
+use crate::reads::DUTIES_MAX;
 use crate::view::stored;
 use model::codec::encode;
 use model::{Defect, NodeId};
@@ -19,11 +20,6 @@ use std::ops::Bound;
 const NAME_BYTES_MAX: usize = 128;
 /// The highest number of refused transactions of one report that are named; further ones are only counted.
 const REFUSED_MAX: usize = 16;
-
-/// Decodes a stored part of a report. Earlier versions stored only rows.
-pub(super) fn set_aside(part: &[u8]) -> io::Result<(Vec<Row>, Vec<Transact>)> {
-    stored(part).or_else(|_| stored(part).map(|rows| (rows, Vec::new())))
-}
 
 impl Step<'_> {
     /// Assigns a task to a node. Later reports under earlier leases are refused.

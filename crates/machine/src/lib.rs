@@ -1,9 +1,15 @@
 //! The state machines behind the Raft groups, which define the effects of commands.
 //!
+//! Read [`command::Command`] first, then [`data::DataMachine`], which executes commands on the records of a data group.
+//! [`control::ControlMachine`] does the same for [`control::Control`], the tenants, tables and accounts of the cluster.
+//! The leader runs a command once ([`evaluate`]), and all replicas write its effects ([`entry::Effects`]). [`keys`] has the
+//! layout of the stored rows.
+//!
 //! They are deterministic: no clock, no randomness, nothing outside the log entry and the group's own state store.
 
 mod apply;
 pub mod command;
+mod compat;
 pub mod control;
 pub mod copy;
 mod count;
@@ -16,7 +22,6 @@ pub mod duplicates;
 pub mod entry;
 pub mod erase;
 pub mod evaluate;
-mod exact;
 pub mod fence;
 mod foreign;
 pub mod forget;
@@ -27,19 +32,20 @@ pub mod keys;
 pub mod kinds;
 mod lease;
 pub mod log_writer;
-pub mod look;
 pub mod moment;
 pub mod page;
 mod purge;
+mod read_audit;
 pub mod reader;
+pub mod reads;
 pub mod rebuild;
+mod returning;
 pub mod snapshot;
 pub mod stock;
 pub mod transact;
 mod unique;
 pub mod values;
 pub mod view;
-mod views;
 
 pub use model::Defect;
 pub use snapshot::Sizes;
@@ -67,6 +73,8 @@ mod index_tests;
 #[cfg(test)]
 mod lease_tests;
 #[cfg(test)]
+mod read_audit_tests;
+#[cfg(test)]
 mod reader_tests;
 #[cfg(test)]
 mod rebuild_tests;
@@ -78,5 +86,3 @@ mod stock_tests;
 mod tests;
 #[cfg(test)]
 mod variant_tests;
-#[cfg(test)]
-mod views_tests;

@@ -1,7 +1,7 @@
 //! The audit log writer of a group. An entry is stored in the same batch as the operation that it describes.
 
+use crate::compat::Edition;
 use crate::draft::AuditDraft;
-use crate::entry::Edition;
 use crate::keys;
 use crate::values::frontier;
 use crate::view::{View, stored};

@@ -3,9 +3,9 @@
 pub use crate::command::PAGE_BYTES;
 
 use crate::command::{Found, IndexRange, Outcome, Read, Refusal, Select};
+use crate::compat::Edition;
 use crate::data::{DataMachine, Step};
 use crate::derived::Phase;
-use crate::entry::Edition;
 use crate::reader::Reader;
 use crate::view::{View, stored};
 use crate::{index, keys};

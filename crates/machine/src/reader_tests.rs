@@ -6,7 +6,7 @@ use crate::command::{
 use crate::derived::Phase;
 use crate::keys::KEYSPACES;
 use crate::reader::Reader;
-use crate::tests::{Bed, NAME, TABLE, TENANT, text, transact};
+use crate::tests::{Fixture, NAME, TABLE, TENANT, text, transact};
 use model::limit::VALUE_BYTES_MAX;
 use model::{Defect, Hlc, Index, Merge, VersionVector};
 use storage::{Engine as _, MemoryEngine};
@@ -16,24 +16,24 @@ fn by_name() -> Index {
 }
 
 /// Returns a region whose table has an index, and keeps versions.
-fn bed(defect: Option<Defect>) -> Bed {
-    let mut bed = Bed::new(1);
-    bed.machine = bed.machine.planted(defect.into());
+fn fixture(defect: Option<Defect>) -> Fixture {
+    let mut fixture = Fixture::new(1);
+    fixture.machine = fixture.machine.planted(defect.into());
     let (tenant, table, indexes) = (TENANT, TABLE, vec![by_name()]);
-    bed.one(Command::Index(IndexCommand::Define { tenant, table, indexes, history_days: 1, evolved: [].into() }));
-    bed.one(Command::Index(IndexCommand::Build { tenant, table }));
-    assert_eq!(bed.machine.indexes(tenant, table).unwrap()[0].phase, Phase::Ready);
-    bed
+    fixture.one(Command::Index(IndexCommand::Define { tenant, table, indexes, history_days: 1, evolved: [].into() }));
+    fixture.one(Command::Index(IndexCommand::Build { tenant, table }));
+    assert_eq!(fixture.machine.indexes(tenant, table).unwrap()[0].phase, Phase::Ready);
+    fixture
 }
 
-fn put(bed: &mut Bed, key: &str, name: &str) {
+fn put(fixture: &mut Fixture, key: &str, name: &str) {
     let change = OperationChange::Put(vec![(NAME, Merge::Lww, text(name))]);
-    let done = bed.one(Command::Transact(transact(TENANT, key, Condition::Nothing, change)));
+    let done = fixture.one(Command::Transact(transact(TENANT, key, Condition::Nothing, change)));
     assert!(matches!(done, Outcome::Written(_)), "{done:?}");
 }
 
-fn reader(bed: &Bed) -> Reader {
-    bed.machine.reader(TENANT.partition(4)).unwrap()
+fn reader(fixture: &Fixture) -> Reader {
+    fixture.machine.reader(TENANT.partition(4)).unwrap()
 }
 
 /// Returns the answer to each kind of read.
@@ -54,12 +54,12 @@ fn answers(reader: &Reader) -> [String; 7] {
 #[test]
 fn a_reader_sees_nothing_that_is_written_after_it_began() {
     for defect in [None, Some(Defect::PageTorn)] {
-        let mut bed = bed(defect);
-        ["a", "b"].into_iter().for_each(|key| put(&mut bed, key, "same"));
-        let early = reader(&bed);
-        assert_eq!(early.vector(), bed.machine.vector(TENANT.partition(4)));
+        let mut fixture = fixture(defect);
+        ["a", "b"].into_iter().for_each(|key| put(&mut fixture, key, "same"));
+        let early = reader(&fixture);
+        assert_eq!(early.vector(), fixture.machine.vector(TENANT.partition(4)));
         let before = answers(&early);
-        ["a", "c"].into_iter().for_each(|key| put(&mut bed, key, "other"));
+        ["a", "c"].into_iter().for_each(|key| put(&mut fixture, key, "other"));
         for (before, after) in before.iter().zip(answers(&early)) {
             assert_eq!(*before == after, defect.is_none(), "{after}");
         }
@@ -69,22 +69,23 @@ fn a_reader_sees_nothing_that_is_written_after_it_began() {
 #[test]
 fn a_record_that_is_newer_than_the_vector_in_memory_comes_with_its_own() {
     let space = MemoryEngine::new().space("data", &KEYSPACES).unwrap();
-    let mut writer = Bed::on(space.clone(), 1);
+    let mut writer = Fixture::on(space.clone(), 1);
     put(&mut writer, "a", "old");
     // Like a machine whose batch is in the store, and which has not published the vector yet.
-    let behind = Bed::on(space, 1);
+    let behind = Fixture::on(space, 1);
     put(&mut writer, "a", "new");
-    let read = |bed: &Bed| -> Found { bed.machine.read_local(TENANT, TABLE, &Select::Key("a".into())).unwrap() };
+    let read =
+        |fixture: &Fixture| -> Found { fixture.machine.read_local(TENANT, TABLE, &Select::Key("a".into())).unwrap() };
     assert_eq!(read(&behind), read(&writer));
 }
 
 #[test]
 fn versions_end_at_the_size_of_a_page_and_go_on() {
-    let mut bed = bed(None);
-    (0..40).for_each(|_| put(&mut bed, "a", &"x".repeat(VALUE_BYTES_MAX)));
+    let mut fixture = fixture(None);
+    (0..40).for_each(|_| put(&mut fixture, "a", &"x".repeat(VALUE_BYTES_MAX)));
     let (mut until, mut pages) = (Some(Hlc::from_bits(u64::MAX)), Vec::new());
     while let Some(last) = until {
-        let (versions, more) = reader(&bed).versions(TENANT, TABLE, "a", last, 500).unwrap();
+        let (versions, more) = reader(&fixture).versions(TENANT, TABLE, "a", last, 500).unwrap();
         until = versions.last().filter(|_| more).map(|(began, _)| Hlc::from_bits(began.bits() - 1));
         pages.push(versions.len());
     }
@@ -93,13 +94,13 @@ fn versions_end_at_the_size_of_a_page_and_go_on() {
 
 #[test]
 fn duplicates_end_at_the_size_of_a_page_and_go_on() {
-    let mut bed = bed(None);
+    let mut fixture = fixture(None);
     for number in 0..40 {
-        put(&mut bed, &format!("k{number}"), &format!("{:02}", number / 2).repeat(VALUE_BYTES_MAX / 2));
+        put(&mut fixture, &format!("k{number}"), &format!("{:02}", number / 2).repeat(VALUE_BYTES_MAX / 2));
     }
     let (mut after, mut pages) = (Some(Vec::new()), Vec::new());
     while let Some(place) = after {
-        let (found, next) = reader(&bed).duplicates(TENANT, TABLE, &by_name(), &place, 500, || true).unwrap();
+        let (found, next) = reader(&fixture).duplicates(TENANT, TABLE, &by_name(), &place, 500, || true).unwrap();
         pages.push(found.len());
         after = next;
     }

@@ -8,9 +8,9 @@
 //! interruption the rows since the last mark lead to the same state.
 
 use crate::command::Outcome;
+use crate::compat::Edition;
 use crate::data::{Basis, Begun, DataMachine, Observer, Step};
 use crate::derived::Derived;
-use crate::entry::Edition;
 use crate::keys;
 use crate::log_writer::AuditLogWriter;
 use crate::moment::{self, Moment};

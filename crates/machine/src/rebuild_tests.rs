@@ -7,7 +7,7 @@ use crate::keys::{self, KEYSPACES};
 use crate::log_writer::{AuditLogWriter, first_entry};
 use crate::moment::{self, Moment};
 use crate::rebuild::Rebuild;
-use crate::tests::{Bed, COUNT, NAME, TENANT, cluster, text, transact};
+use crate::tests::{COUNT, Fixture, NAME, TENANT, cluster, text, transact};
 use model::codec::{decode, encode};
 use model::{GroupId, Hlc, Merge, Origin, RegionId};
 use proptest::prelude::*;
@@ -33,13 +33,13 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-fn write(bed: &mut Bed, key: u8, how: u8) {
+fn write(fixture: &mut Fixture, key: u8, how: u8) {
     let change = match how % 4 {
         0 => OperationChange::Delete,
         1 => OperationChange::Upsert { set: Vec::new(), increment: vec![(COUNT, how.into())] },
         _ => OperationChange::Upsert { set: vec![(NAME, Merge::Lww, text(&how.to_string()))], increment: Vec::new() },
     };
-    bed.one(Command::Transact(transact(TENANT, &format!("k{key}"), Condition::Nothing, change)));
+    fixture.one(Command::Transact(transact(TENANT, &format!("k{key}"), Condition::Nothing, change)));
 }
 
 fn rebuild(space: Arc<dyn StateStore>) -> Rebuild {
@@ -54,8 +54,8 @@ fn rows(space: &dyn StateStore, keyspace: Keyspace) -> Vec<(Vec<u8>, Vec<u8>)> {
 /// A backup: the rows, and the moment that they lead to.
 type Backup = (Batch, Moment);
 
-fn back_up(bed: &Bed, before: Option<&Moment>) -> Backup {
-    let (space, mut rows) = (bed.machine.read_space(), Batch::default());
+fn back_up(fixture: &Fixture, before: Option<&Moment>) -> Backup {
+    let (space, mut rows) = (fixture.machine.read_space(), Batch::default());
     let keep = |row: storage::batch::Write<'_>| {
         rows.push(row);
         Ok(())
@@ -65,7 +65,7 @@ fn back_up(bed: &Bed, before: Option<&Moment>) -> Backup {
         moment::whole(&*frozen, false, keep).unwrap();
         return (rows, Moment::of(&*frozen).unwrap());
     };
-    let now = bed.machine.moment(before).unwrap();
+    let now = fixture.machine.moment(before).unwrap();
     moment::news(&*space, (before, &now), HERE, keep).unwrap();
     (rows, now)
 }
@@ -103,7 +103,7 @@ proptest! {
     fn the_rebuilt_state_is_the_one_that_was_backed_up(
         steps in proptest::collection::vec(step(), 1..60), cuts in proptest::collection::vec(0..30_usize, 0..8),
     ) {
-        let mut beds = [Bed::new(1), Bed::new(2)];
+        let mut beds = [Fixture::new(1), Fixture::new(2)];
         let mut backups: Vec<Backup> = Vec::new();
         for step in steps.into_iter().chain([Step::Exchange, Step::BackUp]) {
             match step {
@@ -130,29 +130,29 @@ proptest! {
 
 #[test]
 fn a_truncated_audit_log_comes_back_with_its_root() {
-    let mut bed = Bed::new(1);
+    let mut fixture = Fixture::new(1);
     let command = |number: u16| {
         let change = OperationChange::Upsert { set: Vec::new(), increment: vec![(COUNT, 1)] };
         Command::Transact(transact(TENANT, &format!("k{}", number % 8), Condition::Nothing, change))
     };
-    bed.apply(&(0..600).map(command).collect::<Vec<_>>());
+    fixture.apply(&(0..600).map(command).collect::<Vec<_>>());
     let draft = AuditDraft::new(audit::Action::AuditTruncate);
-    bed.one(Command::Forget(ForgetCommand::Entries(599, draft)));
-    let rebuilt = restore(&[back_up(&bed, None)]);
+    fixture.one(Command::Forget(ForgetCommand::Entries(599, draft)));
+    let rebuilt = restore(&[back_up(&fixture, None)]);
     let space = rebuilt.machine().read_space();
     assert_eq!((rows(&*space, keys::AUDIT_LEAF).len(), first_entry(&*space).unwrap()), (601 - 512, 512));
-    assert_eq!(rows(&*space, keys::AUDIT_NODE), rows(&*bed.machine.read_space(), keys::AUDIT_NODE));
+    assert_eq!(rows(&*space, keys::AUDIT_NODE), rows(&*fixture.machine.read_space(), keys::AUDIT_NODE));
 }
 
 #[test]
 fn later_changes_are_left_out_and_missing_ones_are_noticed() {
-    let mut bed = Bed::new(1);
-    write(&mut bed, 1, 1);
-    let whole = back_up(&bed, None);
-    write(&mut bed, 1, 5);
-    let until = bed.machine.hlc();
-    write(&mut bed, 1, 0);
-    let news = back_up(&bed, Some(&whole.1));
+    let mut fixture = Fixture::new(1);
+    write(&mut fixture, 1, 1);
+    let whole = back_up(&fixture, None);
+    write(&mut fixture, 1, 5);
+    let until = fixture.machine.hlc();
+    write(&mut fixture, 1, 0);
+    let news = back_up(&fixture, Some(&whole.1));
     let counted = |rebuilt: &Rebuild| rows(&*rebuilt.machine().read_space(), keys::CHANGE).len();
     let mut rebuilt = restore(std::slice::from_ref(&whole));
     rebuilt.begin(HERE, Some(until));

@@ -4,7 +4,7 @@ use crate::command::remove::ForgetCommand;
 use crate::command::{Command, Condition, OperationChange, Outcome};
 use crate::keys;
 use crate::snapshot::{Content, Cursor, Ends, Scope, SnapshotCommand, Transfer, Unsound, adoptable};
-use crate::tests::{Bed, COUNT, NAME, TABLE, TENANT, text, transact};
+use crate::tests::{COUNT, Fixture, NAME, TABLE, TENANT, text, transact};
 use model::{Defect, FieldId, Hlc, Merge, Origin, RegionId, Tenant, Value, VersionVector};
 use proptest::prelude::*;
 use replication::{Digest, Position};
@@ -14,14 +14,14 @@ fn upsert(value: &str) -> OperationChange {
     OperationChange::Upsert { set: vec![(NAME, Merge::Lww, text(value))], increment: vec![(COUNT, 1)] }
 }
 
-fn put(bed: &mut Bed, key: &str, value: &str) {
-    write(bed, [key.to_owned()], &upsert(value));
+fn put(fixture: &mut Fixture, key: &str, value: &str) {
+    write(fixture, [key.to_owned()], &upsert(value));
 }
 
 /// Makes the same change to some records, in one log entry.
-fn write(bed: &mut Bed, keys: impl IntoIterator<Item = String>, change: &OperationChange) {
+fn write(fixture: &mut Fixture, keys: impl IntoIterator<Item = String>, change: &OperationChange) {
     let write = |key: String| Command::Transact(transact(TENANT, &key, Condition::Nothing, change.clone()));
-    let done = bed.apply(&keys.into_iter().map(write).collect::<Vec<_>>());
+    let done = fixture.apply(&keys.into_iter().map(write).collect::<Vec<_>>());
     assert!(done.iter().all(|done| matches!(done, Outcome::Written(_) | Outcome::Refused(_))), "{done:?}");
 }
 
@@ -31,16 +31,16 @@ fn tenant() -> Tenant {
 }
 
 /// Removes the change log of a region.
-fn truncate(bed: &mut Bed) {
-    let positions = bed.machine.positions();
+fn truncate(fixture: &mut Fixture) {
+    let positions = fixture.machine.positions();
     let all = positions.iter().flat_map(|(partition, origins)| {
         origins.iter().map(|(origin, position)| (*partition, *origin, position.sequence))
     });
-    bed.one(Command::Forget(ForgetCommand::Changes(all.collect())));
+    fixture.one(Command::Forget(ForgetCommand::Changes(all.collect())));
 }
 
 /// Sends a snapshot. Calls `meanwhile` between the pieces. Returns the number of commands that joined them.
-fn send(from: &mut Bed, to: &mut Bed, mut meanwhile: impl FnMut(&mut Bed, &mut Bed)) -> usize {
+fn send(from: &mut Fixture, to: &mut Fixture, mut meanwhile: impl FnMut(&mut Fixture, &mut Fixture)) -> usize {
     let (partition, source) = (TENANT.partition(4), RegionId::new(1));
     let scope = Scope { tenants: BTreeSet::from([TENANT]), ..Scope::default() };
     let mut transfer = Transfer::begin(to.machine.vector(partition));
@@ -68,22 +68,22 @@ fn send(from: &mut Bed, to: &mut Bed, mut meanwhile: impl FnMut(&mut Bed, &mut B
     joined
 }
 
-fn exchange(one: &mut Bed, other: &mut Bed) {
+fn exchange(one: &mut Fixture, other: &mut Fixture) {
     let (theirs, ours) = (other.exchange(), one.exchange());
-    for (bed, changes) in [(one, theirs), (other, ours)] {
-        let done = bed.one(changes);
+    for (fixture, changes) in [(one, theirs), (other, ours)] {
+        let done = fixture.one(changes);
         assert!(matches!(done, Outcome::Taken { refused: None, .. }), "{done:?}");
     }
 }
 
-fn assert_equal(one: &Bed, other: &Bed) {
+fn assert_equal(one: &Fixture, other: &Fixture) {
     assert_eq!(one.machine.digests().unwrap(), other.machine.digests().unwrap());
     assert!(!one.machine.digests().unwrap().is_empty());
 }
 
 #[test]
 fn a_region_that_lacks_removed_changes_gets_records_of_any_size_and_keeps_its_own() {
-    let (mut one, mut other) = (Bed::new(1), Bed::new(2));
+    let (mut one, mut other) = (Fixture::new(1), Fixture::new(2));
     let keys = |each| (0..300).step_by(each).map(|number| format!("k{number}"));
     write(&mut one, keys(1), &upsert("first"));
     exchange(&mut one, &mut other);
@@ -115,21 +115,21 @@ fn large() -> OperationChange {
 }
 
 /// Removes what is left of a deleted record.
-fn forget(bed: &mut Bed, key: &str) {
+fn forget(fixture: &mut Fixture, key: &str) {
     let (partition, before) = (TENANT.partition(4), Hlc::from_bits(u64::MAX));
-    let (stable, records) = (bed.machine.vector(partition), vec![keys::record(TENANT, TABLE, key)]);
-    bed.one(Command::Forget(ForgetCommand::Deletions { partition, stable, before, records }));
+    let (stable, records) = (fixture.machine.vector(partition), vec![keys::record(TENANT, TABLE, key)]);
+    fixture.one(Command::Forget(ForgetCommand::Deletions { partition, stable, before, records }));
 }
 
 #[test]
 fn no_record_is_skipped_when_a_large_one_changes_between_its_parts() {
-    let changes: [fn(&mut Bed); 3] = [
-        |bed| write(bed, ["big".to_owned()], &OperationChange::Delete),
-        |bed| put(bed, "before it", "new"),
-        |bed| write(bed, ["before it".to_owned()], &large()),
+    let changes: [fn(&mut Fixture); 3] = [
+        |fixture| write(fixture, ["big".to_owned()], &OperationChange::Delete),
+        |fixture| put(fixture, "before it", "new"),
+        |fixture| write(fixture, ["before it".to_owned()], &large()),
     ];
     for (change, moment) in changes.iter().flat_map(|change| (1..6).map(move |moment| (change, moment))) {
-        let (mut one, mut other) = (Bed::new(1), Bed::new(2));
+        let (mut one, mut other) = (Fixture::new(1), Fixture::new(2));
         write(&mut one, ["big".to_owned()], &large());
         write(&mut one, (0..9).map(|number| format!("k{number}")), &upsert("small"));
         truncate(&mut one);
@@ -147,7 +147,7 @@ fn no_record_is_skipped_when_a_large_one_changes_between_its_parts() {
 
 #[test]
 fn a_forgotten_deletion_right_before_a_large_record_is_noticed() {
-    let (mut one, mut other) = (Bed::new(1), Bed::new(2));
+    let (mut one, mut other) = (Fixture::new(1), Fixture::new(2));
     let name = OperationChange::Put(vec![(NAME, Merge::Lww, text("gone"))]);
     write(&mut one, ["a".to_owned()], &name);
     exchange(&mut one, &mut other);
@@ -161,12 +161,12 @@ fn a_forgotten_deletion_right_before_a_large_record_is_noticed() {
 
 #[test]
 fn a_piece_that_skips_or_lacks_something_is_refused() {
-    let mut one = Bed::new(1);
+    let mut one = Fixture::new(1);
     one.machine = one.machine.planted(Defect::SnapshotSkips.into());
     write(&mut one, ["big".to_owned()], &large());
     write(&mut one, (0..9).map(|number| format!("k{number}")), &upsert("small"));
     let scope = Scope { tenants: BTreeSet::from([TENANT]), ..Scope::default() };
-    let piece = |bed: &Bed, at: &Cursor| bed.machine.piece(TENANT.partition(4), &scope, at).unwrap();
+    let piece = |fixture: &Fixture, at: &Cursor| fixture.machine.piece(TENANT.partition(4), &scope, at).unwrap();
     let at_large = piece(&one, &Cursor::default()).1.unwrap();
     let (mut part, inside, summary) = piece(&one, &at_large);
     let inside = inside.unwrap();
@@ -185,7 +185,7 @@ fn a_piece_that_skips_or_lacks_something_is_refused() {
 
 #[test]
 fn a_large_record_that_an_older_source_sends_beyond_its_range_is_asked_for_again() {
-    let mut one = Bed::new(1);
+    let mut one = Fixture::new(1);
     write(&mut one, ["big".to_owned()], &large());
     let scope = Scope { tenants: BTreeSet::from([TENANT]), ..Scope::default() };
     let piece = |at: &Cursor| one.machine.piece(TENANT.partition(4), &scope, at).unwrap();
@@ -199,7 +199,7 @@ fn a_large_record_that_an_older_source_sends_beyond_its_range_is_asked_for_again
 #[test]
 fn a_conflict_is_listed_once_whether_its_winner_came_before_a_snapshot_or_during_it() {
     for is_before in [true, false] {
-        let (mut one, mut other) = (Bed::new(1), Bed::new(2));
+        let (mut one, mut other) = (Fixture::new(1), Fixture::new(2));
         put(&mut other, "k", "loser");
         (0..3).for_each(|_| put(&mut one, "earlier", "x"));
         put(&mut one, "k", "winner");
@@ -216,7 +216,7 @@ fn a_conflict_is_listed_once_whether_its_winner_came_before_a_snapshot_or_during
 
 #[test]
 fn a_request_that_took_effect_elsewhere_is_known_after_a_snapshot() {
-    let (mut one, mut other) = (Bed::new(1), Bed::new(2));
+    let (mut one, mut other) = (Fixture::new(1), Fixture::new(2));
     let mut add =
         transact(TENANT, "k", Condition::Nothing, OperationChange::Upsert { set: vec![], increment: vec![(COUNT, 5)] });
     add.idempotency = Some(crate::command::Idempotency { key: "a".into(), digest: [1; 32] });
@@ -230,20 +230,24 @@ fn a_request_that_took_effect_elsewhere_is_known_after_a_snapshot() {
 
 #[test]
 fn followers_are_told_that_changes_are_gone() {
-    let mut bed = Bed::new(1);
-    (0..9).for_each(|_| put(&mut bed, "k", "x"));
+    let mut fixture = Fixture::new(1);
+    (0..9).for_each(|_| put(&mut fixture, "k", "x"));
     let partition = TENANT.partition(4);
-    let seen: VersionVector = [(bed.machine.vector(partition).iter().next().unwrap().0, 4)].into_iter().collect();
-    assert_eq!(bed.machine.reader(partition).unwrap().changes_beyond(&seen, 99).unwrap().unwrap().0.len(), 5);
+    let seen: VersionVector = [(fixture.machine.vector(partition).iter().next().unwrap().0, 4)].into_iter().collect();
+    assert_eq!(fixture.machine.reader(partition).unwrap().changes_beyond(&seen, 99).unwrap().unwrap().0.len(), 5);
     let origin = seen.iter().next().unwrap().0;
-    bed.one(Command::Forget(ForgetCommand::Changes(vec![(partition, origin, 4)])));
-    assert_eq!(bed.machine.reader(partition).unwrap().changes_beyond(&seen, 99).unwrap().unwrap().0.len(), 5);
-    bed.one(Command::Forget(ForgetCommand::Changes(vec![(partition, origin, 5)])));
-    assert_eq!(bed.machine.reader(partition).unwrap().changes_beyond(&seen, 99).unwrap(), None);
-    bed.one(Command::Forget(ForgetCommand::Changes(vec![(partition, origin, 99)])));
-    assert_eq!(bed.machine.reader(partition).unwrap().changes_beyond(&seen, 99).unwrap(), None);
-    put(&mut bed, "k", "y");
-    assert_eq!(bed.machine.changes_after(partition, origin, 0, 99).unwrap().len(), 1, "later changes are not removed");
+    fixture.one(Command::Forget(ForgetCommand::Changes(vec![(partition, origin, 4)])));
+    assert_eq!(fixture.machine.reader(partition).unwrap().changes_beyond(&seen, 99).unwrap().unwrap().0.len(), 5);
+    fixture.one(Command::Forget(ForgetCommand::Changes(vec![(partition, origin, 5)])));
+    assert_eq!(fixture.machine.reader(partition).unwrap().changes_beyond(&seen, 99).unwrap(), None);
+    fixture.one(Command::Forget(ForgetCommand::Changes(vec![(partition, origin, 99)])));
+    assert_eq!(fixture.machine.reader(partition).unwrap().changes_beyond(&seen, 99).unwrap(), None);
+    put(&mut fixture, "k", "y");
+    assert_eq!(
+        fixture.machine.changes_after(partition, origin, 0, 99).unwrap().len(),
+        1,
+        "later changes are not removed"
+    );
 }
 
 proptest! {
@@ -252,11 +256,11 @@ proptest! {
     fn regions_are_equal_after_a_snapshot(
         steps in proptest::collection::vec((0..2_usize, 0..12_u8, 0..5_u8), 1..80), at in 0..80_usize,
     ) {
-        let mut beds = [Bed::new(1), Bed::new(2)];
-        let act = |bed: &mut Bed, key: u8, what: u8| match what {
-            0 => write(bed, [format!("k{key}")], &OperationChange::Delete),
-            1 => write(bed, [format!("k{key}")], &large()),
-            _ => put(bed, &format!("k{key}"), &format!("{what}")),
+        let mut beds = [Fixture::new(1), Fixture::new(2)];
+        let act = |fixture: &mut Fixture, key: u8, what: u8| match what {
+            0 => write(fixture, [format!("k{key}")], &OperationChange::Delete),
+            1 => write(fixture, [format!("k{key}")], &large()),
+            _ => put(fixture, &format!("k{key}"), &format!("{what}")),
         };
         let (before, after) = steps.split_at(at.min(steps.len()));
         before.iter().for_each(|(region, key, what)| act(&mut beds[*region], *key, *what));

@@ -10,7 +10,7 @@ use crate::data::Step;
 use crate::draft::AuditDraft;
 use model::counter::Account;
 use model::{Defect, FieldState, Origin, RegionId};
-use replication::evolve::{place, seen};
+use replication::evolve::{route_writes, seen};
 use replication::{FieldWrite, Op};
 use std::collections::BTreeMap;
 use std::io;
@@ -68,7 +68,7 @@ impl Step<'_> {
             is_all &= amount >= wanted;
             if amount > 0 {
                 let mut writes = vec![(field, FieldWrite::Hand { to, amount })];
-                place(&mut writes, None, evolved);
+                route_writes(&mut writes, None, evolved);
                 ops.push(Op::upsert(table, key, writes));
             }
         }

@@ -3,8 +3,8 @@
 use crate::command::{Command, Condition, Deferral, KnownTable, OperationChange, Outcome, Refusal, Write};
 use crate::draft::AuditDraft;
 use crate::stock::{Handover, Want};
-use crate::tests::{Bed, COUNT, TABLE, TENANT, transact};
-use model::evolve::Place;
+use crate::tests::{COUNT, Fixture, TABLE, TENANT, transact};
+use model::evolve::Slot;
 use model::{Evolved, FieldId, FieldKind, Merge, RegionId, Value};
 use proptest::prelude::*;
 use replication::evolve::seen;
@@ -23,14 +23,14 @@ pub(super) fn handover(to: RegionId, wants: Vec<Want>) -> Command {
 }
 
 /// Gives every region the changes of all others.
-pub(super) fn exchange(beds: &mut [Bed]) {
+pub(super) fn exchange(beds: &mut [Fixture]) {
     // A change waits for those that it depends on.
     for _ in 0..64 {
-        let all: Vec<Command> = beds.iter().map(Bed::exchange).collect();
+        let all: Vec<Command> = beds.iter().map(Fixture::exchange).collect();
         let mut is_whole = true;
-        for (to, bed) in beds.iter_mut().enumerate() {
+        for (to, fixture) in beds.iter_mut().enumerate() {
             for (_, changes) in all.iter().enumerate().filter(|(from, _)| *from != to) {
-                is_whole &= matches!(bed.one(changes.clone()), Outcome::Taken { refused: None, .. });
+                is_whole &= matches!(fixture.one(changes.clone()), Outcome::Taken { refused: None, .. });
             }
         }
         if is_whole {
@@ -57,19 +57,19 @@ fn stock(mut write: Write) -> Write {
     write
 }
 
-fn count(bed: &Bed) -> Option<i64> {
-    bed.value(TENANT, "a", COUNT).and_then(|value| value.to_json().as_i64())
+fn count(fixture: &Fixture) -> Option<i64> {
+    fixture.value(TENANT, "a", COUNT).and_then(|value| value.to_json().as_i64())
 }
 
 /// Writes in a region, which gets the stock that it lacks from the others. Returns whether the write happened.
-fn fetching(beds: &mut [Bed], at: usize, mut write: Write) -> bool {
+fn fetching(beds: &mut [Fixture], at: usize, mut write: Write) -> bool {
     for _ in 0..3 {
         let wants = match beds[at].one(Command::Write(write.clone())) {
             Outcome::Deferred(Deferral::Stock(wants)) => wants,
             outcome => return matches!(outcome, Outcome::Written(_)),
         };
         let to = beds[at].machine.origin.region;
-        beds.iter_mut().for_each(|bed| drop(bed.one(handover(to, wants.clone()))));
+        beds.iter_mut().for_each(|fixture| drop(fixture.one(handover(to, wants.clone()))));
         exchange(beds);
         write.has_asked = true;
     }
@@ -78,7 +78,7 @@ fn fetching(beds: &mut [Bed], at: usize, mut write: Write) -> bool {
 
 #[test]
 fn stock_of_several_regions_is_taken_at_once_and_no_more() {
-    let mut beds = [Bed::new(1), Bed::new(2)];
+    let mut beds = [Fixture::new(1), Fixture::new(2)];
     assert!((0..2).all(|at| fetching(&mut beds, at, stock(add(5)))));
     exchange(&mut beds);
     assert!(!fetching(&mut beds, 0, stock(add(-11))));
@@ -90,11 +90,11 @@ fn stock_of_several_regions_is_taken_at_once_and_no_more() {
 
 #[test]
 fn stock_that_is_handed_over_changes_neither_value_nor_version() {
-    let mut beds = [Bed::new(1), Bed::new(2)];
+    let mut beds = [Fixture::new(1), Fixture::new(2)];
     beds[0].one(Command::Write(stock(add(9))));
-    let read = |bed: &Bed| {
-        let found = bed.machine.read_local(TENANT, TABLE, &crate::command::Select::Key("a".into())).unwrap();
-        (count(bed), found.records[0].1.version())
+    let read = |fixture: &Fixture| {
+        let found = fixture.machine.read_local(TENANT, TABLE, &crate::command::Select::Key("a".into())).unwrap();
+        (count(fixture), found.records[0].1.version())
     };
     let before = read(&beds[0]);
     let want = Want { table: TABLE, key: "a".into(), field: COUNT, amount: 1 };
@@ -106,7 +106,7 @@ fn stock_that_is_handed_over_changes_neither_value_nor_version() {
 
 #[test]
 fn a_minimum_that_is_added_covers_what_other_regions_took_before() {
-    let mut beds = [Bed::new(1), Bed::new(2)];
+    let mut beds = [Fixture::new(1), Fixture::new(2)];
     beds[0].one(Command::Write(add(10)));
     exchange(&mut beds);
     beds[1].one(Command::Write(add(-8)));
@@ -118,7 +118,7 @@ fn a_minimum_that_is_added_covers_what_other_regions_took_before() {
 
 #[test]
 fn a_region_inherits_the_stock_of_its_earlier_incarnation() {
-    let mut beds = [Bed::new(2), Bed::new(2)];
+    let mut beds = [Fixture::new(2), Fixture::new(2)];
     beds[1].machine.origin.incarnation = 1;
     beds[0].one(Command::Write(stock(add(10))));
     exchange(&mut beds);
@@ -127,7 +127,7 @@ fn a_region_inherits_the_stock_of_its_earlier_incarnation() {
 
 #[test]
 fn a_counter_reads_what_it_was_set_to() {
-    let mut beds = [Bed::new(1), Bed::new(2)];
+    let mut beds = [Fixture::new(1), Fixture::new(2)];
     beds[0].one(Command::Write(add(10)));
     exchange(&mut beds);
     beds[1].wall_ms += 100;
@@ -152,16 +152,16 @@ fn a_counter_reads_what_it_was_set_to() {
 
 #[test]
 fn a_value_from_before_a_field_became_a_counter_is_replaced_once() {
-    let mut beds = [Bed::new(1), Bed::new(2)];
+    let mut beds = [Fixture::new(1), Fixture::new(2)];
     beds[0].one(Command::Write(write("a", OperationChange::Put(vec![(COUNT, Merge::Lww, Value::Int(100))]))));
     exchange(&mut beds);
-    let place = |id, merge| Place { id, merge, kind: FieldKind::Int };
-    let places = vec![place(COUNT, Merge::Lww), place(FieldId::new(9), Merge::Counter)];
-    let evolved: model::EvolvedFields = [(COUNT, Evolved { kinds: vec![FieldKind::Int], places })].into();
+    let place = |id, merge| Slot { id, merge, kind: FieldKind::Int };
+    let slots = vec![place(COUNT, Merge::Lww), place(FieldId::new(9), Merge::Counter)];
+    let evolved: model::EvolvedFields = [(COUNT, Evolved { kinds: vec![FieldKind::Int], slots })].into();
     beds[1].wall_ms += 100;
-    for (bed, mut write) in beds.iter_mut().zip([set(0), set(5)]) {
+    for (fixture, mut write) in beds.iter_mut().zip([set(0), set(5)]) {
         write.tables.values_mut().for_each(|table| table.evolved = evolved.clone());
-        bed.one(Command::Write(write));
+        fixture.one(Command::Write(write));
     }
     exchange(&mut beds);
     let found = beds[0].machine.read_local(TENANT, TABLE, &crate::command::Select::Key("a".into())).unwrap();
@@ -174,7 +174,7 @@ proptest! {
     fn stock_never_falls_below_zero_whatever_regions_do_apart(
         steps in proptest::collection::vec((0..3_usize, 0..8_u8, -6..7_i64, 0..3_usize), 1..40),
     ) {
-        let mut beds = [Bed::new(1), Bed::new(2), Bed::new(3)];
+        let mut beds = [Fixture::new(1), Fixture::new(2), Fixture::new(3)];
         for (at, kind, amount, other) in steps {
             let command = match kind {
                 0 => Command::Write(stock(delete())),
@@ -191,7 +191,7 @@ proptest! {
         }
         exchange(&mut beds);
         let left = count(&beds[0]);
-        prop_assert!(left.unwrap_or(0) >= 0 && beds.iter().all(|bed| count(bed) == left));
+        prop_assert!(left.unwrap_or(0) >= 0 && beds.iter().all(|fixture| count(fixture) == left));
         prop_assert!(fetching(&mut beds, 1, stock(add(-left.unwrap_or(0)))), "all of it can be taken");
     }
 }

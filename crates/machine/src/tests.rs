@@ -3,9 +3,10 @@
 use crate::command::{
     Command, Condition, Found, Idempotency, OperationChange, Outcome, Read, RecordOperation, Refusal, Select, Transact,
 };
+use crate::compat::Edition;
 use crate::data::{DataMachine, Observer};
 use crate::draft::AuditDraft;
-use crate::entry::{Edition, Entry};
+use crate::entry::Entry;
 use crate::evaluate::{Prepare as _, Prepared};
 use crate::keys::{self, KEYSPACES};
 use crate::log_writer::AuditLogWriter;
@@ -71,7 +72,7 @@ pub(super) fn cluster() -> Arc<Cluster> {
 }
 
 /// The only group of a region, with an in-memory store.
-pub(super) struct Bed {
+pub(super) struct Fixture {
     pub(super) machine: DataMachine,
     pub(super) observer: Arc<Silent>,
     pub(super) index: u64,
@@ -81,7 +82,7 @@ pub(super) struct Bed {
     pub(super) evaluates: bool,
 }
 
-impl Bed {
+impl Fixture {
     pub(super) fn new(region: u16) -> Self {
         Self::on(MemoryEngine::new().space("data", &KEYSPACES).expect("memory does not fail"), region)
     }
@@ -102,7 +103,7 @@ impl Bed {
         self.try_apply(commands, true).expect("memory does not fail")
     }
 
-    /// Like [`Bed::apply`], but returns errors, and no outcomes if no caller waits for them.
+    /// Like [`Fixture::apply`], but returns errors, and no outcomes if no caller waits for them.
     pub(super) fn try_apply(&mut self, commands: &[Command], is_awaited: bool) -> std::io::Result<Vec<Outcome>> {
         let mut commands: Vec<Bytes> = commands.iter().map(|command| Bytes::from(encode(command))).collect();
         let mut outcomes = Vec::new();
@@ -217,37 +218,37 @@ fn put(key: &str, value: &str) -> Command {
     Command::Transact(transact(TENANT, key, Condition::Nothing, change))
 }
 
-fn foreign(from: &Bed) -> Command {
+fn foreign(from: &Fixture) -> Command {
     from.exchange()
 }
 
 #[test]
 fn reads_wait_for_entries_that_change_records_and_for_all_before_a_snapshot() {
-    let mut bed = Bed::new(1);
+    let mut fixture = Fixture::new(1);
     let note = || Command::Note(AuditDraft::new(audit::Action::RecordView));
-    let after = |bed: &mut Bed, command| {
-        bed.one(command);
-        consensus::Machine::last_change(&bed.machine).unwrap()
+    let after = |fixture: &mut Fixture, command| {
+        fixture.one(command);
+        consensus::Machine::last_change(&fixture.machine).unwrap()
     };
-    let first = after(&mut bed, put("a", "one"));
-    assert_eq!(after(&mut bed, note()), first);
-    assert_eq!(after(&mut bed, put("a", "two")), first + 2);
-    bed.reopen();
-    assert_eq!(consensus::Machine::last_change(&bed.machine), None);
-    assert_eq!(after(&mut bed, note()), first + 3);
+    let first = after(&mut fixture, put("a", "one"));
+    assert_eq!(after(&mut fixture, note()), first);
+    assert_eq!(after(&mut fixture, put("a", "two")), first + 2);
+    fixture.reopen();
+    assert_eq!(consensus::Machine::last_change(&fixture.machine), None);
+    assert_eq!(after(&mut fixture, note()), first + 3);
 }
 
 #[test]
 fn a_transaction_is_a_record_a_change_and_a_leaf_with_old_and_new_value() {
-    let mut bed = Bed::new(1);
-    assert!(matches!(bed.one(put("a", "one")), Outcome::Written(_)));
-    assert!(matches!(bed.one(put("a", "two")), Outcome::Written(_)));
-    assert_eq!(bed.value(TENANT, "a", NAME), Some(text("two")));
-    assert_eq!(bed.changes().len(), 2);
-    let leaves = bed.leaves();
+    let mut fixture = Fixture::new(1);
+    assert!(matches!(fixture.one(put("a", "one")), Outcome::Written(_)));
+    assert!(matches!(fixture.one(put("a", "two")), Outcome::Written(_)));
+    assert_eq!(fixture.value(TENANT, "a", NAME), Some(text("two")));
+    assert_eq!(fixture.changes().len(), 2);
+    let leaves = fixture.leaves();
     assert_eq!(leaves.len(), 2);
     assert_eq!(leaves[1].action, audit::Action::RecordPut);
-    let detail = bed.machine.read_space().get(keys::AUDIT_DETAIL, &keys::number(1)).expect("memory does not fail");
+    let detail = fixture.machine.read_space().get(keys::AUDIT_DETAIL, &keys::number(1)).expect("memory does not fail");
     let detail = audit::Detail::decode(&detail.expect("a change has a detail")).expect("details are written here");
     assert_eq!(detail.old, Some(serde_json::json!({"name": "one"})));
     assert_eq!(detail.new, Some(serde_json::json!({"name": "two"})));
@@ -256,25 +257,25 @@ fn a_transaction_is_a_record_a_change_and_a_leaf_with_old_and_new_value() {
 
 #[test]
 fn a_refused_transaction_changes_nothing_and_is_recorded() {
-    let mut bed = Bed::new(1);
+    let mut fixture = Fixture::new(1);
     let absent = transact(TENANT, "a", Condition::Exist, OperationChange::Delete);
-    assert_eq!(bed.one(Command::Transact(absent)), Outcome::Refused(Refusal::NotFound(0)));
-    bed.one(put("a", "one"));
+    assert_eq!(fixture.one(Command::Transact(absent)), Outcome::Refused(Refusal::NotFound(0)));
+    fixture.one(put("a", "one"));
     let mut both = transact(TENANT, "b", Condition::Nothing, OperationChange::Put(vec![(NAME, Merge::Lww, text("x"))]));
     both.operations.extend(
         transact(TENANT, "a", Condition::BeAbsent, OperationChange::Put(vec![(NAME, Merge::Lww, text("y"))]))
             .operations,
     );
-    assert_eq!(bed.one(Command::Transact(both)), Outcome::Refused(Refusal::PreconditionFailed(1)));
-    assert_eq!(bed.value(TENANT, "b", NAME), None, "half a transaction must not stay");
-    assert_eq!(bed.changes().len(), 1);
-    let outcomes: Vec<bool> = bed.leaves().iter().map(|leaf| leaf.outcome == audit::Outcome::Success).collect();
+    assert_eq!(fixture.one(Command::Transact(both)), Outcome::Refused(Refusal::PreconditionFailed(1)));
+    assert_eq!(fixture.value(TENANT, "b", NAME), None, "half a transaction must not stay");
+    assert_eq!(fixture.changes().len(), 1);
+    let outcomes: Vec<bool> = fixture.leaves().iter().map(|leaf| leaf.outcome == audit::Outcome::Success).collect();
     assert_eq!(outcomes, [false, true, false]);
 }
 
 #[test]
 fn commands_of_one_entry_see_each_other() {
-    let mut bed = Bed::new(1);
+    let mut fixture = Fixture::new(1);
     let create = || {
         Command::Transact(transact(
             TENANT,
@@ -283,90 +284,91 @@ fn commands_of_one_entry_see_each_other() {
             OperationChange::Put(vec![(NAME, Merge::Lww, text("x"))]),
         ))
     };
-    let outcomes = bed.apply(&[create(), create()]);
+    let outcomes = fixture.apply(&[create(), create()]);
     assert!(matches!(outcomes[0], Outcome::Written(_)));
     assert_eq!(outcomes[1], Outcome::Refused(Refusal::PreconditionFailed(0)));
 }
 
 #[test]
 fn a_retry_with_the_same_key_is_answered_and_not_done_again() {
-    let mut bed = Bed::new(1);
+    let mut fixture = Fixture::new(1);
     let increment = |digest| {
         let change = OperationChange::Upsert { set: Vec::new(), increment: vec![(COUNT, 5)] };
         let idempotency = Some(Idempotency { key: "k".into(), digest: [digest; 32] });
         Command::Transact(Transact { idempotency, ..transact(TENANT, "a", Condition::Nothing, change) })
     };
-    let Outcome::Written(first) = bed.one(increment(1)) else { panic!("the first is done") };
-    let Outcome::Written(again) = bed.one(increment(1)) else { panic!("the retry is answered") };
+    let Outcome::Written(first) = fixture.one(increment(1)) else { panic!("the first is done") };
+    let Outcome::Written(again) = fixture.one(increment(1)) else { panic!("the retry is answered") };
     assert!(again.replayed && again.stamp == first.stamp);
-    assert_eq!(bed.value(TENANT, "a", COUNT), Some(Value::Int(5)));
-    assert_eq!(bed.one(increment(2)), Outcome::Refused(Refusal::IdempotencyReuse));
-    let leaves: Vec<String> = bed.leaves().iter().map(|leaf| format!("{} {:?}", leaf.action, leaf.outcome)).collect();
+    assert_eq!(fixture.value(TENANT, "a", COUNT), Some(Value::Int(5)));
+    assert_eq!(fixture.one(increment(2)), Outcome::Refused(Refusal::IdempotencyReuse));
+    let leaves: Vec<String> =
+        fixture.leaves().iter().map(|leaf| format!("{} {:?}", leaf.action, leaf.outcome)).collect();
     assert_eq!(leaves, ["record.patch Success", "request.replay Success", "request.replay Failure"]);
 }
 
 #[test]
 fn a_put_takes_away_what_it_leaves_out_but_only_what_its_writer_can_see() {
-    let mut bed = Bed::new(1);
+    let mut fixture = Fixture::new(1);
     let both = OperationChange::Put(vec![(NAME, Merge::Lww, text("n")), (COUNT, Merge::Counter, Value::Int(3))]);
-    bed.one(Command::Transact(transact(TENANT, "a", Condition::Nothing, both)));
+    fixture.one(Command::Transact(transact(TENANT, "a", Condition::Nothing, both)));
     let mut blind = transact(TENANT, "a", Condition::Exist, OperationChange::Put(vec![(NAME, Merge::Lww, text("m"))]));
     blind.operations[0].seen = Some([NAME].into());
-    bed.one(Command::Transact(blind));
-    assert_eq!(bed.value(TENANT, "a", COUNT), Some(Value::Int(3)));
-    bed.one(Command::Transact(transact(
+    fixture.one(Command::Transact(blind));
+    assert_eq!(fixture.value(TENANT, "a", COUNT), Some(Value::Int(3)));
+    fixture.one(Command::Transact(transact(
         TENANT,
         "a",
         Condition::Exist,
         OperationChange::Put(vec![(NAME, Merge::Lww, text("m"))]),
     )));
-    assert_eq!(bed.value(TENANT, "a", COUNT), Some(Value::Int(0)));
+    assert_eq!(fixture.value(TENANT, "a", COUNT), Some(Value::Int(0)));
 }
 
 #[test]
 fn a_replaced_record_has_the_fields_it_was_given() {
-    let mut bed = Bed::new(1);
+    let mut fixture = Fixture::new(1);
     let three =
         vec![(NAME, Merge::Lww, text("n")), (CITY, Merge::Lww, text("c")), (COUNT, Merge::Counter, Value::Int(3))];
-    bed.one(Command::Transact(transact(TENANT, "a", Condition::Nothing, OperationChange::Put(three))));
+    fixture.one(Command::Transact(transact(TENANT, "a", Condition::Nothing, OperationChange::Put(three))));
     let replace = |value| OperationChange::Put(vec![(NAME, Merge::Lww, value)]);
-    bed.one(Command::Transact(transact(TENANT, "a", Condition::Exist, replace(text("m")))));
-    assert_eq!(bed.value(TENANT, "a", CITY), Some(Value::ABSENT));
-    assert_eq!(bed.value(TENANT, "a", COUNT), Some(Value::Int(0)), "a counter counts on from nothing");
-    bed.one(Command::Transact(transact(TENANT, "a", Condition::Exist, replace(Value::Null))));
-    assert_eq!(bed.value(TENANT, "a", NAME), Some(Value::Null), "null is something");
+    fixture.one(Command::Transact(transact(TENANT, "a", Condition::Exist, replace(text("m")))));
+    assert_eq!(fixture.value(TENANT, "a", CITY), Some(Value::ABSENT));
+    assert_eq!(fixture.value(TENANT, "a", COUNT), Some(Value::Int(0)), "a counter counts on from nothing");
+    fixture.one(Command::Transact(transact(TENANT, "a", Condition::Exist, replace(Value::Null))));
+    assert_eq!(fixture.value(TENANT, "a", NAME), Some(Value::Null), "null is something");
     let back = OperationChange::Patch { set: vec![(CITY, Merge::Lww, text("d"))], increment: Vec::new() };
-    bed.one(Command::Transact(transact(TENANT, "a", Condition::Exist, back)));
-    assert_eq!(bed.value(TENANT, "a", CITY), Some(text("d")));
-    (bed.edition, bed.evaluates) = (Edition::First, false);
-    bed.one(Command::Transact(transact(TENANT, "a", Condition::Exist, replace(text("o")))));
-    assert_eq!(bed.value(TENANT, "a", CITY), Some(Value::Null), "as nodes of the first release have it");
+    fixture.one(Command::Transact(transact(TENANT, "a", Condition::Exist, back)));
+    assert_eq!(fixture.value(TENANT, "a", CITY), Some(text("d")));
+    (fixture.edition, fixture.evaluates) = (Edition::First, false);
+    fixture.one(Command::Transact(transact(TENANT, "a", Condition::Exist, replace(text("o")))));
+    assert_eq!(fixture.value(TENANT, "a", CITY), Some(Value::Null), "as nodes of the first release have it");
 }
 
 #[test]
 fn a_linearizable_read_is_recorded_with_what_it_saw() {
-    let mut bed = Bed::new(1);
-    bed.one(put("a", "one"));
+    let mut fixture = Fixture::new(1);
+    fixture.one(put("a", "one"));
     let draft = AuditDraft::new(audit::Action::RecordView);
     let read = Read { tenant: TENANT, table: TABLE, select: Select::Key("a".into()), draft };
-    let Outcome::Records(Found { records, .. }) = bed.one(Command::Read(read)) else { panic!("a read finds") };
+    let Outcome::Records(Found { records, .. }) = fixture.one(Command::Read(read)) else { panic!("a read finds") };
     assert_eq!(records.len(), 1);
-    assert_eq!(bed.leaves().last().map(|leaf| leaf.action.clone()), Some(audit::Action::RecordView));
+    assert_eq!(fixture.leaves().last().map(|leaf| leaf.action.clone()), Some(audit::Action::RecordView));
 }
 
 #[test]
 fn a_tenants_keys_are_not_another_tenants() {
-    let mut bed = Bed::new(1);
-    bed.one(put("a", "mine"));
-    assert_eq!(bed.value(OTHER, "a", NAME), None);
+    let mut fixture = Fixture::new(1);
+    fixture.one(put("a", "mine"));
+    assert_eq!(fixture.value(OTHER, "a", NAME), None);
     let select = Select::Range { from: String::new(), to: None, after: None, limit: 100 };
-    let found = bed.machine.read_local(OTHER, TABLE, &select).expect("memory does not fail");
+    let found = fixture.machine.read_local(OTHER, TABLE, &select).expect("memory does not fail");
     assert!(found.records.is_empty());
 }
 
 #[test]
 fn regions_that_exchange_changes_are_equal_and_list_the_loser() {
-    let (mut eu, mut us) = (Bed::new(1), Bed::new(2));
+    let (mut eu, mut us) = (Fixture::new(1), Fixture::new(2));
     eu.one(put("a", "from eu"));
     us.wall_ms += 5_000;
     us.one(put("a", "from us"));
@@ -375,10 +377,10 @@ fn regions_that_exchange_changes_are_equal_and_list_the_loser() {
     assert_eq!(us.one(to_us), Outcome::Taken { applied: 0, refused: None }, "a second delivery does nothing");
     eu.one(to_eu);
     assert_eq!(eu.value(TENANT, "a", NAME), Some(text("from us")));
-    let digests = |bed: &Bed| bed.machine.digests().expect("memory does not fail");
+    let digests = |fixture: &Fixture| fixture.machine.digests().expect("memory does not fail");
     assert_eq!(digests(&eu), digests(&us));
-    for bed in [&eu, &us] {
-        let (conflicts, _) = bed.machine.conflicts(TENANT, None, 10).expect("memory does not fail");
+    for fixture in [&eu, &us] {
+        let (conflicts, _) = fixture.machine.conflicts(TENANT, None, 10).expect("memory does not fail");
         assert_eq!(conflicts.len(), 1);
         assert_eq!(conflicts[0].1.loser.value, Some(text("from eu")));
     }
@@ -386,7 +388,7 @@ fn regions_that_exchange_changes_are_equal_and_list_the_loser() {
 
 #[test]
 fn what_comes_later_in_cause_is_later_in_time_whatever_the_clock_says() {
-    let (mut eu, mut us) = (Bed::new(1), Bed::new(2));
+    let (mut eu, mut us) = (Fixture::new(1), Fixture::new(2));
     us.wall_ms += 3_600_000;
     us.one(put("a", "from the future"));
     let to_eu = foreign(&us);
@@ -397,7 +399,7 @@ fn what_comes_later_in_cause_is_later_in_time_whatever_the_clock_says() {
 
 #[test]
 fn changes_of_this_region_or_with_holes_are_refused() {
-    let (mut eu, mut us) = (Bed::new(1), Bed::new(2));
+    let (mut eu, mut us) = (Fixture::new(1), Fixture::new(2));
     eu.one(put("a", "one"));
     eu.one(put("a", "two"));
     let own = foreign(&eu);
@@ -409,27 +411,27 @@ fn changes_of_this_region_or_with_holes_are_refused() {
 
 #[test]
 fn everything_is_read_back_from_the_space() {
-    let mut bed = Bed::new(1);
-    bed.one(put("a", "one"));
-    let (vectors, head) = (bed.machine.vectors(), bed.machine.audit_head());
-    bed.machine.reloaded().expect("memory does not fail");
-    assert_eq!((bed.machine.vectors(), bed.machine.audit_head()), (vectors, head));
-    bed.one(put("a", "two"));
-    assert_eq!(bed.changes().len(), 2);
+    let mut fixture = Fixture::new(1);
+    fixture.one(put("a", "one"));
+    let (vectors, head) = (fixture.machine.vectors(), fixture.machine.audit_head());
+    fixture.machine.reloaded().expect("memory does not fail");
+    assert_eq!((fixture.machine.vectors(), fixture.machine.audit_head()), (vectors, head));
+    fixture.one(put("a", "two"));
+    assert_eq!(fixture.changes().len(), 2);
 }
 
 proptest! {
     #[test]
     fn commands_no_one_can_read_change_nothing(bytes in proptest::collection::vec(any::<u8>(), 0..256)) {
         prop_assume!(decode::<Command>(&bytes).is_err());
-        let bed = Bed::new(1);
+        let fixture = Fixture::new(1);
         let commands = vec![Bytes::from(bytes)];
         let entry = Entry { wall_ms: 1, nonce: [0; 16], commands, edition: Edition::NEWEST }.encode();
         let committed = Committed { index: 1, command: &entry, is_awaited: true };
-        let results = bed.machine.apply(&[committed], &|_| b"p".to_vec()).expect("memory does not fail");
+        let results = fixture.machine.apply(&[committed], &|_| b"p".to_vec()).expect("memory does not fail");
         let outcomes: Vec<Bytes> = decode(&results[0]).expect("results are encoded here");
         prop_assert_eq!(decode::<Outcome>(&outcomes[0]), Ok(Outcome::Malformed));
-        prop_assert!(bed.machine.vectors().is_empty());
-        prop_assert_eq!(bed.machine.audit_head().0, 0);
+        prop_assert!(fixture.machine.vectors().is_empty());
+        prop_assert_eq!(fixture.machine.audit_head().0, 0);
     }
 }

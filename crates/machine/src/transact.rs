@@ -6,17 +6,18 @@ use crate::command::{
     Condition, Deferral, IDEMPOTENCY_KEPT_MS, Idempotency, IdempotencyRow, KnownTable, OperationChange, Outcome,
     RecordOperation, Refusal, Transact, Written,
 };
+use crate::compat::Edition;
 use crate::counter::{Counters, Limit};
 use crate::data::Step;
 use crate::draft::AuditDraft;
-use crate::entry::{BATCH_BYTES, Edition};
+use crate::entry::BATCH_BYTES;
 use crate::keys;
 use crate::stock::Want;
 use crate::view::stored;
 use identity::FieldMask;
 use model::codec::encode;
 use model::{Defect, FieldId, FieldState, Hlc, Merge, Record, Stamp, TenantId, Value, limit};
-use replication::evolve::{place, seen};
+use replication::evolve::{route_writes, seen};
 use replication::{Body, Change, Digest, FieldChange, FieldWrite, Header, Op, OpKind, Position, observe};
 use std::collections::BTreeMap;
 use std::io;
@@ -137,7 +138,7 @@ impl Step<'_> {
             if let OpKind::Upsert { fields: writes } = &mut op.kind
                 && !self.machine.has(Defect::PlaceIgnored)
             {
-                place(writes, old.as_ref(), &table.evolved);
+                route_writes(writes, old.as_ref(), &table.evolved);
             }
             plan.ops.push(op);
             plan.latest = plan.latest.max(old.as_ref().map(|record| record.version().hlc).unwrap_or_default());

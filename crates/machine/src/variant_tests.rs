@@ -5,6 +5,7 @@ use crate::command::{
     Command, Condition, CopyCommand, DedupKey, Deferral, Exact, Found, Idempotency, IndexCommand, Ingest,
     OperationChange, Outcome, Read, Refusal, Refused, Report, Select, Views, Written,
 };
+use crate::compat::Edition;
 use crate::control::access::AccessOrder;
 use crate::control::destroy::Discarded;
 use crate::control::erasure::{Erased, ErasureChange, Subject};
@@ -14,13 +15,12 @@ use crate::control::table::TableChange;
 use crate::control::{ControlCommand, ControlOutcome};
 use crate::derived::Phase;
 use crate::draft::AuditDraft;
-use crate::entry::Edition;
 use crate::fence_tests::erasure;
 use crate::snapshot::SnapshotCommand;
 use crate::stock_tests::{handover, write};
 use crate::tests::{NAME, TABLE, TENANT, account, transact};
 use identity::Profile;
-use identity::access::{Access, Act, Concept, LogKind, Stage, Wish};
+use identity::access::{Access, AccessPolicy, AccessRequest, Act, LogKind, Stage};
 use model::codec::encode;
 use model::{
     FieldKind, FieldRule, Hlc, Merge, NodeId, PartitionId, Quota, RegionId, Stamp, Table, UserId, VersionVector,
@@ -220,7 +220,7 @@ fn commands_to_the_control_plane_and_their_outcomes_keep_their_numbers() {
         ControlCommand::Erase { change: ErasureChange::Tenant(TENANT), draft: draft() },
         ControlCommand::Truncate { before: 0, draft: draft() },
         ControlCommand::KeepUser { account: account(&[]), profile: Profile::default(), draft: draft() },
-        ControlCommand::SetConcept { tenant: TENANT, concept: Concept::default(), draft: draft() },
+        ControlCommand::SetConcept { tenant: TENANT, concept: AccessPolicy::default(), draft: draft() },
         ControlCommand::SignLog { tenant: TENANT, kind: LogKind::FailedLogins, region, until_ms: 0, draft: draft() },
         ControlCommand::Access { order, draft: draft() },
         ControlCommand::Rotate { change: RotationChange::Begin { destroys: true }, draft: draft() },
@@ -228,7 +228,7 @@ fn commands_to_the_control_plane_and_their_outcomes_keep_their_numbers() {
     ];
     assert_eq!(commands.map(number), [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22]);
     assert_eq!(LogKind::ALL.map(number), [0, 1]);
-    let wish = || Wish { group: String::new(), purpose: String::new(), why: String::new(), until_ms: 0 };
+    let wish = || AccessRequest { group: String::new(), purpose: String::new(), why: String::new(), until_ms: 0 };
     let acts =
         [Act::Request, Act::Take, Act::Edit(wish()), Act::Approve, Act::Grant, Act::Refuse, Act::Revoke, Act::Keep];
     assert_eq!(acts.map(number), [0, 1, 2, 3, 4, 5, 6, 7]);

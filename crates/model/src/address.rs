@@ -36,7 +36,7 @@ pub enum AddressError {
     #[error("'{0}' is neither an IP address nor a host name")]
     Host(String),
     /// The port is missing or not a number.
-    #[error("'{0}' is no address: a host and a port are needed, such as 10.1.0.11:7400")]
+    #[error("'{0}' is not an address: a host and a port are needed, such as 10.1.0.11:7400")]
     Port(String),
 }
 

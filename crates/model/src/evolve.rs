@@ -1,7 +1,7 @@
 //! Fields whose type or merge rule was changed.
 //!
-//! Stored values stay as they are, since other regions may still write some of before. They are converted when they are
-//! read. Values that merge by another rule than before are kept in another place: under another id in the same records.
+//! Stored values are never rewritten, because other regions may still write by the old definition; reads convert them.
+//! Each new merge rule gets a new [`Slot`]: another field id in the same records. `replication::evolve` has an example.
 
 use crate::{Field, FieldId, FieldKind, Merge, Value};
 use serde::{Deserialize, Serialize};
@@ -12,13 +12,14 @@ use std::collections::BTreeMap;
 pub struct Evolved {
     /// All types that it has had, the present one last.
     pub kinds: Vec<FieldKind>,
-    /// The places of its values in records, the present one last. The first one has the id of the field.
-    pub places: Vec<Place>,
+    /// The slots of its values in records, the present one last. The first one has the id of the field.
+    #[serde(rename = "places")]
+    pub slots: Vec<Slot>,
 }
 
-/// A place of values that merge by one rule.
+/// The field id under which records store the values of one merge rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Place {
+pub struct Slot {
     /// The id in the records.
     pub id: FieldId,
     /// The merge rule.
@@ -33,8 +34,8 @@ pub type EvolvedFields = BTreeMap<FieldId, Evolved>;
 impl Evolved {
     /// Begins the history of a field that has not changed yet.
     pub fn of(field: &Field) -> Self {
-        let place = Place { id: field.id, merge: field.merge, kind: field.kind };
-        Self { kinds: vec![field.kind], places: vec![place] }
+        let slot = Slot { id: field.id, merge: field.merge, kind: field.kind };
+        Self { kinds: vec![field.kind], slots: vec![slot] }
     }
 
     /// Converts a value to one of the types that the field has had, unless it is of a later one.
@@ -46,21 +47,21 @@ impl Evolved {
         }
     }
 
-    /// Gives the field another type or merge rule. Values that merge differently from then on get the place `next`.
+    /// Gives the field another type or merge rule. Values that merge differently from then on get the slot `next`.
     pub fn change(&mut self, next: FieldId, kind: FieldKind, merge: Merge) {
         if self.kinds.last() != Some(&kind) {
             self.kinds.push(kind);
         }
-        match self.places.last_mut() {
+        match self.slots.last_mut() {
             // The later write wins, whatever its type.
             Some(present) if (present.merge, merge) == (Merge::Lww, Merge::Lww) => present.kind = kind,
-            _ => self.places.push(Place { id: next, merge, kind }),
+            _ => self.slots.push(Slot { id: next, merge, kind }),
         }
     }
 
-    /// Returns the place of new values.
-    pub fn present(&self) -> Place {
-        *self.places.last().expect("a field has a place")
+    /// Returns the slot of new values.
+    pub fn present(&self) -> Slot {
+        *self.slots.last().expect("a field has a slot")
     }
 }
 
@@ -136,14 +137,14 @@ mod tests {
             let value = Value::from_json(kind, &json).unwrap();
             assert_eq!(value.kind(), Some(kind));
             for other in FieldKind::ALL.into_iter().filter(|other| kind != *other && kind.can_become(*other)) {
-                let evolved = Evolved { kinds: vec![kind, other], places: Vec::new() };
+                let evolved = Evolved { kinds: vec![kind, other], slots: Vec::new() };
                 let found = evolved.convert(value.clone(), other);
                 assert_eq!(found.kind(), Some(other), "{value:?}");
                 assert!(other != FieldKind::Text || found == Value::Text(text.into()), "{found:?}");
                 assert_eq!(evolved.convert(found.clone(), kind), found, "nothing is converted back");
             }
         }
-        let evolved = Evolved { kinds: vec![FieldKind::Date, FieldKind::Time, FieldKind::Text], places: Vec::new() };
+        let evolved = Evolved { kinds: vec![FieldKind::Date, FieldKind::Time, FieldKind::Text], slots: Vec::new() };
         let convert = |value| evolved.convert(value, FieldKind::Text);
         assert_eq!(convert(Value::Date(1)), Value::Text("1970-01-02T00:00:00.000Z".into()));
         assert_eq!(convert(Value::Null), Value::Null);

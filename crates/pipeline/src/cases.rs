@@ -4,13 +4,13 @@
 
 pub use crate::topology::parts::{CASES_MAX, Case};
 
-use crate::fit::fit;
 use crate::plan::{Entry, Made, Plan};
 use crate::record::{Record, nested};
 use crate::source::Last;
 use crate::topology::Finding;
 use crate::topology::described::source_kind;
 use crate::topology::parts::{ALERTS, AUDIT, DETECTOR, INCIDENTS, Topology, received_ms};
+use crate::validate::validate;
 use events::SourceKind;
 use events::event::Fields;
 use events::source::text;
@@ -97,7 +97,7 @@ impl Case {
 fn bury_unfit(made: &mut Made) {
     let Some(arrived) = made.arrived.get_mut(DETECTOR) else { return };
     for record in std::mem::take(arrived) {
-        match fit(&record) {
+        match validate(&record) {
             Ok(_) => arrived.push(seen(record)),
             Err(refusal) => made.refused.push((DETECTOR.into(), record, refusal)),
         }

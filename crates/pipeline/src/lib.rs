@@ -1,5 +1,8 @@
 //! The event pipeline: from external sources to detection, and from detection to external sinks.
 //!
+//! Read [`topology::Topology`] first, the configured graph, then [`record::Record`], which flows through it. Its components
+//! implement [`source::Source`], [`transform::Transform`] and [`sink::Sink`], and [`runtime::Pipeline`] runs them.
+//!
 //! Only sources and sinks use sockets and files, and only those that the caller names; everything else is computation.
 //! An accepted event is delivered and acknowledged, or becomes a dead letter with its reason. It is never dropped
 //! silently.
@@ -7,7 +10,6 @@
 pub mod buffer;
 pub mod cases;
 pub mod dead;
-mod fit;
 mod moment;
 pub mod outbound;
 pub mod plan;
@@ -21,3 +23,4 @@ mod table;
 pub mod tls;
 pub mod topology;
 pub mod transform;
+mod validate;

@@ -1,6 +1,6 @@
 //! TLS for sources and sinks. Certificates are read from files, and again when the files change.
 //!
-//! A peer is verified against the configured authority, or the system's authorities. There are no built-in ones.
+//! A peer is verified against the configured authority, or the system's CA certificates. There are no built-in ones.
 
 use crate::resource::{Invalid, OpenError, resolve};
 use arc_swap::ArcSwap;
@@ -35,7 +35,7 @@ pub struct ServerTls {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ClientTls {
-    /// The authority that must have issued the server's certificate, in PEM; the system's authorities by default.
+    /// The authority that must have issued the server's certificate, in PEM; the system's CA certificates by default.
     #[serde(default)]
     pub ca: Option<PathBuf>,
     /// The client's certificate, in PEM.
@@ -103,7 +103,7 @@ impl ClientTls {
                 store
             }
         };
-        let named = self.ca.clone().unwrap_or_else(|| "the system's authorities".into());
+        let named = self.ca.clone().unwrap_or_else(|| "the system's CA certificates".into());
         let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()))
             .with_safe_default_protocol_versions()
             .map_err(|error| tls(&named, error))?

@@ -1,8 +1,16 @@
-//! Records whose fields have changed their type or merge rule: as readers see them, and the places of new writes.
+//! Reads and writes of fields whose type or merge rule was changed.
 //!
-//! The values that readers see depend only on the record and the table, so that regions with equal records show equal values. A
-//! region that does not know of a change yet goes on writing to the place before. The present rule then merges that
-//! value with later ones, as if it had been written by this rule.
+//! A field has one slot (a field id in the record) for each merge rule that it has had. Writes go to the newest slot that
+//! the writing region knows. Reads fold the slots from oldest to newest, and treat the value so far as one write under the
+//! next rule. The result depends only on the record and the table, so regions with equal records return equal values.
+//!
+//! For example, `visits` (id 3, last write wins) becomes a counter, which gets slot 7:
+//!
+//! | write | slot 3 | slot 7 | reads return |
+//! |---|---|---|---|
+//! | `visits = 10`, before the change | 10 | | 10 |
+//! | `visits += 1`, after the change | 10 | +1 | 11 |
+//! | `visits = 20`, in a region that has not seen the change | 20 | +1 | 21 |
 
 use crate::merge::add_candidate;
 use crate::op::FieldWrite;
@@ -11,15 +19,15 @@ use model::{Evolved, EvolvedFields, FieldId, FieldState, Merge, Record, Stamp, V
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-/// Returns a record with the present type and merge rule of all fields.
+/// Returns a record as readers see it: each changed field has one value, of its present type, under its own id.
 pub fn seen<'a>(record: &'a Record, evolved: &EvolvedFields) -> Cow<'a, Record> {
     if evolved.is_empty() {
         return Cow::Borrowed(record);
     }
     let mut seen = record.clone();
     for (id, field) in evolved {
-        for place in &field.places {
-            seen.fields.remove(&place.id);
+        for slot in &field.slots {
+            seen.fields.remove(&slot.id);
         }
         seen.fields.extend(state(record, field).map(|state| (*id, state)));
     }
@@ -30,12 +38,12 @@ pub fn seen<'a>(record: &'a Record, evolved: &EvolvedFields) -> Cow<'a, Record> 
 fn state(record: &Record, field: &Evolved) -> Option<FieldState> {
     let is_visible = |state: &FieldState| record.tombstone.is_none_or(|tombstone| state.stamp() > tombstone);
     let mut found: Option<FieldState> = None;
-    for place in &field.places {
-        let own = record.fields.get(&place.id).cloned();
+    for slot in &field.slots {
+        let own = record.fields.get(&slot.id).cloned();
         found = match found.filter(is_visible) {
-            Some(before) => {
-                let value = field.convert(before.value(), place.kind);
-                Some(joined(before.stamp(), value, own, place.merge))
+            Some(older) => {
+                let value = field.convert(older.value(), slot.kind);
+                Some(fold(older.stamp(), value, own, slot.merge))
             }
             None => own,
         };
@@ -48,8 +56,8 @@ fn state(record: &Record, field: &Evolved) -> Option<FieldState> {
     })
 }
 
-/// Merges the value that a field had by its rules before into the state by the next one.
-fn joined(stamp: Stamp, value: Value, own: Option<FieldState>, merge: Merge) -> FieldState {
+/// Merges the value of the older slots into `own`, the state of the next slot, by the rule of that slot.
+fn fold(stamp: Stamp, value: Value, own: Option<FieldState>, merge: Merge) -> FieldState {
     let is_nothing = value.is_absent() || value == Value::Null;
     match (merge, own) {
         (Merge::Lww, Some(own)) if own.stamp() >= stamp => own,
@@ -82,24 +90,24 @@ fn was_set_after(state: &FieldState, write: Stamp) -> bool {
     added.get(&Account::Base).is_some_and(|base| base.sequence > write.hlc.bits())
 }
 
-/// Puts the writes of changed fields where their values belong now. A value of before that is replaced does not stay in
-/// the record.
-pub fn place(writes: &mut Vec<(FieldId, FieldWrite)>, old: Option<&Record>, evolved: &EvolvedFields) {
+/// Redirects the writes of changed fields to their newest slots. If the last write wins there, the older slots are
+/// cleared, so that the overwritten value does not stay in the record.
+pub fn route_writes(writes: &mut Vec<(FieldId, FieldWrite)>, old: Option<&Record>, evolved: &EvolvedFields) {
     let mut replaced = Vec::new();
     for (id, _) in writes.iter_mut() {
         let Some(field) = evolved.get(id) else { continue };
         let present = field.present();
         *id = present.id;
         if present.merge != Merge::Lww {
-            // The value of before is still a part of the present one.
+            // The older slots still count towards a counter, maximum or minimum.
             continue;
         }
-        let registers = field.places.iter().filter(|place| place.id != present.id).filter(|place| {
-            let state = old.and_then(|old| old.fields.get(&place.id));
+        let registers = field.slots.iter().filter(|slot| slot.id != present.id).filter(|slot| {
+            let state = old.and_then(|old| old.fields.get(&slot.id));
             matches!(state, Some(FieldState::Register { value, .. }) if !value.is_absent())
         });
         let nothing = || FieldWrite::Set { value: Value::ABSENT, merge: Merge::Lww };
-        replaced.extend(registers.map(|place| (place.id, nothing())));
+        replaced.extend(registers.map(|slot| (slot.id, nothing())));
     }
     replaced.truncate(limit::FIELDS_MAX.saturating_sub(writes.len()));
     writes.append(&mut replaced);

@@ -1,5 +1,8 @@
 //! Replication between regions without a global order.
 //!
+//! Read [`Change`] first, the unit that replicates, then [`merge()`], which applies it to a record. [`Serve`] is the
+//! sending end of a stream of changes and [`Inbox`] the receiving end.
+//!
 //! Each region numbers its own changes per (partition, origin). A region pulls the changes of others, holds them until
 //! their dependencies are applied, merges them field by field, and compares digests to verify that the regions are
 //! equal.

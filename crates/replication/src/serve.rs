@@ -126,7 +126,7 @@ impl Serve {
         }
         let mut frame = Vec::new();
         let mut weight = 0;
-        for partition in turns(heads, self.last) {
+        for partition in round_robin(heads, self.last) {
             if frame.len() >= FRAME_CHANGES_MAX || weight >= FRAME_WEIGHT {
                 break;
             }
@@ -207,7 +207,7 @@ fn changes_or(frame: Vec<Change>, stop: Next) -> Next {
 }
 
 /// Returns every partition once, starting after the last one served.
-fn turns(heads: &Vectors, last: Option<PartitionId>) -> Vec<PartitionId> {
+fn round_robin(heads: &Vectors, last: Option<PartitionId>) -> Vec<PartitionId> {
     let Some(last) = last else { return heads.keys().copied().collect() };
     let after = heads.range((Bound::Excluded(last), Bound::Unbounded));
     after.chain(heads.range(..=last)).map(|(partition, _)| *partition).collect()

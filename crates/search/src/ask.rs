@@ -299,7 +299,7 @@ fn term(name: &str, op: Op, value: &str, quoted: bool) -> Result<Expr, ArchiveEr
         kind if *kind == moment() => {
             let time: jiff::Timestamp = value
                 .parse()
-                .map_err(|_| no(format!("{name}: '{value}' is not a moment like 2026-01-31T12:00:00Z")))?;
+                .map_err(|_| no(format!("{name}: '{value}' is not a timestamp such as 2026-01-31T12:00:00Z")))?;
             let moment = ScalarValue::TimestampMillisecond(Some(time.as_millisecond()), Some("UTC".into()));
             Ok(compare(col(column), op, lit(moment)))
         }

@@ -1,12 +1,14 @@
-//! Searches: DataFusion answers a question over the events of some tenants and a time span, within limits.
+//! Searches: DataFusion runs a query over the events of some tenants and a time span, within limits.
+//!
+//! Read [`run`] first. It takes an [`archive::question::Question`], which the program reads from the node that started it.
 //!
 //! A search sees one table, `events`, which consists only of files of the requested tenants. No question can reach
 //! another tenant's files, because they are not in the catalogue.
 
 mod ask;
-mod doubt;
 mod filter;
 mod functions;
+mod hints;
 mod scan;
 mod session;
 mod sql;
@@ -32,7 +34,7 @@ use std::time::Duration;
 pub use ask::parse as parse_query;
 
 /// The time for finding hints at likely mistakes in a question.
-const DOUBTS_WITHIN: Duration = Duration::from_secs(2);
+const HINTS_WITHIN: Duration = Duration::from_secs(2);
 /// The number of hours that a search for the newest events reads first. It doubles while too few events are found, up
 /// to the second number.
 const STEP_HOURS: (usize, usize) = (1, 48);
@@ -60,8 +62,8 @@ pub fn run(
             Ask::Text(text) => {
                 let mut answer = newest(snapshot.clone(), question, ask::parse(text)?, limits, progress).await?;
                 let progress = Arc::new(Progress::default());
-                progress.limit(DOUBTS_WITHIN);
-                let doubts = doubt::doubts(&snapshot, question, text, &answer.rows, limits, &progress).await;
+                progress.limit(HINTS_WITHIN);
+                let doubts = hints::find(&snapshot, question, text, &answer.rows, limits, &progress).await;
                 answer.notes = doubts.unwrap_or_default();
                 Ok(answer)
             }
@@ -211,7 +213,7 @@ async fn collect(
 fn json(batch: &RecordBatch) -> Result<Vec<u8>, ArchiveError> {
     let mut writer = LineDelimitedWriter::new(Vec::new());
     let written = writer.write(batch).and_then(|()| writer.finish());
-    written.map_err(|error| ArchiveError::Question(format!("the answer has no JSON form: {error}")))?;
+    written.map_err(|error| ArchiveError::Question(format!("the result cannot be encoded as JSON: {error}")))?;
     Ok(writer.into_inner())
 }
 

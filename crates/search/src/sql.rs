@@ -32,7 +32,7 @@ pub(super) async fn plan(context: &SessionContext, table: EventsTable, text: &st
     };
     match &statement {
         Statement::Statement(sql) if matches!(sql.as_ref(), Sql::Query(_)) => {}
-        _ => return Err(no("only SELECT can be asked")),
+        _ => return Err(no("only SELECT is supported")),
     }
     context.register_table(TABLE, Arc::new(table)).map_err(wrong)?;
     let plan = context.state().statement_to_plan(statement).await.map_err(wrong)?;
@@ -93,7 +93,7 @@ fn refuse(node: &LogicalPlan) -> Option<String> {
         | LogicalPlan::Extension(_)
         | LogicalPlan::DescribeTable(_)
         | LogicalPlan::RecursiveQuery(_)
-        | LogicalPlan::Unnest(_) => Some("only plain SELECT can be asked".into()),
+        | LogicalPlan::Unnest(_) => Some("only plain SELECT is supported".into()),
         _ => None,
     }
 }
@@ -115,7 +115,7 @@ pub(super) fn check_joins(plan: &dyn ExecutionPlan) -> Result<(), ArchiveError> 
             matches!(kind, LeftAnti | LeftMark | LeftSemi | RightAnti | RightMark | RightSemi)
         };
         if !join.is_some_and(|join| join.filter().is_none() && is_half(join.join_type())) {
-            return Err(no("joins cannot be asked, except column IN (SELECT column FROM events WHERE …)"));
+            return Err(no("joins are not supported, except column IN (SELECT column FROM events WHERE …)"));
         }
     }
     plan.children().into_iter().try_for_each(|child| check_joins(child.as_ref()))

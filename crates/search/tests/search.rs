@@ -2,13 +2,26 @@
 //! questions.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
+#[path = "../../archive/tests/common/mod.rs"]
 mod common;
 
-use archive::question::{Ask, Limits, Progress, Question};
+use archive::question::{Answer, Ask, Limits, Progress, Question};
 use archive::{Archive, ArchiveError, Audit, Span, Tenants};
-use common::{NOW_MS, event, filled, leaf, leaf_of, run};
+use common::{NOW_MS, event, filled, leaf, leaf_of};
 use std::sync::Arc;
 use std::time::Duration;
+
+/// Answers a question in this process, as the program does for a node.
+fn run(
+    archive: &Archive,
+    question: &Question,
+    limits: Limits,
+    progress: &Arc<Progress>,
+) -> Result<Answer, ArchiveError> {
+    let answer = search::run(archive.snapshot(&question.tenants, question.span), question, limits, progress);
+    progress.report(archive);
+    answer
+}
 
 fn ask(archive: &Archive, tenants: Tenants, ask: Ask) -> Result<archive::question::Answer, ArchiveError> {
     let question = Question { tenants, audit: Tenants::All.into(), span: Span::ALL, ask, rows_max: 1000 };

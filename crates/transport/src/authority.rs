@@ -37,13 +37,13 @@ pub struct Issued {
 #[derive(Debug, thiserror::Error)]
 pub enum AuthorityError {
     /// The certificate is not that of a cluster's authority.
-    #[error("not the certificate of a cluster's authority")]
+    #[error("not the certificate of a cluster's CA")]
     Certificate,
     /// The private key is invalid or does not belong to the certificate.
-    #[error("not the private key of this authority")]
+    #[error("not the private key of this CA")]
     Key,
     /// The requested name belongs to another cluster or is malformed.
-    #[error("the authority of '{cluster}' does not issue '{name}'")]
+    #[error("the CA of '{cluster}' does not issue '{name}'")]
     Name {
         /// The authority's cluster.
         cluster: String,

@@ -1,5 +1,8 @@
 //! Authenticated links between nodes: QUIC, mutual TLS, identities, framing, flow control.
 //!
+//! Read the trait [`Link`] first: it makes calls and opens streams, which a [`Handler`] at the other end serves.
+//! [`QuicLink`] implements it for production, [`MemoryLink`] for the simulator. [`Authority`] is the CA of a cluster.
+//!
 //! A peer's node, region and zone are taken from its certificate, never from its messages.
 
 pub mod authority;

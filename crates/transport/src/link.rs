@@ -48,7 +48,7 @@ pub enum LinkError {
     #[error("node {0} is unreachable")]
     Unreachable(NodeId),
     /// The answer did not arrive in time.
-    #[error("node {0} did not answer in time")]
+    #[error("node {0} did not respond in time")]
     Timeout(NodeId),
     /// The connection broke, or the other side closed the stream.
     #[error("the connection to node {0} was lost")]

@@ -62,10 +62,10 @@ async fn a_joiner_gets_access_by_three_people_and_is_out_when_it_ends() {
     let wish = ["request", "support", "--purpose", "support", "--why", "I join the help desk"];
     refused(carol, &["request", "support", "--purpose", "fun", "--why", "x"], "purpose");
     let id = done(carol, &wish)["id"].to_string();
-    refused(carol, &["approve", &id], "nobody approves their own");
+    refused(carol, &["approve", &id], "you cannot approve your own");
     refused(carl, &["approve", &id], "the superior has to sign it first");
     assert_eq!(done(sue, &["waiting"])["accesses"][0]["login"], "acme-carol");
-    refused(sue, &["approve", &id, "--hash", &"0".repeat(64)], "look at it again");
+    refused(sue, &["approve", &id, "--hash", &"0".repeat(64)], "read it again");
     let seen = done(sue, &["show", &id])["hash"].as_str().unwrap().to_owned();
     done(sue, &["approve", &id, "--hash", &seen, "--why", "she begins on Monday"]);
     done(carl, &["approve", &id]);
@@ -85,7 +85,7 @@ async fn a_joiner_gets_access_by_three_people_and_is_out_when_it_ends() {
     let urgent = done(&again, &[&wish[..], &["--emergency"]].concat());
     again.get(&record("acme", "k")).await.is(200);
     let urgent = urgent["id"].to_string();
-    refused(&again, &["review", "--keep", &urgent], "nobody approves their own");
+    refused(&again, &["review", "--keep", &urgent], "you cannot approve your own");
     assert_eq!(done(olga, &["review"])["accesses"][0]["id"].to_string(), urgent);
     done(olga, &["review", "--keep", &urgent]);
 

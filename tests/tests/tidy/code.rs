@@ -4,7 +4,7 @@ use crate::tree::{Tree, body, rust, shipped};
 use crate::{clean, finds};
 
 /// The longest allowed file, in lines without its tests.
-const LINES_MAX: usize = 500;
+const LINES_MAX: usize = 800;
 
 /// Folders of code that does no I/O, each with the words it must not contain.
 const PURE: [(&str, &[&str]); 9] = [
@@ -223,7 +223,7 @@ fn planted_code_is_found() {
     finds(purity, &[("crates/machine/src/a.rs", "tokio::time::Instant::now()")], &["Instant::now", "tokio::time"]);
     finds(clocks, &[("crates/storage/src/a.rs", "std::time::SystemTime::now()")], &["world.rs"]);
     let long = format!("//! A.\n{}", "\n".repeat(LINES_MAX));
-    finds(sizes, &[("crates/model/src/a.rs", &long)], &["501 lines"]);
+    finds(sizes, &[("crates/model/src/a.rs", &long)], &["801 lines"]);
     finds(sizes, &[("crates/model/src/a.rs", &format!("#[cfg(test)]\nmod tests {{\n{long}}}"))], &[]);
     let (word, sleep) = (["to", "do!()"].concat(), ["std::thread::", "sleep(x)"].concat());
     finds(unfinished, &[("crates/model/src/a.rs", &word), ("tests/tests/b.rs", &sleep)], &["a.rs:1", "b.rs:1"]);

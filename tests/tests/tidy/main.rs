@@ -4,6 +4,7 @@
 
 mod actions;
 mod code;
+mod cycles;
 mod deploy;
 mod docs;
 mod fuzz;

@@ -28,10 +28,15 @@ pub fn event(tenant: &str, sequence: u64) -> Entry {
 
 /// Creates an audit log entry.
 pub fn leaf(tenant: &str, sequence: u64) -> Entry {
+    leaf_of(tenant, sequence, "record.view", &format!("records/{sequence}"))
+}
+
+/// Creates an audit log entry about an action on a resource.
+pub fn leaf_of(tenant: &str, sequence: u64, action: &str, resource: &str) -> Entry {
     let time_ms = NOW_MS + sequence * 1000;
     let line = serde_json::json!({
         "time_ms": time_ms, "region": "eu", "node": "eu-1", "group": 0, "tenant": tenant, "user": "ann",
-        "action": "record.view", "outcome": "success", "resource": format!("records/{sequence}"),
+        "action": action, "outcome": "success", "resource": resource,
     });
     let position = Some(Position { stream: "audit/eu-0".into(), sequence });
     let raw = RawEvent { source: SourceKind::Audit, received_ms: time_ms, position, bytes: line.to_string().into() };

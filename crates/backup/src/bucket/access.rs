@@ -54,7 +54,7 @@ impl Access {
     pub(super) fn url(&self, bucket: &str) -> Result<String, String> {
         let url: http::Uri = self.endpoint.parse().map_err(|error| format!("endpoint: {error}"))?;
         let (Some(scheme @ ("http" | "https")), Some(host)) = (url.scheme_str(), url.authority()) else {
-            return Err("endpoint: like https://s3.eu-central-1.amazonaws.com".into());
+            return Err("endpoint: use a URL such as https://s3.eu-central-1.amazonaws.com".into());
         };
         let path = url.path().trim_end_matches('/');
         Ok(match self.is_virtual_host {

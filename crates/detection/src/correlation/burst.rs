@@ -6,9 +6,9 @@
 
 use super::entry::Said;
 use crate::alert::Alert;
+use crate::entity_counts::EntityCounts;
 use crate::id::{AlertId, EventId};
 use crate::summary::EventSummary;
-use crate::whom::Whom;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -47,7 +47,7 @@ pub(crate) struct Growth {
     pub(crate) count: u64,
     /// The time of the last event.
     pub(crate) last_ms: u64,
-    pub(crate) whom: Whom,
+    pub(crate) whom: EntityCounts,
 }
 
 /// The state of a burst.
@@ -57,11 +57,11 @@ struct Burst {
     first_ms: u64,
     last_ms: u64,
     count: u64,
-    whom: Whom,
+    whom: EntityCounts,
     /// The number of events and of entities in the alert itself.
     began: (u64, u64),
     /// Events since the last satisfied window. They join the burst when another window is satisfied.
-    since: (u64, Whom),
+    since: (u64, EntityCounts),
     /// The time of the newest counted events. Later windows may contain them again, so `newest` holds their ids.
     newest_ms: u64,
     newest: BTreeSet<EventId>,
@@ -92,7 +92,7 @@ pub(super) struct Bursts {
 
 impl Burst {
     fn begun(alert: &Alert) -> Self {
-        let mut whom = Whom::default();
+        let mut whom = EntityCounts::default();
         alert.events.iter().for_each(|event| whom.note(event));
         let last = alert.events.iter().filter(|event| event.time_ms == alert.last_ms);
         let count = alert.events.len() as u64;
@@ -103,7 +103,7 @@ impl Burst {
             count,
             began: (count, whom.len() as u64),
             whom,
-            since: (0, Whom::default()),
+            since: (0, EntityCounts::default()),
             newest_ms: alert.last_ms,
             newest: last.map(|event| event.id).collect(),
         }
@@ -153,8 +153,8 @@ impl Told {
 impl Bursts {
     /// Returns a burst of which only the count is known, because an older version stored it.
     pub(super) fn of_count(alert: AlertId, count: u64, last_ms: u64) -> Self {
-        let since = (0, Whom::default());
-        let (whom, newest) = (Whom::default(), BTreeSet::new());
+        let since = (0, EntityCounts::default());
+        let (whom, newest) = (EntityCounts::default(), BTreeSet::new());
         let (first_ms, newest_ms, began) = (last_ms, last_ms, (count, 0));
         let last = Burst { alert, first_ms, last_ms, count, whom, began, since, newest_ms, newest };
         Self { last: Some(Box::new(last)), ..Self::default() }

@@ -4,7 +4,6 @@ use crate::summary::EventSummary;
 use crate::id::EventId;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
-use super::ORDER_BYTES;
 use crate::alert::Alert;
 
 
@@ -201,4 +200,8 @@ impl Satisfied {
         Self { key, events: events.into(), is_clamped }
     }
 }
+
+
+/// The size of an entry's order key in bytes.
+pub(super) const ORDER_BYTES: usize = 8 + 8 + 16 + 4;
 

@@ -124,10 +124,10 @@ impl Correlator {
         };
         // An entry far behind the group's state is kept under a separate key, so that a replayed log can satisfy the
         // rule on its own. This does not apply to late entries.
-        let may_be_apart = !source.is_late && !self.plan.shape.is_closed();
-        let is_apart = may_be_apart && self.keys.get(group).is_some_and(is_behind);
-        let apart = is_apart.then(|| apart(group, source.streams));
-        let group = apart.as_ref().unwrap_or(group);
+        let may_be_isolated = !source.is_late && !self.plan.shape.is_closed();
+        let is_isolated = may_be_isolated && self.keys.get(group).is_some_and(is_behind);
+        let isolated = is_isolated.then(|| isolated(group, source.streams));
+        let group = isolated.as_ref().unwrap_or(group);
         let is_new = !self.keys.contains_key(group);
         if is_new {
             if self.keys.len() >= self.keys_max {
@@ -159,8 +159,8 @@ impl Correlator {
         // count the entry here.
         let is_behind = state.is_behind(time_ms);
         let is_unsure = source.is_late || time_ms <= gap_ms;
-        outcome.late = is_apart || is_behind || (is_unsure && !state.knows(&self.plan, time_ms));
-        outcome.apart = is_apart && !is_behind;
+        outcome.late = is_isolated || is_behind || (is_unsure && !state.knows(&self.plan, time_ms));
+        outcome.isolated = is_isolated && !is_behind;
         outcome.add(if is_behind { state.take_in(of, &entry) } else { state.insert(of, entry) });
         if state.is_unsettled() {
             // The results of a late entry are marked as late, so it does not wait for others.
@@ -199,8 +199,8 @@ impl Correlator {
 
     /// Removes an entry because the window that it stands for was replaced.
     pub(crate) fn remove(&mut self, group: &GroupKey, streams: &[u32], key: &OrderKey) -> Outcome {
-        let apart = apart(group, streams);
-        let group = if self.keys.get(group).is_some_and(|state| state.holds(key)) { group } else { &apart };
+        let isolated = isolated(group, streams);
+        let group = if self.keys.get(group).is_some_and(|state| state.holds(key)) { group } else { &isolated };
         let Some(state) = self.keys.get_mut(group) else { return Outcome::default() };
         let make = alert_maker(&self.plan, &self.tenant, group);
         let before = state.held();
@@ -276,7 +276,7 @@ fn mark(changed: &mut BTreeSet<GroupKey>, group: &GroupKey, state: &mut KeyState
 
 /// Returns a separate key for a stream that lies so far behind the others that the group's state no longer accepts its
 /// entries, for example a replayed log. Alerts still name the group alone.
-fn apart(group: &GroupKey, streams: &[u32]) -> GroupKey {
+fn isolated(group: &GroupKey, streams: &[u32]) -> GroupKey {
     group.iter().cloned().chain(streams.first().map(u32::to_string)).collect()
 }
 
@@ -295,8 +295,6 @@ fn alert_maker<'a>(
 
 /// The size of the name of a correlation or of a key, in bytes.
 pub(crate) const NAME_BYTES: usize = 16;
-/// The size of an entry's order key in bytes.
-const ORDER_BYTES: usize = 8 + 8 + 16 + 4;
 
 /// The hashed name of a correlation or of one of its keys.
 pub(crate) type Name = [u8; NAME_BYTES];

@@ -32,7 +32,7 @@ pub(crate) struct Outcome {
     /// Whether the entry came too late for this state, so that stored events must be read again.
     pub(crate) late: bool,
     /// Whether the entry is late only in relation to other streams; it was judged together with its own stream.
-    pub(crate) apart: bool,
+    pub(crate) isolated: bool,
     /// State that was dropped because of a limit.
     pub(crate) lost: EvictionCounts,
 }
@@ -67,7 +67,7 @@ impl fmt::Display for EvictionCounts {
             (self.early, "entries not waited for"),
             (self.remembered, "identities of events forgotten"),
             (self.streams, "streams forgotten"),
-            (self.late, "late entries judged by nobody"),
+            (self.late, "late entries not evaluated"),
             (self.standing, "streams whose clock stands"),
             (self.rows, "rows of its state damaged"),
         ];

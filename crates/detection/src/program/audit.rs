@@ -1,7 +1,7 @@
 //! The fast path for the platform's own audit events. It fills the same fields as [`events::normalise`].
 
 use super::intake::{Intake, Origin};
-use super::item::{Item, Kind, Odd};
+use super::item::{Item, Kind, SlowPath};
 use super::scan::{self, Sink};
 use super::slots::{FieldIndex, Slots};
 use crate::sigma::FieldId;
@@ -129,25 +129,25 @@ struct Record<'a> {
 }
 
 impl Sink for Record<'_> {
-    fn scalar(&mut self, path: &str, array: u32, item: Item) -> Result<(), Odd> {
+    fn scalar(&mut self, path: &str, array: u32, item: Item) -> Result<(), SlowPath> {
         // Keys of later versions are ignored, as in the normaliser.
         let Some(key) = place_of(path) else { return Ok(()) };
         if key == key::FIELDS {
             let is_text = matches!(item.kind, Kind::Text | Kind::Escaped);
             return match self.fields {
-                _ if array == 0 || !is_text => Err(Odd),
+                _ if array == 0 || !is_text => Err(SlowPath),
                 Some(field) => self.slots.push(Some(field), item, array),
                 None => Ok(()),
             };
         }
         if array != 0 || self.items[key].is_some() {
-            return Err(Odd);
+            return Err(SlowPath);
         }
         self.items[key] = Some(item);
         Ok(())
     }
 
-    fn container(&mut self, path: &str, _: u32, is_object: bool) -> Result<(), Odd> {
+    fn container(&mut self, path: &str, _: u32, is_object: bool) -> Result<(), SlowPath> {
         match place_of(path) {
             None => Ok(()),
             // Only the list itself may begin here. A nested or a second list takes the slow path.
@@ -155,7 +155,7 @@ impl Sink for Record<'_> {
                 self.items[key] = Some(Item::new(0, 0, Kind::Null));
                 Ok(())
             }
-            Some(_) => Err(Odd),
+            Some(_) => Err(SlowPath),
         }
     }
 }
@@ -167,8 +167,8 @@ pub(crate) fn audit(
     path: &mut String,
     slots: &mut Slots,
     origin: &mut Origin,
-) -> Result<Intake, Odd> {
-    let line = simdutf8::basic::from_utf8(line).map_err(|_| Odd)?.trim_end_matches([' ', '\n', '\r']);
+) -> Result<Intake, SlowPath> {
+    let line = simdutf8::basic::from_utf8(line).map_err(|_| SlowPath)?.trim_end_matches([' ', '\n', '\r']);
     slots.begin(line);
     let mut record = Record { items: [None; KEYS.len()], slots, fields: fields.fields };
     let escapes = scan::read(line, path, &mut record)?;
@@ -178,10 +178,10 @@ pub(crate) fn audit(
         check(key, *item)?;
     }
     let text = |key: usize| items[key].map(|item| &line[item.start as usize..item.end as usize]);
-    let whole = |key: usize| text(key).map_or(Ok(0_u64), |text| text.parse().map_err(|_| Odd));
-    let (action, outcome) = (text(key::ACTION).ok_or(Odd)?, text(key::OUTCOME).ok_or(Odd)?);
-    let failed = has_failed(outcome).ok_or(Odd)?;
-    text(key::TIME_MS).ok_or(Odd)?;
+    let whole = |key: usize| text(key).map_or(Ok(0_u64), |text| text.parse().map_err(|_| SlowPath));
+    let (action, outcome) = (text(key::ACTION).ok_or(SlowPath)?, text(key::OUTCOME).ok_or(SlowPath)?);
+    let failed = has_failed(outcome).ok_or(SlowPath)?;
+    text(key::TIME_MS).ok_or(SlowPath)?;
     let (time_ms, group) = (whole(key::TIME_MS)?, whole(key::GROUP)?);
     for (item, copies) in items.iter().zip(&fields.copies) {
         for field in copies {
@@ -191,12 +191,12 @@ pub(crate) fn audit(
     let (class_uid, activity_id) = ocsf::class_of(action);
     if class_uid == class::USER_ACCESS {
         // Such events are rare and have a list of their own.
-        return Err(Odd);
+        return Err(SlowPath);
     }
     numbers(slots, fields, [class_uid, activity_id, ocsf::severity_of(action, failed)], time_ms, group);
     // The full parser does not accept `-1` or `1e3` here either.
     if let Some(item) = items[key::COUNT].filter(|item| item.kind == Kind::Number) {
-        let count: u64 = line[item.start as usize..item.end as usize].parse().map_err(|_| Odd)?;
+        let count: u64 = line[item.start as usize..item.end as usize].parse().map_err(|_| SlowPath)?;
         if let Some(field) = fields.count {
             slots.push_number(Some(field), count);
         }
@@ -229,7 +229,7 @@ pub(crate) fn audit(
     if class_uid == class::ACCOUNT_CHANGE {
         let resource = items[key::RESOURCE].filter(|item| item.kind != Kind::Null);
         if resource.is_some_and(|item| item.kind == Kind::Escaped) {
-            return Err(Odd);
+            return Err(SlowPath);
         }
         let last = resource.and(text(key::RESOURCE)).and_then(|resource| resource.rsplit('/').next());
         let last = last.filter(|last| !last.is_empty());
@@ -271,7 +271,7 @@ fn place_of(key: &str) -> Option<usize> {
 }
 
 /// Checks that the value of a key has the type that the full parser expects.
-fn check(key: &str, item: Option<Item>) -> Result<(), Odd> {
+fn check(key: &str, item: Option<Item>) -> Result<(), SlowPath> {
     let Some(item) = item else { return Ok(()) };
     let fits = match key {
         "time_ms" | "group" => item.kind == Kind::Number,
@@ -282,11 +282,11 @@ fn check(key: &str, item: Option<Item>) -> Result<(), Odd> {
         "fields" => true,
         _ => matches!(item.kind, Kind::Text | Kind::Escaped | Kind::Null),
     };
-    if fits { Ok(()) } else { Err(Odd) }
+    if fits { Ok(()) } else { Err(SlowPath) }
 }
 
 /// Copies a value to a field. Empty texts and nulls leave the field unset.
-fn copy(slots: &mut Slots, item: Option<Item>, field: FieldId) -> Result<(), Odd> {
+fn copy(slots: &mut Slots, item: Option<Item>, field: FieldId) -> Result<(), SlowPath> {
     match item {
         Some(item) if item.kind != Kind::Null && item.start != item.end => slots.push(Some(field), item, 0),
         _ => Ok(()),

@@ -1,9 +1,9 @@
 //! The fast path from a raw event to slots. It gives the fields that rules use the same values as the normaliser.
 //!
-//! It accepts only events that it reads with certainty. All others are refused with `Odd` and go through
+//! It accepts only events that it reads with certainty. All others are refused with `SlowPath` and go through
 //! [`events::normalise`], which alone explains why an event is rejected.
 
-use super::item::{Item, Kind, Odd};
+use super::item::{Item, Kind, SlowPath};
 use super::scan::{self, Sink};
 use super::slots::{FieldIndex, Slots};
 use super::source::SourceFields;
@@ -57,10 +57,10 @@ impl SystemFields {
     }
 
     /// Adds the owner of the event. An event that names an owner itself takes the slow path, which removes the name.
-    pub(super) fn stamp(&self, owner: Owner<'_>, slots: &mut Slots) -> Result<(), Odd> {
+    pub(super) fn stamp(&self, owner: Owner<'_>, slots: &mut Slots) -> Result<(), SlowPath> {
         match owner {
             Owner::Itself => Ok(()),
-            Owner::Nobody | Owner::Tenant(_) if slots.is_present(self.tenant) => Err(Odd),
+            Owner::Nobody | Owner::Tenant(_) if slots.is_present(self.tenant) => Err(SlowPath),
             Owner::Nobody => Ok(()),
             Owner::Tenant(tenant) => {
                 // The line does not contain this value.
@@ -119,7 +119,7 @@ fn hash(path: &str) -> u64 {
 }
 
 impl Sink for Json<'_> {
-    fn scalar(&mut self, path: &str, array: u32, item: Item) -> Result<(), Odd> {
+    fn scalar(&mut self, path: &str, array: u32, item: Item) -> Result<(), SlowPath> {
         if let Some(name) = self.data.and_then(|data| path.strip_prefix(data)) {
             self.name(name, item)?;
         }
@@ -131,17 +131,17 @@ impl Sink for Json<'_> {
             let hash = hash(path);
             let is_known = self.containers.iter().any(|(known, _)| *known == hash);
             if is_known || id.is_none() && !self.others.insert(hash) {
-                return Err(Odd);
+                return Err(SlowPath);
             }
         }
         self.slots.push(id, item, array)
     }
 
-    fn container(&mut self, path: &str, array: u32, is_object: bool) -> Result<(), Odd> {
+    fn container(&mut self, path: &str, array: u32, is_object: bool) -> Result<(), SlowPath> {
         if let Some(data) = self.data {
             // The container lies below the values of the event, or begins the values of a second event.
             if path.starts_with(data) || windows::DATA.iter().any(|data| data.strip_suffix('.') == Some(path)) {
-                return Err(Odd);
+                return Err(SlowPath);
             }
         } else if is_object && array == 0 {
             self.data = windows::DATA.into_iter().find(|data| data.strip_suffix('.') == Some(path));
@@ -149,19 +149,19 @@ impl Sink for Json<'_> {
         if let Some(id) = self.index.get(path)
             && (self.slots.is_present(id) && array == 0 || !is_object && self.system.has(id))
         {
-            return Err(Odd);
+            return Err(SlowPath);
         }
         self.slots.hold(self.index.get(path));
         let hash = hash(path);
         if array == 0 && self.others.contains(&hash) {
-            return Err(Odd);
+            return Err(SlowPath);
         }
         let known = self.containers.iter().find(|(known, _)| *known == hash);
         match known {
             // Elements of an array have the path of the array.
             Some((_, of)) if array != 0 && (*of == 0 || *of == array) => Ok(()),
-            Some(_) => Err(Odd),
-            None if self.containers.len() >= CONTAINERS_MAX => Err(Odd),
+            Some(_) => Err(SlowPath),
+            None if self.containers.len() >= CONTAINERS_MAX => Err(SlowPath),
             None => {
                 self.containers.push((hash, array));
                 Ok(())
@@ -172,11 +172,11 @@ impl Sink for Json<'_> {
 
 impl Json<'_> {
     /// Adds a value of a nested Windows event under the name that the normaliser gives it.
-    fn name(&mut self, name: &str, item: Item) -> Result<(), Odd> {
+    fn name(&mut self, name: &str, item: Item) -> Result<(), SlowPath> {
         let id = self.index.get(name);
         let is_whole = id.is_some_and(|id| self.system.source.is_of_windows(id));
         if windows::is_number(name) || is_whole || self.named >= NAMED_MAX {
-            return Err(Odd);
+            return Err(SlowPath);
         }
         if name.contains('.') || id.is_some_and(|id| self.system.has(id)) {
             return Ok(());
@@ -184,7 +184,7 @@ impl Json<'_> {
         self.named += 1;
         match id {
             // The normaliser decides which of the two values counts.
-            Some(id) if self.slots.has(id) => Err(Odd),
+            Some(id) if self.slots.has(id) => Err(SlowPath),
             Some(id) => self.slots.push(Some(id), item, 0),
             None => Ok(()),
         }
@@ -200,8 +200,8 @@ pub(crate) fn ndjson(
     paths: &mut Paths,
     slots: &mut Slots,
     origin: &mut Origin,
-) -> Result<Intake, Odd> {
-    let line = simdutf8::basic::from_utf8(line).map_err(|_| Odd)?.trim_end_matches([' ', '\n', '\r']);
+) -> Result<Intake, SlowPath> {
+    let line = simdutf8::basic::from_utf8(line).map_err(|_| SlowPath)?.trim_end_matches([' ', '\n', '\r']);
     slots.begin(line);
     paths.containers.clear();
     paths.others.clear();
@@ -211,7 +211,7 @@ pub(crate) fn ndjson(
     let data = sink.data.filter(|_| sink.named > 0);
     slots.escaped(escapes);
     if system.journal.iter().all(|field| slots.has(*field)) {
-        return Err(Odd);
+        return Err(SlowPath);
     }
     // If the first time field that is present holds no time, the normaliser decides which field counts.
     let time_ms = match system.times.iter().find(|field| slots.is_present(**field)) {
@@ -238,36 +238,36 @@ pub(crate) fn ndjson(
         // A number that does not fit has no meaning here.
         class.os_type_id = match slots.single(system.os_type).filter(|_| !slots.is_array(system.os_type)) {
             Some((Kind::Number, text)) => text.parse().unwrap_or(0),
-            _ => return Err(Odd),
+            _ => return Err(SlowPath),
         };
     }
     system.source.write(slots, data, class, &mut origin.source)?;
     if slots.is_present(system.host) && !slots.is_array(system.host) {
         // Only a text can name a host.
-        if let (Kind::Text, text) = slots.single(system.host).ok_or(Odd)? {
+        if let (Kind::Text, text) = slots.single(system.host).ok_or(SlowPath)? {
             origin.host.push_str(text);
         }
     }
     Ok(Intake { time_ms })
 }
 
-fn time_ms(slots: &Slots, field: FieldId, received_ms: u64) -> Result<u64, Odd> {
-    let (kind, text) = slots.single(field).filter(|_| !slots.is_array(field)).ok_or(Odd)?;
+fn time_ms(slots: &Slots, field: FieldId, received_ms: u64) -> Result<u64, SlowPath> {
+    let (kind, text) = slots.single(field).filter(|_| !slots.is_array(field)).ok_or(SlowPath)?;
     let time_ms = match kind {
         Kind::Number => text.parse().ok().and_then(time::of_number),
         Kind::Text => time::of_text(text, received_ms.into()),
         _ => None,
     };
-    time_ms.ok_or(Odd)
+    time_ms.ok_or(SlowPath)
 }
 
 /// Returns the number in a field, from 0 to a million, or `default` if the field is absent.
-fn number(slots: &Slots, field: FieldId, default: u32) -> Result<u32, Odd> {
+fn number(slots: &Slots, field: FieldId, default: u32) -> Result<u32, SlowPath> {
     if !slots.is_present(field) {
         return Ok(default);
     }
     match slots.single(field).filter(|_| !slots.is_array(field)) {
-        Some((Kind::Number, text)) => text.parse().ok().filter(|number| *number <= 1_000_000).ok_or(Odd),
-        _ => Err(Odd),
+        Some((Kind::Number, text)) => text.parse().ok().filter(|number| *number <= 1_000_000).ok_or(SlowPath),
+        _ => Err(SlowPath),
     }
 }

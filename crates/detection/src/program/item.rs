@@ -5,9 +5,9 @@ use std::ops::Range;
 /// The number that stands for no item.
 pub(super) const NONE: u32 = u32::MAX;
 
-/// The refusal of the fast path to read an event. The event takes the slow path instead: it is normalised first.
+/// The fast path cannot read this event exactly, so it must be normalised first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Odd;
+pub(crate) struct SlowPath;
 
 /// The type of a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,6 +3,9 @@
 //! Rules are split by log source. Rules share identical tests on fields, so each test runs once for each event. Probes
 //! (prefilters) find the few rules that may match, and only these are evaluated. A program is immutable and shared; a
 //! [`Worker`] holds the state that changes while it runs. A program must agree with [`Rule::matches`] on every event.
+//!
+//! A raw event takes one of two paths. On the fast path its bytes are scanned for the fields that rules test, and no
+//! [`Event`] is built. An event that the scanner cannot read exactly is normalised first, which is the slow path.
 
 mod audit;
 mod escape;
@@ -25,7 +28,7 @@ use events::normalise::{OWN_PRODUCT, normalise_for};
 use events::{Event, LogSource, Owner, RawEvent, Reject, SourceKind};
 use flat::{NO, Steps, YES};
 use intake::{Intake, Origin, Paths, SystemFields};
-use item::Odd;
+use item::SlowPath;
 use predicate::Predicates;
 use probe::Probes;
 use rustc_hash::FxHashMap;
@@ -74,7 +77,8 @@ pub struct ProgramSize {
     /// The number of steps of all conditions.
     pub steps: usize,
     /// The number of rules without a prefilter. They are evaluated for every event of their log source.
-    pub unwitnessed: usize,
+    #[serde(rename = "unwitnessed")]
+    pub without_prefilter: usize,
     /// The size of the automata that find candidates, in bytes.
     pub automata_bytes: usize,
 }
@@ -83,10 +87,12 @@ pub struct ProgramSize {
 #[derive(Debug, Default)]
 pub struct Worker {
     slots: Slots,
-    /// For each predicate, the last event on which it was evaluated, and the result.
-    answers: Vec<u32>,
+    /// The last result of each predicate.
+    results: Vec<CachedResult>,
     /// For each rule, the last event for which it was a candidate.
     seen: Vec<u32>,
+    /// The number of the current event. Entries of `results` and `seen` with another number are stale, so neither
+    /// has to be cleared between events.
     event: u32,
     candidates: Vec<u32>,
     hits: Vec<u32>,
@@ -96,6 +102,22 @@ pub struct Worker {
     groups: FxHashMap<Box<str>, Arc<[u32]>>,
     evaluated: u64,
     read_slowly: u64,
+}
+
+/// The result of a predicate in the lowest bit, and above it the number of the event for which it is valid.
+#[derive(Clone, Copy, Debug, Default)]
+struct CachedResult(u32);
+
+impl CachedResult {
+    /// The highest number of an event that fits.
+    const EVENT_MAX: u32 = u32::MAX >> 1;
+
+    fn new(event: u32, holds: bool) -> Self {
+        Self(event << 1 | u32::from(holds))
+    }
+    fn get(self, event: u32) -> Option<bool> {
+        (self.0 >> 1 == event).then_some(self.0 & 1 == 1)
+    }
 }
 
 impl Worker {
@@ -124,7 +146,7 @@ impl Worker {
 
 /// The result of running a program on a raw event.
 #[derive(Debug)]
-pub struct Look {
+pub struct Scanned {
     /// The time of the event in milliseconds since 1970.
     pub time_ms: u64,
     /// The normalised event, if the raw event took the slow path. Otherwise the caller normalises it if a rule matched.
@@ -141,15 +163,15 @@ impl Program {
         let mut steps = Steps::default();
         let mut entries = Vec::with_capacity(rules.len());
         let mut groups: BTreeMap<&LogSourceFilter, Vec<(u32, Option<prefilter::Prefilter>)>> = BTreeMap::new();
-        for (place, rule) in rules.iter().enumerate() {
+        for (index, rule) in rules.iter().enumerate() {
             entries.push(steps.flatten(&rule.conditions, &mut predicates));
             let any = Node::Any(rule.conditions.clone());
-            let place = u32::try_from(place).expect("rules are bounded");
-            groups.entry(&rule.source).or_default().push((place, prefilter::of(&any)));
+            let index = u32::try_from(index).expect("rules are bounded");
+            groups.entry(&rule.source).or_default().push((index, prefilter::of(&any)));
         }
         predicates.seal();
         steps.seal();
-        let keeps_all = |rule: &&Rule| rule.conditions.iter().any(looks_anywhere);
+        let keeps_all = |rule: &&Rule| rule.conditions.iter().any(tests_all_fields);
         let own =
             LogSource { product: Some(OWN_PRODUCT.into()), services: vec!["audit".into()], ..LogSource::default() };
         let index = FieldIndex::new(names.names(), rules.iter().any(|rule| keeps_all(&rule)));
@@ -177,7 +199,7 @@ impl Program {
             fields: self.field_count,
             predicates: self.predicates.len(),
             steps: self.steps.len(),
-            unwitnessed: self.groups.iter().map(|group| group.probes.always()).sum(),
+            without_prefilter: self.groups.iter().map(|group| group.probes.always()).sum(),
             automata_bytes: self.groups.iter().map(|group| group.probes.size_bytes()).sum(),
         }
     }
@@ -186,7 +208,7 @@ impl Program {
     pub fn worker(&self) -> Worker {
         Worker {
             slots: Slots::new(self.field_count),
-            answers: vec![0; self.predicates.len()],
+            results: vec![CachedResult::default(); self.predicates.len()],
             seen: vec![0; self.entries.len()],
             ..Worker::default()
         }
@@ -207,7 +229,7 @@ impl Program {
     ///
     /// # Errors
     /// Returns a dead letter if the event cannot be normalised.
-    pub fn run_raw(&self, worker: &mut Worker, raw: &RawEvent) -> Result<Look, Reject> {
+    pub fn run_raw(&self, worker: &mut Worker, raw: &RawEvent) -> Result<Scanned, Reject> {
         self.run_raw_for(worker, raw, Owner::Itself)
     }
 
@@ -215,8 +237,8 @@ impl Program {
     ///
     /// # Errors
     /// Returns a dead letter if the event cannot be normalised.
-    pub fn run_raw_for(&self, worker: &mut Worker, raw: &RawEvent, owner: Owner<'_>) -> Result<Look, Reject> {
-        match self.take_in(worker, raw, owner) {
+    pub fn run_raw_for(&self, worker: &mut Worker, raw: &RawEvent, owner: Owner<'_>) -> Result<Scanned, Reject> {
+        match self.scan_raw(worker, raw, owner) {
             Ok(Intake { time_ms }) => {
                 let groups = match worker.groups.get(worker.origin.source.as_str()) {
                     Some(groups) => Arc::clone(groups),
@@ -226,23 +248,23 @@ impl Program {
                     }
                 };
                 self.evaluate(worker, &groups);
-                Ok(Look { time_ms, event: None })
+                Ok(Scanned { time_ms, event: None })
             }
-            Err(Odd) => {
+            Err(SlowPath) => {
                 worker.hits.clear();
                 worker.read_slowly += 1;
                 let event = normalise_for(raw, owner)?;
                 self.run(worker, &event);
-                Ok(Look { time_ms: event.time_ms, event: Some(event) })
+                Ok(Scanned { time_ms: event.time_ms, event: Some(event) })
             }
         }
     }
 
-    fn take_in(&self, worker: &mut Worker, raw: &RawEvent, owner: Owner<'_>) -> Result<Intake, Odd> {
+    fn scan_raw(&self, worker: &mut Worker, raw: &RawEvent, owner: Owner<'_>) -> Result<Intake, SlowPath> {
         let Worker { slots, paths, path, origin, .. } = worker;
         origin.host.clear();
         match raw.source {
-            _ if raw.bytes.len() > RAW_SIZE_BYTES_MAX => Err(Odd),
+            _ if raw.bytes.len() > RAW_SIZE_BYTES_MAX => Err(SlowPath),
             SourceKind::Audit if !self.audit_needs_all => audit::audit(&raw.bytes, &self.audit, path, slots, origin),
             SourceKind::Ndjson => {
                 let intake =
@@ -256,7 +278,7 @@ impl Program {
             | SourceKind::Badge
             | SourceKind::Parsed
             | SourceKind::Tuple
-            | SourceKind::SyslogFrom => Err(Odd),
+            | SourceKind::SyslogFrom => Err(SlowPath),
         }
     }
 
@@ -264,14 +286,14 @@ impl Program {
         worker.hits.clear();
         worker.candidates.clear();
         worker.event += 1;
-        if worker.event > u32::MAX / 2 {
+        if worker.event > CachedResult::EVENT_MAX {
             worker.event = 1;
-            worker.answers.fill(0);
+            worker.results.fill(CachedResult::default());
             worker.seen.fill(0);
         }
         let Worker { slots, seen, event, candidates, .. } = worker;
         for group in groups {
-            self.groups[*group as usize].probes.look(slots, &mut |rule| {
+            self.groups[*group as usize].probes.search(slots, &mut |rule| {
                 let seen = &mut seen[rule as usize];
                 if *seen != *event {
                     *seen = *event;
@@ -296,14 +318,12 @@ impl Program {
         let mut at = entry;
         while at < NO {
             let step = self.steps.get(at);
-            let answer = worker.answers[step.predicate as usize];
-            let holds = if answer >> 1 == worker.event {
-                answer & 1 == 1
-            } else {
+            let result = &mut worker.results[step.predicate as usize];
+            let holds = result.get(worker.event).unwrap_or_else(|| {
                 let holds = self.predicates.get(step.predicate).holds(&mut worker.slots);
-                worker.answers[step.predicate as usize] = worker.event << 1 | u32::from(holds);
+                *result = CachedResult::new(worker.event, holds);
                 holds
-            };
+            });
             at = if holds { step.yes } else { step.no };
         }
         at == YES
@@ -312,7 +332,7 @@ impl Program {
     fn groups_of(&self, worker: &mut Worker, source: &LogSource) -> Arc<[u32]> {
         let Worker { origin: Origin { source: key, .. }, groups, .. } = worker;
         if !source::write_key(source, key) {
-            return self.admitting(source);
+            return self.groups_admitting(source);
         }
         match groups.get(key.as_str()) {
             Some(groups) => Arc::clone(groups),
@@ -324,13 +344,13 @@ impl Program {
         if worker.groups.len() >= SOURCES_MAX {
             worker.groups.clear();
         }
-        let groups = self.admitting(source);
+        let groups = self.groups_admitting(source);
         worker.groups.insert(worker.origin.source.as_str().into(), Arc::clone(&groups));
         groups
     }
 
-    fn admitting(&self, source: &LogSource) -> Arc<[u32]> {
-        (0_u32..).zip(&self.groups).filter(|(_, group)| group.source.admits(source)).map(|(place, _)| place).collect()
+    fn groups_admitting(&self, source: &LogSource) -> Arc<[u32]> {
+        (0_u32..).zip(&self.groups).filter(|(_, group)| group.source.admits(source)).map(|(index, _)| index).collect()
     }
 }
 
@@ -339,11 +359,11 @@ pub(crate) fn is_evaluated_always(rule: &Rule) -> bool {
     prefilter::of(&Node::Any(rule.conditions.clone())).is_none()
 }
 
-fn looks_anywhere(node: &Node) -> bool {
+fn tests_all_fields(node: &Node) -> bool {
     match node {
-        Node::All(nodes) | Node::Any(nodes) => nodes.iter().any(looks_anywhere),
-        Node::Not(inner) => looks_anywhere(inner),
-        Node::Selection(selection) => looks_anywhere(&selection.node),
+        Node::All(nodes) | Node::Any(nodes) => nodes.iter().any(tests_all_fields),
+        Node::Not(inner) => tests_all_fields(inner),
+        Node::Selection(selection) => tests_all_fields(&selection.node),
         Node::Field(test) => test.field == FieldId::ANY,
     }
 }

@@ -107,11 +107,11 @@ impl Probes {
     }
 
     /// Passes each rule that may match the event to `tell`, some more than once.
-    pub(super) fn look(&self, slots: &mut Slots, tell: &mut impl FnMut(u32)) {
+    pub(super) fn search(&self, slots: &mut Slots, tell: &mut impl FnMut(u32)) {
         self.always.iter().copied().for_each(&mut *tell);
         for probe in &self.probes {
             if slots.has(probe.field) {
-                probe.look(slots, tell);
+                probe.search(slots, tell);
             }
         }
     }
@@ -163,7 +163,7 @@ impl Probe {
         Self { field, present, exact, networks, literals, starts, ends }
     }
 
-    fn look(&self, slots: &mut Slots, tell: &mut impl FnMut(u32)) {
+    fn search(&self, slots: &mut Slots, tell: &mut impl FnMut(u32)) {
         self.present.iter().copied().for_each(&mut *tell);
         let asks_edges = !self.starts.0.is_empty() || !self.ends.0.is_empty();
         let asks_whole = !self.exact.is_empty() || !self.networks.lengths.is_empty() || asks_edges;
@@ -178,14 +178,14 @@ impl Probe {
                 rules.iter().copied().for_each(&mut *tell);
             }
             if !self.networks.lengths.is_empty() {
-                self.networks.look(shown, tell);
+                self.networks.search(shown, tell);
             }
             if asks_edges {
                 let text = shown.as_bytes();
-                self.starts.look(text.first_chunk(), tell, |literal| text.starts_with(literal));
-                self.ends.look(text.last_chunk(), tell, |literal| text.ends_with(literal));
+                self.starts.search(text.first_chunk(), tell, |literal| text.starts_with(literal));
+                self.ends.search(text.last_chunk(), tell, |literal| text.ends_with(literal));
             }
-            self.literals.look(shown.as_bytes(), tell);
+            self.literals.search(shown.as_bytes(), tell);
         }
     }
 
@@ -206,7 +206,7 @@ impl Edges {
         }
     }
 
-    fn look(&self, edge: Option<&[u8; EDGE_BYTES]>, tell: &mut impl FnMut(u32), stands: impl Fn(&[u8]) -> bool) {
+    fn search(&self, edge: Option<&[u8; EDGE_BYTES]>, tell: &mut impl FnMut(u32), stands: impl Fn(&[u8]) -> bool) {
         let Some(literals) = edge.and_then(|edge| self.0.get(edge)) else { return };
         for (_, rules) in literals.iter().filter(|(literal, _)| stands(literal.as_bytes())) {
             rules.iter().copied().for_each(&mut *tell);
@@ -215,7 +215,7 @@ impl Edges {
 }
 
 impl Networks {
-    fn look(&self, text: &str, tell: &mut impl FnMut(u32)) {
+    fn search(&self, text: &str, tell: &mut impl FnMut(u32)) {
         let Ok(address) = text.parse::<IpAddr>() else { return };
         for (is_v4, bits) in &self.lengths {
             let prefix = match (is_v4, address) {
@@ -267,7 +267,7 @@ impl Literals {
         self.table.as_ref().map_or(0, Automaton::memory_usage) + self.graph.as_ref().map_or(0, Automaton::memory_usage)
     }
 
-    fn look(&self, text: &[u8], tell: &mut impl FnMut(u32)) {
+    fn search(&self, text: &[u8], tell: &mut impl FnMut(u32)) {
         if text.len() >= SKIM_TEXT_BYTES_MIN && self.skim.as_ref().is_some_and(|skim| skim.find(text).is_none()) {
             return;
         }
@@ -373,7 +373,7 @@ mod tests {
                 let mut text = ".".repeat(size);
                 text.replace_range(place..place + literal.len(), literal);
                 let mut told = BTreeSet::new();
-                literals.look(text.as_bytes(), &mut |rule| {
+                literals.search(text.as_bytes(), &mut |rule| {
                     told.insert(rule);
                 });
                 let mut expect = BTreeSet::from([0]);

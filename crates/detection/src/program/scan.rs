@@ -1,9 +1,9 @@
 //! A JSON reader for one object that does not allocate. It reports every scalar with its position in the line.
 //!
-//! It accepts JSON in its usual form and refuses the rest with `Odd`, so that the full parser reads it. It must never
+//! It accepts JSON in its usual form and refuses the rest with `SlowPath`, so that the full parser reads it. It must never
 //! accept a text that is not JSON.
 
-use super::item::{Item, Kind, Odd};
+use super::item::{Item, Kind, SlowPath};
 use events::source::text::ACCENTS;
 use memchr::memchr2;
 
@@ -45,9 +45,9 @@ fn end_of_run(bytes: &[u8]) -> Option<usize> {
 /// The receiver of the values that are read.
 pub(crate) trait Sink {
     /// Receives a scalar with its dotted path. `array` is the number of the outermost array that holds it, or 0.
-    fn scalar(&mut self, path: &str, array: u32, item: Item) -> Result<(), Odd>;
+    fn scalar(&mut self, path: &str, array: u32, item: Item) -> Result<(), SlowPath>;
     /// Receives the beginning of an object or array with its path.
-    fn container(&mut self, path: &str, array: u32, is_object: bool) -> Result<(), Odd>;
+    fn container(&mut self, path: &str, array: u32, is_object: bool) -> Result<(), SlowPath>;
 }
 
 /// Unnecessary escapes in a line.
@@ -60,14 +60,14 @@ pub(crate) struct Escapes {
 }
 
 /// Reads a line that is one JSON object. Items hold positions in that line.
-pub(crate) fn read(line: &str, path: &mut String, sink: &mut impl Sink) -> Result<Escapes, Odd> {
+pub(crate) fn read(line: &str, path: &mut String, sink: &mut impl Sink) -> Result<Escapes, SlowPath> {
     let bytes = line.as_bytes();
     // Control characters are invalid inside strings and unusual between the tokens of one line. Accents that are
     // separate from their letters must first be joined with them, which the slow path does.
     let is_odd = |byte: u8| (byte < 0x20) | (byte == ACCENTS[0]) | (byte == ACCENTS[1]);
     let has_odd = |chunk: &[u8]| chunk.iter().fold(false, |found, byte| found | is_odd(*byte));
     if bytes.chunks(CHUNK_BYTES).any(has_odd) {
-        return Err(Odd);
+        return Err(SlowPath);
     }
     path.clear();
     let mut reader =
@@ -76,7 +76,7 @@ pub(crate) fn read(line: &str, path: &mut String, sink: &mut impl Sink) -> Resul
     reader.expect(b'{')?;
     reader.object(0, 0)?;
     reader.space();
-    if reader.at == bytes.len() { Ok(reader.escapes) } else { Err(Odd) }
+    if reader.at == bytes.len() { Ok(reader.escapes) } else { Err(SlowPath) }
 }
 
 struct Reader<'a, S> {
@@ -102,16 +102,16 @@ impl<S: Sink> Reader<'_, S> {
         }
     }
 
-    fn expect(&mut self, byte: u8) -> Result<(), Odd> {
+    fn expect(&mut self, byte: u8) -> Result<(), SlowPath> {
         if self.peek() != byte {
-            return Err(Odd);
+            return Err(SlowPath);
         }
         self.at += 1;
         Ok(())
     }
 
     /// Reads the rest of an object after the opening brace.
-    fn object(&mut self, depth: usize, array: u32) -> Result<(), Odd> {
+    fn object(&mut self, depth: usize, array: u32) -> Result<(), SlowPath> {
         self.space();
         if self.peek() == b'}' {
             self.at += 1;
@@ -122,7 +122,7 @@ impl<S: Sink> Reader<'_, S> {
             self.expect(b'"')?;
             let (start, end, escaped) = self.string()?;
             if escaped || start == end {
-                return Err(Odd);
+                return Err(SlowPath);
             }
             self.space();
             self.expect(b':')?;
@@ -132,7 +132,7 @@ impl<S: Sink> Reader<'_, S> {
             }
             self.path.push_str(&self.line[start..end]);
             if self.path.len() > PATH_BYTES_MAX {
-                return Err(Odd);
+                return Err(SlowPath);
             }
             self.value(depth + 1, array)?;
             self.path.truncate(outer);
@@ -143,13 +143,13 @@ impl<S: Sink> Reader<'_, S> {
                     self.at += 1;
                     return Ok(());
                 }
-                _ => return Err(Odd),
+                _ => return Err(SlowPath),
             }
         }
     }
 
     /// Reads the rest of an array after the opening bracket.
-    fn array(&mut self, depth: usize, array: u32) -> Result<(), Odd> {
+    fn array(&mut self, depth: usize, array: u32) -> Result<(), SlowPath> {
         self.space();
         if self.peek() == b']' {
             self.at += 1;
@@ -158,7 +158,7 @@ impl<S: Sink> Reader<'_, S> {
         loop {
             self.elements += 1;
             if self.elements > ELEMENTS_MAX {
-                return Err(Odd);
+                return Err(SlowPath);
             }
             self.value(depth + 1, array)?;
             self.space();
@@ -168,15 +168,15 @@ impl<S: Sink> Reader<'_, S> {
                     self.at += 1;
                     return Ok(());
                 }
-                _ => return Err(Odd),
+                _ => return Err(SlowPath),
             }
         }
     }
 
-    fn value(&mut self, depth: usize, array: u32) -> Result<(), Odd> {
+    fn value(&mut self, depth: usize, array: u32) -> Result<(), SlowPath> {
         self.values += 1;
         if depth > DEPTH_MAX || self.values > VALUES_MAX {
-            return Err(Odd);
+            return Err(SlowPath);
         }
         self.space();
         let item = match self.peek() {
@@ -209,23 +209,23 @@ impl<S: Sink> Reader<'_, S> {
         self.sink.scalar(self.path, array, item)
     }
 
-    fn word(&mut self, word: &str, kind: Kind) -> Result<Item, Odd> {
+    fn word(&mut self, word: &str, kind: Kind) -> Result<Item, SlowPath> {
         let start = self.at;
         self.at += word.len();
         if self.bytes.get(start..self.at) == Some(word.as_bytes()) {
             Ok(Item::new(start, self.at, kind))
         } else {
-            Err(Odd)
+            Err(SlowPath)
         }
     }
 
     /// Reads the rest of a string after the opening quote. Returns its start, its end and whether it has escapes.
-    fn string(&mut self) -> Result<(usize, usize, bool), Odd> {
+    fn string(&mut self) -> Result<(usize, usize, bool), SlowPath> {
         let start = self.at;
         let mut escaped = false;
         loop {
-            let rest = self.bytes.get(self.at..).ok_or(Odd)?;
-            let place = end_of_run(rest).ok_or(Odd)?;
+            let rest = self.bytes.get(self.at..).ok_or(SlowPath)?;
+            let place = end_of_run(rest).ok_or(SlowPath)?;
             if rest[place] == b'"' {
                 let end = self.at + place;
                 self.at = end + 1;
@@ -239,16 +239,16 @@ impl<S: Sink> Reader<'_, S> {
                     self.at += place + 2;
                 }
                 Some(b'u') => {
-                    let digits = rest.get(place + 2..place + 6).ok_or(Odd)?;
+                    let digits = rest.get(place + 2..place + 6).ok_or(SlowPath)?;
                     // One half of a surrogate pair is invalid without the other half.
                     let is_half = digits[0] | 0x20 == b'd' && digits[1] >= b'8';
                     if is_half || !digits.iter().all(u8::is_ascii_hexdigit) {
-                        return Err(Odd);
+                        return Err(SlowPath);
                     }
                     self.escapes.numbers = true;
                     self.at += place + 6;
                 }
-                _ => return Err(Odd),
+                _ => return Err(SlowPath),
             }
         }
     }
@@ -261,25 +261,25 @@ impl<S: Sink> Reader<'_, S> {
         self.at - start
     }
 
-    fn number(&mut self) -> Result<Item, Odd> {
+    fn number(&mut self) -> Result<Item, SlowPath> {
         let start = self.at;
         let is_negative = self.peek() == b'-';
         self.at += usize::from(is_negative);
         let begins_with_zero = self.peek() == b'0';
         let whole = self.digits();
         if whole == 0 || (begins_with_zero && whole > 1) {
-            return Err(Odd);
+            return Err(SlowPath);
         }
         let mut kind = if whole > 18 || (is_negative && begins_with_zero) { Kind::Fraction } else { Kind::Number };
         if self.peek() == b'.' {
             self.at += 1;
             kind = Kind::Fraction;
             if self.digits() == 0 {
-                return Err(Odd);
+                return Err(SlowPath);
             }
         }
         if matches!(self.peek(), b'e' | b'E') || self.at - start > NUMBER_CHARACTERS_MAX {
-            return Err(Odd);
+            return Err(SlowPath);
         }
         Ok(Item::new(start, self.at, kind))
     }

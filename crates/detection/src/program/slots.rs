@@ -5,7 +5,7 @@
 
 mod forms;
 
-use super::item::{Item, Kind, NONE, Odd, Part};
+use super::item::{Item, Kind, NONE, Part, SlowPath};
 use super::scan::Escapes;
 use crate::sigma::FieldId;
 use crate::sigma::view::{raw_line, whole};
@@ -148,15 +148,15 @@ impl Slots {
 
     /// Adds a value whose text is in the arena. Refuses a field that occurs twice, except within one array, because the
     /// slow path decides which value counts.
-    pub(crate) fn push(&mut self, id: Option<FieldId>, mut item: Item, array: u32) -> Result<(), Odd> {
+    pub(crate) fn push(&mut self, id: Option<FieldId>, mut item: Item, array: u32) -> Result<(), SlowPath> {
         if let Some(FieldId(slot)) = id {
             let slot = &self.slots[slot as usize];
             if slot.first != NONE && (array == 0 || slot.array != array) {
-                return Err(Odd);
+                return Err(SlowPath);
             }
         }
         if item.kind == Kind::Fraction {
-            let number: serde_json::Number = serde_json::from_str(self.range(item)).map_err(|_| Odd)?;
+            let number: serde_json::Number = serde_json::from_str(self.range(item)).map_err(|_| SlowPath)?;
             let start = self.arena.len();
             let _ = write!(self.arena, "{number}");
             item = Item::new(start, self.arena.len(), Kind::Number);

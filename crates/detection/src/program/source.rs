@@ -4,7 +4,7 @@
 //! If the event names no category, the values that determine it follow: for a Windows event the channel, id and type,
 //! for an OCSF event an empty text, the class and the activity.
 
-use super::item::{Kind, Odd};
+use super::item::{Kind, SlowPath};
 use super::slots::Slots;
 use crate::sigma::{FieldId, FieldNames};
 use events::LogSource;
@@ -89,7 +89,7 @@ impl SourceFields {
         data: Option<&str>,
         class: Class,
         key: &mut String,
-    ) -> Result<(), Odd> {
+    ) -> Result<(), SlowPath> {
         key.clear();
         self.unnest(slots, data)?;
         let is_windows = self.settle(slots, data.is_some())?;
@@ -98,10 +98,10 @@ impl SourceFields {
             let field = if slots.is_present(nested) { nested } else { plain };
             let mut is_said = false;
             if slots.is_present(field) {
-                let (kind, text) = slots.single(field).filter(|_| !slots.is_array(field)).ok_or(Odd)?;
+                let (kind, text) = slots.single(field).filter(|_| !slots.is_array(field)).ok_or(SlowPath)?;
                 if kind == Kind::Text {
                     if is_own_product(text) || text.contains(['\0', AND]) {
-                        return Err(Odd);
+                        return Err(SlowPath);
                     }
                     key.push('=');
                     key.push_str(text);
@@ -127,19 +127,19 @@ impl SourceFields {
     }
 
     /// Copies the fields of a nested event to the names that they have in a flat event.
-    fn unnest(&self, slots: &mut Slots, data: Option<&str>) -> Result<(), Odd> {
+    fn unnest(&self, slots: &mut Slots, data: Option<&str>) -> Result<(), SlowPath> {
         let is_there = |field: &FieldId| slots.is_present(*field);
         let mut found =
             self.others.iter().filter(|names| is_there(&names.channel) && names.event_id.iter().any(is_there));
         let names = match (found.next(), data) {
             (None, None) => return Ok(()),
             (Some(names), Some(data)) if !names.root.is_empty() && data.starts_with(names.root) => names,
-            _ => return Err(Odd),
+            _ => return Err(SlowPath),
         };
         let is_odd = |[from, _]: &[FieldId; 2]| slots.has(*from) && !slots.is_present(*from);
         let is_else = found.next().is_some() || slots.has(self.channel) || slots.has(self.event_id);
         if is_else || names.system.iter().any(is_odd) {
-            return Err(Odd);
+            return Err(SlowPath);
         }
         let event_id = names.event_id.iter().find(|field| slots.is_present(**field));
         let known = [Some([names.channel, self.channel]), event_id.map(|field| [*field, self.event_id])];
@@ -151,14 +151,14 @@ impl SourceFields {
 
     /// Returns whether this is an event of the Windows log with flat names. If so, copies values to names that are
     /// missing.
-    fn settle(&self, slots: &mut Slots, is_nested: bool) -> Result<bool, Odd> {
+    fn settle(&self, slots: &mut Slots, is_nested: bool) -> Result<bool, SlowPath> {
         if !slots.is_present(self.channel) || !slots.is_present(self.event_id) {
             return Ok(false);
         }
         let (Some((Kind::Text, channel)), Some((kind, event_id))) =
             (slots.single(self.channel), slots.single(self.event_id))
         else {
-            return Err(Odd);
+            return Err(SlowPath);
         };
         let is_plain = matches!(kind, Kind::Text | Kind::Number)
             && (1..=5).contains(&event_id.len())
@@ -168,7 +168,7 @@ impl SourceFields {
         let is_sysmon = is(windows::SYSMON);
         let is_other = is(windows::SYSMON_ON_LINUX) || is(windows::DEFENDER);
         if !is_plain || is_other || is_sysmon && !is_nested && !slots.is_present(self.sysmon_time) {
-            return Err(Odd);
+            return Err(SlowPath);
         }
         let tells_of_process = is_id(event_id, windows::PROCESS_CREATED) && is("Security");
         let is_unclear = is_id(event_id, windows::KEY_CHANGED)
@@ -179,7 +179,7 @@ impl SourceFields {
         let of_process = self.of_process.as_flattened().iter().filter(|_| tells_of_process);
         let mut copied = self.providers.iter().chain([&self.provider]).chain(of_process);
         if is_unclear || self.values.iter().any(|field| slots.has(*field)) || copied.any(is_odd) {
-            return Err(Odd);
+            return Err(SlowPath);
         }
         for provider in self.providers.into_iter().filter(|_| !is_nested) {
             slots.copy(provider, self.provider);

@@ -1,4 +1,5 @@
-//! The changes that a pipeline makes to a rule. They are part of the rule's meaning, like its own text.
+//! The context in which a rule is parsed, and the changes that a pipeline makes to it. These are part of
+//! the rule's meaning, like its own text.
 
 use super::LogSourceFilter;
 use super::budget::Budget;

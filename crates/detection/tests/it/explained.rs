@@ -67,7 +67,7 @@ fn correlations_that_can_never_fire_are_reported() {
         ("half", vec!["the alias who does not say which field of b it stands for", "who false"]),
         (
             "other",
-            vec!["nothing uses the alias idle", "the alias who tells a field of b, which is not among its rules"],
+            vec!["nothing uses the alias idle", "the alias who names a field of b, which is not among its rules"],
         ),
         ("of_dead", vec!["NeverFed"]),
         ("both", vec!["NeverFed"]),

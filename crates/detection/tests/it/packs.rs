@@ -246,7 +246,7 @@ fn what_is_wrong_with_the_file_is_told_with_its_line() {
             "\n[[pack]]\nname = \"a\"\nfolders = []\n[[pack]]\nname = \"a\"\nfolders = []\n",
             "packs.toml:5: two packs are called a",
         ),
-        ("[[tenant]]\nname = \"a\"\n\n[[tenant]]\nname = \"a\"\n", "packs.toml:4: tenant a is told twice"),
+        ("[[tenant]]\nname = \"a\"\n\n[[tenant]]\nname = \"a\"\n", "packs.toml:4: tenant a is listed twice"),
         ("[[tenant]]\nname = \"a\"\ndisable = [\"x\"]\n", "packs.toml:1: tenant a sees no rule x"),
         ("[[tenant]]\nname = \"a\"\nrules = \"x.yml\"\n", "packs.toml:1: x.yml: there is nothing"),
         ("[[pack]]\nname = \"a\"\nfolders = [\"shared\"]\npipelines = [\"p.yml\"]\n", "packs.toml:1: p.yml: "),

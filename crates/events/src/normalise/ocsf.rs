@@ -1,4 +1,4 @@
-//! Sigma's names for OCSF events, by their class, activity and operating system.
+//! The version and the classes of OCSF, and Sigma's names for its events by class, activity and operating system.
 
 /// Returns the product for an operating system, given as OCSF's `device.os.type_id`.
 pub fn product(os_type_id: u64) -> Option<&'static str> {

@@ -3,7 +3,7 @@
 //! The event's own labels take precedence. If it names its category, no category or service is derived.
 
 use super::ocsf::{self, OWN_PRODUCT};
-use super::{json, windows};
+use super::windows;
 use crate::event::{Fields, LogSource};
 use crate::source::text::fold;
 use serde_json::{Map, Value};

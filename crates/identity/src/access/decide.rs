@@ -1,10 +1,10 @@
 //! The rules of the workflow: the people who may do something with an access, and the stage that follows.
 
-use super::{Access, Act, Circle, Concept, Group, Office, Refused, Stage, Step, Wish};
+use super::{Access, AccessPolicy, AccessRequest, Act, Context, Group, Office, Refused, Stage, Step};
 use model::UserId;
 use model::duration::{DAY_MS, HOUR_MS};
 
-impl Circle<'_> {
+impl Context<'_> {
     /// Returns whether the person who acts is this one, or acts for them.
     fn acts_for(&self, of: Option<UserId>) -> bool {
         of.is_some_and(|of| self.concept.acts_for(self.by, of, self.now_ms))
@@ -26,35 +26,35 @@ impl Access {
         act: Act,
         seen: Option<[u8; 32]>,
         why: Option<String>,
-        circle: Circle<'_>,
+        context: Context<'_>,
     ) -> Result<(), Refused> {
-        let Circle { concept, by, now_ms, .. } = circle;
+        let Context { concept, by, now_ms, .. } = context;
         let name = act.name();
         let signs = matches!(act, Act::Approve | Act::Grant | Act::Keep | Act::Resume);
         if signs && seen != Some(self.hash(concept)) {
             return Err(Refused::Changed);
         }
         if signs && by == self.user {
-            return Err(Refused::NotYours("nobody approves their own access"));
+            return Err(Refused::NotYours("you cannot approve your own request: another approver must do it"));
         }
         let position = match act {
-            Act::Request | Act::Take => self.begin(matches!(act, Act::Take), &circle)?,
-            Act::Edit(wish) => self.edit(wish, &circle)?,
-            Act::Approve => self.approve(&circle)?,
-            Act::Grant => self.grant(&circle)?,
-            Act::Refuse => self.refuse(&circle)?,
-            Act::Revoke => self.revoke(&circle)?,
-            Act::Keep => self.keep(&circle)?,
-            Act::Draft => self.draft(&circle)?,
-            Act::Submit => self.submit(&circle)?,
-            Act::Suspend => self.suspend(&circle)?,
-            Act::Resume => self.resume(&circle)?,
+            Act::Request | Act::Take => self.begin(matches!(act, Act::Take), &context)?,
+            Act::Edit(wish) => self.edit(wish, &context)?,
+            Act::Approve => self.approve(&context)?,
+            Act::Grant => self.grant(&context)?,
+            Act::Refuse => self.refuse(&context)?,
+            Act::Revoke => self.revoke(&context)?,
+            Act::Keep => self.keep(&context)?,
+            Act::Draft => self.draft(&context)?,
+            Act::Submit => self.submit(&context)?,
+            Act::Suspend => self.suspend(&context)?,
+            Act::Resume => self.resume(&context)?,
         };
         let hash = self.hash(concept);
         let position = position.map(str::to_owned);
         self.steps.push(Step { act: name.into(), by: Some(by), position, at_ms: now_ms, hash, why });
         let is_automatic = concept.groups.get(&self.wish.group).is_some_and(|group| group.is_automatic);
-        if is_automatic && self.stage == Stage::Submitted && self.may_begin(&circle).is_ok() {
+        if is_automatic && self.stage == Stage::Submitted && self.may_begin(&context).is_ok() {
             self.stage = Stage::Granted(now_ms);
             self.steps.push(Step { act: "grant".into(), by: None, position: None, at_ms: now_ms, hash, why: None });
         }
@@ -62,7 +62,7 @@ impl Access {
     }
 
     /// Ends the access or the request of a person who has left. Returns the act, unless it had ended before.
-    pub fn end(&mut self, concept: &Concept, now_ms: u64) -> Option<Act> {
+    pub fn end(&mut self, concept: &AccessPolicy, now_ms: u64) -> Option<Act> {
         let act;
         (self.stage, act) = match self.stage {
             Stage::Granted(_) | Stage::Suspended(_) if !self.is_over(now_ms) => (Stage::Revoked(now_ms), Act::Revoke),
@@ -74,31 +74,34 @@ impl Access {
         Some(act)
     }
 
-    /// Returns the group, if the wish is one that the concept allows.
-    fn group<'a>(&self, circle: &Circle<'a>) -> Result<&'a Group, Refused> {
+    /// Returns the group, if the wish is one that the policy allows.
+    fn group<'a>(&self, context: &Context<'a>) -> Result<&'a Group, Refused> {
         let refuse = |at, message: String| Refused::Concept { at, message };
-        let group = circle.concept.groups.get(&self.wish.group);
-        let group = group.ok_or_else(|| refuse("group", "the permissions concept has no such group".into()))?;
+        let group = context.concept.groups.get(&self.wish.group);
+        let group = group.ok_or_else(|| refuse("group", "the access policy has no such group".into()))?;
         if !group.purposes.is_empty() && !group.purposes.contains(&self.wish.purpose) {
             let known: Vec<&str> = group.purposes.iter().map(String::as_str).collect();
             return Err(refuse("purpose", format!("the group is for {}", known.join(", "))));
         }
-        let latest_ms = circle.now_ms.saturating_add(u64::from(group.days_max) * DAY_MS);
-        if self.wish.until_ms <= circle.now_ms || self.wish.until_ms > latest_ms {
-            return Err(refuse("until_ms", format!("in the future, and at most {} days from now", group.days_max)));
+        let latest_ms = context.now_ms.saturating_add(u64::from(group.days_max) * DAY_MS);
+        if self.wish.until_ms <= context.now_ms || self.wish.until_ms > latest_ms {
+            return Err(refuse(
+                "until_ms",
+                format!("must be in the future, and at most {} days from now", group.days_max),
+            ));
         }
-        let mut held = circle.held.clone();
+        let mut held = context.held.clone();
         held.extend(group.roles.iter().map(|role| role.name.as_str()));
-        if let Some((one, other)) = circle.concept.clash(&held) {
-            return Err(refuse("group", format!("nobody may be {one} and {other}")));
+        if let Some((one, other)) = context.concept.clash(&held) {
+            return Err(refuse("group", format!("separation of duties: nobody may be {one} and {other}")));
         }
         Ok(group)
     }
 
     /// Checks that nothing keeps the person from working in the group now.
-    fn may_begin(&self, circle: &Circle<'_>) -> Result<(), Refused> {
-        self.group(circle)?;
-        match circle.concept.needs.iter().find(|name| !circle.attested.contains(name.as_str())) {
+    fn may_begin(&self, context: &Context<'_>) -> Result<(), Refused> {
+        self.group(context)?;
+        match context.concept.needs.iter().find(|name| !context.attested.contains(name.as_str())) {
             None => Ok(()),
             Some(missing) => {
                 let message = format!("'{missing}' of the person is not on record, or has expired");
@@ -107,47 +110,47 @@ impl Access {
         }
     }
 
-    fn begin(&mut self, is_emergency: bool, circle: &Circle<'_>) -> Result<Option<&'static str>, Refused> {
-        if circle.by != self.user {
-            return Err(Refused::NotYours("everybody asks for their own access"));
+    fn begin(&mut self, is_emergency: bool, context: &Context<'_>) -> Result<Option<&'static str>, Refused> {
+        if context.by != self.user {
+            return Err(Refused::NotYours("only the person who needs the access can request it"));
         }
-        let group = self.group(circle)?;
+        let group = self.group(context)?;
         if is_emergency {
             if group.emergency_hours == 0 {
                 let message = "the group cannot be taken in an emergency".to_owned();
                 return Err(Refused::Concept { at: "group", message });
             }
-            self.may_begin(circle)?;
+            self.may_begin(context)?;
             self.is_emergency = true;
-            let latest_ms = circle.now_ms.saturating_add(u64::from(group.emergency_hours) * HOUR_MS);
+            let latest_ms = context.now_ms.saturating_add(u64::from(group.emergency_hours) * HOUR_MS);
             self.wish.until_ms = self.wish.until_ms.min(latest_ms);
-            self.stage = Stage::Granted(circle.now_ms);
+            self.stage = Stage::Granted(context.now_ms);
         }
         Ok(None)
     }
 
-    fn draft(&mut self, circle: &Circle<'_>) -> Result<Option<&'static str>, Refused> {
-        self.begin(false, circle)?;
+    fn draft(&mut self, context: &Context<'_>) -> Result<Option<&'static str>, Refused> {
+        self.begin(false, context)?;
         self.stage = Stage::Draft;
         Ok(None)
     }
 
-    fn submit(&mut self, circle: &Circle<'_>) -> Result<Option<&'static str>, Refused> {
+    fn submit(&mut self, context: &Context<'_>) -> Result<Option<&'static str>, Refused> {
         if self.stage != Stage::Draft {
             return Err(Refused::Stage("only a draft is submitted"));
         }
-        self.begin(false, circle)?;
+        self.begin(false, context)?;
         self.stage = Stage::Submitted;
         Ok(None)
     }
 
-    fn edit(&mut self, wish: Wish, circle: &Circle<'_>) -> Result<Option<&'static str>, Refused> {
-        if circle.by != self.user {
-            return Err(Refused::NotYours("everybody asks for their own access"));
+    fn edit(&mut self, wish: AccessRequest, context: &Context<'_>) -> Result<Option<&'static str>, Refused> {
+        if context.by != self.user {
+            return Err(Refused::NotYours("only the person who needs the access can request it"));
         }
         self.must_be_open()?;
         let before = std::mem::replace(&mut self.wish, wish);
-        if let Err(refused) = self.group(circle) {
+        if let Err(refused) = self.group(context) {
             self.wish = before;
             return Err(refused);
         }
@@ -158,22 +161,22 @@ impl Access {
         Ok(None)
     }
 
-    fn approve(&mut self, circle: &Circle<'_>) -> Result<Option<&'static str>, Refused> {
-        self.group(circle)?;
+    fn approve(&mut self, context: &Context<'_>) -> Result<Option<&'static str>, Refused> {
+        self.group(context)?;
         match self.stage {
             Stage::Submitted => {
-                if circle.superior.is_none() {
+                if context.superior.is_none() {
                     return Err(Refused::Stage("no superior of the person is on record"));
                 }
-                if !circle.acts_for(circle.superior) {
+                if !context.acts_for(context.superior) {
                     return Err(Refused::NotYours("the superior has to sign it first"));
                 }
                 self.stage = Stage::Signed;
                 Ok(Some("superior"))
             }
             Stage::Signed => {
-                self.must_be_as_approved(circle)?;
-                let office = circle.office().ok_or(Refused::NotYours("the CIO or the CTO has to approve it"))?;
+                self.must_be_as_approved(context)?;
+                let office = context.office().ok_or(Refused::NotYours("the CIO or the CTO has to approve it"))?;
                 self.stage = Stage::Approved;
                 Ok(Some(office))
             }
@@ -182,78 +185,78 @@ impl Access {
         }
     }
 
-    fn grant(&mut self, circle: &Circle<'_>) -> Result<Option<&'static str>, Refused> {
-        let owner = self.group(circle)?.owner;
+    fn grant(&mut self, context: &Context<'_>) -> Result<Option<&'static str>, Refused> {
+        let owner = self.group(context)?.owner;
         if self.stage != Stage::Approved {
             return Err(Refused::Stage("only what the superior and the CIO or CTO have approved is granted"));
         }
-        if !circle.acts_for(Some(owner)) {
+        if !context.acts_for(Some(owner)) {
             return Err(Refused::NotYours("the owner of the group has to grant it"));
         }
-        self.must_be_as_approved(circle)?;
-        self.may_begin(circle)?;
-        self.stage = Stage::Granted(circle.now_ms);
+        self.must_be_as_approved(context)?;
+        self.may_begin(context)?;
+        self.stage = Stage::Granted(context.now_ms);
         Ok(Some("owner"))
     }
 
-    fn refuse(&mut self, circle: &Circle<'_>) -> Result<Option<&'static str>, Refused> {
+    fn refuse(&mut self, context: &Context<'_>) -> Result<Option<&'static str>, Refused> {
         self.must_be_open()?;
-        if circle.by == self.user {
+        if context.by == self.user {
             self.stage = Stage::Withdrawn;
             return Ok(None);
         }
-        let position = self.position(circle).ok_or(Refused::NotYours("only those who decide can refuse it"))?;
+        let position = self.position(context).ok_or(Refused::NotYours("only its approvers can refuse it"))?;
         self.stage = Stage::Refused;
         Ok(Some(position))
     }
 
-    fn revoke(&mut self, circle: &Circle<'_>) -> Result<Option<&'static str>, Refused> {
-        if !matches!(self.stage, Stage::Granted(_) | Stage::Suspended(_)) || self.is_over(circle.now_ms) {
+    fn revoke(&mut self, context: &Context<'_>) -> Result<Option<&'static str>, Refused> {
+        if !matches!(self.stage, Stage::Granted(_) | Stage::Suspended(_)) || self.is_over(context.now_ms) {
             return Err(Refused::Stage("there is no access to take away"));
         }
-        let position = self.position(circle);
-        if circle.by != self.user && position.is_none() {
-            return Err(Refused::NotYours("only those who decide can take it away"));
+        let position = self.position(context);
+        if context.by != self.user && position.is_none() {
+            return Err(Refused::NotYours("only its approvers can revoke it"));
         }
         // Ending the access of somebody else is a decision about it, like keeping it.
-        self.reviewed_ms = position.map(|_| circle.now_ms).or(self.reviewed_ms);
-        self.stage = Stage::Revoked(circle.now_ms);
+        self.reviewed_ms = position.map(|_| context.now_ms).or(self.reviewed_ms);
+        self.stage = Stage::Revoked(context.now_ms);
         Ok(position)
     }
 
-    fn suspend(&mut self, circle: &Circle<'_>) -> Result<Option<&'static str>, Refused> {
-        let (Stage::Granted(from_ms), false) = (self.stage, self.is_over(circle.now_ms)) else {
+    fn suspend(&mut self, context: &Context<'_>) -> Result<Option<&'static str>, Refused> {
+        let (Stage::Granted(from_ms), false) = (self.stage, self.is_over(context.now_ms)) else {
             return Err(Refused::Stage("only active access is suspended"));
         };
-        let position = self.position(circle).ok_or(Refused::NotYours("only those who decide can suspend it"))?;
+        let position = self.position(context).ok_or(Refused::NotYours("only its approvers can suspend it"))?;
         self.stage = Stage::Suspended(from_ms);
         Ok(Some(position))
     }
 
-    fn resume(&mut self, circle: &Circle<'_>) -> Result<Option<&'static str>, Refused> {
-        let (Stage::Suspended(from_ms), false) = (self.stage, self.is_over(circle.now_ms)) else {
+    fn resume(&mut self, context: &Context<'_>) -> Result<Option<&'static str>, Refused> {
+        let (Stage::Suspended(from_ms), false) = (self.stage, self.is_over(context.now_ms)) else {
             return Err(Refused::Stage("only suspended access is resumed"));
         };
-        if !circle.acts_for(self.owner(circle)) {
+        if !context.acts_for(self.owner(context)) {
             return Err(Refused::NotYours("the owner of the group has to resume it"));
         }
-        self.may_begin(circle)?;
+        self.may_begin(context)?;
         self.stage = Stage::Granted(from_ms);
         Ok(Some("owner"))
     }
 
-    fn keep(&mut self, circle: &Circle<'_>) -> Result<Option<&'static str>, Refused> {
-        if self.review_due_ms(circle.now_ms).is_none() {
+    fn keep(&mut self, context: &Context<'_>) -> Result<Option<&'static str>, Refused> {
+        if self.review_due_ms(context.now_ms).is_none() {
             return Err(Refused::Stage("there is nothing to review"));
         }
-        let position = self.position(circle).ok_or(Refused::NotYours("only those who decide can review it"))?;
-        self.reviewed_ms = Some(circle.now_ms);
+        let position = self.position(context).ok_or(Refused::NotYours("only its approvers can review it"))?;
+        self.reviewed_ms = Some(context.now_ms);
         Ok(Some(position))
     }
 
     /// Checks that the group has the roles that were approved so far. If not, an edit lets the request begin again.
-    fn must_be_as_approved(&self, circle: &Circle<'_>) -> Result<(), Refused> {
-        let hash = self.hash(circle.concept);
+    fn must_be_as_approved(&self, context: &Context<'_>) -> Result<(), Refused> {
+        let hash = self.hash(context.concept);
         let mut since_edit = self.steps.iter().rev().take_while(|step| step.act == "approve");
         if since_edit.all(|step| step.hash == hash) {
             return Ok(());
@@ -266,30 +269,30 @@ impl Access {
     }
 
     /// Returns the position in which somebody decides about this access.
-    pub fn position(&self, circle: &Circle<'_>) -> Option<&'static str> {
-        if circle.by == self.user || self.stage == Stage::Draft {
+    pub fn position(&self, context: &Context<'_>) -> Option<&'static str> {
+        if context.by == self.user || self.stage == Stage::Draft {
             None
-        } else if circle.acts_for(self.owner(circle)) {
+        } else if context.acts_for(self.owner(context)) {
             Some("owner")
-        } else if circle.acts_for(circle.superior) {
+        } else if context.acts_for(context.superior) {
             Some("superior")
         } else {
-            circle.office().or(circle.is_manager.then_some("administrator"))
+            context.office().or(context.is_manager.then_some("administrator"))
         }
     }
 
     /// Returns the owner of the group.
-    fn owner(&self, circle: &Circle<'_>) -> Option<UserId> {
-        circle.concept.groups.get(&self.wish.group).map(|group| group.owner)
+    fn owner(&self, context: &Context<'_>) -> Option<UserId> {
+        context.concept.groups.get(&self.wish.group).map(|group| group.owner)
     }
 
     /// Returns whether the next step is up to the person who looks at it.
-    pub fn waits_for(&self, circle: &Circle<'_>) -> bool {
-        circle.by != self.user
+    pub fn waits_for(&self, context: &Context<'_>) -> bool {
+        context.by != self.user
             && match self.stage {
-                Stage::Submitted => circle.acts_for(circle.superior),
-                Stage::Signed => circle.office().is_some(),
-                Stage::Approved => circle.acts_for(self.owner(circle)),
+                Stage::Submitted => context.acts_for(context.superior),
+                Stage::Signed => context.office().is_some(),
+                Stage::Approved => context.acts_for(self.owner(context)),
                 _ => false,
             }
     }

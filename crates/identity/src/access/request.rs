@@ -1,6 +1,6 @@
 //! The life of an access: submitted, signed by the superior, approved by an office, granted by the owner, over.
 
-use super::concept::Concept;
+use super::policy::AccessPolicy;
 use keyring::mac::sha256;
 use model::{TenantId, UserId};
 use serde::{Deserialize, Serialize};
@@ -15,8 +15,8 @@ pub struct Access {
     pub tenant: TenantId,
     /// The person who asked, for nobody else.
     pub user: UserId,
-    /// The wish.
-    pub wish: Wish,
+    /// The request.
+    pub wish: AccessRequest,
     /// The number of the wish: an edit makes a new one.
     pub revision: u32,
     /// How far it has come.
@@ -29,9 +29,9 @@ pub struct Access {
     pub reviewed_ms: Option<u64>,
 }
 
-/// A wish for access.
+/// A request for access.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Wish {
+pub struct AccessRequest {
     /// The group.
     pub group: String,
     /// The purpose, one of the group's.
@@ -61,7 +61,7 @@ pub enum Stage {
     Revoked(u64),
     /// The person has not submitted it yet, and nobody else sees it.
     Draft,
-    /// Access rests until the owner of the group resumes it. It was granted at this time, in Unix milliseconds.
+    /// Access is suspended until the owner of the group resumes it. It was granted at this time, in Unix milliseconds.
     Suspended(u64),
 }
 
@@ -73,7 +73,7 @@ pub enum Act {
     /// Takes access in an emergency.
     Take,
     /// Asks for something else. All approvals are void.
-    Edit(Wish),
+    Edit(AccessRequest),
     /// Signs as the superior, or approves as CIO or CTO, whatever it waits for.
     Approve,
     /// Grants access as the owner of the group.
@@ -111,11 +111,11 @@ pub struct Step {
     pub why: Option<String>,
 }
 
-/// The circumstances of a decision, beside the request.
+/// The context of a decision, beside the request.
 #[derive(Clone, Copy, Debug)]
-pub struct Circle<'a> {
-    /// The permissions concept.
-    pub concept: &'a Concept,
+pub struct Context<'a> {
+    /// The access policy.
+    pub concept: &'a AccessPolicy,
     /// The superior of the person who asked.
     pub superior: Option<UserId>,
     /// The attestations of that person that are valid now.
@@ -140,9 +140,9 @@ pub enum Refused {
     #[error("{0}")]
     Stage(&'static str),
     /// The request has changed since it was looked at.
-    #[error("the request has changed: look at it again")]
+    #[error("the request has changed since you read it: read it again, then retry")]
     Changed,
-    /// The request is against the permissions concept.
+    /// The request is against the access policy.
     #[error("{message}")]
     Concept {
         /// The part of the request.
@@ -174,7 +174,7 @@ impl Act {
 
 impl Access {
     /// Creates a request without any step. [`Access::act`] decides about it.
-    pub const fn new(id: u64, tenant: TenantId, user: UserId, wish: Wish) -> Self {
+    pub const fn new(id: u64, tenant: TenantId, user: UserId, wish: AccessRequest) -> Self {
         Self {
             id,
             tenant,
@@ -189,7 +189,7 @@ impl Access {
     }
 
     /// Returns the hash of what is asked for, which approvals sign: also of the roles that the group has now.
-    pub fn hash(&self, concept: &Concept) -> [u8; 32] {
+    pub fn hash(&self, concept: &AccessPolicy) -> [u8; 32] {
         let roles = concept.groups.get(&self.wish.group).map(|group| &group.roles);
         let signed = (self.id, self.tenant, self.user, &self.wish, self.revision, self.is_emergency, roles);
         sha256(&model::codec::encode(&signed))

@@ -135,7 +135,7 @@ fn features() -> Value {
         "sort": {"supported": false},
         "etag": {"supported": false},
         "authenticationSchemes": [{"type": "oauthbearertoken", "name": "Bearer token",
-            "description": "The secret of a program with the role provisioner"}],
+            "description": "The secret of a service account with the role provisioner"}],
     })
 }
 

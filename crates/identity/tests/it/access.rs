@@ -1,7 +1,8 @@
 //! Tests of requests for access: who does what, in which order, and what an edit makes void.
 
 use identity::access::{
-    Access, Act, Circle, Concept, Deputy, Group, GroupRole, Office, REVIEW_MS, Refused, Stage, Term, Wish,
+    Access, AccessPolicy, AccessRequest, Act, Context, Deputy, Group, GroupRole, Office, REVIEW_MS, Refused, Stage,
+    Term,
 };
 use identity::{Grant, Role};
 use model::duration::{DAY_MS, HOUR_MS};
@@ -27,11 +28,11 @@ fn group(role: Role) -> Group {
     }
 }
 
-fn concept() -> Concept {
+fn concept() -> AccessPolicy {
     let always = |holder| Term { holder, from_ms: 0, until_ms: None };
     let urgent = Group { emergency_hours: 4, ..group(Role::Agent) };
     let harmless = Group { is_automatic: true, ..group(Role::Reader) };
-    Concept {
+    AccessPolicy {
         groups: BTreeMap::from([
             ("readers".into(), group(Role::Reader)),
             ("auditors".into(), group(Role::Auditor)),
@@ -42,13 +43,13 @@ fn concept() -> Concept {
         offices: BTreeMap::from([(Office::Cto, vec![always(CTO)])]),
         deputies: vec![Deputy { of: CTO, term: Term { holder: DEPUTY, from_ms: 0, until_ms: Some(NOW_MS) } }],
         needs: ["identity".to_owned()].into(),
-        ..Concept::default()
+        ..AccessPolicy::default()
     }
 }
 
 /// Does something as a person at a time, and signs what is there.
 struct Desk {
-    concept: Concept,
+    concept: AccessPolicy,
     attested: BTreeSet<&'static str>,
     held: BTreeSet<&'static str>,
     now_ms: u64,
@@ -61,7 +62,7 @@ impl Desk {
 
     fn act(&self, access: &mut Access, by: UserId, act: Act) -> Result<(), Refused> {
         let seen = Some(access.hash(&self.concept));
-        let circle = Circle {
+        let context = Context {
             concept: &self.concept,
             superior: Some(SUPERIOR),
             attested: &self.attested,
@@ -70,7 +71,7 @@ impl Desk {
             is_manager: false,
             now_ms: self.now_ms,
         };
-        access.act(act, seen, None, circle)
+        access.act(act, seen, None, context)
     }
 
     fn asked(&self, group: &str) -> Access {
@@ -80,8 +81,13 @@ impl Desk {
     }
 }
 
-fn wish(group: &str) -> Wish {
-    Wish { group: group.into(), purpose: "support".into(), why: "I join".into(), until_ms: NOW_MS + 30 * DAY_MS }
+fn wish(group: &str) -> AccessRequest {
+    AccessRequest {
+        group: group.into(),
+        purpose: "support".into(),
+        why: "I join".into(),
+        until_ms: NOW_MS + 30 * DAY_MS,
+    }
 }
 
 #[test]
@@ -116,12 +122,12 @@ fn an_edit_voids_approvals_and_so_does_a_change_of_the_group() {
     let mut access = desk.asked("readers");
     desk.act(&mut access, SUPERIOR, Act::Approve).unwrap();
     let seen = access.hash(&desk.concept);
-    let longer = Wish { until_ms: NOW_MS + 60 * DAY_MS, ..wish("readers") };
+    let longer = AccessRequest { until_ms: NOW_MS + 60 * DAY_MS, ..wish("readers") };
     assert!(matches!(desk.act(&mut access, SUPERIOR, Act::Edit(longer.clone())), Err(Refused::NotYours(_))));
     desk.act(&mut access, JOINER, Act::Edit(longer)).unwrap();
     assert_eq!((access.stage, access.revision), (Stage::Submitted, 2));
     assert_ne!(access.hash(&desk.concept), seen);
-    let late = Circle {
+    let late = Context {
         concept: &desk.concept,
         superior: Some(SUPERIOR),
         attested: &desk.attested,
@@ -143,7 +149,7 @@ fn an_edit_voids_approvals_and_so_does_a_change_of_the_group() {
 #[test]
 fn the_concept_limits_what_can_be_asked_for() {
     let mut desk = Desk::new();
-    let refusal = |desk: &Desk, wish: Wish| {
+    let refusal = |desk: &Desk, wish: AccessRequest| {
         let mut access = Access::new(7, TenantId::new(5), JOINER, wish);
         match desk.act(&mut access, JOINER, Act::Request) {
             Err(Refused::Concept { at, .. }) => at,
@@ -151,9 +157,9 @@ fn the_concept_limits_what_can_be_asked_for() {
         }
     };
     assert_eq!(refusal(&desk, wish("nobody")), "group");
-    assert_eq!(refusal(&desk, Wish { purpose: "fun".into(), ..wish("readers") }), "purpose");
-    assert_eq!(refusal(&desk, Wish { until_ms: NOW_MS, ..wish("readers") }), "until_ms");
-    assert_eq!(refusal(&desk, Wish { until_ms: NOW_MS + 91 * DAY_MS, ..wish("readers") }), "until_ms");
+    assert_eq!(refusal(&desk, AccessRequest { purpose: "fun".into(), ..wish("readers") }), "purpose");
+    assert_eq!(refusal(&desk, AccessRequest { until_ms: NOW_MS, ..wish("readers") }), "until_ms");
+    assert_eq!(refusal(&desk, AccessRequest { until_ms: NOW_MS + 91 * DAY_MS, ..wish("readers") }), "until_ms");
     desk.held = ["agent"].into();
     assert_eq!(refusal(&desk, wish("auditors")), "group", "nobody judges their own work");
 }
@@ -234,7 +240,7 @@ fn suspended_access_comes_back_by_its_owner_and_within_the_concept() {
         assert!(matches!(desk.act(&mut access, by, Act::Resume), Err(Refused::NotYours(_))));
     }
     desk.attested.clear();
-    assert!(matches!(desk.act(&mut access, OWNER, Act::Resume), Err(Refused::Concept { .. })));
+    assert!(matches!(desk.act(&mut access, OWNER, Act::Resume), Err(Refused::AccessPolicy { .. })));
     Desk::new().act(&mut access, OWNER, Act::Resume).unwrap();
     assert_eq!((access.is_active(NOW_MS), access.losses(NOW_MS)), (true, 1));
 }

@@ -6,8 +6,8 @@ mod golden;
 mod oidc;
 mod passkey;
 mod policy;
-mod program;
 mod scim;
+mod service_account;
 mod session;
 
 use identity::password::{Cost, PasswordHash};

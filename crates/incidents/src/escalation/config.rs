@@ -238,7 +238,7 @@ impl EscalationConfig {
         let lonely = self.policies.iter().filter(|policy| policy.fallback.is_empty());
         lonely
             .map(|policy| {
-                format!("policy {} has no fallback: nobody is told when its last step had no answer", policy.name)
+                format!("policy {} has no fallback: nobody is paged if its last step is not acknowledged", policy.name)
             })
             .collect()
     }

@@ -176,5 +176,5 @@ fn what_joins_alerts_and_how_fast_they_fade_is_in_the_document() {
 #[test]
 fn a_policy_without_fallback_is_right_and_warned_of() {
     let warnings = right(DOCUMENT).warnings();
-    assert_eq!(warnings, ["policy all has no fallback: nobody is told when its last step had no answer"]);
+    assert_eq!(warnings, ["policy all has no fallback: nobody is paged if its last step is not acknowledged"]);
 }

@@ -3,7 +3,7 @@
 use crate::incident_support;
 
 use detection::EntityKind::{Address, Node, Region, User};
-use detection::{Entity, EventSummary, Severity, Whom};
+use detection::{Entity, EntityCounts, EventSummary, Severity};
 use incident_support::{HOUR_MS, NOW_MS, alert, command, engine, entity, step, tagged};
 use incidents::breach::{ClockKind, ClockState};
 use incidents::risk::{self, Criticality, Weights};
@@ -172,13 +172,13 @@ fn a_burst_that_goes_on_after_the_end_opens_the_incident_again() {
     let (still, _) = step(
         &mut engine,
         NOW_MS + 6_000,
-        Input::Extended { alert, count: 2, last_ms: NOW_MS + 4_000, whom: Whom::default() },
+        Input::Extended { alert, count: 2, last_ms: NOW_MS + 4_000, whom: EntityCounts::default() },
     );
     assert_eq!(still.status, Status::Closed, "what came before the end was known to whoever ended it");
     let (again, _) = step(
         &mut engine,
         NOW_MS + 9_000,
-        Input::Extended { alert, count: 4, last_ms: NOW_MS + 8_000, whom: Whom::default() },
+        Input::Extended { alert, count: 4, last_ms: NOW_MS + 8_000, whom: EntityCounts::default() },
     );
     assert_eq!(again.status, Status::New);
     assert!(matches!(again.alarm.cause, Cause::Reopened { .. }));
@@ -383,7 +383,7 @@ proptest! {
 /// Extends the burst of an alert at a given time.
 fn goes_on(engine: &mut IncidentEngine, alert: detection::AlertId, count: u64, last_ms: u64) {
     let mut effects = Vec::new();
-    engine.step(last_ms, Input::Extended { alert, count, last_ms, whom: Whom::default() }, &mut effects);
+    engine.step(last_ms, Input::Extended { alert, count, last_ms, whom: EntityCounts::default() }, &mut effects);
 }
 
 #[test]

@@ -4,7 +4,7 @@
 use crate::incident_support;
 
 use detection::EntityKind::{Address, User};
-use detection::{Alert, ChangeId, Entity, IncidentId, Severity, Whom};
+use detection::{Alert, ChangeId, Entity, EntityCounts, IncidentId, Severity};
 use incident_support::{NOW_MS, alert, all, changes, check_whole, command, engine, incidents, step};
 use incidents::breach::ClockKind;
 use incidents::{Change, ChangeKind, Effect, IncidentCommand, IncidentEngine, IncidentIndex, Input, Status};
@@ -33,8 +33,8 @@ fn moves() -> impl Strategy<Value = Vec<(usize, u64, Move)>> {
 }
 
 /// Returns the entities of later events of a burst.
-fn late(count: u64) -> Whom {
-    let mut whom = Whom::default();
+fn late(count: u64) -> EntityCounts {
+    let mut whom = EntityCounts::default();
     whom.add(&Entity { kind: User, name: format!("late{}", count % 3).into() }, count);
     whom
 }

@@ -3,7 +3,7 @@
 use crate::incident_support;
 
 use detection::EntityKind::{Address, User};
-use detection::{Severity, Whom};
+use detection::{EntityCounts, Severity};
 use incident_support::{HOUR_MS, NOW_MS, alert, command, engine, entity, step};
 use incidents::graph::graph;
 use incidents::mute::{Mute, NotMuted, Subject, VERSION, quiet_until_ms};
@@ -78,7 +78,7 @@ fn nothing_is_done_to_an_incident_that_is_not_as_it_was_seen() {
         alert: *a.alerts.keys().next().unwrap(),
         count: 9,
         last_ms: NOW_MS + 1,
-        whom: Whom::default(),
+        whom: EntityCounts::default(),
     };
     step(&mut engine, NOW_MS + 1, extended);
     assert_eq!(act_as_seen(&mut engine, seen), Ok(()), "a burst that goes on is in nobody's way");

@@ -1,4 +1,4 @@
-//! Transactions with what their caller knows about their tables. A data group never reads the control plane.
+//! Transactions, and what their caller knows about their tables. A data group never reads the control plane.
 
 use crate::draft::AuditDraft;
 use model::{EvolvedFields, FieldId, Hlc, Merge, RegionId, Stamp, TableId, TenantId, Value};

@@ -1,4 +1,4 @@
-//! Permissions concepts, and people's access under them.
+//! Access policies, and people's access under them.
 
 pub use super::state::AccessBook;
 
@@ -7,7 +7,7 @@ use super::state::Control;
 use crate::draft::AuditDraft;
 use crate::keys;
 use crate::view::View;
-use identity::access::{Access, Act, Circle, Concept, LogKind, Refused, Wish};
+use identity::access::{Access, AccessPolicy, AccessRequest, Act, Context, LogKind, Refused};
 use identity::{Account, Grant};
 use model::codec::encode;
 use model::{RegionId, TenantId, UserId};
@@ -27,8 +27,8 @@ pub struct AccessOrder {
     pub tenant: TenantId,
     /// The access; `None` to ask for a new one.
     pub id: Option<u64>,
-    /// The wish, if it is a new request.
-    pub wish: Option<Wish>,
+    /// The request, if it is a new request.
+    pub wish: Option<AccessRequest>,
     /// The act.
     pub act: Act,
     /// The person who acts.
@@ -42,8 +42,8 @@ pub struct AccessOrder {
 }
 
 impl AccessBook {
-    /// Returns a tenant's permissions concept; an empty one if it has none.
-    pub fn concept(&self, tenant: TenantId) -> Arc<Concept> {
+    /// Returns a tenant's access policy; an empty one if it has none.
+    pub fn concept(&self, tenant: TenantId) -> Arc<AccessPolicy> {
         self.concepts.get(&tenant).cloned().unwrap_or_default()
     }
     /// Returns the end of the last review of a log, or the time from which on it has to be reviewed.
@@ -62,7 +62,7 @@ impl AccessBook {
 
 impl Control {
     /// Returns the names of the roles that a person holds at a time.
-    fn held<'a>(&'a self, account: &'a Account, concept: &'a Concept, now_ms: u64) -> BTreeSet<&'a str> {
+    fn held<'a>(&'a self, account: &'a Account, concept: &'a AccessPolicy, now_ms: u64) -> BTreeSet<&'a str> {
         let active = self.access.of(account.id).filter(|access| access.is_active(now_ms));
         let groups = active.filter_map(|access| concept.groups.get(&access.wish.group));
         let named = groups.flat_map(|group| group.roles.iter().map(|role| role.name.as_str()));
@@ -75,7 +75,7 @@ impl Control {
         access: &Access,
         (by, is_manager): (UserId, bool),
         now_ms: u64,
-        work: impl FnOnce(Circle<'_>) -> T,
+        work: impl FnOnce(Context<'_>) -> T,
     ) -> Option<T> {
         let concept = self.access.concept(access.tenant);
         let account = self.users.get(&access.user)?;
@@ -83,8 +83,8 @@ impl Control {
         let attested = profile.attested_at(now_ms);
         let held = self.held(account, &concept, now_ms);
         let superior = profile.superior;
-        let circle = Circle { concept: &concept, superior, attested: &attested, held: &held, by, is_manager, now_ms };
-        Some(work(circle))
+        let context = Context { concept: &concept, superior, attested: &attested, held: &held, by, is_manager, now_ms };
+        Some(work(context))
     }
 
     /// Decides about an act, and returns the access after it.
@@ -105,7 +105,7 @@ impl Control {
             return Err(Some(Refused::Stage("too many of your requests wait already")));
         }
         let mut changed = access.clone();
-        let act = |circle: Circle<'_>| changed.act(order.act.clone(), order.seen, order.why.clone(), circle);
+        let act = |context: Context<'_>| changed.act(order.act.clone(), order.seen, order.why.clone(), context);
         let done = self.with_circle(access, (order.by, order.is_manager), now_ms, act);
         done.ok_or(None)?.map_err(Some)?;
         // Groups that are granted without people would undo a suspension.
@@ -142,12 +142,12 @@ impl Control {
     }
 }
 
-/// Replaces the permissions concept of a tenant if nobody has changed it in the meantime.
+/// Replaces the access policy of a tenant if nobody has changed it in the meantime.
 pub(super) fn set_concept(
     control: &mut Control,
     view: &mut View,
     tenant: TenantId,
-    concept: Concept,
+    concept: AccessPolicy,
 ) -> ControlOutcome {
     if !control.tenants.contains_key(&tenant) {
         return ControlOutcome::Missing;
@@ -163,21 +163,21 @@ pub(super) fn set_concept(
 /// Changes the grants of all groups of a tenant.
 pub(super) fn change_grants(control: &mut Control, view: &mut View, tenant: TenantId, change: impl Fn(&mut Grant)) {
     let before = control.access.concept(tenant);
-    let mut concept = Concept { version: before.version + 1, ..Concept::clone(&before) };
+    let mut concept = AccessPolicy { version: before.version + 1, ..AccessPolicy::clone(&before) };
     concept.groups.values_mut().flat_map(|group| &mut group.roles).for_each(|role| change(&mut role.grant));
     if concept.groups != before.groups {
         set_concept(control, view, tenant, concept);
     }
 }
 
-/// Removes what a tenant's people asked for, and its permissions concept. The numbers stay, so that none is used again.
+/// Removes what a tenant's people asked for, and its access policy. The numbers stay, so that none is used again.
 pub(super) fn clear(control: &mut Control, view: &mut View, tenant: TenantId) {
     let version = control.access.concept(tenant).version;
     if version > 0 {
-        set_concept(control, view, tenant, Concept { version: version + 1, ..Concept::default() });
+        set_concept(control, view, tenant, AccessPolicy { version: version + 1, ..AccessPolicy::default() });
     }
     let own = control.access.accesses.values().filter(|access| access.tenant == tenant);
-    let empty = || Wish { group: String::new(), purpose: String::new(), why: String::new(), until_ms: 0 };
+    let empty = || AccessRequest { group: String::new(), purpose: String::new(), why: String::new(), until_ms: 0 };
     let own: Vec<Access> = own.map(|access| Access::new(access.id, tenant, access.user, empty())).collect();
     for access in own {
         put(control, view, access);

@@ -7,7 +7,7 @@ use super::rotation::RotationChange;
 use super::state::{Discarded, Source};
 use super::table::TableChange;
 use crate::draft::AuditDraft;
-use identity::access::{Access, Concept, LogKind};
+use identity::access::{Access, AccessPolicy, LogKind};
 use identity::{Account, Profile, SessionKey};
 use model::{FieldKind, Merge, Quota, RegionId, TableId, TenantId};
 use serde::{Deserialize, Serialize};
@@ -172,12 +172,12 @@ pub enum ControlCommand {
         /// The audit draft.
         draft: AuditDraft,
     },
-    /// Replaces a tenant's permissions concept if nobody has changed it in the meantime.
+    /// Replaces a tenant's access policy if nobody has changed it in the meantime.
     SetConcept {
         /// The tenant.
         tenant: TenantId,
-        /// The concept, with the version increased by one.
-        concept: Concept,
+        /// The policy, with the version increased by one.
+        concept: AccessPolicy,
         /// The audit draft.
         draft: AuditDraft,
     },

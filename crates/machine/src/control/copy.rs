@@ -3,7 +3,7 @@
 use super::state::{Control, Source, TableDetails, put_tenant};
 use super::table::{is_taken, keep_details, next_id};
 use super::{ControlOutcome, source};
-use crate::entry::Edition;
+use crate::compat::Edition;
 use crate::view::View;
 use model::{Table, TableId, Tenant, TenantId};
 

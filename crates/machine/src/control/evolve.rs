@@ -5,7 +5,7 @@ use super::table::names;
 use model::{Evolved, FieldId, FieldKind, Merge, Table};
 
 /// The highest number of places in records that a field may have had.
-const PLACES_MAX: usize = 16;
+const SLOTS_MAX: usize = 16;
 
 impl TableDetails {
     /// Gives a field another type or merge rule, or says why that is impossible and what to do instead.
@@ -28,7 +28,7 @@ impl TableDetails {
         }
         let evolved = self.evolved.entry(field.id).or_insert_with(|| Evolved::of(field));
         let stays = (merge, evolved.present().merge) == (Merge::Lww, Merge::Lww);
-        if !stays && evolved.places.len() >= PLACES_MAX {
+        if !stays && evolved.slots.len() >= SLOTS_MAX {
             return Err(format!("'{}' has changed too often: add another field and copy the values", field.name));
         }
         evolved.change(next, kind, merge);
@@ -51,8 +51,8 @@ impl TableDetails {
     /// Returns an id that no field of the table ever had.
     pub(super) fn next_field(&self, table: &Table) -> Result<FieldId, String> {
         let known = table.fields.iter().chain(&self.retired).map(|field| field.id);
-        let places = self.evolved.values().flat_map(|field| &field.places).map(|place| place.id);
-        let last = known.chain(places).map(FieldId::get).max().unwrap_or(0);
+        let slots = self.evolved.values().flat_map(|field| &field.slots).map(|slot| slot.id);
+        let last = known.chain(slots).map(FieldId::get).max().unwrap_or(0);
         Ok(FieldId::new(last.checked_add(1).ok_or("the table has had too many fields")?))
     }
 }

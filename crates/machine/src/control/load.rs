@@ -2,11 +2,11 @@
 
 use super::state::{Control, Cut, Discarded, Source};
 use super::{platform, table};
-use crate::evaluate::stored_edition;
+use crate::compat::stored_edition;
 use crate::keys;
 use crate::view::stored;
 use identity::Profile;
-use identity::access::Concept;
+use identity::access::AccessPolicy;
 use model::cluster::Cluster;
 use model::{RegionId, TableId, TenantId, VersionVector};
 use std::collections::{BTreeMap, BTreeSet};
@@ -49,7 +49,7 @@ impl Control {
                 self.profiles.insert(user, Arc::new(profile));
             }
             Some(b'c') => {
-                let (tenant, concept): (_, Concept) = stored(value)?;
+                let (tenant, concept): (_, AccessPolicy) = stored(value)?;
                 self.access.concepts.insert(tenant, Arc::new(concept));
             }
             Some(b'l') => {

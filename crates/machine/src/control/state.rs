@@ -1,11 +1,9 @@
 //! The state of the control plane, as every node keeps it in memory, and the outcome of a change to it.
 
-use super::{table, timeline};
-use crate::entry::Edition;
-use crate::evaluate::edition;
+use crate::compat::{Edition, edition};
 use crate::keys;
 use crate::view::View;
-use identity::access::{Access, Concept, LogKind};
+use identity::access::{Access, AccessPolicy, LogKind};
 use identity::{Account, Profile, SessionKey};
 use model::cluster::Region;
 use model::codec::encode;
@@ -57,7 +55,7 @@ pub struct Control {
     pub user_ids: BTreeMap<String, UserId>,
     /// The profiles of users that were created or changed since the first release, by id.
     pub profiles: BTreeMap<UserId, Arc<Profile>>,
-    /// People's access, and the permissions concepts that it follows.
+    /// People's access, and the access policys that it follows.
     pub access: AccessBook,
     /// The keys that sign sessions, the newest last.
     pub keys: Vec<SessionKey>,
@@ -146,11 +144,11 @@ pub(super) fn put_tenant(control: &mut Control, view: &mut View, tenant: Tenant)
     control.keep_tenant(tenant);
 }
 
-/// The concepts and accesses of all tenants.
+/// The policys and accesses of all tenants.
 #[derive(Clone, Debug, Default)]
 pub struct AccessBook {
-    /// The permissions concepts, by tenant.
-    pub concepts: BTreeMap<TenantId, Arc<Concept>>,
+    /// The access policys, by tenant.
+    pub concepts: BTreeMap<TenantId, Arc<AccessPolicy>>,
     /// The end of the last review of each log, in Unix milliseconds, by tenant, log and region.
     pub reviewed: BTreeMap<(TenantId, LogKind, RegionId), u64>,
     /// Every access that was ever asked for, by number.

@@ -8,7 +8,7 @@ use super::retention::{self, RetentionChange};
 use super::state::{Control, Discarded, Erasure, Subject, TableDetails};
 use super::table::keep_details;
 use super::{begin, destroy, erasure};
-use crate::entry::Edition;
+use crate::compat::Edition;
 use crate::keys;
 use crate::view::View;
 use identity::SessionKey;

@@ -6,7 +6,7 @@ use crate::draft::AuditDraft;
 use crate::keys::KEYSPACES;
 use crate::tests::{account, cluster};
 use consensus::Machine as _;
-use identity::access::{Act, Attestation, Concept, Group, GroupRole, Office, Stage, Term, Wish};
+use identity::access::{AccessPolicy, AccessRequest, Act, Attestation, Group, GroupRole, Office, Stage, Term};
 use identity::profile::{CRITICAL_PASSWORD_MS_MAX, EARLIER_MAX, PASSWORD_MS_MAX};
 use identity::{Grant, RecoveryCode, Role};
 use model::GroupId;
@@ -130,7 +130,7 @@ fn of_two_changes_of_a_profile_at_once_one_takes_effect() {
 }
 
 /// A tenant's owner who decides alone, and a group that anybody gets at once.
-fn concept(owner: UserId) -> Concept {
+fn concept(owner: UserId) -> AccessPolicy {
     let roles = vec![GroupRole {
         name: "clerk".into(),
         grant: Grant::whole(Role::Agent),
@@ -138,12 +138,12 @@ fn concept(owner: UserId) -> Concept {
     }];
     let group =
         Group { owner, roles, purposes: Default::default(), days_max: 30, is_automatic: true, emergency_hours: 0 };
-    Concept {
+    AccessPolicy {
         version: 1,
         groups: BTreeMap::from([("clerks".into(), group)]),
         offices: BTreeMap::from([(Office::Cio, vec![Term { holder: owner, from_ms: 0, until_ms: None }])]),
         needs: ["identity".to_owned()].into(),
-        ..Concept::default()
+        ..AccessPolicy::default()
     }
 }
 
@@ -162,7 +162,7 @@ fn a_person_has_the_roles_of_a_group_while_access_lasts_and_sessions_end_with_it
     let profile = Profile { version: 1, attested, ..Profile::default() };
     plane.run(Edition::Second, 0, &ControlCommand::KeepUser { account: ann.clone(), profile, draft: draft() });
 
-    let wish = Wish { group: "clerks".into(), purpose: "help".into(), why: "I join".into(), until_ms: 1_000 };
+    let wish = AccessRequest { group: "clerks".into(), purpose: "help".into(), why: "I join".into(), until_ms: 1_000 };
     let order = AccessOrder {
         tenant,
         id: None,
@@ -212,7 +212,8 @@ fn a_critical_role_of_a_group_shortens_the_life_of_a_password() {
     concept.needs.clear();
     concept.groups.get_mut("clerks").unwrap().roles[0].grant = Grant::whole(Role::TenantAdmin);
     control.access.concepts.insert(ann.tenant, concept.into());
-    let wish = Wish { group: "clerks".into(), purpose: "help".into(), why: "I join".into(), until_ms: u64::MAX };
+    let wish =
+        AccessRequest { group: "clerks".into(), purpose: "help".into(), why: "I join".into(), until_ms: u64::MAX };
     let mut access = identity::access::Access::new(1, ann.tenant, ann.id, wish);
     access.stage = Stage::Granted(0);
     control.access.take(access);

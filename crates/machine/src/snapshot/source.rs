@@ -5,8 +5,8 @@ use super::piece::{ALL_FIELDS, Content, Cursor, PIECE_ROWS, Piece, Scope, Stage,
 use super::verify::end_of;
 use crate::command::{IdempotencyRow, Written};
 use crate::data::DataMachine;
-use crate::look::is_cut;
 use crate::reader::Reader;
+use crate::reads::is_cut;
 use crate::view::stored;
 use model::codec::encode;
 use model::{Defect, FieldId, Hlc, PartitionId, Record};

@@ -6,10 +6,10 @@ use super::counters::Counters;
 use super::dead_letters::DeadLetterQueue;
 use super::disk::Disk;
 use super::queue::QueuedBatch;
-use crate::fit::fit;
 use crate::record::Record;
 use crate::sink::{Notice, Refused, Sink};
 use crate::transform::Refusal;
+use crate::validate::validate;
 use async_trait::async_trait;
 use events::RawEvent;
 use std::sync::Arc;
@@ -72,7 +72,7 @@ impl Outlet {
                 records.sort_by(|one, other| one.tenant.cmp(&other.tenant));
                 let mut events = Vec::with_capacity(records.len());
                 for record in records {
-                    match fit(&record) {
+                    match validate(&record) {
                         Ok((event, missing)) => {
                             untimed += u64::from(missing.time);
                             unread += u64::from(missing.field);

@@ -4,6 +4,7 @@
 //! source; nothing is dropped. A batch is acknowledged when each of its sinks has taken it or has it on disk.
 
 mod ack;
+mod background;
 mod bulk;
 mod counters;
 mod dead_letters;
@@ -11,12 +12,11 @@ mod deliver;
 mod disk;
 mod pump;
 mod queue;
-mod sides;
 mod supervise;
 
+pub use background::Witness;
 pub use counters::{ComponentCounters, Counters, Counts};
 pub use deliver::Inlet;
-pub use sides::Witness;
 
 use crate::dead::DeadLetters;
 use crate::plan::{NoPlan, Plan};
@@ -217,8 +217,8 @@ impl Pipeline {
             starting.source(opened, &works, &mut sources, &mut pumps)?;
         }
         let mut sides = JoinSet::new();
-        sides.spawn(sides::reload(Arc::clone(&works.plan)));
-        sides.spawn(sides::attend(works, (letters, files), witness));
+        sides.spawn(background::reload(Arc::clone(&works.plan)));
+        sides.spawn(background::attend(works, (letters, files), witness));
         let ending = starting.ending;
         let monitor = Monitor { board, dead_letters, sources: Arc::new(counters) };
         Ok(Self { monitor, addresses, sources, sides, pumps, deliveries, ending })

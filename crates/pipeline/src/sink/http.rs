@@ -30,7 +30,7 @@ pub(super) fn timeout_problem(seconds: u64) -> Option<Invalid> {
 /// Returns all errors in an address and a time limit.
 pub(super) fn problems(url: &str, timeout_seconds: u64) -> Vec<Invalid> {
     let advice = match reqwest::Url::parse(url) {
-        Err(error) => Some(format!("{url:?} is no address: {error}")),
+        Err(error) => Some(format!("{url:?} is not a URL: {error}")),
         Ok(url) if !url.username().is_empty() || url.password().is_some() => {
             Some("take the password out of the address: secrets are read from files".to_owned())
         }
@@ -93,7 +93,7 @@ pub(super) async fn taken(answer: reqwest::Response) -> Result<Vec<u8>, Refused>
         return Ok(body);
     }
     let why = match status.is_redirection() {
-        true => format!("answer {status}: redirects are not followed"),
+        true => format!("status {status}: redirects are not followed"),
         false => format!("answer {status}{}", reason(&body)),
     };
     match (is_final(status.as_u16()), wait) {

@@ -53,7 +53,7 @@ pub struct SmtpConfig {
     /// The encryption of the connection.
     #[serde(default)]
     pub security: Security,
-    /// The authority that must have issued the server's certificate, in PEM; the system's authorities by default.
+    /// The authority that must have issued the server's certificate, in PEM; the system's CA certificates by default.
     #[serde(default)]
     pub ca: Option<PathBuf>,
     /// The login name.
@@ -205,7 +205,7 @@ impl Mail {
     fn recipients(&self, notice: &Notice) -> Result<Vec<Mailbox>, Refused> {
         if notice.to.is_empty() {
             return match self.to.is_empty() {
-                true => Err(Refused::Never("nobody is named to write to".to_owned())),
+                true => Err(Refused::Never("the notification has no recipient".to_owned())),
                 false => Ok(self.to.clone()),
             };
         }
@@ -216,7 +216,7 @@ impl Mail {
                 Err(error) => tracing::warn!(sink = self.name, %error, "an e-mail address is invalid"),
             }
         }
-        if to.is_empty() { Err(Refused::Never("no address of it is one".to_owned())) } else { Ok(to) }
+        if to.is_empty() { Err(Refused::Never("none of its recipient addresses is valid".to_owned())) } else { Ok(to) }
     }
 
     async fn send(&self, notice: &Notice, to: &[Mailbox]) -> Result<(), Failure> {
@@ -232,7 +232,7 @@ impl Mail {
 
 fn parameters(config: &SmtpConfig) -> Result<TlsParameters, OpenError> {
     let mut builder = TlsParameters::builder(config.host.clone());
-    let mut named = PathBuf::from("the system's authorities");
+    let mut named = PathBuf::from("the system's CA certificates");
     if let Some(path) = &config.ca {
         let file = |error| OpenError::File { path: path.clone(), error };
         let pem = std::fs::read(path).map_err(file)?;

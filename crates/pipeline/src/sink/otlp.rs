@@ -94,7 +94,7 @@ impl Otlp {
 
 /// Returns the reason that is kept for a partial rejection.
 fn rejection(rejected: i64, sent: usize, why: &str) -> String {
-    let why = if why.is_empty() { "it does not say why" } else { why };
+    let why = if why.is_empty() { "no reason given" } else { why };
     if sent == 1 { why.to_owned() } else { format!("{rejected} of {sent} records that were sent together: {why}") }
 }
 

@@ -1,6 +1,5 @@
 //! The parts of a topology, as its file describes them.
 
-use super::read::tests;
 use crate::buffer::BufferConfig;
 use crate::sink::SinkConfig;
 use crate::source::SourceConfig;

@@ -3,7 +3,8 @@
 use super::check::name_fault;
 use super::finding::{Finding, Problem};
 use super::parts::{
-    COMPONENTS_MAX, Case, FILE_BYTES_MAX, Input, Lines, OWN_SINKS, SinkEntry, SourceEntry, Topology, TransformEntry,
+    CASES_MAX, COMPONENTS_MAX, Case, FILE_BYTES_MAX, Input, Lines, OWN_SINKS, SinkEntry, SourceEntry, Topology,
+    TransformEntry,
 };
 use serde::de::DeserializeOwned;
 use std::ops::Range;
@@ -216,7 +217,7 @@ impl<'t> Reading<'t> {
         let mut tests = Vec::new();
         for value in values.iter() {
             let line = self.line(value.span());
-            if tests.len() >= super::parts::CASES_MAX {
+            if tests.len() >= CASES_MAX {
                 self.found(line, None, Problem::TooMany);
                 break;
             }

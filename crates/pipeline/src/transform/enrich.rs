@@ -268,7 +268,7 @@ mod tests {
         assert_eq!(reason("same").unwrap(), ":3: 'X' is there twice");
         assert_eq!(reason("exactly"), None);
         write("k,b\n10.0.0.0/33,1\n");
-        assert_eq!(reason("network").unwrap(), ":2: '10.0.0.0/33' is no address and no network");
+        assert_eq!(reason("network").unwrap(), ":2: '10.0.0.0/33' is not an IP address or network");
         write("k,b\nx\n");
         assert!(reason("same").unwrap().starts_with(":2: "));
     }

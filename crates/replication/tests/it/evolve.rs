@@ -5,7 +5,7 @@ use model::{
     Evolved, EvolvedFields, Field, FieldId, FieldKind, Hlc, Merge, Record, Stamp, Value, VersionVector, index::value_of,
 };
 use proptest::prelude::*;
-use replication::evolve::{place, seen};
+use replication::evolve::{route_writes, seen};
 use replication::{FieldWrite, Op, OpKind, Writer, merge};
 
 const FIELD: FieldId = FieldId::new(1);
@@ -37,7 +37,7 @@ fn record(writes: &[Write], rules: &[Merge], order: &[usize]) -> Record {
         let Write { known, write } = &writes[*at];
         let mut fields = vec![(FIELD, write.clone())];
         if *known > 1 {
-            place(&mut fields, None, &evolved(&rules[..*known]));
+            route_writes(&mut fields, None, &evolved(&rules[..*known]));
         }
         // Each write is the only one of its region, so that they may arrive in any order.
         let stamp = Stamp { hlc: Hlc::new(1 + *at as u64, 0), origin: origin(*at), sequence: 1 };
@@ -80,7 +80,7 @@ fn a_value_that_is_replaced_does_not_stay_in_the_record() {
     let rules = [Merge::Lww, Merge::Max, Merge::Lww];
     let old = record(&[Write { known: 1, write: set(7, Merge::Lww) }], &rules, &[0]);
     let mut fields = vec![(FIELD, set(8, Merge::Lww))];
-    place(&mut fields, Some(&old), &evolved(&rules));
+    route_writes(&mut fields, Some(&old), &evolved(&rules));
     let nothing = FieldWrite::Set { value: Value::ABSENT, merge: Merge::Lww };
     assert_eq!(fields, [(FieldId::new(12), set(8, Merge::Lww)), (FIELD, nothing)]);
     let (deps, stamp) = (VersionVector::new(), Stamp { hlc: Hlc::new(9, 0), origin: origin(0), sequence: 2 });

@@ -37,7 +37,7 @@ enum DialError {
     Name { name: String, error: io::Error },
     #[error("this node's socket failed: {0}")]
     Local(io::Error),
-    #[error("no answer within {} s", DIAL_TIMEOUT.as_secs())]
+    #[error("no response within {} s", DIAL_TIMEOUT.as_secs())]
     Timeout,
     #[error("the other side does not speak this protocol")]
     Protocol,

@@ -22,10 +22,10 @@ impl BadgeConfig {
     pub fn problems(&self) -> Vec<Invalid> {
         let mut problems = file::problems(&self.paths, self.poll_milliseconds);
         if !self.columns.contains_key(&Column::Time) {
-            problems.push(Invalid::new("columns", "say which header holds the time: columns.time = \"…\""));
+            problems.push(Invalid::new("columns", "name the header that holds the time: columns.time = \"…\""));
         }
         if !self.columns.contains_key(&Column::Badge) && !self.columns.contains_key(&Column::Person) {
-            problems.push(Invalid::new("columns", "say which header holds `badge`, `person`, or both"));
+            problems.push(Invalid::new("columns", "name the header that holds `badge`, `person`, or both"));
         }
         if !self.delimiter.is_ascii() || matches!(self.delimiter, '"' | '\n' | '\r') {
             problems.push(Invalid::new("delimiter", "write one ASCII character, such as \",\" or \";\""));

@@ -6,7 +6,7 @@
 use super::super::counters::add;
 use super::super::net::Peer;
 use super::super::web::{Broken, read};
-use super::intake::{Form, Intake, Refusal};
+use super::intake::{Form, Intake, PATH, Refusal};
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::body::Incoming;
@@ -19,8 +19,6 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use tonic::body::Body;
 
-/// The only path.
-pub(super) const PATH: &str = "/v1/logs";
 /// The pause before a retry that a temporary error asks for, in seconds.
 const RETRY_SECONDS: &str = "5";
 

@@ -8,7 +8,7 @@ use opentelemetry_proto::tonic::logs::v1::LogRecord;
 use parking_lot::Mutex;
 use prost::Message as _;
 use std::sync::Arc;
-use super::{http, json, measure, record};
+use super::{json, measure, record};
 
 
 /// The maximum number of records in a request.
@@ -28,7 +28,7 @@ pub(super) enum Form {
 /// The reason why a request was refused.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Refusal {
-    #[error("only {}", http::PATH)]
+    #[error("only {}", PATH)]
     Path,
     #[error("only POST")]
     Method,
@@ -117,4 +117,8 @@ pub(super) fn decoded(form: Form, body: &[u8]) -> Result<ExportLogsServiceReques
         Form::Json => json::decode(body).map_err(|_| Refusal::Malformed),
     }
 }
+
+
+/// The only path of OTLP over HTTP.
+pub(super) const PATH: &str = "/v1/logs";
 

@@ -107,7 +107,7 @@ impl List {
             Self::Folded(rows) => rows.insert(fold(&key).into(), row),
             Self::Exact(rows) => rows.insert(key.as_str().into(), row),
             Self::Networks(rows) => {
-                let (bits, length) = network(&key).ok_or_else(|| format!("'{key}' is no address and no network"))?;
+                let (bits, length) = network(&key).ok_or_else(|| format!("'{key}' is not an IP address or network"))?;
                 rows.entry(std::cmp::Reverse(length)).or_default().insert(bits, row)
             }
         };

@@ -1,4 +1,4 @@
-//! The permissions concept of a tenant: its groups and custom roles, roles that exclude each other, and the people who
+//! The access policy of a tenant: its groups and custom roles, roles that exclude each other, and the people who
 //! decide.
 
 use crate::role::{Action, Grant};
@@ -6,29 +6,29 @@ use model::UserId;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The permissions concept of a tenant. Every change of it has a number of its own.
+/// The access policy of a tenant. Every change of it has a number of its own.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Concept {
+pub struct AccessPolicy {
     /// The number of the last change.
     pub version: u32,
-    /// The concept as it was written, in JSON.
+    /// The policy as it was written, in JSON.
     pub document: String,
-    /// The time of the first concept, in Unix milliseconds, from which on logs have to be reviewed.
+    /// The time of the first policy, in Unix milliseconds, from which on logs have to be reviewed.
     pub since_ms: u64,
     /// The groups, by name.
     pub groups: BTreeMap<String, Group>,
     /// The roles that nobody may hold together.
-    pub apart: Vec<Apart>,
+    pub apart: Vec<Separation>,
     /// The holders of offices.
     pub offices: BTreeMap<Office, Vec<Term>>,
     /// Those who act for others.
     pub deputies: Vec<Deputy>,
-    /// The attestations that everybody needs, such as `identity` and `nda`. Access rests while one is missing.
+    /// The attestations that everybody needs, such as `identity` and `nda`. Access is suspended while one is missing.
     pub needs: BTreeSet<String>,
 }
 
-/// Roles that nobody may hold together, by name.
-pub type Apart = BTreeSet<String>;
+/// A separation of duties: roles that nobody may hold together, by name.
+pub type Separation = BTreeSet<String>;
 
 /// An office that approves requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -122,7 +122,7 @@ impl GroupRole {
     }
 }
 
-impl Concept {
+impl AccessPolicy {
     /// Returns whether somebody acts for a person at a time: themselves, or as deputy.
     pub fn acts_for(&self, by: UserId, of: UserId, now_ms: u64) -> bool {
         let is_deputy = |deputy: &Deputy| deputy.of == of && deputy.term.holder == by && deputy.term.covers(now_ms);

@@ -12,7 +12,7 @@ use events::normalise::Unread;
 ///
 /// # Errors
 /// The reason why detection will never accept the event.
-pub(crate) fn fit(record: &Record) -> Result<(RawEvent, Unread), Refusal> {
+pub(crate) fn validate(record: &Record) -> Result<(RawEvent, Unread), Refusal> {
     let (raw, _, unread) = record.event()?;
     Ok((raw, unread))
 }
@@ -30,7 +30,7 @@ mod tests {
     }
 
     fn refusal(source: SourceKind, raw: &str) -> Option<&'static str> {
-        fit(&record(source, raw)).err().map(|refusal| refusal.label())
+        validate(&record(source, raw)).err().map(|refusal| refusal.label())
     }
 
     #[test]
@@ -53,7 +53,7 @@ mod tests {
             let position = Some(events::Position { stream: stream.into(), sequence: 7 });
             let bytes = line.to_owned().into();
             let raw = RawEvent { source: SourceKind::Syslog, received_ms: 1_781_489_104_000, position, bytes };
-            let (raw, unread) = fit(&Record::from(raw)).unwrap();
+            let (raw, unread) = validate(&Record::from(raw)).unwrap();
             let event = events::normalise::normalise(&raw).unwrap();
             assert_eq!(event.raw, line);
             (event.text("device.hostname").map(str::to_owned), unread.time)
@@ -74,7 +74,7 @@ mod tests {
             (Owner::Tenant("72f988bf"), Some("72f988bf")),
         ] {
             let record = Record { tenant: tenant.map(Into::into), ..record(SourceKind::Ndjson, &named) };
-            let event = normalise_for(&fit(&record).unwrap().0, owner).unwrap();
+            let event = normalise_for(&validate(&record).unwrap().0, owner).unwrap();
             assert_eq!(event.text("metadata.tenant_uid"), tenant);
             // It belongs to the product that wrote the event.
             let kept = (tenant != Some("72f988bf")).then_some("72f988bf");
@@ -92,6 +92,6 @@ mod tests {
             bytes: Default::default(),
         });
         record.set("message", text);
-        assert_eq!(fit(&record).unwrap_err().label(), "too_large");
+        assert_eq!(validate(&record).unwrap_err().label(), "too_large");
     }
 }

@@ -17,14 +17,14 @@ pub const PREFIX: &str = "hfp_";
 
 /// The time for which a secret is valid: a quarter.
 pub const SECRET_MS: u64 = 90 * DAY_MS;
-/// The time for which the secret before stays valid, so that all instances of the program can get the new one.
+/// The time for which the secret before stays valid, so that all instances of the service account can get the new one.
 pub const OVERLAP_MS: u64 = DAY_MS;
 
 const SECRET_BYTES: usize = 32;
 
-/// A program that has an account.
+/// A service account that has an account.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Program {
+pub struct ServiceAccount {
     /// The person who is responsible for it.
     pub owner: UserId,
     /// The time at which it ends, in Unix milliseconds.
@@ -32,26 +32,26 @@ pub struct Program {
     /// The networks from which it connects; empty for any.
     pub networks: Vec<Network>,
     /// The valid secrets, newest first.
-    pub secrets: Vec<ProgramSecret>,
+    pub secrets: Vec<ServiceAccountSecret>,
 }
 
 /// A secret as it is stored.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ProgramSecret {
+pub struct ServiceAccountSecret {
     pub(super) hash: [u8; 32],
     /// The time at which it expires, in Unix milliseconds.
     pub expires_ms: u64,
 }
 
-impl fmt::Debug for ProgramSecret {
+impl fmt::Debug for ServiceAccountSecret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "ProgramSecret(.., until {})", self.expires_ms)
     }
 }
 
-impl Program {
-    /// Draws a secret. The one before stays valid for a while, and earlier ones end. Returns the token, which is shown
-    /// once. It begins with the program's name.
+impl ServiceAccount {
+    /// Generates a secret. The one before stays valid for a while, and earlier ones end. Returns the token, which is shown
+    /// once. It begins with the service account's name.
     pub fn rotate(&mut self, name: &Login, now_ms: u64, entropy: &dyn Entropy) -> String {
         let mut bytes = [0; SECRET_BYTES];
         entropy.fill(&mut bytes);
@@ -61,7 +61,7 @@ impl Program {
             secret.expires_ms = secret.expires_ms.min(now_ms.saturating_add(OVERLAP_MS));
         }
         let expires_ms = now_ms.saturating_add(SECRET_MS).min(self.expires_ms);
-        self.secrets.insert(0, ProgramSecret { hash: sha256(token.as_bytes()), expires_ms });
+        self.secrets.insert(0, ServiceAccountSecret { hash: sha256(token.as_bytes()), expires_ms });
         token
     }
 }

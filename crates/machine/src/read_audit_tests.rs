@@ -2,12 +2,12 @@
 
 use crate::command::{Command, Outcome, Views};
 use crate::draft::AuditDraft;
-use crate::tests::Bed;
+use crate::tests::Fixture;
 use model::NodeId;
 
 #[test]
 fn each_read_is_written_once_however_often_it_arrives() {
-    let mut bed = Bed::new(1);
+    let mut fixture = Fixture::new(1);
     let mut send = |boot_id: u64, first: u64, count: u64| {
         let view = |number: u64| {
             let resource = Some(format!("{boot_id}.{number}"));
@@ -15,7 +15,7 @@ fn each_read_is_written_once_however_often_it_arrives() {
         };
         let drafts = (first..first + count).map(view).collect();
         let views = Views { node: NodeId::new(1), boot_id, first, drafts };
-        assert_eq!(bed.apply(&[Command::Views(views)]), [Outcome::Noted]);
+        assert_eq!(fixture.apply(&[Command::Views(views)]), [Outcome::Noted]);
     };
     send(7, 0, 2);
     send(7, 0, 2);
@@ -23,16 +23,16 @@ fn each_read_is_written_once_however_often_it_arrives() {
     // The node has started again, and counts anew.
     send(8, 0, 1);
     send(8, 0, 2);
-    let written: Vec<String> = bed.leaves().into_iter().filter_map(|leaf| leaf.resource).collect();
+    let written: Vec<String> = fixture.leaves().into_iter().filter_map(|leaf| leaf.resource).collect();
     assert_eq!(written, ["7.0", "7.1", "7.2", "7.3", "8.0", "8.1"]);
 }
 
 #[test]
 fn a_read_that_is_written_long_after_it_has_its_own_time() {
-    let mut bed = Bed::new(1);
-    let at_ms = [bed.wall_ms - 60_000, bed.wall_ms - 50];
+    let mut fixture = Fixture::new(1);
+    let at_ms = [fixture.wall_ms - 60_000, fixture.wall_ms - 50];
     let drafts = at_ms.map(|at_ms| (at_ms, AuditDraft::new(audit::Action::RecordView))).into();
-    bed.apply(&[Command::Views(Views { node: NodeId::new(1), boot_id: 1, first: 0, drafts })]);
-    let times: Vec<u64> = bed.leaves().iter().map(|leaf| leaf.time_ms).collect();
-    assert_eq!(times, [at_ms[0], bed.wall_ms]);
+    fixture.apply(&[Command::Views(Views { node: NodeId::new(1), boot_id: 1, first: 0, drafts })]);
+    let times: Vec<u64> = fixture.leaves().iter().map(|leaf| leaf.time_ms).collect();
+    assert_eq!(times, [at_ms[0], fixture.wall_ms]);
 }

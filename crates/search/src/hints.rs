@@ -23,7 +23,7 @@ const FIELDS_MAX: usize = 3;
 const SAMPLE_MAX: usize = 500;
 
 /// Returns the hints for a question that found these rows.
-pub(super) async fn doubts(
+pub(super) async fn find(
     snapshot: &Snapshot,
     question: &Question,
     text: &str,

@@ -108,11 +108,11 @@ fn is_alone(metrics: &RaftMetrics<Types>) -> bool {
 
 /// Asks the leader for read indices. Reads that arrive while a question is on its way share the next one.
 #[derive(Clone)]
-pub(crate) struct Asker {
+pub(crate) struct ReadIndexClient {
     waiting: mpsc::Sender<oneshot::Sender<Option<u64>>>,
 }
 
-impl Asker {
+impl ReadIndexClient {
     /// Creates an asker, and the task that asks.
     pub fn new(
         group: GroupId,

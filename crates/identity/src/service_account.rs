@@ -1,10 +1,10 @@
-//! Programs: application services and other software. A program has an account of its own, with secrets instead of a
-//! password: each is a long random token that the program sends with every request.
+//! Service accounts, for application services and other software. They have secrets instead of a password: each is a long
+//! random token that is sent with every request.
 //!
-//! Secrets overlap, so that a program gets the next one while the current one still works.
+//! Secrets overlap, so that a service gets the next one while the current one still works.
 
 pub use model::network::{Network, NotANetwork};
-pub use secret::{OVERLAP_MS, PREFIX, Program, ProgramSecret, SECRET_MS};
+pub use secret::{OVERLAP_MS, PREFIX, SECRET_MS, ServiceAccount, ServiceAccountSecret};
 
 use crate::session::{Claims, Holder};
 use crate::{Account, Profile, Role, Session, SessionError};
@@ -14,24 +14,24 @@ use model::duration::DAY_MS;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// The longest time for which a program can exist without a decision to keep it: a year.
+/// The longest time for which a service account can exist without a decision to keep it: a year.
 pub const LIFETIME_MS_MAX: u64 = 366 * DAY_MS;
-/// The highest number of networks from which a program connects.
+/// The highest number of networks from which a service account connects.
 pub const NETWORKS_MAX: usize = 16;
 /// The length of a secret in base64.
 const SECRET_CHARACTERS: usize = 43;
 
 impl Role {
-    /// Whether programs can have the role. Administrators are people.
+    /// Whether service accounts can have the role. Administrators are people.
     pub const fn is_for_programs(self) -> bool {
         !self.needs_second_factor()
     }
 }
 
-/// Verifies the token of a program that was received from `peer`, and returns a session for one request.
+/// Verifies the token of a service account that was received from `peer`, and returns a session for one request.
 ///
-/// `peer` is the address of the connection itself. `program` returns the current account of this name with its profile.
-/// `revoked` tells whether the program has ended this secret.
+/// `peer` is the address of the connection itself. `service account` returns the current account of this name with its profile.
+/// `revoked` tells whether the service account has ended this secret.
 pub fn verify(
     token: &str,
     peer: IpAddr,

@@ -25,7 +25,7 @@ const fn named_max(kind: EntityKind) -> usize {
 
 /// Entities, each with the number of events that concern it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Whom {
+pub struct EntityCounts {
     #[serde(with = "pairs")]
     events: BTreeMap<Entity, u64>,
     /// The number of occurrences of entities for which there was no room.
@@ -46,7 +46,7 @@ mod pairs {
     }
 }
 
-impl Whom {
+impl EntityCounts {
     /// Restores counts that were made earlier.
     pub fn of(events: impl IntoIterator<Item = (Entity, u64)>, beyond: u64) -> Self {
         Self { events: events.into_iter().collect(), beyond }
@@ -144,14 +144,14 @@ mod tests {
         Entity { kind: EntityKind::User, name: name.into() }
     }
 
-    fn whom(counts: &[(&str, u64)]) -> Whom {
-        Whom::of(counts.iter().map(|(name, events)| (user(name), *events)), 0)
+    fn whom(counts: &[(&str, u64)]) -> EntityCounts {
+        EntityCounts::of(counts.iter().map(|(name, events)| (user(name), *events)), 0)
     }
 
     #[test]
     fn the_same_name_is_counted_once_however_it_is_written() {
         let address = |name: &str| Entity { kind: EntityKind::Address, name: name.into() };
-        let mut whom = Whom::default();
+        let mut whom = EntityCounts::default();
         for written in ["203.0.113.9", "::ffff:203.0.113.9", "203.0.113.9:22", "-"] {
             whom.add(&address(written), 2);
         }
@@ -160,7 +160,7 @@ mod tests {
 
     #[test]
     fn who_finds_no_room_is_counted_and_nobody_takes_the_room_of_another_kind() {
-        let mut whom = Whom::default();
+        let mut whom = EntityCounts::default();
         for number in 0..1_000 {
             whom.add(&Entity { kind: EntityKind::Session, name: format!("s{number}").into() }, 1);
             whom.add(&user(&format!("u{number}")), 1);
@@ -177,7 +177,7 @@ mod tests {
         assert_eq!(later.news_to(&known), whom(&[("ann", 5), ("eve", 1)]));
         assert!(known.learn(&later) && !known.learn(&later) && !known.learn(&whom(&[("ann", 4)])));
         assert_eq!(known, later);
-        let mut full = Whom::default();
+        let mut full = EntityCounts::default();
         (0..256).for_each(|number| full.add(&user(&format!("u{number}")), 1));
         assert!(full.learn(&later) && !full.learn(&later), "who finds no room is counted once too");
         assert_eq!(full.beyond(), 7);
@@ -186,12 +186,12 @@ mod tests {
     proptest! {
         #[test]
         fn whoever_is_concerned_fits_into_a_record(names in proptest::collection::vec("[a-z\"\\\\]{1,300}", 0..600)) {
-            let mut whom = Whom::default();
+            let mut whom = EntityCounts::default();
             names.iter().for_each(|name| whom.add(&user(name), 1));
             let json = serde_json::to_string(&whom).unwrap();
             prop_assert!(json.len() < 40 * 1024, "{}", json.len());
-            prop_assert_eq!(serde_json::from_str::<Whom>(&json).unwrap(), whom.clone());
-            prop_assert_eq!(model::codec::decode::<Whom>(&model::codec::encode(&whom)), Ok(whom));
+            prop_assert_eq!(serde_json::from_str::<EntityCounts>(&json).unwrap(), whom.clone());
+            prop_assert_eq!(model::codec::decode::<EntityCounts>(&model::codec::encode(&whom)), Ok(whom));
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Tests of programs: their secrets, networks and end.
 
 use super::{Seed, account};
-use identity::program::{self, LIFETIME_MS_MAX, Network, OVERLAP_MS, Program, SECRET_MS};
+use identity::service_account::{self, LIFETIME_MS_MAX, Network, OVERLAP_MS, SECRET_MS, ServiceAccount};
 use identity::{Account, Grant, Profile, Role, SessionError};
 use model::{SessionId, TenantId, UserId};
 use std::net::IpAddr;
@@ -9,17 +9,17 @@ use std::sync::Arc;
 
 const NOW_MS: u64 = 1_800_000_000_000;
 
-fn billing(networks: &[&str]) -> Program {
+fn billing(networks: &[&str]) -> ServiceAccount {
     let networks = networks.iter().map(|network| network.parse().unwrap()).collect();
-    Program { owner: UserId::new(3), expires_ms: NOW_MS + LIFETIME_MS_MAX, networks, secrets: Vec::new() }
+    ServiceAccount { owner: UserId::new(3), expires_ms: NOW_MS + LIFETIME_MS_MAX, networks, secrets: Vec::new() }
 }
 
 /// Returns why a token is refused; nothing if it is accepted.
-fn refusal(program: &Program, account: &Account, token: &str, peer: &str, now_ms: u64) -> Option<&'static str> {
+fn refusal(program: &ServiceAccount, account: &Account, token: &str, peer: &str, now_ms: u64) -> Option<&'static str> {
     let profile = Profile { program: Some(program.clone()), ..Profile::default() };
     let find = |name: &str| (name == account.login.as_str()).then(|| (Arc::new(account.clone()), Arc::new(profile)));
     let peer: IpAddr = peer.parse().unwrap();
-    let verified = program::verify(token, peer, now_ms, |_: SessionId| false, find);
+    let verified = service_account::verify(token, peer, now_ms, |_: SessionId| false, find);
     let session = match verified {
         Ok(session) => session,
         Err(error) => return Some(error.code()),
@@ -34,7 +34,7 @@ fn a_secret_works_until_a_while_after_the_next_one() {
     let carol = account(5, vec![Grant::whole(Role::Agent)]);
     let mut program = billing(&[]);
     let first = program.rotate(&carol.login, NOW_MS, &Seed(1));
-    let check = |program: &Program, token: &str, now_ms| refusal(program, &carol, token, "192.0.2.1", now_ms);
+    let check = |program: &ServiceAccount, token: &str, now_ms| refusal(program, &carol, token, "192.0.2.1", now_ms);
     assert_eq!(check(&program, &first, NOW_MS), None);
     assert_eq!(check(&program, &first, NOW_MS + SECRET_MS), Some("session-expired"));
     let second = program.rotate(&carol.login, NOW_MS, &Seed(2));
@@ -64,9 +64,9 @@ fn a_program_ends_with_its_account_and_comes_from_its_networks() {
     }
     let disabled = Account { disabled: true, ..carol.clone() };
     assert_eq!(refusal(&program, &disabled, &token, "10.1.0.1", NOW_MS), Some("account-disabled"));
-    let over = Program { expires_ms: NOW_MS, ..program };
+    let over = ServiceAccount { expires_ms: NOW_MS, ..program };
     assert_eq!(refusal(&over, &carol, &token, "10.1.0.1", NOW_MS), Some("session-expired"));
-    let revoked = program::verify(
+    let revoked = service_account::verify(
         &token,
         "10.1.0.1".parse().unwrap(),
         NOW_MS,
@@ -74,7 +74,10 @@ fn a_program_ends_with_its_account_and_comes_from_its_networks() {
         |_| {
             Some((
                 Arc::new(carol),
-                Arc::new(Profile { program: Some(Program { expires_ms: u64::MAX, ..over }), ..Profile::default() }),
+                Arc::new(Profile {
+                    program: Some(ServiceAccount { expires_ms: u64::MAX, ..over }),
+                    ..Profile::default()
+                }),
             ))
         },
     );
