@@ -14,7 +14,7 @@ use node::world::{SystemClock, SystemEntropy};
 use serde_json::{Value, json};
 use std::io::{BufRead as _, Write as _};
 
-const DAY_MS: u64 = 24 * 60 * 60 * 1000;
+use model::duration::DAY_MS;
 
 /// One's own account.
 #[derive(Subcommand)]

@@ -117,7 +117,7 @@ pub struct Scope {
     #[arg(long)]
     tenant: Option<String>,
     /// The length of the time span, such as 30m, 24h or 7d. It ends at --to.
-    #[arg(long, default_value = "24h", value_parser = milliseconds)]
+    #[arg(long, default_value = "24h", value_parser = model::duration::parse)]
     since: u64,
     /// The start of the time span, such as 2026-11-24T03:00:00Z. Replaces --since.
     #[arg(long)]
@@ -125,20 +125,6 @@ pub struct Scope {
     /// The end of the time span; by default now.
     #[arg(long)]
     to: Option<jiff::Timestamp>,
-}
-
-fn milliseconds(text: &str) -> Result<u64, String> {
-    let wrong = || format!("'{text}' is not a time like 30m, 24h or 7d");
-    let (number, unit) = text.split_at(text.len() - text.chars().last().map_or(0, char::len_utf8));
-    let number: u64 = number.parse().map_err(|_| wrong())?;
-    let unit_ms = match unit {
-        "s" => 1_000,
-        "m" => 60_000,
-        "h" => 3_600_000,
-        "d" => 24 * 3_600_000,
-        _ => return Err(wrong()),
-    };
-    number.checked_mul(unit_ms).ok_or_else(wrong)
 }
 
 impl Scope {
@@ -411,9 +397,9 @@ mod tests {
 
     #[test]
     fn times_are_numbers_with_a_unit() {
-        assert_eq!((milliseconds("30m"), milliseconds("7d")), (Ok(1_800_000), Ok(604_800_000)));
+        assert_eq!((model::duration::parse("30m"), model::duration::parse("7d")), (Ok(1_800_000), Ok(604_800_000)));
         for text in ["", "7", "d", "-1h", "1ä", "99999999999999999999d"] {
-            assert!(milliseconds(text).is_err(), "{text}");
+            assert!(model::duration::parse(text).is_err(), "{text}");
         }
     }
 

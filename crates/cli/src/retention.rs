@@ -5,10 +5,10 @@ use super::show::{self, print, rows, text};
 use anyhow::{Context, ensure};
 use clap::Subcommand;
 use holdfast_client::Method;
-use node::duration::{parse_span, span};
+use model::duration::{format as span, parse as parse_span};
 use serde_json::{Map, Value, json};
 
-const DAY_MS: u64 = 24 * 3600 * 1000;
+use model::duration::DAY_MS;
 const PATH: &str = "/v1/retention";
 
 /// The times for which data is kept.

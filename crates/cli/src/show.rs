@@ -2,7 +2,7 @@
 
 /// Escapes a value for the query of a URL.
 pub use holdfast_client::encode as query;
-pub use node::duration::{parse_span, span};
+pub use model::duration::{format as span, parse as parse_span};
 
 use super::remote::Remote;
 use anyhow::Context;

@@ -26,7 +26,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(5);
 const TELL_EVERY: Duration = Duration::from_secs(12 * 60 * 60);
 /// The remaining validity below which a certificate is reported. People need time to renew it.
 const SOON_MS: u64 = 30 * DAY_MS;
-const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
+use model::duration::DAY_MS;
 
 /// The API's certificate and key. A replacement is used from the next connection on.
 #[derive(Debug)]

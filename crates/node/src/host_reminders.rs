@@ -21,7 +21,7 @@ const GRACE_MS: u64 = 14 * DAY_MS;
 const LOGS_GRACE_MS: u64 = 3 * DAY_MS;
 /// The time before its end from which on a program's secret is reported.
 const SOON_MS: u64 = 14 * DAY_MS;
-const DAY_MS: u64 = 24 * 60 * 60 * 1000;
+use model::duration::DAY_MS;
 
 /// Reminds people until the node stops.
 pub(crate) async fn run(node: Arc<Node>) {
@@ -91,8 +91,8 @@ fn due(control: &Control, node: NodeId, now_ms: u64) -> Vec<AuditDraft> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use identity::access::{Access, Concept, REVIEW_MS, Stage, Wish};
-    use identity::program::{Program, SECRET_MS};
+    use identity::access::{Access, AccessPolicy, AccessRequest, REVIEW_MS, Stage};
+    use identity::service_account::{SECRET_MS, ServiceAccount};
     use identity::{Account, Grant, Login, Profile, Role};
     use model::entropy::Entropy;
     use model::{RegionId, Tenant, UserId};
@@ -108,12 +108,13 @@ mod tests {
     fn people_are_reminded_of_reviews_and_of_secrets_that_end() {
         let mut control = Control::default();
         let (user, tenant) = (UserId::new(1), TenantId::PLATFORM);
-        let wish = Wish { group: "g".into(), purpose: "p".into(), why: "w".into(), until_ms: u64::MAX };
+        let wish = AccessRequest { group: "g".into(), purpose: "p".into(), why: "w".into(), until_ms: u64::MAX };
         let access = Access { stage: Stage::Granted(0), ..Access::new(1, tenant, user, wish) };
         control.access.accesses.insert(1, Arc::new(access.clone()));
         control.access.accesses.insert(2, Arc::new(Access { id: 2, is_emergency: true, ..access }));
         let login = Login::parse("billing").unwrap();
-        let mut program = Program { owner: user, expires_ms: u64::MAX, networks: Vec::new(), secrets: Vec::new() };
+        let mut program =
+            ServiceAccount { owner: user, expires_ms: u64::MAX, networks: Vec::new(), secrets: Vec::new() };
         program.rotate(&login, 0, &Fixed);
         let account = Account {
             id: user,
@@ -147,7 +148,7 @@ mod tests {
             tables: Vec::new(),
         };
         control.tenants.insert(acme.id, Arc::new(acme));
-        let concept = Concept { version: 1, since_ms: SECRET_MS, ..Concept::default() };
+        let concept = AccessPolicy { version: 1, since_ms: SECRET_MS, ..AccessPolicy::default() };
         control.access.concepts.insert(TenantId::new(5), Arc::new(concept));
         let week_ms = LogKind::FailedLogins.every_ms();
         let logs = |control: &Control| {

@@ -7,7 +7,6 @@ pub mod bootstrap;
 pub mod config;
 pub mod data_keys;
 pub mod driver;
-pub mod duration;
 pub mod event_log;
 pub mod handlers;
 pub mod host;

@@ -69,7 +69,7 @@ impl Zone {
 
 /// Parses the time between two rounds, to milliseconds.
 pub(super) fn interval(text: &str) -> Result<u64> {
-    let every_ms = node::duration::parse_span(text).map_err(anyhow::Error::msg)?;
+    let every_ms = model::duration::parse(text)?;
     ensure!(every_ms >= EVERY_MS_MIN, "at least a minute");
     Ok(every_ms)
 }

@@ -10,7 +10,7 @@ use api::types::{
     AccessAct, AccessDecision, AccessList, AccessOf, AccessPeople, AccessPerson, AccessPersonChanges, AccessStep,
     AccessView, AccessWish, Attestation as AttestationView, Caller, ConceptView, LogKind, LogReview, SignLogReview,
 };
-use identity::access::{Access, Act, Attestation, Refused, Stage, Wish};
+use identity::access::{Access, AccessRequest, Act, Attestation, Refused, Stage};
 use identity::{Account, Action, Profile, ScopeError, Session};
 use machine::control::access::AccessOrder;
 use machine::control::{Control, ControlCommand, ControlOutcome};
@@ -221,14 +221,14 @@ fn attest(profile: &mut Profile, name: &str, AttestationView { how, until_ms }: 
     Ok(())
 }
 
-fn checked(wish: AccessWish) -> Answer<Wish> {
+fn checked(wish: AccessWish) -> Answer<AccessRequest> {
     if !(1..=PURPOSE_BYTES_MAX).contains(&wish.purpose.len()) {
         return Err(Problem::invalid("purpose", format!("1 to {PURPOSE_BYTES_MAX} bytes")));
     }
     if wish.why.trim().is_empty() {
         return Err(Problem::invalid("why", "a reason is needed"));
     }
-    Ok(Wish { group: wish.group, purpose: wish.purpose, why: wish.why, until_ms: wish.until_ms })
+    Ok(AccessRequest { group: wish.group, purpose: wish.purpose, why: wish.why, until_ms: wish.until_ms })
 }
 
 fn stage(access: &Access, now_ms: u64) -> &'static str {
@@ -345,7 +345,7 @@ impl Node {
             hash: hex::encode(step.hash),
             why: step.why.clone(),
         };
-        let Wish { group, purpose, why, until_ms } = access.wish.clone();
+        let AccessRequest { group, purpose, why, until_ms } = access.wish.clone();
         let concept = control.access.concept(access.tenant);
         let roles = self.concept_view(access.tenant).groups.remove(&group).map(|group| group.roles);
         let used_ms = self.used_ms(access);

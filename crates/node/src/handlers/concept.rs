@@ -6,7 +6,7 @@ use api::problem::{Problem, Violation};
 use api::types::{
     AccessGroup, AccessRole, ConceptView, CustomRole, Deputy as DeputyView, Grant as GrantView, Term as TermView,
 };
-use identity::access::{Concept, Deputy, Group, GroupRole, Office, Term};
+use identity::access::{AccessPolicy, Deputy, Group, GroupRole, Office, Term};
 use identity::role::GRANTS_MAX;
 use identity::{Action, Role};
 use model::{TenantId, UserId};
@@ -36,7 +36,7 @@ impl Node {
     }
 
     /// Checks a concept and resolves its names. The error lists all faults.
-    pub(super) fn compiled_concept(&self, tenant: TenantId, view: &ConceptView) -> Answer<Concept> {
+    pub(super) fn compiled_concept(&self, tenant: TenantId, view: &ConceptView) -> Answer<AccessPolicy> {
         let mut faults = Faults(Vec::new());
         let counts = [("groups", view.groups.len()), ("roles", view.roles.len()), ("apart", view.apart.len())];
         for (at, _) in counts.into_iter().filter(|(_, count)| *count > ITEMS_MAX) {
@@ -77,7 +77,7 @@ impl Node {
             return Err(Problem::Invalid { violations: faults.0 });
         }
         let before = self.control().access.concept(tenant);
-        Ok(Concept {
+        Ok(AccessPolicy {
             since_ms: if before.version == 0 { self.world.clock.wall_ms() } else { before.since_ms },
             version: view.version.saturating_add(1),
             document: serde_json::to_string(view).expect("names and numbers have a JSON form"),

@@ -10,8 +10,8 @@ use api::types::{
     Caller, Grant as GrantView, NewProgram, NewSecret, ProgramChanges, ProgramList, ProgramView, UserView,
 };
 use identity::password::PasswordHash;
-use identity::program::{LIFETIME_MS_MAX, NETWORKS_MAX, Network, PREFIX, Program};
-use identity::{Account, Action, Grant, Login, Profile, Role, Session, SessionError, program};
+use identity::service_account::{LIFETIME_MS_MAX, NETWORKS_MAX, Network, PREFIX, ServiceAccount};
+use identity::{Account, Action, Grant, Login, Profile, Role, Session, SessionError, service_account};
 use machine::control::{Control, ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
 use model::{SessionId, TenantId, UserId};
@@ -31,7 +31,7 @@ impl api::core::Programs for Node {
         self.needs_new_nodes()?;
         let login = Login::parse(&request.name).map_err(|error| Problem::invalid("name", error.to_string()))?;
         let owner = request.owner.as_deref().unwrap_or(session.account().login.as_str());
-        let mut program = Program {
+        let mut program = ServiceAccount {
             owner: self.owner(session, tenant, owner)?,
             expires_ms: self.program_end(request.expires_ms)?,
             networks: networks(&request.networks)?,
@@ -140,7 +140,7 @@ impl Node {
                 let id = control.user(name)?.id;
                 Some((control.standing(id, now_ms)?, control.profile(id)))
             };
-            program::verify(token, caller.address, now_ms, |session| !stands(session), find)
+            service_account::verify(token, caller.address, now_ms, |session| !stands(session), find)
         })
     }
 
@@ -246,9 +246,9 @@ fn networks(named: &[String]) -> Answer<Vec<Network>> {
         return Err(Problem::invalid("networks", format!("at most {NETWORKS_MAX}")));
     }
     let parse = |(index, network): (usize, &String)| {
-        network
-            .parse()
-            .map_err(|error: program::NotANetwork| Problem::invalid(format!("networks[{index}]"), error.to_string()))
+        network.parse().map_err(|error: service_account::NotANetwork| {
+            Problem::invalid(format!("networks[{index}]"), error.to_string())
+        })
     };
     named.iter().enumerate().map(parse).collect()
 }

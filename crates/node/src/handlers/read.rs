@@ -329,7 +329,7 @@ impl Node {
     /// Returns the field of a conflict. If the merge rule was changed, records have its values under other ids too.
     fn field_of(&self, tenant: &model::Tenant, conflict: &Conflict) -> FieldId {
         let details = self.control().details(tenant.id, conflict.table).unwrap_or_default();
-        let has_place = |field: &model::Evolved| field.places.iter().any(|place| place.id == conflict.field);
+        let has_place = |field: &model::Evolved| field.slots.iter().any(|place| place.id == conflict.field);
         details.evolved.iter().find(|(_, field)| has_place(field)).map_or(conflict.field, |(id, _)| *id)
     }
 

@@ -111,6 +111,6 @@ pub(super) fn last_field(target: &Target) -> FieldId {
     let whole = target.tenant.tables.iter().filter(|table| table.id == target.table.id);
     let retired = target.details.iter().flat_map(|details| &details.retired);
     let fields = whole.flat_map(|table| &table.fields).chain(retired).map(|field| field.id);
-    let places = target.evolved().values().flat_map(|field| &field.places).map(|place| place.id);
+    let places = target.evolved().values().flat_map(|field| &field.slots).map(|place| place.id);
     fields.chain(places).max().unwrap_or_default()
 }

@@ -42,7 +42,7 @@ impl Target {
     /// Returns whether an operation that writes the field with this id in a record writes this field of the table.
     pub fn is_place_of(&self, field: FieldId, written: FieldId) -> bool {
         let evolved = self.evolved().get(&field);
-        field == written || evolved.is_some_and(|field| field.places.iter().any(|place| place.id == written))
+        field == written || evolved.is_some_and(|field| field.slots.iter().any(|place| place.id == written))
     }
     /// Returns the fields that determine entity tags, or `None` if the session may see all fields.
     pub fn seen(&self) -> Option<BTreeSet<FieldId>> {
@@ -50,8 +50,7 @@ impl Target {
     }
     /// Returns the names of the fields, for the audit log.
     pub fn names(&self) -> BTreeMap<FieldId, String> {
-        let places =
-            |field: &Field| self.evolved().get(&field.id).map(|field| field.places.clone()).unwrap_or_default();
+        let places = |field: &Field| self.evolved().get(&field.id).map(|field| field.slots.clone()).unwrap_or_default();
         let ids = |field: &Field| places(field).into_iter().map(|place| place.id).chain([field.id]);
         let named = |field| ids(field).map(|id| (id, field.name.clone())).collect::<Vec<_>>();
         self.table.fields.iter().flat_map(named).collect()

@@ -13,7 +13,7 @@ use machine::entry::Edition;
 use model::cluster::Environment;
 use model::{Table, TenantId};
 
-const DAY_MS: u64 = 24 * 3600 * 1000;
+use model::duration::DAY_MS;
 /// The longest time that can be set, in days.
 const DAYS_MAX: u64 = 36_500;
 /// The size limit of the reason of a legal hold, in bytes.

@@ -9,7 +9,7 @@ use keyring::SigningKey;
 use model::time::Clock;
 use std::path::Path;
 
-const DAY_MS: u64 = 86_400_000;
+use model::duration::DAY_MS;
 /// The number of backups whose files are checked at once.
 const AT_ONCE: usize = 128;
 

@@ -50,7 +50,7 @@ const OVERDUE_INTERVALS: u64 = 3;
 const OVERDUE_MS_MIN: u64 = 300_000;
 /// The interval at which a lasting fault is recorded again.
 const TOLD_EVERY_MS: u64 = 3_600_000;
-const DAY_MS: u64 = 86_400_000;
+use model::duration::DAY_MS;
 
 /// Returns the leased tasks of a region that is backed up.
 pub fn tasks(to: Arc<Destination>) -> Vec<Arc<dyn LeasedTask>> {

@@ -2,7 +2,7 @@
 
 use crate::node::Node;
 use detection::engine::Effect;
-use detection::{Alert, MatchRecord, Whom};
+use detection::{Alert, EntityCounts, MatchRecord};
 use machine::Defect;
 use machine::command::{Condition, Transact, record};
 use machine::control::platform;
@@ -55,7 +55,7 @@ pub(crate) fn written(node: &Node, effect: Effect) -> Option<Transact> {
 }
 
 /// Decodes the entities that a burst's events concern. Returns none if the field is missing or invalid.
-pub(crate) fn told_whom(text: Option<&str>) -> Whom {
+pub(crate) fn told_whom(text: Option<&str>) -> EntityCounts {
     let json = text.and_then(|text| text.get(COUNT_DIGITS..));
     let read = json.map(serde_json::from_str).transpose();
     read.inspect_err(|error| tracing::error!(%error, "the entities that an alert concerns cannot be decoded"))

@@ -35,7 +35,7 @@ use std::time::Duration;
 const TICK: Duration = Duration::from_secs(1);
 /// The pause while there is nothing to erase.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
-const DAY_MS: u64 = 24 * 3600 * 1000;
+use model::duration::DAY_MS;
 
 /// The reason why an erasure does not go on. It is tried again.
 #[derive(Debug, thiserror::Error)]

@@ -10,7 +10,7 @@ use crate::records::{put_json, transact};
 use api::core::Answer;
 use api::problem::Problem;
 use detection::entity;
-use detection::{Alert, AlertId, Entity, IncidentId, Whom};
+use detection::{Alert, AlertId, Entity, EntityCounts, IncidentId};
 use incidents::{self, Change, ChangeKind, Effect, Incident, IncidentEngine, IncidentIndex, Input};
 use machine::command::{Condition, Row, Select, Transact};
 use machine::control::platform;
@@ -283,7 +283,7 @@ pub(crate) struct Stored {
     /// The time of the burst's last event, in milliseconds since 1970.
     pub last_ms: Option<u64>,
     /// The entities that its events concern, including those of the burst, with the number of events for each.
-    pub whom: Whom,
+    pub whom: EntityCounts,
 }
 
 impl Stored {

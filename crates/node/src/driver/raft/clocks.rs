@@ -245,7 +245,7 @@ mod tests {
     }
 
     const NOON_MS: u64 = 12 * HOUR_MS;
-    const HOUR_MS: u64 = 3_600_000;
+    use model::duration::HOUR_MS;
 
     fn told(clocks: &Clocks, all: &[(u64, u64)]) {
         let at_ms = clocks.monotonic_ms();

@@ -89,7 +89,7 @@ mod tests {
         }
     }
 
-    const DAY_MS: u64 = 86_400_000;
+    use model::duration::DAY_MS;
 
     #[test]
     fn a_clock_that_is_a_day_ahead_does_not_decide_what_time_it_is() {

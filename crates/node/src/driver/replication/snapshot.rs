@@ -109,7 +109,7 @@ fn scope(node: &Node, partition: PartitionId, to: RegionId) -> Option<Scope> {
             let rules =
                 table.fields.iter().chain(&details.retired).flat_map(|field| match details.evolved.get(&field.id) {
                     // Each place of a field merges by the rule that the field had then.
-                    Some(evolved) => evolved.places.iter().map(|place| (place.id, place.merge)).collect(),
+                    Some(evolved) => evolved.slots.iter().map(|place| (place.id, place.merge)).collect(),
                     None => vec![(field.id, field.merge)],
                 });
             let minima = rules.filter(|(_, merge)| *merge == Merge::Min).map(|(field, _)| (table.id, field));

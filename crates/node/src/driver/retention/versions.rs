@@ -10,7 +10,7 @@ use model::{Hlc, TableId, TenantId};
 use std::io;
 use tokio::time::Instant;
 
-const DAY_MS: u64 = 24 * 3600 * 1000;
+use model::duration::DAY_MS;
 
 /// The progress of a pass through all versions.
 #[derive(Default)]

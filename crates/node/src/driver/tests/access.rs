@@ -4,7 +4,7 @@ use super::bed::{Bed, Scripted, until};
 use crate::driver::access::{notices, uses};
 use api::core::Access as _;
 use api::types::AccessView;
-use identity::access::{Concept, Group, GroupRole};
+use identity::access::{AccessPolicy, Group, GroupRole};
 use identity::{Account, Action, Grant, Profile, Role};
 use machine::control::ControlCommand;
 use machine::draft::AuditDraft;
@@ -33,7 +33,7 @@ impl Bed {
                 Group { owner, roles, purposes: [].into(), days_max: 9, is_automatic: false, emergency_hours: 4 };
             (role.name().to_owned(), group)
         });
-        let concept = Concept { version: 1, groups: groups.into(), ..Concept::default() };
+        let concept = AccessPolicy { version: 1, groups: groups.into(), ..AccessPolicy::default() };
         let set = ControlCommand::SetConcept { tenant: TenantId::PLATFORM, concept, draft: draft() };
         self.node.propose_control(&set).await.unwrap();
     }

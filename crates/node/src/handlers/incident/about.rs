@@ -4,7 +4,7 @@ use super::kinds::status;
 use api::types::{About, Concerned, IncidentSummary, RelatedIncident, RuleNote};
 use detection::entity;
 use detection::rules::RuleSet;
-use detection::{Entity, EntityKind, IncidentId, Whom};
+use detection::{Entity, EntityCounts, EntityKind, IncidentId};
 use incidents::{Incident, IncidentIndex};
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ const KINDS: [EntityKind; 8] = {
     [User, Address, Host, Badge, Session, Tenant, Node, Region]
 };
 
-pub(in crate::handlers) fn about(whom: &Whom) -> Vec<About> {
+pub(in crate::handlers) fn about(whom: &EntityCounts) -> Vec<About> {
     let of = |kind: EntityKind| {
         let mut all: Vec<(&Entity, u64)> = whom.iter().filter(|(entity, _)| entity.kind == kind).collect();
         all.sort_by_key(|(_, events)| std::cmp::Reverse(*events));
@@ -31,7 +31,7 @@ pub(in crate::handlers) fn about(whom: &Whom) -> Vec<About> {
     KINDS.into_iter().map(of).filter(|about| about.count > 0).collect()
 }
 
-pub(in crate::handlers) fn concerned(whom: &Whom) -> Vec<Concerned> {
+pub(in crate::handlers) fn concerned(whom: &EntityCounts) -> Vec<Concerned> {
     whom.iter().map(|(entity, events)| one(entity, events)).collect()
 }
 
@@ -113,7 +113,7 @@ pub(super) fn alike(incidents: Vec<IncidentSummary>) -> Vec<IncidentSummary> {
 /// Adds a summary of the entities of all incidents that a row stands for.
 pub(super) fn tell_about(board: &IncidentIndex, row: &mut IncidentSummary) {
     let ids = std::iter::once(&row.id).chain(&row.alike).filter_map(|id| id.parse::<IncidentId>().ok());
-    let mut whom = Whom::default();
+    let mut whom = EntityCounts::default();
     ids.filter_map(|id| board.get(id)).for_each(|incident| whom.absorb(&incident.whom()));
     row.about = about(&whom);
 }

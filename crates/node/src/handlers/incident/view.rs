@@ -13,7 +13,7 @@ use api::types::{
 use detection::attack::Mapping;
 use detection::entity;
 use detection::rules::RuleSet;
-use detection::{Entity, VersionId, Whom};
+use detection::{Entity, EntityCounts, VersionId};
 use incidents::breach::{self, Clock, ClockState};
 use incidents::mute::{Mute, quiet_until_ms};
 use incidents::risk::{self, Risk, Weights};
@@ -212,7 +212,7 @@ fn attack(incident: &Incident) -> AttackView {
     }
 }
 
-fn graph_view(board: &IncidentIndex, incident: &Incident, whom: &Whom, now: &Now) -> EntityGraph {
+fn graph_view(board: &IncidentIndex, incident: &Incident, whom: &EntityCounts, now: &Now) -> EntityGraph {
     let found = graph::graph(incident);
     let events: BTreeMap<&Entity, u64> = whom.iter().collect();
     let mut entities: Vec<EntityView> = Vec::with_capacity(found.entities.len());
