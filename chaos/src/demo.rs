@@ -6,6 +6,7 @@ mod outage;
 mod proof;
 mod store;
 mod summary;
+mod tour;
 mod transfers;
 
 use crate::cluster::Lab;

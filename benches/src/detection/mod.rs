@@ -8,6 +8,7 @@ mod agreement;
 mod beside;
 mod events;
 mod latency;
+mod rate;
 mod reload;
 mod values;
 

@@ -1,13 +1,12 @@
 //! Feeds events to a detector and measures its rate.
 
-use anyhow::{Context as _, Result, bail};
+use super::events::EVENTS_PER_MS;
+use anyhow::{Result, bail};
+use detection::RawEvent;
 use detection::engine::{Detector, Effect, Input, Options};
 use detection::rules::RuleSet;
 use detection::sigma::RuleError;
-use detection::RawEvent;
-use super::events::{EVENTS_PER_MS, raw};
 use serde::Serialize;
-
 
 /// The number of events between ticks of the detector.
 pub(super) const TICK_EVERY: usize = 1_000 * EVENTS_PER_MS as usize;
@@ -126,4 +125,3 @@ pub(super) fn thread_seconds() -> f64 {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
     time.tv_sec as f64 + time.tv_nsec as f64 / 1e9
 }
-

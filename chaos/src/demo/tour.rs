@@ -13,7 +13,6 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-
 /// A step in the report.
 #[derive(Serialize)]
 pub(super) struct Step {
@@ -127,4 +126,3 @@ impl Tour {
 pub(super) fn ms(duration: Duration) -> String {
     format!("{:.0} ms", duration.as_secs_f64() * 1_000.0)
 }
-

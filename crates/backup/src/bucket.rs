@@ -4,6 +4,7 @@
 //! be read too.
 
 mod access;
+mod client;
 mod documents;
 mod download;
 mod upload;

@@ -6,7 +6,6 @@ use crate::error::{Error, Kind, Problem};
 use crate::nodes::Nodes;
 use crate::request::{Request, WITHIN};
 use http::{Method, StatusCode};
-use rustls::pki_types::pem::PemObject as _;
 use serde::Deserialize;
 use serde_json::json;
 use std::path::Path;

@@ -2,6 +2,7 @@
 
 pub(crate) mod find;
 pub(crate) mod follow;
+mod record;
 
 pub use record::Record;
 

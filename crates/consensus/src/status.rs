@@ -3,6 +3,7 @@
 use crate::state::Raft;
 use crate::types::Types;
 use model::{GroupId, NodeId};
+use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::ForwardToLeader;
 use openraft::{RaftMetrics, ServerState};
 use serde::{Deserialize, Serialize};

@@ -5,7 +5,6 @@
 pub use crate::entity::{Entity, EntityCache, EntityKind, SUMMARY_TEXT_CHARACTERS_MAX, fields_of};
 pub use crate::summary::EventSummary;
 
-use crate::entity::entity;
 use crate::entity_counts::EntityCounts;
 use crate::id::{AlertId, Digest, EventId, SemanticHash};
 use serde::{Deserialize, Serialize};

@@ -5,7 +5,6 @@ use keyring::chunk::TAG_SIZE_BYTES;
 use keyring::seal::DoesNotOpen;
 use keyring::{ChunkKey, Secret};
 use std::io;
-use std::os::unix::fs::FileExt as _;
 
 /// The content of a chunk. Only the last one may be shorter.
 pub(crate) const CHUNK_BYTES: usize = 64 << 10;

@@ -3,6 +3,7 @@
 //! Attributes that are not kept are ignored, because directories send all that they have. Nothing here gives a role or
 //! sets a password.
 
+mod error;
 mod path;
 mod schema;
 

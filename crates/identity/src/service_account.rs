@@ -3,6 +3,8 @@
 //!
 //! Secrets overlap, so that a service gets the next one while the current one still works.
 
+mod secret;
+
 pub use model::network::{Network, NotANetwork};
 pub use secret::{OVERLAP_MS, PREFIX, SECRET_MS, ServiceAccount, ServiceAccountSecret};
 

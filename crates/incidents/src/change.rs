@@ -61,7 +61,7 @@ pub enum ChangeKind {
         /// The time of the last event.
         last_ms: u64,
         /// The entities concerned, as far as they were not recorded before.
-        #[serde(default, skip_serializing_if = "Whom::is_empty")]
+        #[serde(default, skip_serializing_if = "EntityCounts::is_empty")]
         whom: EntityCounts,
     },
     /// A person acknowledged the incident.

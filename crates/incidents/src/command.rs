@@ -1,6 +1,6 @@
 //! Inputs and outputs of the incident engine.
 
-pub use crate::refusal::Refusal;
+use crate::refusal::Refusal;
 
 use crate::breach::ClockKind;
 use crate::change::Change;

@@ -27,11 +27,14 @@ mod state;
 mod status;
 pub mod timeline;
 
+pub use alert_line::AlertLine;
 pub use change::{AHEAD_MS_MAX, Change, ChangeError, ChangeKind, Order};
-pub use command::{Effect, IncidentCommand, Input, Refusal};
+pub use command::{Effect, IncidentCommand, Input};
 pub use engine::{IncidentEngine, JOIN_WINDOW_MS, Options};
 pub use index::IncidentIndex;
-pub use state::{Acknowledgement, Alarm, AlertLine, Cause, Entry, Incident, Priority, Status, Suppression};
+pub use refusal::Refusal;
+pub use state::{Acknowledgement, Alarm, Cause, Entry, Incident, Suppression};
+pub use status::{Priority, Status};
 
 /// The most alerts that join one incident; a further one opens another incident.
 pub const ALERTS_MAX: usize = 256;

@@ -1,7 +1,7 @@
 //! The current state of an incident: the result of folding its changes.
 
-pub use crate::alert_line::AlertLine;
-pub use crate::status::{Priority, Status};
+use crate::alert_line::AlertLine;
+use crate::status::{Priority, Status};
 
 use crate::EVENTS_MAX;
 use crate::breach::Clock;

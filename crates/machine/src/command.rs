@@ -2,9 +2,10 @@
 //!
 //! Everything in a command was decided before it was proposed, except what depends on the state.
 
+mod outcome;
 pub(crate) mod remove;
 mod report;
-mod write;
+pub(crate) mod write;
 
 pub use outcome::{Found, IDEMPOTENCY_KEPT_MS, IdempotencyRow, Outcome, Refusal, Refused, Written};
 pub use report::{Report, Row};

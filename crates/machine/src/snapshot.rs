@@ -6,6 +6,7 @@
 //!
 //! A record that a piece lacks counts as deleted if the source had seen it. So no piece is joined before it is verified.
 
+mod piece;
 mod source;
 mod verify;
 

@@ -1,6 +1,7 @@
 //! Transactions: checks preconditions and applies operations. Writes one change log entry for the transaction and one
 //! audit log entry for each operation.
 
+use crate::command::write::Want;
 use crate::command::write::{PLAIN, Rules};
 use crate::command::{
     Condition, Deferral, IDEMPOTENCY_KEPT_MS, Idempotency, IdempotencyRow, KnownTable, OperationChange, Outcome,
@@ -12,7 +13,6 @@ use crate::data::Step;
 use crate::draft::AuditDraft;
 use crate::entry::BATCH_BYTES;
 use crate::keys;
-use crate::stock::Want;
 use crate::view::stored;
 use identity::FieldMask;
 use model::codec::encode;

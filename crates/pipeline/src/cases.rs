@@ -9,7 +9,7 @@ use crate::record::{Record, nested};
 use crate::source::Last;
 use crate::topology::Finding;
 use crate::topology::described::source_kind;
-use crate::topology::parts::{ALERTS, AUDIT, DETECTOR, INCIDENTS, Topology, received_ms};
+use crate::topology::parts::{ALERTS, AUDIT, DETECTOR, INCIDENTS, Topology};
 use crate::validate::validate;
 use events::SourceKind;
 use events::event::Fields;

@@ -6,6 +6,7 @@ pub mod record;
 mod record_tests;
 pub mod rewind;
 pub mod seen;
+mod state;
 pub mod table;
 
 pub use seen::WriteId;

@@ -9,6 +9,7 @@ mod follow;
 mod history;
 mod judge;
 mod pages;
+mod run;
 mod secrets;
 mod setup;
 mod verify;

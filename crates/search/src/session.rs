@@ -10,7 +10,6 @@ use datafusion::execution::memory_pool::GreedyMemoryPool;
 use datafusion::execution::runtime_env::{RuntimeEnv, RuntimeEnvBuilder};
 use datafusion::execution::{SessionStateBuilder, SessionStateDefaults, TaskContext};
 use datafusion::prelude::{SessionConfig, SessionContext};
-use futures::TryStreamExt as _;
 use std::sync::Arc;
 
 /// The allowed scalar functions.

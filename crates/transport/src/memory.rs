@@ -5,6 +5,7 @@
 //! reaction until the deadline or the end of the connection, and a dead process sends nothing.
 
 mod stream;
+mod world;
 
 pub use world::{Conditions, IDLE_TIMEOUT, Leg, Traffic};
 

@@ -8,8 +8,10 @@
 //! Received data must never cause a panic, and each service has its own limits.
 
 mod dial;
+mod error;
 mod hello;
 mod serve;
+mod shared;
 mod slot;
 mod stream;
 mod tls;
@@ -335,7 +337,7 @@ impl Shared {
         let slot = slot.ok_or(LinkError::Unreachable(to))?;
         // The loss of a connection may only be detected on use. In that case one new connection is tried.
         for _ in 0..2 {
-            let connection: Connection = dial::connection(self, &slot).await?;
+            let connection = dial::connection(self, &slot).await?;
             if let Ok((send, receive)) = connection.open_bi().await {
                 return Ok((slot, send, receive));
             }

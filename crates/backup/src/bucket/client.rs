@@ -1,17 +1,13 @@
 //! The S3 client that a bucket, its uploads and its downloads share.
 
-use futures::{StreamExt as _, TryStreamExt as _};
-use object_store::ObjectStore as _;
 use object_store::aws::AmazonS3;
-use object_store::client::{HttpClient, HttpConnector as _};
-use object_store::list::PaginatedListStore as _;
+use object_store::client::HttpClient;
 use object_store::path::Path;
 use std::fmt::Display;
 use std::io::{self, ErrorKind};
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 use tokio::runtime::Runtime;
-
 
 /// The time limit of a request with all its attempts, which only a response that never ends reaches.
 const DONE_WITHIN: Duration = Duration::from_secs(1_800);
@@ -35,7 +31,7 @@ pub(super) struct Shared {
 }
 
 /// A runtime that may be dropped inside another one.
-pub(super) struct OwnRuntime(Option<Runtime>);
+pub(super) struct OwnRuntime(pub(super) Option<Runtime>);
 
 impl OwnRuntime {
     pub(super) fn block_on<T>(&self, work: impl Future<Output = T>) -> T {
@@ -120,4 +116,3 @@ impl Shared {
         self.of(name, kind, format!("{advice} ({:.300})", detail.as_deref().unwrap_or(said)))
     }
 }
-

@@ -1,10 +1,9 @@
 //! A record as the API returns it.
 
 use crate::error::Error;
-use serde::de::DeserializeOwned;
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
-
 
 /// A record. Its `etag` changes with each write.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
@@ -29,4 +28,3 @@ impl Record {
         T::deserialize(&self.fields).map_err(|error| Error::Unreadable(format!("record {}: {error}", self.key)))
     }
 }
-

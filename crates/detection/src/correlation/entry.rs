@@ -1,11 +1,10 @@
 //! The inputs and results of correlations: entries, their order, and the watermarks up to which they are complete.
 
-use crate::summary::EventSummary;
+use crate::alert::Alert;
 use crate::id::EventId;
+use crate::summary::EventSummary;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
-use crate::alert::Alert;
-
 
 /// The maximum number of pending entries of one key. Beyond it the older half is finalised early.
 pub const OPEN_MAX: usize = 65_536;
@@ -159,7 +158,6 @@ impl OrderKey {
     }
 }
 
-
 /// A satisfied window, as counted by correlations of correlations.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Occurrence {
@@ -174,7 +172,6 @@ pub(super) struct Said {
     pub(super) occurrence: Occurrence,
     pub(super) alert: Option<Arc<Alert>>,
 }
-
 
 /// A satisfied window: the entry that identifies it, and its events, each once and ordered by time.
 #[derive(Debug)]
@@ -201,7 +198,5 @@ impl Satisfied {
     }
 }
 
-
 /// The size of an entry's order key in bytes.
 pub(super) const ORDER_BYTES: usize = 8 + 8 + 16 + 4;
-

@@ -8,6 +8,7 @@
 mod absent;
 mod burst;
 mod delta;
+mod entry;
 mod key;
 mod pending;
 mod reading;
@@ -17,7 +18,6 @@ mod window_state;
 
 pub(crate) use burst::Growth;
 pub(crate) use delta::Delta;
-pub use entry::OPEN_MAX;
 pub(crate) use entry::{Amount, Entry, GroupKey, Held, Occurrence, OrderKey, Pace, Source, Watermark, Watermarks};
 pub(crate) use reading::{EvictionCounts, Outcome};
 pub(crate) use shape::{Measure, Shape, number, parts, within};

@@ -41,7 +41,7 @@ pub(super) fn of_regex(expression: &str) -> Option<Vec<String>> {
 
 fn required(hir: &Hir) -> Option<Vec<String>> {
     match hir.kind() {
-        HirKind::Empty | HirKind::Scanned(_) => None,
+        HirKind::Empty | HirKind::Look(_) => None,
         HirKind::Literal(_) | HirKind::Class(_) => single(hir).map(|text| vec![text]),
         HirKind::Capture(capture) => required(&capture.sub),
         HirKind::Repetition(repetition) => {
@@ -70,7 +70,7 @@ fn of_concat(parts: &[Hir]) -> Option<Vec<String>> {
     let mut candidates: Vec<Vec<String>> = Vec::new();
     let mut run = String::new();
     for part in parts {
-        if let HirKind::Scanned(_) = part.kind() {
+        if let HirKind::Look(_) = part.kind() {
             continue;
         }
         match single(part) {

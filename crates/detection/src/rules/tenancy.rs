@@ -7,7 +7,6 @@
 use super::RuleSet;
 use super::bitmap::Bitmap;
 use crate::sigma::Audience;
-use events::event::TENANT_FIELD;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

@@ -7,7 +7,7 @@ use super::keys::{Failure, at, header, missing, wrong};
 use super::matcher::Selection;
 use super::pipeline::Pipeline;
 use super::rule::{Body, Extra, ExtraKind, Filter, FilterTarget, Rule};
-use super::selection::{mapping, selection, selections};
+use super::selection::{mapping, selections};
 use super::view::FieldNames;
 use super::yaml::{self, canonical, log_source, strings};
 use super::{Correlation, FILE_SIZE_BYTES_MAX, LogSourceFilter, condition, correlate, scan};

@@ -6,7 +6,6 @@ use super::effect::{Effect, Reading, Taxonomy};
 use super::error::RuleError;
 use super::keys::{Failure, at, missing, wrong};
 use super::matcher::{Node, Selection};
-use super::pipeline::Pipeline;
 use super::selection::selections;
 use super::view::{FieldNames, View};
 use super::{Header, LogSourceFilter, scan};

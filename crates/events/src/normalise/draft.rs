@@ -6,7 +6,6 @@ use bytes::Bytes;
 use serde_json::Value;
 use std::collections::BTreeSet;
 
-
 /// The parts of an event that are missing because they were absent or could not be read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Unread {
@@ -90,4 +89,3 @@ impl Draft {
         })
     }
 }
-

@@ -5,6 +5,7 @@
 pub mod audit;
 mod badge;
 pub mod containers;
+mod draft;
 mod flat;
 pub mod journal;
 pub mod json;

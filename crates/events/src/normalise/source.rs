@@ -45,8 +45,11 @@ pub const OS_FIELD: &str = "device.os.type_id";
 /// The class of an OCSF event; zeros if the event is not OCSF.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Class {
+    /// The class.
     pub class_uid: u32,
+    /// The activity within the class.
     pub activity_id: u32,
+    /// The operating system, from [`OS_FIELD`].
     pub os_type_id: u64,
 }
 

@@ -22,8 +22,9 @@ pub mod field {
     pub const CHANNEL: &str = "Channel";
     /// The event's number.
     pub const EVENT_ID: &str = "EventID";
-    /// The provider's name in rules; `PROVIDERS` holds its names in shippers.
+    /// The provider's name in rules.
     pub const PROVIDER: &str = "Provider_Name";
+    /// Its names in shippers.
     pub const PROVIDERS: [&str; 2] = ["ProviderName", "SourceName"];
     /// Lists of values without names.
     pub const VALUES: [&str; 2] = ["StringInserts", "EventData"];

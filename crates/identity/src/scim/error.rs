@@ -1,6 +1,5 @@
 //! Errors of SCIM requests.
 
-
 /// The reason why a request is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{detail}")]
@@ -14,4 +13,3 @@ pub struct ScimError {
 pub(super) fn refuse(kind: &'static str, detail: impl Into<String>) -> ScimError {
     ScimError { kind, detail: detail.into() }
 }
-

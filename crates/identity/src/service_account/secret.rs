@@ -1,16 +1,15 @@
 //! The stored part of a service account: its networks, its expiry and its secrets.
 
-use model::network::Network;
 use crate::Login;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use keyring::mac::sha256;
+use model::UserId;
 use model::duration::DAY_MS;
 use model::entropy::Entropy;
-use model::UserId;
+use model::network::Network;
 use serde::{Deserialize, Serialize};
 use std::fmt;
-
 
 /// The beginning of every secret, by which scanners find those that were published by mistake.
 pub const PREFIX: &str = "hfp_";
@@ -65,4 +64,3 @@ impl ServiceAccount {
         token
     }
 }
-

@@ -4,7 +4,6 @@ use super::write::Deferral;
 use model::{FieldId, Hlc, Record, Stamp, VersionVector};
 use serde::{Deserialize, Serialize};
 
-
 /// The outcome of a command. New variants go last.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Outcome {
@@ -111,4 +110,3 @@ pub struct IdempotencyRow {
     /// The time of the transaction.
     pub hlc: Hlc,
 }
-

@@ -1,7 +1,6 @@
 //! The commands that stop writes to data and remove it.
 
 use crate::draft::AuditDraft;
-use crate::keys;
 use model::{Hlc, NodeId, Origin, PartitionId, TableId, TenantId, VersionVector};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

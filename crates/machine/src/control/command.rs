@@ -7,7 +7,7 @@ use super::rotation::RotationChange;
 use super::state::{Discarded, Source};
 use super::table::TableChange;
 use crate::draft::AuditDraft;
-use identity::access::{Access, AccessPolicy, LogKind};
+use identity::access::{AccessPolicy, LogKind};
 use identity::{Account, Profile, SessionKey};
 use model::{FieldKind, Merge, Quota, RegionId, TableId, TenantId};
 use serde::{Deserialize, Serialize};

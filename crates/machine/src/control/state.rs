@@ -1,6 +1,6 @@
 //! The state of the control plane, as every node keeps it in memory, and the outcome of a change to it.
 
-use crate::compat::{Edition, edition};
+use crate::compat::Edition;
 use crate::keys;
 use crate::view::View;
 use identity::access::{Access, AccessPolicy, LogKind};

@@ -8,9 +8,10 @@ use crate::tests::{account, cluster};
 use consensus::Machine as _;
 use identity::access::{AccessPolicy, AccessRequest, Act, Attestation, Group, GroupRole, Office, Stage, Term};
 use identity::profile::{CRITICAL_PASSWORD_MS_MAX, EARLIER_MAX, PASSWORD_MS_MAX};
-use identity::{Grant, RecoveryCode, Role};
-use model::GroupId;
+use identity::{Account, Grant, Profile, RecoveryCode, Role};
 use model::entropy::Entropy;
+use model::{GroupId, UserId};
+use std::collections::BTreeMap;
 use storage::{Engine as _, MemoryEngine};
 
 struct Fixed;

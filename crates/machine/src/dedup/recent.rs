@@ -1,15 +1,14 @@
 //! The identities of the events that were stored last.
 
 use crate::command::Identity;
-use crate::view::{stored, View};
 use crate::keys;
+use crate::view::{View, stored};
 use model::codec::encode;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::ops::Bound;
 use storage::StateStore;
-
 
 /// The time for which an identity is kept.
 pub const REMEMBERED_MS: u64 = 3600 * 1000;
@@ -70,4 +69,3 @@ impl Recent {
         self.kept.push_back((number, kept));
     }
 }
-

@@ -3,12 +3,10 @@
 use crate::command::Written;
 use crate::keys;
 use model::{FieldId, Hlc, Origin, PartitionId, Record, RegionId, TableId, TenantId, VersionVector};
-use replication::join::Copy;
 use replication::{Conflict, Position};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use storage::Keyspace;
-
 
 /// The highest number of rows in a piece.
 pub(super) const PIECE_ROWS: usize = 1_000;
@@ -168,4 +166,3 @@ pub struct Scope {
 pub(super) fn after(key: &[u8]) -> Vec<u8> {
     [key, &[0]].concat()
 }
-

@@ -6,6 +6,7 @@ mod check;
 pub(crate) mod described;
 mod finding;
 pub mod graph;
+pub(crate) mod parts;
 mod read;
 
 pub use check::{Finding, Problem};

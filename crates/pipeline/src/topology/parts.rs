@@ -4,12 +4,11 @@ use crate::buffer::BufferConfig;
 use crate::sink::SinkConfig;
 use crate::source::SourceConfig;
 use crate::transform::TransformConfig;
+use serde::Deserialize;
+use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
-use serde::Deserialize;
-use serde_json::{Map, Value};
-
 
 /// The maximum number of components in a topology.
 pub const COMPONENTS_MAX: usize = 256;
@@ -124,7 +123,6 @@ pub enum Kind {
     Sink,
 }
 
-
 /// The maximum number of tests in a file.
 pub const CASES_MAX: usize = 1_000;
 /// The default time of receipt: 2026-01-01.
@@ -156,4 +154,3 @@ pub struct Case {
 pub(crate) fn received_ms() -> u64 {
     RECEIVED_MS
 }
-

@@ -1,10 +1,9 @@
 //! Settings of transforms in the topology file.
 
+use super::{BadTransform, Transform, enrich, filter, normalise, parse, redact, route, sample};
 use serde::Deserialize;
 use std::path::Path;
 use std::sync::Arc;
-use super::{enrich, filter, normalise, parse, redact, route, sample, BadTransform, Transform};
-
 
 /// The settings of a transform.
 #[derive(Clone, Debug, Deserialize)]
@@ -67,4 +66,3 @@ impl TransformConfig {
         }
     }
 }
-

@@ -4,11 +4,13 @@
 //! reason, or leaves it out as configured. Transforms never wait and keep no state between records.
 
 pub mod condition;
+mod config;
 pub mod enrich;
 pub mod filter;
 pub mod normalise;
 pub mod parse;
 pub mod redact;
+mod refusal;
 pub mod route;
 pub mod sample;
 pub mod schema;

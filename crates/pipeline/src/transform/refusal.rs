@@ -2,7 +2,6 @@
 
 use events::RejectReason;
 
-
 /// The reason why a record became a dead letter.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
@@ -63,4 +62,3 @@ impl Refusal {
         }
     }
 }
-

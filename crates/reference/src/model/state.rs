@@ -1,10 +1,9 @@
 //! The state of the model of a tenant.
 
-use super::seen::{WriteId, Seen};
+use super::seen::{Seen, WriteId};
 use super::table::{Presence, Table};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-
 
 /// A write or an erasure. Times count from the beginning of the run.
 #[derive(Clone, Debug, Default)]
@@ -67,4 +66,3 @@ pub struct Model {
     /// The acknowledged writes that got something that only one may get, and whether the constraint held before them.
     pub claims: BTreeMap<String, (WriteId, bool)>,
 }
-

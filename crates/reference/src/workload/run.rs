@@ -1,6 +1,7 @@
 //! The state of a run that all its clients share, and the sending of requests.
 
 use crate::model::Model;
+use crate::model::rewind::Window;
 use crate::route::Call;
 use crate::{Administrator, Check, Cluster, Node, Response, Route, Sent, Swarm};
 use parking_lot::Mutex;
@@ -9,8 +10,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
-use crate::model::rewind::Window;
-
 
 /// The number of violations that are kept. The first ones matter most.
 const VIOLATIONS_MAX: usize = 10;
@@ -200,13 +199,11 @@ pub(super) fn next_page(response: &Response) -> Option<String> {
     response.body["next_page_token"].as_str().map(str::to_owned)
 }
 
-
 /// A moment that can be restored, with the state of each tenant around it.
 pub struct Point {
     pub(super) unix_ms: u64,
     pub(super) windows: Vec<Window>,
 }
-
 
 /// The time for which a one-time code is the current one, in milliseconds.
 const STEP_MS: u64 = 30_000;
@@ -232,4 +229,3 @@ impl Device {
         }
     }
 }
-

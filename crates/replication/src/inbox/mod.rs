@@ -134,14 +134,6 @@ impl Inbox {
         };
         heads.iter().map(missing).sum()
     }
-    /// Returns the weight of all uncommitted changes, proposed or waiting for dependencies.
-    pub fn held_weight(&self) -> u64 {
-        self.queues.weight()
-    }
-    /// Returns the third regions that this peer relays.
-    pub fn relays(&self) -> &BTreeSet<RegionId> {
-        &self.relay
-    }
 
     /// Returns the time in monotonic milliseconds by which [`Input::Tick`] must be passed to [`Inbox::step`].
     pub fn next_deadline(&self) -> Option<u64> {

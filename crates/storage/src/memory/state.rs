@@ -170,7 +170,7 @@ pub(super) struct State {
     pub(super) writes_left: Option<usize>,
     pub(super) failed: Option<String>,
     pub(super) queue: VecDeque<Submission>,
-    pub(super) log: state::LogState,
+    pub(super) log: LogState,
     pub(super) spaces: BTreeMap<String, SpaceState>,
     pub(super) counters: LogCounters,
 }

@@ -1,7 +1,7 @@
 //! The open database of a group, which its store, snapshots, checkpoints and installs share.
 
 use super::error::{Part, io_error};
-use super::generation::{self, Generation};
+use super::generation::Generation;
 use super::options::Shared;
 use crate::batch::Keyspace;
 use parking_lot::{Condvar, Mutex, RwLock};

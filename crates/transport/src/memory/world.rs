@@ -9,7 +9,6 @@ use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-
 /// Time without a path after which a connection is lost, as over QUIC.
 pub const IDLE_TIMEOUT: Duration = Duration::from_secs(6);
 
@@ -177,4 +176,3 @@ impl World {
         [cut, ended(one), ended(other)].into_iter().flatten().min()
     }
 }
-

@@ -5,8 +5,6 @@ use quinn::VarInt;
 use std::io;
 use std::net::SocketAddr;
 
-
-
 /// The reason for closing a connection or stream, as sent to the other side.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u32)]
@@ -54,5 +52,3 @@ pub enum QuicError {
         error: io::Error,
     },
 }
-
-

@@ -1,18 +1,17 @@
 //! The state that the tasks of a QUIC link share.
 
+use super::slot::Slot;
 use crate::identity::{Identity, IdentityError};
 use crate::link::{Handler, Peer, Service};
 use model::NodeId;
 use model::entropy::Entropy;
 use quinn::{Connection, Endpoint};
-use super::slot::Slot;
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use tokio::sync::Semaphore;
-use tokio::task::{JoinSet, JoinError};
-
+use tokio::task::{JoinError, JoinSet};
 
 /// Maximum number of refusals in the status.
 const REFUSALS_MAX: usize = 16;
@@ -42,7 +41,6 @@ pub(super) struct Places {
 }
 
 impl Shared {
-
     pub(super) fn slot_or_new(&self, node: NodeId) -> Arc<Slot> {
         let mut slots = self.slots.lock().expect("no holder panics");
         slots.entry(node).or_insert_with(|| Slot::new(node, None)).clone()
@@ -84,7 +82,6 @@ impl Shared {
     }
 }
 
-
 /// Logs a panic of a task. It is a bug, but must not stop the node.
 pub(super) fn report(done: Result<(), JoinError>) {
     if let Err(error) = done
@@ -93,4 +90,3 @@ pub(super) fn report(done: Result<(), JoinError>) {
         tracing::error!(%error, "a task of a link panicked");
     }
 }
-

@@ -73,9 +73,11 @@ const SERVICES: &[(&str, &str)] = &[
     ("windows powershell", "powershell-classic"),
 ];
 
-/// The channels of Defender, and of Sysmon on Windows and on Linux, in lower case.
+/// The channel of Defender, in lower case.
 pub const DEFENDER: &str = "microsoft-windows-windows defender/operational";
+/// The channel of Sysmon, in lower case.
 pub const SYSMON: &str = "microsoft-windows-sysmon/operational";
+/// The channel of Sysmon on Linux, in lower case.
 pub const SYSMON_ON_LINUX: &str = "linux-sysmon/operational";
 
 /// Returns whether Windows has a channel with this name.

@@ -1,15 +1,16 @@
 //! Takes the body of an OTLP request, over either protocol, and hands its records over.
 
+use super::{json, measure, record};
 use crate::source::handover::{Framed, Handover, NotDurable};
 use crate::source::web::{Broken, Budget, Share};
 use bytes::Bytes;
-use opentelemetry_proto::tonic::collector::logs::v1::{ExportLogsPartialSuccess, ExportLogsServiceRequest, ExportLogsServiceResponse};
+use opentelemetry_proto::tonic::collector::logs::v1::{
+    ExportLogsPartialSuccess, ExportLogsServiceRequest, ExportLogsServiceResponse,
+};
 use opentelemetry_proto::tonic::logs::v1::LogRecord;
 use parking_lot::Mutex;
 use prost::Message as _;
 use std::sync::Arc;
-use super::{json, measure, record};
-
 
 /// The maximum number of records in a request.
 pub const RECORDS_MAX: usize = 64 * 1024;
@@ -72,7 +73,12 @@ pub(super) struct Intake {
 impl Intake {
     /// Sends the records of a body to the pipeline and waits until they are durable. The response has the number of
     /// rejected records.
-    pub(super) async fn take(&self, form: Form, body: Bytes, share: &Mutex<Share>) -> Result<ExportLogsServiceResponse, Refusal> {
+    pub(super) async fn take(
+        &self,
+        form: Form,
+        body: Bytes,
+        share: &Mutex<Share>,
+    ) -> Result<ExportLogsServiceResponse, Refusal> {
         let (lines, handover) = self.lines(form, &body, share)?;
         drop(body);
         let rejected = lines.iter().filter(|line| line.is_err()).count();
@@ -87,7 +93,12 @@ impl Intake {
 
     /// Converts a body into lines, and returns them with the handover to use. Releases the memory that is no longer
     /// needed.
-    pub(super) fn lines(&self, form: Form, body: &[u8], share: &Mutex<Share>) -> Result<(Vec<Framed>, Handover), Refusal> {
+    pub(super) fn lines(
+        &self,
+        form: Form,
+        body: &[u8],
+        share: &Mutex<Share>,
+    ) -> Result<(Vec<Framed>, Handover), Refusal> {
         let weight = match form {
             Form::Protobuf => measure::protobuf(body).ok_or(Refusal::Malformed)?,
             Form::Json => measure::json(body),
@@ -118,7 +129,5 @@ pub(super) fn decoded(form: Form, body: &[u8]) -> Result<ExportLogsServiceReques
     }
 }
 
-
 /// The only path of OTLP over HTTP.
 pub(super) const PATH: &str = "/v1/logs";
-

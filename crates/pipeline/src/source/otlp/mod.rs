@@ -6,6 +6,7 @@
 
 mod grpc;
 mod http;
+mod intake;
 mod json;
 mod measure;
 mod record;
@@ -21,10 +22,8 @@ use crate::tls::ServerTls;
 use events::SourceKind;
 use futures::future::BoxFuture;
 use hyper::service::service_fn;
-use intake::{EXPANSION_MAX, Form, Intake, decoded};
+use intake::Intake;
 use model::time::Clock;
-use opentelemetry_proto::tonic::logs::v1::LogRecord;
-use prost::Message as _;
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::net::SocketAddr;
@@ -154,6 +153,8 @@ impl Source for Otlp {
 
 #[cfg(fuzzing)]
 pub(super) fn fuzz(body: &[u8]) {
+    use intake::{EXPANSION_MAX, Form, decoded};
+    use opentelemetry_proto::tonic::logs::v1::LogRecord;
     let whole = body.len();
     for (form, weight) in [(Form::Protobuf, measure::protobuf(body)), (Form::Json, Some(measure::json(body)))] {
         // A body that cannot be measured is refused before decoding.
@@ -168,7 +169,7 @@ pub(super) fn fuzz(body: &[u8]) {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use super::intake::{Form, decoded};
     use proptest::prelude::*;
 
     proptest! {
