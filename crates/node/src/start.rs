@@ -36,7 +36,6 @@ use detection::rollout::RolloutLimits;
 use disk::Back;
 use identity::{Account, Policy, SessionKey};
 use keyring::SigningKey;
-use machine::Defect;
 use machine::control::ControlMachine;
 use machine::data::{DataMachine, Observer};
 use machine::evaluate::Prepare;

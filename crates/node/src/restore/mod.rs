@@ -17,7 +17,6 @@ use ::backup::segment::{self, Segment};
 use ::backup::store::Download;
 use ::backup::{Catalog, Chain, Decrypt, SegmentReader};
 use anyhow::Context as _;
-use machine::Defect;
 use std::io;
 use std::sync::Arc;
 use storage::Batch;
