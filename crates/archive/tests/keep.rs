@@ -3,7 +3,6 @@
 
 mod common;
 
-use archive::layout::HOUR_MS;
 use archive::merge::Merge;
 use archive::question::Progress;
 use archive::retain::{Hold, Policy, Why};

@@ -145,7 +145,6 @@ fn fields_of(node: &Node, fields: &mut BTreeSet<FieldId>) {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use crate::report::known::OWN_FIELDS;
     use events::normalise::normalise;
     use events::{RawEvent, SourceKind};

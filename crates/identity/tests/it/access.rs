@@ -240,7 +240,7 @@ fn suspended_access_comes_back_by_its_owner_and_within_the_concept() {
         assert!(matches!(desk.act(&mut access, by, Act::Resume), Err(Refused::NotYours(_))));
     }
     desk.attested.clear();
-    assert!(matches!(desk.act(&mut access, OWNER, Act::Resume), Err(Refused::AccessPolicy { .. })));
+    assert!(matches!(desk.act(&mut access, OWNER, Act::Resume), Err(Refused::Concept { .. })));
     Desk::new().act(&mut access, OWNER, Act::Resume).unwrap();
     assert_eq!((access.is_active(NOW_MS), access.losses(NOW_MS)), (true, 1));
 }
