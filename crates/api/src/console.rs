@@ -1,6 +1,6 @@
 //! The files of the web console. They contain no data and need no session: the console gets everything from the API.
 //!
-//! `npm run build` in `crates/api/console` makes them.
+//! `npm run build` in `crates/console` makes them.
 
 use crate::guard::Api;
 use crate::routes::raw;
@@ -18,11 +18,11 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
 
 /// The path, content type and content of each file.
 const FILES: [(&str, &str, &[u8]); 5] = [
-    ("/console", "text/html; charset=utf-8", include_bytes!("../console/src/index.html")),
-    ("/console/icon.svg", "image/svg+xml", include_bytes!("../console/src/icon.svg")),
-    ("/console/main.js", "text/javascript; charset=utf-8", include_bytes!("../console/dist/main.js")),
-    ("/console/main.css", "text/css; charset=utf-8", include_bytes!("../console/dist/main.css")),
-    ("/console/licences.txt", "text/plain; charset=utf-8", include_bytes!("../console/dist/licences.txt")),
+    ("/console", "text/html; charset=utf-8", include_bytes!("../../console/src/index.html")),
+    ("/console/icon.svg", "image/svg+xml", include_bytes!("../../console/src/icon.svg")),
+    ("/console/main.js", "text/javascript; charset=utf-8", include_bytes!("../../console/dist/main.js")),
+    ("/console/main.css", "text/css; charset=utf-8", include_bytes!("../../console/dist/main.css")),
+    ("/console/licences.txt", "text/plain; charset=utf-8", include_bytes!("../../console/dist/licences.txt")),
 ];
 
 pub(crate) fn router() -> Router<Api> {

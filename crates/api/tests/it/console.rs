@@ -1,4 +1,4 @@
-//! Tests for the files of the web console. Its pages are tested in a browser, by `crates/api/console/tests`.
+//! Tests for the files of the web console. Its pages are tested in a browser, by `crates/console/tests`.
 
 use crate::client::Client;
 

@@ -5,7 +5,7 @@ import { expect, type Page } from "@playwright/test";
 import { answer, card, click, settled, test } from "./bed/fixtures";
 import { breakIn, CONTACTS, conflict, guesses, incidentOf, traffic, wish } from "./bed/world";
 
-const FOLDER = "../../../docs/operate/console";
+const FOLDER = "../../docs/operate/console";
 const ROUNDS = 5;
 
 test.use({ nodes: "3,1,1" });
