@@ -19,7 +19,7 @@ export default defineConfig({
     viewport: { width: 1440, height: 900 },
     launchOptions: {
       executablePath: process.env.CHROMIUM ?? execSync("command -v chromium", { encoding: "utf8" }).trim(),
-      // The cluster has an authority of its own, and passkeys need a page without certificate errors.
+      // The cluster has its own CA, and passkeys need a page without certificate errors.
       args: ["--ignore-certificate-errors", "--disable-gpu"],
     },
   },

@@ -14,9 +14,9 @@ import { Dialogs } from "./ui/dialog";
 import { Empty, Failure, Heading } from "./ui/parts";
 import { Toasts } from "./ui/toast";
 
-/** The interval at which the session is read, which also shows that the node answers. */
+/** The interval at which the session is read, which also shows that the node responds. */
 const SESSION_MS = 3000;
-const ANSWER_MS = 5000;
+const RESPONSE_MS = 5000;
 
 export function App() {
   const current = useStore(token);
@@ -24,7 +24,7 @@ export function App() {
 }
 
 function Frame() {
-  const me = useLoad(() => body(api.GET("/v1/me", { signal: AbortSignal.timeout(ANSWER_MS) })), [], SESSION_MS);
+  const me = useLoad(() => body(api.GET("/v1/me", { signal: AbortSignal.timeout(RESPONSE_MS) })), [], SESSION_MS);
   const { page } = useStore(route);
   if (!me.data) return <Failure error={me.error} />;
   if (me.data.must_change_password) return <FirstPassword hasCode={me.data.user.mfa} />;
@@ -68,7 +68,7 @@ const NoPage = () => (
   </>
 );
 
-/** Offers the other nodes if this one is lost. Their addresses are loaded while it still answers. */
+/** Offers the other nodes if this one is lost. Their addresses are loaded while it still responds. */
 function Outage({ error }: { error?: Error }) {
   const endpoints = useLoad(() => body(api.GET("/v1/endpoints")), []);
   if (!error) return null;

@@ -63,7 +63,7 @@ async function logOut() {
     await api.DELETE("/v1/sessions/current");
     setToken(null);
   } catch (error) {
-    setToken(null, `This browser has forgotten the session, but the cluster may not have: ${asError(error).message}`);
+    setToken(null, `You are logged out in this browser, but the session may still be valid: ${asError(error).message}`);
   }
   go(link(""));
 }

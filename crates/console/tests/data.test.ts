@@ -1,7 +1,7 @@
 import { expect } from "@playwright/test";
 import type { Schema } from "../src/api/client";
-import { card, click, expectAccessible, test } from "./bed/fixtures";
-import { CONTACTS, conflict, MARKUP } from "./bed/world";
+import { card, click, expectAccessible, test } from "./fixtures/browser";
+import { CONTACTS, conflict, MARKUP } from "./fixtures/world";
 
 test("the loser of a conflict is restored, and the audit log proves who did it", async ({ open, world }) => {
   const { key, lost, won } = await conflict(world, "moved");
@@ -16,7 +16,7 @@ test("the loser of a conflict is restored, and the audit log proves who did it",
   await expect(card(page, "Conflicts")).toContainText(new RegExp(`Won.*${won}current.*Lost.*${lost}`));
 
   const set = { name: MARKUP, visits: "9007199254740993" };
-  await world.ann.ask("PATCH", `${CONTACTS}/${key}`, { set }, { "if-match": "*" });
+  await world.ann.request("PATCH", `${CONTACTS}/${key}`, { set }, { "if-match": "*" });
   await click(page, "Restore this value");
   await expect(page.getByText("The record has changed meanwhile")).toBeVisible();
   for (const value of Object.values(set)) await expect(card(page, "Now")).toContainText(value);
@@ -40,7 +40,7 @@ test("the loser of a conflict is restored, and the audit log proves who did it",
 });
 
 test("forged proofs fail, and a tenant gets none for the entries of others", async ({ open, world }) => {
-  const { entries } = await world.sam.ask<Schema<"AuditList">>("GET", "/v1/audit/entries?tenant=platform&limit=5");
+  const { entries } = await world.sam.request<Schema<"AuditList">>("GET", "/v1/audit/entries?tenant=platform&limit=5");
   expect(entries).toHaveLength(5);
   for (const entry of entries) {
     const path = `/v1/audit/logs/${entry.log}/proofs/${entry.index}`;
@@ -48,16 +48,16 @@ test("forged proofs fail, and a tenant gets none for the entries of others", asy
   }
   const page = await open(world.sam, "audit?actor=ines&action=login");
   const forgeries: [string, (proof: Schema<"AuditProof">) => object][] = [
-    ["the log has another entry", ({ leaf }) => ({ leaf: leaf.replace("ines", "sam") })],
-    ["the hashes lead to another root", ({ leaf }) => ({ leaf: `${leaf} ` })],
-    ["the hashes lead to another root", ({ hashes }) => ({ hashes: [...hashes, hashes[0]] })],
-    ["the signature of the checkpoint is wrong", ({ checkpoint }) => ({ checkpoint: `x${checkpoint}` })],
+    ["the log contains a different entry", ({ leaf }) => ({ leaf: leaf.replace("ines", "sam") })],
+    ["the hashes lead to a different root", ({ leaf }) => ({ leaf: `${leaf} ` })],
+    ["the hashes lead to a different root", ({ hashes }) => ({ hashes: [...hashes, hashes[0]] })],
+    ["the signature of the checkpoint is invalid", ({ checkpoint }) => ({ checkpoint: `x${checkpoint}` })],
     ["Proven in this browser", () => ({})],
   ];
   const row = page.locator("details").first();
   for (const [verdict, forge] of forgeries) {
     await page.route("**/proofs/*", async (route) => {
-      const proof = await world.sam.ask<Schema<"AuditProof">>("GET", new URL(route.request().url()).pathname);
+      const proof = await world.sam.request<Schema<"AuditProof">>("GET", new URL(route.request().url()).pathname);
       await route.fulfill({ json: { ...proof, ...forge(proof) } });
     });
     await row.locator("summary").click();

@@ -1,12 +1,12 @@
 import { expect } from "@playwright/test";
 import type { Schema } from "../src/api/client";
-import { answer, card, click, expectAccessible, test } from "./bed/fixtures";
-import { archived, MARKUP, traffic } from "./bed/world";
+import { card, click, expectAccessible, submitDialog, test } from "./fixtures/browser";
+import { archived, MARKUP, traffic } from "./fixtures/world";
 
 test("an event is found by words, SQL and a rule, and leads to what else its user did", async ({ open, world }) => {
   const user = 'zoe "the boss" (or x)';
   const message = `opened the vault ${MARKUP} ${"and went on ".repeat(40)}to the end`;
-  await world.ines.ask(
+  await world.ines.request(
     "POST",
     "/v1/events",
     [message, "left the building"].map((message) => ({ user, message, host: "door-1", product: "doors" })),
@@ -43,17 +43,17 @@ test("an event is found by words, SQL and a rule, and leads to what else its use
 test("a saved search is shared within its tenant only, and on record", async ({ open, world }) => {
   const page = await open(world.ann, "events?q=user:nobody");
   await click(page, "Save search");
-  await answer(page, { Name: MARKUP });
+  await submitDialog(page, { Name: MARKUP });
   await expect(page.getByRole("link", { name: MARKUP })).toHaveAttribute("href", /q=user%3Anobody/);
-  const { searches } = await world.ann.ask<Schema<"SavedSearchList">>("GET", "/v1/events/searches");
-  expect(await world.ines.ask("GET", "/v1/events/searches")).toEqual({ searches: [] });
+  const { searches } = await world.ann.request<Schema<"SavedSearchList">>("GET", "/v1/events/searches");
+  expect(await world.ines.request("GET", "/v1/events/searches")).toEqual({ searches: [] });
   expect((await world.ines.try("DELETE", `/v1/events/searches/${searches[0]?.id}`)).status()).toBe(404);
   expect((await world.olga.try("GET", "/v1/events/searches")).status()).toBe(403);
   await click(page, "Delete search");
   await click(page, "Delete");
   await expect(page.getByRole("button", { name: "Save search" })).toBeVisible();
   for (const action of ["search.save", "search.delete"]) {
-    expect(await world.ann.ask("GET", `/v1/audit/entries?action=${action}`)).toMatchObject({
+    expect(await world.ann.request("GET", `/v1/audit/entries?action=${action}`)).toMatchObject({
       entries: [{ event: { user: "acme-ann" } }],
     });
   }

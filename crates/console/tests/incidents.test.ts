@@ -1,7 +1,7 @@
 import { expect } from "@playwright/test";
 import type { Schema } from "../src/api/client";
-import { answer, card, click, expectAccessible, test } from "./bed/fixtures";
-import { archived, breakIn, guesses, incidentOf, MARKUP } from "./bed/world";
+import { card, click, expectAccessible, submitDialog, test } from "./fixtures/browser";
+import { archived, breakIn, guesses, incidentOf, MARKUP } from "./fixtures/world";
 
 test("two analysts in two regions work an incident to its end", async ({ open, world }) => {
   const page = await open(world.ines, "incidents?text=203.0.113.7");
@@ -27,7 +27,7 @@ test("two analysts in two regions work an incident to its end", async ({ open, w
     await other.keyboard.press("t");
     await expect(card(page, "Details")).toContainText("Ownersam");
     await other.keyboard.press("c");
-    await answer(other, { Comment: `isolated ${MARKUP}` });
+    await submitDialog(other, { Comment: `isolated ${MARKUP}` });
     await expect(card(page, "Timeline")).toContainText(`isolated ${MARKUP}`);
   });
 
@@ -43,22 +43,22 @@ test("two analysts in two regions work an incident to its end", async ({ open, w
   await test.step("a merge is undone", async () => {
     const second = await incidentOf(world, "203.0.113.8");
     await page.keyboard.press("m");
-    await page.getByLabel("Incident to take in").selectOption(second);
-    await answer(page, { Reason: "same network" });
+    await page.getByLabel("Incident to merge").selectOption(second);
+    await submitDialog(page, { Reason: "same network" });
     await expect(card(page, "Entities")).toContainText("postmaster");
     await click(page, "Undo");
-    await answer(page, { Reason: "another attacker" });
+    await submitDialog(page, { Reason: "another attacker" });
     await expect(card(page, "Entities")).not.toContainText("postmaster");
   });
 
   await test.step("it closes once it is reported", async () => {
     await click(page, "Start one");
-    await answer(page, { "Report to": "CNIL" });
+    await submitDialog(page, { "Report to": "CNIL" });
     await expect(card(other, "Reporting deadlines")).toContainText(/71 h 5\d min left/);
     await click(page, "Reported");
-    await answer(page, { Reference: "FR-17" });
+    await submitDialog(page, { Reference: "FR-17" });
     await page.keyboard.press("e");
-    await answer(page, { Cause: "a weak password", "Actions taken": "keys only" });
+    await submitDialog(page, { Cause: "a weak password", "Actions taken": "keys only" });
     await expect(card(other, "Post-mortem")).toContainText("a weak password");
   });
 
@@ -67,8 +67,8 @@ test("two analysts in two regions work an incident to its end", async ({ open, w
   await expect(card(page, "All matches")).toContainText("COMMAND=/usr/bin/curl");
   await expectAccessible(page);
   await click(page, "Mute");
-  await answer(page, { Reason: "it is being rebuilt" });
-  expect(await world.ines.ask("GET", "/v1/mutes")).toMatchObject({ mutes: [{ entity: "host:web-1" }] });
+  await submitDialog(page, { Reason: "it is being rebuilt" });
+  expect(await world.ines.request("GET", "/v1/mutes")).toMatchObject({ mutes: [{ entity: "host:web-1" }] });
 
   await page.keyboard.type("ge");
   await page.getByRole("link", { name: "Hunt" }).click();
@@ -88,18 +88,18 @@ test("similar incidents share a row, and an action applies to all of them", asyn
   await row.getByRole("checkbox").check();
   await expectAccessible(page);
   await page.keyboard.press("o");
-  await answer(page, { Owner: "night shift" });
+  await submitDialog(page, { Owner: "night shift" });
   await page.keyboard.press("z");
-  await answer(page, { Reason: "a scan of our own" });
+  await submitDialog(page, { Reason: "a scan of our own" });
   await page.keyboard.press("s");
   await page.getByRole("dialog").getByLabel("Status").selectOption("on_hold");
-  await answer(page, { Reason: "until it ends" });
+  await submitDialog(page, { Reason: "until it ends" });
   await page.keyboard.press("v");
   await page.getByRole("dialog").getByLabel("Severity").selectOption("low");
-  await answer(page, { Reason: "harmless" });
+  await submitDialog(page, { Reason: "harmless" });
   await expect(row).toContainText(/low.*muted.*on hold.*night shift/);
   await page.keyboard.press("m");
-  await answer(page, { Reason: "one scan" });
+  await submitDialog(page, { Reason: "one scan" });
   await expect(page.getByRole("row", { name: "SSH brute force" })).toHaveText([/3 alerts/]);
   await page.getByLabel("Owner").selectOption("nobody");
   await expect(page.getByText("No incident matches.")).toBeVisible();
@@ -110,11 +110,11 @@ test("a tenant's analyst gets neither the revision nor the events of the platfor
   world,
 }) => {
   world.cluster.log(guesses("192.0.2.9", "db-1", Array(5).fill("postgres")));
-  const incident = await world.ines.ask<Schema<"IncidentView">>(
+  const incident = await world.ines.request<Schema<"IncidentView">>(
     "GET",
     `/v1/incidents/${await incidentOf(world, "192.0.2.9")}`,
   );
-  const alert = await world.ines.ask<Schema<"AlertDetail">>("GET", `/v1/alerts/${incident.alerts[0]?.id}`);
+  const alert = await world.ines.request<Schema<"AlertDetail">>("GET", `/v1/alerts/${incident.alerts[0]?.id}`);
   const path = `/v1/alerts/${alert.id}/events/${alert.events[0]?.id}`;
   await expect.poll(async () => (await world.ines.try("GET", path)).status()).toBe(200);
   expect((await world.ann.try("GET", path)).status()).toBe(404);

@@ -1,6 +1,6 @@
 import { expect, type Page } from "@playwright/test";
-import { barriers, card, click, expectAccessible, test } from "./bed/fixtures";
-import { CHOSEN, GIVEN, User } from "./bed/people";
+import { barriers, card, click, expectAccessible, test } from "./fixtures/browser";
+import { CHOSEN, GIVEN, User } from "./fixtures/users";
 
 async function logIn(page: Page, login: string, password: string, code = "") {
   await page.getByLabel("Login").fill(login);
@@ -52,7 +52,7 @@ test("a new user chooses a password, adds a passkey and logs in with it", async 
   await logIn(page, "nina", GIVEN);
   await page.getByLabel("Current password").fill(GIVEN);
   await page.getByLabel("New password").fill(CHOSEN);
-  await page.getByLabel("Repeat it").fill(CHOSEN);
+  await page.getByLabel("Confirm password").fill(CHOSEN);
   await click(page, "Change password");
   await logIn(page, "nina", CHOSEN);
 

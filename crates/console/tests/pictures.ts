@@ -2,8 +2,8 @@
 
 import { mkdirSync, writeFileSync } from "node:fs";
 import { expect, type Page } from "@playwright/test";
-import { answer, card, click, settled, test } from "./bed/fixtures";
-import { breakIn, CONTACTS, conflict, guesses, incidentOf, traffic, wish } from "./bed/world";
+import { card, click, settled, submitDialog, test } from "./fixtures/browser";
+import { breakIn, CONTACTS, conflict, guesses, incidentOf, requestAccess, traffic } from "./fixtures/world";
 
 const FOLDER = "../../docs/operate/console";
 const ROUNDS = 5;
@@ -81,11 +81,11 @@ test("incidents", async ({ open, world }) => {
   for (let guess = 0; guess < 6; guess++)
     await ines.try("POST", "/v1/sessions", { login: "acme-bob", password: "A-Guess-1-Of-Many" });
   const other = await incidentOf(world, "198.51.100.20");
-  await sam.ask("POST", `/v1/incidents/${other}/assign`, { assignee: "sam" });
-  await ines.ask("POST", `/v1/incidents/${id}/acknowledge`);
-  await ines.ask("POST", `/v1/incidents/${id}/assign`, { assignee: "ines" });
-  await ines.ask("POST", `/v1/incidents/${id}/clocks`, { clock: "nis2_early_warning", subject: "CSIRT" });
-  await sam.ask("POST", `/v1/incidents/${id}/comments`, {
+  await sam.request("POST", `/v1/incidents/${other}/assign`, { assignee: "sam" });
+  await ines.request("POST", `/v1/incidents/${id}/acknowledge`);
+  await ines.request("POST", `/v1/incidents/${id}/assign`, { assignee: "ines" });
+  await ines.request("POST", `/v1/incidents/${id}/clocks`, { clock: "nis2_early_warning", subject: "CSIRT" });
+  await sam.request("POST", `/v1/incidents/${id}/comments`, {
     text: "web-1 is isolated. The session fetched a file as root.",
   });
   const page = await open(ines, `incident?id=${id}`);
@@ -107,7 +107,7 @@ test("incidents", async ({ open, world }) => {
   const times = [];
   for (let round = 0; round < 2 * ROUNDS; round++) {
     const text = `note ${round}`;
-    times.push(await untilSeen(watcher, text, () => ines.ask("POST", `/v1/incidents/${other}/comments`, { text })));
+    times.push(await untilSeen(watcher, text, () => ines.request("POST", `/v1/incidents/${other}/comments`, { text })));
   }
   report("a comment is seen in another region", times);
 });
@@ -116,7 +116,7 @@ test("events", async ({ open, world }) => {
   await traffic(world);
   const page = await open(world.ines, "events?q=host:shop-*");
   await click(page, "Save search");
-  await answer(page, { Name: "Shop" });
+  await submitDialog(page, { Name: "Shop" });
   await shoot(page, "events");
   report("10,000 events are loaded", [await untilSeen(page, "All matches", () => click(page, "Load up to 10,000"))]);
   await settled(page);
@@ -131,7 +131,7 @@ test("events", async ({ open, world }) => {
 
 test("data, audit and access", async ({ open, world }) => {
   const { key } = await conflict(world, "c-9");
-  await world.ann.ask(
+  await world.ann.request(
     "PATCH",
     `${CONTACTS}/${key}`,
     { set: { visits: 5, phone: "+1 617 555 0142" } },
@@ -146,9 +146,9 @@ test("data, audit and access", async ({ open, world }) => {
   await page.getByText("record.patch").first().click();
   await page.getByText("Proven").waitFor();
   await shoot(page, "audit", 700);
-  const { id, hash } = await wish(world.carol, "support", "I join the help desk on Monday.");
-  await world.olga.ask("POST", `/v1/access/requests/${id}`, { act: "approve", hash });
-  await wish(world.carol, "billing", "Customers ask the help desk about refunds.");
+  const { id, hash } = await requestAccess(world.carol, "support", "I join the help desk on Monday.");
+  await world.olga.request("POST", `/v1/access/requests/${id}`, { act: "approve", hash });
+  await requestAccess(world.carol, "billing", "Customers ask the help desk about refunds.");
   await shoot(await open(world.olga), "access", 560);
   await shoot(await open(world.olga, "account"), "account", 480);
 });

@@ -1,4 +1,4 @@
-// The only way to the node. Paths, parameters and answers have the types of the OpenAPI document.
+// The only way to the node. Paths, parameters and responses have the types of the OpenAPI document.
 
 import createClient from "openapi-fetch";
 import type { components, paths } from "./schema";
@@ -22,7 +22,7 @@ async function send(request: Request): Promise<Response> {
   const sent = token.value;
   if (sent) request.headers.set("authorization", `Bearer ${sent}`);
   const response = await fetch(request).catch(() => {
-    throw new Problem({ type: "unreachable", detail: "the node does not answer" });
+    throw new Problem({ type: "unreachable", detail: "the node does not respond" });
   });
   if (response.ok) return response;
   const ofProxy = { type: "unreachable", detail: `HTTP status ${response.status}` };
@@ -34,9 +34,9 @@ async function send(request: Request): Promise<Response> {
 /** The API. Each call throws a `Problem` unless it succeeds. */
 export const api = createClient<paths>({ fetch: send });
 
-export async function body<T>(answer: Promise<{ data?: T }>): Promise<T> {
-  const { data } = await answer;
-  if (data === undefined) throw new Error("the answer is empty");
+export async function body<T>(response: Promise<{ data?: T }>): Promise<T> {
+  const { data } = await response;
+  if (data === undefined) throw new Error("the response is empty");
   return data;
 }
 

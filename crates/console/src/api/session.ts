@@ -1,4 +1,4 @@
-// The user and the permissions of the session. Pages ask first, because repeated denials raise an alert.
+// The user and the permissions of the session. Pages check them first, because repeated denials raise an alert.
 
 import { createContext } from "preact";
 import { useContext } from "preact/hooks";

@@ -1,4 +1,4 @@
-// Keyboard shortcuts. They rest while somebody types or a dialog is open.
+// Keyboard shortcuts. They are suspended while somebody types or a dialog is open.
 
 import { useLayoutEffect, useRef } from "preact/hooks";
 import { Store } from "./store";

@@ -1,4 +1,4 @@
-// Loading for components: one request at a time, and never an answer to inputs that have changed since.
+// Loading for components: one request at a time, and never a response to inputs that have changed since.
 
 import { useCallback, useLayoutEffect, useRef, useState } from "preact/hooks";
 
@@ -6,13 +6,13 @@ import { useCallback, useLayoutEffect, useRef, useState } from "preact/hooks";
 const HIDDEN_MS = 300;
 
 export interface Load<T> {
-  /** The last answer. It stays while it is loaded again, and if that fails. */
+  /** The last response. It stays while it is loaded again, and if that fails. */
   data?: T;
   error?: Error;
   reload: () => void;
 }
 
-/** Calls `load` when `inputs` change, and `everyMs` after each answer. */
+/** Calls `load` when `inputs` change, and `everyMs` after each response. */
 export function useLoad<T>(load: (signal: AbortSignal) => Promise<T>, inputs: unknown[], everyMs?: number): Load<T> {
   const key = JSON.stringify(inputs);
   const [state, setState] = useState<{ key: string; data?: T; error?: Error }>({ key });

@@ -11,7 +11,7 @@ import { parseEntity } from "../ui/entity";
 import { Button } from "../ui/form";
 import { Badge, Card, Heading, Loaded, Table, Tabs } from "../ui/parts";
 import { toast } from "../ui/toast";
-import { Found } from "./events/found";
+import { Results } from "./events/results";
 import { entityTerm } from "./events/terms";
 import { MuteFields, muteOf } from "./incidents/actions";
 import { Cells, COLUMNS } from "./incidents/row";
@@ -49,7 +49,7 @@ export function EntityPage({ params: { entity = "", at, hours = at ? "1" : "24" 
             <Tabs label="Time span" tabs={AROUND} current={hours} to={(hours) => here({ hours })} />
             <a href={link("events", { q: query, from: from_ms, to: to_ms })}>Open as a search</a>
           </div>
-          <Found key={query} query={query} scope={{ from_ms, to_ms, tenant: searchesAllTenants ? "*" : undefined }} />
+          <Results key={query} query={query} scope={{ from_ms, to_ms, tenant: searchesAllTenants ? "*" : undefined }} />
         </>
       )}
     </>

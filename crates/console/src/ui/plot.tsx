@@ -19,7 +19,7 @@ interface Props {
   timesMs: number[];
   series: { name: string; values: (number | null)[] }[];
   height: number;
-  /** The least end of the y axis. */
+  /** The minimum extent of the y axis. */
   top?: number;
   /** Draws bars of this width instead of lines. */
   barMs?: number;

@@ -1,4 +1,4 @@
-// The outcome of the last action. A success leaves by itself; a failure stays until it is dismissed.
+// The outcome of the last action. A success disappears by itself; a failure stays until it is dismissed.
 
 import { token } from "../api/token";
 import { asError } from "../lib/load";

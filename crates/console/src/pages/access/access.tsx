@@ -10,15 +10,15 @@ import { Button, Check, oneOf } from "../../ui/form";
 import { Card, Empty, Heading, Loaded, Tabs } from "../../ui/parts";
 import { forEach, toast } from "../../ui/toast";
 import { decide, nextAct, Request } from "./request";
+import { showRequestDialog } from "./request-dialog";
 import { DirectRoles, LogReviews, rolesOf } from "./reviews";
-import { askForAccess } from "./wish";
 
 const LISTS = ["mine", "waiting", "review", "all"] as const;
 const NOTHING = {
   mine: "You have not requested any access.",
-  waiting: "Nothing waits for your signature.",
-  review: "No access is due for your review.",
-  all: "Nobody has requested any access.",
+  waiting: "No request is waiting for your signature.",
+  review: "No grant is due for your review.",
+  all: "There are no access requests.",
 };
 
 export function Access({ params }: { params: Params }) {
@@ -31,7 +31,7 @@ export function Access({ params }: { params: Params }) {
     mine: "My access",
     waiting: `To sign (${me.access_waiting})`,
     review: "Reviews",
-    ...(seesAll && { all: "Everybody" }),
+    ...(seesAll && { all: "All requests" }),
   };
   function showMine() {
     setRequested(requested + 1);
@@ -42,12 +42,12 @@ export function Access({ params }: { params: Params }) {
       <Heading title="Access">
         <Tabs label="Lists" tabs={tabs} current={of} to={(of) => link("access", { of })} />
         <span class="grow" />
-        <Button class="primary" onClick={() => askForAccess(showMine)}>
+        <Button class="primary" onClick={() => showRequestDialog(showMine)}>
           Request access
         </Button>
       </Heading>
       {of === "mine" && (
-        <Card title="My roles now">
+        <Card title="My current roles">
           <p>{rolesOf(me.user.grants) || "None."}</p>
         </Card>
       )}

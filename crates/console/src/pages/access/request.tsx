@@ -20,7 +20,7 @@ const NEXT: Record<string, { act: Act; label: string; by?: string }> = {
 
 export const nextAct = ({ stage }: Access) => NEXT[stage] ?? { act: "keep", label: "Confirm" };
 
-/** Decides about the request as it is shown: the node refuses if its hash is another by now. */
+/** Decides about the request as it is shown: the node refuses if its hash has changed since. */
 export const decide = ({ id, hash }: Access, act: Act, why?: string) =>
   api.POST("/v1/access/requests/{number}", { params: { path: { number: id } }, body: { act, hash, why } });
 
@@ -97,14 +97,14 @@ function Decisions({ access, decides, done }: Props) {
         <Input label="Reason" name="why" required />
       </>
     );
-    const ask = () =>
+    const confirm = () =>
       showDialog({
         title: `${label}: request ${access.id}`,
         content,
         submit: label,
         run: ({ why }) => run(act, label, why),
       });
-    return <Button onClick={ask}>{label}</Button>;
+    return <Button onClick={confirm}>{label}</Button>;
   };
   return (
     <>
@@ -116,7 +116,7 @@ function Decisions({ access, decides, done }: Props) {
       {decides && next.by && ending("refuse", "Refuse")}
       {access.stage === "draft" && <Button onClick={() => run("submit", "Submit")}>Submit</Button>}
       {isOwn && next.by && ending("revoke", "Withdraw")}
-      {isHeld && (isOwn || decides || may("user.manage")) && ending("revoke", isOwn ? "Give back" : "Revoke")}
+      {isHeld && (isOwn || decides || may("user.manage")) && ending("revoke", isOwn ? "Relinquish" : "Revoke")}
     </>
   );
 }

@@ -26,13 +26,13 @@ export function DirectRoles() {
       .then(load.reload);
   const end = (login: string) =>
     showDialog({
-      title: `Take the roles of ${login} away`,
+      title: `Revoke the roles of ${login}`,
       content: <p>This ends the person's sessions.</p>,
-      submit: "Take away",
+      submit: "Revoke",
       run: () => review(login, false),
     });
   return (
-    <Card title="Roles held without a request">
+    <Card title="Directly assigned roles">
       <Loaded load={load}>
         {({ people }) => (
           <Table columns={["Person", "Roles", "Reviewed", "Decision"]}>
@@ -51,7 +51,7 @@ export function DirectRoles() {
                           <Button onClick={() => review(login, true).then(() => toast(`Kept the roles of ${login}`))}>
                             Keep
                           </Button>{" "}
-                          <Button onClick={() => end(login)}>Take away</Button>
+                          <Button onClick={() => end(login)}>Revoke</Button>
                         </>
                       )}
                     </td>
@@ -96,7 +96,7 @@ function LogReview(path: { kind: Schema<"LogKind"> }) {
           </p>
           {(review.cut || review.others > 0) && (
             <p class="notice">
-              The list is incomplete: review a shorter time with <code>holdfast access logs</code>.
+              The list is incomplete: review a shorter period with <code>holdfast access logs</code>.
             </p>
           )}
           <Table columns={["User", "Address or table", "Times", "Changes", "Last", "Finding (raises an alert)"]}>

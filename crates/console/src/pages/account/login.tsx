@@ -41,7 +41,7 @@ export const FirstPassword = ({ hasCode }: { hasCode: boolean }) => (
   <main class="card login">
     <Brand />
     <Heading title="Choose a new password" />
-    <p class="muted">Yours was set by somebody else, or has expired.</p>
+    <p class="muted">Your password is temporary or has expired.</p>
     <PasswordForm hasCode={hasCode} />
     <Button onClick={() => api.DELETE("/v1/sessions/current").finally(() => setToken(null))}>Cancel</Button>
   </main>

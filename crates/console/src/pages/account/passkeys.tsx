@@ -44,7 +44,7 @@ const remove = ({ id, name }: Schema<"PasskeyView">) =>
     submit: "Remove",
     async run() {
       await api.DELETE("/v1/me/passkeys/{id}", { params: { path: { id } } });
-      setToken(null, "The passkey is removed.");
+      setToken(null, "Passkey removed.");
     },
   });
 

@@ -9,14 +9,14 @@ async function change({ current = "", chosen = "", repeated, totp }: Params) {
   if (chosen !== repeated) throw new Error("The two new passwords differ.");
   const { response } = await api.PUT("/v1/me/password", { body: { current, new: chosen, totp } });
   const warning = response.headers.get("holdfast-warning");
-  setToken(null, `The password is changed. Log in with the new one.${warning ? ` Warning: ${warning}.` : ""}`);
+  setToken(null, `Password changed. Log in with the new one.${warning ? ` Warning: ${warning}.` : ""}`);
 }
 
 export const PasswordForm = ({ hasCode }: { hasCode: boolean }) => (
   <Form run={change}>
     <Input label="Current password" name="current" type="password" autocomplete="current-password" required />
     <Input label="New password" name="chosen" type="password" autocomplete="new-password" required />
-    <Input label="Repeat it" name="repeated" type="password" autocomplete="new-password" required />
+    <Input label="Confirm password" name="repeated" type="password" autocomplete="new-password" required />
     {hasCode && <Input label="One-time or recovery code" name="totp" autocomplete="one-time-code" />}
     <Submit>Change password</Submit>
   </Form>

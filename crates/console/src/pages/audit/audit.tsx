@@ -38,7 +38,7 @@ export function Audit({ params }: { params: Params }) {
   return (
     <>
       <Heading title="Audit log">
-        <span class="muted grow">of this region: each region records the requests that it answers</span>
+        <span class="muted grow">of this region: each region records the requests that it serves</span>
         {isPlatform && <Button onClick={verify}>Verify all logs</Button>}
       </Heading>
       <Form class="filters" run={find}>

@@ -47,9 +47,9 @@ const canonical = (event: unknown) => JSON.stringify(event, Object.keys(event ??
 export async function verify(entry: Schema<"AuditEntry">, proof: Schema<"AuditProof">) {
   const [origin, size, root] = proof.checkpoint.split("\n");
   if (canonical(JSON.parse(proof.leaf)) !== canonical(entry.event))
-    throw new Error("Not proven: the log has another entry.");
+    throw new Error("Not proven: the log contains a different entry.");
   if ((await rootOf(proof, entry.index, Number(size))) !== root)
-    throw new Error("Not proven: the hashes lead to another root.");
-  if (!(await isSigned(proof))) throw new Error("Not proven: the signature of the checkpoint is wrong.");
+    throw new Error("Not proven: the hashes lead to a different root.");
+  if (!(await isSigned(proof))) throw new Error("Not proven: the signature of the checkpoint is invalid.");
   return { origin, size: Number(size), root };
 }

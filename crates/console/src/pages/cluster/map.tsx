@@ -20,7 +20,7 @@ const TITLE = 42;
 const ROW = 26;
 const GAP = 8;
 
-function place(all: Node[]): Region[] {
+function layOut(all: Node[]): Region[] {
   const names = [...new Set(all.map((node) => node.region))];
   const regions = names.map((name) => ({ name, nodes: all.filter((node) => node.region === name) }));
   const rows = Math.max(...regions.map(({ nodes }) => nodes.length));
@@ -33,7 +33,7 @@ function place(all: Node[]): Region[] {
 }
 
 export function ClusterMap({ status }: { status: Schema<"ClusterStatus"> }) {
-  const regions = place(status.nodes);
+  const regions = layOut(status.nodes);
   const half = Math.max(...regions.map(({ x }) => Math.abs(x)), 100) + WIDTH / 2 + GAP;
   const top = Math.min(...regions.map(({ y, height }) => y - height / 2)) - GAP;
   const bottom = Math.max(...regions.map(({ y, height }) => y + height / 2)) + GAP;
@@ -57,7 +57,7 @@ export function ClusterMap({ status }: { status: Schema<"ClusterStatus"> }) {
 const isReady = (node: Node) => node.answers && !node.not_ready;
 
 function roleOf(node: Node): string {
-  if (!isReady(node)) return node.answers ? "not ready" : "no answer";
+  if (!isReady(node)) return node.answers ? "not ready" : "unreachable";
   if (node.leads.length > 3) return `leads ${node.leads.length} groups`;
   return node.leads.length ? `leads ${node.leads.join(", ")}` : "follows";
 }

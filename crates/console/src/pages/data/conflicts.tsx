@@ -55,9 +55,7 @@ function Conflicts(props: {
             ) : (
               <p class="muted">None found.</p>
             )}
-            {hasMore && (
-              <Button onClick={() => setPages(pages * 4)}>The tenant has more conflicts: look further</Button>
-            )}
+            {hasMore && <Button onClick={() => setPages(pages * 4)}>Search more conflicts</Button>}
           </>
         )}
       </Loaded>
@@ -89,7 +87,7 @@ async function restore(path: RecordPath, record: Schema<"RecordView"> | null, fi
       await api.PATCH(RECORD, { params: { path, header: { "If-Match": `"${record.etag}"` } }, body: { set: fields } });
     else await api.PUT(RECORD, { params: { path, header: { "If-None-Match": "*" } }, body: { fields } });
   } catch (error) {
-    throw isProblem(error, "precondition-failed") ? new Error("The record has changed meanwhile: look again.") : error;
+    throw isProblem(error, "precondition-failed") ? new Error("The record has changed. Reload it and retry.") : error;
   }
   toast(`Restored ${field}`);
 }
@@ -119,7 +117,7 @@ export function RecordConflicts({
             : field &&
               may("record.write") && (
                 <Button onClick={() => restore(path, record, field, lost).finally(done)}>
-                  {lost === null ? "Empty the field" : "Restore this value"}
+                  {lost === null ? "Clear the field" : "Restore this value"}
                 </Button>
               )}
         </Side>
@@ -134,7 +132,7 @@ const Side = ({ title, ms, value, children }: Parent & { title: string; ms: numb
     <p class="muted small">
       {title} <Time ms={ms} />
     </p>
-    <pre>{value === null ? <i>emptied or deleted</i> : text(value)}</pre>
+    <pre>{value === null ? <i>cleared or deleted</i> : text(value)}</pre>
     {children}
   </div>
 );

@@ -68,7 +68,7 @@ function Records({ table, params: { prefix, filter, after } }: { table: TableVie
   return (
     <Card title="Records">
       <Form class="filters" run={(values) => go(link("data", { table: table.name, ...values }))}>
-        <Input label="Key begins with" name="prefix" initial={prefix} data-search />
+        <Input label="Key prefix" name="prefix" initial={prefix} data-search />
         {indexed && (
           <Input
             label="Or indexed fields"

@@ -6,9 +6,9 @@ import { DAY_MS, HOUR_MS, inputTime, MINUTE_MS, parseTime } from "../../lib/form
 import { go, here, link, type Params } from "../../lib/route";
 import { Filter, Form, Input, oneOf, Submit, Textarea } from "../../ui/form";
 import { Heading, Tabs } from "../../ui/parts";
-import { Found } from "./found";
 import { Hunt, HuntFields } from "./hunt";
 import type { Scope } from "./job";
+import { Results } from "./results";
 import { Saved } from "./saved";
 import { SQL_EXAMPLE, SqlResult } from "./sql";
 
@@ -81,7 +81,7 @@ export function Events({ params }: { params: Params }) {
         {from && <Input label="To" name="to" type="datetime-local" step={1} initial={inputTime(scope.to_ms + 999)} />}
         <Submit>{mode === "hunt" ? "Hunt" : "Search"}</Submit>
       </Form>
-      {mode === "words" && <Found key={key} query={q} scope={scope} />}
+      {mode === "words" && <Results key={key} query={q} scope={scope} />}
       {mode === "sql" && <SqlResult key={key} sql={q} scope={scope} />}
       {mode === "hunt" && (q || params.rule) && <Hunt key={key} params={params} scope={scope} />}
     </>

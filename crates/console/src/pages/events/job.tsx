@@ -14,7 +14,7 @@ export interface Scope {
 const POLL_MS = 250;
 /** A tenant runs one job at a time. A refused one is tried this often, each second, before the refusal is shown. */
 const TRIES_MAX = 10;
-/** The time that the first request waits. Only its answer has the id that cancels the job. */
+/** The time that the first request waits. Only its response has the id that cancels the job. */
 const wait_ms = 1000;
 
 const pause = (ms: number) => new Promise((resolve) => setTimeout(resolve, ms));

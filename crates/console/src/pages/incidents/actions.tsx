@@ -9,7 +9,7 @@ import type { Params } from "../../lib/route";
 import { showDialog } from "../../ui/dialog";
 import { Button, Input, oneOf, Select, Textarea } from "../../ui/form";
 import { attempt, forEach, toast } from "../../ui/toast";
-import { askToMerge } from "./merge";
+import { showMergeDialog } from "./merge";
 
 export const SEVERITIES = ["critical", "high", "medium", "low", "informational"] as const;
 const STATUSES = ["in_progress", "on_hold", "resolved"] as const;
@@ -28,7 +28,7 @@ export const Reason = ({ required = false }) => <Input label="Reason" name="why"
 
 export const MuteFields = () => (
   <>
-    <p class="muted">Nobody is paged meanwhile. Alerts and incidents go on.</p>
+    <p class="muted">A mute stops pages. Alerts and incidents are still created.</p>
     <Reason required />
     <Select label="For" name="hours" options={{ 2: "2 hours", 8: "8 hours", 24: "1 day", 72: "3 days" }} />
   </>
@@ -119,7 +119,7 @@ const actionsOf = (login: string, etag?: string): Action[] => [
 
 function begin({ label, fields, send }: Action, { ids, done }: Target) {
   const title = `${label}: ${count(ids.length, "incident")}`;
-  // A second try after a partial failure must not repeat what has worked.
+  // A retry after a partial failure must not repeat what has worked.
   const left = new Set(ids);
   async function run(values: Params) {
     await forEach([...left], (id) => send({ path: { id } }, values).then(() => left.delete(id))).finally(done);
@@ -135,7 +135,7 @@ export function Actions(target: Target) {
     ...action,
     run: () => begin(action, target),
   }));
-  all.splice(-1, 0, { key: "m", label: "Merge", run: () => askToMerge(target.ids, target.done) });
+  all.splice(-1, 0, { key: "m", label: "Merge", run: () => showMergeDialog(target.ids, target.done) });
   useKeys(all.map((action) => ({ ...action, run: () => isPossible && attempt(action.run) })));
   return (
     <div class="row actions">

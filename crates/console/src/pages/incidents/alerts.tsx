@@ -27,7 +27,7 @@ export function Alerts({ params }: { params: Params }) {
       <Form class="filters" run={(values) => go(link("alerts", values))}>
         <Input label="Entity" name="entity" initial={params.entity} placeholder="user:ann" data-search />
         <Input label="Rule" name="rule" initial={params.rule} />
-        <Filter label="Least severity" name="severity" initial={params.severity} options={["any", ...SEVERITIES]} />
+        <Filter label="Minimum severity" name="severity" initial={params.severity} options={["any", ...SEVERITIES]} />
         <Submit>Filter</Submit>
       </Form>
       <Loaded load={load}>
@@ -129,12 +129,10 @@ function Why(path: { id: string; event: string }) {
             {found.matches.map((match) => (
               <Match key={match.title} match={match} />
             ))}
-            {!found.matches.length && (
-              <p class="notice">No rule of this alert matches the event as the rules are now.</p>
-            )}
+            {!found.matches.length && <p class="notice">The current rules of this alert no longer match the event.</p>}
           </>
         ) : (
-          <p class="notice">The event is not in this region's archive, or it is for the role auditor.</p>
+          <p class="notice">The event is not in this region's archive, or requires the role auditor.</p>
         )
       }
     </Loaded>
@@ -146,7 +144,7 @@ const Match = ({ match }: { match: Schema<"RuleMatch"> }) => (
     <p>
       Matches <b>{match.title}</b> by the condition <code>{match.condition}</code>:
     </p>
-    <Table columns={["Selection", "Field", "The rule asks", "The event has", "Holds"]}>
+    <Table columns={["Selection", "Field", "Expected", "Actual", "Matches"]}>
       {match.fields.map(({ selection, field, tests, values, holds }, index) => (
         <tr key={index}>
           <td>{selection}</td>

@@ -8,11 +8,11 @@ import { Badge, Card } from "../../ui/parts";
 import { Deadline } from "../../ui/time";
 import { Reason } from "./actions";
 
-const CLOCKS: Record<Schema<"ClockKind">, string> = {
+const DEADLINES: Record<Schema<"ClockKind">, string> = {
   gdpr_authority: "GDPR: supervisory authority",
   nis2_early_warning: "NIS2: early warning",
   nis2_notification: "NIS2: notification",
-  processor_notice: "GDPR: notice to a controller",
+  processor_notice: "GDPR: notification of a controller",
 };
 
 export function Deadlines({ incident, done }: { incident: Schema<"IncidentView">; done: () => void }) {
@@ -22,7 +22,7 @@ export function Deadlines({ incident, done }: { incident: Schema<"IncidentView">
       title: "Start a reporting deadline",
       content: (
         <>
-          <Select label="Duty" name="clock" options={CLOCKS} />
+          <Select label="Obligation" name="clock" options={DEADLINES} />
           <Input label="Report to" name="subject" required />
           <Input label="Known since (UTC; empty for now)" name="aware" type="datetime-local" />
         </>
@@ -54,7 +54,7 @@ export function Deadlines({ incident, done }: { incident: Schema<"IncidentView">
       {incident.clocks.map((clock) => (
         <div key={clock.clock + clock.subject} class="row">
           <span class="full">
-            {CLOCKS[clock.clock]}, {clock.subject}
+            {DEADLINES[clock.clock]}, {clock.subject}
           </span>
           {clock.left_ms == null ? (
             <>

@@ -12,7 +12,7 @@ const LAYER_MAX = 8;
 const NAME_MAX = 16;
 const [WIDTH, HEIGHT, COLUMN, ROW] = [220, 28, 310, 35];
 
-function place(entities: Schema<"EntityView">[]) {
+function layOut(entities: Schema<"EntityView">[]) {
   const sorted = entities.toSorted((one, other) => other.events - one.events);
   const all = LAYERS.map((kinds) => sorted.filter(({ kind }) => kinds.includes(kind)).slice(0, LAYER_MAX));
   const layers = all.filter((layer) => layer.length);
@@ -30,7 +30,7 @@ function place(entities: Schema<"EntityView">[]) {
 
 export function Graph({ incident }: { incident: Schema<"IncidentView"> }) {
   const [pointed, setPointed] = useState("");
-  const { nodes, width, height } = place(incident.graph.entities);
+  const { nodes, width, height } = layOut(incident.graph.entities);
   if (!nodes.length) return null;
   const edges = incident.graph.edges.map(({ one, other, alerts }) => {
     const [from, to] = nodes.filter(({ id }) => id === one || id === other);

@@ -157,7 +157,7 @@ function Runbook({ rule }: { rule: Schema<"RuleNote"> }) {
     <Card title={`Runbook: ${rule.title}`}>
       <Loaded load={load}>
         {(detail) => (
-          <Markdown text={detail?.runbook_text?.replace(/^# .*/, "") ?? rule.runbook ?? "This rule has none."} />
+          <Markdown text={detail?.runbook_text?.replace(/^# .*/, "") ?? rule.runbook ?? "This rule has no runbook."} />
         )}
       </Loaded>
     </Card>

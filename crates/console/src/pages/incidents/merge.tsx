@@ -7,11 +7,11 @@ import { Input, Select } from "../../ui/form";
 import { toast } from "../../ui/toast";
 
 /** Merges several incidents into the first. For a single one, it asks which open incident is to join it. */
-export async function askToMerge([id = "", ...others]: string[], done: () => void) {
+export async function showMergeDialog([id = "", ...others]: string[], done: () => void) {
   const choice = others.length ? (
-    <p>It takes in {count(others.length, "other incident")}.</p>
+    <p>{count(others.length, "other incident")} will be merged into it.</p>
   ) : (
-    <Select label="Incident to take in" name="other" options={await candidates(id)} />
+    <Select label="Incident to merge" name="other" options={await candidates(id)} />
   );
   showDialog({
     title: `Merge into ${shortId(id)}`,

@@ -51,7 +51,7 @@ export function Queue({ params }: { params: Params }) {
           initial={params.status}
           options={["open", "new", "in_progress", "on_hold", "resolved", "closed", "all"]}
         />
-        <Filter label="Least severity" name="severity" initial={params.severity} options={["any", ...SEVERITIES]} />
+        <Filter label="Minimum severity" name="severity" initial={params.severity} options={["any", ...SEVERITIES]} />
         <Filter label="Owner" name="owner" initial={params.owner} options={["anybody", "me", "nobody"]} />
         <Filter label="Similar" name="similar" initial={params.similar} options={["grouped", "separate"]} />
         <Filter label="Order" name="sort" initial={params.sort} options={SORTS} />

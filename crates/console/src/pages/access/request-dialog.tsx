@@ -9,10 +9,10 @@ import { groupRoles } from "./request";
 
 const DAYS_USUAL = 90;
 
-export async function askForAccess(done: () => void) {
+export async function showRequestDialog(done: () => void) {
   const { groups = {} } = await body(api.GET("/v1/access/concept"));
   if (!Object.keys(groups).length)
-    throw new Error("Your tenant has no groups to ask for: its administrator defines them.");
+    throw new Error("Your tenant's access policy defines no groups. Ask its administrator to add one.");
   showDialog({
     title: "Request access",
     content: <Fields groups={groups} />,
@@ -45,7 +45,7 @@ function Fields({ groups }: { groups: Record<string, Schema<"AccessGroup">> }) {
       <Textarea label="Reason" name="why" required />
       {emergency_hours > 0 && (
         <Check
-          label="Emergency: access at once, with an alert and a review"
+          label="Emergency: immediate access, with an alert and a review"
           checked={isEmergency}
           onChange={setEmergency}
         />

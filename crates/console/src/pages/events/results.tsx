@@ -24,7 +24,7 @@ const FACETS = [
 ] as const;
 const FACET_VALUES = 5;
 
-export function Found({ query, scope }: { query: string; scope: Scope }) {
+export function Results({ query, scope }: { query: string; scope: Scope }) {
   const [limit, setLimit] = useState(ROWS_FIRST);
   const load = useLoad((signal) => search({ ...scope, query, limit }, signal), [query, scope, limit]);
   const params = { q: query, tenant: scope.tenant, from: scope.from_ms, to: scope.to_ms };
