@@ -322,12 +322,13 @@ async fn run_ycsb(
     say("ycsb: one region of three nodes, and three members of etcd");
     std::fs::create_dir_all(home)?;
     let ours = Holdfast::start(NAME, binary, &home.join("holdfast"), 1, rules).await?;
-    let theirs = Etcd::start(&arguments.etcd, &home.join("etcd"), Wire::Tls).await?;
     ycsb::prepare(&ours).await?;
-    ycsb::prepare(&theirs).await?;
     let clients = arguments.ycsb_clients;
     for round in 1..=arguments.rounds {
         for workload in ycsb::ALL {
+            let folder = tempfile::tempdir_in(home)?;
+            let theirs = Etcd::start(&arguments.etcd, folder.path(), Wire::Tls).await?;
+            ycsb::prepare(&theirs).await?;
             let label = format!("{}{round}", workload.name);
             let outcomes = [
                 ycsb::run(&ours, workload, clients, arguments.seconds, &label).await?,
@@ -363,24 +364,27 @@ async fn compare(
         let folder = home.join(format!("holdfast-{}", ours.len()));
         ours.push(Holdfast::start(name, program, &folder, arguments.tenants, rules).await?);
     }
-    let mut theirs = Vec::new();
-    for (which, wire) in [(Which::Etcd, Wire::Tls), (Which::EtcdPlain, Wire::Plain)] {
-        if arguments.products.contains(&which) {
-            say(&format!("starting three members of etcd, {wire:?}"));
-            theirs.push(Etcd::start(&arguments.etcd, &home.join(format!("etcd-{wire:?}")), wire).await?);
-        }
-    }
     report.groups = ours.first().map_or(0, Holdfast::groups_used);
     if operations.iter().any(|operation| *operation != Operation::Write) {
         say("writing the records that will be read");
         for ours in &ours {
             load::prepare(ours).await?;
         }
-        for theirs in &theirs {
-            load::prepare(theirs).await?;
-        }
     }
     for &operation in operations {
+        // etcd 3.4 reads more slowly after a burst of writes, so each workload gets a new one.
+        let folder = tempfile::tempdir_in(home)?;
+        let mut theirs = Vec::new();
+        for (which, wire) in [(Which::Etcd, Wire::Tls), (Which::EtcdPlain, Wire::Plain)] {
+            if arguments.products.contains(&which) {
+                say(&format!("starting three members of etcd, {wire:?}"));
+                let etcd = Etcd::start(&arguments.etcd, &folder.path().join(format!("{wire:?}")), wire).await?;
+                if operation != Operation::Write {
+                    load::prepare(&etcd).await?;
+                }
+                theirs.push(etcd);
+            }
+        }
         for ours in &ours {
             ours.set_up_for(operation).await?;
         }
