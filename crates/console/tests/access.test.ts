@@ -8,11 +8,11 @@ test("access is requested, signed and granted, and shows only its tables and fie
   await carol.getByLabel("Group").selectOption("support");
   await expectAccessible(carol);
   await submitDialog(carol, { Reason: `I join the help desk ${MARKUP}` });
-  await expect(carol.getByRole("article")).toContainText("waits for the manager");
+  await expect(carol.getByRole("article")).toContainText("waits for the superior");
   await requestAccess(world.carol, "billing", "curiosity", true);
   await carol.reload();
   await click(carol, "Submit");
-  await expect(carol.getByText("waits for the manager")).toHaveCount(2);
+  await expect(carol.getByText("waits for the superior")).toHaveCount(2);
 
   const olga = await open(world.olga);
   await expect(olga.getByText(`I join the help desk ${MARKUP}`)).toBeVisible();

@@ -18,7 +18,7 @@ test("the loser of a conflict is restored, and the audit log proves who did it",
   const set = { name: MARKUP, visits: "9007199254740993" };
   await world.ann.request("PATCH", `${CONTACTS}/${key}`, { set }, { "if-match": "*" });
   await click(page, "Restore this value");
-  await expect(page.getByText("The record has changed meanwhile")).toBeVisible();
+  await expect(page.getByText("The record has changed. Reload")).toBeVisible();
   for (const value of Object.values(set)) await expect(card(page, "Now")).toContainText(value);
   await click(page, "Restore this value");
   await expect(card(page, "History").getByRole("row", { name: "city" })).toContainText(
