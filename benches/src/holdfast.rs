@@ -25,7 +25,7 @@ pub const NAME: &str = "Holdfast";
 /// Its name without encryption of its disks.
 pub const PLAIN: &str = "Holdfast, plain disks";
 /// Its name if reads ask for `/healthz` instead of a record, which shows what HTTPS and the clients cost.
-pub const EMPTY: &str = "Holdfast, empty answers";
+pub const EMPTY: &str = "Holdfast, empty responses";
 
 /// A cluster with tenants.
 pub struct Holdfast {
