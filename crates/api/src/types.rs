@@ -1,4 +1,7 @@
 //! Requests and answers of [`crate::Core`]: plain data, no behaviour beyond their own syntax.
+//!
+//! The command line reads responses into these types, also those of a node of the last release. A member that is added
+//! to a response therefore is an `Option`, or has `#[serde(default)]`.
 
 mod access;
 mod admin;

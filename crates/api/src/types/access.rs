@@ -160,7 +160,7 @@ pub struct AccessWish {
 }
 
 /// A decision about an access.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AccessAct {
     /// The act.
@@ -176,7 +176,7 @@ pub struct AccessAct {
 }
 
 /// A decision about an access.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, ToSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum AccessDecision {
     /// Sign as the superior, or approve as CIO or CTO, whichever it waits for.
@@ -198,7 +198,7 @@ pub enum AccessDecision {
 }
 
 /// A person's access to what a group has, asked for or granted.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct AccessView {
     /// The number.
     pub id: u64,
@@ -238,7 +238,7 @@ pub struct AccessView {
 }
 
 /// Something that was done with an access.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct AccessStep {
     /// The act.
     pub act: String,
@@ -255,7 +255,7 @@ pub struct AccessStep {
 }
 
 /// A list of accesses.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct AccessList {
     /// The accesses, newest first.
     pub accesses: Vec<AccessView>,
@@ -277,7 +277,7 @@ pub enum AccessOf {
 }
 
 /// The facts that the workflow needs of a person.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct AccessPerson {
     /// The login.
     pub login: String,
@@ -306,7 +306,7 @@ pub struct Attestation {
 }
 
 /// A list of people.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct AccessPeople {
     /// The people, by login.
     pub people: Vec<AccessPerson>,

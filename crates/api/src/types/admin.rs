@@ -26,7 +26,7 @@ impl fmt::Debug for Login {
 }
 
 /// A new session.
-#[derive(Clone, Serialize, ToSchema)]
+#[derive(Clone, Serialize, Deserialize, ToSchema)]
 pub struct LoggedIn {
     /// The bearer token: valid in every region, from this client address only.
     pub token: String,
@@ -39,7 +39,7 @@ pub struct LoggedIn {
 }
 
 /// A change of one's own password.
-#[derive(Clone, Deserialize, ToSchema)]
+#[derive(Clone, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ChangePassword {
     /// The current password.
@@ -53,14 +53,14 @@ pub struct ChangePassword {
 }
 
 /// The result of a change of one's own password.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct PasswordChanged {
     /// The weaknesses of the new password, for its user. It is in force all the same.
     pub warnings: Vec<String>,
 }
 
 /// A second factor for one's own user.
-#[derive(Clone, Deserialize, ToSchema)]
+#[derive(Clone, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ChangeSecondFactor {
     /// The current password.
@@ -76,14 +76,14 @@ pub struct ChangeSecondFactor {
 }
 
 /// New recovery codes. Earlier ones are void.
-#[derive(Clone, Serialize, ToSchema)]
+#[derive(Clone, Serialize, Deserialize, ToSchema)]
 pub struct RecoveryCodes {
     /// The codes. Each replaces one code of the second factor. They are shown only here.
     pub recovery_codes: Vec<String>,
 }
 
 /// The current session.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct Me {
     /// The user.
     pub user: UserView,
@@ -114,7 +114,7 @@ pub struct Grant {
 }
 
 /// A user to create.
-#[derive(Clone, Deserialize, ToSchema)]
+#[derive(Clone, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewUser {
     /// The login, unique in the cluster.
@@ -140,7 +140,7 @@ pub struct NewUser {
 }
 
 /// Changes of a user. Everything that is absent stays. All sessions of the user end.
-#[derive(Clone, Default, PartialEq, Eq, Deserialize, ToSchema)]
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 #[schema(min_properties = 1, example = json!({"disabled": true}))]
 pub struct UserChanges {
@@ -172,7 +172,7 @@ pub struct UserChanges {
 }
 
 /// A user.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct UserView {
     /// The login, unique in the cluster.
     pub login: String,
@@ -197,7 +197,7 @@ pub struct UserView {
 }
 
 /// A newly created user.
-#[derive(Clone, Serialize, ToSchema)]
+#[derive(Clone, Serialize, Deserialize, ToSchema)]
 pub struct CreatedUser {
     /// The user.
     #[serde(flatten)]
@@ -207,14 +207,14 @@ pub struct CreatedUser {
 }
 
 /// A list of users.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct UserList {
     /// The users, by login.
     pub users: Vec<UserView>,
 }
 
 /// A tenant to create.
-#[derive(Clone, Debug, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewTenant {
     /// The name, unique in the cluster.
@@ -256,7 +256,7 @@ pub struct TenantChanges {
 }
 
 /// A tenant.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct TenantView {
     /// An opaque id that is never reused.
     pub id: u64,
@@ -272,7 +272,7 @@ pub struct TenantView {
 }
 
 /// A list of tenants.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct TenantList {
     /// The tenants, by name.
     pub tenants: Vec<TenantView>,

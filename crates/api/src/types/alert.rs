@@ -2,12 +2,12 @@
 
 use super::incident::Severity;
 use super::record::Page;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use utoipa::ToSchema;
 
 /// An entity and the number of events that involve it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Concerned {
     /// The entity's kind and name, such as `user:ann`.
     pub entity: String,
@@ -16,7 +16,7 @@ pub struct Concerned {
 }
 
 /// The entities of one kind that an alert or incident involves.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct About {
     /// The kind: `user`, `address`, `host`, `badge`, `session`, `tenant`, `node` or `region`.
     pub kind: String,
@@ -29,7 +29,7 @@ pub struct About {
 }
 
 /// An alert: a match of a detection rule.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct AlertView {
     /// The alert's id. Replaying the same events gives the same id.
     pub id: String,
@@ -60,7 +60,7 @@ pub struct AlertView {
 }
 
 /// An alert with its details and events.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct AlertDetail {
     /// The alert as in lists.
     #[serde(flatten)]
@@ -92,7 +92,7 @@ pub struct AlertDetail {
 }
 
 /// A summary of an event.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct AlertEvent {
     /// The event's id.
     pub id: String,
@@ -130,7 +130,7 @@ pub struct AlertFilter {
 }
 
 /// A page of alerts.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct AlertList {
     /// The alerts, newest first.
     pub alerts: Vec<AlertView>,

@@ -1,7 +1,7 @@
 //! The audit log: entries, log files and verification.
 
 use super::record::Page;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use utoipa::ToSchema;
 
@@ -29,7 +29,7 @@ pub struct AuditFilter {
 }
 
 /// A page of entries of the audit log.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct AuditList {
     /// The entries, newest first.
     pub entries: Vec<AuditEntry>,
@@ -39,7 +39,7 @@ pub struct AuditList {
 }
 
 /// An entry of the audit log.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct AuditEntry {
     /// The name of its log, `{region}-{group}`.
     pub log: String,
@@ -67,14 +67,14 @@ pub struct AuditProof {
 }
 
 /// The audit logs of this region.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct AuditLogs {
     /// The logs, one for each group.
     pub logs: Vec<AuditLogView>,
 }
 
 /// An audit log.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct AuditLogView {
     /// The name, `{region}-{group}`, as used in paths.
     pub name: String,
@@ -100,7 +100,7 @@ pub enum LogFile {
 }
 
 /// The result of verifying the region's audit logs.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct AuditVerification {
     /// Whether all logs were read to their ends and are intact.
     pub verified: bool,
@@ -111,7 +111,7 @@ pub struct AuditVerification {
 }
 
 /// The result of verifying one log.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct LogVerification {
     /// The name of the log, `{region}-{group}`.
     pub name: String,

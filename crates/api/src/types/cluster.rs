@@ -1,11 +1,11 @@
 //! The cluster: its endpoints, its status and the comparison of regions.
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
 /// The API addresses of the cluster.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct Endpoints {
     /// The cluster's name.
     pub cluster: String,
@@ -16,7 +16,7 @@ pub struct Endpoints {
 }
 
 /// The API addresses of a region.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct RegionEndpoints {
     /// The region's name.
     pub name: String,
@@ -25,7 +25,7 @@ pub struct RegionEndpoints {
 }
 
 /// The status of the cluster, as seen by this node.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct ClusterStatus {
     /// The cluster's name.
     pub cluster: String,
@@ -36,6 +36,8 @@ pub struct ClusterStatus {
     /// This node's version.
     pub version: String,
     /// All nodes of the cluster.
+    #[serde(default)]
+    #[schema(required = true)]
     pub nodes: Vec<NodeStatus>,
     /// The Raft groups on this node; the control group's name is `control`.
     pub groups: Vec<GroupStatus>,
@@ -44,13 +46,15 @@ pub struct ClusterStatus {
     /// The replication links from other regions, one for each region and group.
     pub links: Vec<LinkStatus>,
     /// The replication between all regions, one link for each direction.
+    #[serde(default)]
+    #[schema(required = true)]
     pub region_links: Vec<RegionLink>,
     /// The faults and delays that were found, with their reasons; empty if all is well.
     pub stuck: Vec<Stuck>,
 }
 
 /// A node, queried for this answer.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct NodeStatus {
     /// The node's name.
     pub node: String,
@@ -65,7 +69,7 @@ pub struct NodeStatus {
 }
 
 /// A Raft group, as seen by this node.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct GroupStatus {
     /// The name: `0`, `1`, … or `control`.
     pub group: String,
@@ -84,7 +88,7 @@ pub struct GroupStatus {
 }
 
 /// A leased task: work that one node of the region does at a time.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct DutyStatus {
     /// The task's name: `detect/0`, `desk`, `sink/webhook`, …
     pub duty: String,
@@ -95,7 +99,7 @@ pub struct DutyStatus {
 }
 
 /// The replication of a group from another region.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct LinkStatus {
     /// The other region's name.
     pub region: String,
@@ -109,11 +113,13 @@ pub struct LinkStatus {
     pub lag_ms: Option<u64>,
     /// The age of the oldest change of this region that the other region has not made durable, in milliseconds; 0 if
     /// none.
+    #[serde(default)]
+    #[schema(required = true)]
     pub exposed_ms: u64,
 }
 
 /// The replication from one region to another, over all groups.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct RegionLink {
     /// The region that writes the changes.
     pub from: String,
@@ -135,7 +141,7 @@ pub struct RegionLink {
 }
 
 /// Something that is faulty or makes no progress.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct Stuck {
     /// The affected node, region, group, link, clock or backups.
     pub what: String,
@@ -146,7 +152,7 @@ pub struct Stuck {
 }
 
 /// Hashes for comparing the data of regions.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct Convergence {
     /// The region that answered.
     pub region: String,
@@ -155,7 +161,7 @@ pub struct Convergence {
 }
 
 /// The hash of a partition's contents.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct PartitionHash {
     /// The partition's number.
     pub partition: u16,
@@ -164,7 +170,13 @@ pub struct PartitionHash {
     /// The last applied change from each origin. Regions with equal vectors must have equal hashes.
     pub vector: BTreeMap<String, u64>,
     /// Whether this region may store all data of the partition. If not, the hash covers only a part.
+    #[serde(default = "yes")]
+    #[schema(required = true)]
     pub whole: bool,
+}
+
+const fn yes() -> bool {
+    true
 }
 
 /// The health or readiness of this node.
@@ -182,7 +194,7 @@ pub struct Health {
 }
 
 /// The backups of the region that answers.
-#[derive(Clone, Debug, Default, Serialize, ToSchema)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 pub struct Backups {
     /// The region.
     pub region: String,
@@ -195,6 +207,8 @@ pub struct Backups {
     /// The number of days for which the place's object lock keeps a file; none without a lock, or before the first backup.
     pub lock_days: Option<u32>,
     /// The weaknesses of the place.
+    #[serde(default)]
+    #[schema(required = true)]
     pub concerns: Vec<String>,
     /// The public key that the region signs them with, in base64.
     pub signer: String,
@@ -218,7 +232,7 @@ pub struct Backups {
 }
 
 /// A continuity class, with its tenants in this region.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct BackupClass {
     /// The number of the class.
     pub class: u8,
@@ -231,7 +245,7 @@ pub struct BackupClass {
 }
 
 /// A backup that was made.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct LastBackup {
     /// Its number.
     pub number: u64,

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
 /// The status of detection in this region. Any node answers; each shard runs on one of them.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct DetectionStatus {
     /// The region.
     pub region: String,
@@ -24,7 +24,7 @@ pub struct DetectionStatus {
 }
 
 /// The set of rules that a node has loaded.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct KnownRules {
     /// A hash of everything in the rules that alerts depend on.
     pub set: String,
@@ -38,7 +38,7 @@ pub struct KnownRules {
 }
 
 /// A shard of the detector. It runs a part of the rules on all events.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct ShardStatus {
     /// The shard's number.
     pub shard: u16,
@@ -54,7 +54,7 @@ pub struct ShardStatus {
 
 /// A report of the node that runs a shard, written at most every ten seconds. Counters restart when another node takes
 /// over the shard.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct ShardReport {
     /// The time of the report, in Unix milliseconds.
     pub at_ms: u64,
@@ -89,7 +89,7 @@ pub struct ShardReport {
 }
 
 /// Rules on trial.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct RulesOnTrial {
     /// A hash of the rules.
     pub set: String,
@@ -106,7 +106,7 @@ pub struct RulesOnTrial {
 }
 
 /// A rule on trial.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct RuleOnTrial {
     /// The rule's id.
     pub rule: String,
@@ -117,7 +117,7 @@ pub struct RuleOnTrial {
 }
 
 /// Rules that failed their trial.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct RejectedRules {
     /// The reason.
     pub why: String,
@@ -126,7 +126,7 @@ pub struct RejectedRules {
 }
 
 /// A counter of one rule.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct RuleCount {
     /// The rule's id.
     pub rule: String,
@@ -135,7 +135,7 @@ pub struct RuleCount {
 }
 
 /// The progress of a shard in a stream. Progress of the last second may not be stored yet.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct StreamStatus {
     /// The stream: an audit log, or events received from other systems.
     pub stream: String,
@@ -150,7 +150,7 @@ pub struct StreamStatus {
 }
 
 /// The limits of a tenant's rules.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct TenantLimits {
     /// The tenant; `null` for all tenants without an entry.
     pub tenant: Option<String>,
@@ -177,7 +177,7 @@ pub struct RuleFilter {
 }
 
 /// A page of rules.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct RuleList {
     /// The rules, by id.
     pub rules: Vec<RuleView>,
@@ -189,7 +189,7 @@ pub struct RuleList {
 }
 
 /// A rule that the answering node has loaded.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct RuleView {
     /// The rule's id.
     pub id: String,
@@ -220,7 +220,7 @@ pub struct RuleView {
 }
 
 /// The progress of a rule's trial. Each rule has its own time: edits of unrelated rules do not change it.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct RuleTrial {
     /// The phase: `shadow`, then `watched` after the rule became active.
     pub phase: String,
@@ -235,7 +235,7 @@ pub struct RuleTrial {
 }
 
 /// A rule with its details.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct RuleDetail {
     /// The rule as in lists.
     #[serde(flatten)]
@@ -253,7 +253,7 @@ pub struct RuleDetail {
 }
 
 /// A rule on single events and its log source.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct RuleSource {
     /// The rule's name, or its id if it has no name.
     pub rule: String,
@@ -266,7 +266,7 @@ pub struct RuleSource {
 }
 
 /// An alert that a rule in shadow mode would have raised.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct WouldRaise {
     /// The time of its first event, in Unix milliseconds.
     pub first_ms: u64,
@@ -279,7 +279,7 @@ pub struct WouldRaise {
 }
 
 /// A request to activate a rule that is on trial.
-#[derive(Clone, Debug, Default, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ChargeRule {
     /// The reason, for the audit trail.

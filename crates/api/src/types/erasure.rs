@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
 /// Records to erase.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(example = json!({"records": {"contacts": ["c-9"]}}))]
 pub struct NewErasure {
@@ -14,7 +14,7 @@ pub struct NewErasure {
 }
 
 /// An erasure: a report of what was removed where, and the certificate when it has ended.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ErasureView {
     /// The number.
     pub id: u64,
@@ -25,10 +25,10 @@ pub struct ErasureView {
     /// The number of records that were named.
     pub records: u64,
     /// Their keys, by table, for users of the tenant.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub keys: BTreeMap<String, Vec<String>>,
     /// The tables of these records, for users of the tenant.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub tables: Vec<ErasedTable>,
     /// The time of the request, in Unix milliseconds.
     pub requested_ms: u64,
@@ -44,12 +44,12 @@ pub struct ErasureView {
     /// The regions that have to erase it.
     pub regions: Vec<ErasedRegion>,
     /// In the response to a request to erase records: the regions that may still show them, and erase them later.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub pending_regions: Vec<String>,
 }
 
 /// A table in which records are erased. It may have been dropped since.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ErasedTable {
     /// Its name, under which `keys` has the records.
     pub name: String,
@@ -60,7 +60,7 @@ pub struct ErasedTable {
 }
 
 /// The progress of an erasure in a region.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ErasedRegion {
     /// The region.
     pub region: String,
@@ -76,7 +76,7 @@ pub struct ErasedRegion {
 }
 
 /// A list of erasures.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ErasureList {
     /// The erasures, newest first.
     pub erasures: Vec<ErasureView>,

@@ -18,7 +18,7 @@ acknowledge_within = "10m"
 "#;
 
 /// The escalation policy: a document that defines people, teams, schedules and policies.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PolicyView {
     /// The revision number, starting at 1.
     pub revision: u64,
@@ -37,7 +37,7 @@ pub struct PolicyView {
 }
 
 /// A new escalation policy.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ApplyPolicy {
     /// The document, in TOML.
@@ -49,7 +49,7 @@ pub struct ApplyPolicy {
 }
 
 /// The people on call.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct OnCallList {
     /// The time that the answer is for, in Unix milliseconds.
     pub at_ms: u64,
@@ -58,7 +58,7 @@ pub struct OnCallList {
 }
 
 /// The person on call in a schedule.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct OnCallView {
     /// The name of the schedule.
     pub schedule: String,
@@ -71,14 +71,14 @@ pub struct OnCallView {
 }
 
 /// The escalations of incidents.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct EscalationList {
     /// The escalations: stopped ones last, otherwise the most recent first.
     pub escalations: Vec<EscalationView>,
 }
 
 /// The state of the escalation of one incident.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct EscalationView {
     /// The incident's id.
     pub incident: String,

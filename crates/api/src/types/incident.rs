@@ -124,7 +124,7 @@ pub struct IncidentFilter {
 }
 
 /// A page of incidents.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct IncidentList {
     /// The incidents in the requested order, without their events.
     pub incidents: Vec<IncidentSummary>,
@@ -143,7 +143,7 @@ pub struct IncidentsRevision {
 }
 
 /// A summary of an incident.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct IncidentSummary {
     /// The incident's id.
     pub id: String,
@@ -188,7 +188,7 @@ pub struct IncidentSummary {
 }
 
 /// An incident with its details.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct IncidentView {
     /// The summary.
     #[serde(flatten)]
@@ -227,7 +227,7 @@ pub struct IncidentView {
 }
 
 /// A description of a rule, as loaded by the answering node.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RuleNote {
     /// The rule's id.
     pub rule: String,
@@ -242,7 +242,7 @@ pub struct RuleNote {
 }
 
 /// Another incident that involves the same entities.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RelatedIncident {
     /// The incident's id.
     pub id: String,
@@ -257,7 +257,7 @@ pub struct RelatedIncident {
 }
 
 /// The components of an incident's risk.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct RiskView {
     /// The total, in points.
     pub score: u64,
@@ -272,7 +272,7 @@ pub struct RiskView {
 }
 
 /// ATT&CK tactics and techniques in one version of the matrix, whatever version the rules were written for.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct AttackView {
     /// The version of the matrix.
     pub version: u16,
@@ -287,7 +287,7 @@ pub struct AttackView {
 }
 
 /// A technique with a new id.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct RenamedTechnique {
     /// The id in the rule.
     pub written: String,
@@ -298,7 +298,7 @@ pub struct RenamedTechnique {
 }
 
 /// The entities of an incident. Two entities are connected if an alert involves both.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct EntityGraph {
     /// The entities, those with the most alerts first; kinds that occur in nearly every event come last.
     pub entities: Vec<EntityView>,
@@ -309,7 +309,7 @@ pub struct EntityGraph {
 }
 
 /// An entity that an incident involves.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct EntityView {
     /// The kind: `user`, `address`, `session`, `host`, `tenant`, `node`, `region` or `badge`.
     pub kind: String,
@@ -324,7 +324,7 @@ pub struct EntityView {
 }
 
 /// A connection of two entities.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct EntityEdge {
     /// The first entity: kind and name, such as `user:ann`.
     pub one: String,
@@ -335,7 +335,7 @@ pub struct EntityEdge {
 }
 
 /// An entry in the history of an incident.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct IncidentNote {
     /// The id of the change, for undoing it.
     pub id: String,
@@ -359,7 +359,7 @@ pub struct IncidentNote {
 }
 
 /// The timeline of an incident, oldest first.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct Timeline {
     /// The events, alerts and actions.
     pub moments: Vec<Moment>,
@@ -368,7 +368,7 @@ pub struct Timeline {
 }
 
 /// An item of a timeline.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case", tag = "kind")]
 pub enum Moment {
     /// An event of one or more alerts.

@@ -45,7 +45,7 @@ pub enum IncidentAction {
 }
 
 /// An assignment of an incident.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Assign {
     /// The login of the assignee.
@@ -54,7 +54,7 @@ pub struct Assign {
 }
 
 /// A comment on an incident, or its post-mortem.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Comment {
     /// The text.
@@ -63,7 +63,7 @@ pub struct Comment {
 }
 
 /// A new status for an incident. It is closed by its own route; reopening it needs a reason.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SetStatus {
     /// The status: `in_progress`, `on_hold` or `resolved`.
@@ -74,7 +74,7 @@ pub struct SetStatus {
 }
 
 /// A severity for an incident.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SetSeverity {
     /// The severity; `null` derives it from the alerts again.
@@ -85,7 +85,7 @@ pub struct SetSeverity {
 }
 
 /// A priority for an incident.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SetPriority {
     /// The priority; `null` derives it from severity and risk again.
@@ -97,7 +97,7 @@ pub struct SetPriority {
 
 /// The conclusion of an incident, which is appended to the post-mortem. Give both fields, or neither if a post-mortem
 /// was written before.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(example = json!({"cause": "a script with an old password", "actions": "it has a new one"}))]
 pub struct Close {
@@ -110,7 +110,7 @@ pub struct Close {
 }
 
 /// Incidents to merge into this one.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Merge {
     /// The ids of the incidents to merge.
@@ -122,7 +122,7 @@ pub struct Merge {
 }
 
 /// Alerts to move to a new incident.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Split {
     /// The ids of the alerts: not all of the incident's.
@@ -134,7 +134,7 @@ pub struct Split {
 }
 
 /// A merge, split or undo to revert.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Undo {
     /// The `id` of the change in the history.
@@ -145,7 +145,7 @@ pub struct Undo {
 }
 
 /// A mute of an incident's notifications. Its risk is still computed.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Suppress {
     /// The time at which the mute ends, in Unix milliseconds; at most seven days ahead.
@@ -188,7 +188,7 @@ impl ClockKind {
 }
 
 /// A reporting deadline to start.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct StartClock {
     /// The kind.
@@ -208,7 +208,7 @@ pub struct StartClock {
 }
 
 /// A report that was made.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct MeetClock {
     /// The kind of the deadline.
@@ -225,7 +225,7 @@ pub struct MeetClock {
 }
 
 /// A reporting deadline to cancel because no report is needed.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct StopClock {
     /// The kind of the deadline.
@@ -239,7 +239,7 @@ pub struct StopClock {
 }
 
 /// A reporting deadline of an incident.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ClockView {
     /// The kind.
     pub clock: ClockKind,
@@ -260,7 +260,7 @@ pub struct ClockView {
 }
 
 /// A mute of notifications about an entity or a rule. Alerts still open incidents and add to their risk.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(example = json!({"entity": "user:ann", "until_ms": 1797616800000_u64, "why": "a drill"}))]
 pub struct NewMute {
@@ -281,7 +281,7 @@ pub struct NewMute {
 }
 
 /// A mute of notifications about an entity or a rule.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct MuteView {
     /// The id: always the same for the same entity or rule and tenant.
     pub id: String,
@@ -300,7 +300,7 @@ pub struct MuteView {
 }
 
 /// The active mutes.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct MuteList {
     /// The mutes, by their end times.
     pub mutes: Vec<MuteView>,

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 /// A rotation to begin.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, ToSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(example = json!({"destroy": false}))]
 pub struct NewRotation {
@@ -14,7 +14,7 @@ pub struct NewRotation {
 }
 
 /// A rotation of the store keys of all nodes.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RotationView {
     /// The number.
     pub id: u64,
@@ -29,7 +29,7 @@ pub struct RotationView {
 }
 
 /// The part of a node in a rotation.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RotatedNode {
     /// The region.
     pub region: String,
@@ -44,7 +44,7 @@ pub struct RotatedNode {
 }
 
 /// A list of rotations.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RotationList {
     /// The rotations, newest first.
     pub rotations: Vec<RotationView>,

@@ -14,7 +14,7 @@ pub enum LogKind {
 }
 
 /// The events to be reviewed.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct LogReview {
     /// The log.
     pub kind: LogKind,
@@ -37,7 +37,7 @@ pub struct LogReview {
 }
 
 /// Actions of a user with a table, or the failed logins of a user from an address.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct LogItem {
     /// The user, or the name that was tried.
     pub user: Option<String>,

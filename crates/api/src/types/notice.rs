@@ -15,7 +15,7 @@ pub struct RefusedFilter {
 }
 
 /// A page of permanently rejected notifications.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RefusedList {
     /// The notifications, newest first.
     pub notices: Vec<RefusedNotice>,
@@ -30,7 +30,7 @@ pub struct RefusedList {
 }
 
 /// A notification that waits for its sink.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct WaitingNotice {
     /// The sink.
     pub sink: String,
@@ -41,7 +41,7 @@ pub struct WaitingNotice {
 }
 
 /// A notification that a sink permanently rejected, or did not accept for too long.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RefusedNotice {
     /// The sink.
     pub sink: String,
@@ -68,7 +68,7 @@ pub struct RefusedNotice {
 }
 
 /// A selection of rejected notifications.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ChosenNotices {
     /// The sink.
@@ -80,7 +80,7 @@ pub struct ChosenNotices {
 }
 
 /// The result of an operation on rejected notifications.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct NoticesDone {
     /// The number of notifications affected.
     pub count: u64,

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 /// The beginning of a login at a provider.
-#[derive(Clone, Debug, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct OidcStart {
     /// The provider's name in the configuration.
@@ -15,7 +15,7 @@ pub struct OidcStart {
 }
 
 /// The way to a provider.
-#[derive(Clone, Serialize, ToSchema)]
+#[derive(Clone, Serialize, Deserialize, ToSchema)]
 pub struct OidcOptions {
     /// The provider's login page.
     pub url: String,
@@ -26,7 +26,7 @@ pub struct OidcOptions {
 }
 
 /// The end of a login at a provider.
-#[derive(Clone, Deserialize, ToSchema)]
+#[derive(Clone, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct OidcLogin {
     /// The ticket from the beginning.

@@ -35,7 +35,7 @@ pub struct NewPasskey {
 }
 
 /// A passkey.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct PasskeyView {
     /// The id.
     pub id: String,
@@ -55,7 +55,7 @@ pub struct EnrolledPasskey {
 }
 
 /// A list of passkeys.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct PasskeyList {
     /// The passkeys, oldest first.
     pub passkeys: Vec<PasskeyView>,

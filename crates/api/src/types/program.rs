@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 /// A program to create.
-#[derive(Clone, Debug, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewProgram {
     /// The name, unique among the logins of the cluster.
@@ -50,7 +50,7 @@ pub struct ProgramChanges {
 }
 
 /// A program.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct ProgramView {
     /// The name.
     pub name: String,
@@ -73,7 +73,7 @@ pub struct ProgramView {
 }
 
 /// A new secret of a program.
-#[derive(Clone, Serialize, ToSchema)]
+#[derive(Clone, Serialize, Deserialize, ToSchema)]
 pub struct NewSecret {
     /// The program.
     #[serde(flatten)]
@@ -84,7 +84,7 @@ pub struct NewSecret {
 }
 
 /// A list of programs.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct ProgramList {
     /// The programs, by name.
     pub programs: Vec<ProgramView>,

@@ -23,7 +23,7 @@ pub struct RecordAt {
 }
 
 /// A strong entity tag, without its quotes: visible ASCII without `"`.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, ToSchema)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(transparent)]
 pub struct Etag(String);
 
@@ -88,7 +88,7 @@ pub enum Change {
 }
 
 /// The body of a PUT of a record.
-#[derive(Clone, Debug, PartialEq, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(example = json!({"fields": {"name": "Barbara", "city": "Boston"}}))]
 pub struct PutBody {
@@ -189,7 +189,7 @@ pub struct WriteOptions {
 }
 
 /// A record.
-#[derive(Clone, Debug, PartialEq, Serialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct RecordView {
     /// The key.
     pub key: String,
@@ -219,7 +219,7 @@ pub struct RecordCount {
 }
 
 /// Records with the same values.
-#[derive(Clone, Debug, PartialEq, Serialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Duplicate {
     /// The values that they have in common.
     #[schema(schema_with = crate::openapi::words::fields)]
@@ -231,7 +231,7 @@ pub struct Duplicate {
 }
 
 /// A list of duplicates.
-#[derive(Clone, Debug, PartialEq, Serialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct DuplicateList {
     /// The values that several records have, in their order.
     pub duplicates: Vec<Duplicate>,
@@ -444,4 +444,13 @@ pub struct DurabilityView {
     pub durable_in: Vec<String>,
     /// The other regions that may store the tenant's data and have not confirmed yet.
     pub pending_in: Vec<String>,
+}
+
+/// A page of records.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct RecordList {
+    /// The records, by key.
+    pub records: Vec<RecordView>,
+    /// The token of the next page, for `page_token`; `null` at the end.
+    pub next_page_token: Option<String>,
 }

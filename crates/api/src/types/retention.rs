@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
 /// The times for which data is kept.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RetentionView {
     /// The time for each kind of data that the platform keeps by itself.
     pub logs: Vec<LogRetention>,
@@ -16,7 +16,7 @@ pub struct RetentionView {
 }
 
 /// The time for which a kind of data is kept.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct LogRetention {
     /// The kind: `changes`, `missing-changes`, `events`, `conflicts`, `dropped-tables`, `deletions`, `deleted-tenants` or `audit-log`.
     pub name: String,
@@ -57,7 +57,7 @@ pub struct LegalHold {
 }
 
 /// Changes of what is kept: all or none take effect.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct RetentionChanges {
     /// The new times in seconds, by kind.

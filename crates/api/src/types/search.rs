@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
 /// A search of stored events. Give either `query` or `sql`.
-#[derive(Clone, Debug, Default, PartialEq, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(example = json!({"query": "user:ann severity>=3"}))]
 pub struct EventSearch {
@@ -41,7 +41,7 @@ pub struct EventSearch {
 }
 
 /// A hunt: detection rules that run over stored events.
-#[derive(Clone, Debug, Default, PartialEq, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct EventHunt {
     /// The tenant whose events to use, as for a search.
@@ -70,7 +70,7 @@ pub struct EventHunt {
 }
 
 /// The state of a job.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum JobState {
     /// The job is running.
@@ -84,7 +84,7 @@ pub enum JobState {
 }
 
 /// A search or hunt.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct JobView {
     /// The job's id, for `/v1/events/jobs/{id}`.
     pub id: String,
@@ -123,14 +123,14 @@ pub struct JobView {
 }
 
 /// The jobs that the session may see.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct JobList {
     /// The jobs, without their rows.
     pub jobs: Vec<JobView>,
 }
 
 /// The contents of a node's event archive.
-#[derive(Clone, Debug, Default, Serialize, ToSchema)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 pub struct ArchiveView {
     /// The node that answered. Each node of a region has its own copy.
     pub node: String,
@@ -149,7 +149,7 @@ pub struct ArchiveView {
 }
 
 /// The archived events of a tenant.
-#[derive(Clone, Debug, Default, Serialize, ToSchema)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 pub struct ArchiveTenant {
     /// The tenant's name.
     pub tenant: String,

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
 /// A table to create.
-#[derive(Clone, Debug, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(example = json!({"name": "contacts", "fields": [{"name": "city", "kind": "text"}]}))]
 pub struct NewTable {
@@ -36,7 +36,7 @@ pub struct NewTable {
     #[serde(default)]
     pub combine_reads: bool,
     /// The table whose records from a backup this one is for.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored_from: Option<TableSource>,
 }
 
@@ -89,7 +89,7 @@ pub struct TableChanges {
 }
 
 /// An index of a table.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct IndexView {
     /// The names of its fields, the most significant first.
     pub fields: Vec<String>,
@@ -146,7 +146,7 @@ pub struct FieldSpec {
 }
 
 /// A table.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct TableView {
     /// An opaque id that is never reused in the tenant.
     pub id: u32,
@@ -171,7 +171,7 @@ pub struct TableView {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restored_from: Option<TableSource>,
     /// In the response to a change: the regions that may not enforce its constraints yet.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub pending_regions: Vec<String>,
 }
 
@@ -186,20 +186,20 @@ pub struct TableSource {
 }
 
 /// A list of tables.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct TableList {
     /// The tables, by name.
     pub tables: Vec<TableView>,
     /// Dropped tables that can be restored, for those who may do so.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub dropped: Vec<DroppedTable>,
     /// Copies that do not have all records yet, for those who may make some.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub copying: Vec<TableCopy>,
 }
 
 /// A copy of a table to make.
-#[derive(Clone, Debug, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewCopy {
     /// The name of the new table, unique in the tenant.
@@ -208,7 +208,7 @@ pub struct NewCopy {
 }
 
 /// A copy of a table that is being made.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct TableCopy {
     /// The name that it will have.
     pub name: String,
@@ -219,7 +219,7 @@ pub struct TableCopy {
 }
 
 /// A dropped table.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DroppedTable {
     /// The name that it had.
     pub name: String,

@@ -20,7 +20,7 @@ pub enum TicketState {
 }
 
 /// The synchronisation of a ticket with other systems.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum TicketSync {
     /// Not all sinks have answered about the newest revision yet.
@@ -32,7 +32,7 @@ pub enum TicketSync {
 }
 
 /// A ticket to open. An incident can have one ticket in each queue.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewTicket {
     /// The incident's id.
@@ -50,7 +50,7 @@ pub struct NewTicket {
 }
 
 /// Changes to a ticket; at least one.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(min_properties = 1, example = json!({"state": "done", "comment": "the script has a new password"}))]
 pub struct ChangeTicket {
@@ -90,7 +90,7 @@ pub struct TicketFilter {
 }
 
 /// A page of tickets.
-#[derive(Clone, Debug, PartialEq, Serialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct TicketList {
     /// The tickets, most recently changed first.
     pub tickets: Vec<TicketView>,
@@ -100,7 +100,7 @@ pub struct TicketList {
 }
 
 /// A ticket.
-#[derive(Clone, Debug, PartialEq, Serialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct TicketView {
     /// The ticket's id.
     pub id: String,
@@ -137,7 +137,7 @@ pub struct TicketView {
 }
 
 /// A comment on a ticket.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct TicketComment {
     /// The time, in Unix milliseconds.
     pub at_ms: u64,
@@ -148,7 +148,7 @@ pub struct TicketComment {
 }
 
 /// The last answer of a sink.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct TicketSink {
     /// The sink's name.
     pub sink: String,
