@@ -129,7 +129,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, region: eu}
             exp_annotations:
-              summary: "No backup of region eu was restored for a test in eight days: look at `holdfast backup zone`"
+              summary: "No backup of region eu was restored for a test in eight days: look at `holdfast backups test`"
   - name: a region whose backups fail, and one with nothing new
     interval: 15s
     input_series:
@@ -147,4 +147,4 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, region: eu}
             exp_annotations:
-              summary: "What region eu wrote in the last 15m 0s is in no backup: `holdfast backup plan` says why"
+              summary: "What region eu wrote in the last 15m 0s is in no backup: `holdfast backups status` says why"

@@ -59,13 +59,13 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "What region {{ $labels.region }} wrote in the last {{ $value | humanizeDuration }} is in no backup: `holdfast backup plan` says why"
+          summary: "What region {{ $labels.region }} wrote in the last {{ $value | humanizeDuration }} is in no backup: `holdfast backups status` says why"
       - alert: HoldfastRestoreUnproven
         expr: time() - max by (region) (holdfast_backup_seconds{what="restored_at"}) > 8 * 86400
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "No backup of region {{ $labels.region }} was restored for a test in eight days: look at `holdfast backup zone`"
+          summary: "No backup of region {{ $labels.region }} was restored for a test in eight days: look at `holdfast backups test`"
       - alert: HoldfastArchiveNotWritten
         expr: increase(holdfast_archive_errors_total[10m]) > 0
         labels: {severity: warning}
@@ -123,7 +123,7 @@ groups:
         expr: sum by (region) (increase(holdfast_escalation_pages_total{what=~"untold|refused"}[15m])) > 0
         labels: {severity: critical}
         annotations:
-          summary: "Region {{ $labels.region }}: a person was not paged (holdfast notices list)"
+          summary: "Region {{ $labels.region }}: a person was not paged (holdfast notifications list)"
       - alert: HoldfastCallsReachNobody
         expr: sum by (region, policy) (holdfast_escalation_unreached) > 0
         labels: {severity: critical}
@@ -138,7 +138,7 @@ groups:
         expr: sum by (region, sink) (increase(holdfast_notices_total{what=~"refused|lost"}[15m])) > 0
         labels: {severity: warning}
         annotations:
-          summary: "Region {{ $labels.region }}: sink {{ $labels.sink }} rejects notifications (holdfast notices list)"
+          summary: "Region {{ $labels.region }}: sink {{ $labels.sink }} rejects notifications (holdfast notifications list)"
       - alert: HoldfastSinkSaysLater
         expr: sum by (region, sink) (increase(holdfast_notices_total{what="later"}[10m])) > 0 unless sum by (region, sink) (increase(holdfast_notices_total{what="taken"}[10m])) > 0
         for: 10m

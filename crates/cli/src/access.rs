@@ -1,354 +1,272 @@
-//! `holdfast access`: ask for access, decide about that of others, and review it.
+//! `holdfast access`: access requests, the grants that follow from them, and their reviews.
 
-mod concept;
 mod logs;
+mod policy;
 
-use super::remote::{Client, Remote};
-use super::show::{self, parse_span, parse_time, print, rows, text, time};
-use anyhow::{Context as _, bail};
-use clap::{Args, Subcommand};
-use holdfast_client::{Method, encode};
-use model::time::Clock as _;
-use node::world::SystemClock;
+use crate::accounts::grants::roles;
+use crate::connection::{Client, Remote, Response};
+use crate::terminal::show::{self, cells, list, now_ms, pair, parse_span, parse_time, time, when};
+use anyhow::Result;
+use api::types::{
+    AccessAct, AccessDecision, AccessList, AccessPeople, AccessPerson, AccessPersonChanges, AccessRole, AccessStep,
+    AccessView, AccessWish, Attestation,
+};
+use clap::{ArgGroup, Args, Subcommand};
+use holdfast_client::encode;
 use serde_json::{Value, json};
-use std::path::PathBuf;
 
-/// Access: requests, decisions and reviews.
+const REQUESTS: &str = "/v1/access/requests";
+const USERS: &str = "/v1/access/people";
+
 #[derive(Subcommand)]
 #[command(
-    after_help = "A request is signed by the superior, approved by the CIO or CTO, and granted by the owner of the \
-    group.\nEach of them runs `holdfast access waiting`, looks at it, and approves or grants it.\n\n  \
-    holdfast access request support --purpose support --why 'I join the help desk' --for 90d\n  \
-    holdfast access mine\n  \
+    after_help = "The requester's superior and the CIO or CTO approve a request, and the group's owner grants it.\n\n\
+    Examples:\n  \
+    holdfast access request support --purpose support --reason 'I join the help desk' --for 90d\n  \
+    holdfast access list --waiting\n  \
     holdfast access approve 12\n  \
     holdfast access grant 12"
 )]
-#[allow(missing_docs, reason = "what is flattened is described at its type")]
-pub enum AccessCommand {
-    /// Ask for access to what a group has.
+pub enum Command {
+    /// Request the roles of a group.
     Request {
         #[command(flatten)]
-        remote: Remote,
-        #[command(flatten)]
-        wish: Wish,
-        /// Take it at once because of an emergency. It is short, raises an alert, and is reviewed afterwards.
+        request: Request,
+        /// Get the roles at once, for a short time. This raises an alert, and is reviewed afterwards.
         #[arg(long)]
         emergency: bool,
-        /// Keep it as a draft, which nobody else sees until you submit it.
+        /// Save a draft, which nobody else sees until you submit it.
         #[arg(long, conflicts_with = "emergency")]
         draft: bool,
     },
     /// Submit your draft.
     Submit(Decision),
-    /// Ask for something else. All approvals are void.
-    Edit {
-        #[command(flatten)]
-        remote: Remote,
+    /// Change your request. Its approvals become void.
+    Change {
         /// The number of the request.
         id: u64,
         #[command(flatten)]
-        wish: Wish,
+        request: Request,
     },
-    /// List your own requests and accesses.
-    Mine {
-        #[command(flatten)]
-        remote: Remote,
+    /// List your requests and grants.
+    List {
+        /// List the requests that wait for your decision instead.
+        #[arg(long)]
+        waiting: bool,
+        /// List all of the tenant, for its administrators and auditors.
+        #[arg(long, conflicts_with = "waiting")]
+        all: bool,
     },
-    /// List the requests that wait for you.
-    Waiting {
-        #[command(flatten)]
-        remote: Remote,
-    },
-    /// List all requests and accesses of the tenant, for its administrators and auditors.
-    All {
-        #[command(flatten)]
-        remote: Remote,
-    },
-    /// Show a request with everything that was done with it.
+    /// Show a request with its history.
     Show(Decision),
-    /// Sign a request as the superior, or approve it as CIO or CTO.
+    /// Approve a request as the requester's superior, or as CIO or CTO.
     Approve(Decision),
     /// Grant a request as the owner of the group.
     Grant(Decision),
     /// Refuse a request, or withdraw your own.
     Refuse(Decision),
-    /// Take access away, or give your own back. Sessions of the person end.
+    /// Revoke a grant, or give up your own. The user's sessions end.
     Revoke(Decision),
-    /// Let access rest until the owner of the group resumes it. Sessions of the person end.
+    /// Suspend a grant until the owner of the group resumes it. The user's sessions end.
     Suspend(Decision),
-    /// Give suspended access back, as the owner of the group.
+    /// Resume a suspended grant, as the owner of the group.
     Resume(Decision),
-    /// List what has to be reviewed now: accesses, and roles from before the workflow.
-    Review {
-        #[command(flatten)]
-        remote: Remote,
-        /// Confirm this access, or the direct roles of this user.
-        #[arg(long, value_name = "NUMBER|LOGIN", conflicts_with = "end")]
-        keep: Option<String>,
-        /// End this access, or take the direct roles of this user away.
-        #[arg(long, value_name = "NUMBER|LOGIN")]
-        end: Option<String>,
-    },
-    /// List failed logins or access to records since the last review, and sign that they are as they should be.
-    Logs {
-        #[command(flatten)]
-        remote: Remote,
-        /// The log.
-        kind: logs::Kind,
-        /// The end of what is reviewed; now by default.
-        #[arg(long, value_name = "TIME", value_parser = parse_time)]
-        until: Option<u64>,
-        /// The text to sign, as this command printed it.
-        #[arg(long, value_name = "REVIEW")]
-        sign: Option<String>,
-        /// An item that is not as it should be, by its number, with the reason. It raises an alert.
-        #[arg(long, requires = "sign", value_name = "NUMBER=WHY")]
-        open: Vec<String>,
-    },
-    /// Print the permissions concept as TOML, or replace it by a file.
-    Concept {
-        #[command(flatten)]
-        remote: Remote,
-        /// The new concept. It says which version it was made from, as this command prints it.
-        #[arg(long, value_name = "FILE")]
-        apply: Option<PathBuf>,
-    },
-    /// List people with their superiors and what is on record of them, or change that of one.
-    People {
-        #[command(flatten)]
-        remote: Remote,
-        /// The user to change.
-        user: Option<String>,
-        /// The superior.
-        #[arg(long, requires = "user")]
+    /// Review grants and direct roles.
+    #[command(subcommand)]
+    Reviews(Reviews),
+    /// List failed logins or access to records since the last review, and sign the review.
+    Logs(logs::Review),
+    /// Show and replace the access policy: groups, custom roles, offices and separation of duties.
+    #[command(subcommand)]
+    Policy(policy::Command),
+    /// List and change the superiors and attestations of users.
+    #[command(subcommand)]
+    Users(Users),
+}
+
+#[derive(Subcommand)]
+pub enum Reviews {
+    /// List the grants and direct roles that are due for review.
+    List,
+    /// Confirm a grant, or the direct roles of a user.
+    Keep(Reviewed),
+    /// Revoke a grant, or the direct roles of a user.
+    Revoke(Reviewed),
+}
+
+#[derive(Args)]
+pub struct Reviewed {
+    /// The number of the grant, or the user's login.
+    #[arg(value_name = "NUMBER|LOGIN")]
+    subject: String,
+}
+
+#[derive(Subcommand)]
+pub enum Users {
+    /// List users with their superiors, attestations and direct roles.
+    List,
+    /// Set the superior of a user, or add attestations.
+    #[command(group(ArgGroup::new("change").required(true).multiple(true)))]
+    Change {
+        /// The login.
+        user: String,
+        /// The superior's login.
+        #[arg(long, group = "change")]
         superior: Option<String>,
-        /// Something that was seen, and by whom, such as identity='passport, seen by Olga'.
-        #[arg(long, requires = "user", value_name = "NAME=HOW")]
-        attest: Vec<String>,
-        /// The time at which it expires.
+        /// An attestation, such as identity='passport, seen by Olga'.
+        #[arg(long, group = "change", value_name = "NAME=EVIDENCE", value_parser = pair)]
+        attest: Vec<(String, String)>,
+        /// The time at which the attestations expire.
         #[arg(long, requires = "attest", value_name = "TIME", value_parser = parse_time)]
         until: Option<u64>,
     },
 }
 
-/// A wish for access.
 #[derive(Args)]
-pub struct Wish {
+#[group(skip)]
+pub struct Request {
     /// The group.
     group: String,
     /// The purpose, one of the group's.
     #[arg(long)]
     purpose: String,
     /// The reason.
-    #[arg(long)]
-    why: String,
-    /// For how long, such as 90d.
-    #[arg(long = "for", value_name = "TIME", value_parser = parse_span, default_value = "90d")]
+    #[arg(long, alias = "why")]
+    reason: String,
+    /// The duration of the grant.
+    #[arg(long = "for", value_name = "DURATION", value_parser = parse_span, default_value = "90d")]
     span_ms: u64,
 }
 
-/// A request to decide about.
 #[derive(Args)]
-#[allow(missing_docs, reason = "what is flattened is described at its type")]
 pub struct Decision {
-    #[command(flatten)]
-    remote: Remote,
     /// The number of the request.
     id: u64,
     /// The reason.
-    #[arg(long)]
-    why: Option<String>,
-    /// The hash that `show` has printed: nothing is done if the request has changed since.
+    #[arg(long, alias = "why")]
+    reason: Option<String>,
+    /// The hash that `show` printed. The command fails if the request has changed since.
     #[arg(long)]
     hash: Option<String>,
 }
 
-impl Wish {
-    fn body(&self, emergency: bool) -> Value {
-        let until_ms = SystemClock::new().wall_ms().saturating_add(self.span_ms);
-        json!({"group": self.group, "purpose": self.purpose, "why": self.why, "until_ms": until_ms, "emergency": emergency})
+impl Request {
+    fn body(self, emergency: bool, draft: bool) -> AccessWish {
+        let (Self { group, purpose, reason, span_ms }, now_ms) = (self, now_ms());
+        AccessWish { group, purpose, why: reason, until_ms: now_ms.saturating_add(span_ms), emergency, draft }
     }
 }
 
-/// Runs a command.
-pub async fn run(command: &AccessCommand) -> anyhow::Result<()> {
-    match command {
-        AccessCommand::Request { remote, wish, emergency, draft } => {
-            let mut body = wish.body(*emergency);
-            body["draft"] = json!(draft);
-            let client = remote.connect().await?;
-            let made = client.ask(Method::POST, "/v1/access/requests", Some(body)).await?;
-            print(remote, &made, describe)
-        }
-        AccessCommand::Edit { remote, id, wish } => {
-            let made = remote.connect().await?.ask(Method::PUT, &at(*id), Some(wish.body(false))).await?;
-            print(remote, &made, describe)
-        }
-        AccessCommand::Mine { remote } => list(remote, "mine").await,
-        AccessCommand::Waiting { remote } => list(remote, "waiting").await,
-        AccessCommand::All { remote } => list(remote, "all").await,
-        AccessCommand::Show(decision) => {
-            let found = decision.remote.connect().await?.get(&at(decision.id)).await?;
-            print(&decision.remote, &found, describe)
-        }
-        AccessCommand::Approve(decision) => decide(decision, "approve").await,
-        AccessCommand::Grant(decision) => decide(decision, "grant").await,
-        AccessCommand::Refuse(decision) => decide(decision, "refuse").await,
-        AccessCommand::Revoke(decision) => decide(decision, "revoke").await,
-        AccessCommand::Submit(decision) => decide(decision, "submit").await,
-        AccessCommand::Suspend(decision) => decide(decision, "suspend").await,
-        AccessCommand::Resume(decision) => decide(decision, "resume").await,
-        AccessCommand::Review { remote, keep, end } => review(remote, keep.as_deref(), end.as_deref()).await,
-        AccessCommand::Logs { remote, kind, until, sign, open } => {
-            logs::run(remote, *kind, *until, sign.as_deref(), open).await
-        }
-        AccessCommand::Concept { remote, apply } => concept::run(remote, apply.as_deref()).await,
-        AccessCommand::People { remote, user, superior, attest, until } => {
-            let client = remote.connect().await?;
-            let Some(user) = user else {
-                let found = client.get("/v1/access/people").await?;
-                return print(remote, &found, |found| people(&found["people"]));
-            };
-            let changed = person(&client, user, superior.as_deref(), attest, *until).await?;
-            print(remote, &changed, |changed| people(&json!([changed])))
-        }
-    }
-}
-
-fn at(id: u64) -> String {
-    format!("/v1/access/requests/{id}")
-}
-
-async fn list(remote: &Remote, of: &str) -> anyhow::Result<()> {
-    let found = remote.connect().await?.get(&format!("/v1/access/requests?of={of}")).await?;
-    print(remote, &found, |found| accesses(&found["accesses"]))
-}
-
-async fn decide(decision: &Decision, act: &str) -> anyhow::Result<()> {
-    let client = decision.remote.connect().await?;
-    let Decision { id, why, hash, .. } = decision;
-    let done = act_on(&client, *id, act, why.as_deref(), hash.as_deref()).await?;
-    print(&decision.remote, &done, describe)
-}
-
-/// Does something with a request as it was when it had this hash, or as it is now.
-async fn act_on(client: &Client, id: u64, act: &str, why: Option<&str>, hash: Option<&str>) -> anyhow::Result<Value> {
-    let hash = match hash {
-        Some(hash) => json!(hash),
-        None => client.get(&at(id)).await?["hash"].take(),
-    };
-    client.ask(Method::POST, &at(id), Some(json!({"act": act, "hash": hash, "why": why}))).await
-}
-
-async fn review(remote: &Remote, keep: Option<&str>, end: Option<&str>) -> anyhow::Result<()> {
-    let client = remote.connect().await?;
-    let Some(chosen) = keep.or(end) else {
-        let due = client.get("/v1/access/requests?of=review").await?;
-        // People who do not manage others review accesses only.
-        let known = client.get("/v1/access/people").await.unwrap_or_default();
-        let quarter_ago_ms = SystemClock::new().wall_ms().saturating_sub(identity::access::REVIEW_MS);
-        let is_due = |person: &&Value| {
-            person["reviewed_ms"].as_u64() <= Some(quarter_ago_ms) && person["direct_roles"] != json!([])
+impl Decision {
+    async fn send(self, client: &Client, act: AccessDecision) -> Result<Response> {
+        let path = format!("{REQUESTS}/{}", self.id);
+        let hash = match self.hash {
+            Some(hash) => hash,
+            None => client.read::<AccessView>(&path).await?.hash,
         };
-        let direct: Vec<&Value> = known["people"].as_array().into_iter().flatten().filter(is_due).collect();
-        let answer = json!({"accesses": due["accesses"], "people": direct});
-        return print(remote, &answer, |answer| {
-            format!(
-                "{}\n\nRoles that accounts have of their own:\n{}",
-                accesses(&answer["accesses"]),
-                people(&answer["people"])
-            )
-        });
-    };
-    if let Ok(id) = chosen.parse() {
-        let done = act_on(&client, id, if keep.is_some() { "keep" } else { "revoke" }, None, None).await?;
-        return print(remote, &done, describe);
+        client.post(&path, &AccessAct { act, hash: Some(hash), why: self.reason }).await
     }
-    let change = json!({"keep_direct_roles": keep.is_some()});
-    let done = client.ask(Method::PATCH, &format!("/v1/access/people/{}", encode(chosen)), Some(change)).await?;
-    print(remote, &done, |done| people(&json!([done])))
 }
 
-async fn person(
-    client: &Client,
-    login: &str,
-    superior: Option<&str>,
-    attest: &[String],
-    until_ms: Option<u64>,
-) -> anyhow::Result<Value> {
-    let mut attested = serde_json::Map::new();
-    for one in attest {
-        let (name, how) = one.split_once('=').with_context(|| format!("'{one}' is not NAME=HOW"))?;
-        attested.insert(name.to_owned(), json!({"how": how, "until_ms": until_ms}));
-    }
-    if superior.is_none() && attested.is_empty() {
-        bail!("say what to change: --superior or --attest");
-    }
-    let changes = json!({"superior": superior, "attested": attested});
-    client.ask(Method::PATCH, &format!("/v1/access/people/{}", encode(login)), Some(changes)).await
-}
-
-/// Returns a role with its tables, such as `agent(contacts:name,city)`.
-fn role(role: &Value) -> String {
-    match role["tables"].as_array() {
-        None => text(&role["role"]),
-        Some(tables) => {
-            format!("{}({})", text(&role["role"]), tables.iter().map(text).collect::<Vec<_>>().join(" "))
+pub async fn run(remote: &Remote, command: Command) -> Result<()> {
+    let client = &remote.connect().await?;
+    let response = match command {
+        Command::Request { request, emergency, draft } => client.post(REQUESTS, &request.body(emergency, draft)).await,
+        Command::Change { id, request } => client.put(&format!("{REQUESTS}/{id}"), &request.body(false, false)).await,
+        Command::List { waiting, all } => {
+            let of = [(waiting, "waiting"), (all, "all")].iter().find(|(is, _)| *is).map_or("mine", |(_, of)| *of);
+            return remote.print(&client.get(&format!("{REQUESTS}?of={of}")).await?, requests);
         }
-    }
+        Command::Show(decision) => client.get(&format!("{REQUESTS}/{}", decision.id)).await,
+        Command::Submit(decision) => decision.send(client, AccessDecision::Submit).await,
+        Command::Approve(decision) => decision.send(client, AccessDecision::Approve).await,
+        Command::Grant(decision) => decision.send(client, AccessDecision::Grant).await,
+        Command::Refuse(decision) => decision.send(client, AccessDecision::Refuse).await,
+        Command::Revoke(decision) => decision.send(client, AccessDecision::Revoke).await,
+        Command::Suspend(decision) => decision.send(client, AccessDecision::Suspend).await,
+        Command::Resume(decision) => decision.send(client, AccessDecision::Resume).await,
+        Command::Reviews(Reviews::List) => return list_reviews(remote, client).await,
+        Command::Reviews(Reviews::Keep(one)) => return review(remote, client, &one.subject, true).await,
+        Command::Reviews(Reviews::Revoke(one)) => return review(remote, client, &one.subject, false).await,
+        Command::Logs(review) => return review.run(remote, client).await,
+        Command::Policy(command) => return policy::run(remote, client, command).await,
+        Command::Users(Users::List) => {
+            return remote.print(&client.get(USERS).await?, |found: AccessPeople| users(&found.people));
+        }
+        Command::Users(Users::Change { user, superior, attest, until }) => {
+            let attested = attest.into_iter().map(|(name, how)| (name, Attestation { how, until_ms: until })).collect();
+            return change_user(
+                remote,
+                client,
+                &user,
+                AccessPersonChanges { superior, attested, ..Default::default() },
+            )
+            .await;
+        }
+    };
+    remote.print(&response?, describe)
 }
 
-fn accesses(list: &Value) -> String {
-    let row = |one: &Value| {
-        [
-            text(&one["id"]),
-            text(&one["login"]),
-            text(&one["group"]),
-            text(&one["purpose"]),
-            text(&one["stage"]),
-            time(&one["until_ms"]),
-            time(&one["used_ms"]),
-            if one["unused"] == true { "unused: end it" } else { "" }.to_owned(),
-        ]
-    };
-    show::table(["", "person", "group", "purpose", "stage", "until", "last used", "proposal"], rows(list, row))
-        .to_string()
+async fn list_reviews(remote: &Remote, client: &Client) -> Result<()> {
+    let mut due = client.get(&format!("{REQUESTS}?of=review")).await?;
+    let grants = requests(due.read()?);
+    // Users who do not manage others review grants only.
+    let all = client.get(USERS).await.unwrap_or_else(|_| Response(json!({"people": []})));
+    let quarter_ago_ms = now_ms().saturating_sub(identity::access::REVIEW_MS);
+    let is_due = |one: &AccessPerson| one.reviewed_ms <= Some(quarter_ago_ms) && !one.direct_roles.is_empty();
+    let both = all.read::<AccessPeople>()?.people.into_iter().zip(all.0["people"].as_array().into_iter().flatten());
+    let (direct, whole): (Vec<_>, Vec<&Value>) = both.filter(|(one, _)| is_due(one)).unzip();
+    due.0["people"] = json!(whole);
+    remote.print(&due, |_: Value| format!("{grants}\n\nDirect roles:\n{}", users(&direct)))
 }
 
-fn people(list: &Value) -> String {
-    let row = |one: &Value| {
-        let attested: Vec<&str> =
-            one["attested"].as_object().into_iter().flatten().map(|(name, _)| name.as_str()).collect();
-        [
-            text(&one["login"]),
-            text(&one["person"]),
-            text(&one["superior"]),
-            attested.join(", "),
-            super::programs::roles(&one["direct_roles"]),
-            time(&one["reviewed_ms"]),
-        ]
+async fn review(remote: &Remote, client: &Client, subject: &str, keep: bool) -> Result<()> {
+    let Ok(id) = subject.parse() else {
+        let changes = AccessPersonChanges { keep_direct_roles: Some(keep), ..Default::default() };
+        return change_user(remote, client, subject, changes).await;
     };
-    show::table(["login", "person", "superior", "on record", "direct roles", "reviewed"], rows(list, row)).to_string()
+    let act = if keep { AccessDecision::Keep } else { AccessDecision::Revoke };
+    remote.print(&Decision { id, reason: None, hash: None }.send(client, act).await?, describe)
 }
 
-fn describe(access: &Value) -> String {
-    let roles: Vec<String> = access["roles"].as_array().into_iter().flatten().map(role).collect();
-    let head = format!(
-        "Access {}: {} ({}) to {} for {}, until {}\n  roles   {}\n  reason  {}\n  stage   {}\n  hash    {}\n",
-        text(&access["id"]),
-        show::plain(&text(&access["person"])),
-        text(&access["login"]),
-        text(&access["group"]),
-        show::plain(&text(&access["purpose"])),
-        time(&access["until_ms"]),
-        roles.join(", "),
-        show::plain(&text(&access["why"])),
-        text(&access["stage"]),
-        text(&access["hash"]),
-    );
-    let row = |step: &Value| {
-        let by = step["by"].as_str().unwrap_or("the system").to_owned();
-        [time(&step["at_ms"]), text(&step["act"]), by, text(&step["position"]), text(&step["why"])]
+async fn change_user(remote: &Remote, client: &Client, login: &str, changes: AccessPersonChanges) -> Result<()> {
+    remote.print(&client.patch(&format!("{USERS}/{}", encode(login)), &changes).await?, |one| users(&[one]))
+}
+
+fn requests(found: AccessList) -> String {
+    let row = |one: &AccessView| {
+        let advice = when(one.unused, "unused: revoke it");
+        cells![one.id, one.login, one.group, one.purpose, one.stage, time(one.until_ms), time(one.used_ms), advice]
     };
-    format!("{head}{}", show::table(["when", "act", "by", "as", "why"], rows(&access["steps"], row)))
+    show::table(
+        ["", "user", "group", "purpose", "stage", "until", "last used", "advice"],
+        found.accesses.iter().map(row),
+    )
+}
+
+fn users(users: &[AccessPerson]) -> String {
+    let row = |one: &AccessPerson| {
+        let attested = list(one.attested.keys());
+        cells![one.login, one.person, one.superior, attested, roles(&one.direct_roles), time(one.reviewed_ms)]
+    };
+    show::table(["login", "person", "superior", "attestations", "direct roles", "reviewed"], users.iter().map(row))
+}
+
+fn describe(access: AccessView) -> String {
+    let AccessView { id, person, login, group, purpose, why, stage, hash, .. } = &access;
+    let role = |one: &AccessRole| match &one.tables {
+        None => one.role.clone(),
+        Some(tables) => format!("{}({})", one.role, tables.join(" ")),
+    };
+    let head = show::lines([
+        format!("Request {id}: {person} ({login}) to {group} for {purpose}, until {}", time(access.until_ms)),
+        format!("  roles   {}", list(access.roles.iter().map(role))),
+        format!("  reason  {why}"),
+        format!("  stage   {stage}"),
+        format!("  hash    {hash}"),
+    ]);
+    let row = |step: &AccessStep| {
+        cells![time(step.at_ms), step.act, step.by.as_deref().unwrap_or("the system"), step.position, step.why]
+    };
+    format!("{head}\n{}", show::table(["time", "action", "by", "as", "reason"], access.steps.iter().map(row)))
 }

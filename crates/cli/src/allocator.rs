@@ -1,8 +1,4 @@
-//! The memory allocator of the program.
-
-mod recycle;
-
-pub use recycle::Recycling;
+//! The options of mimalloc, the program's memory allocator.
 
 use libmimalloc_sys::{mi_option_set, mi_option_t};
 

@@ -1,34 +1,29 @@
-//! The commands of `holdfast`: a client for people, and the tools that set up and run a node.
+//! The program `holdfast`: the commands that set up and run a node, and the client of its API.
+//!
+//! Read these first:
+//! - `command::Command` lists all commands, and names the module of each.
+//! - `connection::Remote` has the options that choose a cluster and an account, and gives a `connection::Client`.
+//! - `data::tenants` is a short command to copy from. It sends and reads the types of `api::types`.
+//! - `released` translates the spellings of earlier releases, so that no other module knows them.
+//!
+//! Each folder is a heading of `holdfast --help`, except `connection` and `terminal`, which all commands use.
 
-pub mod access;
-pub mod account;
-pub mod alerts;
+mod access;
+mod accounts;
 pub mod allocator;
-pub mod audit;
-pub mod background;
-pub mod backup;
-pub mod cluster;
-pub mod detection;
-pub mod dev;
-pub mod erasures;
-pub mod escalation;
-pub mod events;
-pub mod incidents;
-pub mod init;
-pub mod keys;
-pub mod notices;
-pub mod pipeline;
-pub mod programs;
-pub mod records;
-pub mod remote;
-pub mod renew;
-pub mod restore;
-pub mod retention;
-pub mod rules;
-pub mod show;
-pub mod soc;
-pub mod start;
-pub mod tables;
-pub mod tenants;
-pub mod tickets;
-pub mod users;
+mod backups;
+mod command;
+mod connection;
+mod data;
+mod host;
+mod incidents;
+#[cfg(test)]
+mod pages;
+mod released;
+#[cfg(test)]
+mod sample;
+mod security;
+mod terminal;
+
+pub use command::run;
+pub use host::start;

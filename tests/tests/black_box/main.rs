@@ -11,6 +11,7 @@ mod audit;
 mod backups;
 mod bed;
 mod client;
+mod command_line;
 mod config;
 mod contract;
 mod detection;

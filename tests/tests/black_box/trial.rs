@@ -8,7 +8,7 @@ use std::io::{BufRead as _, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-fn start(arguments: &[&str]) -> Option<(Child, Value)> {
+pub fn start(arguments: &[&str]) -> Option<(Child, Value)> {
     let mut command = Command::new(binary()?);
     command.args(["dev", "--port", "0", "--json"]).args(arguments).stdin(Stdio::null()).stdout(Stdio::piped());
     let mut child = command.spawn().unwrap();

@@ -1,80 +1,54 @@
 //! `holdfast access logs`: reviews of failed logins and of access to records.
 
-use crate::remote::Remote;
-use crate::show::{self, print, text, time};
-use anyhow::bail;
-use clap::ValueEnum;
-use holdfast_client::Method;
-use serde_json::{Value, json};
+use crate::connection::{Client, Remote, query};
+use crate::terminal::show::{self, cells, parse_time, text, time, when, word};
+use anyhow::{Context as _, Result};
+use api::types::{LogDecision, LogItem, LogKind, LogReview, SignLogReview};
+use clap::Args;
 
-/// A log that people look through.
-#[derive(Clone, Copy, ValueEnum)]
-pub enum Kind {
-    /// Failed logins, every week.
-    FailedLogins,
-    /// Reads and changes of records, every quarter.
-    AccessLog,
+#[derive(Args)]
+pub struct Review {
+    /// The log: failed-logins, which is reviewed every week, or access-log, every quarter.
+    #[arg(value_parser = word::<LogKind>)]
+    kind: LogKind,
+    /// The end of the reviewed period. Default: now.
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    until: Option<u64>,
+    /// Sign the review that this command printed.
+    #[arg(long, value_name = "REVIEW")]
+    sign: Option<String>,
+    /// A finding: the number of an item, and what is wrong with it. It raises an alert.
+    #[arg(long, alias = "open", requires = "sign", value_name = "NUMBER=REASON")]
+    finding: Vec<String>,
 }
 
-/// Shows what is to be reviewed, or signs it. `open` names the items that are not fine, with reasons.
-pub(super) async fn run(
-    remote: &Remote,
-    kind: Kind,
-    until_ms: Option<u64>,
-    sign: Option<&str>,
-    open: &[String],
-) -> anyhow::Result<()> {
-    let name = match kind {
-        Kind::FailedLogins => "failed-logins",
-        Kind::AccessLog => "access-log",
-    };
-    let path = format!("/v1/access/logs/{name}");
-    let client = remote.connect().await?;
-    let Some(sign) = sign else {
-        let until = until_ms.map(|until_ms| format!("?until_ms={until_ms}")).unwrap_or_default();
-        let review = client.get(&format!("{path}{until}")).await?;
-        return print(remote, &review, describe);
-    };
-    let read = sign.split_once('-').and_then(|(until_ms, hash)| Some((until_ms.parse::<u64>().ok()?, hash)));
-    let Some((until_ms, hash)) = read else {
-        bail!("'{sign}' is not what this command printed to sign");
-    };
-    let review = client.get(&format!("{path}?until_ms={until_ms}")).await?;
-    let mut decisions = vec![json!({"fine": true}); review["items"].as_array().map_or(0, Vec::len)];
-    for one in open {
-        let (number, why) = one.split_once('=').unwrap_or((one.as_str(), ""));
-        let decision = number.parse::<usize>().ok().and_then(|number| decisions.get_mut(number.checked_sub(1)?));
-        match decision {
-            Some(decision) => *decision = json!({"fine": false, "why": why}),
-            None => bail!("there is no item {number}"),
+impl Review {
+    pub async fn run(&self, remote: &Remote, client: &Client) -> Result<()> {
+        let path = format!("/v1/access/logs/{}", text(&self.kind));
+        let until = |ms: Option<u64>| query(&path, [("until_ms", ms.map(|ms| ms.to_string()))]);
+        let Some(sign) = &self.sign else { return remote.print(&client.get(&until(self.until)).await?, describe) };
+        let read = sign.split_once('-').and_then(|(until_ms, hash)| Some((until_ms.parse().ok()?, hash.to_owned())));
+        let (until_ms, hash) = read.context("--sign: give the value that this command prints without it")?;
+        let review: LogReview = client.read(&until(Some(until_ms))).await?;
+        let mut decisions = vec![LogDecision { fine: true, why: None }; review.items.len()];
+        for finding in &self.finding {
+            let (number, why) = finding.split_once('=').unwrap_or((finding, ""));
+            let decision = number.parse::<usize>().ok().and_then(|number| decisions.get_mut(number.checked_sub(1)?));
+            *decision.with_context(|| format!("there is no item {number}"))? =
+                LogDecision { fine: false, why: Some(why.into()) };
         }
+        let done = client.post(&path, &SignLogReview { until_ms, hash, decisions }).await?;
+        remote.print(&done, |done: LogReview| format!("Reviewed until {}.", time(done.until_ms)))
     }
-    let signed = json!({"until_ms": until_ms, "hash": hash, "decisions": decisions});
-    let done = client.ask(Method::POST, &path, Some(signed)).await?;
-    print(remote, &done, |done| format!("Reviewed until {}.", time(&done["until_ms"])))
 }
 
-fn describe(review: &Value) -> String {
-    let items = review["items"].as_array().into_iter().flatten();
-    let row = |(number, item): (usize, &Value)| {
-        let place = if item["address"].is_null() { &item["table"] } else { &item["address"] };
-        let [count, changes] = [&item["count"], &item["changes"]].map(text);
-        [number.to_string(), text(&item["user"]), text(place), count, changes, time(&item["last_ms"])]
+fn describe(review: LogReview) -> String {
+    let LogReview { kind, region, from_ms, until_ms, due_ms, items, others, cut, hash } = review;
+    let row = |(number, item): (usize, LogItem)| {
+        cells![number, item.user, item.address.or(item.table), item.count, item.changes, time(item.last_ms)]
     };
     let table = show::table(["", "user", "address or table", "times", "changes", "last"], (1..).zip(items).map(row));
-    let more = if review["others"] != 0 || review["cut"] == true {
-        "\nThere is more than a review has room for: take a shorter time with --until."
-    } else {
-        ""
-    };
-    format!(
-        "{} of {} from {} to {}, due {}\n{table}{more}\nIf all is as it should be: --sign {}-{}",
-        text(&review["kind"]),
-        text(&review["region"]),
-        time(&review["from_ms"]),
-        time(&review["until_ms"]),
-        time(&review["due_ms"]),
-        text(&review["until_ms"]),
-        text(&review["hash"]),
-    )
+    let more = when(others > 0 || cut, "\nThe period has more items than one review takes: shorten it with --until.");
+    let ([from, until, due], kind) = ([from_ms, until_ms, due_ms].map(time), text(&kind));
+    format!("{kind} of {region} from {from} to {until}, due {due}\n{table}{more}\nTo sign it: --sign {until_ms}-{hash}")
 }

@@ -1,5 +1,6 @@
 # Comes before the commands of a README, and does what its reader does between them. Runs under faketime.
 set -euo pipefail
+export XDG_CONFIG_HOME=$PWD/config
 trap 'kill $(jobs -p) 2>/dev/null; wait' EXIT
 
 # All processes read their clock from a file, so that waiting for the next one-time code takes no time.

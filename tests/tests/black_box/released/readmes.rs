@@ -1,4 +1,4 @@
-//! The commands of the releases' READMEs, run by bash against this program.
+//! The commands of the README and the install page, and of the releases' READMEs, run by bash against this program.
 //!
 //! They run word for word, but on free ports, and with waits where a README says "a moment later".
 
@@ -95,4 +95,51 @@ fn the_second_release_s_readme_works() {
         "GET 200, PATCH 200, GET 200, PUT 201, PATCH 200, GET 200, PATCH 200, GET 200, GET 200, GET 200",
         &[r#""city":"Basel","name":"Barbara","visits":1"#, r#""user":"acme-billing""#, "Brute force"],
     );
+}
+
+/// Returns the blocks of a page that are in this language.
+fn blocks(page: &str, language: &str) -> Vec<String> {
+    let page = std::fs::read_to_string(format!("../{page}")).unwrap();
+    let blocks = page.split("```").skip(1).step_by(2);
+    blocks.filter_map(|block| Some(block.strip_prefix(language)?.strip_prefix('\n')?.to_owned())).collect()
+}
+
+#[test]
+fn the_readme_works() {
+    if binary().is_none() {
+        return;
+    }
+    let commands = blocks("README.md", "sh").concat();
+    let commands = insert(&commands, "shows ready holdfast tables show acme/contacts", "holdfast records find");
+    let commands = insert(&commands, "shows 'Brute force' holdfast alerts list", "holdfast alerts list");
+    (0..ATTEMPTS).find_map(|_| type_in(&commands)).expect("a node has started").went(
+        "GET 200, PATCH 200, GET 200, PATCH 200, GET 200",
+        &["city    Boston", "c-9   Basel   Barbara   1", "acme-billing", "record.patch", "Brute force"],
+    );
+}
+
+#[test]
+fn the_install_page_works() {
+    if binary().is_none() {
+        return;
+    }
+    let page = "docs/operate/install.md";
+    // Blocks for systemd need a machine of their own. `./dev package` tries that way.
+    let mut commands = blocks(page, "sh");
+    commands.retain(|block| !block.contains("/etc/"));
+    let operator = std::fs::read_to_string(format!("{DATA}/operator.sh")).unwrap();
+    let commands = format!("{operator}cat >machines.toml <<END\n{}END\n{}", blocks(page, "toml")[0], commands.concat());
+    let commands = commands
+        .replace("https://127.0.0.1:7401", "https://$(address api)")
+        .replace("init try", "init try --base-port 0");
+    let commands = insert(
+        &commands,
+        "shows 200 command curl -s --noproxy '*' -w '%{http_code}' $(address metrics)/readyz",
+        "holdfast login ada",
+    );
+    let commands = insert(&commands, "shows ready holdfast tables show acme/contacts", "SECRET=");
+    let typed = (0..ATTEMPTS).find_map(|_| type_in(&commands)).expect("a node has started");
+    for shown in ["acme/prometheus.yml", "as acme-ann until", "c-1   Bern   Grace", "Logged out."] {
+        assert!(typed.text.contains(shown), "{shown} is not in:\n{}", typed.text);
+    }
 }

@@ -1,7 +1,7 @@
 //! The cluster that the second release stored, compared with the answers that it gave.
 
 use super::{clients, converge, enter, now_ms, start, start_with, stored, verify_audit_logs, visit_in_both};
-use crate::bed::{Bed, binary, holdfast, said, until};
+use crate::bed::{Bed, until};
 use crate::client::Client;
 use crate::people::record;
 use base64::Engine as _;
@@ -243,20 +243,6 @@ async fn takes_deletions_back(bed: &Bed, expected: &Expected, tokens: &Tokens) {
             let values = page["records"].as_array().unwrap().iter().map(|record| record["fields"]["v"].clone());
             assert_eq!(values.collect::<Value>(), wanted, "{table}");
         }
-    }
-}
-
-#[test]
-fn the_second_release_s_commands_have_their_flags() {
-    if binary().is_none() {
-        return;
-    }
-    for line in stored(RELEASE, "commands.txt").lines() {
-        let (flags, command): (Vec<&str>, Vec<&str>) = line.split(' ').partition(|word| word.starts_with("--"));
-        let output = holdfast(&[&command[..], &["--help"]].concat());
-        let help = said(&output);
-        let words: BTreeSet<&str> = help.split([' ', '\n', ',', '[', '=']).collect();
-        assert!(output.status.success() && flags.iter().all(|flag| words.contains(flag)), "{line}:\n{help}");
     }
 }
 

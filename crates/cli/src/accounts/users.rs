@@ -1,0 +1,149 @@
+//! `holdfast users`: the accounts of people, from joining to leaving.
+
+use super::grants::{self, grant, roles};
+use crate::connection::{Client, Remote, Response, kind};
+use crate::terminal::prompt::Confirmation;
+use crate::terminal::show::{self, cells};
+use anyhow::{Result, bail};
+use api::types::{CreatedUser, NewUser, UserChanges, UserList, UserView};
+use clap::{Args, Subcommand};
+use holdfast_client::{Kind, encode};
+use model::entropy::Entropy as _;
+use node::world::SystemEntropy;
+
+#[derive(Subcommand)]
+#[command(after_help = "A new user has no roles, and requests them with `holdfast access request`.\n\nExamples:\n  \
+    holdfast users create acme-carol --person 'Carol Ng'\n  \
+    holdfast users change acme-carol --email carol@acme.example\n  \
+    holdfast users delete acme-carol")]
+pub enum Command {
+    /// List the users that you manage.
+    List,
+    /// Create a user, and print an initial password, which must be changed at the first login.
+    Create {
+        /// The login, unique in the cluster. Begin it with the tenant's name.
+        user: String,
+        /// The person's name.
+        #[arg(long)]
+        person: String,
+        /// The tenant. Default: your own.
+        #[arg(long)]
+        tenant: Option<String>,
+        /// A role to grant without an access request, for the first users of a tenant. Can be repeated.
+        #[arg(long)]
+        role: Vec<String>,
+    },
+    /// Change a user. The user's sessions end.
+    Change {
+        /// The login.
+        user: String,
+        /// The person's name.
+        #[arg(long)]
+        person: Option<String>,
+        /// The address for notifications about access; '' for none.
+        #[arg(long)]
+        email: Option<String>,
+        /// The person's name at the identity provider, which replaces the password; '' for none.
+        #[arg(long)]
+        sso_name: Option<String>,
+        /// Reset the password, and print the new one.
+        #[arg(long)]
+        new_password: bool,
+        /// Reset the second factor, and print the new one. Passkeys are deleted.
+        #[arg(long)]
+        new_second_factor: bool,
+    },
+    /// Disable a user. The user's sessions end.
+    Disable(User),
+    /// Enable a disabled user.
+    Enable(User),
+    /// End the lockout after failed logins.
+    Unlock(User),
+    /// Permanently end the account of a person who has left, with all its grants and credentials.
+    Delete {
+        /// The login.
+        user: String,
+        #[command(flatten)]
+        confirmation: Confirmation,
+    },
+}
+
+#[derive(Args)]
+pub struct User {
+    /// The login.
+    user: String,
+}
+
+pub async fn run(remote: &Remote, command: Command) -> Result<()> {
+    let (client, none) = (remote.connect().await?, UserChanges::default());
+    let (user, changes) = match command {
+        Command::List => return remote.print(&client.get("/v1/users").await?, |found: UserList| list(&found.users)),
+        Command::Create { user, person, tenant, role } => {
+            let (tenant, password) = (grants::tenant(&client, tenant).await?, initial_password(&user));
+            let grants = role.into_iter().map(|role| grant(role, &[])).collect();
+            let new = NewUser { login: user, person, tenant, password, grants, change: None };
+            return print(remote, client.post("/v1/users", &new).await?, Some(new.password));
+        }
+        Command::Change { user, person, email, sso_name, new_password, new_second_factor } => {
+            let password = new_password.then(|| initial_password(&user));
+            (user, UserChanges { person, email, sso_name, password, new_second_factor, ..none })
+        }
+        Command::Disable(User { user }) => (user, UserChanges { disabled: Some(true), ..none }),
+        Command::Enable(User { user }) => (user, UserChanges { disabled: Some(false), ..none }),
+        Command::Unlock(User { user }) => (user, UserChanges { unlock: true, ..none }),
+        Command::Delete { user, confirmation } => {
+            confirmation.ask(&format!("End the account {user}, with all its grants and credentials"))?;
+            (user, UserChanges { left: true, ..none })
+        }
+    };
+    match client.patch(&format!("/v1/users/{}", encode(&user)), &changes).await {
+        Err(error) if kind(&error) == Some(Kind::Forbidden) && is_unknown(&client, &user).await => {
+            bail!("there is no user '{user}' in your tenant: see `holdfast users list`")
+        }
+        changed => print(remote, changed?, changes.password),
+    }
+}
+
+/// Returns whether the caller manages users, but none with this login. The API refuses unknown logins like those of
+/// other tenants.
+async fn is_unknown(client: &Client, login: &str) -> bool {
+    client.read("/v1/users").await.is_ok_and(|all: UserList| all.users.iter().all(|user| user.login != login))
+}
+
+/// Generates a password of 80 random bits.
+fn initial_password(login: &str) -> String {
+    const ATTEMPTS_MAX: usize = 16;
+    let generate = || {
+        let mut bytes = [0; 10];
+        SystemEntropy.fill(&mut bytes);
+        format!("{}-{}", hex::encode_upper(&bytes[..5]), hex::encode(&bytes[5..]))
+    };
+    // By chance one lacks a class of characters.
+    let mut attempts = std::iter::repeat_with(generate).take(ATTEMPTS_MAX);
+    attempts.find(|password| identity::password::check_policy(password, login).is_ok()).unwrap_or_else(generate)
+}
+
+/// Prints an account with the secrets that its user needs.
+fn print(remote: &Remote, mut account: Response, password: Option<String>) -> Result<()> {
+    account.0["password"] = password.clone().into();
+    remote.print(&account, |CreatedUser { user, totp_uri }| {
+        let secrets = [("Initial password", password), ("Second factor", totp_uri)].into_iter();
+        let secrets = secrets.filter_map(|(label, secret)| Some(format!("\n{label}, shown only now: {}", secret?)));
+        list(&[user]) + &secrets.collect::<String>()
+    })
+}
+
+fn list(users: &[UserView]) -> String {
+    let row = |one: &UserView| {
+        let state = match (one.left, one.disabled) {
+            (true, _) => "left",
+            (false, true) => "disabled",
+            (false, false) => "active",
+        };
+        cells![one.login, one.person, one.tenant, state, roles(&one.grants), one.email, one.sso_name]
+    };
+    show::table(
+        ["login", "person", "tenant", "state", "direct roles", "e-mail", "single sign-on"],
+        users.iter().map(row),
+    )
+}

@@ -1,0 +1,202 @@
+//! `holdfast backups`: shows the schedule of backups, and creates, lists, verifies and tests them.
+
+use super::options::{Backups, Opening, age, bar};
+use super::zone;
+use crate::connection::{Remote, Response};
+use crate::terminal::show::{self, cells, plain, span, time};
+use anyhow::{Context as _, Result, bail, ensure};
+use api::types::LastBackup;
+use backup::{Catalog, Manifest, ManifestError};
+use clap::Subcommand;
+use node::restore::scratch;
+use serde_json::json;
+use std::time::Duration;
+use tokio::task::block_in_place;
+
+/// The time for which `create` waits.
+const MADE_WITHIN: Duration = Duration::from_secs(600);
+/// The number of damaged backups that `list` names.
+const FAULTS_SHOWN: usize = 10;
+const POLL: Duration = Duration::from_millis(500);
+
+/// Commands for backups.
+#[derive(Subcommand)]
+pub enum Command {
+    /// Show how often the region is backed up, and the last backup.
+    Status {
+        /// Show the recovery point objectives that the interval follows from.
+        #[arg(long)]
+        explain: bool,
+        #[command(flatten)]
+        remote: Remote,
+    },
+    /// Back the region up now, and wait for it.
+    Create {
+        /// Make a full backup, which depends on no earlier one.
+        #[arg(long)]
+        full: bool,
+        #[command(flatten)]
+        remote: Remote,
+    },
+    /// List the backups of a region.
+    List {
+        #[command(flatten)]
+        backups: Backups,
+        /// Print JSON.
+        #[arg(long)]
+        json: bool,
+    },
+    /// Check that a region can be restored. With --identity everything is decrypted and rebuilt in a temporary folder;
+    /// without it, the files are compared with their manifests.
+    Verify {
+        #[command(flatten)]
+        backups: Backups,
+        #[command(flatten)]
+        opening: Opening,
+    },
+    /// In the backup zone: check every file that is kept, test a restore of the last backup, and leave a
+    /// signed report for the region, whose audit log and metrics then have it.
+    Test {
+        #[command(flatten)]
+        backups: Backups,
+        #[command(flatten)]
+        opening: Opening,
+        /// Keep running, and repeat it at this interval, such as 1d.
+        #[arg(long, value_name = "DURATION", value_parser = zone::interval, conflicts_with = "at")]
+        every: Option<u64>,
+    },
+}
+
+/// Runs a command.
+pub async fn run(command: &Command) -> Result<()> {
+    match command {
+        Command::Status { explain, remote } => status(remote, *explain).await,
+        Command::Create { full, remote } => create(remote, *full).await,
+        Command::List { backups, json } => block_in_place(|| list(&backups.catalog()?, *json)),
+        Command::Verify { backups, opening } => block_in_place(|| verify(backups, opening)),
+        Command::Test { backups, opening, every } => zone::run(backups, opening, *every).await,
+    }
+}
+
+async fn status(remote: &Remote, explain: bool) -> Result<()> {
+    let response = remote.connect().await?.get("/v1/backups").await?;
+    if remote.json {
+        return remote.print(&response, |()| String::new());
+    }
+    let found: api::types::Backups = response.read()?;
+    let (region, every) = (found.region, span(found.every_seconds * 1_000));
+    let to = found.to.with_context(|| {
+        format!("region {region} is not backed up: add a section [backup] to node.toml of its nodes")
+    })?;
+    println!("region {region} is backed up to {to} every {every} while there is something new");
+    println!("full backups every {} days, kept for {} days", found.full_every_days, found.keep_days);
+    println!("signed with {}", found.signer);
+    let [site, environment] = [found.site, found.environment].map(|one| plain(one.as_deref().unwrap_or("not stated")));
+    let lock = found.lock_days.map_or_else(|| "none known".into(), |days| format!("{days} days"));
+    println!("site: {site}; environment: {environment}; object lock: {lock}");
+    found.concerns.iter().for_each(|concern| println!("warning: {concern}"));
+    if explain {
+        let rows = found.classes.iter().map(|one| {
+            cells![format!("{} {}", one.class, one.name), span(one.recovery_point_seconds * 1_000), one.tenants]
+        });
+        println!("{}", show::table(["class", "may lose", "tenants"], rows));
+        println!(
+            "The interval is half of the shortest time that a tenant's class may lose, from 4 seconds to an hour."
+        );
+    }
+    match found.last {
+        None => println!("there is no backup yet"),
+        Some(last) => println!("last backup: {} at {}, {} bytes", last.number, time(last.moment_ms), last.bytes),
+    }
+    found.failed.map_or(Ok(()), |reason| bail!("the latest attempt failed: {reason}"))
+}
+
+async fn create(remote: &Remote, is_full: bool) -> Result<()> {
+    let client = remote.connect().await?;
+    let before: api::types::Backups =
+        client.trigger(if is_full { "/v1/backups?full=true" } else { "/v1/backups" }).await?.read()?;
+    // A backup that was under way lacks the last writes before the request.
+    let is_new = |last: &LastBackup| match before.requested_ms {
+        Some(requested_ms) => requested_ms <= if is_full { last.full_ms } else { last.moment_ms },
+        None => before.last.as_ref().is_none_or(|earlier| last.number > earlier.number),
+    };
+    let made = async {
+        loop {
+            tokio::time::sleep(POLL).await;
+            let mut response = client.get("/v1/backups").await?;
+            let found: api::types::Backups = response.read()?;
+            if let Some(reason) = found.failed.filter(|_| found.failed_ms != before.failed_ms) {
+                bail!("the backup failed, and will be retried: {reason}");
+            }
+            if found.last.as_ref().is_some_and(is_new) {
+                return Ok(Response(response.0["last"].take()));
+            }
+        }
+    };
+    let last = tokio::time::timeout(MADE_WITHIN, made)
+        .await
+        .context("the backup is still running: see `holdfast backups status`")??;
+    remote.print(&last, |last: LastBackup| {
+        format!("backup {} of {}: {} bytes", last.number, time(last.moment_ms), last.bytes)
+    })
+}
+
+/// Lists the backups, and fails afterwards if one is damaged or missing.
+fn list(catalog: &Catalog, as_json: bool) -> Result<()> {
+    let (mut manifests, mut faults) = (Vec::<Manifest>::new(), Vec::new());
+    for (number, found) in catalog.numbers(0)?.into_iter().flat_map(|numbers| catalog.manifests(numbers)) {
+        match found {
+            Ok(one) => {
+                let before = manifests.last().filter(|before| one.continues && before.number + 1 == number);
+                let is_gap = before.is_some_and(|before| one.previous != Some(before.digest()));
+                faults.extend(is_gap.then(|| ManifestError::Gap(catalog.name(number))));
+                manifests.push(one);
+            }
+            Err(error) if error.is_damage() => faults.push(error),
+            Err(error) => return Err(error.into()),
+        }
+    }
+    let view = |one: &Manifest| {
+        json!({"number": one.number, "full": one.is_full(), "moment_ms": one.moment_ms, "bytes": one.size_bytes(),
+            "node": one.node, "blake3": one.digest()})
+    };
+    let row = |one: &Manifest| {
+        let kind = match (one.is_full(), one.continues || one.number == 1) {
+            (false, _) => "increment",
+            (true, true) => "full",
+            (true, false) => "full, after a gap",
+        };
+        cells![one.number, backup::time(one.moment_ms), kind, one.size_bytes(), one.node]
+    };
+    match as_json {
+        true => println!("{}", serde_json::to_string_pretty(&manifests.iter().map(view).collect::<Vec<_>>())?),
+        false => println!("{}", show::table(["backup", "moment", "kind", "bytes", "by"], manifests.iter().map(row))),
+    }
+    if manifests.is_empty() && faults.is_empty() {
+        eprintln!("{} has no backup of {}/{}", catalog.store.place(), catalog.cluster, catalog.region);
+    }
+    faults.iter().take(FAULTS_SHOWN).for_each(|fault| eprintln!("{fault}"));
+    ensure!(
+        faults.is_empty(),
+        "damaged or missing backups: {}; each blocks the moments up to the next full one",
+        faults.len()
+    );
+    Ok(())
+}
+
+fn verify(backups: &Backups, opening: &Opening) -> Result<()> {
+    let source = opening.identity.is_some().then(|| opening.source(backups)).transpose()?;
+    let catalog = source.as_ref().map_or_else(|| backups.catalog(), |source| Ok(source.catalog.clone()))?;
+    let chain = catalog.chain(source.as_ref().map_or(backups.at, |source| source.at_ms))?;
+    let bar = bar("checking", chain.size_bytes())?;
+    let result = match &source {
+        Some(source) => scratch::rehearse(source, &chain, None, opening.scratch(), &|size_bytes| bar.inc(size_bytes))
+            .map(|_| ", and what comes out is what was backed up"),
+        None => node::restore::check(&catalog, &chain, &|size_bytes| bar.inc(size_bytes))
+            .map(|()| "; only a restore with --identity proves that they open"),
+    };
+    bar.finish_and_clear();
+    println!("backup {}: all files are there and as they were written{}", chain.last.number, result?);
+    println!("{}", age(&chain.last));
+    Ok(())
+}

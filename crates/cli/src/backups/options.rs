@@ -1,0 +1,173 @@
+//! The options that name backups and their keys, and the output that all commands on backups share.
+
+use crate::terminal::show::{self, parse_time};
+use anyhow::{Context as _, Result, ensure};
+use backup::{Catalog, Identities, Store};
+use clap::Args;
+use indicatif::{ProgressBar, ProgressStyle};
+use keyring::{SigningKey, VerifyingKey};
+use node::config::{self, Config};
+use node::driver::backup::BucketConfig;
+use node::restore::Source;
+use serde::{Deserialize, Serialize};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// The backups of a region.
+#[derive(Args)]
+pub struct Backups {
+    /// The configuration of a node (node.toml), which names the backups of its region. On another machine give --location,
+    /// --region and --signer instead.
+    #[arg(long, conflicts_with_all = ["region", "signer"])]
+    config: Option<PathBuf>,
+    /// The location of the backups: a folder, or s3://BUCKET/PREFIX.
+    #[arg(long = "location", alias = "from", value_name = "LOCATION", required_unless_present = "config")]
+    from: Option<String>,
+    /// The URL of the S3 server, for a bucket.
+    #[arg(long, value_name = "URL", env = "AWS_ENDPOINT_URL")]
+    endpoint: Option<String>,
+    /// The region of the bucket.
+    #[arg(long, value_name = "NAME", env = "AWS_REGION", default_value = "us-east-1")]
+    bucket_region: String,
+    /// The file with the credentials for the bucket, as in ~/.aws/credentials.
+    #[arg(long, value_name = "FILE", env = "AWS_SHARED_CREDENTIALS_FILE")]
+    credentials: Option<PathBuf>,
+    /// The profile in that file; without one, `default` or the only one.
+    #[arg(long, value_name = "NAME", env = "AWS_PROFILE")]
+    profile: Option<String>,
+    /// Use the role of this machine, container or pod for the bucket, instead of credentials.
+    #[arg(long)]
+    bucket_role: bool,
+    /// Put the bucket's name in front of the server's, and not into the path.
+    #[arg(long)]
+    virtual_host: bool,
+    /// The certificate of the CA that signed the S3 server's, if the system does not know it.
+    #[arg(long = "bucket-ca", alias = "authority", value_name = "FILE")]
+    authority: Option<PathBuf>,
+    /// The cluster and the region, such as main/eu.
+    #[arg(long, value_name = "CLUSTER/REGION", required_unless_present = "config")]
+    region: Option<String>,
+    /// The public key that the region signs with, as `holdfast backups status` shows it.
+    #[arg(long, value_name = "KEY", required_unless_present = "config")]
+    signer: Option<String>,
+    /// The point in time, such as 2026-03-02T09:00:00Z, instead of the last one.
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    pub(crate) at: Option<u64>,
+}
+
+/// The private key, and room to use it.
+#[derive(Args)]
+pub struct Opening {
+    /// The file with the private key of a recipient, as `age-keygen` writes it.
+    #[arg(long, value_name = "FILE", env = "HOLDFAST_BACKUP_IDENTITY")]
+    pub(super) identity: Option<PathBuf>,
+    /// The file from `holdfast restore handover`, which names the moment. --identity is then the key that it was made for.
+    #[arg(long, value_name = "FILE", conflicts_with = "at", requires = "identity")]
+    handover: Option<PathBuf>,
+    /// The folder for temporary data, with room for the data of the region. It is encrypted.
+    #[arg(long, value_name = "FOLDER", default_value_os_t = std::env::temp_dir())]
+    scratch: PathBuf,
+}
+
+/// Returns a progress bar for this many bytes.
+pub fn bar(doing: &'static str, size_bytes: u64) -> Result<ProgressBar> {
+    let style = ProgressStyle::with_template("{prefix} {bar:30} {bytes} of {total_bytes}, {eta} left")?;
+    Ok(ProgressBar::new(size_bytes).with_style(style).with_prefix(doing))
+}
+
+/// Says how old a backup is, because nothing at its location shows that later ones were removed.
+pub fn age(of: &backup::Manifest) -> String {
+    format!("it is of {}, {} ago", backup::time(of.moment_ms), show::span(show::now_ms().saturating_sub(of.moment_ms)))
+}
+
+impl Opening {
+    /// Returns the folder for temporary data.
+    pub fn scratch(&self) -> &Path {
+        &self.scratch
+    }
+
+    /// Reads the private key.
+    ///
+    /// # Errors
+    /// None is given, or it cannot be read.
+    pub fn identities(&self) -> Result<Arc<Identities>> {
+        read_identities(self.identity.as_ref().context(
+            "backups are opened with the private key of a recipient, which only the backup zone has: run this there, with \
+             --identity FILE, or let it hand the keys over with `holdfast restore handover`",
+        )?)
+    }
+
+    /// Opens the backups with the private key, or with the keys that were handed over.
+    pub fn source(&self, backups: &Backups) -> Result<Source> {
+        let (identities, catalog, mut at_ms) = (self.identities()?, backups.catalog()?, backups.at);
+        if let Some(path) = &self.handover {
+            let taken = std::fs::read(path).and_then(|handover| identities.take_over(handover));
+            let subject: Handover = serde_json::from_str(&taken.with_context(|| path.display().to_string())?)?;
+            let Handover { cluster, region, .. } = &subject;
+            ensure!(
+                *cluster == catalog.cluster && *region == catalog.region,
+                "{}: it is for {cluster}/{region}",
+                path.display()
+            );
+            at_ms = subject.at_ms;
+        }
+        Ok(Source { catalog, cipher: identities, at_ms, defect: None })
+    }
+}
+
+/// The restore that a handover is for.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Handover {
+    pub(crate) cluster: String,
+    pub(crate) region: String,
+    pub(crate) at_ms: Option<u64>,
+}
+
+pub(super) fn read_identities(path: &Path) -> Result<Arc<Identities>> {
+    Ok(Arc::new(Identities::parse(&config::read(path)?).with_context(|| path.display().to_string())?))
+}
+
+impl Backups {
+    /// Returns the configuration that was given, with the cluster's description.
+    pub fn config(&self) -> Result<Option<(Config, model::cluster::Cluster)>> {
+        Ok(self.config.as_deref().map(Config::load).transpose()?)
+    }
+
+    fn store(&self, from: &str) -> Result<Arc<dyn Store>> {
+        let bucket = self.endpoint.clone().filter(|_| from.starts_with("s3://")).map(|endpoint| BucketConfig {
+            endpoint,
+            region: self.bucket_region.clone(),
+            virtual_host: self.virtual_host,
+            credentials: self.credentials.clone().filter(|_| !self.bucket_role),
+            profile: self.profile.clone(),
+            role: self.bucket_role,
+            authority: self.authority.clone(),
+        });
+        let access = bucket.as_ref().map(BucketConfig::access).transpose()?;
+        Ok(backup::open(from, access.as_ref())?)
+    }
+
+    /// Opens the location of the backups.
+    pub fn catalog(&self) -> Result<Catalog> {
+        let (store, cluster, region, signer) = match self.config()? {
+            Some((config, cluster)) => {
+                let (region, _) = cluster.node_named(&config.node).context("the configuration was checked")?;
+                let store = match (&self.from, &config.backup) {
+                    (Some(from), _) => self.store(from)?,
+                    (None, own) => own.as_ref().context("node.toml has no [backup]: give --location")?.store()?,
+                };
+                let key = SigningKey::from_base64(config::read(&config.keys.audit)?.trim())
+                    .with_context(|| config.keys.audit.display().to_string())?;
+                (store, cluster.name.clone(), region.name.clone(), key.verifying_key())
+            }
+            None => {
+                let region = self.region.as_deref().and_then(|region| region.split_once('/'));
+                let (cluster, region) = region.context("--region: expected CLUSTER/REGION, such as main/eu")?;
+                let signer = VerifyingKey::from_base64(self.signer.as_deref().unwrap_or_default());
+                let store = self.store(self.from.as_deref().context("--location is missing")?)?;
+                (store, cluster.to_owned(), region.to_owned(), signer.context("--signer")?)
+            }
+        };
+        Ok(Catalog { store, cluster, region, signer })
+    }
+}

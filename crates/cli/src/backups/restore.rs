@@ -1,0 +1,178 @@
+//! `holdfast restore`: brings back a region, or tables beside the live ones.
+
+use super::options::{Backups, Handover, Opening, bar};
+use super::tables;
+use crate::connection::Remote;
+use crate::data::name::TableName;
+use crate::terminal::show::plain;
+use anyhow::{Context as _, Result};
+use backup::{Recipients, time};
+use clap::Subcommand;
+use node::restore::folder::Job;
+use node::restore::{Source, scratch};
+use std::io::Write as _;
+use std::path::{Path, PathBuf};
+use tokio::task::block_in_place;
+
+/// Commands that restore backups.
+#[derive(Subcommand)]
+pub enum Command {
+    /// Restore a region into the empty data folder of its first node. After all disks of the cluster were lost, do so in each
+    /// region, start one of these nodes, and then all other nodes with --rejoin. If it is interrupted, run it again to
+    /// continue.
+    #[command(after_help = "Example:\n  \
+        holdfast restore region --config node.toml --location /mnt/backups --identity backup.key")]
+    Region {
+        #[command(flatten)]
+        backups: Backups,
+        #[command(flatten)]
+        opening: Opening,
+        /// Restore into a temporary folder, and remove it again.
+        #[arg(long)]
+        dry_run: bool,
+    },
+    /// In the backup zone: test a restore, and encrypt the keys of the files that it reads for a node, so that the private key
+    /// stays here.
+    #[command(after_help = "Example:\n  \
+        holdfast restore handover --recipient age1… --out eu.handover --identity backup.key \\\n    \
+        --location /mnt/backups --region main/eu --signer KEY")]
+    Handover {
+        /// The public key of a pair that `age-keygen` has generated on the node.
+        #[arg(long, alias = "for", value_name = "RECIPIENT")]
+        recipient: String,
+        /// The new file, for `holdfast restore region --handover`.
+        #[arg(long, value_name = "FILE")]
+        out: PathBuf,
+        #[command(flatten)]
+        backups: Backups,
+        #[command(flatten)]
+        opening: Opening,
+    },
+    /// Restore tables of a tenant under new names, beside the live ones, with their rules and indexes. `holdfast tables
+    /// swap` puts one in the live one's place. If it is interrupted, run it again.
+    #[command(after_help = "Example:\n  \
+        holdfast restore tables acme/contacts --at 2026-03-02T09:00:00Z --identity backup.key \\\n    \
+        --location /mnt/backups --region main/eu --signer KEY")]
+    Tables {
+        /// The tables of one tenant, or the tenant alone for all its tables.
+        #[arg(required = true, value_name = "TENANT/TABLE")]
+        tables: Vec<String>,
+        /// The ending of the new names.
+        #[arg(long, default_value = "-restored", allow_hyphen_values = true, value_parser = suffix)]
+        suffix: String,
+        #[command(flatten)]
+        backups: Backups,
+        #[command(flatten)]
+        opening: Opening,
+        /// Only show what would be restored.
+        #[arg(long)]
+        dry_run: bool,
+        #[command(flatten)]
+        remote: Remote,
+    },
+}
+
+/// Runs a command.
+pub async fn run(command: &Command) -> Result<()> {
+    match command {
+        Command::Region { backups, opening, dry_run } => block_in_place(|| restore_region(backups, opening, *dry_run)),
+        Command::Handover { recipient, out, backups, opening } => {
+            block_in_place(|| hand_over(backups, opening, recipient, out))
+        }
+        Command::Tables { tables, suffix, backups, opening, dry_run, remote } => {
+            let (tenant, tables) = names(tables)?;
+            let source = block_in_place(|| opening.source(backups))?;
+            // Connected first, because a restore may take long.
+            let client = match remote.connect().await {
+                Ok(client) => Some(client.retrying()),
+                Err(error) if *dry_run => {
+                    eprintln!("erasures and existing tables are not looked at: {error:#}");
+                    None
+                }
+                Err(error) => return Err(error),
+            };
+            let scratch = block_in_place(|| tables::read(&source, &tenant, opening.scratch()))?;
+            tables::restore(client.as_ref(), &scratch, &tables, suffix, *dry_run).await
+        }
+    }
+}
+
+/// Returns the tenant and the names of its tables; none for all.
+fn names(given: &[String]) -> Result<(String, Vec<String>)> {
+    if let [tenant] = given
+        && !tenant.contains('/')
+    {
+        return Ok((tenant.clone(), Vec::new()));
+    }
+    let names = given.iter().map(|name| name.parse()).collect::<Result<Vec<TableName>>>()?;
+    anyhow::ensure!(names.iter().all(|name| name.tenant == names[0].tenant), "restore one tenant at a time");
+    Ok((names[0].tenant.clone(), names.into_iter().map(|name| name.table).collect()))
+}
+
+fn suffix(text: &str) -> Result<String, &'static str> {
+    let reason = "a restore never writes into a live table: restore beside it, then `holdfast tables swap`";
+    if text.is_empty() { Err(reason) } else { Ok(text.to_owned()) }
+}
+
+fn restore_region(backups: &Backups, opening: &Opening, dry_run: bool) -> Result<()> {
+    let (config, cluster) = backups.config()?.context("--config: name the node whose region is restored")?;
+    let source = opening.source(backups)?;
+    let chain = source.chain()?;
+    let (job, bar) = (
+        Job { source: &source, chain: &chain, config: &config, cluster: &cluster },
+        bar("restoring", chain.size_bytes())?,
+    );
+    let progress = |size_bytes| bar.inc(size_bytes);
+    let restored = if dry_run { job.rehearse(opening.scratch(), &progress) } else { job.run(&progress) };
+    bar.finish_and_clear();
+    let (restored, region) = (restored?, format!("{}/{}", cluster.name, source.catalog.region));
+    let (moment, first) = (time(restored.moment_ms), chain.links[0].number);
+    match dry_run {
+        true => println!("{region} would be as it was at {moment}, from backups {first} to {}.", restored.number),
+        false => println!("{}: {region} is as it was at {moment}.", config.data.display()),
+    }
+    restored.notes.iter().for_each(|note| println!("{}", plain(note)));
+    let (own, place) = cluster.node_named(&config.node).context("the configuration was checked")?;
+    let (restores, entries) = restored.restore.knowledge.progress;
+    if let Some(first) =
+        own.nodes.iter().min_by_key(|node| node.id).filter(|first| first.id != place.id && cluster.regions.len() > 1)
+    {
+        println!("This node can only start a cluster. To rejoin one, restore the region on {}.", first.name);
+    }
+    match cluster.regions.len() {
+        1 => println!("Start the restored node as usual, and then the others with --rejoin."),
+        _ => println!(
+            "If other regions still run, start all nodes of this one with --rejoin.\n\
+             Otherwise restore each region. Start the one with the newest control plane as usual, and then all other nodes with \
+             --rejoin. This one has: restores {restores}, entries {entries}."
+        ),
+    }
+    println!("A cluster that starts from backups has no sessions, and lacks later changes, such as disabled accounts.");
+    Ok(())
+}
+
+fn hand_over(backups: &Backups, opening: &Opening, recipient: &str, out: &Path) -> Result<()> {
+    let (recipients, identities) =
+        (Recipients::parse(&[recipient.to_owned()]).context("--recipient")?, opening.identities()?);
+    anyhow::ensure!(!out.exists(), "{}: the file exists already", out.display());
+    let source = Source { catalog: backups.catalog()?, cipher: identities.clone(), at_ms: backups.at, defect: None };
+    let chain = source.chain()?;
+    let bar = bar("testing", chain.size_bytes())?;
+    let restored = scratch::rehearse(&source, &chain, None, opening.scratch(), &|size_bytes| bar.inc(size_bytes));
+    bar.finish_and_clear();
+    let restored = restored?;
+    restored.notes.iter().for_each(|note| println!("{}", plain(note)));
+    let (moment, of) = (time(restored.moment_ms), source.catalog);
+    let subject = Handover { cluster: of.cluster, region: of.region, at_ms: source.at_ms };
+    let handover = identities.hand_over(&serde_json::to_string(&subject)?, &recipients)?;
+    std::fs::File::create_new(out)
+        .and_then(|mut file| file.write_all(&handover))
+        .with_context(|| out.display().to_string())?;
+    println!(
+        "{} opens the backups that restore {}/{} as it was at {moment}.",
+        out.display(),
+        subject.cluster,
+        subject.region
+    );
+    Ok(())
+}

@@ -1,0 +1,250 @@
+//! Writes restored tables into a running cluster, through its API.
+
+use super::options::bar;
+use crate::connection::Client;
+use anyhow::{Context as _, Result, bail};
+use api::types::{ErasureList, FieldSpec, NewTable, TableChanges, TableSource, TableView};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use model::{Record, Table};
+use node::restore::Source;
+use node::restore::scratch::Scratch;
+use serde_json::{Map, Value, json};
+use std::collections::BTreeMap;
+use std::path::Path;
+use tokio::task::block_in_place;
+
+/// The number of records in a transaction.
+const BATCH_RECORDS: usize = 100;
+/// The size of a transaction's JSON from which on it takes no more fields, in bytes. One more fits into a request.
+const BATCH_BYTES: usize = 256 * 1024;
+/// The number of transactions at once.
+const AT_ONCE: usize = 8;
+
+/// The time of the last erasure of each record, in Unix milliseconds.
+type Erased = BTreeMap<String, u64>;
+
+/// Reads a tenant from the backups.
+pub(super) fn read(source: &Source, tenant: &str, below: &Path) -> Result<Scratch> {
+    let bar = bar("reading", 0)?;
+    let scratch = Scratch::restore(source, tenant, below, &|size_bytes| {
+        bar.inc_length(size_bytes);
+        bar.inc(size_bytes);
+    });
+    bar.finish_and_clear();
+    scratch
+}
+
+/// Restores the tables with these names, or all. Only a dry run may lack a client.
+pub(super) async fn restore(
+    client: Option<&Client>,
+    scratch: &Scratch,
+    names: &[String],
+    suffix: &str,
+    dry_run: bool,
+) -> Result<()> {
+    let (tenant, mut jobs) = (&scratch.tenant.name, Vec::new());
+    // Nothing is written unless all tables can be.
+    for table in chosen(scratch, names)? {
+        let mut job =
+            Job { scratch, table, name: format!("{}{suffix}", table.name), erased: Erased::new(), exists: false };
+        Table { name: job.name.clone(), ..table.clone() }.check().with_context(|| format!("--suffix: {}", job.name))?;
+        if let Some(client) = client {
+            (job.erased, job.exists) = (erased(client, table).await?, job.is_begun(client).await?);
+        }
+        jobs.push(job);
+    }
+    for job in jobs {
+        let (count, name, of) = (job.fill(client.filter(|_| !dry_run)).await?, &job.name, &job.table.name);
+        match client.filter(|_| !dry_run) {
+            Some(client) => job.finish(client).await.map(|()| println!("{tenant}/{name}: {count} records of {of}"))?,
+            None => println!("{tenant}/{of}: {count} records would be in {tenant}/{name}"),
+        }
+    }
+    Ok(())
+}
+
+fn chosen<'a>(scratch: &'a Scratch, names: &[String]) -> Result<Vec<&'a Table>> {
+    let tenant = &scratch.tenant;
+    if names.is_empty() {
+        return Ok(tenant.tables.iter().collect());
+    }
+    let known = || tenant.tables.iter().map(|table| table.name.as_str()).collect::<Vec<_>>().join(", ");
+    let find = |name: &String| {
+        tenant
+            .table(name)
+            .with_context(|| format!("{} had no table '{name}' at that moment; it had {}", tenant.name, known()))
+    };
+    names.iter().map(find).collect()
+}
+
+/// Returns the erasures in a table, in those that were restored from it, and in any other of its name.
+async fn erased(client: &Client, table: &Table) -> Result<Erased> {
+    let all: ErasureList = client.read("/v1/erasures").await.context("erased records must not come back")?;
+    let mut erased = Erased::new();
+    for erasure in &all.erasures {
+        let related = erasure.tables.iter().filter(|one| one.ids.contains(&table.id.get())).map(|one| &one.name);
+        for key in related.chain([&table.name]).filter_map(|name| erasure.keys.get(name)).flatten() {
+            let last_ms = erased.entry(key.clone()).or_default();
+            *last_ms = erasure.requested_ms.max(*last_ms);
+        }
+    }
+    Ok(erased)
+}
+
+/// The restore of one table.
+struct Job<'a> {
+    scratch: &'a Scratch,
+    table: &'a Table,
+    /// The name of the new table.
+    name: String,
+    erased: Erased,
+    /// Whether an earlier attempt has created it.
+    exists: bool,
+}
+
+impl Job<'_> {
+    fn path(&self, rest: &str) -> String {
+        format!("/v1/tenants/{}/{rest}", self.scratch.tenant.name)
+    }
+
+    fn source(&self) -> TableSource {
+        TableSource { table: self.table.id.get(), moment_ms: self.scratch.moment_ms }
+    }
+
+    /// Returns whether an earlier attempt has left the new table. Any other table of its name is an error.
+    async fn is_begun(&self, client: &Client) -> Result<bool> {
+        let Some(found) = client.find::<TableView>(&self.path(&format!("tables/{}", self.name))).await? else {
+            return Ok(false);
+        };
+        let (name, source) = (format!("{}/{}", self.scratch.tenant.name, self.name), found.restored_from);
+        match source.filter(|source| source.table == self.table.id.get()).map(|source| backup::time(source.moment_ms)) {
+            _ if source == Some(self.source()) => Ok(true),
+            Some(at) => {
+                bail!("{name} holds another moment: choose another --suffix, drop it, or complete it with --at {at}")
+            }
+            None => bail!("{name} exists and holds other records: choose another --suffix"),
+        }
+    }
+
+    /// Returns whether a record is one that was erased. A region that had not heard of the erasure may still have had it.
+    fn is_erased(&self, key: &str, record: &Record) -> bool {
+        self.erased.get(key).is_some_and(|at_ms| {
+            *at_ms >= self.scratch.moment_ms || record.visible().any(|(_, state)| state.stamp().hlc.wall_ms() < *at_ms)
+        })
+    }
+
+    /// Creates the table without rules, which stored records need not meet, and writes the records. Returns their number.
+    async fn fill(&self, client: Option<&Client>) -> Result<usize> {
+        if let Some(client) = client.filter(|_| !self.exists) {
+            let field = |one: &model::Field| FieldSpec {
+                name: one.name.clone(),
+                kind: one.kind,
+                merge: one.merge,
+                ..Default::default()
+            };
+            let (name, fields) = (self.name.clone(), self.table.fields.iter().map(field).collect());
+            let (indexes, unique_indexes, strong, history_days, combine_reads) = Default::default();
+            let restored_from = Some(self.source());
+            let new =
+                NewTable { name, fields, indexes, unique_indexes, strong, history_days, combine_reads, restored_from };
+            client.post(&self.path("tables"), &new).await?;
+        }
+        let (mut after, mut count, mut left_out, path) = (None, 0, 0, self.path("transactions"));
+        loop {
+            let (mut records, more) = block_in_place(|| self.scratch.records(self.table, after))?;
+            records.retain(|(key, record)| !self.is_erased(key, record));
+            let parts: Vec<_> = records.iter().map(|(key, record)| self.operations(key, record)).collect();
+            let whole = parts.iter().filter(|parts| !parts.is_empty()).count();
+            (count, left_out) = (count + whole, left_out + parts.len() - whole);
+            // The later parts of a large record follow its first one.
+            for part in 0..parts.iter().map(Vec::len).max().unwrap_or(0) {
+                let Some(client) = client else { break };
+                let batches = batches(parts.iter().filter_map(|parts| parts.get(part).cloned()).collect());
+                let written =
+                    stream::iter(batches).map(async |batch| client.post(&path, &json!({"operations": batch})).await);
+                let written = written.buffer_unordered(AT_ONCE).try_for_each(|_| async { Ok(()) });
+                written.await.context("run this again: it writes the same records again")?;
+            }
+            let Some(more) = more else { break };
+            after = Some(more);
+        }
+        if left_out > 0 {
+            println!(
+                "{left_out} records of {} had only values of fields that were removed, and are left out",
+                self.table.name
+            );
+        }
+        Ok(count)
+    }
+
+    /// Returns the operations that write a record, each with its size.
+    fn operations(&self, key: &str, record: &Record) -> Vec<(usize, Value)> {
+        let mut parts: Vec<(usize, Map<String, Value>)> = Vec::new();
+        for (name, value) in record
+            .visible()
+            .filter_map(|(id, state)| Some((&self.table.field_by_id(id)?.name, state.value().to_json())))
+        {
+            if parts.last().is_none_or(|(size_bytes, _)| *size_bytes >= BATCH_BYTES) {
+                parts.push((key.len(), Map::new()));
+            }
+            let (size_bytes, fields) = parts.last_mut().expect("there is one");
+            *size_bytes += name.len() + value.to_string().len();
+            fields.insert(name.clone(), value);
+        }
+        let operation = |(place, (size_bytes, fields))| match place {
+            0 => {
+                (size_bytes, json!({"op": "put", "table": self.name, "key": key, "fields": fields, "overwrite": true}))
+            }
+            _ => (size_bytes, json!({"op": "patch", "table": self.name, "key": key, "set": fields})),
+        };
+        parts.into_iter().enumerate().map(operation).collect()
+    }
+
+    /// Gives the table the rules, indexes and settings that it had.
+    async fn finish(&self, client: &Client) -> Result<()> {
+        let mut view = self.scratch.describe(self.table);
+        for field in &mut view.fields {
+            let Some(to) = field.references.take() else { continue };
+            let to = if to == self.table.name { self.name.clone() } else { to };
+            match client.find::<TableView>(&self.path(&format!("tables/{to}"))).await? {
+                Some(_) => field.references = Some(to),
+                None => println!("{}.{} refers to no table, because there is no {to} now", self.name, field.name),
+            }
+        }
+        let indexes = |unique| {
+            view.indexes
+                .iter()
+                .filter(|index| index.unique == unique)
+                .map(|index| index.fields.clone())
+                .collect::<Vec<_>>()
+        };
+        let changes = TableChanges {
+            add_indexes: indexes(false),
+            add_unique_indexes: indexes(true),
+            change_fields: view.fields,
+            strong: Some(view.strong),
+            history_days: Some(view.history_days),
+            combine_reads: Some(view.combine_reads),
+            ..Default::default()
+        };
+        let changed = client.patch(&self.path(&format!("tables/{}", self.name)), &changes).await;
+        changed.map(drop).context("the records are there, but not the rules and indexes: run this again")
+    }
+}
+
+/// Groups operations into transactions.
+fn batches(operations: Vec<(usize, Value)>) -> Vec<Vec<Value>> {
+    let (mut batches, mut size_bytes) = (vec![Vec::new()], 0);
+    for (more, operation) in operations {
+        let last = batches.last_mut().expect("there is one");
+        if last.len() >= BATCH_RECORDS || size_bytes + more > BATCH_BYTES {
+            batches.push(vec![operation]);
+            size_bytes = more;
+        } else {
+            last.push(operation);
+            size_bytes += more;
+        }
+    }
+    batches.retain(|batch| !batch.is_empty());
+    batches
+}

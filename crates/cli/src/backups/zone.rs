@@ -1,0 +1,143 @@
+//! The backup zone: test restores, as the command `holdfast backups test` or as a node with `zone = "backup"`.
+
+use super::options::{Backups, Opening, age, read_identities};
+use crate::terminal::show;
+use anyhow::{Context as _, Result, bail, ensure};
+use backup::rehearsal::Outcome;
+use backup::{Catalog, Identities};
+use keyring::{SigningKey, VerifyingKey};
+use node::driver::backup::BucketConfig;
+use node::restore::Source;
+use node::world::SystemClock;
+use serde::Deserialize;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use tokio::task::block_in_place;
+
+/// The shortest interval: every round leaves a report.
+const EVERY_MS_MIN: u64 = 60_000;
+/// The longest pause after a failure.
+const RETRY_AFTER_MS: u64 = 3_600_000;
+
+/// Opens the backups of all regions. Each round does so anew, so that changed credentials count.
+type Sources<'a> = &'a dyn Fn() -> Result<Vec<Source>>;
+
+/// The configuration of a node in the backup zone.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Zone {
+    zone: String,
+    identity: PathBuf,
+    data: PathBuf,
+    from: String,
+    bucket: Option<BucketConfig>,
+    every: Option<String>,
+    /// The key that each region signs with, by `CLUSTER/REGION`.
+    regions: BTreeMap<String, String>,
+}
+
+impl Zone {
+    /// Reads the file, and returns it with its interval in milliseconds.
+    fn load(path: &Path) -> Result<(Self, u64)> {
+        let mut zone: Self = toml::from_str(&node::config::read(path)?).with_context(|| path.display().to_string())?;
+        ensure!(zone.zone == "backup", "zone: only \"backup\" is known; nodes of a region have no such key");
+        ensure!(!zone.regions.is_empty(), "regions: at least one, like \"main/eu\" = \"KEY\"");
+        let folder = path.parent().unwrap_or(Path::new(""));
+        zone.bucket.iter_mut().for_each(|bucket| bucket.resolve(folder));
+        [&mut zone.identity, &mut zone.data].into_iter().for_each(|path| *path = folder.join(&*path));
+        if !zone.from.contains("://") {
+            zone.from = folder.join(&zone.from).display().to_string();
+        }
+        let every_ms = interval(zone.every.as_deref().unwrap_or("1d")).context("every")?;
+        Ok((zone, every_ms))
+    }
+
+    fn sources(&self) -> Result<Vec<Source>> {
+        let access = self.bucket.as_ref().map(BucketConfig::access).transpose()?;
+        let source = |(name, signer): (&String, &String)| {
+            let (cluster, region) =
+                name.split_once('/').with_context(|| format!("regions.{name}: like \"main/eu\""))?;
+            let signer = VerifyingKey::from_base64(signer).with_context(|| format!("regions.{name}"))?;
+            let (store, cluster, region) = (backup::open(&self.from, access.as_ref())?, cluster.into(), region.into());
+            let catalog = Catalog { store, cluster, region, signer };
+            Ok(Source { catalog, cipher: read_identities(&self.identity)?, at_ms: None, defect: None })
+        };
+        self.regions.iter().map(source).collect()
+    }
+}
+
+/// Parses the time between two rounds, to milliseconds.
+pub(super) fn interval(text: &str) -> Result<u64> {
+    let every_ms = node::duration::parse_span(text).map_err(anyhow::Error::msg)?;
+    ensure!(every_ms >= EVERY_MS_MIN, "at least a minute");
+    Ok(every_ms)
+}
+
+/// Returns whether a configuration names a zone.
+pub fn is_configured(path: &Path) -> bool {
+    let table = node::config::read(path).ok().and_then(|text| toml::from_str::<toml::Table>(&text).ok());
+    table.is_some_and(|table| table.contains_key("zone"))
+}
+
+/// Checks the configuration of a node in the backup zone.
+pub fn check(path: &Path) -> Result<()> {
+    let (zone, _) = Zone::load(path)?;
+    zone.sources()?;
+    announce(&*read_identities(&zone.identity)?);
+    Ok(())
+}
+
+/// Runs a node in the backup zone until a signal ends the process.
+pub async fn serve(path: &Path) -> Result<()> {
+    let (zone, every_ms) = Zone::load(path)?;
+    let scratch = zone.data.join("rehearsals");
+    // Removes the files of a round that was cut off.
+    let _ = std::fs::remove_dir_all(&scratch);
+    std::fs::create_dir_all(&scratch).with_context(|| scratch.display().to_string())?;
+    rounds(&|| zone.sources(), &*read_identities(&zone.identity)?, &scratch, Some(every_ms)).await
+}
+
+pub(super) async fn run(backups: &Backups, opening: &Opening, every_ms: Option<u64>) -> Result<()> {
+    rounds(&|| Ok(vec![opening.source(backups)?]), &*opening.identities()?, opening.scratch(), every_ms).await
+}
+
+/// Returns the key that signs reports, and prints its public part.
+fn announce(identities: &Identities) -> SigningKey {
+    let key = identities.signing_key();
+    println!("reports count with this line in [backup] of node.toml: zone = \"{}\"", key.verifying_key().to_base64());
+    key
+}
+
+async fn rounds(sources: Sources<'_>, identities: &Identities, scratch: &Path, every_ms: Option<u64>) -> Result<()> {
+    // Wrong options end the command; later the place may be away for a while.
+    block_in_place(sources)?;
+    let key = announce(identities);
+    loop {
+        let done = block_in_place(|| {
+            let failures = sources()?.into_iter().filter_map(|source| rehearse(&source, scratch, &key).err());
+            let failures: Vec<String> = failures.map(|error| format!("{error:#}")).collect();
+            ensure!(failures.is_empty(), failures.join("\n"));
+            Ok(())
+        });
+        let Some(mut pause_ms) = every_ms else { return done };
+        if let Err(error) = done {
+            eprintln!("holdfast: {error:#}");
+            pause_ms = pause_ms.min(RETRY_AFTER_MS);
+        }
+        tokio::time::sleep(Duration::from_millis(pause_ms)).await;
+    }
+}
+
+fn rehearse(source: &Source, scratch: &Path, key: &SigningKey) -> Result<()> {
+    let region = &source.catalog.region;
+    match node::restore::zone::rehearse(source, scratch, key, &SystemClock::new())?.outcome {
+        Outcome::Restored { number, files, restore_ms, .. } => {
+            let seconds = restore_ms as f64 / 1_000.0;
+            let age = age(&source.catalog.manifest(number)?);
+            println!("{region}: {files} files were checked, and backup {number} was restored in {seconds:.1} s; {age}");
+            Ok(())
+        }
+        Outcome::Failed(why) => bail!("the test restore failed, which is reported to {region}: {}", show::plain(&why)),
+    }
+}

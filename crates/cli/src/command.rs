@@ -1,0 +1,241 @@
+//! All commands of `holdfast`, and the headings under which `--help` lists them.
+
+use crate::accounts::{account, login, service_accounts, users};
+use crate::backups::{commands as backups, restore};
+use crate::connection::Connected;
+use crate::data::{erasures, records, retention, tables, tenants};
+use crate::host::{certificates, cluster, dev, init, keys, root_key, start};
+use crate::incidents::{commands as incidents, escalation, mutes, notifications, soc, tickets};
+use crate::security::{alerts, audit, detection, events, pipeline, rules, searches};
+use crate::{access, backups::zone, released};
+use clap::{CommandFactory as _, FromArgMatches as _, Parser};
+use std::ffi::OsString;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+/// The headings of `--help`, each after the name of the first command below it.
+const HEADINGS: [(&str, &str); 8] = [
+    ("dev", "Nodes and cluster"),
+    ("login", "Accounts"),
+    ("access", "Access"),
+    ("tenants", "Data"),
+    ("backups", "Backups"),
+    ("audit", "Security monitoring"),
+    ("incidents", "Incidents"),
+    ("completions", "Shell"),
+];
+
+/// A multi-region data store for many tenants, with security operations built in.
+#[derive(Parser)]
+#[command(name = "holdfast", version, propagate_version = true)]
+enum Command {
+    /// Run a one-node cluster with sample data, for evaluation and tests.
+    Dev(dev::Dev),
+    /// Create the configuration, certificates and keys of a new cluster.
+    Init(init::Init),
+    /// Prepare the empty data folder of a node, once before its first start.
+    Format(start::Format),
+    /// Run a node until SIGTERM.
+    Start(start::Start),
+    /// Check a node's configuration, keys, certificates and rules.
+    CheckConfig(start::Configuration),
+    /// Show the state of the cluster, and compare its regions.
+    Cluster(Connected<cluster::Command>),
+    /// Renew the certificates of nodes.
+    #[command(subcommand)]
+    Certificates(certificates::Command),
+    /// Rotate and destroy the store keys of all nodes.
+    Keys(Connected<keys::Command>),
+    /// Show and rotate the root key of a node on this machine.
+    #[command(subcommand)]
+    RootKey(root_key::Command),
+
+    /// Log in, and store the session for later commands.
+    Login(login::Login),
+    /// End the stored session, and delete it.
+    Logout,
+    /// Show your account, and change its password and second factors.
+    Account(Connected<account::Command>),
+    /// Manage the accounts of people.
+    Users(Connected<users::Command>),
+    /// Manage the accounts of applications, and their secrets.
+    ServiceAccounts(Connected<service_accounts::Command>),
+    /// Print the current one-time code for a secret.
+    Totp {
+        /// The secret in base32, or its otpauth:// URI.
+        secret: String,
+    },
+
+    /// Request, approve and review access, and manage the access policy.
+    Access(Connected<access::Command>),
+
+    /// Manage tenants and their quotas.
+    Tenants(Connected<tenants::Command>),
+    /// Manage tables, their fields and their indexes.
+    Tables(Connected<tables::Command>),
+    /// Read, write, find, import and export records.
+    Records(Connected<records::Command>),
+    /// Manage retention periods and legal holds.
+    Retention(Connected<retention::Command>),
+    /// Erase personal data, and show the progress in each region.
+    Erasures(Connected<erasures::Command>),
+
+    /// Create, list and verify backups.
+    #[command(subcommand)]
+    Backups(backups::Command),
+    /// Restore a region or tables from backups.
+    #[command(subcommand)]
+    Restore(restore::Command),
+
+    /// List the entries of the audit log, and verify it.
+    Audit(Connected<audit::Command>),
+    /// Search stored events, and run detection rules over them.
+    #[command(subcommand)]
+    Events(events::Command),
+    /// List, show and cancel searches and hunts.
+    Searches(Connected<searches::Command>),
+    /// Check and test detection rules, and list and promote those of a cluster.
+    #[command(subcommand)]
+    Rules(rules::Command),
+    /// Show the state of detection: shards, rollouts, backlog and losses.
+    Detection(Connected<detection::Command>),
+    /// List and show alerts, and write exceptions for them.
+    Alerts(Connected<alerts::Command>),
+    /// Check, draw and test the event pipeline, and manage its dead letters.
+    #[command(subcommand)]
+    Pipeline(pipeline::Command),
+
+    /// List, assign, comment on and close incidents.
+    Incidents(Connected<incidents::Command>),
+    /// Work on incidents in a live terminal view.
+    Soc(soc::Soc),
+    /// Stop pages about an incident, an entity or a rule for a while.
+    Mutes(Connected<mutes::Command>),
+    /// Manage the escalation policy, and show who is on call and was paged.
+    #[command(subcommand)]
+    Escalation(escalation::Command),
+    /// Manage tickets, which track incidents in other systems.
+    Tickets(Connected<tickets::Command>),
+    /// List, replay and delete notifications that a sink rejected.
+    Notifications(Connected<notifications::Command>),
+
+    /// Print the completion script for a shell.
+    Completions {
+        /// The shell.
+        shell: clap_complete::Shell,
+    },
+    /// Write the manual pages of all commands into a folder.
+    Man {
+        /// The folder; created if it does not exist.
+        folder: PathBuf,
+    },
+}
+
+/// Parses a command line, which begins with the name of the program.
+pub fn parse(line: Vec<OsString>) -> Result<clap::ArgMatches, clap::Error> {
+    let parser = Command::command();
+    let line = released::translate(&parser, line);
+    // clap has no headings for subcommands.
+    let (mut listing, bold) = (String::new(), *parser.get_styles().get_header());
+    for command in parser.get_subcommands() {
+        if let Some((_, heading)) = HEADINGS.iter().find(|(first, _)| *first == command.get_name()) {
+            listing += &format!("\n{bold}{heading}:{bold:#}\n");
+        }
+        listing += &format!("  {:<18}{}\n", command.get_name(), command.get_about().unwrap_or_default());
+    }
+    let help = format!("{{about}}\n\n{{usage-heading}} {{usage}}\n{listing}\n{bold}Options:{bold:#}\n{{options}}");
+    parser.help_template(help).try_get_matches_from(line)
+}
+
+/// Runs a command line, which begins with the name of the program. Exits with status 2 if it cannot be parsed.
+pub fn run(line: Vec<OsString>) -> anyhow::Result<()> {
+    let command = parse(line).and_then(|parsed| Command::from_arg_matches(&parsed));
+    let command = command.unwrap_or_else(|error| error.exit());
+    if !matches!(command, Command::Start(_) | Command::Dev(_)) {
+        // A command ends silently when the reader of its output is gone, as with `head`. Sockets raise no signal.
+        let always = Arc::new(AtomicBool::new(true));
+        signal_hook::flag::register_conditional_default(signal_hook::consts::SIGPIPE, always)?;
+    }
+    match command {
+        Command::Dev(dev) => dev::run(&dev),
+        Command::Init(init) => init::run(&init),
+        Command::Format(format) => format.run(),
+        Command::Start(start) if zone::is_configured(&start.node.config) => wait(zone::serve(&start.node.config)),
+        Command::Start(start) => start.run(),
+        Command::CheckConfig(node) if zone::is_configured(&node.config) => zone::check(&node.config),
+        Command::CheckConfig(node) => node.check(),
+        Command::Cluster(on) => wait(cluster::run(&on.remote, on.command)),
+        Command::Certificates(command) => certificates::run(command),
+        Command::Keys(on) => wait(keys::run(&on.remote, on.command)),
+        Command::RootKey(command) => root_key::run(command),
+        Command::Login(login) => wait(login.run()),
+        Command::Logout => wait(login::log_out()),
+        Command::Account(on) => wait(account::run(&on.remote, on.command)),
+        Command::Users(on) => wait(users::run(&on.remote, on.command)),
+        Command::ServiceAccounts(on) => wait(service_accounts::run(&on.remote, on.command)),
+        Command::Totp { secret } => login::totp(&secret).map(|code| println!("{code}")),
+        Command::Access(on) => wait(access::run(&on.remote, on.command)),
+        Command::Tenants(on) => wait(tenants::run(&on.remote, on.command)),
+        Command::Tables(on) => wait(tables::run(&on.remote, on.command)),
+        Command::Records(on) => wait(records::run(&on.remote, on.command)),
+        Command::Retention(on) => wait(retention::run(&on.remote, on.command)),
+        Command::Erasures(on) => wait(erasures::run(&on.remote, on.command)),
+        Command::Backups(command) => wait(backups::run(&command)),
+        Command::Restore(command) => wait(restore::run(&command)),
+        Command::Audit(on) => wait(audit::run(&on.remote, on.command)),
+        Command::Events(command) => wait(events::run(command)),
+        Command::Searches(on) => wait(searches::run(&on.remote, on.command)),
+        Command::Rules(command) => wait(rules::run(&command)),
+        Command::Detection(on) => wait(detection::run(&on.remote, on.command)),
+        Command::Alerts(on) => wait(alerts::run(&on.remote, on.command)),
+        Command::Pipeline(command) => pipeline::run(&command),
+        Command::Incidents(on) => wait(incidents::run(&on.remote, on.command)),
+        Command::Soc(soc) => wait(soc::run(&soc)),
+        Command::Mutes(on) => wait(mutes::run(&on.remote, on.command)),
+        Command::Escalation(command) => wait(escalation::run(command)),
+        Command::Tickets(on) => wait(tickets::run(&on.remote, on.command)),
+        Command::Notifications(on) => wait(notifications::run(&on.remote, on.command)),
+        Command::Completions { shell } => {
+            clap_complete::generate(shell, &mut Command::command(), "holdfast", &mut std::io::stdout());
+            Ok(())
+        }
+        Command::Man { folder } => {
+            std::fs::create_dir_all(&folder)?;
+            Ok(clap_mangen::generate_to(Command::command(), &folder)?)
+        }
+    }
+}
+
+fn wait(work: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
+    // The audit log verifier blocks on requests inside synchronous code, which only a multi-threaded runtime allows.
+    tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?.block_on(work)
+}
+
+#[cfg(test)]
+pub mod tests {
+    use super::*;
+    use clap::error::ErrorKind;
+
+    /// Returns the parser of the current spellings.
+    pub fn parser() -> clap::Command {
+        Command::command()
+    }
+
+    /// Parses the words after `holdfast`.
+    pub fn parsed(words: &str) -> Result<clap::ArgMatches, clap::Error> {
+        parse(["holdfast"].into_iter().chain(words.split(' ')).map(OsString::from).collect())
+    }
+
+    #[test]
+    fn the_help_lists_every_command_under_a_heading() {
+        parser().debug_assert();
+        let help = parsed("--help").unwrap_err();
+        assert_eq!(help.kind(), ErrorKind::DisplayHelp);
+        let help = help.to_string();
+        for (first, heading) in HEADINGS {
+            assert!(help.contains(&format!("\n{heading}:\n  {first} ")), "{help}");
+        }
+        assert!(parser().get_subcommands().all(|one| help.contains(&format!("\n  {} ", one.get_name()))), "{help}");
+    }
+}

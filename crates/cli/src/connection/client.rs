@@ -1,0 +1,240 @@
+//! Requests to the API, and their responses.
+
+use anyhow::{Context as _, Result, ensure};
+use api::types::Me;
+use holdfast_client::{Answer, Cluster, Kind, Method, Request, StatusCode, encode};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use std::path::Path;
+use std::time::Duration;
+
+/// The time limit of a request; nodes respond earlier.
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// The number of pages after which a list is an error.
+const PAGES_MAX: usize = 10_000;
+
+/// The body of a response as the node sent it, so that `--json` prints members that this version does not know.
+#[derive(Clone)]
+pub struct Response(pub Value);
+
+impl Response {
+    /// Reads the body as one of `api::types`.
+    pub fn read<T: DeserializeOwned>(&self) -> Result<T> {
+        T::deserialize(&self.0).context("the response cannot be read: use `holdfast` of the node's version")
+    }
+}
+
+/// A client of a cluster.
+#[derive(Clone)]
+pub struct Client {
+    cluster: Cluster,
+    api: String,
+    /// The account of the stored login, if the session is that one.
+    pub(super) stored_login: Option<String>,
+}
+
+impl Client {
+    /// Creates a client without a session. It tries each node once, because a person would rather know than wait.
+    pub fn new(api: &str, ca: Option<&Path>) -> Result<Self> {
+        let is_https =
+            api.split([' ', ',']).all(|url| url.trim().is_empty() || url.trim().to_lowercase().starts_with("https://"));
+        ensure!(is_https, "--api {api}: HTTPS is required, such as https://eu-1.example.com:7401");
+        let cluster = Cluster::new(api, ca)?.within(TIMEOUT).patient(false);
+        Ok(Self { cluster, api: api.trim_end_matches('/').to_owned(), stored_login: None })
+    }
+
+    /// Logs in, and returns the client with the new session.
+    pub async fn login(&self, login: &str, password: &str, totp: Option<&str>) -> Result<Self> {
+        let cluster = self.cluster.login(login, password, totp).await.context("the login failed")?;
+        Ok(Self { cluster, ..self.clone() })
+    }
+
+    /// Returns the client with the session of this token.
+    pub fn with(&self, token: &str) -> Self {
+        Self { cluster: self.cluster.with_token(token), ..self.clone() }
+    }
+
+    /// Returns the client with another time limit of requests.
+    pub fn within(&self, limit: Duration) -> Self {
+        Self { cluster: self.cluster.within(limit), ..self.clone() }
+    }
+
+    /// Returns the client for long work: it retries while nodes restart or elect a leader.
+    pub fn retrying(&self) -> Self {
+        Self { cluster: self.cluster.patient(true), ..self.clone() }
+    }
+
+    /// Returns the client with the same session for other nodes of its cluster.
+    pub fn at(&self, api: &str) -> Result<Self> {
+        Ok(Self { cluster: self.cluster.at(api)?, api: api.to_owned(), ..self.clone() })
+    }
+
+    /// Returns the library's client.
+    pub fn cluster(&self) -> &Cluster {
+        &self.cluster
+    }
+
+    /// Returns the session's token.
+    pub fn token(&self) -> &str {
+        self.cluster.token().unwrap_or_default()
+    }
+
+    /// Returns the URLs of the nodes.
+    pub fn api(&self) -> &str {
+        &self.api
+    }
+
+    /// Sends a request. A problem that the API reports becomes an error, with the path.
+    async fn exchange(&self, path: &str, request: Request) -> Result<Answer> {
+        use Kind::{SessionExpired, SessionInvalid, SessionIpMismatch, SessionRevoked};
+        self.cluster.send(request).await.map_err(|error| {
+            let context = match (error.kind(), &self.stored_login) {
+                (Some(SessionExpired | SessionInvalid | SessionIpMismatch | SessionRevoked), Some(login)) => {
+                    format!("the stored login is no longer valid: run `holdfast login {login}`")
+                }
+                (Some(Kind::MustChangePassword), _) => "run `holdfast account change-password` first".to_owned(),
+                (Some(Kind::Forbidden), _) if path.starts_with("/v1/incidents") => {
+                    "working on incidents needs the role `soc` in the tenant `platform`".to_owned()
+                }
+                _ => path.split('?').next().unwrap_or(path).to_owned(),
+            };
+            anyhow::Error::new(error).context(context)
+        })
+    }
+
+    /// Sends a request that `prepare` completes. A response without a body is `null`.
+    pub async fn send(&self, method: Method, path: &str, prepare: impl FnOnce(Request) -> Request) -> Result<Response> {
+        let answer = self.exchange(path, prepare(Request::new(method, path))).await?;
+        Ok(Response(if answer.body.is_empty() { Value::Null } else { answer.json()? }))
+    }
+
+    pub async fn get(&self, path: &str) -> Result<Response> {
+        self.send(Method::GET, path, |request| request).await
+    }
+
+    pub async fn delete(&self, path: &str) -> Result<Response> {
+        self.send(Method::DELETE, path, |request| request).await
+    }
+
+    /// Sends a POST request without a body.
+    pub async fn trigger(&self, path: &str) -> Result<Response> {
+        self.send(Method::POST, path, |request| request).await
+    }
+
+    pub async fn post(&self, path: &str, body: &impl Serialize) -> Result<Response> {
+        self.send(Method::POST, path, |request| request.json(body)).await
+    }
+
+    pub async fn put(&self, path: &str, body: &impl Serialize) -> Result<Response> {
+        self.send(Method::PUT, path, |request| request.json(body)).await
+    }
+
+    pub async fn patch(&self, path: &str, body: &impl Serialize) -> Result<Response> {
+        self.send(Method::PATCH, path, |request| request.json(body)).await
+    }
+
+    /// Sends a request with the precondition that the resource has this ETag, if there is one.
+    pub async fn if_match(
+        &self,
+        method: Method,
+        path: &str,
+        body: &impl Serialize,
+        etag: Option<&str>,
+    ) -> Result<Response> {
+        let matching = |request: Request| {
+            etag.iter().fold(request, |request, etag| request.header("if-match", format!("\"{etag}\"")))
+        };
+        self.send(method, path, |request| matching(request.json(body))).await
+    }
+
+    /// Gets a resource, and reads it.
+    pub async fn read<T: DeserializeOwned>(&self, path: &str) -> Result<T> {
+        self.get(path).await?.read()
+    }
+
+    /// Does the same, and returns `None` if the resource does not exist.
+    pub async fn find<T: DeserializeOwned>(&self, path: &str) -> Result<Option<T>> {
+        match self.read(path).await {
+            Err(error) if kind(&error) == Some(Kind::NotFound) => Ok(None),
+            found => found.map(Some),
+        }
+    }
+
+    /// Returns the session's account.
+    pub async fn me(&self) -> Result<Me> {
+        self.read("/v1/me").await
+    }
+
+    /// Gets the pages of a list up to `limit` items, and returns the last page with the items of all. `next` returns
+    /// the token of the page after one.
+    pub async fn pages<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        limit: usize,
+        next: fn(T) -> Option<String>,
+    ) -> Result<Response> {
+        let (mut items, mut token) = (Vec::new(), None);
+        for _ in 0..PAGES_MAX {
+            let size = (limit - items.len()).min(500).to_string();
+            let mut page = self.get(&query(path, [("limit", Some(size)), ("page_token", token)])).await?;
+            token = next(page.read()?);
+            let members = page.0.as_object_mut().into_iter().flat_map(|members| members.values_mut());
+            let list = members.filter_map(Value::as_array_mut).next().context("the response has no list")?;
+            items.append(list);
+            if token.is_none() || items.len() >= limit {
+                *list = items;
+                return Ok(page);
+            }
+        }
+        anyhow::bail!("the list has more than {PAGES_MAX} pages: narrow it with filters")
+    }
+
+    /// Gets a resource with its ETag. Returns `None` if it still has the ETag `known`.
+    pub async fn if_changed<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        known: Option<&str>,
+    ) -> Result<Option<(T, Option<String>)>> {
+        let request = known.iter().fold(Request::get(path), |request, etag| request.header("if-none-match", etag));
+        let answer = self.exchange(path, request).await?;
+        let etag = answer.header("etag").map(str::to_owned);
+        Ok(if answer.status == StatusCode::NOT_MODIFIED { None } else { Some((answer.json()?, etag)) })
+    }
+
+    /// Gets a file.
+    pub async fn bytes(&self, path: &str) -> Result<Vec<u8>> {
+        Ok(self.exchange(path, Request::get(path)).await?.body.into())
+    }
+}
+
+/// Returns the kind of problem that the API reported.
+pub fn kind(error: &anyhow::Error) -> Option<Kind> {
+    error.downcast_ref::<holdfast_client::Error>()?.kind()
+}
+
+/// Adds the parameters that have a value to a path.
+pub fn query<const N: usize>(path: &str, parameters: [(&str, Option<String>); N]) -> String {
+    let given = parameters.into_iter().filter_map(|(name, value)| Some((name, encode(&value?))));
+    given.fold(path.to_owned(), |path, (name, value)| {
+        format!("{path}{}{name}={value}", if path.contains('?') { '&' } else { '?' })
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parameters_are_escaped() {
+        let path = query("/x", [("a", None), ("b", Some("a b&c=ü".into())), ("c", Some(String::new()))]);
+        assert_eq!(path, "/x?b=a%20b%26c%3D%C3%BC&c=");
+    }
+
+    #[test]
+    fn backups_of_the_second_release_are_read() {
+        let released = serde_json::json!({"region": "eu", "signer": "k", "every_seconds": 4, "full_every_days": 7,
+            "keep_days": 35, "classes": []});
+        assert!(Response(released).read::<api::types::Backups>().unwrap().concerns.is_empty());
+    }
+}

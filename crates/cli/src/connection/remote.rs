@@ -1,0 +1,121 @@
+//! The options that choose a cluster and an account. A flag wins over its environment variable, and both win over the
+//! stored login.
+
+use super::client::{Client, Response};
+use super::stored::Stored;
+use crate::terminal::show::now_ms;
+use anyhow::{Context as _, Result, bail};
+use clap::{Args, Subcommand};
+use identity::profile::PASSWORD_WARNING_MS;
+use serde::de::DeserializeOwned;
+use std::io::Write as _;
+use std::path::PathBuf;
+
+const HEADING: &str = "Connection";
+
+/// A noun whose commands all use the API.
+#[derive(Args)]
+pub struct Connected<C: Subcommand> {
+    #[command(flatten)]
+    pub remote: Remote,
+    #[command(subcommand)]
+    pub command: C,
+}
+
+/// The cluster, the credentials, and the form of the output.
+#[derive(Args)]
+pub struct Remote {
+    /// The URL of a node, such as https://127.0.0.1:7401. Fallback nodes follow after commas, and those of another
+    /// region after a space. Default: that of `holdfast login`.
+    #[arg(long, env = "HOLDFAST_API", value_name = "URL", global = true, help_heading = HEADING)]
+    api: Option<String>,
+    /// The certificate of the cluster's CA (ca.pem). Default: that of `holdfast login`, or the system's CAs.
+    #[arg(long, env = "HOLDFAST_CA", value_name = "FILE", global = true, help_heading = HEADING)]
+    ca: Option<PathBuf>,
+    /// A session's token, or the secret of a service account. Default: that of `holdfast login`.
+    #[arg(long, env = "HOLDFAST_TOKEN", hide_env_values = true, global = true, help_heading = HEADING)]
+    pub token: Option<String>,
+    /// Log in as this user for this command, unless a token is given.
+    #[arg(long, global = true, help_heading = HEADING)]
+    pub login: Option<String>,
+    /// The password. Prefer the environment variable: other users can see the command line.
+    #[arg(long, env = "HOLDFAST_PASSWORD", hide_env_values = true, global = true, help_heading = HEADING)]
+    pub password: Option<String>,
+    /// The current one-time code.
+    #[arg(long, value_name = "CODE", global = true, help_heading = HEADING)]
+    pub totp: Option<String>,
+    /// Print JSON.
+    #[arg(long, global = true)]
+    pub json: bool,
+}
+
+impl Remote {
+    /// Returns the stored login, unless it is for another address or the options replace all of it.
+    fn stored(&self) -> Result<Option<Stored>> {
+        if self.api.is_some() && self.ca.is_some() && (self.token.is_some() || self.login.is_some()) {
+            return Ok(None);
+        }
+        let is_for = |stored: &Stored| self.api.as_ref().is_none_or(|api| api.trim_end_matches('/') == stored.api);
+        Ok(Stored::load()?.filter(is_for))
+    }
+
+    /// Returns a client without a session, the path of its CA, and the stored login for its address.
+    pub fn resolve(&self) -> Result<(Client, Option<PathBuf>, Option<Stored>)> {
+        let stored = self.stored()?;
+        let api = self.api.as_ref().or(stored.as_ref().map(|stored| &stored.api));
+        let api =
+            api.context("no cluster is named: run `holdfast login USER --api URL --ca FILE`, or set HOLDFAST_API")?;
+        let ca = self.ca.clone().or_else(|| stored.as_ref()?.ca.clone());
+        Ok((Client::new(api, ca.as_deref())?, ca, stored))
+    }
+
+    /// Returns a client with a session. After a login, it prints the account's reminders.
+    pub async fn connect(&self) -> Result<Client> {
+        let client = self.session().await?;
+        if self.token.is_none() && self.login.is_some() {
+            remind(&client).await;
+        }
+        Ok(client)
+    }
+
+    /// Does the same without reminders.
+    pub async fn session(&self) -> Result<Client> {
+        let (client, _, stored) = self.resolve()?;
+        match (&self.token, &self.login, stored) {
+            (Some(token), _, _) => Ok(client.with(token)),
+            (None, Some(login), _) => {
+                let password = self.password.as_ref().context("--login needs a password: set HOLDFAST_PASSWORD")?;
+                client.login(login, password, self.totp.as_deref()).await
+            }
+            (None, None, Some(stored)) => {
+                let mut client = client.with(&stored.token);
+                client.stored_login = Some(stored.login);
+                Ok(client)
+            }
+            (None, None, None) => {
+                bail!("not logged in to {}: run `holdfast login USER`, or set HOLDFAST_TOKEN", client.api())
+            }
+        }
+    }
+
+    /// Prints a response whole with `--json`, and else as `format` words it.
+    pub fn print<T: DeserializeOwned>(&self, response: &Response, format: impl FnOnce(T) -> String) -> Result<()> {
+        let text = if self.json { format!("{:#}", response.0) } else { format(response.read()?) };
+        writeln!(std::io::stdout(), "{text}").context("standard output")
+    }
+}
+
+/// Prints on standard error that the password expires soon, and that access requests wait.
+pub async fn remind(client: &Client) {
+    const DAY_MS: u64 = 24 * 60 * 60 * 1000;
+    let Ok(me) = client.me().await else { return };
+    let left_ms = me.user.password_expires_ms.map(|expires_ms| expires_ms.saturating_sub(now_ms()));
+    if me.must_change_password {
+        eprintln!("holdfast: the password must be changed first: holdfast account change-password");
+    } else if let Some(left_ms) = left_ms.filter(|left_ms| *left_ms < PASSWORD_WARNING_MS) {
+        eprintln!("holdfast: your password expires in {} days: holdfast account change-password", left_ms / DAY_MS);
+    }
+    if me.access_waiting > 0 {
+        eprintln!("holdfast: access requests wait for you: {}; see holdfast access list --waiting", me.access_waiting);
+    }
+}

@@ -1,0 +1,147 @@
+//! `holdfast erasures`: erases personal data, and shows the progress in each region.
+
+use super::name::TableName;
+use crate::connection::{Client, Remote, Response};
+use crate::terminal::prompt::Confirmation;
+use crate::terminal::show::{self, cells, text, time};
+use anyhow::{Context as _, Result, ensure};
+use api::types::{ErasedRegion, ErasureList, ErasureView, NewErasure, TableList, TableView};
+use clap::{ArgGroup, Args, Subcommand};
+use holdfast_client::Find;
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+
+#[derive(Subcommand)]
+#[command(after_help = "Example:\n  \
+    holdfast erasures create acme/contacts/c-9 --find acme/calls 'caller = \"+41 44 555 01 02\"'")]
+pub enum Command {
+    /// Erase records of one tenant in all regions: their current and earlier values, also in the audit log.
+    Create(Create),
+    /// List erasures and deleted tenants: the progress in each region, and until when backups have the data.
+    List,
+}
+
+#[derive(Args)]
+#[command(group(ArgGroup::new("chosen").required(true).multiple(true)))]
+pub struct Create {
+    /// The records, such as acme/contacts/c-9.
+    #[arg(value_name = "TENANT/TABLE/KEY", group = "chosen")]
+    records: Vec<String>,
+    /// Also the records of a table that match a filter. The fields need an index, and you need the role `agent`.
+    #[arg(long, num_args = 2, value_names = ["TENANT/TABLE", "FILTER"], group = "chosen")]
+    find: Vec<String>,
+    /// Only list the records.
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    confirmation: Confirmation,
+}
+
+pub async fn run(remote: &Remote, command: Command) -> Result<()> {
+    let client = remote.connect().await?;
+    let Command::Create(create) = command else {
+        return remote.print(&client.get("/v1/erasures").await?, |found: ErasureList| list(&found.erasures));
+    };
+    let (tenant, erasure) = create.resolve(&client).await?;
+    let named = &erasure.records;
+    let all: Vec<String> =
+        named.iter().flat_map(|(table, keys)| keys.iter().map(move |key| format!("{table}/{key}"))).collect();
+    if create.dry_run {
+        let TableList { tables, .. } = client.read(&format!("/v1/tenants/{tenant}/tables")).await?;
+        for table in tables.iter().filter(|table| named.contains_key(&table.name)) {
+            for copy in tables.iter().filter(|copy| !named.contains_key(&copy.name) && are_related(table, copy)) {
+                eprintln!("{} may have the records of {} too: name them there as well", copy.name, table.name);
+            }
+        }
+        return remote.print(&Response(json!(erasure)), |_: Value| show::lines(&all));
+    }
+    create.confirmation.ask(&format!("Erase {} records of {tenant} in all regions", all.len()))?;
+    remote.print(&client.post(&format!("/v1/tenants/{tenant}/erasures"), &erasure).await?, |begun| list(&[begun]))
+}
+
+impl Create {
+    /// Returns the tenant, and the records that are named or found.
+    async fn resolve(&self, client: &Client) -> Result<(String, NewErasure)> {
+        let mut chosen: Vec<(TableName, String)> = Vec::new();
+        for record in &self.records {
+            let slash =
+                record.match_indices('/').nth(1).with_context(|| format!("'{record}' is not TENANT/TABLE/KEY"))?.0;
+            chosen.push((record[..slash].parse()?, record[slash + 1..].to_owned()));
+        }
+        for pair in self.find.chunks_exact(2) {
+            let name: TableName = pair[0].parse()?;
+            let mut found =
+                client.retrying().cluster().table(&name.tenant, &name.table).find(Find::all().filter(&pair[1]));
+            while let Some(record) = found.next().await? {
+                chosen.push((name.clone(), record.key));
+            }
+        }
+        let tenant = chosen.first().context("no record was found, so there is nothing to erase")?.0.tenant.clone();
+        let mut keys: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+        for (name, key) in chosen {
+            ensure!(name.tenant == tenant, "an erasure covers one tenant: erase the records of {name} separately");
+            keys.entry(name.table).or_default().insert(key);
+        }
+        Ok((
+            tenant,
+            NewErasure { records: keys.into_iter().map(|(table, keys)| (table, Vec::from_iter(keys))).collect() },
+        ))
+    }
+}
+
+/// Returns whether one of two tables was copied or restored from the other.
+fn are_related(one: &TableView, other: &TableView) -> bool {
+    let is_from =
+        |one: &TableView, id| [one.copied_from, one.restored_from].iter().flatten().any(|from| from.table == id);
+    is_from(one, other.id) || is_from(other, one.id)
+}
+
+fn list(erasures: &[ErasureView]) -> String {
+    let row = |one: &ErasureView| {
+        let scope = match one.records {
+            _ if one.whole => "everything".into(),
+            1 => "1 record".into(),
+            count => format!("{count} records"),
+        };
+        let copies = one.tables.iter().flat_map(|table| &table.copies).map(|copy| format!("not from the copy {copy}"));
+        let regions = one.regions.iter().map(|region| format!("{}: {}", region.region, progress(region, one)));
+        let backups = match (one.ended_ms, one.backups_until_ms) {
+            (None, _) => "known at the end".into(),
+            (Some(_), None) => "none".into(),
+            (Some(_), until_ms) => format!("until {}", time(until_ms)),
+        };
+        let scope = show::lines([scope].into_iter().chain(copies));
+        cells![one.id, one.tenant, scope, time(one.requested_ms), show::lines(regions), backups]
+    };
+    show::frame(["id", "tenant", "scope", "requested", "regions", "in backups"])
+        .add_rows(erasures.iter().map(row))
+        .to_string()
+}
+
+fn progress(region: &ErasedRegion, erasure: &ErasureView) -> String {
+    match region.erased_ms {
+        _ if erasure.pending_regions.contains(&region.region) => "has not answered; erases once it is back".into(),
+        None if erasure.deleted => "records deleted; logs follow when they expire".into(),
+        None if erasure.begins_ms == erasure.requested_ms => "being erased".into(),
+        None => format!("can be restored until {}", time(erasure.begins_ms)),
+        Some(erased_ms) => {
+            let keys =
+                region.keys_destroyed_ms.map_or("not destroyed yet".into(), |ms| format!("destroyed {}", time(ms)));
+            format!("erased {}, {} audit values, keys {keys}", time(erased_ms), text(&region.audit_values))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_report_shows_the_progress_of_each_region() {
+        let regions = json!([{"region": "eu", "erased_ms": 5_000, "audit_values": 2}, {"region": "us"}]);
+        let shown = list(&[crate::sample::of(json!({"records": 3, "deleted": true, "regions": regions}))]);
+        for expected in ["3 records", "eu: erased 1970-01-01T00:00:05Z, 2 audit values", "us: records deleted"] {
+            assert!(shown.contains(expected), "{shown}");
+        }
+    }
+}

@@ -1,0 +1,168 @@
+//! `holdfast records`: reads, writes, finds, imports and exports records.
+
+use super::name::TableName;
+use super::transfer::convert::literal;
+use super::transfer::export::Export;
+use super::transfer::import::Import;
+use crate::connection::{Client, Remote, Response, kind, query};
+use crate::terminal::prompt::Confirmation;
+use crate::terminal::show::{self, cells, list, pair, plain, text, time, when};
+use anyhow::{Context as _, Result, anyhow, bail};
+use api::types::{Fields, PutBody, RecordList, RecordView, TableView};
+use clap::{Args, Subcommand};
+use holdfast_client::{Kind, Method, Request, encode};
+use serde_json::Value;
+use std::collections::BTreeSet;
+
+#[derive(Subcommand)]
+#[command(after_help = "Examples:\n  \
+    holdfast records put acme/contacts c-9 name=Barbara city=Boston\n  \
+    holdfast records get acme/contacts c-9\n  \
+    holdfast records find acme/contacts 'city = \"Boston\"'")]
+pub enum Command {
+    /// Print a record.
+    Get(Record),
+    /// Create a record, or replace all its fields.
+    Put {
+        #[command(flatten)]
+        record: Record,
+        /// The fields. Lists and maps are written in JSON.
+        #[arg(required = true, value_name = "FIELD=VALUE", value_parser = pair)]
+        fields: Vec<(String, String)>,
+        /// Replace the record if it exists.
+        #[arg(long)]
+        overwrite: bool,
+        /// Replace the record only if it has this ETag.
+        #[arg(long, conflicts_with = "overwrite")]
+        etag: Option<String>,
+    },
+    /// Delete a record.
+    Delete {
+        #[command(flatten)]
+        record: Record,
+        /// Delete it only if it has this ETag.
+        #[arg(long)]
+        etag: Option<String>,
+        #[command(flatten)]
+        confirmation: Confirmation,
+    },
+    /// List the records of a table, or those that match a filter.
+    Find {
+        /// The table.
+        #[arg(value_name = "TENANT/TABLE")]
+        table: TableName,
+        /// A filter such as 'city = "Basel" AND name = "An*"'. Its fields need an index.
+        filter: Option<String>,
+        /// Only records whose keys begin with this text.
+        #[arg(long)]
+        prefix: Option<String>,
+        /// The maximum number of records.
+        #[arg(long, default_value_t = 100)]
+        limit: usize,
+    },
+    /// Write the rows of a file as records. Rows that do not fit the table are listed, and all others are written.
+    Import(Import),
+    /// Print the records of a table, or write them to a file, in the order of their keys.
+    Export(Export),
+}
+
+#[derive(Args)]
+pub struct Record {
+    /// The table.
+    #[arg(value_name = "TENANT/TABLE")]
+    table: TableName,
+    /// The record's key.
+    key: String,
+}
+
+pub async fn run(remote: &Remote, command: Command) -> Result<()> {
+    let client = remote.connect().await?;
+    match command {
+        Command::Get(record) => remote.print(&client.get(&record.path()?).await?, |found: RecordView| {
+            let fields = show::table(["field", "value"], found.fields.iter().map(|(name, value)| cells![name, value]));
+            format!("{}, ETag {}, updated {}\n{fields}", plain(&found.key), text(&found.etag), time(found.updated_ms))
+        }),
+        Command::Put { record, fields, overwrite, etag } => {
+            let body = PutBody { fields: values(&client.read(&record.table.path()).await?, fields)? };
+            let put = async |condition| record.write(&client, Method::PUT, Some(&body), condition).await;
+            let mut written = put(etag.as_ref().map(|etag| quoted(etag))).await;
+            if overwrite && written.as_ref().is_err_and(|error| kind(error) == Some(Kind::PreconditionRequired)) {
+                written = put(Some("*".into())).await;
+            }
+            remote.print(&written.map_err(explain)?, |_: Value| format!("{} is written.", plain(&record.key)))
+        }
+        Command::Delete { record, etag, confirmation } => {
+            confirmation.ask(&format!("Delete the record {} of {}", record.key, record.table))?;
+            client.get(&record.path()?).await?;
+            let deleted =
+                record.write(&client, Method::DELETE, None, Some(etag.map_or("*".into(), |etag| quoted(&etag)))).await;
+            remote.print(&deleted.map_err(explain)?, |_: Value| format!("{} is deleted.", plain(&record.key)))
+        }
+        Command::Find { table, filter, prefix, limit } => {
+            let path = query(&format!("{}/records", table.path()), [("filter", filter), ("prefix", prefix)]);
+            remote.print(&client.pages(&path, limit, |page: RecordList| page.next_page_token).await?, records)
+        }
+        Command::Import(import) => import.run(&client.retrying()).await,
+        Command::Export(export) => export.run(&client).await,
+    }
+}
+
+impl Record {
+    fn path(&self) -> Result<String> {
+        // A URL with such a key would name the table, or the list of its records.
+        anyhow::ensure!(!["", ".", ".."].contains(&self.key.as_str()), "'{}' is not a valid key", self.key);
+        Ok(format!("{}/records/{}", self.table.path(), encode(&self.key)))
+    }
+
+    async fn write(
+        &self,
+        client: &Client,
+        method: Method,
+        body: Option<&PutBody>,
+        if_match: Option<String>,
+    ) -> Result<Response> {
+        let prepare = |request: Request| {
+            let request = body.iter().fold(request, |request, body| request.json(body));
+            if_match.iter().fold(request, |request, etag| request.header("if-match", etag))
+        };
+        client.send(method, &self.path()?, prepare).await
+    }
+}
+
+fn quoted(etag: &str) -> String {
+    format!("\"{}\"", etag.trim_matches('"'))
+}
+
+/// Words a failed precondition in the options of the command line.
+fn explain(error: anyhow::Error) -> anyhow::Error {
+    match kind(&error) {
+        Some(Kind::PreconditionRequired) => anyhow!("the record exists: replace it with --overwrite, or with --etag"),
+        Some(Kind::PreconditionFailed) => anyhow!("the ETag does not match: the record has changed; read it again"),
+        _ => error,
+    }
+}
+
+/// Converts texts to the kinds of a table's fields.
+fn values(table: &TableView, given: Vec<(String, String)>) -> Result<Fields> {
+    let value = |(name, text): (String, String)| {
+        let Some(field) = table.fields.iter().find(|field| field.name == name) else {
+            bail!("the table has no field '{name}', only {}", list(table.fields.iter().map(|field| &field.name)))
+        };
+        let value = literal(field.kind, text).map_err(anyhow::Error::msg).with_context(|| name.clone())?;
+        Ok((name, value))
+    };
+    given.into_iter().map(value).collect()
+}
+
+fn records(found: RecordList) -> String {
+    if found.records.is_empty() {
+        return "No records.".into();
+    }
+    let names: BTreeSet<&str> = found.records.iter().flat_map(|one| one.fields.keys().map(String::as_str)).collect();
+    let mut table = show::frame(["key"].into_iter().chain(names.iter().copied()));
+    for one in &found.records {
+        let values = names.iter().map(|name| text(&one.fields.get(*name)));
+        table.add_row([one.key.clone()].into_iter().chain(values).map(|cell| plain(&cell)));
+    }
+    format!("{table}{}", when(found.next_page_token.is_some(), "\nThere may be more: raise --limit."))
+}

@@ -1,0 +1,123 @@
+//! `holdfast retention`: retention periods and legal holds.
+
+use super::name::TableName;
+use crate::connection::Remote;
+use crate::terminal::prompt::Confirmation;
+use crate::terminal::show::{self, cells, pair, parse_span, span};
+use anyhow::{Context as _, Result};
+use api::types::{LegalHold, LogRetention, RetentionChanges, RetentionView, TableRetention};
+use clap::Subcommand;
+
+const DAY_MS: u64 = 24 * 3600 * 1000;
+const PATH: &str = "/v1/retention";
+
+#[derive(Subcommand)]
+#[command(after_help = "Examples:\n  \
+    holdfast retention change changes=2d events=30d\n  \
+    holdfast retention change acme/calls=365d     # records expire a year after their last change\n  \
+    holdfast retention change acme/calls=forever\n  \
+    holdfast retention hold acme 'file 7/2026'")]
+pub enum Command {
+    /// Show the retention periods and the legal holds.
+    Show,
+    /// Change retention periods. Expired data is purged within minutes.
+    Change {
+        /// NAME is one that `show` lists, or TENANT/TABLE.
+        #[arg(required = true, value_name = "NAME=DURATION")]
+        periods: Vec<String>,
+        #[command(flatten)]
+        confirmation: Confirmation,
+    },
+    /// Place a tenant under a legal hold: none of its data expires.
+    Hold {
+        /// The tenant.
+        tenant: String,
+        /// The reason, such as a file number.
+        reason: String,
+    },
+    /// Release a legal hold.
+    Release {
+        /// The tenant.
+        tenant: String,
+    },
+}
+
+pub async fn run(remote: &Remote, command: Command) -> Result<()> {
+    let hold = |tenant, reason| RetentionChanges { holds: vec![LegalHold { tenant, reason }], ..Default::default() };
+    let changes = match command {
+        Command::Show => return remote.print(&remote.connect().await?.get(PATH).await?, describe),
+        Command::Change { periods, confirmation } => {
+            let changes = changes(&periods)?;
+            confirmation.ask(&format!("Set {}, and purge the data that expires", periods.join(" ")))?;
+            changes
+        }
+        Command::Hold { tenant, reason } => hold(tenant, Some(reason)),
+        Command::Release { tenant } => hold(tenant, None),
+    };
+    remote.print(&remote.connect().await?.patch(PATH, &changes).await?, describe)
+}
+
+/// Parses periods such as `changes=2d` and `acme/calls=365d`.
+fn changes(periods: &[String]) -> Result<RetentionChanges> {
+    let mut changes = RetentionChanges::default();
+    for period in periods {
+        let (name, period) = pair(period).with_context(|| period.clone())?;
+        if !name.contains('/') {
+            changes.logs.insert(name, parse_span(&period)? / 1_000);
+            continue;
+        }
+        let TableName { tenant, table } = name.parse()?;
+        let ms = if ["forever", "ever"].contains(&period.as_str()) { None } else { Some(parse_span(&period)?) };
+        // Whole days are sent as days, because nodes of earlier releases know nothing else.
+        let (days, seconds) = match ms {
+            Some(ms) if ms % DAY_MS > 0 => (None, Some(ms / 1_000)),
+            _ => (ms.map(|ms| ms / DAY_MS), None),
+        };
+        changes.tables.push(TableRetention { tenant, table, days, seconds });
+    }
+    Ok(changes)
+}
+
+fn describe(found: RetentionView) -> String {
+    let period = |seconds: u64| span(seconds.saturating_mul(1_000));
+    let log = |one: &LogRetention| {
+        cells![one.name, period(one.seconds), period(one.default_seconds), period(one.least_seconds)]
+    };
+    let table = |one: &TableRetention| {
+        [
+            format!("{}/{}", one.tenant, one.table),
+            one.seconds.map_or_else(|| format!("{}d", one.days.unwrap_or(0)), period),
+        ]
+    };
+    show::table(["data", "kept for", "default", "minimum"], found.logs.iter().map(log))
+        + &show::section("Tables", ["table", "records expire after"], found.tables.iter().map(table))
+        + &show::section(
+            "Legal holds",
+            ["tenant", "reason"],
+            found.holds.iter().map(|one| cells![one.tenant, one.reason]),
+        )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn periods_are_sent_in_days_or_else_in_seconds() {
+        let read = |periods: &str| changes(&periods.split(' ').map(str::to_owned).collect::<Vec<_>>());
+        let expect = json!({
+            "logs": {"changes": 129_600, "events": 864_000},
+            "tables": [
+                {"tenant": "acme", "table": "calls", "days": 365},
+                {"tenant": "acme", "table": "notes", "days": null},
+                {"tenant": "t", "table": "x", "days": null, "seconds": 3},
+            ],
+            "holds": [],
+        });
+        assert_eq!(json!(read("changes=36h events=10d acme/calls=365d acme/notes=ever t/x=3s").unwrap()), expect);
+        for wrong in ["changes", "changes=", "changes=x", "acme/calls=36", "acme/=1d", "changes=ever"] {
+            assert!(read(wrong).is_err(), "{wrong}");
+        }
+    }
+}

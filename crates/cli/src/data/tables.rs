@@ -1,0 +1,298 @@
+//! `holdfast tables`: tables, their fields and their indexes.
+
+use super::name::TableName;
+use crate::connection::{Client, Remote, Response, query};
+use crate::terminal::prompt::Confirmation;
+use crate::terminal::show::{self, cells, list, pair, text, time, when, word};
+use anyhow::{Context as _, Result, ensure};
+use api::types::{Duplicate, DuplicateList, FieldSpec, NewCopy, NewTable, TableChanges, TableList, TableView};
+use clap::{Args, Subcommand};
+use holdfast_client::encode;
+use serde_json::json;
+use std::time::Duration;
+
+/// The interval between requests for the progress of a copy.
+const POLL: Duration = Duration::from_millis(250);
+
+#[derive(Subcommand)]
+#[command(
+    after_help = "A FIELD is NAME:KIND, followed by :required or by a merge rule (:counter, :max, :min) if needed.\n\
+    The kinds are text, int, float, decimal, bool, time, date, bytes, list and map.\n\
+    For other constraints, give the field as a JSON object of the API.\n\nExamples:\n  \
+    holdfast tables create acme/contacts --field name:text:required --field visits:int:counter --index name\n  \
+    holdfast tables change acme/contacts --add-field '{\"name\":\"age\",\"kind\":\"int\",\"minimum\":0}'\n  \
+    holdfast tables copy acme/contacts contacts-before"
+)]
+pub enum Command {
+    /// List the tables of a tenant.
+    List {
+        /// The tenant. Default: your own.
+        tenant: Option<String>,
+    },
+    /// Show the fields, indexes and settings of a table.
+    Show(One),
+    /// Create a table.
+    Create(Create),
+    /// Change the fields, indexes and settings of a table. Either all changes are made, or none.
+    Change(Change),
+    /// Copy a table as it is now, with its fields, indexes and records. Writes can continue meanwhile.
+    Copy {
+        #[command(flatten)]
+        one: One,
+        /// The new table, in the same tenant.
+        #[arg(value_name = "[TENANT/]COPY")]
+        name: String,
+    },
+    /// Exchange the names of two tables, such as a live and a restored one. Grants, references and retention stay with
+    /// the name. Running it again undoes it.
+    Swap {
+        #[command(flatten)]
+        one: One,
+        /// The table that replaces it, in the same tenant.
+        #[arg(value_name = "[TENANT/]OTHER")]
+        other: String,
+    },
+    /// List records with equal values, which a unique index would reject. The fields need an index.
+    Duplicates {
+        #[command(flatten)]
+        one: One,
+        /// The fields to compare.
+        #[arg(required = true)]
+        fields: Vec<String>,
+    },
+}
+
+#[derive(Args)]
+pub struct One {
+    /// The table.
+    #[arg(value_name = "TENANT/TABLE")]
+    table: TableName,
+}
+
+#[derive(Args)]
+pub struct Create {
+    #[command(flatten)]
+    one: One,
+    /// A field. Can be repeated.
+    #[arg(long, required = true, value_parser = field)]
+    field: Vec<FieldSpec>,
+    /// An index on these fields. Can be repeated.
+    #[arg(long, value_name = "NAME,…")]
+    index: Vec<String>,
+    /// A unique index on these fields. Can be repeated.
+    #[arg(long, value_name = "NAME,…")]
+    unique_index: Vec<String>,
+    /// Order all writes in the tenant's home region, instead of merging them.
+    #[arg(long)]
+    strong: bool,
+    /// Keep earlier versions of records for this long.
+    #[arg(long, value_name = "DAYS", default_value_t = 0)]
+    history_days: u16,
+    /// Let a session's reads by key share entries of the audit log.
+    #[arg(long)]
+    combine_reads: bool,
+}
+
+#[derive(Args)]
+pub struct Change {
+    #[command(flatten)]
+    one: One,
+    /// Add a field.
+    #[arg(long, value_name = "FIELD", value_parser = field)]
+    add_field: Vec<FieldSpec>,
+    /// Replace the definition of a field. Constraints that it does not name are removed.
+    #[arg(long, value_name = "FIELD", value_parser = field)]
+    change_field: Vec<FieldSpec>,
+    /// Rename a field.
+    #[arg(long, value_name = "OLD=NEW", value_parser = pair)]
+    rename_field: Vec<(String, String)>,
+    /// Delete a field. Its values can never be read again.
+    #[arg(long, value_name = "NAME")]
+    delete_field: Vec<String>,
+    /// Add an index. It is built in the background.
+    #[arg(long, value_name = "NAME,…")]
+    add_index: Vec<String>,
+    /// Add a unique index.
+    #[arg(long, value_name = "NAME,…")]
+    add_unique_index: Vec<String>,
+    /// Delete an index.
+    #[arg(long, value_name = "NAME,…")]
+    delete_index: Vec<String>,
+    /// Order all writes in the tenant's home region, instead of merging them.
+    #[arg(long)]
+    strong: Option<bool>,
+    /// Keep earlier versions of records for this long.
+    #[arg(long, value_name = "DAYS")]
+    history_days: Option<u16>,
+    /// Let a session's reads by key share entries of the audit log.
+    #[arg(long)]
+    combine_reads: Option<bool>,
+    #[command(flatten)]
+    confirmation: Confirmation,
+}
+
+/// Parses `visits:int:counter`, or a field in JSON.
+fn field(text: &str) -> Result<FieldSpec> {
+    if text.starts_with('{') {
+        return Ok(serde_json::from_str(text)?);
+    }
+    let mut parts = text.split(':');
+    let (name, kind) = parts.next().zip(parts.next()).context("expected NAME:KIND, such as city:text")?;
+    let mut field = FieldSpec { name: name.to_owned(), kind: word(kind)?, ..FieldSpec::default() };
+    for part in parts {
+        match part {
+            "required" => field.required = true,
+            merge => field.merge = word(merge)?,
+        }
+    }
+    Ok(field)
+}
+
+fn indexes(all: &[String]) -> Vec<Vec<String>> {
+    all.iter().map(|fields| fields.split(',').map(str::to_owned).collect()).collect()
+}
+
+/// Returns the name of another table of the same tenant, which may be given without the tenant.
+fn sibling(table: &TableName, name: &str) -> Result<TableName> {
+    let other: TableName = if name.contains('/') { name.parse() } else { format!("{}/{name}", table.tenant).parse() }?;
+    ensure!(other.tenant == table.tenant, "{other} and {table} must belong to the same tenant");
+    Ok(other)
+}
+
+pub async fn run(remote: &Remote, command: Command) -> Result<()> {
+    let client = remote.connect().await?;
+    let response = match command {
+        Command::List { tenant } => {
+            let tenant = if tenant.is_some() { tenant } else { client.me().await?.user.tenant };
+            let tenant = tenant.context("your account belongs to no tenant: name one")?;
+            let found = client.get(&format!("/v1/tenants/{}/tables", encode(&tenant))).await?;
+            return remote.print(&found, |found| tables(&tenant, &found));
+        }
+        Command::Show(One { table }) => client.get(&table.path()).await?,
+        Command::Create(Create {
+            one: One { table },
+            field,
+            index,
+            unique_index,
+            strong,
+            history_days,
+            combine_reads,
+        }) => {
+            let (name, fields, indexes, unique_indexes) = (table.table, field, indexes(&index), indexes(&unique_index));
+            let new = NewTable {
+                name,
+                fields,
+                indexes,
+                unique_indexes,
+                strong,
+                history_days,
+                combine_reads,
+                restored_from: None,
+            };
+            client.post(&format!("/v1/tenants/{}/tables", table.tenant), &new).await?
+        }
+        Command::Change(change) => change.send(&client).await?,
+        Command::Copy { one: One { table }, name } => {
+            return copy(remote, &client, &table, &sibling(&table, &name)?).await;
+        }
+        Command::Swap { one: One { table }, other } => {
+            let other = sibling(&table, &other)?;
+            let changes = TableChanges { swap_with: Some(other.table.clone()), ..TableChanges::default() };
+            return remote.print(&client.patch(&table.path(), &changes).await?, |swapped: TableView| {
+                let pending = swapped.pending_regions.iter();
+                let pending = pending
+                    .map(|region| format!("\n{region} has not confirmed it, and may still write to the former table."));
+                format!("{table} and {other} are swapped.{}", pending.collect::<String>())
+            });
+        }
+        Command::Duplicates { one: One { table }, fields } => {
+            let path = query(&format!("{}/duplicates", table.path()), [("fields", Some(fields.join(",")))]);
+            let found = client.pages(&path, usize::MAX, |page: DuplicateList| page.next).await?;
+            return remote.print(&found, |found| duplicates(&found, &fields));
+        }
+    };
+    remote.print(&response, describe)
+}
+
+impl Change {
+    async fn send(self, client: &Client) -> Result<Response> {
+        let table = &self.one.table;
+        if !self.delete_field.is_empty() {
+            self.confirmation.ask(&format!("Delete {} of {table} with all values", list(&self.delete_field)))?;
+        }
+        let changes = TableChanges {
+            add_fields: self.add_field,
+            change_fields: self.change_field,
+            rename_fields: self.rename_field.into_iter().collect(),
+            retire_fields: self.delete_field,
+            add_indexes: indexes(&self.add_index),
+            add_unique_indexes: indexes(&self.add_unique_index),
+            drop_indexes: indexes(&self.delete_index),
+            strong: self.strong,
+            history_days: self.history_days,
+            combine_reads: self.combine_reads,
+            swap_with: None,
+        };
+        ensure!(changes != TableChanges::default(), "no change is given: see `holdfast tables change --help`");
+        client.patch(&table.path(), &changes).await
+    }
+}
+
+async fn copy(remote: &Remote, client: &Client, from: &TableName, to: &TableName) -> Result<()> {
+    client.post(&format!("{}/copy", from.path()), &NewCopy { name: to.table.clone() }).await?;
+    let (client, path) = (client.retrying(), format!("/v1/tenants/{}/tables", to.tenant));
+    while !client.read::<TableList>(&path).await?.tables.iter().any(|table| table.name == to.table) {
+        tokio::time::sleep(POLL).await;
+    }
+    remote.print(&client.get(&to.path()).await?, |_: TableView| format!("{to} has all records of {from}."))
+}
+
+fn tables(tenant: &str, found: &TableList) -> String {
+    let live =
+        found.tables.iter().map(|one| (&one.name, list(one.fields.iter().map(|field| &field.name)), String::new()));
+    let copying = found.copying.iter().map(|one| (&one.name, String::new(), "being copied".to_owned()));
+    let dropped =
+        found.dropped.iter().map(|one| (&one.name, String::new(), format!("dropped {}", time(one.dropped_ms))));
+    let rows =
+        live.chain(copying).chain(dropped).map(|(name, fields, state)| [format!("{tenant}/{name}"), fields, state]);
+    show::table_or("No tables.", ["table", "fields", "state"], rows)
+}
+
+fn describe(table: TableView) -> String {
+    let TableView { name, version, strong, history_days, combine_reads, .. } = &table;
+    let fields = table.fields.iter().map(|field| {
+        let all = json!(field);
+        let constraints = all
+            .as_object()
+            .into_iter()
+            .flatten()
+            .filter(|(name, _)| !["name", "kind", "merge"].contains(&name.as_str()));
+        cells![
+            field.name,
+            field.kind,
+            field.merge,
+            list(constraints.map(|(name, value)| format!("{name}={}", text(value))))
+        ]
+    });
+    let indexes = table
+        .indexes
+        .iter()
+        .map(|one| cells![one.fields.join(","), one.unique, if one.ready { "ready" } else { "building" }]);
+    format!(
+        "{name}, version {version}{}{}, history of {history_days} days\n{}{}{}",
+        when(*strong, ", strong"),
+        when(*combine_reads, ", reads combined"),
+        show::table(["field", "kind", "merge", "constraints"], fields),
+        show::section("Indexes", ["fields", "unique", "state"], indexes),
+        show::section("Not confirmed yet", ["region"], table.pending_regions.iter().map(|region| cells![region])),
+    )
+}
+
+fn duplicates(found: &DuplicateList, fields: &[String]) -> String {
+    let row = |one: &Duplicate| {
+        let values = list(fields.iter().map(|field| one.fields.get(field)));
+        [values, one.keys.join(", ") + when(one.more, ", and more")]
+    };
+    let header = [&fields.join(", "), "records"];
+    show::table_or("No two records have the same values.", header, found.duplicates.iter().map(row))
+}

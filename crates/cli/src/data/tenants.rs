@@ -1,0 +1,84 @@
+//! `holdfast tenants`: the tenants of a cluster, and their quotas.
+
+use crate::connection::Remote;
+use crate::terminal::show::{self, cells, time};
+use api::types::{ErasureView, NewTenant, Quota, TenantChanges, TenantList, TenantView};
+use clap::{ArgGroup, Subcommand};
+use holdfast_client::encode;
+
+#[derive(Subcommand)]
+#[command(after_help = "Examples:\n  \
+    holdfast tenants create acme --region eu --region us\n  \
+    holdfast tenants change acme --requests 500 --bytes 10000000")]
+pub enum Command {
+    /// List tenants with their regions and quotas.
+    List,
+    /// Create a tenant.
+    Create {
+        /// The name: lower-case letters, digits, '_' and '-'.
+        tenant: String,
+        /// A region that may store its data. Can be repeated; the first is its home region. Default: all.
+        #[arg(long)]
+        region: Vec<String>,
+        /// The continuity class, from 0 (real time) to 3 (supporting).
+        #[arg(long, value_name = "CLASS", default_value_t = 0)]
+        continuity_class: u8,
+    },
+    /// Replace a tenant's quota. It applies on each node, to all users together; requests beyond it get 429.
+    #[command(group(ArgGroup::new("limit").required(true).multiple(true)))]
+    Change {
+        /// The tenant.
+        tenant: String,
+        /// The number of requests per second.
+        #[arg(long, group = "limit")]
+        requests: Option<u32>,
+        /// The bytes of requests and responses per second.
+        #[arg(long, group = "limit")]
+        bytes: Option<u64>,
+        /// Remove the quota.
+        #[arg(long, alias = "none", group = "limit", conflicts_with_all = ["requests", "bytes"])]
+        no_quota: bool,
+    },
+    /// Delete a tenant. Its users are locked out at once, and it can be restored until its data is erased.
+    Delete {
+        /// The tenant.
+        tenant: String,
+    },
+    /// Restore a deleted tenant.
+    Restore {
+        /// The tenant.
+        tenant: String,
+    },
+}
+
+pub async fn run(remote: &Remote, command: Command) -> anyhow::Result<()> {
+    let client = remote.connect().await?;
+    let path = |tenant: &str| format!("/v1/tenants/{}", encode(tenant));
+    let response = match command {
+        Command::List => {
+            return remote.print(&client.get("/v1/tenants").await?, |found: TenantList| list(&found.tenants));
+        }
+        Command::Create { tenant, region, continuity_class } => {
+            client.post("/v1/tenants", &NewTenant { name: tenant, allowed_regions: region, continuity_class }).await?
+        }
+        Command::Change { tenant, requests, bytes, no_quota: _ } => {
+            let quota = Some(Quota { requests_per_second: requests, bytes_per_second: bytes });
+            client.patch(&path(&tenant), &TenantChanges { quota }).await?
+        }
+        Command::Delete { tenant } => {
+            return remote.print(&client.delete(&path(&tenant)).await?, |erasure: ErasureView| {
+                let until = time(erasure.begins_ms);
+                format!("{tenant} is deleted. It can be restored until {until}; then its data is erased.")
+            });
+        }
+        Command::Restore { tenant } => client.trigger(&format!("{}/restore", path(&tenant))).await?,
+    };
+    remote.print(&response, |tenant| list(&[tenant]))
+}
+
+fn list(tenants: &[TenantView]) -> String {
+    let row = |one: &TenantView| {
+        cells![one.name, one.allowed_regions.join(", "), one.quota.requests_per_second, one.quota.bytes_per_second]
+    };
+    show::table(["tenant", "regions", "requests per second", "bytes per second"], tenants.iter().map(row))
+}

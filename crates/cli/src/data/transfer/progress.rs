@@ -1,0 +1,115 @@
+//! The progress of an import, in a small file beside the imported one, so that the import can go on where it was cut off.
+
+use super::rows::Refused;
+use anyhow::{Context as _, Result, ensure};
+use serde::{Deserialize, Serialize};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+use tokio::time::Instant;
+
+const VERSION: u32 = 1;
+/// The end of the file's name.
+const SUFFIX: &str = ".progress";
+/// The interval between two writes.
+const SAVE_EVERY: Duration = Duration::from_secs(1);
+/// The number of refused values that are remembered for the end.
+const SHOWN_MAX: usize = 20;
+
+/// The import that a progress belongs to.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Subject {
+    pub(super) table: String,
+    pub(super) key: String,
+    size_bytes: u64,
+    changed_ms: u128,
+}
+
+/// The progress of an import.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Progress {
+    version: u32,
+    subject: Subject,
+    /// All rows before this line are written or refused.
+    pub(super) next_line: u64,
+    pub(super) written: u64,
+    /// The number of refused rows, and the first refused values.
+    pub(super) refused: u64,
+    pub(super) shown: Vec<Refused>,
+    /// The number of refused values.
+    pub(super) reasons: u64,
+    /// The length of the file with all refused values.
+    pub(super) refused_bytes: u64,
+}
+
+impl Subject {
+    pub(super) fn of(file: &Path, table: String, key: &str) -> Result<Self> {
+        let data = std::fs::metadata(file).with_context(|| file.display().to_string())?;
+        let changed = data.modified().ok().and_then(|at| at.duration_since(SystemTime::UNIX_EPOCH).ok());
+        let changed_ms = changed.unwrap_or_default().as_millis();
+        Ok(Self { table, key: key.to_owned(), size_bytes: data.len(), changed_ms })
+    }
+}
+
+impl Progress {
+    pub(super) fn new(subject: Subject, next_line: u64) -> Self {
+        let (written, refused, shown, reasons, refused_bytes) = (0, 0, Vec::new(), 0, 0);
+        Self { version: VERSION, subject, next_line, written, refused, shown, reasons, refused_bytes }
+    }
+
+    /// Adds rows that were written or refused.
+    pub(super) fn add(&mut self, next_line: u64, written: usize, refused: &[Refused]) {
+        self.next_line = next_line;
+        self.written += written as u64;
+        self.refused += refused.chunk_by(|one, other| one.line == other.line).count() as u64;
+        self.reasons += refused.len() as u64;
+        self.shown.extend(refused.iter().take(SHOWN_MAX.saturating_sub(self.shown.len())).cloned());
+    }
+}
+
+/// The file beside the imported one.
+pub(super) struct Saved {
+    path: PathBuf,
+    /// The time of the last write. The first one does not wait.
+    last: Option<Instant>,
+}
+
+impl Saved {
+    pub(super) fn beside(file: &Path) -> Self {
+        let mut name = file.file_name().unwrap_or_default().to_owned();
+        name.push(SUFFIX);
+        Self { path: file.with_file_name(name), last: None }
+    }
+
+    /// Returns the progress of an earlier import of the same file; `None` if there is none.
+    pub(super) fn load(&self, subject: &Subject) -> Result<Option<Progress>> {
+        let named = || self.path.display().to_string();
+        let text = match std::fs::read(&self.path) {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
+            text => text.with_context(named)?,
+        };
+        let progress: Progress = serde_json::from_slice(&text).with_context(named)?;
+        ensure!(progress.version == VERSION, "{}: a later version wrote it", named());
+        ensure!(
+            progress.subject == *subject,
+            "{} belongs to another import, or the file has changed since: start again without --resume",
+            named()
+        );
+        Ok(Some(progress))
+    }
+
+    /// Saves the progress, unless that happened just before. Returns whether it could be saved.
+    pub(super) fn save(&mut self, progress: &Progress, is_last: bool) -> bool {
+        if !is_last && self.last.is_some_and(|last| last.elapsed() < SAVE_EVERY) {
+            return true;
+        }
+        self.last = Some(Instant::now());
+        // A program that is killed leaves the old file or the new one.
+        let new = self.path.with_added_extension("new");
+        let text = serde_json::to_vec(progress).expect("a progress is JSON");
+        std::fs::write(&new, text).and_then(|()| std::fs::rename(&new, &self.path)).is_ok()
+    }
+
+    pub(super) fn remove(&self) {
+        let _ = std::fs::remove_file(&self.path);
+    }
+}

@@ -1,0 +1,11 @@
+//! Setting up and running nodes: their files, certificates and keys, and the state of the cluster.
+
+mod background;
+pub mod certificates;
+pub mod cluster;
+mod compare;
+pub mod dev;
+pub mod init;
+pub mod keys;
+pub mod root_key;
+pub mod start;

@@ -1,0 +1,151 @@
+//! `holdfast certificates renew`: replaces the certificates that `holdfast init` wrote.
+//!
+//! It must never lose a certificate or key of another CA: nobody here can issue them again.
+
+use anyhow::{Context, bail};
+use clap::Subcommand;
+use model::time::Clock as _;
+use node::world::{SystemClock, SystemEntropy};
+use rustls::RootCertStore;
+use rustls::client::verify_server_cert_signed_by_trust_anchor;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::server::ParsedCertificate;
+use std::io::Write as _;
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use transport::Authority;
+
+#[derive(Subcommand)]
+pub enum Command {
+    /// Issue new certificates for the nodes of a cluster. They are valid for a year.
+    #[command(after_help = "Then copy each node's new .pem and .key files to its machine. No restart is needed.")]
+    Renew {
+        /// The folder that `holdfast init` wrote. It must contain ca.key.
+        folder: PathBuf,
+        /// The nodes to renew certificates for. Default: all.
+        nodes: Vec<String>,
+        /// Also replace certificates of another CA. They and their keys are kept, with the ending .foreign.
+        #[arg(long)]
+        replace_foreign: bool,
+    },
+}
+
+pub fn run(Command::Renew { folder, mut nodes, replace_foreign }: Command) -> anyhow::Result<()> {
+    let (certificate, key) = (folder.join("ca.pem"), folder.join("ca.key"));
+    let authority = Authority::load(&read(&certificate)?, &read(&key)?)
+        .with_context(|| format!("{} and {}", certificate.display(), key.display()))?;
+    let all = folder.join("nodes");
+    if nodes.is_empty() {
+        for entry in std::fs::read_dir(&all).with_context(|| all.display().to_string())? {
+            nodes.push(entry?.file_name().to_string_lossy().into_owned());
+        }
+        nodes.sort();
+    }
+    if let Some(unknown) = nodes.iter().find(|node| !all.join(node).join("node.pem").exists()) {
+        bail!("{}: there is no node {unknown} with a certificate", all.display());
+    }
+    for node in &nodes {
+        renew_node(&authority, &all.join(node), replace_foreign)?;
+    }
+    Ok(())
+}
+
+fn renew_node(authority: &Authority, folder: &Path, replace_foreign: bool) -> anyhow::Result<()> {
+    let now_ms = SystemClock::new().wall_ms();
+    let mut renewed = Vec::new();
+    for name in ["node.pem", "api.pem"] {
+        let certificate = folder.join(name);
+        let key = certificate.with_extension("key");
+        let old = read(&certificate)?;
+        let is_foreign = !is_issued_by(authority, &old).with_context(|| certificate.display().to_string())?;
+        if is_foreign && !replace_foreign {
+            println!(
+                "{}: left alone with its key, because another CA issued it: renew it there, or give --replace-foreign",
+                certificate.display()
+            );
+            continue;
+        }
+        let issued = authority.renew(&old, now_ms, &SystemEntropy);
+        let issued = issued.with_context(|| certificate.display().to_string())?;
+        if is_foreign {
+            keep([&key, &certificate])?;
+        }
+        replace(&key, &issued.key_pem, 0o600)?;
+        replace(&certificate, &issued.certificate_pem, 0o644)?;
+        renewed.push(name);
+    }
+    match renewed[..] {
+        [] => {}
+        [name] => println!("{}: new certificate", folder.join(name).display()),
+        _ => println!("{}: new certificates", folder.display()),
+    }
+    Ok(())
+}
+
+/// Whether the CA has signed the first certificate of a text. Names do not tell: the CAs of two clusters
+/// may have the same.
+fn is_issued_by(authority: &Authority, pem: &str) -> anyhow::Result<bool> {
+    let expires_ms = transport::expires_ms(pem.as_bytes()).context("not a certificate")?;
+    let der = CertificateDer::from_pem_slice(pem.as_bytes())?;
+    // rustls reads everything that the CA issues.
+    let Ok(certificate) = ParsedCertificate::try_from(&der) else { return Ok(false) };
+    let mut roots = RootCertStore::empty();
+    roots.add(CertificateDer::from_pem_slice(authority.certificate_pem().as_bytes())?)?;
+    // Judged in its last second, so that an expired certificate is recognised too.
+    let then = UnixTime::since_unix_epoch(Duration::from_millis(expires_ms));
+    let algorithms = rustls::crypto::aws_lc_rs::default_provider().signature_verification_algorithms.all;
+    Ok(verify_server_cert_signed_by_trust_anchor(&certificate, &roots, &[], then, algorithms).is_ok())
+}
+
+/// Copies a key and its certificate before they are replaced, but never over other copies.
+fn keep(paths: [&Path; 2]) -> anyhow::Result<()> {
+    let mut copies = Vec::new();
+    for path in paths {
+        let (text, copy) = (read(path)?, beside(path, ".foreign"));
+        if copy.exists() && read(&copy)? != text {
+            bail!("{}: there is another copy already: move it away, and run this again", copy.display());
+        }
+        copies.push((text, copy));
+    }
+    for (text, copy) in copies {
+        replace(&copy, &text, 0o600)?;
+        println!("{}: kept from another CA", copy.display());
+    }
+    Ok(())
+}
+
+fn read(path: &Path) -> anyhow::Result<String> {
+    std::fs::read_to_string(path).with_context(|| path.display().to_string())
+}
+
+fn beside(path: &Path, ending: &str) -> PathBuf {
+    let mut name = path.as_os_str().to_owned();
+    name.push(ending);
+    PathBuf::from(name)
+}
+
+/// Replaces a file atomically: writes a new file beside it and renames that.
+fn replace(path: &Path, text: &str, mode: u32) -> anyhow::Result<()> {
+    let beside = beside(path, ".new");
+    let file = std::fs::OpenOptions::new().write(true).create(true).truncate(true).mode(mode).open(&beside);
+    file.and_then(|mut file| file.write_all(text.as_bytes()))
+        .and_then(|()| std::fs::rename(&beside, path))
+        .with_context(|| path.display().to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_certificate_is_recognised_long_after_it_has_expired() {
+        const YEAR_2001_MS: u64 = 1_000_000_000_000;
+        let [own, other] = [(); 2].map(|()| Authority::create("mesh", YEAR_2001_MS, &SystemEntropy).unwrap());
+        let issued = own.issue_api_server(&[], &[], YEAR_2001_MS, &SystemEntropy).unwrap();
+        assert!(is_issued_by(&own, &issued.certificate_pem).unwrap());
+        assert!(!is_issued_by(&other, &issued.certificate_pem).unwrap());
+        assert!(is_issued_by(&own, "nonsense").is_err());
+    }
+}

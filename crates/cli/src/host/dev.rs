@@ -1,0 +1,277 @@
+//! `holdfast dev`: starts a one-node cluster with sample data, and removes it at the end unless it is kept.
+
+use super::init::{self, Init};
+use crate::accounts::grants::grant;
+use crate::connection::Client;
+use anyhow::{Context, bail};
+use api::types::{ChangePassword, CreatedUser, NewTenant, NewUser};
+use clap::Args;
+use identity::totp::{STEP_SECONDS, TotpSecret};
+use model::time::Clock as _;
+use node::birth::Said;
+use node::bootstrap::Bootstrap;
+use node::config::Config;
+use node::prepared::Prepared;
+use node::world::{SystemClock, SystemEntropy};
+use node::{host, telemetry};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use std::net::{Ipv4Addr, TcpListener};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+const NODE: &str = "eu-1";
+const TENANT: &str = "acme";
+const TABLE: &str = "contacts";
+const USER: &str = "dev";
+/// The analyst's login. The analyst sees the alerts and incidents of all tenants, and none of their records.
+const ANALYST: &str = "ines";
+/// The initial password of new users. It is replaced before anybody else learns of the account.
+const FIRST_PASSWORD: &str = "Quiet-Harbour-Lamp-71";
+/// The file with the logins, in the cluster's folder.
+const ACCESS: &str = "access.json";
+/// The time limit for the node to become ready.
+const READY_WITHIN: Duration = Duration::from_secs(30);
+const POLL: Duration = Duration::from_millis(20);
+
+/// The arguments of `holdfast dev`.
+#[derive(Args)]
+#[command(after_help = "Examples:\n  \
+    holdfast dev\n  \
+    holdfast dev --keep ./data            # the next start continues with this data\n  \
+    holdfast dev --port 0 --json | head -1 | jq -r .token   # in the tests of a program")]
+pub struct Dev {
+    /// Keep all data in this folder, and continue with it the next time.
+    #[arg(long, value_name = "DIR")]
+    keep: Option<PathBuf>,
+    /// The first of three consecutive ports on 127.0.0.1, for nodes, clients and metrics; 0 picks free ports.
+    #[arg(long, default_value_t = 7400)]
+    port: u16,
+    /// When the cluster is ready, print one line of JSON instead of text.
+    #[arg(long)]
+    json: bool,
+}
+
+/// The logins of the cluster's users. The developer's are on the top level.
+#[derive(Clone, Serialize, Deserialize)]
+struct Access {
+    login: String,
+    password: String,
+    totp: String,
+    /// The token of the latest session, which may still be valid after a restart.
+    token: String,
+    admin: Administrator,
+    soc: Analyst,
+}
+
+/// The administrator of the platform, who can create more tenants.
+#[derive(Clone, Serialize, Deserialize)]
+struct Administrator {
+    login: String,
+    password: String,
+    totp: String,
+}
+
+/// The analyst, who monitors the platform.
+#[derive(Clone, Serialize, Deserialize)]
+struct Analyst {
+    login: String,
+    password: String,
+    token: String,
+}
+
+/// Runs the cluster until SIGINT or SIGTERM.
+pub fn run(dev: &Dev) -> anyhow::Result<()> {
+    // The temporary folder is removed when it is dropped, so on every way out of this function.
+    let scratch = match dev.keep {
+        Some(_) => None,
+        None => Some(tempfile::Builder::new().prefix("holdfast-dev-").tempdir()?),
+    };
+    let folder = dev.keep.clone().or_else(|| scratch.as_ref().map(|folder| folder.path().to_owned()));
+    let folder = folder.context("a folder is kept or made")?;
+    let is_new = !folder.join("cluster.toml").exists();
+    if is_new {
+        free(dev.port)?;
+        init::create(&Init::single(&folder, dev.port))?;
+    }
+    let (mut config, cluster) = Config::load(&folder.join("nodes").join(NODE).join("node.toml"))?;
+    config.telemetry.log = "error".into();
+    config.stop.notice_ms = 0;
+    let (_, node) =
+        cluster.node_named(NODE).with_context(|| format!("{}: not made by this command", folder.display()))?;
+    let (api, ready) = (format!("https://{}", node.api), format!("http://{}/readyz", node.metrics));
+    let background = super::background::runtime()?;
+    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
+    runtime.block_on(async {
+        telemetry::start(&config.telemetry, &config.node)?;
+        let secrets = folder.join("bootstrap.toml");
+        let said = Said { first: is_new, rejoin: false, secrets: is_new.then_some(secrets.as_path()) };
+        let mut node = std::pin::pin!(host::run(Prepared::read(config, cluster, said)?, background.handle().clone()));
+        let announced = async {
+            wait_until_ready(&ready).await?;
+            let client = Client::new(&api, Some(&folder.join("ca.pem")))?;
+            let (access, session) =
+                if is_new { fill(&client, &folder).await? } else { resume(&client, &folder).await? };
+            announce(dev, &folder, &access, &session)
+        };
+        tokio::select! {
+            biased;
+            ended = &mut node => return ended,
+            stopped = host::signal() => return Ok(stopped?),
+            announced = announced => announced?,
+        }
+        node.await
+    })
+}
+
+/// Checks that the ports are free before any file is created.
+fn free(port: u16) -> anyhow::Result<()> {
+    for port in (port..=port.saturating_add(2)).filter(|_| port != 0) {
+        if let Err(error) = TcpListener::bind((Ipv4Addr::LOCALHOST, port)) {
+            bail!("port {port}: {error}; --port 0 picks free ones");
+        }
+    }
+    Ok(())
+}
+
+async fn wait_until_ready(url: &str) -> anyhow::Result<()> {
+    let http = reqwest::Client::builder().no_proxy().build()?;
+    let ready = async {
+        while !http.get(url).send().await.is_ok_and(|answer| answer.status().is_success()) {
+            tokio::time::sleep(POLL).await;
+        }
+    };
+    tokio::time::timeout(READY_WITHIN, ready).await.with_context(|| format!("{url}: not ready within {READY_WITHIN:?}"))
+}
+
+/// Returns the codes of the last, the current and the next half minute. The server accepts each once, in this order.
+async fn codes(secret: &str) -> anyhow::Result<[String; 3]> {
+    const MARGIN_MS: u64 = 3_000;
+    let secret = TotpSecret::from_base32(secret).context("not a base32 secret")?;
+    let step_ms = STEP_SECONDS * 1_000;
+    let clock = SystemClock::new();
+    let left_ms = step_ms - clock.wall_ms() % step_ms;
+    if left_ms < MARGIN_MS {
+        tokio::time::sleep(Duration::from_millis(left_ms)).await;
+    }
+    let now_ms = clock.wall_ms();
+    Ok([now_ms - step_ms, now_ms, now_ms + step_ms].map(|at| secret.code(at)))
+}
+
+/// Creates a tenant, its user, a table, records and an analyst over the API.
+async fn fill(client: &Client, folder: &Path) -> anyhow::Result<(Access, Client)> {
+    let text = std::fs::read_to_string(folder.join("bootstrap.toml"))?;
+    let first: Bootstrap = toml::from_str(&text)?;
+    let admin = client.login(&first.login, &first.password, Some(&codes(&first.totp).await?[0])).await?;
+    admin
+        .post("/v1/tenants", &NewTenant { name: TENANT.into(), allowed_regions: Vec::new(), continuity_class: 0 })
+        .await?;
+    let new_user = |login: &str, person: &str, tenant: Option<&str>, roles: &str| {
+        let grants = roles.split(' ').map(|role| grant(role.into(), &[])).collect();
+        let (login, person, tenant) = (login.into(), person.into(), tenant.map(Into::into));
+        NewUser { login, person, tenant, password: FIRST_PASSWORD.into(), grants, change: None }
+    };
+    let new_password = |new: &str, totp| ChangePassword { current: FIRST_PASSWORD.into(), new: new.into(), totp };
+    let user = new_user(USER, "Developer", Some(TENANT), "tenant-admin agent auditor soc");
+    let CreatedUser { totp_uri, .. } = admin.post("/v1/users", &user).await?.read()?;
+    let uri = totp_uri.context("an administrator without an enrolment")?;
+    let totp = uri.split_once("secret=").and_then(|(_, rest)| rest.split('&').next()).context("no secret")?;
+    let password = init::generate_password(USER, &SystemEntropy);
+    let [login, change, again] = codes(totp).await?;
+    let session = client.login(USER, FIRST_PASSWORD, Some(&login)).await?;
+    session.put("/v1/me/password", &new_password(&password, Some(change))).await?;
+    let session = client.login(USER, &password, Some(&again)).await?;
+    let table = json!({"name": TABLE, "fields": [
+        {"name": "name", "kind": "text"}, {"name": "city", "kind": "text"},
+        {"name": "visits", "kind": "int", "merge": "counter"}]});
+    session.post(&format!("/v1/tenants/{TENANT}/tables"), &table).await?;
+    for (key, name, city) in [("c-1", "Grace", "Bern"), ("c-2", "Alan", "Lyon"), ("c-3", "Edsger", "Delft")] {
+        session.put(&record(key), &json!({"fields": {"name": name, "city": city}})).await?;
+    }
+    admin.post("/v1/users", &new_user(ANALYST, "Analyst", None, "soc auditor")).await?;
+    let analyst = client.login(ANALYST, FIRST_PASSWORD, None).await?;
+    let own = init::generate_password(ANALYST, &SystemEntropy);
+    analyst.put("/v1/me/password", &new_password(&own, None)).await?;
+    let token = client.login(ANALYST, &own, None).await?.token().to_owned();
+    let soc = Analyst { login: ANALYST.into(), password: own, token };
+    let admin = Administrator { login: first.login, password: first.password, totp: first.totp };
+    let token = session.token().to_owned();
+    let access = Access { login: USER.into(), password, totp: totp.to_owned(), token, admin, soc };
+    let path = folder.join(ACCESS);
+    std::fs::write(&path, "").and_then(|()| std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o600)))?;
+    std::fs::write(&path, serde_json::to_string_pretty(&access)?)?;
+    Ok((access, session))
+}
+
+/// Logs in to an existing cluster, with the saved sessions if they are still valid.
+async fn resume(client: &Client, folder: &Path) -> anyhow::Result<(Access, Client)> {
+    let path = folder.join(ACCESS);
+    let text = std::fs::read_to_string(&path).with_context(|| path.display().to_string())?;
+    let mut access: Access = serde_json::from_str(&text).with_context(|| path.display().to_string())?;
+    if client.with(&access.soc.token).get("/v1/me").await.is_err() {
+        access.soc.token = client.login(&access.soc.login, &access.soc.password, None).await?.token().to_owned();
+    }
+    let session = client.with(&access.token);
+    if session.get("/v1/me").await.is_ok() {
+        return Ok((access, session));
+    }
+    // The latest code is refused if it was used shortly before this start. The code of the next half minute works.
+    for _ in 0..3 {
+        let [_, _, latest] = codes(&access.totp).await?;
+        match client.login(&access.login, &access.password, Some(&latest)).await {
+            Ok(session) => return Ok((access, session)),
+            Err(error) if !format!("{error:#}").contains("used before") => return Err(error),
+            Err(_) => tokio::time::sleep(Duration::from_secs(STEP_SECONDS / 2)).await,
+        }
+    }
+    bail!("no one-time code opens {}'s account", access.login)
+}
+
+fn record(key: &str) -> String {
+    format!("/v1/tenants/{TENANT}/tables/{TABLE}/records/{key}")
+}
+
+fn announce(dev: &Dev, folder: &Path, access: &Access, session: &Client) -> anyhow::Result<()> {
+    let (api, ca, token) = (session.api(), folder.join("ca.pem"), session.token());
+    if dev.json {
+        let mut told: Value = serde_json::to_value(access)?;
+        let more = json!({"api": api, "ca": ca, "token": token, "tenant": TENANT, "table": TABLE});
+        told.as_object_mut().context("an object")?.extend(more.as_object().cloned().unwrap_or_default());
+        println!("{told}");
+        return Ok(());
+    }
+    let (ca, soc, record, kept) = (
+        ca.display(),
+        &access.soc.token,
+        record("c-1"),
+        match &dev.keep {
+            Some(folder) => format!("Everything is kept in {}.", folder.display()),
+            None => "Everything is gone when it ends (Ctrl-C).".to_owned(),
+        },
+    );
+    let path = match std::env::current_exe()?.parent() {
+        Some(programs) if !is_on_path(programs) => format!("export PATH=\"$PATH:{}\"\n", programs.display()),
+        _ => String::new(),
+    };
+    // Passkeys need a name: browsers refuse them for an IP address.
+    let (console, password) = (api.replace("127.0.0.1", "localhost"), &access.soc.password);
+    println!(
+        "Holdfast runs at {api}, with the tenant '{TENANT}' and its table '{TABLE}'.\n{kept}\n\n\
+         The console is at {console}/console: log in as the analyst {ANALYST} with {password}\n\n\
+         In another terminal:\n\n\
+         export HOLDFAST_API={api} HOLDFAST_CA={ca} HOLDFAST_TOKEN={token} \
+         HOLDFAST_SOC_TOKEN={soc}\n{path}\
+         ask() {{ curl -sS --cacert $HOLDFAST_CA -H \"authorization: Bearer $HOLDFAST_TOKEN\" \
+         -H 'content-type: application/json' \"$@\"; echo; }}\n\n\
+         ask $HOLDFAST_API{record}\n\
+         ask $HOLDFAST_API{record} -X PATCH -H 'if-match: *' -d '{{\"set\":{{\"city\":\"Basel\"}},\"increment\":{{\"visits\":1}}}}'\n\
+         ask \"$HOLDFAST_API/v1/audit/entries?tenant={TENANT}&key=c-1\"\n"
+    );
+    Ok(())
+}
+
+/// Returns whether a shell finds programs in this folder by their names.
+fn is_on_path(programs: &Path) -> bool {
+    std::env::var_os("PATH").is_some_and(|path| std::env::split_paths(&path).any(|folder| folder == programs))
+}

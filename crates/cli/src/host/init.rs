@@ -1,0 +1,85 @@
+//! `holdfast init`: creates a new cluster's description, CA, certificates, keys and first administrator.
+
+mod bootstrap;
+mod files;
+mod machines;
+mod options;
+mod plan;
+
+pub use bootstrap::generate_password;
+pub use options::Init;
+
+use anyhow::bail;
+use model::cluster::Cluster;
+use node::bootstrap::Bootstrap;
+use node::world::SystemEntropy;
+use std::path::Path;
+
+const KEEP_ROOT_KEYS: &str =
+    "Keep a copy of each node's root.key in a safe place too: without it nobody can read the node's data.";
+
+/// Writes the files of a new cluster and prints what to do next.
+pub fn run(init: &Init) -> anyhow::Result<()> {
+    let (cluster, bootstrap) = create(init)?;
+    if init.json {
+        print_json(&init.folder, &cluster, &bootstrap);
+    } else {
+        print_text(init, &cluster, &bootstrap);
+    }
+    Ok(())
+}
+
+/// Writes the files of a new cluster and prints nothing.
+pub fn create(init: &Init) -> anyhow::Result<(Cluster, Bootstrap)> {
+    if init.folder.read_dir().is_ok_and(|mut entries| entries.next().is_some()) {
+        bail!("{}: the folder is not empty: name a new one", init.folder.display());
+    }
+    let plan = plan::plan(init)?;
+    let bootstrap = bootstrap::generate(&init.admin, &SystemEntropy)?;
+    files::write(init, &plan, &bootstrap)?;
+    Ok((plan.cluster, bootstrap))
+}
+
+fn print_json(folder: &Path, cluster: &Cluster, bootstrap: &Bootstrap) {
+    let nodes: Vec<_> = cluster
+        .nodes()
+        .map(|(region, node)| serde_json::json!({"region": region.name, "node": node.name, "api": node.api, "metrics": node.metrics, "link": node.link}))
+        .collect();
+    let made = serde_json::json!({
+        "folder": folder, "cluster": cluster.name, "login": bootstrap.login, "password": bootstrap.password,
+        "totp": bootstrap.totp, "nodes": nodes,
+    });
+    println!("{made:#}");
+}
+
+fn print_text(init: &Init, cluster: &Cluster, bootstrap: &Bootstrap) {
+    let folder = init.folder.display();
+    println!("Cluster '{}' is described in {folder}/cluster.toml.", cluster.name);
+    for concern in plan::concerns(cluster) {
+        println!("Note: {concern}.");
+    }
+    println!(
+        "Administrator: {}  password: {}  one-time codes: {}",
+        bootstrap.login, bootstrap.password, bootstrap.totp
+    );
+    println!("These are also in {folder}/bootstrap.toml; delete it once the cluster is set up.\n");
+    if init.machines.is_some() {
+        println!(
+            "Copy each folder in {folder}/nodes to its machine, as /etc/holdfast/nodes/NAME, and there, once:\n  \
+             holdfast format --config /etc/holdfast/nodes/NAME/node.toml\n  \
+             systemctl enable --now holdfast@NAME\n\
+             Keep {folder}/ca.key in a safe place: it signs certificates of new nodes.\n\
+             {KEEP_ROOT_KEYS}\n\
+             Prometheus: {folder}/prometheus.yml and alerts.yml."
+        );
+        return;
+    }
+    println!("Start each node the first time with:");
+    for (_, node) in cluster.nodes() {
+        println!(
+            "  holdfast start --config {folder}/nodes/{}/node.toml --first --bootstrap {folder}/bootstrap.toml",
+            node.name
+        );
+    }
+    println!("{KEEP_ROOT_KEYS}");
+}

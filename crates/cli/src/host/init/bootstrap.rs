@@ -1,0 +1,36 @@
+//! Generates the initial secrets of a new cluster.
+
+use identity::Login;
+use identity::password;
+use identity::totp::TotpSecret;
+use keyring::Secret;
+use model::entropy::Entropy;
+use node::bootstrap::Bootstrap;
+
+/// Generates the secrets of a new cluster.
+pub(super) fn generate(login: &str, entropy: &dyn Entropy) -> anyhow::Result<Bootstrap> {
+    Login::parse(login)?;
+    let secret = TotpSecret::generate(entropy);
+    let bytes = model::codec::encode(&secret);
+    Ok(Bootstrap {
+        login: login.to_owned(),
+        password: generate_password(login, entropy),
+        totp: secret.base32(),
+        totp_bytes: hex::encode(bytes),
+        session_key: Secret::generate(entropy).to_base64().to_string(),
+    })
+}
+
+/// Generates a password of 24 characters that the password policy accepts.
+pub fn generate_password(login: &str, entropy: &dyn Entropy) -> String {
+    const CHARACTERS: &[u8] = b"ABCDEFGHJKLMNPQRSTUVWXYZabcdefghijkmnopqrstuvwxyz23456789-_+=!%";
+    loop {
+        let mut bytes = [0; 24];
+        entropy.fill(&mut bytes);
+        let password: String =
+            bytes.iter().map(|byte| char::from(CHARACTERS[usize::from(*byte) % CHARACTERS.len()])).collect();
+        if password::check_policy(&password, login).is_ok() {
+            return password;
+        }
+    }
+}

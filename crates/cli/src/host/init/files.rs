@@ -1,0 +1,179 @@
+//! Writes the files of a planned cluster: shared files, and a folder for each node.
+
+use super::machines::Member;
+use super::options::Init;
+use super::plan::Plan;
+use anyhow::{Context, bail};
+use detection::packs;
+use keyring::{Secret, SigningKey};
+use model::address::Host;
+use model::cluster::{Cluster, Node};
+use model::time::Clock;
+use node::bootstrap::Bootstrap;
+use node::world::{SystemClock, SystemEntropy};
+use std::fmt::Write as _;
+use std::net::IpAddr;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use transport::{Authority, Identity};
+
+/// The Prometheus alerts for Holdfast's metrics.
+const ALERTS: &str = include_str!("../../../../../deploy/alerts.yml");
+
+/// The inputs that the files of all nodes share.
+struct Writer<'a> {
+    init: &'a Init,
+    cluster: &'a Cluster,
+    authority: Authority,
+    now_ms: u64,
+}
+
+/// Writes all files to the cluster's folder.
+pub(super) fn write(init: &Init, plan: &Plan, bootstrap: &Bootstrap) -> anyhow::Result<()> {
+    let (folder, cluster) = (&init.folder, &plan.cluster);
+    let now_ms = SystemClock::new().wall_ms();
+    let authority = Authority::create(&cluster.name, now_ms, &SystemEntropy)?;
+    let writer = Writer { init, cluster, authority, now_ms };
+    // Checked before anything is written, because the folder of rules may not be suitable for copying.
+    let rules = writer.rules()?;
+    std::fs::create_dir_all(folder).with_context(|| folder.display().to_string())?;
+    write_text(&folder.join("cluster.toml"), &cluster.to_toml())?;
+    write_text(&folder.join("ca.pem"), writer.authority.certificate_pem())?;
+    write_secret(&folder.join("ca.key"), &writer.authority.key_pem())?;
+    write_text(&folder.join("prometheus.yml"), &prometheus(cluster))?;
+    write_text(&folder.join("alerts.yml"), ALERTS)?;
+    let secrets = toml::to_string(bootstrap)?;
+    write_secret(&folder.join("bootstrap.toml"), &secrets)?;
+    let mut members = plan.members.iter();
+    for region in &cluster.regions {
+        let audit_key = SigningKey::generate(&SystemEntropy);
+        for (node, member) in region.nodes.iter().zip(&mut members) {
+            writer.node(node, member, &audit_key, &rules)?;
+        }
+    }
+    if let (Some(_), Some(first)) = (&init.machines, plan.members.first()) {
+        // One node sets the cluster up. Its folder is copied to its machine, so the secrets must be in it.
+        write_secret(&folder.join("nodes").join(&first.name).join("bootstrap.toml"), &secrets)?;
+    }
+    Ok(())
+}
+
+impl Writer<'_> {
+    /// Returns the section of a node's configuration that names the rules.
+    fn rules(&self) -> anyhow::Result<String> {
+        let Some(rules) = &self.init.rules else {
+            return Ok(String::new());
+        };
+        let absolute = rules.canonicalize().with_context(|| rules.display().to_string())?;
+        if self.init.machines.is_none() {
+            return Ok(format!("\n[detection]\nrules = {:?}\n", absolute.display().to_string()));
+        }
+        if !absolute.is_dir() {
+            bail!("{}: give the folder that holds it, which is copied to each node", rules.display());
+        }
+        for source in packs::sources(&absolute) {
+            if source.canonicalize().is_ok_and(|source| !source.starts_with(&absolute)) {
+                bail!("{}: {} is outside, and is not copied to the nodes", rules.display(), source.display());
+            }
+        }
+        Ok("\n[detection]\nrules = \"rules\"\n".to_owned())
+    }
+
+    fn node(&self, node: &Node, member: &Member, audit_key: &SigningKey, rules: &str) -> anyhow::Result<()> {
+        let folder = self.init.folder.join("nodes").join(&node.name);
+        std::fs::create_dir_all(&folder).with_context(|| folder.display().to_string())?;
+        let identity = Identity::described(self.cluster, node.id).context("the node was just described")?;
+        let link = self.authority.issue_node(&identity, self.now_ms, &SystemEntropy)?;
+        let (mut names, mut addresses): (Vec<&str>, Vec<IpAddr>) = (Vec::new(), Vec::new());
+        for host in &member.names {
+            match host {
+                Host::Ip(ip) => addresses.push(*ip),
+                Host::Name(name) => names.push(name),
+            }
+        }
+        let api = self.authority.issue_api_server(&names, &addresses, self.now_ms, &SystemEntropy)?;
+        write_text(&folder.join("node.pem"), &link.certificate_pem)?;
+        write_secret(&folder.join("node.key"), &link.key_pem)?;
+        write_text(&folder.join("api.pem"), &api.certificate_pem)?;
+        write_secret(&folder.join("api.key"), &api.key_pem)?;
+        write_secret(&folder.join("audit.key"), &audit_key.to_base64())?;
+        // Each node has its own, so that a stolen one opens no other disk.
+        write_secret(&folder.join("root.key"), &Secret::generate(&SystemEntropy).to_base64())?;
+        // Nodes on this machine use the shared files. A folder that is copied to another machine needs its own copies.
+        let shared = if self.init.machines.is_some() {
+            write_text(&folder.join("cluster.toml"), &self.cluster.to_toml())?;
+            write_text(&folder.join("ca.pem"), self.authority.certificate_pem())?;
+            if let Some(rules) = &self.init.rules {
+                copy(rules, &folder.join("rules"))?;
+            }
+            ""
+        } else {
+            "../../"
+        };
+        let has_pack = self.init.rules.is_none() && !self.init.no_rules;
+        write_text(&folder.join("node.toml"), &config(member, shared, has_pack, rules))
+    }
+}
+
+/// Returns the text of a node's configuration.
+fn config(member: &Member, shared: &str, has_pack: bool, rules: &str) -> String {
+    let pack = if has_pack { "# Detect by the rules that come with the program.\nrule_pack = true\n" } else { "" };
+    let mut listen = String::new();
+    for (name, address) in ["link", "api", "metrics"].iter().zip(member.listen) {
+        if let Some(address) = address {
+            let _ = writeln!(listen, "{name} = \"{address}\"");
+        }
+    }
+    if !listen.is_empty() {
+        listen = format!("[listen]\n{listen}\n");
+    }
+    format!(
+        "# Made by `holdfast init`. Check it with `holdfast check-config`.\n\
+         node = \"{}\"\ncluster = \"{shared}cluster.toml\"\ndata = {:?}\n{pack}\n{listen}\
+         [tls]\nauthority = \"{shared}ca.pem\"\ncertificate = \"node.pem\"\nkey = \"node.key\"\n\
+         api_certificate = \"api.pem\"\napi_key = \"api.key\"\n\n\
+         [keys]\naudit = \"audit.key\"\n# Encrypts this node's data. Without it nobody can read the data.\nroot = \"root.key\"\n{rules}",
+        member.name,
+        member.data.display().to_string()
+    )
+}
+
+/// Returns a Prometheus configuration that scrapes every node.
+fn prometheus(cluster: &Cluster) -> String {
+    let mut text = "# Scrapes every node of this cluster. Made by `holdfast init`.\n\
+                    global:\n  scrape_interval: 15s\n  evaluation_interval: 15s\nrule_files:\n  - alerts.yml\n\
+                    scrape_configs:\n  - job_name: holdfast\n    static_configs:\n"
+        .to_owned();
+    for region in &cluster.regions {
+        let targets: Vec<String> = region.nodes.iter().map(|node| format!("\"{}\"", node.metrics)).collect();
+        let _ =
+            write!(text, "      - targets: [{}]\n        labels: {{region: {}}}\n", targets.join(", "), region.name);
+    }
+    text
+}
+
+/// Copies a folder with all its content.
+fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
+    std::fs::create_dir_all(to).with_context(|| to.display().to_string())?;
+    for entry in std::fs::read_dir(from).with_context(|| from.display().to_string())? {
+        let source: PathBuf = entry?.path();
+        let target = to.join(source.file_name().context("an entry of a folder has a name")?);
+        if source.is_dir() {
+            copy(&source, &target)?;
+        } else {
+            std::fs::copy(&source, &target).with_context(|| source.display().to_string())?;
+        }
+    }
+    Ok(())
+}
+
+fn write_text(path: &Path, text: &str) -> anyhow::Result<()> {
+    std::fs::write(path, text).with_context(|| path.display().to_string())
+}
+
+/// Writes a new file that only its owner may read.
+fn write_secret(path: &Path, text: &str) -> anyhow::Result<()> {
+    use std::io::Write as _;
+    let file = std::fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
+    file.and_then(|mut file| file.write_all(text.as_bytes())).with_context(|| path.display().to_string())
+}

@@ -1,0 +1,221 @@
+//! The nodes of a new cluster, and the file of machines that `holdfast init --machines` reads.
+
+use model::address::{Address, Host};
+use serde::Deserialize;
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+
+/// The number of ports of each node: for other nodes, for clients, and for metrics.
+pub(super) const PORTS: u16 = 3;
+/// The maximum size of the file in bytes. A thousand nodes take a tenth of it.
+const FILE_BYTES_MAX: u64 = 1024 * 1024;
+/// The default parent of the data folders.
+const DATA: &str = "/var/lib/holdfast";
+
+/// The addresses at which others reach a node.
+pub(super) struct Place {
+    pub link: Address,
+    pub api: Address,
+    pub metrics: Address,
+}
+
+/// The settings of a node.
+pub(super) struct Member {
+    pub name: String,
+    pub zone: Option<String>,
+    pub place: Place,
+    /// The names and addresses in the API's certificate.
+    pub names: Vec<Host>,
+    /// The addresses to listen on for nodes, clients and metrics, if they differ from `place`.
+    pub listen: [Option<SocketAddr>; PORTS as usize],
+    pub data: PathBuf,
+}
+
+/// The content of the file.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Document {
+    regions: Vec<Region>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Region {
+    name: String,
+    nodes: Vec<Machine>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Machine {
+    /// The address for the other nodes.
+    address: Host,
+    /// The node's name; by default the region's name and a number.
+    name: Option<String>,
+    /// The addresses for clients. All are in the API's certificate, and the first is in the cluster's description.
+    #[serde(default)]
+    clients: Vec<Host>,
+    /// The address to listen on, if it is not `address`: behind address translation, or `0.0.0.0` for all addresses.
+    listen: Option<IpAddr>,
+    /// The first of the node's three ports.
+    port: Option<u16>,
+    zone: Option<String>,
+    data: Option<PathBuf>,
+}
+
+/// Reads the file. Returns the regions in order, each with its nodes.
+pub(super) fn read(path: &Path, base_port: u16) -> anyhow::Result<Vec<(String, Vec<Member>)>> {
+    let wrong = |why: String| anyhow::anyhow!("{}: {why}", path.display());
+    let size_bytes = std::fs::metadata(path).map_err(|error| wrong(error.to_string()))?.len();
+    if size_bytes > FILE_BYTES_MAX {
+        return Err(wrong(format!("{size_bytes} bytes; a description has at most {FILE_BYTES_MAX}")));
+    }
+    let bytes = std::fs::read(path).map_err(|error| wrong(error.to_string()))?;
+    parse(&text(bytes).map_err(wrong)?, base_port).map_err(wrong)
+}
+
+/// Decodes a text file as editors save it: UTF-8 with or without a byte order mark, or UTF-16 with one.
+fn text(bytes: Vec<u8>) -> Result<String, String> {
+    let wide = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
+        let units: Vec<u16> = bytes.chunks_exact(2).map(|pair| unit([pair[0], pair[1]])).collect();
+        String::from_utf16(&units).map_err(|_| "this is not text".to_owned())
+    };
+    match bytes.as_slice() {
+        [0xff, 0xfe, rest @ ..] => wide(rest, u16::from_le_bytes),
+        [0xfe, 0xff, rest @ ..] => wide(rest, u16::from_be_bytes),
+        [0xef, 0xbb, 0xbf, rest @ ..] => String::from_utf8(rest.to_vec()).map_err(|_| "this is not UTF-8".to_owned()),
+        _ => String::from_utf8(bytes).map_err(|_| "this is not UTF-8".to_owned()),
+    }
+}
+
+fn parse(text: &str, base_port: u16) -> Result<Vec<(String, Vec<Member>)>, String> {
+    let document: Document = toml::from_str(text).map_err(|error| error.to_string())?;
+    let mut owners: BTreeMap<Address, String> = BTreeMap::new();
+    let count: usize = document.regions.iter().map(|region| region.nodes.len()).sum();
+    let mut regions = Vec::new();
+    for region in document.regions {
+        let mut members = Vec::new();
+        for (number, machine) in (1..).zip(region.nodes) {
+            let name = machine.name.clone().unwrap_or_else(|| format!("{}-{number}", region.name));
+            let member = member(name, machine, base_port, count > 1)?;
+            let place = &member.place;
+            for address in [&place.link, &place.api, &place.metrics] {
+                if let Some(other) = owners.insert(address.clone(), member.name.clone()) {
+                    return Err(format!("{other} and {} have the same address, {address}", member.name));
+                }
+            }
+            members.push(member);
+        }
+        regions.push((region.name, members));
+    }
+    Ok(regions)
+}
+
+fn member(name: String, machine: Machine, base_port: u16, has_peers: bool) -> Result<Member, String> {
+    // The name is also the name of a folder.
+    if model::schema::check_name(&name).is_err() {
+        return Err(format!("node name '{name}' must be lower-case letters, digits, '_' or '-'"));
+    }
+    let first = machine.port.unwrap_or(base_port);
+    if first == 0 || first > u16::MAX - (PORTS - 1) {
+        return Err(format!("{name}: port {first}: {PORTS} ports are needed from there on, and 0 is none"));
+    }
+    for host in std::iter::once(&machine.address).chain(&machine.clients) {
+        if matches!(host, Host::Ip(ip) if ip.is_unspecified()) {
+            return Err(format!(
+                "{name}: nobody can connect to {host}; say that in `listen`, and in `address` where it is"
+            ));
+        }
+    }
+    let is_local = match &machine.address {
+        Host::Ip(ip) => ip.is_loopback(),
+        Host::Name(name) => name == "localhost",
+    };
+    if is_local && has_peers {
+        return Err(format!("{name}: other machines cannot reach {}", machine.address));
+    }
+    let at = |host: &Host, port: u16| Address { host: host.clone(), port };
+    let clients = if machine.clients.is_empty() { vec![machine.address.clone()] } else { machine.clients };
+    let place = Place {
+        link: at(&machine.address, first),
+        api: at(&clients[0], first + 1),
+        metrics: at(&machine.address, first + 2),
+    };
+    // If clients use another address than nodes do, the API listens on all addresses.
+    let api = match (machine.listen, clients.as_slice()) {
+        (Some(ip), _) => Some(ip),
+        (None, [only]) if *only == machine.address => None,
+        (None, _) => Some(Ipv4Addr::UNSPECIFIED.into()),
+    };
+    let socket = |ip: Option<IpAddr>, port: u16| ip.map(|ip| SocketAddr::new(ip, port));
+    let listen = [socket(machine.listen, first), socket(api, first + 1), socket(machine.listen, first + 2)];
+    let data = machine.data.unwrap_or_else(|| Path::new(DATA).join(&name));
+    // Clients may also connect from the machine itself, or over the nodes' network.
+    let mut names = clients;
+    if !names.contains(&machine.address) {
+        names.push(machine.address);
+    }
+    Ok(Member { name, zone: machine.zone, place, names, listen, data })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn refused(text: &str) -> String {
+        parse(text, 7400).map(|_| ()).unwrap_err()
+    }
+
+    #[test]
+    fn machines_are_read_with_the_addresses_that_others_see() {
+        let text = "[[regions]]\r\nname = \"eu\"\r\nnodes = [{ address = \"10.1.0.11\", clients = [\"EU.example.com\", \"203.0.113.11\"] },\r\n\
+                    { address = \"eu-b.internal\", name = \"b\", listen = \"0.0.0.0\", port = 9000 }]\r\n";
+        let regions = parse(text, 7400).unwrap();
+        let [first, second] = &regions[0].1[..] else { panic!("two nodes") };
+        assert_eq!(regions[0].0, "eu");
+        assert_eq!(first.name, "eu-1");
+        assert_eq!(first.place.link.to_string(), "10.1.0.11:7400");
+        assert_eq!(first.place.api.to_string(), "eu.example.com:7401");
+        assert_eq!(
+            first.names.iter().map(ToString::to_string).collect::<Vec<_>>(),
+            ["eu.example.com", "203.0.113.11", "10.1.0.11"]
+        );
+        assert_eq!(first.listen[1], Some("0.0.0.0:7401".parse().unwrap()));
+        assert_eq!(first.listen[0], None);
+        assert_eq!(second.place.metrics.to_string(), "eu-b.internal:9002");
+        assert_eq!(second.listen[2], Some("0.0.0.0:9002".parse().unwrap()));
+        assert_eq!(second.data, Path::new("/var/lib/holdfast/b"));
+    }
+
+    #[test]
+    fn the_file_is_read_as_editors_save_it() {
+        let plain = "[[regions]]\nname = \"eu\"\nnodes = [{ address = \"10.1.0.11\" }]\n";
+        let wide: Vec<u8> = "\u{feff}".chars().chain(plain.chars()).flat_map(|c| (c as u16).to_le_bytes()).collect();
+        let marked = [b"\xef\xbb\xbf", plain.as_bytes()].concat();
+        for bytes in [plain.as_bytes().to_vec(), marked, wide] {
+            assert_eq!(text(bytes).unwrap(), plain);
+        }
+        assert!(text(vec![0xff, 0xfe, 0x00, 0xd8]).is_err());
+    }
+
+    #[test]
+    fn a_mistake_is_named() {
+        let region = |nodes: &str| format!("[[regions]]\nname = \"eu\"\nnodes = [{nodes}]\n");
+        for (nodes, says) in [
+            (
+                "{ address = \"10.1.0.11\" }, { address = \"10.1.0.11\" }",
+                "eu-1 and eu-2 have the same address, 10.1.0.11:7400",
+            ),
+            ("{ address = \"127.0.0.1\" }, { address = \"10.1.0.11\" }", "other machines cannot reach 127.0.0.1"),
+            ("{ address = \"0.0.0.0\" }", "nobody can connect to 0.0.0.0"),
+            ("{ address = \"https://eu-1\" }", "'https://eu-1' is neither an IP address nor a host name"),
+            ("{ address = \"10.1.0.11\", name = \"../x\" }", "node name '../x' must be"),
+            ("{ address = \"10.1.0.11\", ports = 1 }", "unknown field `ports`"),
+            ("{ address = \"10.1.0.11\", port = 65534 }", "3 ports are needed"),
+        ] {
+            assert!(refused(&region(nodes)).contains(says), "{nodes}: {}", refused(&region(nodes)));
+        }
+        assert!(refused("").contains("regions"), "{}", refused(""));
+    }
+}

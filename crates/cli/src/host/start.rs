@@ -1,0 +1,95 @@
+//! `holdfast format`, `start` and `check-config`: prepare, run and check one node.
+
+use clap::Args;
+use node::birth::{self, Said};
+use node::config::Config;
+use node::prepared::Prepared;
+use node::{host, telemetry};
+use std::path::{Path, PathBuf};
+
+/// The configuration of a node.
+#[derive(Args)]
+pub(crate) struct Configuration {
+    /// The node's configuration file (node.toml).
+    #[arg(long, value_name = "FILE")]
+    pub config: PathBuf,
+}
+
+#[derive(Args)]
+pub(crate) struct Format {
+    #[command(flatten)]
+    node: Configuration,
+    /// The secrets of a new cluster, from `holdfast init`. Default: bootstrap.toml beside the configuration.
+    #[arg(long, value_name = "FILE")]
+    bootstrap: Option<PathBuf>,
+    /// This node lost its disk. At its next start it fetches all data from the other nodes.
+    #[arg(long, conflicts_with = "bootstrap")]
+    rejoin: bool,
+}
+
+#[derive(Args)]
+pub(crate) struct Start {
+    #[command(flatten)]
+    pub node: Configuration,
+    /// The first start of a new cluster, without `holdfast format`: the disk is empty because it is new.
+    #[arg(long)]
+    first: bool,
+    /// This node lost its disk. It fetches all data from the other nodes before it counts as a member again.
+    #[arg(long, conflicts_with = "first")]
+    rejoin: bool,
+    /// The secrets of a new cluster, from `holdfast init`.
+    #[arg(long, value_name = "FILE", requires = "first")]
+    bootstrap: Option<PathBuf>,
+}
+
+impl Configuration {
+    pub fn check(&self) -> anyhow::Result<()> {
+        let (config, cluster) = Config::load(&self.config)?;
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let _inside = runtime.enter();
+        let mut prepared = Prepared::read(config, cluster, Said::default())?;
+        prepared.try_out()?;
+        prepared.concerns.iter().for_each(|concern| println!("warning: {concern}"));
+        let (path, node, cluster) = (self.config.display(), &prepared.config.node, &prepared.cluster);
+        println!("{path}: node {node} of cluster {} ({} regions)", cluster.name, cluster.regions.len());
+        Ok(())
+    }
+}
+
+impl Format {
+    pub fn run(&self) -> anyhow::Result<()> {
+        birth::format(&self.node.config, self.bootstrap.as_deref(), self.rejoin)
+    }
+}
+
+impl Start {
+    pub fn run(&self) -> anyhow::Result<()> {
+        run(
+            &self.node.config,
+            Said { first: self.first, rejoin: self.rejoin, secrets: self.bootstrap.as_deref() },
+            |_| {},
+        )
+    }
+}
+
+/// Runs the node of a configuration. `adjust` lets the simulator plant a bug in a real node.
+pub fn run(config: &Path, said: Said<'_>, adjust: impl FnOnce(&mut Prepared)) -> anyhow::Result<()> {
+    let (config, cluster) = Config::load(config)?;
+    let background = super::background::runtime()?;
+    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
+    runtime.block_on(async {
+        let tracer = telemetry::start(&config.telemetry, &config.node)?;
+        let ended = match Prepared::read(config, cluster, said) {
+            Ok(mut prepared) => {
+                adjust(&mut prepared);
+                host::run(prepared, background.handle().clone()).await
+            }
+            Err(error) => Err(error),
+        };
+        if let Err(error) = &ended {
+            tracing::error!(error = format!("{error:#}"), "ended");
+        }
+        telemetry::stop(tracer);
+        ended
+    })
+}

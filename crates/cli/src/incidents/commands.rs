@@ -1,0 +1,283 @@
+//! `holdfast incidents`: work on incidents from the command line.
+
+use super::list::List;
+use super::lookup::{around, find};
+use super::target::{Many, One};
+use super::view;
+use crate::connection::{Client, Remote};
+use crate::security::searches;
+use crate::terminal::show::{parse_span, parse_time, plain, text, time, word};
+use anyhow::{Context as _, Result, ensure};
+use api::types::{
+    Assign, ClockKind, Close, Comment, IncidentList, IncidentView, MeetClock, Merge, SetPriority, SetSeverity,
+    SetStatus, Split, StartClock, StopClock, Undo,
+};
+use clap::{Args, Subcommand};
+use serde_json::json;
+
+#[derive(Subcommand)]
+#[command(after_help = "An id may be shortened if it begins only one incident.\n\nExamples:\n  \
+    holdfast incidents list --status open --sort priority\n  \
+    holdfast incidents events 3f2a91c0 --around 1h\n  \
+    holdfast incidents assign 3f2a91c0 ann --alike\n  \
+    holdfast incidents deadline start 3f2a91c0 gdpr_authority CNIL\n  \
+    holdfast incidents close 3f2a91c0 --cause 'a forgotten script' --actions 'stopped it'")]
+pub enum Command {
+    /// List incidents with severity, priority, status, assignee and the time left to report them.
+    List(List),
+    /// Show everything about one incident: risk and its parts, ATT&CK, entities, deadlines, alerts, history.
+    Show(One),
+    /// Show the events, alerts and actions of one incident in the order of time.
+    Timeline(One),
+    /// Show all events of the people and addresses that an incident concerns, even if no rule matched them.
+    Events {
+        #[command(flatten)]
+        one: One,
+        /// The time to search before its first and after its last event, such as 30m or 2h.
+        #[arg(long, default_value = "1h", value_parser = parse_span)]
+        around: u64,
+        /// The maximum number of events.
+        #[arg(long, default_value_t = 200)]
+        limit: usize,
+        /// Do not shorten long texts.
+        #[arg(long)]
+        full: bool,
+    },
+    /// Acknowledge an incident: paging about it stops.
+    Ack {
+        #[command(flatten)]
+        many: Many,
+        /// More incidents to acknowledge.
+        more: Vec<String>,
+    },
+    /// Assign an incident to somebody, or to nobody.
+    Assign {
+        #[command(flatten)]
+        many: Many,
+        /// The login of the assignee; without one, the incident is assigned to nobody.
+        assignee: Option<String>,
+    },
+    /// Comment on an incident.
+    Comment {
+        #[command(flatten)]
+        many: Many,
+        /// The comment.
+        text: String,
+    },
+    /// Set the status of an incident: in_progress, on_hold or resolved. Use `close` to close it.
+    SetStatus {
+        #[command(flatten)]
+        many: Many,
+        /// The new status.
+        #[arg(value_parser = ["in_progress", "on_hold", "resolved"])]
+        status: String,
+        /// The reason; required to reopen a closed incident.
+        #[arg(long = "reason", alias = "why", value_name = "REASON")]
+        why: Option<String>,
+    },
+    /// Set the severity of an incident. With `auto`, it follows from the alerts.
+    SetSeverity {
+        #[command(flatten)]
+        many: Many,
+        /// The new severity.
+        #[arg(value_parser = ["informational", "low", "medium", "high", "critical", "auto"])]
+        severity: String,
+        /// The reason.
+        #[arg(long = "reason", alias = "why", value_name = "REASON")]
+        why: Option<String>,
+    },
+    /// Set the priority of an incident. With `auto`, it follows from the risk.
+    SetPriority {
+        #[command(flatten)]
+        many: Many,
+        /// The new priority.
+        #[arg(value_parser = ["low", "medium", "high", "critical", "auto"])]
+        priority: String,
+        /// The reason.
+        #[arg(long = "reason", alias = "why", value_name = "REASON")]
+        why: Option<String>,
+    },
+    /// Merge other incidents into this one. Each merge can be undone.
+    Merge {
+        #[command(flatten)]
+        one: One,
+        /// The incidents to merge into it.
+        #[arg(required = true)]
+        others: Vec<String>,
+        /// The reason.
+        #[arg(long = "reason", alias = "why", value_name = "REASON")]
+        why: Option<String>,
+    },
+    /// Split some alerts off into a new incident.
+    Split {
+        #[command(flatten)]
+        one: One,
+        /// The ids of the alerts, as `show` lists them.
+        #[arg(required = true)]
+        alerts: Vec<String>,
+        /// The reason.
+        #[arg(long = "reason", alias = "why", value_name = "REASON")]
+        why: Option<String>,
+    },
+    /// Undo a merge or a split. The history in `show` has the ids of changes.
+    Undo {
+        #[command(flatten)]
+        one: One,
+        /// The id of the change.
+        change: String,
+        /// The reason.
+        #[arg(long = "reason", alias = "why", value_name = "REASON")]
+        why: String,
+    },
+    /// Track deadlines to report an incident, as the law or a contract demands.
+    #[command(subcommand)]
+    Deadline(DeadlineCommand),
+    /// Write the post-mortem of an incident, before you close it. A later one replaces it; the history keeps both.
+    PostMortem {
+        #[command(flatten)]
+        one: One,
+        /// The text: what happened, why, and what was changed so that it does not happen again.
+        text: String,
+    },
+    /// Close an incident. Needs --cause and --actions, unless its post-mortem is written.
+    Close {
+        #[command(flatten)]
+        many: Many,
+        /// The root cause.
+        #[arg(long, requires = "actions")]
+        cause: Option<String>,
+        /// The actions that keep it from happening again.
+        #[arg(long, requires = "cause")]
+        actions: Option<String>,
+    },
+}
+
+/// Commands for deadlines to report an incident.
+#[derive(Subcommand)]
+pub enum DeadlineCommand {
+    /// Start a deadline: the incident must be reported. The time counts from the moment it became known.
+    Start {
+        #[command(flatten)]
+        one: One,
+        #[command(flatten)]
+        deadline: Deadline,
+        /// The time since which the incident is known, such as 2026-03-02T09:00:00Z; now by default.
+        #[arg(long, value_name = "TIME", value_parser = parse_time)]
+        aware: Option<u64>,
+        /// The number of hours that a contract allows. It cannot be more than the law allows.
+        #[arg(long)]
+        limit_hours: Option<u64>,
+    },
+    /// Record that the incident was reported.
+    Met {
+        #[command(flatten)]
+        one: One,
+        #[command(flatten)]
+        deadline: Deadline,
+        /// The reference that the receiver gave to the report.
+        #[arg(long)]
+        reference: String,
+        /// The time of the report; now by default.
+        #[arg(long, value_name = "TIME", value_parser = parse_time)]
+        at: Option<u64>,
+    },
+    /// Stop a deadline: the incident need not be reported after all.
+    Stop {
+        #[command(flatten)]
+        one: One,
+        #[command(flatten)]
+        deadline: Deadline,
+        /// The reason.
+        #[arg(long = "reason", alias = "why", value_name = "REASON")]
+        why: String,
+    },
+}
+
+/// A deadline to report.
+#[derive(Args)]
+pub struct Deadline {
+    /// The kind: gdpr_authority (72 h), nis2_early_warning (24 h), nis2_notification (72 h) or processor_notice (24 h).
+    #[arg(value_name = "KIND", value_parser = word::<ClockKind>)]
+    clock: ClockKind,
+    /// The authority, controller or tenant that the report is for or about.
+    subject: String,
+}
+
+pub async fn run(remote: &Remote, command: Command) -> Result<()> {
+    let client = &remote.connect().await?;
+    match command {
+        Command::List(list) => {
+            let found = client.get(&list.path(remote.json)).await?;
+            remote.print(&found, |found: IncidentList| view::table(&found.incidents, found.total))
+        }
+        Command::Show(one) => remote.print(&client.get(&one.path(client).await?).await?, view::describe),
+        Command::Timeline(one) => {
+            remote.print(&client.get(&(one.path(client).await? + "/timeline")).await?, view::timeline)
+        }
+        Command::Events { one, around, limit, full } => events(remote, client, &one, around, limit, full).await,
+        Command::Ack { mut many, more } => {
+            many.also.splice(..0, more);
+            many.act(remote, client, "acknowledge", json!({})).await
+        }
+        Command::Assign { many, assignee: Some(assignee) } => {
+            many.act(remote, client, "assign", Assign { assignee }).await
+        }
+        Command::Assign { many, assignee: None } => many.act(remote, client, "unassign", json!({})).await,
+        Command::Comment { many, text } => many.act(remote, client, "comments", Comment { text }).await,
+        Command::SetStatus { many, status, why } => {
+            many.act(remote, client, "status", SetStatus { status: word(&status)?, why }).await
+        }
+        // The parser admits `auto` beside the words of the API.
+        Command::SetSeverity { many, severity, why } => {
+            many.act(remote, client, "severity", SetSeverity { severity: word(&severity).ok(), why }).await
+        }
+        Command::SetPriority { many, priority, why } => {
+            many.act(remote, client, "priority", SetPriority { priority: word(&priority).ok(), why }).await
+        }
+        Command::Merge { one, others: mut incidents, why } => {
+            for id in &mut incidents {
+                *id = find(client, id).await?;
+            }
+            one.act(remote, client, "merge", Merge { incidents, why }).await
+        }
+        Command::Split { one, alerts, why } => one.act(remote, client, "split", Split { alerts, why }).await,
+        Command::Undo { one, change, why } => one.act(remote, client, "undo", Undo { change, why }).await,
+        Command::Deadline(command) => deadline(remote, client, command).await,
+        Command::PostMortem { one, text } => one.act(remote, client, "post-mortem", Comment { text }).await,
+        Command::Close { many, cause, actions } => {
+            ensure!(
+                cause.is_some()
+                    || client.read::<IncidentView>(&many.one.path(client).await?).await?.post_mortem.is_some(),
+                "closing needs --cause and --actions, or a post-mortem"
+            );
+            many.act(remote, client, "close", Close { cause, actions }).await
+        }
+    }
+}
+
+async fn deadline(remote: &Remote, client: &Client, command: DeadlineCommand) -> Result<()> {
+    match command {
+        DeadlineCommand::Start { one, deadline: Deadline { clock, subject }, aware, limit_hours } => {
+            one.act(remote, client, "clocks", StartClock { clock, subject, aware_ms: aware, limit_hours, why: None })
+                .await
+        }
+        DeadlineCommand::Met { one, deadline: Deadline { clock, subject }, reference, at } => {
+            one.act(remote, client, "clocks/met", MeetClock { clock, subject, at_ms: at, reference }).await
+        }
+        DeadlineCommand::Stop { one, deadline: Deadline { clock, subject }, why } => {
+            one.act(remote, client, "clocks/stopped", StopClock { clock, subject, why }).await
+        }
+    }
+}
+
+/// Searches and prints the events around an incident.
+async fn events(remote: &Remote, client: &Client, one: &One, around_ms: u64, limit: usize, full: bool) -> Result<()> {
+    let incident = client.read(&one.path(client).await?).await?;
+    let search = around(&incident, around_ms, limit).context("the incident has no entities to search for")?;
+    if !remote.json {
+        let (query, from, to) = (plain(&text(&search.query)), time(search.from_ms), time(search.to_ms));
+        let tenant = search.tenant.as_ref().map(|tenant| format!(" --tenant '{tenant}'")).unwrap_or_default();
+        println!("holdfast events search '{query}' --from {from} --to {to}{tenant}\n");
+    }
+    searches::print(remote, client, client.post("/v1/events/search", &search).await?, full).await
+}

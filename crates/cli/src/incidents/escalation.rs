@@ -1,0 +1,166 @@
+//! `holdfast escalation`: the escalation policy, who is on call, and running escalations.
+
+use crate::connection::{Remote, query};
+use crate::terminal::show::{self, cells, now_ms, parse_time, plain, short, text, time};
+use anyhow::{Context, bail};
+use api::types::{ApplyPolicy, EscalationList, EscalationView, OnCallList, OnCallView, PolicyView};
+use clap::Subcommand;
+use holdfast_client::Method;
+use std::path::{Path, PathBuf};
+
+const POLICY: &str = "/v1/escalation/policy";
+
+#[derive(Subcommand)]
+pub enum Command {
+    /// List escalations: who was paged about which incident, and who must acknowledge by when.
+    List(Remote),
+    /// Show who is on call, until when, and who is next.
+    OnCall {
+        /// The time, such as 2026-03-02T09:00:00Z. Default: now.
+        #[arg(value_parser = parse_time)]
+        at: Option<u64>,
+        #[command(flatten)]
+        remote: Remote,
+    },
+    /// Check, apply and show the escalation policy.
+    #[command(subcommand)]
+    Policy(Policy),
+}
+
+#[derive(Subcommand)]
+#[command(after_help = "A policy is one TOML file, applied as a whole:\n\n  \
+    version = 1\n\n  \
+    [[person]]\n  login = \"ann\"\n  email = \"ann@example.org\"\n\n  \
+    [[team]]\n  name = \"soc\"\n  members = [\"ann\"]\n\n  \
+    [[schedule]]\n  name = \"primary\"\n  time_zone = \"Europe/Berlin\"\n  \
+    [[schedule.layer]]\n  members = [\"ann\"]\n  from = \"2026-03-02\"\n  hand_over = \"09:00\"\n  every_days = 7\n\n  \
+    [[policy]]\n  name = \"all\"\n  severity_min = \"medium\"\n  events_within = \"1d\"\n  priority_min = \"medium\"\n  \
+    repeats = 1\n  fallback = [\"team:soc\"]\n  \
+    [[policy.step]]\n  notify = [\"schedule:primary\"]\n  acknowledge_within = \"10m\"\n  \
+    [[policy.step]]\n  notify = [\"team:soc\"]\n  acknowledge_within = \"20m\"\n\n  \
+    [[asset]]\n  entity = \"host:db-1\"\n  criticality = \"vital\"")]
+pub enum Policy {
+    /// Check a policy file. Lists every error with its line, and who is on call now.
+    Check {
+        /// The policy file.
+        file: PathBuf,
+    },
+    /// Apply a policy file. Fails if the file has errors, or if somebody else applies a policy at the same
+    /// time.
+    Apply {
+        #[command(flatten)]
+        remote: Remote,
+        /// The policy file.
+        file: PathBuf,
+        /// The reason for the change.
+        #[arg(long = "reason", alias = "why", value_name = "REASON")]
+        why: Option<String>,
+        /// The revision that the file must replace. Fails if another one is active. Default: the current revision.
+        #[arg(long)]
+        replaces: Option<u64>,
+    },
+    /// Print the active policy.
+    Show(Remote),
+}
+
+pub async fn run(command: Command) -> anyhow::Result<()> {
+    match command {
+        Command::List(remote) => remote.print(&remote.connect().await?.get("/v1/escalations").await?, table),
+        Command::OnCall { at, remote } => {
+            let path = query("/v1/escalation/on-call", [("at_ms", at.map(|ms| ms.to_string()))]);
+            remote.print(&remote.connect().await?.get(&path).await?, on_call)
+        }
+        Command::Policy(Policy::Check { file }) => check(&file),
+        Command::Policy(Policy::Apply { remote, file, why, replaces }) => {
+            let (body, client) = (ApplyPolicy { text: checked(&file)?, why }, remote.connect().await?);
+            let etag = match replaces {
+                Some(revision) => Some(revision.to_string()),
+                None => client.find::<PolicyView>(POLICY).await?.map(|policy| text(&policy.etag)),
+            };
+            remote.print(&client.if_match(Method::PUT, POLICY, &body, etag.as_deref()).await?, |applied: PolicyView| {
+                let warnings = applied.warnings.iter().map(|warning| format!("warning: {warning}"));
+                show::lines(warnings.chain([format!("revision {} is active", applied.revision)]))
+            })
+        }
+        Command::Policy(Policy::Show(remote)) => {
+            remote.print(&remote.connect().await?.get(POLICY).await?, |policy: PolicyView| {
+                let why = policy.why.map(|why| format!(": {}", plain(&why))).unwrap_or_default();
+                let (revision, by, at) = (policy.revision, policy.by, time(policy.applied_ms));
+                format!("# revision {revision}, applied by {by} at {at}{why}\n{}", policy.text.trim_end())
+            })
+        }
+    }
+}
+
+/// Reads a policy file. Prints its errors and fails if there are any.
+fn checked(file: &Path) -> anyhow::Result<String> {
+    let bytes = std::fs::read(file).with_context(|| file.display().to_string())?;
+    if let Err(errors) = incidents::escalation::parse(&file.display().to_string(), &bytes) {
+        for error in &errors {
+            eprintln!("{error}");
+        }
+        bail!("the policy has {} errors", errors.len());
+    }
+    String::from_utf8(bytes).with_context(|| file.display().to_string())
+}
+
+fn check(file: &Path) -> anyhow::Result<()> {
+    let text = checked(file)?;
+    let book = incidents::escalation::parse("", text.as_bytes()).map_err(|_| anyhow::anyhow!("it has changed"))?;
+    println!(
+        "{}: {} people, {} teams, {} schedules, {} policies",
+        file.display(),
+        book.people.len(),
+        book.teams.len(),
+        book.schedules.len(),
+        book.policies.len()
+    );
+    for warning in book.warnings() {
+        println!("warning: {warning}");
+    }
+    for schedule in book.schedules.values() {
+        println!("on call now in {}: {}", schedule.name, schedule.on_call(now_ms()).unwrap_or("nobody"));
+    }
+    Ok(())
+}
+
+fn on_call(found: OnCallList) -> String {
+    let row = |one: &OnCallView| {
+        let [now, next] = [&one.login, &one.next].map(|login| login.as_deref().unwrap_or("nobody"));
+        match one.until_ms {
+            Some(until_ms) => cells![one.schedule, now, time(until_ms), next],
+            None => cells![one.schedule, now, "further notice", now],
+        }
+    };
+    show::table_or("There is no schedule.", ["schedule", "on call", "until", "then"], found.schedules.iter().map(row))
+}
+
+fn table(found: EscalationList) -> String {
+    let row = |one: &EscalationView| {
+        let (state, step) = (cells![one.standing, one.stopped_by].join(" "), cells![one.round, one.step].join("/"));
+        cells![
+            short(&one.incident),
+            one.policy,
+            state,
+            step,
+            one.told.join(", "),
+            time(one.acknowledge_by_ms),
+            one.sent
+        ]
+    };
+    let header = ["incident", "policy", "state", "round/step", "paged", "acknowledge by", "sent"];
+    show::table_or("Nobody has been paged.", header, found.escalations.iter().map(row))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn who_is_alone_on_call_stays_so() {
+        let alone =
+            serde_json::json!({"schedules": [{"schedule": "primary", "login": "sam", "until_ms": null, "next": null}]});
+        let told = on_call(crate::sample::of(alone));
+        assert!(told.contains("further notice") && !told.contains("nobody"), "{told}");
+    }
+}

@@ -1,0 +1,50 @@
+//! Finds an incident by the beginning of its id, and the events around it.
+
+use crate::connection::{Client, query};
+use crate::terminal::show;
+use api::types::{EntityView, EventSearch, IncidentList, IncidentView};
+use holdfast_client::encode;
+
+/// The length of a whole id of an incident or a ticket.
+pub const ID_CHARACTERS: usize = 32;
+/// The maximum number of entities in a search for events.
+const ENTITIES_MAX: usize = 40;
+
+/// Returns the whole id of an incident, fit for a URL.
+pub async fn find(client: &Client, id: &str) -> anyhow::Result<String> {
+    if id.len() >= ID_CHARACTERS {
+        return Ok(encode(id));
+    }
+    let found: IncidentList = client.read(&query("/v1/incidents", [("text", Some(id.to_owned()))])).await?;
+    show::complete("incident", id, found.incidents.into_iter().map(|one| one.id))
+}
+
+/// Returns the search for the events of an incident's entities around its time, or `None` if it has no entities.
+///
+/// The search includes lines that only mention them, and excludes analysts' views of incidents and alerts. Hosts and
+/// nodes, which many share, are only used if there is nothing else.
+pub fn around(incident: &IncidentView, around_ms: u64, limit: usize) -> Option<EventSearch> {
+    let (summary, entities) = (&incident.summary, &incident.graph.entities);
+    let terms = |kinds: &[&str]| {
+        let mut all: Vec<&EntityView> = entities.iter().filter(|one| kinds.contains(&one.kind.as_str())).collect();
+        all.sort_by_key(|one| std::cmp::Reverse(one.events));
+        let quoted = |one: &&EntityView| format!("\"{}\"", one.name.replace('\\', "\\\\").replace('"', "\\\""));
+        (!all.is_empty()).then(|| all.iter().take(ENTITIES_MAX).map(quoted).collect::<Vec<_>>().join(" or "))
+    };
+    let terms = terms(&["user", "address", "badge", "session"]).or_else(|| terms(&["host", "node"]))?;
+    // An incident of the platform can concern users of any tenant.
+    let tenant = match summary.tenant.as_deref() {
+        None | Some("platform") => {
+            entities.iter().any(|one| one.kind == "tenant" && one.name != "platform").then_some("*")
+        }
+        own => own,
+    };
+    Some(EventSearch {
+        tenant: tenant.map(str::to_owned),
+        from_ms: Some(summary.first_ms.saturating_sub(around_ms)),
+        to_ms: Some(summary.last_ms.saturating_add(around_ms)),
+        query: Some(format!("({terms}) not (operation:view (resource:incidents* or resource:alerts*))")),
+        limit: Some(limit),
+        ..EventSearch::default()
+    })
+}

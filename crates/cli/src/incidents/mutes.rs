@@ -1,0 +1,85 @@
+//! `holdfast mutes`: periods in which nobody is paged about an incident, an entity or a rule.
+
+use super::lookup::find;
+use super::target::One;
+use crate::connection::{Remote, Response};
+use crate::terminal::show::{self, cells, now_ms, parse_span, plain, short, time};
+use anyhow::Context as _;
+use api::types::{MuteList, MuteView, NewMute, Suppress};
+use clap::Subcommand;
+use serde_json::{Value, json};
+
+#[derive(Subcommand)]
+#[command(after_help = "A mute stops pages. Alerts and incidents are still raised, and their risk still counts.\n\n\
+    Example:\n  holdfast mutes create --entity user:ann --for 2h --reason 'a drill'")]
+pub enum Command {
+    /// List the muted entities and rules. A muted incident shows it in `holdfast incidents show`.
+    List,
+    /// Mute an incident, or all alerts of an entity or a rule.
+    Create {
+        /// The incident's id, or the beginning of it.
+        #[arg(required_unless_present_any = ["entity", "rule"], conflicts_with_all = ["entity", "rule"])]
+        incident: Option<String>,
+        /// Mute the alerts that concern this entity, such as user:ann.
+        #[arg(long, conflicts_with = "rule")]
+        entity: Option<String>,
+        /// Mute the alerts of this rule, given by id or name.
+        #[arg(long)]
+        rule: Option<String>,
+        /// Only for alerts of this tenant.
+        #[arg(long, conflicts_with = "incident")]
+        tenant: Option<String>,
+        /// The duration, such as 30m, 2h or 3d; at most 7d.
+        #[arg(long = "for", value_name = "DURATION", value_parser = parse_span)]
+        span_ms: u64,
+        /// The reason.
+        #[arg(long, alias = "why")]
+        reason: String,
+    },
+    /// End a mute.
+    Delete {
+        /// The id of a mute or of a muted incident, or the beginning of it.
+        id: String,
+    },
+}
+
+pub async fn run(remote: &Remote, command: Command) -> anyhow::Result<()> {
+    let client = remote.connect().await?;
+    let subject = |one: &MuteView| cells![one.entity, one.rule].concat();
+    match command {
+        Command::List => remote.print(&client.get("/v1/mutes").await?, |found: MuteList| {
+            let rows = found
+                .mutes
+                .iter()
+                .map(|one| cells![short(&one.id), subject(one), one.tenant, time(one.until_ms), one.by, one.why]);
+            show::table_or(
+                "No entity or rule is muted.",
+                ["id", "entity or rule", "tenant", "until", "by", "reason"],
+                rows,
+            )
+        }),
+        Command::Create { incident, entity, rule, tenant, span_ms, reason: why } => {
+            let until_ms = now_ms().saturating_add(span_ms);
+            let done = match incident {
+                Some(id) => {
+                    client
+                        .post(&format!("{}/suppress", One { id }.path(&client).await?), &Suppress { until_ms, why })
+                        .await?
+                }
+                None => client.post("/v1/mutes", &NewMute { entity, rule, tenant, until_ms, why }).await?,
+            };
+            remote.print(&done, |_: Value| format!("Muted until {}.", time(until_ms)))
+        }
+        Command::Delete { id } => {
+            let mut mutes = client.read::<MuteList>("/v1/mutes").await?.mutes;
+            mutes.retain(|mute| mute.id.starts_with(&id));
+            let Some(mute) = mutes.first() else {
+                let id = find(&client, &id).await.with_context(|| format!("no mute's id begins with '{id}'"))?;
+                return One { id }.act(remote, &client, "unsuppress", json!({})).await;
+            };
+            let id = show::complete("mute", &id, mutes.iter().map(|mute| mute.id.clone()))?;
+            client.delete(&format!("/v1/mutes/{id}")).await?;
+            remote.print(&Response(json!(mute)), |mute| format!("{} is no longer muted.", plain(&subject(&mute))))
+        }
+    }
+}

@@ -1,0 +1,581 @@
+//! The state of the terminal view, and its changes when a key is pressed. Pure: it sends no requests and draws nothing.
+
+use crate::connection::query;
+use crate::terminal::show::{now_ms, parse_span, short, text};
+use api::types::{
+    Assign, Close, Comment, IncidentList, IncidentStatus, IncidentSummary, IncidentView, Merge, SetStatus, Suppress,
+    Timeline,
+};
+use ratatui::crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
+use serde_json::{Value, json};
+
+/// The maximum number of rows in the list.
+pub const SHOWN_MAX: usize = 200;
+/// The filters by status that the key `o` steps through.
+const STATUSES: [&str; 4] = ["open", "new", "in_progress,on_hold", "resolved,closed"];
+/// The orders that the key `t` steps through.
+const SORTS: [&str; 6] = ["priority", "severity", "risk", "newest", "updated", "due"];
+/// The maximum length of typed text, in characters.
+const TYPED_MAX: usize = 2_000;
+
+/// The kind of text that is being typed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Typing {
+    /// The filter of the list.
+    Filter,
+    /// The login of the new assignee.
+    Assignee,
+    /// A comment.
+    Comment,
+    /// The beginning of the id of an incident to merge into this one.
+    Merge,
+    /// The duration of a mute, and the reason.
+    Mute,
+    /// The cause of the incident, to close it.
+    Cause,
+    /// The actions that were taken, to close the incident. The cause was typed before.
+    Actions {
+        /// The cause of the incident.
+        cause: String,
+    },
+}
+
+/// A section of the view of one incident.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub enum Part {
+    /// The events, alerts and actions in the order of time.
+    #[default]
+    Timeline,
+    /// The entities that the incident concerns, and their connections.
+    Entities,
+    /// The alerts, ATT&CK techniques, deadlines to report, and the post-mortem.
+    Facts,
+    /// All events around the incident that concern its entities.
+    Events,
+}
+
+/// One incident with the data that was last fetched.
+#[derive(Default)]
+pub struct Open {
+    /// The incident's id.
+    pub id: String,
+    /// The incident as the API returns it; `None` until it is fetched.
+    pub incident: Option<IncidentView>,
+    /// The timeline; `None` until it is fetched.
+    pub timeline: Option<Timeline>,
+    /// The events around the incident; `None` until they are fetched.
+    pub events: Option<Events>,
+}
+
+/// The rows of a search, and its notes about events that were left out.
+pub struct Events {
+    pub rows: Vec<Value>,
+    pub notes: Vec<String>,
+}
+
+/// Returns the ids of the incidents in a row.
+fn ids(row: &IncidentSummary) -> impl Iterator<Item = &String> {
+    std::iter::once(&row.id).chain(&row.alike)
+}
+
+/// The state of the terminal view.
+#[derive(Default)]
+pub struct State {
+    /// The login of the user, to assign incidents to.
+    pub login: String,
+    /// The incidents as the API lists them.
+    pub list: Vec<IncidentSummary>,
+    /// The number of rows in the whole list.
+    pub total: u64,
+    /// The id of the chosen incident. The choice moves with the incident, and is `None` once it is not in the list any
+    /// more.
+    pub chosen: Option<String>,
+    /// Whether this list was fetched before. Only the first response chooses an incident by itself.
+    is_known: bool,
+    /// The incident that the typed text is for, in the state that it had when typing began.
+    subject: Option<Subject>,
+    /// A command for a row of several incidents, until the user says whether it is for all of them.
+    asked: Option<Act>,
+    /// The incident that the last command removed from the list, and the reason in a word.
+    done: Option<(String, &'static str)>,
+    /// The index of the filter by status in [`STATUSES`].
+    status: usize,
+    /// The index of the order in [`SORTS`].
+    sort: usize,
+    /// The text that incidents must contain.
+    pub filter: String,
+    /// The open incident.
+    pub open: Option<Open>,
+    /// The shown section of the open incident.
+    pub part: Part,
+    /// The number of lines that the open incident is scrolled by.
+    pub scroll: u16,
+    /// The kind of text that is being typed, and the text so far.
+    pub typing: Option<(Typing, String)>,
+    /// The result of the last command.
+    pub message: String,
+    /// The time of the last successful response.
+    pub updated_ms: u64,
+    /// The error of the last request, if it failed.
+    pub error: Option<String>,
+    /// Whether the explanation of the keys is shown.
+    pub helps: bool,
+}
+
+/// The incident that a command is for, in the state that the user saw.
+#[derive(Clone, Debug, PartialEq)]
+struct Subject {
+    id: String,
+    /// The entity tag, if the incident was fetched in full.
+    seen: Option<String>,
+    /// The other incidents in its row.
+    alike: Vec<String>,
+}
+
+/// A command on incidents.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Act {
+    /// The ids of the incidents.
+    pub ids: Vec<String>,
+    /// The command's part of the URL.
+    pub act: &'static str,
+    /// The body of the request.
+    pub body: Value,
+    /// The entity tag that the incident must still have, if the command could overwrite another change.
+    pub seen: Option<String>,
+}
+
+/// The reaction to a key.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Effect {
+    /// Only a change of the view.
+    Nothing,
+    /// The end of the program.
+    Quit,
+    /// A new request for the view.
+    Read,
+    /// A command on incidents.
+    Act(Act),
+}
+
+impl State {
+    /// Creates the state before anything is fetched.
+    pub fn new(login: String) -> Self {
+        Self { login, message: "? explains the keys".into(), ..Self::default() }
+    }
+
+    /// Returns the path and query of the list.
+    pub fn list_path(&self) -> String {
+        let (status, sort) = (STATUSES[self.status], SORTS[self.sort]);
+        let path = format!("/v1/incidents?limit={SHOWN_MAX}&alike=true&status={status}&sort={sort}");
+        query(&path, [("text", Some(self.filter.clone()).filter(|filter| !filter.is_empty()))])
+    }
+
+    /// Describes the filters and the order in words.
+    pub fn terms(&self) -> String {
+        let filter = if self.filter.is_empty() { String::new() } else { format!(", with '{}'", self.filter) };
+        format!("{}, by {}{filter}", STATUSES[self.status], SORTS[self.sort])
+    }
+
+    /// Takes over a new list.
+    pub fn listed(&mut self, found: IncidentList) {
+        self.list = found.incidents;
+        self.total = found.total;
+        if !std::mem::replace(&mut self.is_known, true) {
+            self.chosen = self.list.first().map(|one| one.id.clone());
+        } else if self.row().is_none()
+            && let Some(gone) = self.chosen.take()
+        {
+            // The choice is cleared, so that the next key does not affect the incident that took its place.
+            self.message = match self.done.take_if(|(id, _)| *id == gone) {
+                Some((_, done)) => format!("{} is {done}; o shows closed incidents", short(&gone)),
+                None => "the chosen incident is not in this list any more: somebody else worked on it".into(),
+            };
+        }
+    }
+
+    /// Records that a command was carried out.
+    pub fn did(&mut self, act: &Act) {
+        let left = match (act.act, act.body["status"].as_str()) {
+            ("close", _) => "closed",
+            ("merge", _) => "merged",
+            ("status", Some("resolved")) => "resolved",
+            _ => "not in this list any more",
+        };
+        self.done = act.ids.first().map(|id| (id.clone(), left));
+        let of = if act.ids.len() > 1 { format!(" to {} incidents", act.ids.len()) } else { String::new() };
+        self.message = format!("{}: done{of}", act.act);
+    }
+
+    /// Returns the row that contains the chosen incident.
+    pub fn row(&self) -> Option<usize> {
+        let chosen = self.chosen.as_deref()?;
+        self.list.iter().position(|row| ids(row).any(|id| id == chosen))
+    }
+
+    /// Prepares for another list. The message about the old list is cleared.
+    fn list_anew(&mut self) -> Effect {
+        self.is_known = false;
+        self.message.clear();
+        Effect::Read
+    }
+
+    /// Handles a key.
+    pub fn press(&mut self, key: KeyEvent) -> Effect {
+        if key.modifiers.contains(KeyModifiers::CONTROL) && matches!(key.code, KeyCode::Char('c' | 'd')) {
+            return Effect::Quit;
+        }
+        if let Some((typing, typed)) = self.typing.take() {
+            return self.type_on(typing, typed, key.code);
+        }
+        if let Some(mut asked) = self.asked.take() {
+            match key.code {
+                KeyCode::Char('y') => return Effect::Act(asked),
+                KeyCode::Char('n') => {
+                    asked.ids.truncate(1);
+                    return Effect::Act(asked);
+                }
+                _ => self.message = "nothing is done".into(),
+            }
+            return Effect::Nothing;
+        }
+        if std::mem::take(&mut self.helps) {
+            return Effect::Nothing;
+        }
+        match key.code {
+            KeyCode::Char('q') => return Effect::Quit,
+            KeyCode::Char('?') => self.helps = true,
+            KeyCode::Char('r') => return Effect::Read,
+            KeyCode::Char('/') => self.typing = Some((Typing::Filter, self.filter.clone())),
+            KeyCode::Char('o') if self.open.is_none() => {
+                self.status = (self.status + 1) % STATUSES.len();
+                return self.list_anew();
+            }
+            KeyCode::Char('t') if self.open.is_none() => {
+                self.sort = (self.sort + 1) % SORTS.len();
+                return self.list_anew();
+            }
+            KeyCode::Char('a') => return self.act("acknowledge", json!({}), false),
+            KeyCode::Char('m') => return self.act("assign", json!(Assign { assignee: self.login.clone() }), true),
+            KeyCode::Char('s') => self.begin(Typing::Assignee),
+            KeyCode::Char('c') => self.begin(Typing::Comment),
+            KeyCode::Char('x') => self.begin(Typing::Cause),
+            KeyCode::Char('g') => self.begin(Typing::Merge),
+            KeyCode::Char('z') => self.begin(Typing::Mute),
+            KeyCode::Char('i') => return self.set_status(IncidentStatus::InProgress),
+            KeyCode::Char('h') => return self.set_status(IncidentStatus::OnHold),
+            KeyCode::Char('d') => return self.set_status(IncidentStatus::Resolved),
+            KeyCode::Char('l') if self.open.is_some() => {
+                (self.part, self.scroll) = (Part::Facts, 0);
+            }
+            KeyCode::Char('e') if self.open.is_some() => {
+                (self.part, self.scroll) = (Part::Events, 0);
+                return Effect::Read;
+            }
+            KeyCode::Tab | KeyCode::Right => self.turn(true),
+            KeyCode::BackTab | KeyCode::Left => self.turn(false),
+            KeyCode::Down | KeyCode::Char('j') => self.step(1),
+            KeyCode::Up | KeyCode::Char('k') => self.step(-1),
+            KeyCode::PageDown => self.step(20),
+            KeyCode::PageUp => self.step(-20),
+            KeyCode::Home => self.step(isize::MIN / 2),
+            KeyCode::End => self.step(isize::MAX / 2),
+            KeyCode::Enter if self.open.is_none() => {
+                if self.row().is_none() {
+                    self.step(0);
+                }
+                if let Some(id) = self.chosen.clone() {
+                    self.open = Some(Open { id, ..Open::default() });
+                    self.scroll = 0;
+                    return Effect::Read;
+                }
+            }
+            KeyCode::Esc if self.open.is_some() => self.open = None,
+            KeyCode::Esc if !self.filter.is_empty() => {
+                self.filter.clear();
+                return self.list_anew();
+            }
+            _ => {}
+        }
+        if self.part == Part::Events && self.open.as_ref().is_some_and(|open| open.events.is_none()) {
+            return Effect::Read;
+        }
+        Effect::Nothing
+    }
+
+    /// Returns the incident that a command is for: the open one, else the chosen one with the others in its row.
+    fn subject(&self) -> Option<Subject> {
+        if let Some(open) = &self.open {
+            let seen = open.incident.as_ref().map(|incident| text(&incident.etag));
+            return Some(Subject { id: open.id.clone(), seen, alike: Vec::new() });
+        }
+        let (id, row) = (self.chosen.clone()?, &self.list[self.row()?]);
+        let all = ids(row).cloned();
+        let alike = all.filter(|other| *other != id).collect();
+        Some(Subject { id, seen: None, alike })
+    }
+
+    fn begin(&mut self, typing: Typing) {
+        self.subject = self.subject();
+        if self.subject.is_some() {
+            self.typing = Some((typing, String::new()));
+        }
+    }
+
+    /// Returns a command on the subject. With `as_seen`, the incident must still have the entity tag that the user saw,
+    /// if it was fetched in full. Typed text is for the incident that was chosen when typing began, even if the list
+    /// has changed.
+    fn act(&mut self, act: &'static str, body: Value, as_seen: bool) -> Effect {
+        let Some(subject) = self.subject.take().or_else(|| self.subject()) else { return Effect::Nothing };
+        let count = subject.alike.len() + 1;
+        let ids = std::iter::once(subject.id).chain(subject.alike).collect();
+        let act = Act { ids, act, body, seen: subject.seen.filter(|_| as_seen) };
+        if count == 1 {
+            return Effect::Act(act);
+        }
+        self.message = format!("{} for all {count} of this row? y: all, n: only the first, Esc: nothing", act.act);
+        self.asked = Some(act);
+        Effect::Nothing
+    }
+
+    fn set_status(&mut self, status: IncidentStatus) -> Effect {
+        self.act("status", json!(SetStatus { status, why: None }), false)
+    }
+
+    fn turn(&mut self, forward: bool) {
+        const PARTS: [Part; 4] = [Part::Timeline, Part::Entities, Part::Facts, Part::Events];
+        self.scroll = 0;
+        let place = PARTS.iter().position(|part| *part == self.part).unwrap_or(0);
+        self.part = PARTS[(place + if forward { 1 } else { PARTS.len() - 1 }) % PARTS.len()];
+    }
+
+    /// Moves the choice in the list, or scrolls the open incident.
+    fn step(&mut self, by: isize) {
+        if self.open.is_some() {
+            let to = isize::from(i16::try_from(self.scroll).unwrap_or(i16::MAX)).saturating_add(by);
+            self.scroll = u16::try_from(to.clamp(0, isize::from(i16::MAX))).unwrap_or(0);
+            return;
+        }
+        let last = self.list.len().saturating_sub(1);
+        let to = self.row().map_or(0, |place| place.saturating_add_signed(by)).min(last);
+        self.chosen = self.list.get(to).map(|one| one.id.clone());
+    }
+
+    /// Handles a key while text is typed.
+    fn type_on(&mut self, typing: Typing, mut typed: String, code: KeyCode) -> Effect {
+        match code {
+            KeyCode::Esc => {
+                self.subject = None;
+                return Effect::Nothing;
+            }
+            KeyCode::Enter => return self.typed(typing, typed.trim().to_owned()),
+            KeyCode::Backspace => drop(typed.pop()),
+            KeyCode::Char(character) if typed.chars().count() < TYPED_MAX => typed.push(character),
+            _ => {}
+        }
+        self.typing = Some((typing, typed));
+        Effect::Nothing
+    }
+
+    fn typed(&mut self, typing: Typing, typed: String) -> Effect {
+        match typing {
+            Typing::Filter => {
+                self.filter = typed;
+                self.open = None;
+                self.list_anew()
+            }
+            _ if typed.is_empty() => {
+                self.subject = None;
+                self.message = "nothing was typed, nothing is done".into();
+                Effect::Nothing
+            }
+            Typing::Assignee => self.act("assign", json!(Assign { assignee: typed }), true),
+            Typing::Comment => self.act("comments", json!(Comment { text: typed }), false),
+            Typing::Merge => self.merge(&typed),
+            Typing::Mute => self.mute(&typed),
+            Typing::Cause => {
+                self.typing = Some((Typing::Actions { cause: typed }, String::new()));
+                Effect::Nothing
+            }
+            Typing::Actions { cause } => {
+                self.act("close", json!(Close { cause: Some(cause), actions: Some(typed) }), true)
+            }
+        }
+    }
+
+    /// Merges another incident of the list into this one, given by the beginning of its id.
+    fn merge(&mut self, typed: &str) -> Effect {
+        let fits: Vec<String> = self.list.iter().flat_map(ids).filter(|id| id.starts_with(typed)).cloned().collect();
+        match fits.len() {
+            1 => {
+                if let Some(subject) = &mut self.subject {
+                    subject.alike.clear();
+                }
+                self.act("merge", json!(Merge { incidents: fits, why: None }), false)
+            }
+            _ => {
+                self.subject = None;
+                self.message = format!("{typed} begins no incident of the list, or more than one");
+                Effect::Nothing
+            }
+        }
+    }
+
+    /// Mutes the incident. The text is the duration and the reason: `2h a drill`.
+    fn mute(&mut self, typed: &str) -> Effect {
+        let (span, why) = typed.split_once(char::is_whitespace).unwrap_or((typed, ""));
+        match parse_span(span) {
+            Ok(span_ms) if !why.trim().is_empty() => {
+                let until_ms = now_ms().saturating_add(span_ms);
+                self.act("suppress", json!(Suppress { until_ms, why: why.trim().to_owned() }), false)
+            }
+            _ => {
+                self.subject = None;
+                self.message = "give a duration and a reason, such as: 2h a drill".into();
+                Effect::Nothing
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sample::of;
+    use proptest::prelude::*;
+
+    fn key(code: KeyCode) -> KeyEvent {
+        KeyEvent::new(code, KeyModifiers::NONE)
+    }
+
+    fn state() -> State {
+        let mut state = State::new("ann".into());
+        state.listed(of(json!({"total": 2, "incidents": [{"id": "i1"}, {"id": "i2"}]})));
+        state
+    }
+
+    fn press(state: &mut State, keys: &str) -> Effect {
+        let mut last = Effect::Nothing;
+        for character in keys.chars() {
+            last = state.press(key(match character {
+                '\n' => KeyCode::Enter,
+                '\u{1b}' => KeyCode::Esc,
+                other => KeyCode::Char(other),
+            }));
+        }
+        last
+    }
+
+    #[test]
+    fn the_choice_stays_with_its_incident_when_the_list_moves() {
+        let mut state = state();
+        press(&mut state, "j");
+        assert_eq!(state.row(), Some(1));
+        state.listed(of(json!({"incidents": [{"id": "i3"}, {"id": "i4"}, {"id": "i2"}]})));
+        assert_eq!((state.row(), state.chosen.as_deref()), (Some(2), Some("i2")));
+        state.listed(of(json!({"incidents": [{"id": "i5"}]})));
+        assert_eq!(press(&mut state, "a"), Effect::Nothing);
+        assert_eq!(state.chosen, None);
+        press(&mut state, "j");
+        assert_eq!(state.chosen.as_deref(), Some("i5"));
+    }
+
+    #[test]
+    fn what_is_typed_is_for_the_incident_it_was_begun_for() {
+        let mut state = state();
+        press(&mut state, "jxdrill\n");
+        // Meanwhile a colleague closes the chosen incident, and another one comes first.
+        state.listed(of(json!({"incidents": [{"id": "i9"}, {"id": "i1"}]})));
+        let close = json!({"cause": "drill", "actions": "none"});
+        let expected = Act { ids: vec!["i2".into()], act: "close", body: close, seen: None };
+        assert_eq!(press(&mut state, "none\n"), Effect::Act(expected));
+        press(&mut state, "j\n");
+        state.open.as_mut().unwrap().incident = Some(of(json!({"etag": "v7"})));
+        press(&mut state, "seve");
+        state.open.as_mut().unwrap().incident = Some(of(json!({"etag": "v8"})));
+        let Effect::Act(Act { seen, .. }) = press(&mut state, "\n") else { panic!("an act") };
+        assert_eq!(seen.as_deref(), Some("v7"), "as it was when they began");
+    }
+
+    #[test]
+    fn keys_ask_for_acts_on_what_is_chosen_or_open() {
+        let act = |id: &str, act, body, seen: Option<&str>| {
+            Effect::Act(Act { ids: vec![id.into()], act, body, seen: seen.map(str::to_owned) })
+        };
+        let mut state = state();
+        assert_eq!(press(&mut state, "a"), act("i1", "acknowledge", json!({}), None));
+        assert_eq!(press(&mut state, "m"), act("i1", "assign", json!({"assignee": "ann"}), None));
+        assert_eq!(press(&mut state, "j\n"), Effect::Read);
+        state.open.as_mut().unwrap().incident = Some(of(json!({"etag": "v7"})));
+        assert_eq!(press(&mut state, "seve\n"), act("i2", "assign", json!({"assignee": "eve"}), Some("v7")));
+        assert_eq!(press(&mut state, "cseen q?\n"), act("i2", "comments", json!({"text": "seen q?"}), None));
+        let close = json!({"cause": "drill", "actions": "none"});
+        assert_eq!(press(&mut state, "xdrill\nnone\n"), act("i2", "close", close, Some("v7")));
+        assert_eq!(press(&mut state, "x \n"), Effect::Nothing, "no cause, no closing");
+        assert_eq!(press(&mut state, "xdri\u{1b}"), Effect::Nothing, "given up");
+        assert_eq!((state.typing.clone(), press(&mut state, "q")), (None, Effect::Quit));
+    }
+
+    #[test]
+    fn filter_status_and_order_are_in_the_address() {
+        let mut state = state();
+        press(&mut state, "/a&b\n");
+        press(&mut state, "ot");
+        assert_eq!(state.list_path(), "/v1/incidents?limit=200&alike=true&status=new&sort=severity&text=a%26b");
+        assert_eq!(state.terms(), "new, by severity, with 'a&b'");
+        assert_eq!(press(&mut state, "\u{1b}"), Effect::Read);
+        assert!(state.filter.is_empty());
+    }
+
+    #[test]
+    fn an_act_on_a_row_of_several_asks_whether_it_is_for_all() {
+        let mut state = state();
+        let row = json!({"total": 1, "incidents": [{"id": "i1", "alike": ["i2", "i3"]}, {"id": "i4", "alike": []}]});
+        state.listed(of(row));
+        assert_eq!(press(&mut state, "a"), Effect::Nothing);
+        assert!(state.message.contains("all 3"), "{}", state.message);
+        let Effect::Act(all) = press(&mut state, "y") else { panic!("an act") };
+        assert_eq!(all.ids, ["i1", "i2", "i3"]);
+        press(&mut state, "a");
+        assert!(matches!(press(&mut state, "n"), Effect::Act(one) if one.ids == ["i1"]));
+        press(&mut state, "a");
+        assert_eq!((press(&mut state, "\u{1b}"), press(&mut state, "y")), (Effect::Nothing, Effect::Nothing));
+        assert!(matches!(press(&mut state, "ji"), Effect::Act(one) if one.ids == ["i4"]));
+    }
+
+    #[test]
+    fn what_one_closed_is_called_closed_and_enter_goes_on_with_the_first() {
+        let mut state = state();
+        state.did(&Act { ids: vec!["i1".into()], act: "close", body: json!({}), seen: None });
+        state.listed(of(json!({"incidents": [{"id": "i2"}]})));
+        assert!(state.message.starts_with("i1 is closed"), "{}", state.message);
+        press(&mut state, "t");
+        assert_eq!(state.message, "");
+        state.chosen = None;
+        assert_eq!(press(&mut state, "\n"), Effect::Read);
+        assert_eq!(state.open.as_ref().map(|open| open.id.as_str()), Some("i2"));
+    }
+
+    #[test]
+    fn merging_and_muting_say_what_they_need() {
+        let mut state = state();
+        let Effect::Act(merge) = press(&mut state, "gi2\n") else { panic!("an act") };
+        assert_eq!((merge.ids, merge.body), (vec!["i1".to_owned()], json!({"incidents": ["i2"], "why": null})));
+        assert_eq!(press(&mut state, "gi\n"), Effect::Nothing, "two begin so");
+        let Effect::Act(rest) = press(&mut state, "z2h a drill\n") else { panic!("an act") };
+        assert_eq!((rest.act, &rest.body["why"]), ("suppress", &json!("a drill")));
+        assert_eq!(press(&mut state, "z2h\n"), Effect::Nothing);
+        assert!(state.message.contains("reason"), "{}", state.message);
+    }
+
+    proptest! {
+        #[test]
+        fn any_keys_leave_a_choice_that_is_there(keys in "[ajkqmscxotrgziydhlen/?\n\u{1b}é ]{0,40}") {
+            let mut state = state();
+            press(&mut state, &keys);
+            state.step(1);
+            prop_assert!(state.row().is_some());
+            prop_assert!(state.list_path().is_ascii());
+        }
+    }
+}

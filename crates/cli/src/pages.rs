@@ -1,0 +1,98 @@
+//! Holds the `holdfast` commands in the repository's Markdown pages against the parser.
+
+use crate::command::parse;
+use clap::error::ErrorKind;
+use std::path::{Path, PathBuf};
+
+/// The characters that end a command in a shell.
+const ENDS: &str = "|&;<>)#";
+
+fn pages(folder: &Path, found: &mut Vec<PathBuf>) {
+    for path in std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()) {
+        let name = path.file_name().unwrap().to_string_lossy();
+        if path.is_dir() && !path.is_symlink() && !name.starts_with('.') && name != "target" && name != "third-party" {
+            pages(&path, found);
+        } else if name.ends_with(".md") {
+            found.push(path);
+        }
+    }
+}
+
+/// Splits the beginning of a text into the words of one command. `$(…)` is part of a word.
+fn words(text: &str) -> Vec<String> {
+    let (mut words, mut quote, mut depth) = (vec![String::new()], None, 0);
+    for character in text.chars() {
+        match (character, quote) {
+            ('\'' | '"', None) => quote = Some(character),
+            (_, Some(open)) if character == open => quote = None,
+            (_, None) if depth == 0 && ENDS.contains(character) => break,
+            (' ', None) if depth == 0 => words.push(String::new()),
+            _ => {
+                depth +=
+                    i32::from(quote.is_none() && character == '(') - i32::from(quote.is_none() && character == ')');
+                words.last_mut().unwrap().push(character);
+            }
+        }
+    }
+    words.retain(|word| !["", "…", "2"].contains(&word.as_str()) || (word == "2" && !text.contains(" 2>")));
+    words
+}
+
+/// Returns the commands of a page that the parser rejects. Those in sentences may leave arguments out.
+fn rejected(page: &str) -> Vec<String> {
+    let (mut found, mut is_block) = (Vec::new(), false);
+    for line in page.replace("\\\n", " ").lines() {
+        is_block ^= line.trim_start().starts_with("```");
+        let code: Vec<&str> = if is_block { vec![line] } else { line.split('`').skip(1).step_by(2).collect() };
+        for (code, (start, _)) in code.iter().flat_map(|code| code.match_indices("holdfast ").map(move |at| (code, at)))
+        {
+            let before = code[..start].trim_end();
+            let is_command =
+                before.is_empty() || before.ends_with(['(', '|', '&', ';', '$']) || before.ends_with("./dev");
+            let is_assigned = code[..start].ends_with(' ') && before.split(' ').all(|word| word.contains('='));
+            let words = words(&code[start..]);
+            let Err(error) = parse(words.iter().map(Into::into).collect()) else { continue };
+            let is_placeholder = || {
+                words.iter().any(|word| word.contains(['$', '…']) || word.chars().all(|one| one.is_ascii_uppercase()))
+            };
+            let is_fine = match error.kind() {
+                ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => true,
+                ErrorKind::UnknownArgument | ErrorKind::InvalidSubcommand | ErrorKind::ArgumentConflict => false,
+                ErrorKind::ValueValidation => is_placeholder(),
+                ErrorKind::InvalidValue if !error.to_string().contains("a value is required") => is_placeholder(),
+                _ => !is_block || code.contains('…'),
+            };
+            if (is_command || is_assigned) && !is_fine {
+                found.push(format!("{}: {}", words.join(" "), error.to_string().lines().next().unwrap()));
+            }
+        }
+    }
+    found
+}
+
+#[test]
+fn the_commands_of_all_pages_parse() {
+    let mut all = Vec::new();
+    pages(Path::new("../.."), &mut all);
+    assert!(all.iter().any(|path| path.starts_with("../../cluster/rules")) && all.len() > 50, "{all:?}");
+    let of_page = |path: &PathBuf| {
+        let rejected = rejected(&std::fs::read_to_string(path).unwrap());
+        rejected.iter().map(|one| format!("{}: {one}\n", path.display())).collect::<String>()
+    };
+    let rejected: String = all.iter().map(of_page).collect();
+    assert!(rejected.is_empty(), "\n{rejected}");
+}
+
+#[test]
+fn planted_commands_are_found() {
+    for wrong in [
+        "Run `holdfast incidents mutes`.",
+        "```sh\nX=$(holdfast users list \\\n  --colour) # a comment\n```",
+        "```sh\nA=b holdfast users create ann\n```",
+        "`holdfast tables show contacts`",
+    ] {
+        assert_eq!(rejected(wrong).len(), 1, "{wrong}");
+    }
+    let fine = "`holdfast users create`, the user `holdfast` too\n```sh\nholdfast records find a/b 'x > 1' | head\n```";
+    assert_eq!(rejected(fine), [""; 0]);
+}

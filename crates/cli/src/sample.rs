@@ -1,0 +1,42 @@
+//! Responses for tests, which name only the members that they look at.
+
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use std::sync::LazyLock;
+
+static OPENAPI: LazyLock<Value> = LazyLock::new(|| serde_json::to_value(api::document()).unwrap());
+
+/// Returns one of `api::types`. Required members that `value` lacks are empty.
+pub fn of<T: DeserializeOwned>(mut value: Value) -> T {
+    let name = std::any::type_name::<T>().rsplit("::").next().unwrap();
+    complete(&OPENAPI["components"]["schemas"][name], &mut value);
+    serde_json::from_value(value).unwrap()
+}
+
+fn complete(schema: &Value, value: &mut Value) {
+    let each = |name: &str| schema[name].as_array().into_iter().flatten();
+    if let Some(reference) = schema["$ref"].as_str() {
+        return complete(OPENAPI.pointer(&reference[1..]).unwrap(), value);
+    }
+    // Completing a value for all alternatives does no harm: each ignores the members of the others.
+    each("allOf").chain(each("oneOf")).for_each(|part| complete(part, value));
+    match (schema["type"].as_str(), &mut *value) {
+        (Some("object"), Value::Null | Value::Object(_)) => {
+            let mut members = value.as_object().cloned().unwrap_or_default();
+            for (name, member) in schema["properties"].as_object().into_iter().flatten() {
+                if each("required").any(|required| required == name)
+                    || members.get(name).is_some_and(|one| !one.is_null())
+                {
+                    complete(member, members.entry(name).or_insert(Value::Null));
+                }
+            }
+            *value = members.into();
+        }
+        (_, Value::Array(items)) => items.iter_mut().for_each(|item| complete(&schema["items"], item)),
+        (Some("array"), Value::Null) => *value = json!([]),
+        (Some("string"), Value::Null) => *value = each("enum").next().cloned().unwrap_or(json!("")),
+        (Some("integer"), Value::Null) => *value = json!(0),
+        (Some("boolean"), Value::Null) => *value = json!(false),
+        _ => {}
+    }
+}

@@ -1,0 +1,219 @@
+//! `holdfast audit`: lists entries of the audit log, and recomputes its hashes. Verification trusts only the keys that
+//! the node names.
+
+use crate::connection::{Client, Remote, query};
+use crate::terminal::show::{self, cells, now_ms, parse_span, parse_time, text, time, when};
+use anyhow::{Context, bail};
+use api::types::{AuditEntry, AuditList, AuditLogView, AuditLogs, AuditVerification};
+use audit::checkpoint::NoteKey;
+use audit::verify::{Source, verify_log};
+use audit::{AuditEvent, Tile};
+use clap::{Args, Subcommand};
+use model::time::Clock as _;
+use node::world::SystemClock;
+use serde::Deserialize as _;
+use serde_json::{Value, json};
+use std::time::Duration;
+use tokio::runtime::Handle;
+
+/// The interval between messages about the progress.
+const REPORT_EVERY: Duration = Duration::from_secs(5);
+
+#[derive(Subcommand)]
+pub enum Command {
+    /// List entries of the audit log.
+    #[command(after_help = "Examples:\n  \
+        holdfast audit list --table acme/contacts --key c-9\n  \
+        holdfast audit list --action login.failed --since 24h")]
+    List(Filter),
+    /// Fetch every audit log of a region, and recompute its hashes and checkpoints.
+    Verify {
+        /// Also list the verified entries about this resource, such as access/12.
+        #[arg(long)]
+        resource: Option<String>,
+    },
+}
+
+#[derive(Args)]
+pub struct Filter {
+    /// Only entries of this tenant.
+    #[arg(long, conflicts_with = "table")]
+    tenant: Option<String>,
+    /// Only entries about this table.
+    #[arg(long, value_name = "TENANT/TABLE")]
+    table: Option<crate::data::name::TableName>,
+    /// Only entries about the record with this key.
+    #[arg(long)]
+    key: Option<String>,
+    /// Only entries of this user or service account.
+    #[arg(long)]
+    user: Option<String>,
+    /// Only entries with this action, such as record.patch.
+    #[arg(long)]
+    action: Option<String>,
+    /// Only entries of this last period, such as 90m, 24h or 7d.
+    #[arg(long, value_name = "DURATION", value_parser = parse_span, conflicts_with = "from")]
+    since: Option<u64>,
+    /// Only entries from this time on, such as 2026-03-02T09:00:00Z.
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    from: Option<u64>,
+    /// Only entries before this time.
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    to: Option<u64>,
+    /// The maximum number of entries.
+    #[arg(long, default_value_t = 100)]
+    limit: usize,
+}
+
+pub async fn run(remote: &Remote, command: Command) -> anyhow::Result<()> {
+    let Filter { tenant, table, key, user, action, since, from, to, limit } = match command {
+        Command::List(filter) => filter,
+        Command::Verify { resource } => return verify(remote, resource.as_deref()).await,
+    };
+    let (of, table) = table.map(|name| (name.tenant, name.table)).unzip();
+    let from = since.map(|ms| now_ms().saturating_sub(ms)).or(from);
+    let [from, to] = [from, to].map(|ms| ms.map(|ms| ms.to_string()));
+    let about = [("tenant", tenant.or(of)), ("table", table), ("key", key), ("actor", user), ("action", action)];
+    let path = query(&query("/v1/audit/entries", about), [("from_ms", from), ("to_ms", to)]);
+    let found = remote.connect().await?.pages(&path, limit, |page: AuditList| page.next).await?;
+    remote.print(&found, |found: AuditList| {
+        entries(&found.entries) + when(found.next.is_some(), "\nThere may be more: narrow the list or raise --limit.")
+    })
+}
+
+/// Reports the progress of a long verification on standard error, because the result goes to standard output.
+struct Progress {
+    clock: SystemClock,
+    reported: Duration,
+}
+
+impl Progress {
+    fn begin() -> Self {
+        let clock = SystemClock::new();
+        Self { reported: clock.monotonic(), clock }
+    }
+
+    fn report(&mut self, log: &str, doing: &str, done: u64, of: u64) {
+        let now = self.clock.monotonic();
+        if now.saturating_sub(self.reported) >= REPORT_EVERY {
+            self.reported = now;
+            eprintln!("{log}: {done} of {of} entries {doing}");
+        }
+    }
+}
+
+/// Reads a log over the API. The verifier is synchronous, so each read blocks.
+struct Remotely<'a> {
+    client: &'a Client,
+    name: &'a str,
+    size: u64,
+    progress: &'a mut Progress,
+    /// The resource whose entries are listed, and those that were found.
+    resource: Option<&'a str>,
+    listed: &'a mut Vec<(u64, AuditEntry)>,
+}
+
+impl Source for Remotely<'_> {
+    type Error = anyhow::Error;
+
+    fn tile(&mut self, tile: Tile) -> Result<Option<Vec<u8>>, Self::Error> {
+        let path = format!("/v1/audit/logs/{}/{tile}", self.name);
+        tokio::task::block_in_place(|| Handle::current().block_on(self.client.bytes(&path))).map(Some)
+    }
+
+    /// Returns nothing, because only the node has the details. It checks them itself: see [`details`].
+    fn detail(&mut self, _index: u64) -> Result<Option<Vec<u8>>, Self::Error> {
+        Ok(None)
+    }
+
+    fn entry(&mut self, index: u64, event: &AuditEvent) {
+        if self.resource.is_some() && event.resource.as_deref() == self.resource {
+            self.listed.push((
+                event.time_ms,
+                AuditEntry { log: self.name.to_owned(), index, event: json!(event), detail: None },
+            ));
+        }
+        self.progress.report(self.name, "recomputed", index + 1, self.size);
+    }
+}
+
+/// Asks the node to verify the details, which only it has. Repeats the request until the node is done.
+async fn details(client: &Client, progress: &mut Progress) -> anyhow::Result<(AuditVerification, Value)> {
+    let path = format!("/v1/audit/verification?wait_ms={}", REPORT_EVERY.as_millis());
+    loop {
+        let response = client.get(&path).await?;
+        let details: AuditVerification = response.read()?;
+        if details.complete {
+            return Ok((details, response.0));
+        }
+        if let Some(log) = details.logs.iter().find(|log| log.size < log.entries) {
+            progress.report(&log.name, "compared with old and new values", log.size, log.entries);
+        }
+    }
+}
+
+/// Verifies every audit log of the node's region, and lists the entries about a resource.
+async fn verify(remote: &Remote, resource: Option<&str>) -> anyhow::Result<()> {
+    let client = remote.connect().await?.retrying();
+    let AuditLogs { logs } = client.read("/v1/audit/logs").await?;
+    let mut progress = Progress::begin();
+    let (mut results, mut listed) = (Vec::new(), Vec::new());
+    for AuditLogView { name, verifier, size, .. } in &logs {
+        let key: NoteKey = verifier.parse().with_context(|| format!("{name}: the verifier's key"))?;
+        let note = client.bytes(&format!("/v1/audit/logs/{name}/checkpoint")).await?;
+        let note = String::from_utf8(note).with_context(|| format!("{name}: the checkpoint"))?;
+        let mut source =
+            Remotely { client: &client, name, size: *size, progress: &mut progress, resource, listed: &mut listed };
+        let verified = verify_log(&note, &key, None, &mut source);
+        let report = verified.map_err(|error| anyhow::anyhow!("{name}: the log could not be verified: {error:?}"))?;
+        results.push((name.to_owned(), report));
+    }
+    let (details, whole) = details(&client, &mut progress).await?;
+    let sound = results.iter().all(|(_, report)| report.is_proven()) && details.verified;
+    listed.sort_by_key(|(time_ms, _)| *time_ms);
+    let listed: Vec<AuditEntry> = listed.into_iter().map(|(_, entry)| entry).collect();
+    if remote.json {
+        let logs: Vec<Value> = results
+            .iter()
+            .map(|(name, report)| json!({"log": name, "first": report.checkpoint.first(), "entries": report.checkpoint.size, "root": report.checkpoint.root, "sound": report.is_proven(), "findings": report.findings.iter().map(ToString::to_string).collect::<Vec<_>>()}))
+            .collect();
+        println!("{:#}", json!({"verified": sound, "logs": logs, "details": whole, "listed": listed}));
+    } else {
+        if resource.is_some() {
+            println!("{}", entries(&listed));
+        }
+        for (name, report) in &results {
+            let word = if report.is_proven() { "sound" } else { "NOT SOUND" };
+            let left = match report.checkpoint.first() {
+                0 => String::new(),
+                first => format!(" (those before {first} have expired)"),
+            };
+            println!("{name}: {} entries, {word}{left}", report.checkpoint.size);
+            for finding in &report.findings {
+                println!("  {finding}");
+            }
+        }
+        for log in details.logs.iter().filter(|log| !log.verified) {
+            println!("{}: {}", log.name, text(&log.problem));
+        }
+    }
+    if sound { Ok(()) } else { bail!("the audit log failed verification") }
+}
+
+fn entries(entries: &[AuditEntry]) -> String {
+    let row = |entry: &AuditEntry| {
+        let id = format!("{}/{}", entry.log, entry.index);
+        match AuditEvent::deserialize(&entry.event) {
+            Ok(one) => {
+                cells![time(one.time_ms), one.action, one.user, one.outcome, one.resource, one.fields.join(" "), id]
+            }
+            // A later version may know more actions.
+            Err(_) => cells!["", "", "", "", entry.event, "", id],
+        }
+    };
+    show::table_or(
+        "No entries.",
+        ["time", "action", "user", "outcome", "resource", "fields", "entry"],
+        entries.iter().map(row),
+    )
+}

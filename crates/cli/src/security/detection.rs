@@ -1,0 +1,128 @@
+//! `holdfast detection`: the state of detection in a region.
+
+use crate::connection::Remote;
+use crate::terminal::show::{self, cells, list, plain, short, span, time, when};
+use api::types::{DetectionStatus, ShardReport, ShardStatus, StreamStatus, TenantLimits};
+use clap::Subcommand;
+
+#[derive(Subcommand)]
+pub enum Command {
+    /// Show the detection shards of a node's region with their backlog, rollouts and losses, and the tenants' quotas.
+    Status,
+}
+
+pub async fn run(remote: &Remote, Command::Status: Command) -> anyhow::Result<()> {
+    remote.print(&remote.connect().await?.get("/v1/detection").await?, status)
+}
+
+fn status(DetectionStatus { region, node, rules, shards, tenants }: DetectionStatus) -> String {
+    let (count, correlations, set) = (rules.rules, rules.correlations, short(&rules.set));
+    let head = format!("{node} of region {region} has loaded {count} rules and {correlations} correlations ({set}).");
+    let header =
+        ["shard", "node", "rules", "set", "phase", "events", "alerts", "held", "keys", "late spans", "backlog"];
+    let notes: String = shards.iter().flat_map(notes).map(|note| format!("\n{}", plain(&note))).collect();
+    let tenant = |one: &TenantLimits| {
+        let name = one.tenant.as_deref().unwrap_or("(all others)");
+        cells![name, one.rules, format!("{} of {}", one.own, one.rules_max), one.alerts_per_rule_hour]
+    };
+    let quotas =
+        show::section("Quotas", ["tenant", "rules", "own", "alerts per rule and hour"], tenants.iter().map(tenant));
+    format!("{}\n{}{notes}{quotas}", plain(&head), show::table(header, shards.iter().map(shard)))
+}
+
+fn shard(one: &ShardStatus) -> [String; 11] {
+    let backlog = |stream: &StreamStatus| {
+        let since = stream.behind_ms.map(|ms| format!(", {}", span(ms))).unwrap_or_default();
+        (stream.behind > 0).then(|| format!("{}: {}{since}", stream.stream, stream.behind))
+    };
+    let (node, backlog) = (one.node.as_deref().unwrap_or("NOBODY"), list(one.streams.iter().filter_map(backlog)));
+    let Some(ShardReport { rules, correlations, set, phase, counts, keys, late_spans, .. }) = &one.report else {
+        return cells![one.shard, node, "", "", "", "", "", "", "", "", backlog];
+    };
+    let [events, alerts, held] = ["events", "alerts", "held"].map(|name| counts.get(name));
+    cells![
+        one.shard,
+        node,
+        format!("{rules} + {correlations}"),
+        short(set),
+        phase,
+        events,
+        alerts,
+        held,
+        keys,
+        late_spans,
+        backlog
+    ]
+}
+
+/// Returns messages about everything unusual in a shard.
+fn notes(one: &ShardStatus) -> Vec<String> {
+    let (name, mut notes) = (format!("Shard {}", one.shard), Vec::new());
+    let Some(report) = &one.report else { return vec![format!("{name}: no report yet.")] };
+    if !report.has_same_rules {
+        notes.push(format!("{name}: its node has loaded other rules than this node."));
+    }
+    if let Some(trial) = &report.trial {
+        let (set, since, waits) =
+            (short(&trial.set), time(trial.since_ms), when(!trial.is_foretold, ", and waits for its forecast"));
+        let (new, phase, events) = (trial.new, &report.phase, trial.events);
+        notes.push(format!(
+            "{name}: set {set} with {new} new rules is in rollout ({phase}) since {since}, saw {events} events{waits}."
+        ));
+        notes.extend(trial.rules.iter().map(|one| {
+            let allowed = one.allowed.map_or("not known yet".to_owned(), |allowed| allowed.to_string());
+            format!("  {}: {} alerts, allowed: {allowed}", one.rule, one.alerts)
+        }));
+    }
+    notes.extend(
+        report.rejected.iter().map(|one| format!("{name}: the rules were rejected, and are not active: {}.", one.why)),
+    );
+    notes.extend(
+        report
+            .shadows
+            .iter()
+            .map(|one| format!("{name}: {} in shadow would have raised {} alerts.", one.rule, one.count)),
+    );
+    notes.extend(
+        report.losses.iter().map(|(kind, count)| format!("{name}: SOMETHING MAY HAVE BEEN MISSED: {kind} {count}.")),
+    );
+    notes
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn everything_unusual_is_reported() {
+        let found = serde_json::json!({
+            "region": "eu", "node": "eu-1",
+            "rules": {"set": "0011223344", "rules": 2, "correlations": 1},
+            "shards": [
+                {"shard": 0, "node": "eu-2", "streams": [{"stream": "events/eu", "behind": 7, "behind_ms": 65_000}],
+                 "report": {"rules": 2, "correlations": 1, "phase": "shadow", "has_same_rules": false,
+                    "trial": {"set": "ab", "new": 1, "since_ms": 0, "events": 5, "is_foretold": false,
+                        "rules": [{"rule": "noisy\u{1b}[2J", "alerts": 9, "allowed": null}]},
+                    "rejected": null, "shadows": [{"rule": "quiet", "count": 3}], "losses": {"keys_evicted": 4}}},
+                {"shard": 1, "node": null, "report": null, "streams": []},
+            ],
+            "tenants": [{"tenant": null, "rules": 3, "own": 0, "rules_max": 500, "alerts_per_rule_hour": 100}],
+        });
+        let told = status(crate::sample::of(found));
+        for expect in [
+            "events/eu: 7, 1m 5s",
+            "other rules than",
+            "waits for its forecast",
+            "9 alerts",
+            "quiet in shadow",
+            "keys_evicted 4",
+            "NOBODY",
+            "no report yet",
+            "(all others)",
+            "0 of 500",
+        ] {
+            assert!(told.contains(expect), "{expect}: {told}");
+        }
+        assert!(!told.contains('\u{1b}'));
+    }
+}

@@ -1,0 +1,236 @@
+//! `holdfast events`: searches stored events and runs rules over them through a node's API, and checks archive files.
+
+use super::searches;
+use crate::connection::Remote;
+use crate::host::root_key::files_of;
+use crate::terminal::show::{self, cells, now_ms, parse_span};
+use anyhow::{Context as _, Result, bail, ensure};
+use api::types::{ArchiveTenant, ArchiveView, EventHunt, EventSearch};
+use clap::{Args, Subcommand};
+use detection::packs::PACKS_FILE;
+use indicatif::ProgressBar;
+use std::path::{Path, PathBuf};
+
+/// The maximum size of the rules for a hunt, in bytes.
+const RULES_BYTES_MAX: u64 = 1 << 20;
+
+#[derive(Subcommand)]
+pub enum Command {
+    /// Search events: the newest that match the terms, or the rows of a SELECT.
+    #[command(after_help = "Examples:\n  \
+        holdfast events search user:ann status:failure --since 7d\n  \
+        holdfast events search 'address:10.0.0.0/8 (operation:login* or severity>=3) not host:web-1'\n  \
+        holdfast events search 'message:\"*Failed password*\"' --full\n  \
+        holdfast events search --sql \"SELECT user_name, count(*) FROM events GROUP BY 1 ORDER BY 2 DESC\"\n  \
+        holdfast events search --sql \"SELECT field(fields, 'process.name') AS program, count(*) FROM events \
+        WHERE matches(fields, 'user.name', 'adm*') GROUP BY 1\"\n\n\
+        A field is compared as a whole, whatever the case; * is any text. In SQL, field(fields, NAME) reads any field of\n\
+        an event, matches(fields, NAME, PATTERN) compares one, in_network(src_address, NETWORK) tests for a network.\n\
+        The result says what was left out because you may not see it.")]
+    Search {
+        /// The search terms: field:value, field>=number, or text, combined with `and`, `or`, `not` and parentheses; *
+        /// matches any text.
+        terms: Vec<String>,
+        /// A SELECT over the table `events`, instead of terms.
+        #[arg(long, conflicts_with = "terms")]
+        sql: Option<String>,
+        /// The maximum number of rows.
+        #[arg(long, default_value_t = 100)]
+        limit: usize,
+        /// Do not shorten long texts.
+        #[arg(long)]
+        full: bool,
+        #[command(flatten)]
+        scope: Scope,
+        #[command(flatten)]
+        remote: Remote,
+    },
+    /// Run detection rules over stored events, and show the alerts that live detection would have raised.
+    #[command(after_help = "Examples:\n  \
+        holdfast events hunt --since 7d --only api_brute_force\n  \
+        holdfast events hunt --rules sigma/rules/linux --nested --pipeline ocsf --since 30d")]
+    Hunt {
+        /// A file of Sigma rules, or a folder of them; by default the node's own rules.
+        #[arg(long)]
+        rules: Option<PathBuf>,
+        /// Also read the folders inside the folder, as public rule packs need it.
+        #[arg(long, requires = "rules")]
+        nested: bool,
+        /// A pipeline that translates the rules: a file, or `ocsf` for the one that comes with the program. If
+        /// repeated, the pipelines apply in order.
+        #[arg(long, requires = "rules")]
+        pipeline: Vec<String>,
+        /// Show only alerts of this rule, given by id or name, even if it is in shadow. Can be repeated.
+        #[arg(long)]
+        only: Vec<String>,
+        #[command(flatten)]
+        scope: Scope,
+        #[command(flatten)]
+        remote: Remote,
+    },
+    /// Show what a node's archive holds of each tenant: size, days, retention and legal holds.
+    Status(Remote),
+    /// Read every file of an archive on this machine, without a node. Fails if a file is broken.
+    Check {
+        /// The node's data folder.
+        data: PathBuf,
+        /// Print JSON.
+        #[arg(long)]
+        json: bool,
+    },
+}
+
+/// The tenant and the time span of a query.
+#[derive(Args)]
+pub struct Scope {
+    /// The tenant whose events are read; by default your own. `*` means all tenants, if you may see them.
+    #[arg(long)]
+    tenant: Option<String>,
+    /// The length of the time span, such as 30m, 24h or 7d. It ends at --to.
+    #[arg(long, default_value = "24h", value_parser = parse_span)]
+    since: u64,
+    /// The start of the time span, such as 2026-11-24T03:00:00Z. Replaces --since.
+    #[arg(long)]
+    from: Option<jiff::Timestamp>,
+    /// The end of the time span; by default now.
+    #[arg(long)]
+    to: Option<jiff::Timestamp>,
+}
+
+impl Scope {
+    /// Returns the tenant, the start and the end.
+    fn parts(self) -> (Option<String>, Option<u64>, Option<u64>) {
+        let ms = |moment: jiff::Timestamp| moment.as_millisecond().max(0).cast_unsigned();
+        let to_ms = self.to.map_or(now_ms() + 1, ms);
+        (self.tenant, Some(self.from.map_or(to_ms.saturating_sub(self.since), ms)), Some(to_ms))
+    }
+}
+
+pub async fn run(command: Command) -> Result<()> {
+    match command {
+        Command::Search { terms, sql, limit, full, scope, remote } => {
+            let ((tenant, from_ms, to_ms), query) = (scope.parts(), sql.is_none().then(|| terms.join(" ")));
+            let search = EventSearch { tenant, from_ms, to_ms, query, sql, limit: Some(limit), ..Default::default() };
+            let client = remote.connect().await?;
+            searches::print(&remote, &client, client.post("/v1/events/search", &search).await?, full).await
+        }
+        Command::Hunt { rules, nested, pipeline, only, scope, remote } => {
+            let ((tenant, from_ms, to_ms), rules) =
+                (scope.parts(), rules.map(|path| read_rules(&path, nested)).transpose()?);
+            let pipelines = pipeline.iter().map(|name| read_pipeline(name)).collect::<Result<_>>()?;
+            let hunt = EventHunt { tenant, from_ms, to_ms, rules, pipelines, only, wait_ms: None };
+            let client = remote.connect().await?;
+            searches::print(&remote, &client, client.post("/v1/events/hunt", &hunt).await?, false).await
+        }
+        Command::Status(remote) => remote.print(&remote.connect().await?.get("/v1/events/archive").await?, status),
+        Command::Check { data, json } => check(&data, json),
+    }
+}
+
+/// Returns a pipeline as the API expects it: the name `ocsf`, or the text of a file.
+fn read_pipeline(name: &str) -> Result<String> {
+    if name == "ocsf" { Ok(name.to_owned()) } else { std::fs::read_to_string(name).with_context(|| name.to_owned()) }
+}
+
+/// Reads all rules of a file, or of the files in a folder. With `nested`, also reads the folders inside it.
+fn read_rules(path: &Path, nested: bool) -> Result<String> {
+    ensure!(
+        !path.join(PACKS_FILE).exists(),
+        "{}: its {PACKS_FILE} says how each pack is read, which a hunt cannot: name a folder of one pack and its \
+         --pipeline, or leave --rules out where the node has these rules",
+        path.display()
+    );
+    let (mut texts, mut waiting, mut size_bytes) = (Vec::new(), vec![path.to_owned()], 0);
+    while let Some(next) = waiting.pop() {
+        let name = next.display().to_string();
+        if next.is_dir() {
+            let entries = std::fs::read_dir(&next).with_context(|| name.clone())?;
+            let mut inside = entries.map(|entry| Ok(entry?.path())).collect::<Result<Vec<_>>>()?;
+            inside.retain(|path| if path.is_dir() { nested && !path.is_symlink() } else { is_rules(path) });
+            // Reversed, because the last one is read next. This keeps the order of names.
+            inside.sort();
+            waiting.extend(inside.into_iter().rev());
+            continue;
+        }
+        size_bytes += std::fs::metadata(&next).with_context(|| name.clone())?.len();
+        ensure!(
+            size_bytes <= RULES_BYTES_MAX,
+            "{name}: the rules of one hunt may have {RULES_BYTES_MAX} bytes: hunt in parts, or name rules of the node \
+             with --only"
+        );
+        texts.push(std::fs::read_to_string(&next).with_context(|| name)?);
+    }
+    ensure!(!texts.is_empty(), "{}: no rules", path.display());
+    Ok(texts.join("\n---\n"))
+}
+
+fn is_rules(path: &Path) -> bool {
+    path.extension().is_some_and(|ending| ending == "yml" || ending == "yaml")
+}
+
+fn status(view: ArchiveView) -> String {
+    let row = |one: &ArchiveTenant| {
+        cells![
+            one.tenant,
+            one.files,
+            one.rows,
+            one.size_bytes,
+            one.first_day,
+            one.last_day,
+            one.retention_days,
+            one.holds.join("; ")
+        ]
+    };
+    let header = ["tenant", "files", "events", "bytes", "first day", "last day", "retention days", "legal holds"];
+    let mut lines =
+        vec![format!("node {} ({})", view.node, view.region), show::table(header, view.tenants.iter().map(row))];
+    if view.size_bytes_max > 0 {
+        lines.push(format!(
+            "{} of {} bytes, {} events in no file yet",
+            view.size_bytes, view.size_bytes_max, view.open_rows
+        ));
+    }
+    lines.extend(view.broken.iter().map(|(file, reason)| format!("BROKEN {file}: {reason}")));
+    lines.join("\n")
+}
+
+fn check(data: &Path, json: bool) -> Result<()> {
+    let root = data.join("archive");
+    ensure!(root.is_dir(), "{}: there is no archive here", root.display());
+    let bar = ProgressBar::new_spinner();
+    let report = archive::check::check(&root, &files_of(data)?, |files| {
+        bar.set_message(format!("{files} files"));
+        bar.tick();
+        true
+    });
+    bar.finish_and_clear();
+    if json {
+        println!("{}", serde_json::to_string_pretty(&report)?);
+    } else {
+        for (file, reason) in &report.broken {
+            println!("BROKEN {file}: {reason}");
+        }
+        println!("{} files, {} events, {} bytes", report.files, report.rows, report.size_bytes);
+    }
+    if report.broken.is_empty() { Ok(()) } else { bail!("{} files are broken", report.broken.len()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rules_are_read_from_nested_folders_where_that_is_wanted() {
+        let folder = tempfile::tempdir().unwrap();
+        let inside = folder.path().join("linux/auditd");
+        std::fs::create_dir_all(&inside).unwrap();
+        for (path, text) in [("b.yml", "b"), ("a.yaml", "a"), ("README.md", "no"), ("linux/auditd/c.yml", "c")] {
+            std::fs::write(folder.path().join(path), text).unwrap();
+        }
+        assert_eq!(read_rules(folder.path(), false).unwrap(), "a\n---\nb");
+        assert_eq!(read_rules(folder.path(), true).unwrap(), "a\n---\nb\n---\nc");
+        assert!(read_rules(&folder.path().join("linux"), false).is_err(), "no rules is an error");
+        std::fs::write(inside.join("d.yml"), "x".repeat(RULES_BYTES_MAX as usize)).unwrap();
+        assert!(read_rules(folder.path(), true).unwrap_err().to_string().contains("in parts"));
+    }
+}

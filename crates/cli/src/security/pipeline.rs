@@ -1,0 +1,306 @@
+//! `holdfast pipeline`: checks, draws and tests a topology, and manages dead letters.
+
+use crate::host::root_key::files_of;
+use crate::terminal::prompt::Confirmation;
+use anyhow::{Context, Result, bail};
+use clap::{Args, Subcommand, ValueEnum};
+use node::intake;
+use pipeline::cases::{self, Case};
+use pipeline::dead::{self, DeadLetter, LetterId, Wanted};
+use pipeline::record::Record;
+use pipeline::runtime::dead_letters_folder;
+use pipeline::topology::graph::{self, draw};
+use pipeline::topology::{Finding, Topology};
+use serde_json::json;
+use std::path::{Path, PathBuf};
+
+/// Commands for a topology and its dead letters.
+#[derive(Subcommand)]
+pub enum Command {
+    /// Check a topology. Lists every error with its line and what to do about it, and fails if there are any.
+    Check {
+        /// The topology file.
+        file: PathBuf,
+        /// Do not check the secrets and certificates that the topology names, because this machine does not have them.
+        #[arg(long)]
+        without_secrets: bool,
+        /// Print JSON.
+        #[arg(long)]
+        json: bool,
+    },
+    /// Draw a topology.
+    Graph {
+        /// The topology file.
+        file: PathBuf,
+        /// The format of the drawing.
+        #[arg(long, value_enum, default_value = "text")]
+        format: Format,
+    },
+    /// Run the tests in a topology and in the `.test.toml` files beside it. Fails if a test fails.
+    Test {
+        /// The topology file.
+        file: PathBuf,
+        /// Print JSON.
+        #[arg(long)]
+        json: bool,
+    },
+    /// Manage dead letters: events that could not be processed.
+    #[command(subcommand)]
+    DeadLetters(DeadLettersCommand),
+}
+
+/// The format of a drawing.
+#[derive(Clone, Copy, ValueEnum)]
+pub enum Format {
+    /// Plain text, with a line for each component.
+    Text,
+    /// Mermaid, for documents.
+    Mermaid,
+    /// Dot, for Graphviz.
+    Dot,
+}
+
+/// Commands for dead letters.
+#[derive(Subcommand)]
+pub enum DeadLettersCommand {
+    /// List dead letters, the oldest first.
+    List {
+        #[command(flatten)]
+        chosen: Chosen,
+        /// Print JSON.
+        #[arg(long)]
+        json: bool,
+    },
+    /// Show dead letters in full.
+    Show {
+        #[command(flatten)]
+        chosen: Chosen,
+    },
+    /// Let the running node process dead letters again, beginning with the component that failed.
+    Replay {
+        #[command(flatten)]
+        chosen: Chosen,
+    },
+    /// Delete dead letters.
+    Delete {
+        #[command(flatten)]
+        confirmation: Confirmation,
+        #[command(flatten)]
+        chosen: Chosen,
+    },
+}
+
+/// A selection of dead letters.
+#[derive(Args)]
+pub struct Chosen {
+    /// The ids of the dead letters, as `list` shows them.
+    ids: Vec<LetterId>,
+    /// The node's data folder.
+    #[arg(long)]
+    data: PathBuf,
+    /// Only dead letters of this component.
+    #[arg(long)]
+    component: Option<String>,
+    /// Only dead letters with this reason, given by its short code.
+    #[arg(long)]
+    reason: Option<String>,
+    /// Select all dead letters. Needed if neither ids nor filters are given, except for `list`.
+    #[arg(long)]
+    all: bool,
+}
+
+/// Runs a command.
+pub fn run(command: &Command) -> Result<()> {
+    match command {
+        Command::Check { file, without_secrets, json } => check(file, !without_secrets, *json),
+        Command::Graph { file, format } => {
+            let format = match format {
+                Format::Text => graph::Format::Text,
+                Format::Mermaid => graph::Format::Mermaid,
+                Format::Dot => graph::Format::Dot,
+            };
+            print!("{}", draw(&sound(file)?, format));
+            Ok(())
+        }
+        Command::Test { file, json } => test(file, *json),
+        Command::DeadLetters(command) => dead_letters(command),
+    }
+}
+
+fn read(file: &Path) -> Result<(Topology, Vec<Finding>)> {
+    let name = file.display().to_string();
+    let text = std::fs::read_to_string(file).with_context(|| name.clone())?;
+    let folder = file.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    Ok(Topology::read(&name, &text, folder.to_owned()))
+}
+
+/// Reads a topology. Prints its errors and fails if there are any.
+fn sound(file: &Path) -> Result<Topology> {
+    let (topology, findings) = read(file)?;
+    refuse(&findings)?;
+    Ok(topology)
+}
+
+fn refuse(findings: &[Finding]) -> Result<()> {
+    for finding in findings {
+        eprintln!("{finding}");
+    }
+    if findings.is_empty() { Ok(()) } else { bail!("the topology has {} errors", findings.len()) }
+}
+
+fn check(file: &Path, looks: bool, as_json: bool) -> Result<()> {
+    let (topology, mut findings) = read(file)?;
+    if looks && findings.is_empty() {
+        findings = intake::look(&topology, &file.display().to_string());
+    }
+    let (sources, transforms, sinks) = (topology.sources.len(), topology.transforms.len(), topology.sinks.len());
+    if as_json {
+        let report = json!({"findings": findings, "sources": sources, "transforms": transforms, "sinks": sinks});
+        println!("{}", serde_json::to_string_pretty(&report)?);
+    } else {
+        findings.iter().for_each(|finding| println!("{finding}"));
+        println!("{}: {sources} sources, {transforms} transforms, {sinks} sinks", file.display());
+    }
+    if findings.is_empty() { Ok(()) } else { bail!("the topology has {} errors", findings.len()) }
+}
+
+fn test(file: &Path, as_json: bool) -> Result<()> {
+    let topology = sound(file)?;
+    let mut tests: Vec<(String, Vec<Case>)> = vec![(file.display().to_string(), topology.tests.clone())];
+    for path in beside(file)? {
+        let name = path.display().to_string();
+        let text = std::fs::read_to_string(&path).with_context(|| name.clone())?;
+        let (cases, findings) = cases::read(&name, &text);
+        refuse(&findings)?;
+        tests.push((name, cases));
+    }
+    let (mut passed, mut failed, mut reports) = (0, 0, Vec::new());
+    for (name, cases) in &tests {
+        let report = cases::run(&topology, cases)?;
+        passed += report.passed;
+        failed += report.failed;
+        if !as_json {
+            for failure in &report.failures {
+                println!("FAILED {name}:{}: {}", failure.line, failure.name);
+                failure.differences.iter().for_each(|difference| println!("  {difference}"));
+            }
+        }
+        reports.push(json!({"file": name, "report": report}));
+    }
+    if as_json {
+        println!("{}", serde_json::to_string_pretty(&reports)?);
+    } else {
+        println!("{passed} passed, {failed} failed");
+    }
+    if failed == 0 { Ok(()) } else { bail!("{failed} tests failed") }
+}
+
+/// Returns the test files that belong to `a.toml`: `a.test.toml`, `a.more.test.toml` and so on.
+fn beside(file: &Path) -> Result<Vec<PathBuf>> {
+    let folder = file.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let stem = file.file_stem().and_then(|stem| stem.to_str()).context("the topology's name is not UTF-8")?;
+    let mut found = Vec::new();
+    for entry in std::fs::read_dir(folder).with_context(|| folder.display().to_string())? {
+        let path = entry?.path();
+        let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
+        if name.strip_prefix(stem).is_some_and(|rest| rest.starts_with('.') && rest.ends_with(".test.toml")) {
+            found.push(path);
+        }
+    }
+    found.sort();
+    Ok(found)
+}
+
+fn dead_letters(command: &DeadLettersCommand) -> Result<()> {
+    match command {
+        DeadLettersCommand::List { chosen, json } => {
+            let letters = chosen.find(true)?;
+            chosen.record(&letters)?;
+            if *json {
+                let all: Vec<_> = letters.iter().map(|(id, letter)| json!({"id": id, "letter": letter})).collect();
+                println!("{}", serde_json::to_string_pretty(&all)?);
+                return Ok(());
+            }
+            let mut table = comfy_table::Table::new();
+            table.set_header(["id", "when", "component", "reason", "begins"]);
+            for (id, letter) in &letters {
+                let when = jiff::Timestamp::from_millisecond(letter.at_ms.cast_signed()).map(|time| time.to_string());
+                let begins = beginning(letter);
+                let component = letter.component.to_string();
+                table.add_row([id.to_string(), when.unwrap_or_default(), component, letter.reason.clone(), begins]);
+            }
+            println!("{table}\n{} dead letters", letters.len());
+            Ok(())
+        }
+        DeadLettersCommand::Show { chosen } => {
+            let letters = chosen.find(false)?;
+            chosen.record(&letters)?;
+            for (_, letter) in letters {
+                println!("{}", serde_json::to_string_pretty(&letter)?);
+            }
+            Ok(())
+        }
+        DeadLettersCommand::Replay { chosen } => {
+            let letters = chosen.find(false)?;
+            let count = dead::replay(&chosen.folder(), &files_of(&chosen.data)?, &letters, &caller())?;
+            println!("{count} are replayed; {} are samples and stay", letters.len() - count);
+            Ok(())
+        }
+        DeadLettersCommand::Delete { chosen, confirmation } => {
+            let ids: Vec<LetterId> = chosen.find(false)?.into_iter().map(|(id, _)| id).collect();
+            confirmation.ask(&format!("Delete {} dead letters", ids.len()))?;
+            dead::drop_letters(&chosen.folder(), &files_of(&chosen.data)?, &ids, &caller())?;
+            println!("{} dropped", ids.len());
+            Ok(())
+        }
+    }
+}
+
+/// Returns the user id of the caller for the record.
+fn caller() -> String {
+    use std::os::unix::fs::MetadataExt as _;
+    std::fs::metadata("/proc/self").map_or_else(|_| "somebody".to_owned(), |own| format!("uid {}", own.uid()))
+}
+
+/// Returns the first characters of the event, without control characters.
+fn beginning(letter: &DeadLetter) -> String {
+    let Ok(record) = Record::try_from(letter.event.clone()) else { return String::new() };
+    let text = match &record.fields {
+        Some(fields) if record.raw.is_empty() => json!(fields).to_string(),
+        _ => String::from_utf8_lossy(&record.raw).into_owned(),
+    };
+    text.chars().take(60).map(|character| if character.is_control() { ' ' } else { character }).collect()
+}
+
+impl Chosen {
+    fn folder(&self) -> PathBuf {
+        dead_letters_folder(&intake::folder(&self.data))
+    }
+
+    /// Records that letters are shown; the node writes it to the audit log.
+    fn record(&self, letters: &[(LetterId, DeadLetter)]) -> Result<()> {
+        let folder = self.folder();
+        dead::show(&folder, &files_of(&self.data)?, letters, &caller())
+            .with_context(|| format!("{}: nothing is shown without a record of it", folder.display()))
+    }
+
+    fn find(&self, all_by_default: bool) -> Result<Vec<(LetterId, DeadLetter)>> {
+        let is_narrowed = !self.ids.is_empty() || self.component.is_some() || self.reason.is_some();
+        if !is_narrowed && !self.all && !all_by_default {
+            bail!("no dead letters are selected: give ids, --component, --reason or --all");
+        }
+        let folder = self.folder();
+        let (mut letters, unreadable) =
+            dead::list(&folder, &files_of(&self.data)?).with_context(|| folder.display().to_string())?;
+        if unreadable > 0 {
+            eprintln!("holdfast: {unreadable} lines cannot be read");
+        }
+        if let Some(missing) = self.ids.iter().find(|id| letters.iter().all(|(found, _)| found != *id)) {
+            bail!("there is no dead letter {missing}");
+        }
+        let ids = Some(self.ids.iter().copied().collect()).filter(|_| !self.ids.is_empty());
+        let wanted = Wanted { ids, component: self.component.clone(), code: self.reason.clone() };
+        letters.retain(|letter| wanted.has(letter));
+        Ok(letters)
+    }
+}

@@ -1,0 +1,156 @@
+//! The rules and the events that the commands without a cluster read.
+
+use anyhow::{Context as _, Result, bail};
+use bytes::Bytes;
+use clap::{Args, ValueEnum};
+use detection::packs;
+use detection::rules::{RuleSet, load_tree};
+use detection::sigma::{Pipeline, RuleError};
+use detection::source::{ndjson, text};
+use detection::{Position, RawEvent, SourceKind};
+use pipeline::source::Last;
+use serde::Serialize;
+use std::io::Read as _;
+use std::path::{Path, PathBuf};
+
+/// The maximum size of the events that are read, in bytes.
+const EVENTS_BYTES_MAX: u64 = 1 << 30;
+
+/// The rules that a command works on.
+#[derive(Args)]
+pub struct Rules {
+    /// A folder of Sigma rules, a folder with a `packs.toml`, or a `packs.toml` file.
+    #[arg(value_name = "RULES")]
+    folder: PathBuf,
+    /// Also read the folders inside the folder, as public rule packs need it.
+    #[arg(long)]
+    nested: bool,
+    /// A pipeline that translates the rules: a file, or `ocsf` for the one that comes with the program. If repeated,
+    /// the pipelines apply in order.
+    #[arg(long)]
+    pipeline: Vec<String>,
+    /// Only use the rules that apply to this tenant's events, according to `packs.toml`.
+    #[arg(long)]
+    tenant: Option<String>,
+    /// Print JSON.
+    #[arg(long)]
+    json: bool,
+}
+
+/// Events, one on each line.
+#[derive(Args)]
+pub struct Events {
+    /// The file with the events; by default standard input.
+    #[arg(long)]
+    pub events: Option<PathBuf>,
+    /// The format of each line.
+    #[arg(long, value_enum, default_value = "json")]
+    pub format: Format,
+}
+
+/// The format of a line of events.
+#[derive(Clone, Copy, ValueEnum)]
+pub enum Format {
+    /// A JSON object.
+    Json,
+    /// A syslog message, RFC 5424 or RFC 3164.
+    Syslog,
+    /// An entry of the audit log.
+    Audit,
+}
+
+impl Rules {
+    pub fn load(&self) -> Result<(RuleSet, Vec<RuleError>)> {
+        let (rules, errors) = if self.nested || !self.pipeline.is_empty() {
+            anyhow::ensure!(
+                self.folder.is_dir(),
+                "{}: a packs.toml takes neither --nested nor --pipeline",
+                self.folder.display()
+            );
+            load_tree(&self.folder, &self.pipeline()?)
+        } else {
+            packs::load(&self.folder)?
+        };
+        match &self.tenant {
+            Some(tenant) => Ok((rules.for_tenant(tenant), errors)),
+            None => Ok((rules, errors)),
+        }
+    }
+
+    fn pipeline(&self) -> Result<Pipeline> {
+        let mut pipeline = Pipeline::default();
+        for name in &self.pipeline {
+            let next = if name == "ocsf" {
+                Pipeline::ocsf()
+            } else {
+                let text = std::fs::read_to_string(name).with_context(|| name.clone())?;
+                Pipeline::read(&name.as_str().into(), &text)?
+            };
+            pipeline = pipeline.then(next);
+        }
+        Ok(pipeline)
+    }
+
+    /// Returns the folder that contains the rules or their `packs.toml`.
+    pub fn home(&self) -> &Path {
+        if self.folder.is_file() { self.folder.parent().unwrap_or(Path::new("")) } else { &self.folder }
+    }
+
+    /// Loads the rules. Prints the errors of refused documents, and fails if no rule is left.
+    pub fn load_all(&self) -> Result<RuleSet> {
+        self.load_and_count().map(|(rules, _)| rules)
+    }
+
+    /// Does the same, and also returns the number of refused documents.
+    pub fn load_and_count(&self) -> Result<(RuleSet, usize)> {
+        let (rules, errors) = self.load()?;
+        for error in &errors {
+            eprintln!("holdfast: {error}");
+        }
+        if rules.rules().is_empty() {
+            bail!("{}: no rule could be loaded", self.folder.display())
+        }
+        Ok((rules, errors.len()))
+    }
+
+    /// Prints the report as JSON if `--json` was given. Returns whether it did.
+    pub fn printed(&self, report: &impl Serialize) -> Result<bool> {
+        if self.json {
+            println!("{}", serde_json::to_string_pretty(report)?);
+        }
+        Ok(self.json)
+    }
+}
+
+impl Events {
+    /// Reads the events as a source would deliver them.
+    pub fn read(&self) -> Result<Vec<RawEvent>> {
+        let mut text = Vec::new();
+        let name = self.events.as_ref().map_or_else(|| "standard input".to_owned(), |path| path.display().to_string());
+        let read = match &self.events {
+            Some(path) => std::fs::File::open(path).and_then(|file| file.take(EVENTS_BYTES_MAX).read_to_end(&mut text)),
+            None => std::io::stdin().lock().take(EVENTS_BYTES_MAX).read_to_end(&mut text),
+        };
+        read.with_context(|| name.clone())?;
+        let source = match self.format {
+            Format::Json => SourceKind::Ndjson,
+            Format::Syslog => SourceKind::Syslog,
+            Format::Audit => SourceKind::Audit,
+        };
+        let received_ms = jiff::Timestamp::now().as_millisecond().cast_unsigned();
+        let text = text::whole(text.into());
+        let events: Vec<Bytes> = if source == SourceKind::Ndjson {
+            ndjson::read(&text, usize::MAX).into_iter().map(|found| found.bytes).collect()
+        } else {
+            let lines = text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii).filter(|line| !line.is_empty());
+            let mut last = Last::default();
+            lines.flat_map(|line| last.said(text.slice_ref(line))).collect()
+        };
+        // The position makes identical lines separate events, as it does for live sources.
+        let raw = |(sequence, bytes)| {
+            let position = Some(Position { stream: "events".into(), sequence });
+            RawEvent { source, received_ms, position, bytes }
+        };
+        Ok((0..).zip(events).map(raw).collect())
+    }
+}

@@ -1,0 +1,132 @@
+//! `holdfast rules list|show|promote`: the rules that a cluster has loaded, and their rollout.
+
+use crate::connection::Remote;
+use crate::terminal::show::{self, cells, list, plain, text, time};
+use api::types::{ChargeRule, RuleDetail, RuleList, RuleView, WouldRaise};
+use clap::Subcommand;
+use holdfast_client::encode;
+
+const PATH: &str = "/v1/detection/rules";
+
+#[derive(Subcommand)]
+pub enum Command {
+    /// List the rules that a node has loaded, with the status of each.
+    List(Remote),
+    /// Show a rule of the cluster: its purpose, its rollout, the alerts that it would have raised, and its runbook.
+    Show {
+        /// The rule's id or name.
+        rule: String,
+        #[command(flatten)]
+        remote: Remote,
+    },
+    /// Make a rule in shadow mode active now, so that it raises alerts. Its alert rate is still watched.
+    Promote {
+        /// The rule's id or name.
+        rule: String,
+        /// The reason, for the audit log.
+        #[arg(long, alias = "why")]
+        reason: Option<String>,
+        #[command(flatten)]
+        remote: Remote,
+    },
+}
+
+pub async fn run(command: &Command) -> anyhow::Result<()> {
+    match command {
+        Command::List(remote) => {
+            remote.print(&remote.connect().await?.pages(PATH, usize::MAX, |page: RuleList| page.next).await?, table)
+        }
+        Command::Show { rule, remote } => {
+            remote.print(&remote.connect().await?.get(&format!("{PATH}/{}", encode(rule))).await?, describe)
+        }
+        Command::Promote { rule, reason, remote } => {
+            let (path, body) = (format!("{PATH}/{}/charge", encode(rule)), ChargeRule { why: reason.clone() });
+            remote.print(&remote.connect().await?.post(&path, &body).await?, promoted)
+        }
+    }
+}
+
+fn name(rule: &RuleView) -> &str {
+    rule.name.as_ref().unwrap_or(&rule.id)
+}
+
+fn promoted(rule: RuleView) -> String {
+    let name = name(&rule);
+    plain(&match &rule.trial {
+        Some(trial) if trial.phase == "shadow" => {
+            format!("{name} becomes active within seconds: holdfast rules show {name}")
+        }
+        _ => format!("{name} is {}.", status(&rule)),
+    })
+}
+
+/// Formats a rule's status, with the end of the rollout's phase. The API's words are released, and translated here.
+fn status(rule: &RuleView) -> String {
+    let status = rule.status.replace("in charge", "active").replace("on trial", "in rollout");
+    match &rule.trial {
+        Some(trial) if !status.starts_with("not known") => format!("{status} until {}", time(trial.until_ms)),
+        _ => status,
+    }
+}
+
+fn describe(detail: RuleDetail) -> String {
+    let rule = &detail.rule;
+    let mut lines = vec![format!("{} ({}, {})", rule.title, text(&rule.level), status(rule))];
+    lines.push(rule.name.as_ref().map_or_else(|| rule.id.clone(), |name| format!("{name}, id {}", rule.id)));
+    lines.extend(detail.description.iter().flat_map(|text| text.lines()).map(str::to_owned));
+    if let Some(trial) = &rule.trial {
+        let verb = if trial.phase == "shadow" { "would have raised" } else { "raised" };
+        let allowed = trial.allowed.map_or("not known yet".to_owned(), |allowed| allowed.to_string());
+        lines.push(format!(
+            "Since {} it {verb} {} alerts; allowed so far: {allowed}.",
+            time(trial.since_ms),
+            trial.alerts
+        ));
+    }
+    let row =
+        |one: &WouldRaise| cells![time(one.last_ms), one.events, list(one.concerned.iter().map(|one| &one.entity))];
+    let rows = detail.would_raise.iter().map(row);
+    let raised =
+        show::section("The first alerts that it would have raised", ["last event", "events", "entities"], rows);
+    let runbook = detail.runbook_text.or(detail.runbook.map(|runbook| format!("Runbook: {runbook}")));
+    let runbook = runbook.map(|text| format!("\n\n{}", show::lines(text.lines())));
+    show::lines(lines) + &raised + &runbook.unwrap_or_default()
+}
+
+fn table(found: RuleList) -> String {
+    let row = |one: &RuleView| {
+        let (owner, output) =
+            (one.tenant.as_ref().unwrap_or(&one.audience), if one.alerts { "alerts" } else { "feeds others" });
+        cells![name(one), one.title, one.level, one.kind, owner, output, status(one)]
+    };
+    let header = ["rule", "title", "level", "kind", "owner", "output", "status"];
+    show::table_or("There are no rules.", header, found.rules.iter().map(row))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sample::of;
+    use serde_json::json;
+
+    #[test]
+    fn a_rule_is_shown_with_its_rollout_and_its_runbook() {
+        let rule = json!({
+            "id": "5b0c8a4e", "name": "sudo_downloader", "title": "T", "level": "high", "status": "on trial in shadow",
+            "description": "Why\u{1b}[2J.\nMore.", "runbook": "runbooks/a.md", "runbook_text": "# Do\nthis\u{1b}",
+            "trial": {"phase": "shadow", "since_ms": 0, "until_ms": 3_600_000, "alerts": 2, "allowed": 20},
+            "would_raise": [{"last_ms": 0, "events": 3, "concerned": [{"entity": "user:ann", "events": 3}]}],
+        });
+        let shown = describe(of(rule.clone()));
+        for expect in
+            ["sudo_downloader, id 5b0c8a4e", "until 1970-01-01T01:00:00Z", "would have raised 2", "user:ann", "# Do"]
+        {
+            assert!(shown.contains(expect), "{expect}: {shown}");
+        }
+        assert!(!shown.contains('\u{1b}') && shown.contains("\nMore."));
+        assert!(
+            table(of(json!({"rules": [rule]}))).contains("sudo_downloader") && promoted(of(rule)).contains("within")
+        );
+        assert_eq!(table(of(json!({}))), "There are no rules.");
+    }
+}

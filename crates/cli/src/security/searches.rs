@@ -1,0 +1,166 @@
+//! `holdfast searches`: the jobs that run searches and hunts, their progress and their results.
+
+use crate::connection::{Client, Remote, Response};
+use crate::terminal::show::{self, cells, message, plain, text, time, when};
+use anyhow::{Context as _, Result, bail, ensure};
+use api::types::{JobList, JobState, JobView};
+use clap::Subcommand;
+use detection::Alert;
+use holdfast_client::encode;
+use indicatif::{ProgressBar, ProgressStyle};
+use serde_json::Value;
+use std::time::Duration;
+
+/// The time between two requests for a job's state.
+const POLL: Duration = Duration::from_millis(300);
+/// The number of rows on one page.
+const PAGE_ROWS: usize = 1000;
+/// The maximum length of a table cell, in characters.
+const CELL_CHARACTERS_MAX: usize = 60;
+/// The same for columns with messages.
+const MESSAGE_CHARACTERS_MAX: usize = 240;
+/// The columns that are shown for a search by terms.
+const COLUMNS: [&str; 8] = ["time", "tenant", "operation", "status", "user_name", "src_address", "host", "message"];
+
+#[derive(Subcommand)]
+pub enum Command {
+    /// List the searches and hunts that are running or ended within the last hour.
+    List,
+    /// Wait for a search or hunt, and print its result.
+    Show {
+        /// The id, as `list` shows it.
+        id: String,
+    },
+    /// Cancel a running search or hunt, or discard the result of one that has ended.
+    Cancel {
+        /// The id, as `list` shows it.
+        id: String,
+    },
+}
+
+pub async fn run(remote: &Remote, command: Command) -> Result<()> {
+    let client = remote.connect().await?;
+    match command {
+        Command::List => remote.print(&client.get("/v1/events/jobs").await?, |found: JobList| {
+            let row = |job: JobView| {
+                let files = format!("{} of {}", job.files_done, job.files_total);
+                cells![
+                    job.id,
+                    job.kind,
+                    job.state,
+                    job.tenant,
+                    cell("query", &job.question, false),
+                    files,
+                    job.rows_matched
+                ]
+            };
+            show::table(["id", "kind", "state", "tenant", "query", "files", "found"], found.jobs.into_iter().map(row))
+        }),
+        Command::Show { id } => print(remote, &client, page(&client, &id, 0).await?, false).await,
+        Command::Cancel { id } => client.delete(&path(&id)).await.map(drop),
+    }
+}
+
+fn path(id: &str) -> String {
+    format!("/v1/events/jobs/{}", encode(id))
+}
+
+async fn page(client: &Client, id: &str, after: usize) -> Result<Response> {
+    client.get(&format!("{}?after={after}&limit={PAGE_ROWS}", path(id))).await
+}
+
+/// Waits until a job has ended, and shows its progress. Ctrl-C cancels the job.
+async fn follow(client: &Client, mut response: Response) -> Result<Response> {
+    let bar =
+        ProgressBar::new(0).with_style(ProgressStyle::with_template("{bar:30} {pos}/{len} files, {msg} [{elapsed}]")?);
+    while let job @ JobView { state: JobState::Running, .. } = response.read()? {
+        bar.set_length(job.files_total);
+        bar.set_position(job.files_done);
+        bar.set_message(format!("{} read, {} found", job.rows_read, job.rows_matched));
+        tokio::select! {
+            biased;
+            _ = tokio::signal::ctrl_c() => {
+                bar.finish_and_clear();
+                client.delete(&path(&job.id)).await?;
+                bail!("cancelled");
+            }
+            () = tokio::time::sleep(POLL) => {}
+        }
+        response = page(client, &job.id, 0).await?;
+    }
+    bar.finish_and_clear();
+    Ok(response)
+}
+
+/// Waits for a job, and prints all pages of its result. With `full`, long texts are not shortened.
+pub async fn print(remote: &Remote, client: &Client, started: Response, full: bool) -> Result<()> {
+    let mut response = follow(client, started).await?;
+    let mut job: JobView = response.read()?;
+    ensure!(job.state == JobState::Done, "{}: {}", text(&job.state), text(&job.problem));
+    let mut rows = std::mem::take(&mut job.rows);
+    while let Some(after) = job.next {
+        response = page(client, &job.id, after).await?;
+        job = response.read()?;
+        rows.append(&mut job.rows);
+    }
+    if remote.json {
+        response.0["rows"] = rows.into();
+        return remote.print(&response, |_: Value| String::new());
+    }
+    let (count, columns) = (rows.len(), job.columns.iter().map(String::as_str).collect::<Vec<_>>());
+    if job.kind == "hunt" {
+        println!("{}", alerts(&Response(rows.into()).read::<Vec<Alert>>().context("the alerts of the hunt")?));
+    } else if COLUMNS.iter().all(|column| columns.contains(column)) {
+        // A search by terms returns every column. People get the most useful ones.
+        rows.iter_mut().for_each(|row| row["message"] = message(row).into());
+        println!("{}", table(&COLUMNS, &rows, full));
+    } else {
+        println!("{}", table(&columns, &rows, full));
+    }
+    println!("{count} found{}; {} events read", when(job.truncated, " (there are more)"), job.rows_read);
+    job.notes.iter().for_each(|note| println!("{}", plain(note)));
+    for (file, reason) in &job.broken {
+        eprintln!("holdfast: skipped a broken file, events may be missing: {file}: {reason}");
+    }
+    Ok(())
+}
+
+fn alerts(alerts: &[Alert]) -> String {
+    let row = |alert: &Alert| {
+        let group: Vec<&str> = alert.group_key.values().map(String::as_str).collect();
+        let id: String = text(&alert.id).chars().take(16).collect();
+        cells![time(alert.last_ms), alert.severity, *alert.rule.title, group.join(" "), alert.events.len(), id]
+    };
+    show::table(["last event", "severity", "rule", "group", "events", "alert"], alerts.iter().map(row))
+}
+
+fn cell(column: &str, text: &str, full: bool) -> String {
+    let most = match column {
+        _ if full => usize::MAX,
+        "message" | "raw" | "fields" => MESSAGE_CHARACTERS_MAX,
+        _ => CELL_CHARACTERS_MAX,
+    };
+    text.char_indices().nth(most).map_or_else(|| plain(text), |(end, _)| plain(&text[..end]) + "…")
+}
+
+fn table(columns: &[&str], rows: &[Value], full: bool) -> String {
+    let mut table = show::frame(columns.iter().copied());
+    // The table is as wide as the terminal. Longer cells are wrapped.
+    table.set_content_arrangement(comfy_table::ContentArrangement::Dynamic);
+    let flat = |value: &Value| value.as_array().map_or_else(|| text(value), show::list);
+    for row in rows {
+        table.add_row(columns.iter().map(|name| cell(name, &flat(&row[*name]), full)));
+    }
+    table.to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn events_cannot_move_the_cursor_of_a_terminal() {
+        let row = serde_json::json!({"message": "a\u{1b}[2Jb"});
+        assert!(!table(&["message"], &[row], false).contains('\u{1b}'));
+    }
+}

@@ -1,0 +1,78 @@
+//! Prompts on a terminal. A command whose standard input is no terminal never waits for one.
+
+use anyhow::{Result, bail, ensure};
+use clap::Args;
+use ratatui::crossterm::event::{self, Event, KeyCode, KeyModifiers};
+use ratatui::crossterm::terminal::{disable_raw_mode, enable_raw_mode};
+use std::io::IsTerminal as _;
+
+/// The option of commands that cannot be undone.
+#[derive(Args)]
+pub struct Confirmation {
+    /// Do not ask for confirmation.
+    #[arg(long)]
+    yes: bool,
+}
+
+/// The option of commands that need credentials.
+#[derive(Args)]
+pub struct Secrets {
+    /// Fail if a password or a code is missing, instead of prompting for it.
+    #[arg(long)]
+    no_prompt: bool,
+}
+
+impl Confirmation {
+    /// Asks on a terminal whether to do something. Fails unless the answer is yes.
+    pub fn ask(&self, action: &str) -> Result<()> {
+        if !self.yes && std::io::stdin().is_terminal() {
+            let answer = line(&format!("{action}? This cannot be undone. [y/N]"))?.to_lowercase();
+            ensure!(answer == "y" || answer == "yes", "cancelled; nothing was changed");
+        }
+        Ok(())
+    }
+}
+
+impl Secrets {
+    /// Returns whether a person can be prompted.
+    pub fn can_prompt(&self) -> bool {
+        !self.no_prompt && std::io::stdin().is_terminal()
+    }
+
+    /// Returns the given secret, or reads one without echo. `option` is the other way to give it.
+    pub fn get(&self, given: Option<&str>, label: &str, option: &str) -> Result<String> {
+        if let Some(given) = given {
+            return Ok(given.to_owned());
+        }
+        ensure!(self.can_prompt(), "the {} is missing: set {option}", label.to_lowercase());
+        enable_raw_mode()?;
+        eprint!("{label}: ");
+        let typed = keys();
+        disable_raw_mode()?;
+        eprintln!();
+        typed
+    }
+}
+
+/// Reads a line from standard input, after a prompt on standard error.
+pub fn line(prompt: &str) -> Result<String> {
+    eprint!("{prompt} ");
+    let mut line = String::new();
+    std::io::stdin().read_line(&mut line)?;
+    Ok(line.trim().to_owned())
+}
+
+fn keys() -> Result<String> {
+    let mut typed = String::new();
+    loop {
+        let Event::Key(key) = event::read()? else { continue };
+        match (key.code, key.modifiers.contains(KeyModifiers::CONTROL)) {
+            (KeyCode::Enter, _) | (KeyCode::Char('j'), true) => return Ok(typed),
+            (KeyCode::Char('c' | 'd'), true) => bail!("cancelled"),
+            (KeyCode::Char('u'), true) => typed.clear(),
+            (KeyCode::Backspace, _) | (KeyCode::Char('h'), true) => drop(typed.pop()),
+            (KeyCode::Char(character), false) => typed.push(character),
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,216 @@
+//! Formats values for people: times, durations, short ids and tables.
+
+pub use node::duration::{parse_span, span};
+
+use anyhow::{Context, bail};
+use api::types::About;
+use model::time::Clock as _;
+use node::world::SystemClock;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+/// The length of a shortened id. It is long enough to tell incidents apart.
+const ID_CHARACTERS: usize = 8;
+
+/// Returns the cells of a row: each value as [`text`] formats it.
+macro_rules! cells {
+    ($($value:expr),* $(,)?) => { [$($crate::terminal::show::text(&$value)),*] };
+}
+pub(crate) use cells;
+
+/// Returns the current time in Unix milliseconds.
+pub fn now_ms() -> u64 {
+    SystemClock::new().wall_ms()
+}
+
+/// Formats a value as the API spells it: a text without quotes, null as an empty text, anything else as JSON.
+pub fn text(value: &(impl Serialize + ?Sized)) -> String {
+    match serde_json::to_value(value).unwrap_or_default() {
+        Value::Null => String::new(),
+        Value::String(text) => text,
+        other => other.to_string(),
+    }
+}
+
+/// Parses a word of the API, such as a severity.
+pub fn word<T: DeserializeOwned>(text: &str) -> serde_json::Result<T> {
+    serde_json::from_value(text.into())
+}
+
+/// Parses `NAME=VALUE`.
+pub fn pair(text: &str) -> anyhow::Result<(String, String)> {
+    let (name, value) = text.split_once('=').filter(|(name, _)| !name.is_empty()).context("expected NAME=VALUE")?;
+    Ok((name.to_owned(), value.to_owned()))
+}
+
+/// Shortens an id.
+pub fn short(id: &(impl Serialize + ?Sized)) -> String {
+    text(id).chars().take(ID_CHARACTERS).collect()
+}
+
+/// Returns the only id that begins with a prefix. `kind` names the objects in errors.
+pub fn complete(kind: &str, prefix: &str, ids: impl Iterator<Item = String>) -> anyhow::Result<String> {
+    match ids.filter(|id| id.starts_with(prefix)).collect::<Vec<_>>().as_slice() {
+        [one] => Ok(one.clone()),
+        [] => bail!("no {kind}'s id begins with '{prefix}': give the whole id"),
+        several => bail!("'{prefix}' is ambiguous: {}", several.join(", ")),
+    }
+}
+
+/// Formats Unix milliseconds as UTC, to the second; `None` as an empty text.
+pub fn time(ms: impl Into<Option<u64>>) -> String {
+    let at = ms.into().and_then(|ms| jiff::Timestamp::from_second((ms / 1_000).cast_signed()).ok());
+    at.map(|at| at.to_string()).unwrap_or_default()
+}
+
+/// Formats the time left until a deadline, or the time since it passed; `None` as an empty text.
+pub fn left(due_ms: impl Into<Option<u64>>, now_ms: u64) -> String {
+    match due_ms.into() {
+        Some(due_ms) if due_ms >= now_ms => format!("in {}", span(due_ms - now_ms)),
+        Some(due_ms) => format!("OVERDUE {}", span(now_ms - due_ms)),
+        None => String::new(),
+    }
+}
+
+/// Parses an RFC 3339 time such as `2026-03-02T09:00:00Z` into Unix milliseconds.
+pub fn parse_time(text: &str) -> anyhow::Result<u64> {
+    let at: jiff::Timestamp =
+        text.parse().with_context(|| format!("'{text}' is not a time such as 2026-03-02T09:00:00Z"))?;
+    u64::try_from(at.as_millisecond()).with_context(|| format!("'{text}' is before 1970"))
+}
+
+/// Replaces control characters with spaces, so that text from outside cannot control the terminal or add lines.
+pub fn plain(text: &str) -> String {
+    text.chars().map(|character| if character.is_control() { ' ' } else { character }).collect()
+}
+
+/// Joins lines, without control characters.
+pub fn lines(lines: impl IntoIterator<Item = impl AsRef<str>>) -> String {
+    lines.into_iter().map(|line| plain(line.as_ref())).collect::<Vec<_>>().join("\n")
+}
+
+/// Joins values with commas.
+pub fn list(values: impl IntoIterator<Item = impl Serialize>) -> String {
+    values.into_iter().map(|value| text(&value)).collect::<Vec<_>>().join(", ")
+}
+
+/// Returns the text if the condition holds, and else an empty one.
+pub fn when(condition: bool, text: &str) -> &str {
+    if condition { text } else { "" }
+}
+
+/// Creates a table without rows.
+pub fn frame<'a>(header: impl IntoIterator<Item = &'a str>) -> comfy_table::Table {
+    let mut table = comfy_table::Table::new();
+    table.load_style(comfy_table::presets::UTF8_BORDERS_ONLY).set_header(header.into_iter().collect::<Vec<_>>());
+    table
+}
+
+/// Formats rows as a table. Control characters are removed.
+pub fn table<const N: usize>(header: [&str; N], rows: impl IntoIterator<Item = [String; N]>) -> String {
+    frame(header).add_rows(rows.into_iter().map(|row| row.map(|cell| plain(&cell)))).to_string()
+}
+
+/// Does the same, and returns `empty` if there are no rows.
+pub fn table_or<const N: usize>(empty: &str, header: [&str; N], rows: impl IntoIterator<Item = [String; N]>) -> String {
+    let rows: Vec<_> = rows.into_iter().collect();
+    if rows.is_empty() { empty.to_owned() } else { table(header, rows) }
+}
+
+/// Formats a table below a title, after an empty line; an empty text if there are no rows.
+pub fn section<const N: usize>(title: &str, header: [&str; N], rows: impl IntoIterator<Item = [String; N]>) -> String {
+    let table = table_or("", header, rows);
+    if table.is_empty() { table } else { format!("\n\n{title}\n{table}") }
+}
+
+/// Formats rows as a table without the columns that are empty in all rows.
+pub fn sparse_table<const N: usize>(header: [&str; N], rows: impl IntoIterator<Item = [String; N]>) -> String {
+    let rows: Vec<_> = rows.into_iter().collect();
+    let columns: Vec<usize> = (0..N).filter(|column| rows.iter().any(|row| !row[*column].is_empty())).collect();
+    let cells = rows.iter().map(|row| columns.iter().map(|column| plain(&row[*column])).collect::<Vec<_>>());
+    frame(columns.iter().map(|column| header[*column])).add_rows(cells).to_string()
+}
+
+/// Lists the entities of some kinds that an alert or incident concerns: `root, ann +12`.
+pub fn about(all: &[About], kinds: &[&str]) -> String {
+    let one = |about: &About| {
+        let names: Vec<&str> = about.first.iter().filter_map(|first| Some(first.entity.split_once(':')?.1)).collect();
+        let more = match (about.count.saturating_sub(names.len() as u64), about.others) {
+            (0, false) => String::new(),
+            (more, false) => format!(" +{more}"),
+            (0, true) => " and others".to_owned(),
+            (more, true) => format!(" +{more} or more"),
+        };
+        format!("{}{more}", names.join(", "))
+    };
+    all.iter().filter(|about| kinds.contains(&about.kind.as_str())).map(one).collect::<Vec<_>>().join("; ")
+}
+
+/// Formats an event of an incident, with the entities that its text does not mention.
+pub fn event(text: &str, entities: &[String]) -> String {
+    let lower = text.to_lowercase();
+    let is_missing = |entity: &&str| {
+        let (kind, name) = entity.split_once(':').unwrap_or_default();
+        ["user", "address", "host", "badge"].contains(&kind) && !lower.contains(name)
+    };
+    let missing: Vec<&str> = entities.iter().map(String::as_str).filter(is_missing).collect();
+    if missing.is_empty() { text.to_owned() } else { format!("{text} [{}]", missing.join(" ")) }
+}
+
+/// Returns the message of a row of a search, whose columns have no type. An event without one is described by its
+/// privileges, its resource and the reason of a refusal.
+pub fn message(event: &Value) -> String {
+    let parts = [&event["fields"]["privileges"], &event["resource"], &event["fields"]["status_detail"]];
+    let parts = parts.map(|part| part.as_array().map_or_else(|| text(part), list));
+    let parts: Vec<String> = parts.into_iter().filter(|part| !part.is_empty()).collect();
+    event["message"].as_str().map_or_else(|| parts.join(": "), str::to_owned)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+    use serde_json::json;
+
+    #[test]
+    fn a_row_names_its_entities_and_empty_columns_are_left_out() {
+        let first = |name: &str| json!({"entity": name, "events": 2});
+        let all = [
+            json!({"kind": "user", "count": 14, "first": [first("user:root"), first("user:ann")], "others": true}),
+            json!({"kind": "address", "count": 1, "first": [first("address:2001:db8::1")]}),
+        ];
+        let all = all.map(crate::sample::of);
+        assert_eq!(about(&all, &["user", "badge"]), "root, ann +12 or more");
+        assert_eq!(about(&all, &["address"]), "2001:db8::1");
+        let table = sparse_table(["one", "none", "two"], [cells!["a", "", "b\u{1b}"]]);
+        assert!(table.contains("two") && !table.contains("none") && !table.contains('\u{1b}'), "{table}");
+    }
+
+    #[test]
+    fn an_event_without_a_message_names_its_privileges_and_resource() {
+        let granted = json!({"resource": "users/sam", "fields": {"privileges": ["soc", "auditor"]}});
+        assert_eq!(message(&granted), "soc, auditor: users/sam");
+        assert_eq!(message(&json!({"message": "m", "resource": "r"})), "m");
+        assert_eq!(event("Ann came", &cells!["host:web-1", "user:ann", "region:eu"]), "Ann came [host:web-1]");
+    }
+
+    #[test]
+    fn a_past_deadline_is_overdue() {
+        assert_eq!(left(5_000, 0), "in 5s");
+        assert_eq!(left(0, 5_000), "OVERDUE 5s");
+        assert_eq!(left(None, 5_000), "");
+    }
+
+    #[test]
+    fn nothing_from_outside_steers_the_terminal() {
+        assert_eq!(plain("a\u{1b}[2Jb\nc"), "a [2Jb c");
+    }
+
+    proptest! {
+        #[test]
+        fn any_text_is_a_span_a_time_or_an_error(text in "\\PC{0,30}") {
+            let _ = (parse_span(&text), parse_time(&text), plain(&text));
+        }
+    }
+}
