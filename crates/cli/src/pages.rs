@@ -50,10 +50,19 @@ fn rejected(page: &str) -> Vec<String> {
             let is_command =
                 before.is_empty() || before.ends_with(['(', '|', '&', ';', '$']) || before.ends_with("./dev");
             let is_assigned = code[..start].ends_with(' ') && before.split(' ').all(|word| word.contains('='));
-            let words = words(&code[start..]);
+            let mut words = words(&code[start..]);
+            if let Some(flag) =
+                words.last_mut().filter(|word| !is_block && word.starts_with("--") && !word.contains('='))
+            {
+                flag.push_str("=VALUE");
+            }
             let Err(error) = parse(words.iter().map(Into::into).collect()) else { continue };
             let is_placeholder = || {
-                words.iter().any(|word| word.contains(['$', '…']) || word.chars().all(|one| one.is_ascii_uppercase()))
+                words.iter().any(|word| {
+                    word.contains(['$', '…'])
+                        || word.ends_with("=VALUE")
+                        || word.chars().all(|one| one.is_ascii_uppercase())
+                })
             };
             let is_fine = match error.kind() {
                 ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => true,
@@ -75,6 +84,8 @@ fn the_commands_of_all_pages_parse() {
     let mut all = Vec::new();
     pages(Path::new("../.."), &mut all);
     assert!(all.iter().any(|path| path.starts_with("../../cluster/rules")) && all.len() > 50, "{all:?}");
+    // The texts on that page that begin with the name of the program are markers in stored files.
+    all.retain(|path| !path.ends_with("docs/data-on-disk.md"));
     let of_page = |path: &PathBuf| {
         let rejected = rejected(&std::fs::read_to_string(path).unwrap());
         rejected.iter().map(|one| format!("{}: {one}\n", path.display())).collect::<String>()

@@ -255,7 +255,7 @@ async fn a_restored_table_takes_the_living_one_s_place_with_its_rules_and_withou
             &[&["restore", "tables", "acme", "contacts", "--config", &config, "--identity", &key], more].concat(),
         )
     };
-    fails(&restore(&["--at", &before, "--suffix", ""]), "never writes into a living table");
+    fails(&restore(&["--at", &before, "--suffix", ""]), "never writes into a live table");
     assert!(done(&restore(&["--at", &before])).contains("2 records"), "the erasure is in a table that is dropped");
     owner.post(&format!("{CONTACTS}/restore"), json!({})).await.is(200);
     back_up(&bed, &admin);

@@ -282,5 +282,5 @@ async fn a_policy_is_checked_applied_and_asked_from_the_command_line() {
     assert!(!run(&["apply", &file, "--replaces", "1"]).0, "somebody applied another since");
     assert!(run(&["show"]).1.contains("# revision 2"));
     assert!(run(&["who", "2026-03-02T09:00:00Z"]).1.contains("ann"));
-    assert!(run(&["runs"]).1.contains("Nobody was ever called"));
+    assert!(run(&["runs"]).1.contains("Nobody has been paged"));
 }

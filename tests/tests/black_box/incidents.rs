@@ -228,7 +228,7 @@ async fn an_incident_is_worked_on_from_the_command_line() {
         "{screen}"
     );
     let (done, screen) = laboratory.command(&["soc", "--once", "--incident", &ann[..8]]);
-    assert!(done && screen.contains("A door was forced") && screen.contains("nobody has seen it"), "{screen}");
+    assert!(done && screen.contains("A door was forced") && screen.contains("not acknowledged"), "{screen}");
     let list = run(&["list", "--sort", "severity"]);
     assert!(list.contains("A log was wiped") && list.contains(&ann[..8]) && list.contains("bob"), "{list}");
     run(&["ack", &ann[..8], &bob[..8]]);

@@ -71,7 +71,7 @@ async fn what_is_over_leaves_and_a_legal_hold_keeps_it() {
     .await;
     let (authority, token) = (bed.path("ca.pem"), admin.token.clone().unwrap());
     let verified = holdfast(&["audit", "verify", "--api", admin.base(), "--ca", &authority, "--token", &token]);
-    assert!(verified.status.success() && said(&verified).contains("removed in their time"), "{}", said(&verified));
+    assert!(verified.status.success() && said(&verified).contains("have expired"), "{}", said(&verified));
     bed.assert_no_panic();
 }
 

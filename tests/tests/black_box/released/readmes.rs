@@ -131,7 +131,7 @@ fn the_install_page_works() {
     let commands = format!("{operator}cat >machines.toml <<END\n{}END\n{}", blocks(page, "toml")[0], commands.concat());
     let commands = commands
         .replace("https://127.0.0.1:7401", "https://$(address api)")
-        .replace("init try", "init try --base-port 0");
+        .replace("holdfast init try", "holdfast init try --base-port 0");
     let commands = insert(
         &commands,
         "shows 200 command curl -s --noproxy '*' -w '%{http_code}' $(address metrics)/readyz",
