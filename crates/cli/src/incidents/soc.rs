@@ -75,8 +75,7 @@ pub async fn run(soc: &Soc) -> anyhow::Result<()> {
     ended
 }
 
-/// Returns the URLs of all nodes, beginning with the region of the node that answers. If one does not answer later, the
-/// next is asked.
+/// Returns the URLs of all nodes, beginning with the region of the connected node, for failover.
 async fn nodes(client: &Client) -> anyhow::Result<String> {
     let Endpoints { region, mut regions, .. } = client.read("/v1/endpoints").await?;
     regions.sort_by_key(|one| one.name != region);

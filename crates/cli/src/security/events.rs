@@ -56,7 +56,7 @@ pub enum Command {
         /// Also read the folders inside the folder, as public rule packs need it.
         #[arg(long, requires = "rules")]
         nested: bool,
-        /// A pipeline that translates the rules: a file, or `ocsf` for the one that comes with the program. If
+        /// A pipeline that translates the rules: a file, or `ocsf` for the built-in one. If
         /// repeated, the pipelines apply in order.
         #[arg(long, requires = "rules")]
         pipeline: Vec<String>,

@@ -1,4 +1,4 @@
-//! The progress of an import, in a small file beside the imported one, so that the import can go on where it was cut off.
+//! The progress of an import, in a small file beside the imported one, so that an interrupted import can continue.
 
 use super::rows::Refused;
 use anyhow::{Context as _, Result, ensure};

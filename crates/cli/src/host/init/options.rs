@@ -64,7 +64,7 @@ pub struct Init {
     /// The login of the first administrator.
     #[arg(long, default_value = "ada")]
     pub(super) admin: String,
-    /// A folder of Sigma rules to detect with, instead of the rule pack that comes with the program.
+    /// A folder of Sigma rules to detect with, instead of the built-in rule pack.
     #[arg(long)]
     pub(super) rules: Option<PathBuf>,
     /// Do not detect anything.

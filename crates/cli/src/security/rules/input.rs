@@ -25,7 +25,7 @@ pub struct Rules {
     /// Also read the folders inside the folder, as public rule packs need it.
     #[arg(long)]
     nested: bool,
-    /// A pipeline that translates the rules: a file, or `ocsf` for the one that comes with the program. If repeated,
+    /// A pipeline that translates the rules: a file, or `ocsf` for the built-in one. If repeated,
     /// the pipelines apply in order.
     #[arg(long)]
     pipeline: Vec<String>,
