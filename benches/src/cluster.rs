@@ -22,9 +22,7 @@ pub const GROUPS: u16 = 2;
 /// The first administrator's credentials, from `bootstrap.toml`.
 #[derive(Deserialize)]
 pub struct Bootstrap {
-    /// The login.
     pub login: String,
-    /// The password.
     pub password: String,
     /// The secret of the second factor in base32.
     pub totp: String,

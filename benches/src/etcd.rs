@@ -212,7 +212,6 @@ impl Etcd {
     }
 }
 
-/// A client.
 pub struct EtcdClient {
     connection: Connection,
     address: SocketAddr,

@@ -23,7 +23,6 @@ const END: &str = "<!-- end of results -->";
 /// All measurements of one run.
 #[derive(Clone, Debug, Serialize)]
 pub struct Report {
-    /// The machine.
     pub machine: Machine,
     /// The time in UTC.
     pub taken: String,
@@ -59,7 +58,6 @@ pub struct Report {
     pub ycsb_clients: usize,
 }
 
-/// A machine.
 #[derive(Clone, Debug, Serialize)]
 pub struct Machine {
     /// The processor's name.
@@ -77,7 +75,6 @@ pub struct Machine {
 /// The results of one operation with one number of clients.
 #[derive(Clone, Debug, Serialize)]
 pub struct Row {
-    /// The operation.
     pub operation: Operation,
     /// The number of clients.
     pub clients: usize,
@@ -90,7 +87,6 @@ pub struct Row {
 /// The median of a product, with its ratio to Holdfast.
 #[derive(Clone, Debug, Serialize)]
 pub struct Compared {
-    /// The product.
     pub product: &'static str,
     /// The median.
     pub reading: Reading,

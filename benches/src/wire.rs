@@ -35,9 +35,7 @@ pub enum Connection {
 
 /// The answer to a request.
 pub struct Answer {
-    /// The status.
     pub status: StatusCode,
-    /// The body.
     pub body: Bytes,
     /// Headers and trailers.
     pub headers: HeaderMap,

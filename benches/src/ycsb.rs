@@ -30,7 +30,6 @@ const FAILURES_MAX: u64 = 100;
 /// A workload: percentages of operations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Workload {
-    /// The name.
     pub name: &'static str,
     /// The application that it is like.
     pub like: &'static str,
@@ -54,9 +53,7 @@ pub const ALL: [Workload; 6] = [
 /// The result of one workload on one product.
 #[derive(Clone, Debug, Serialize)]
 pub struct Outcome {
-    /// The workload.
     pub workload: &'static str,
-    /// The product.
     pub product: &'static str,
     /// Operations in a second.
     pub per_second: f64,

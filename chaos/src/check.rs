@@ -18,7 +18,6 @@ const VIOLATIONS_KEPT: usize = 20;
 /// The result of a checker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Finding {
-    /// The property.
     pub property: &'static str,
     /// The number of items examined. With none the result proves nothing.
     pub examined: u64,

@@ -20,9 +20,7 @@ const HEALTH_WITHIN: Duration = Duration::from_secs(2);
 /// The first administrator, from `bootstrap.toml`.
 #[derive(Clone, Deserialize)]
 pub struct Bootstrap {
-    /// The login.
     pub login: String,
-    /// The password.
     pub password: String,
     /// The secret of the second factor in base32.
     pub totp: String,

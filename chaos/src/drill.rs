@@ -44,7 +44,6 @@ pub struct Moment {
 pub struct Run {
     /// The tested target.
     pub promise: Promise,
-    /// The timeline.
     pub timeline: Vec<Moment>,
     /// The evidence that the fault had an effect.
     pub bite: Bite,

@@ -13,37 +13,21 @@ use std::time::{Duration, Instant};
 #[serde(tag = "kind", rename_all = "snake_case", deny_unknown_fields)]
 pub enum Fault {
     /// Kills the leader of the tenant's Raft group, and starts it again.
-    KillLeader {
-        /// The region.
-        region: String,
-    },
+    KillLeader { region: String },
     /// Kills a node that does not lead the tenant's Raft group, and starts it again.
-    KillFollower {
-        /// The region.
-        region: String,
-    },
+    KillFollower { region: String },
     /// Kills all nodes of a region at once, and starts them again.
-    KillRegion {
-        /// The region.
-        region: String,
-    },
+    KillRegion { region: String },
     /// Drops all packets between a region and the others.
     CutRegion {
-        /// The region.
         region: String,
         /// Whether packets from the region still arrive at the others.
         one_way: bool,
     },
     /// Stops the leader of the tenant's Raft group, while its connections stay open.
-    PauseLeader {
-        /// The region.
-        region: String,
-    },
+    PauseLeader { region: String },
     /// Kills a node and deletes everything it stored. It starts again without data.
-    LoseDisk {
-        /// The region.
-        region: String,
-    },
+    LoseDisk { region: String },
 }
 
 /// A fault that was injected.

@@ -98,7 +98,6 @@ pub struct Operation {
     pub invoked_us: u64,
     /// The time of the answer, or the time at which the client gave up.
     pub completed_us: u64,
-    /// The outcome.
     pub outcome: Outcome,
     /// The server's id of the successful request.
     pub request: Option<String>,

@@ -20,7 +20,6 @@ const POLL: Duration = Duration::from_millis(200);
 pub struct Leader {
     /// The node's name.
     pub node: String,
-    /// The term.
     pub term: u64,
 }
 

@@ -51,11 +51,9 @@ pub struct Report {
     pub date: String,
     /// The version of the program under test.
     pub build: String,
-    /// The machine.
     pub machine: Machine,
     /// Whether the short phases for continuous integration were used.
     pub is_short: bool,
-    /// The scenario.
     pub scenario: Scenario,
     /// The conditions that abort a run.
     pub abort_rules: &'static str,
@@ -80,11 +78,9 @@ pub struct Report {
 /// The previous drill of the same scenario.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Before {
-    /// The id.
     pub id: String,
     /// The recovery times.
     pub rto_slo: Spread,
-    /// The verdict.
     pub verdict: Verdict,
 }
 

@@ -36,7 +36,6 @@ pub struct Scenario {
     pub disruption: Disruption,
     /// The asset whose recovery target is tested.
     pub asset: String,
-    /// The fault.
     pub fault: Fault,
     /// The durations and the load.
     pub phases: Phases,

@@ -16,11 +16,8 @@ const EVERYWHERE_WITHIN: Duration = Duration::from_secs(20);
 /// A user to create.
 #[derive(Clone, Copy, Debug)]
 pub struct Person {
-    /// The login.
     pub login: &'static str,
-    /// The name.
     pub name: &'static str,
-    /// The role.
     pub role: &'static str,
     /// The password that the administrator sets.
     pub first_password: &'static str,

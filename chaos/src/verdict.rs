@@ -33,11 +33,9 @@ impl std::fmt::Display for Verdict {
 /// A recovery target of the business impact analysis.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Promise {
-    /// The asset.
     pub asset: String,
     /// The asset's class.
     pub class: u8,
-    /// The disruption.
     pub disruption: &'static str,
     /// The recovery time and recovery point objectives.
     pub target: Target,

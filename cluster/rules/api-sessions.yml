@@ -81,7 +81,7 @@ level: high
 title: Access taken in an emergency
 name: access_emergency
 references: [runbooks/access_emergency.md]
-description: Somebody gave themselves access without approval, as the permissions concept allows in an emergency.
+description: Somebody gave themselves access without approval, as the access policy allows in an emergency.
 tags: [attack.privilege-escalation, attack.t1098]
 logsource: {product: holdfast, service: audit}
 detection:
@@ -103,7 +103,7 @@ detection:
   condition: selection
 level: medium
 ---
-title: Secret of a program ends soon
+title: Secret of a service account expires soon
 name: program_secret_ends
 references: [runbooks/program_secret_ends.md]
 description: An application service stops in less than two weeks unless it gets its next secret.
@@ -118,7 +118,7 @@ level: medium
 title: Review found something
 name: log_review_finding
 references: [runbooks/log_review_finding.md]
-description: Whoever reviewed failed logins or access to records found something that is not as it should be.
+description: A review of failed logins or of access to records has a finding.
 tags: [attack.initial-access, attack.t1078]
 logsource: {product: holdfast, service: audit}
 detection:

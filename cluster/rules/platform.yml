@@ -61,7 +61,7 @@ level: critical
 title: Detection lost its state
 name: detection_state_lost
 references: [runbooks/detection_state_lost.md]
-description: What a shard of detection remembered could not be read; patterns that had begun may be missed.
+description: The state of a detection shard could not be read; patterns that had begun may be missed.
 tags: [attack.defense-impairment, attack.t1685]
 logsource: {product: holdfast, service: audit}
 detection:
@@ -70,7 +70,7 @@ detection:
   condition: selection
 level: high
 ---
-title: Notice refused
+title: Notification rejected
 name: notice_refused_event
 logsource: {product: holdfast, service: audit}
 detection:
@@ -79,10 +79,10 @@ detection:
   condition: selection
 level: informational
 ---
-title: A call to somebody was refused
+title: Page rejected
 name: call_refused
 references: [runbooks/call_refused.md]
-description: Somebody who should have been called about an incident was not, because a sink refused it for good.
+description: Somebody was not paged about an incident, because a sink permanently rejected the page.
 tags: [attack.defense-impairment, attack.t1685]
 logsource: {product: holdfast, service: audit}
 detection:
@@ -91,10 +91,10 @@ detection:
   condition: selection
 level: high
 ---
-title: Notices are not delivered
+title: Notifications are not delivered
 name: notices_not_delivered
 references: [runbooks/notices_not_delivered.md]
-description: A sink refuses what it is told for good; whoever relies on it does not hear of incidents.
+description: A sink permanently rejects notifications; its recipients do not hear of incidents.
 tags: [attack.defense-impairment, attack.t1685]
 correlation:
   type: event_count

@@ -1,88 +1,62 @@
-//! Requests to the API with a core in memory. The input has a line with method and path, headers, an empty line and the
-//! body. Whatever the input is, the API answers without a server error.
+//! Requests to the API of a node in memory. The input has a line with method and path, headers, an empty line and the
+//! body. Whatever the input is, the API responds without a server error.
 #![no_main]
-#![allow(dead_code, reason = "the core is shared with the tests of the API, which look into it")]
+#![allow(dead_code, reason = "the fixture is shared with the tests of the API, which use more of it")]
 
-#[path = "../../crates/api/tests/it/fake/mod.rs"]
-mod fake;
+#[path = "../../crates/node/tests/api/fixture.rs"]
+mod fixture;
 
-use api::Peer;
-use axum::Router;
-use axum::body::Body;
-use axum::http::{Method, Request, StatusCode};
-use fake::Fake;
-use http_body_util::BodyExt as _;
+use axum::extract::Request;
+use axum::http::{HeaderValue, Method};
+use fixture::Client;
 use libfuzzer_sys::fuzz_target;
-use std::net::IpAddr;
-use std::sync::{Arc, LazyLock};
-use std::time::Duration;
+use std::cell::RefCell;
 use tokio::runtime::Runtime;
-use tower::ServiceExt as _;
 
-const HOME: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
-/// The time limit of an answer, longer than any takes.
-const SOON: Duration = Duration::from_secs(5);
-/// Keys at which the fake core misbehaves on purpose, for other tests.
-const ASKED_FOR: [&str; 3] = ["panic", "forever", "held"];
+/// The number of requests after which a new node starts. Each may add to the audit log, which is in memory.
+const REQUESTS_MAX: usize = 1_000;
 
-struct World {
-    core: Arc<Fake>,
-    router: Router,
-    bearer: String,
-    runtime: Runtime,
+thread_local! {
+    /// The client, the runtime of its node, and the number of its requests.
+    static NODE: RefCell<Option<(Client, Runtime, usize)>> = const { RefCell::new(None) };
 }
 
-static WORLD: LazyLock<World> = LazyLock::new(|| {
-    let core = Arc::new(Fake::default());
-    let bearer = format!("Bearer {}", core.token("alice", HOME));
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().expect("it needs no file");
-    World { router: api::router(core.clone(), api::Origins::default()), core, bearer, runtime }
-});
-
 /// Parses a request; `None` if the bytes are not one.
-fn request(bytes: &[u8]) -> Option<Request<Body>> {
+fn request(bytes: &[u8]) -> Option<Request> {
     let end = bytes.windows(2).position(|two| two == b"\n\n").unwrap_or(bytes.len());
     let (head, body) = bytes.split_at(end);
     let mut lines = std::str::from_utf8(head).ok()?.lines();
     let (method, path) = lines.next()?.split_once(' ')?;
-    let mut request = Request::builder().method(Method::from_bytes(method.as_bytes()).ok()?).uri(path);
+    let mut request = Request::builder().method(method).uri(path);
     for line in lines {
         let (name, value) = line.split_once(": ")?;
         request = request.header(name, value);
     }
-    let headers = request.headers_ref()?;
-    let (has_token, has_type) = (headers.contains_key("authorization"), headers.contains_key("content-type"));
-    if !has_token {
-        request = request.header("authorization", &WORLD.bearer);
+    request.headers_mut()?.entry("content-type").or_insert(HeaderValue::from_static("application/json"));
+    request.body(body.get(2..).unwrap_or_default().to_vec().into()).ok()
+}
+
+async fn check(client: &Client, request: Request) {
+    // The response to HEAD has no body, and SCIM has errors of its own.
+    let has_problems = request.method() != Method::HEAD && !request.uri().path().starts_with("/scim/");
+    let answer = client.permitted(request.uri().path()).request(request).await;
+    // The program that runs searches is not built for fuzzing: they have targets of their own.
+    let is_search = answer.status == 503 && answer.text().contains("holdfast-search");
+    assert!(is_search || !answer.status.is_server_error(), "{} {}", answer.status, answer.text());
+    if answer.status.is_client_error() && has_problems {
+        answer.kind();
     }
-    if !has_type {
-        request = request.header("content-type", "application/json");
-    }
-    let body = body.get(2..).unwrap_or_default().to_vec();
-    request.extension(Peer(HOME)).body(body.into()).ok()
 }
 
 fuzz_target!(|bytes: &[u8]| {
     let Some(request) = request(bytes) else { return };
-    let is_asked_for = |word: &&str| request.uri().path().contains(*word);
-    if ASKED_FOR.iter().any(|word| is_asked_for(&word)) || request.uri().path().contains('%') {
-        return;
-    }
-    let is_head = request.method() == Method::HEAD;
-    let answer = async {
-        let response = WORLD.router.clone().oneshot(request).await.expect("it always answers");
-        let status = response.status();
-        let body = response.into_body().collect().await.expect("it is in memory").to_bytes();
-        (status, body)
-    };
-    let timed = WORLD.runtime.block_on(async { tokio::time::timeout(SOON, answer).await });
-    let (status, body) = timed.expect("it answers soon");
-    assert!(status < StatusCode::INTERNAL_SERVER_ERROR, "{status} {}", String::from_utf8_lossy(&body));
-    // The answer to HEAD has no body.
-    if status.is_client_error() && !is_head {
-        let problem: serde_json::Value = serde_json::from_slice(&body).expect("a problem is JSON");
-        assert_eq!(problem["status"], status.as_u16());
-    }
-    // The fake core keeps its observations for tests. Here they would fill the memory.
-    WORLD.core.observed.lock().expect("nothing panicked").clear();
+    let (client, runtime, count) = NODE.take().unwrap_or_else(|| {
+        let runtime = fixture::runtime();
+        (runtime.block_on(Client::start("alice")), runtime, 0)
+    });
+    runtime.block_on(check(&client, request));
+    // A request may have deleted the tenant with its users.
+    let control = client.node.control();
+    let has_user = control.user("alice").and_then(|alice| control.standing(alice.id, fixture::BEGIN_MS)).is_some();
+    NODE.set((has_user && count < REQUESTS_MAX).then_some((client, runtime, count + 1)));
 });

@@ -11,11 +11,9 @@ pub struct Entry {
     pub log: String,
     /// The index in the log.
     pub index: u64,
-    /// The action.
     pub action: String,
     /// The outcome: `success`, `failure` or `denied`.
     pub outcome: String,
-    /// The resource.
     pub resource: String,
     /// The id of the request that the action was part of.
     pub request: String,
@@ -28,7 +26,6 @@ pub struct Expected {
     pub request: String,
     /// The accepted prefixes of the action's name, such as `record.`.
     pub actions: &'static [&'static str],
-    /// The outcome.
     pub outcome: &'static str,
     /// The end of the resource's name, if it is known.
     pub resource: Option<String>,

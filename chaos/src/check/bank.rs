@@ -19,7 +19,6 @@ pub struct Transfer {
     pub from: String,
     /// The account that is paid.
     pub to: String,
-    /// The amount.
     pub amount: i64,
     /// The outcome, as the client knows it.
     pub outcome: Outcome,
@@ -30,14 +29,12 @@ pub struct Transfer {
 pub struct Page {
     /// The node that answered.
     pub node: String,
-    /// The balances.
     pub balances: Balances,
 }
 
 /// The final state of a region.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Books {
-    /// The balances.
     pub balances: Balances,
     /// The keys of the receipts.
     pub receipts: BTreeSet<String>,

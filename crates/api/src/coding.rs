@@ -1,4 +1,4 @@
-//! Compression with gzip: of request bodies within the size limit, and of answers for clients that accept it.
+//! Compression with gzip: of request bodies within the size limit, and of responses for clients that accept it.
 
 use crate::limit::PACKED_BYTES_MIN;
 use crate::problem::Problem;
@@ -38,7 +38,7 @@ pub(crate) fn unpack(packed: &[u8], bytes_max: usize) -> Result<Bytes, Problem> 
     if plain.len() > bytes_max {
         return Err(Problem::TooLarge { max_bytes: bytes_max as u64 });
     }
-    read.map_err(|error| Problem::malformed(format!("the body is not whole gzip: {error}")))?;
+    read.map_err(|error| Problem::malformed(format!("the body is not valid gzip: {error}")))?;
     Ok(plain.into())
 }
 
@@ -60,7 +60,7 @@ pub(crate) fn takes_gzip(headers: &HeaderMap) -> bool {
     named.or(any).unwrap_or(false)
 }
 
-/// Compresses an answer if that saves space.
+/// Compresses a response if that saves space.
 ///
 /// The `ETag` stays the same: it names a version for `If-Match`, and answers are neither cached nor sent in parts.
 pub(crate) async fn pack(response: Response) -> Response {

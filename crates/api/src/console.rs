@@ -1,9 +1,8 @@
 //! The files of the web console. They contain no data and need no session: the console gets everything from the API.
 //!
-//! `npm run build` in `crates/api/console` makes them.
+//! `npm run build` in `crates/console` makes them.
 
-use crate::guard::Api;
-use crate::routes::raw;
+use crate::response::raw;
 use axum::Router;
 use axum::response::{Redirect, Response};
 use axum::routing::get;
@@ -18,14 +17,14 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
 
 /// The path, content type and content of each file.
 const FILES: [(&str, &str, &[u8]); 5] = [
-    ("/console", "text/html; charset=utf-8", include_bytes!("../console/src/index.html")),
-    ("/console/icon.svg", "image/svg+xml", include_bytes!("../console/src/icon.svg")),
-    ("/console/main.js", "text/javascript; charset=utf-8", include_bytes!("../console/dist/main.js")),
-    ("/console/main.css", "text/css; charset=utf-8", include_bytes!("../console/dist/main.css")),
-    ("/console/licences.txt", "text/plain; charset=utf-8", include_bytes!("../console/dist/licences.txt")),
+    ("/console", "text/html; charset=utf-8", include_bytes!("../../console/src/index.html")),
+    ("/console/icon.svg", "image/svg+xml", include_bytes!("../../console/src/icon.svg")),
+    ("/console/main.js", "text/javascript; charset=utf-8", include_bytes!("../../console/dist/main.js")),
+    ("/console/main.css", "text/css; charset=utf-8", include_bytes!("../../console/dist/main.css")),
+    ("/console/licences.txt", "text/plain; charset=utf-8", include_bytes!("../../console/dist/licences.txt")),
 ];
 
-pub(crate) fn router() -> Router<Api> {
+pub(crate) fn router() -> Router {
     let mut router = Router::new().route("/console/", get(|| async { Redirect::permanent("/console") }));
     for (path, content_type, content) in FILES {
         router = router.route(path, get(move || async move { file(content_type, content) }));

@@ -34,7 +34,7 @@ impl Origins {
         self.0.iter().find(|known| *known == origin).cloned()
     }
 
-    /// Returns the answer to a preflight request, or `None` if the request is not one.
+    /// Returns the response to a preflight request, or `None` if the request is not one.
     pub(crate) fn preflight(&self, method: &Method, headers: &HeaderMap) -> Option<Response> {
         let origin = headers.get(ORIGIN)?;
         if method != Method::OPTIONS || !headers.contains_key(ACCESS_CONTROL_REQUEST_METHOD) {
@@ -42,9 +42,7 @@ impl Origins {
         }
         if self.of(headers).is_none() {
             let origin = String::from_utf8_lossy(origin.as_bytes()).into_owned();
-            let detail = format!(
-                "pages of {origin} may not call: `api.origins` of the node's configuration names those that may"
-            );
+            let detail = format!("origin {origin} is not allowed: add it to `api.origins` in the node's configuration");
             return Some(Problem::forbidden(detail).into_response());
         }
         let mut response = StatusCode::NO_CONTENT.into_response();
@@ -58,7 +56,7 @@ impl Origins {
         Some(response)
     }
 
-    /// Allows the page to read an answer if its origin is known.
+    /// Allows the page to read a response if its origin is known.
     pub(crate) fn open(&self, headers: &mut HeaderMap, origin: Option<HeaderValue>) {
         if self.0.is_empty() {
             return;
@@ -75,17 +73,17 @@ impl Origins {
 fn parse(text: &str) -> Result<HeaderValue, String> {
     let wrong = |why: &str| format!("'{text}' is not an origin such as https://app.example.com: {why}");
     if text == "*" {
-        return Err(wrong("name each one, for a page that may call acts with its user's rights"));
+        return Err(wrong("list each origin, because an allowed page acts with its user's permissions"));
     }
     let uri = text.parse::<Uri>().map_err(|error| wrong(&error.to_string()))?;
     let port = match uri.scheme_str() {
         Some("https") => 443,
         Some("http") => 80,
-        _ => return Err(wrong("it begins with https:// or http://")),
+        _ => return Err(wrong("it must begin with https:// or http://")),
     };
     let (Some(scheme), Some(authority)) = (uri.scheme_str(), uri.authority()) else { return Err(wrong("no host")) };
     if authority.as_str().contains('@') || !matches!(uri.path_and_query().map(|path| path.as_str()), None | Some("/")) {
-        return Err(wrong("it has a host and perhaps a port, nothing else"));
+        return Err(wrong("it must have only a host and an optional port"));
     }
     let host = authority.host().to_ascii_lowercase();
     let origin = match authority.port_u16().filter(|other| *other != port) {

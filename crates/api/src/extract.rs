@@ -1,7 +1,7 @@
 //! Extractors for the parts of a request. Each part is checked, and each refusal is a [`Problem`].
 
 use crate::coding::{is_packed, unpack};
-use crate::guard::Api;
+use crate::guard::Arrival;
 use crate::limit::{BODY_BYTES_MAX, PAGE_ITEMS_DEFAULT, STRANGERS_BODY_BYTES_MAX};
 use crate::problem::Problem;
 use crate::types::{Caller, Precondition, RecordAt, Traffic};
@@ -12,75 +12,82 @@ use http::request::Parts;
 use http::{HeaderMap, Uri};
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
 use identity::Session;
-use model::limit::{KEY_BYTES_MAX, PAGE_RECORDS_MAX};
+use model::limit::{KEY_BYTES_MAX, NAME_BYTES_MAX, PAGE_RECORDS_MAX};
 use serde::de::DeserializeOwned;
 
+/// The state of the topic that a route belongs to.
+pub type State<T> = axum::extract::State<std::sync::Arc<T>>;
+
 /// An unauthenticated caller, for logins.
-pub(crate) struct Anyone(pub(crate) Caller);
+pub struct Anyone(pub Caller);
 
 /// A caller with a verified session. Nothing else in this crate gives access to a session.
-pub(crate) struct Who {
-    pub(crate) caller: Caller,
-    pub(crate) session: Session,
+pub struct Who {
+    /// The address and the request.
+    pub caller: Caller,
+    /// The verified session.
+    pub session: Session,
 }
 
 /// Takes the caller that [`crate::guard`] stored in the request.
-fn caller(parts: &mut Parts) -> Result<Caller, Problem> {
-    parts.extensions.remove::<Caller>().ok_or(Problem::Internal)
+fn arrival(parts: &mut Parts) -> Result<Arrival, Problem> {
+    parts.extensions.remove::<Arrival>().ok_or(Problem::Internal)
 }
 
-impl FromRequestParts<Api> for Anyone {
+impl<S: Send + Sync> FromRequestParts<S> for Anyone {
     type Rejection = Problem;
-    async fn from_request_parts(parts: &mut Parts, _: &Api) -> Result<Self, Problem> {
-        caller(parts).map(Self)
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
+        arrival(parts).map(|arrival| Self(arrival.caller))
     }
 }
 
-impl FromRequestParts<Api> for Who {
+impl<S: Send + Sync> FromRequestParts<S> for Who {
     type Rejection = Problem;
-    async fn from_request_parts(parts: &mut Parts, api: &Api) -> Result<Self, Problem> {
-        let caller = caller(parts)?;
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
+        let Arrival { caller, gateway } = arrival(parts)?;
         if caller.bearer.is_none() {
             return Err(Problem::unauthenticated());
         }
-        let session = api.core.authenticate(&caller).await?;
+        let session = gateway.authenticate(&caller).await?;
         Ok(Self { caller, session })
     }
 }
 
 /// Refuses query parameters.
-pub(crate) struct NoQuery;
+pub struct NoQuery;
 
-impl FromRequestParts<Api> for NoQuery {
+impl<S: Send + Sync> FromRequestParts<S> for NoQuery {
     type Rejection = Problem;
-    async fn from_request_parts(parts: &mut Parts, _: &Api) -> Result<Self, Problem> {
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
         match parts.uri.query() {
             None | Some("") => Ok(Self),
-            Some(_) => Err(Problem::invalid("query", "this takes no query parameters")),
+            Some(_) => Err(Problem::invalid("query", "this route takes no query parameters")),
         }
     }
 }
 
 /// Query parameters. `T` refuses unknown ones.
-pub(crate) struct Query<T>(pub(crate) T);
+pub struct Query<T>(pub T);
 
-impl<T: DeserializeOwned> FromRequestParts<Api> for Query<T> {
+impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for Query<T> {
     type Rejection = Problem;
-    async fn from_request_parts(parts: &mut Parts, _: &Api) -> Result<Self, Problem> {
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
         parameters(&parts.uri).map(Self).map_err(|wrong| Problem::invalid(wrong.name, wrong.message))
     }
 }
 
 /// An invalid query parameter.
-pub(crate) struct WrongParameter {
-    pub(crate) name: String,
+pub struct WrongParameter {
+    /// The name of the parameter.
+    pub name: String,
     /// Whether no parameter of this name exists.
-    pub(crate) is_unknown: bool,
-    pub(crate) message: String,
+    pub is_unknown: bool,
+    /// The reason.
+    pub message: String,
 }
 
 /// Reads the query parameters of a URI.
-pub(crate) fn parameters<T: DeserializeOwned>(uri: &Uri) -> Result<T, WrongParameter> {
+pub fn parameters<T: DeserializeOwned>(uri: &Uri) -> Result<T, WrongParameter> {
     let query = uri.query().unwrap_or_default();
     // Only a wrong query is worth keeping track of names.
     if let Ok(parameters) = serde_urlencoded::from_str(query) {
@@ -105,50 +112,52 @@ pub(crate) fn parameters<T: DeserializeOwned>(uri: &Uri) -> Result<T, WrongParam
 }
 
 /// Parameters of the path.
-pub(crate) struct Path<T>(pub(crate) T);
+pub struct Path<T>(pub T);
 
-impl<T: DeserializeOwned + Send> FromRequestParts<Api> for Path<T> {
+impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for Path<T> {
     type Rejection = Problem;
-    async fn from_request_parts(parts: &mut Parts, api: &Api) -> Result<Self, Problem> {
-        let read = AxumPath::<T>::from_request_parts(parts, api).await;
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
+        let read = AxumPath::<T>::from_request_parts(parts, state).await;
         read.map(|AxumPath(value)| Self(value)).map_err(|error| Problem::malformed(error.body_text()))
     }
 }
 
 /// The tenant name in the path.
-pub(crate) struct InTenant(pub(crate) String);
+pub struct InTenant(pub String);
 
-impl FromRequestParts<Api> for InTenant {
+impl<S: Send + Sync> FromRequestParts<S> for InTenant {
     type Rejection = Problem;
-    async fn from_request_parts(parts: &mut Parts, api: &Api) -> Result<Self, Problem> {
-        let Path(tenant) = Path::<String>::from_request_parts(parts, api).await?;
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
+        let Path(tenant) = Path::<String>::from_request_parts(parts, state).await?;
         check_name("tenant", &tenant)?;
         Ok(Self(tenant))
     }
 }
 
 /// The login in the path.
-pub(crate) struct InUser(pub(crate) String);
+pub struct InUser(pub String);
 
-impl FromRequestParts<Api> for InUser {
+impl<S: Send + Sync> FromRequestParts<S> for InUser {
     type Rejection = Problem;
-    async fn from_request_parts(parts: &mut Parts, api: &Api) -> Result<Self, Problem> {
-        let Path(login) = Path::<String>::from_request_parts(parts, api).await?;
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
+        let Path(login) = Path::<String>::from_request_parts(parts, state).await?;
         check_name("user", &login)?;
         Ok(Self(login))
     }
 }
 
 /// The tenant and table names in the path.
-pub(crate) struct InTable {
-    pub(crate) tenant: String,
-    pub(crate) table: String,
+pub struct InTable {
+    /// The name of the tenant.
+    pub tenant: String,
+    /// The name of the table.
+    pub table: String,
 }
 
-impl FromRequestParts<Api> for InTable {
+impl<S: Send + Sync> FromRequestParts<S> for InTable {
     type Rejection = Problem;
-    async fn from_request_parts(parts: &mut Parts, api: &Api) -> Result<Self, Problem> {
-        let Path((tenant, table)) = Path::<(String, String)>::from_request_parts(parts, api).await?;
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
+        let Path((tenant, table)) = Path::<(String, String)>::from_request_parts(parts, state).await?;
         check_name("tenant", &tenant)?;
         check_name("table", &table)?;
         Ok(Self { tenant, table })
@@ -156,12 +165,12 @@ impl FromRequestParts<Api> for InTable {
 }
 
 /// The address of a record in the path.
-pub(crate) struct At(pub(crate) RecordAt);
+pub struct At(pub RecordAt);
 
-impl FromRequestParts<Api> for At {
+impl<S: Send + Sync> FromRequestParts<S> for At {
     type Rejection = Problem;
-    async fn from_request_parts(parts: &mut Parts, api: &Api) -> Result<Self, Problem> {
-        let Path((tenant, table, key)) = Path::<(String, String, String)>::from_request_parts(parts, api).await?;
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
+        let Path((tenant, table, key)) = Path::<(String, String, String)>::from_request_parts(parts, state).await?;
         check_name("tenant", &tenant)?;
         check_name("table", &table)?;
         check_key("key", &key)?;
@@ -175,7 +184,7 @@ fn check_name(what: &'static str, name: &str) -> Result<(), Problem> {
 }
 
 /// Checks the length of a record's key.
-pub(crate) fn check_key(at: &str, key: &str) -> Result<(), Problem> {
+pub fn check_key(at: &str, key: &str) -> Result<(), Problem> {
     if key.is_empty() || key.len() > KEY_BYTES_MAX {
         return Err(Problem::invalid(at, format!("a key has 1 to {KEY_BYTES_MAX} bytes, not {}", key.len())));
     }
@@ -183,7 +192,7 @@ pub(crate) fn check_key(at: &str, key: &str) -> Result<(), Problem> {
 }
 
 /// Checks the number of items of a page.
-pub(crate) fn page_limit(limit: Option<usize>) -> Result<usize, Problem> {
+pub fn page_limit(limit: Option<usize>) -> Result<usize, Problem> {
     match limit.unwrap_or(PAGE_ITEMS_DEFAULT) {
         limit @ 1..=PAGE_RECORDS_MAX => Ok(limit),
         other => Err(Problem::invalid("limit", format!("1 to {PAGE_RECORDS_MAX}, not {other}"))),
@@ -191,14 +200,14 @@ pub(crate) fn page_limit(limit: Option<usize>) -> Result<usize, Problem> {
 }
 
 /// Whether the headers declare this content type.
-pub(crate) fn is_of(headers: &HeaderMap, expected: &str) -> bool {
+pub fn is_of(headers: &HeaderMap, expected: &str) -> bool {
     let essence = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
     let essence = essence.map(|value| value.split(';').next().unwrap_or_default().trim());
     essence.is_some_and(|essence| essence.eq_ignore_ascii_case(expected))
 }
 
 /// Reads a body of one content type within the size limit.
-pub(crate) async fn body(request: Request, expected: &'static str) -> Result<Bytes, Problem> {
+pub async fn body(request: Request, expected: &'static str) -> Result<Bytes, Problem> {
     body_within(BODY_BYTES_MAX, request, expected).await
 }
 
@@ -221,20 +230,21 @@ async fn body_within(bytes_max: usize, request: Request, expected: &'static str)
             if is_packed { unpack(&body, bytes_max) } else { Ok(body) }
         }
         Err(error) if error.is::<LengthLimitError>() => Err(too_large),
-        Err(_) => Err(Problem::malformed("the body broke off")),
+        Err(_) => Err(Problem::malformed("the request body is incomplete")),
     }
 }
 
 /// A JSON body. `T` refuses unknown members.
-pub(crate) struct Json<T> {
-    pub(crate) value: T,
+pub struct Json<T> {
+    /// The parsed body.
+    pub value: T,
     /// The received bytes, for the fingerprint of an idempotent request.
-    pub(crate) bytes: Bytes,
+    pub bytes: Bytes,
 }
 
-impl<T: DeserializeOwned> FromRequest<Api> for Json<T> {
+impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Json<T> {
     type Rejection = Problem;
-    async fn from_request(request: Request, _: &Api) -> Result<Self, Problem> {
+    async fn from_request(request: Request, _: &S) -> Result<Self, Problem> {
         let bytes = body(request, "application/json").await?;
         let value = parse_json(&bytes)?;
         Ok(Self { value, bytes })
@@ -242,11 +252,11 @@ impl<T: DeserializeOwned> FromRequest<Api> for Json<T> {
 }
 
 /// A JSON body of an unauthenticated client, which is given little memory.
-pub(crate) struct StrangersJson<T>(pub(crate) T);
+pub struct StrangersJson<T>(pub T);
 
-impl<T: DeserializeOwned> FromRequest<Api> for StrangersJson<T> {
+impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for StrangersJson<T> {
     type Rejection = Problem;
-    async fn from_request(request: Request, _: &Api) -> Result<Self, Problem> {
+    async fn from_request(request: Request, _: &S) -> Result<Self, Problem> {
         let bytes = body_within(STRANGERS_BODY_BYTES_MAX, request, "application/json").await?;
         parse_json(&bytes).map(Self)
     }
@@ -256,19 +266,19 @@ impl<T: DeserializeOwned> FromRequest<Api> for StrangersJson<T> {
 ///
 /// Clients remove path segments `.` and `..` before they send a request (RFC 3986, section 5.2.4), even if they are
 /// percent-encoded: nobody could access a record with such a key.
-pub(crate) fn check_new_key(at: &str, key: &str, precondition: &Precondition) -> Result<(), Problem> {
+pub fn check_new_key(at: &str, key: &str, precondition: &Precondition) -> Result<(), Problem> {
     let is_there =
         matches!(precondition, Precondition::Exists | Precondition::Matches(_) | Precondition::ExistsOtherwise(_));
     match key {
         "." | ".." if !is_there => {
-            Err(Problem::invalid(at, "'.' and '..' are no keys for new records: clients cannot ask for them"))
+            Err(Problem::invalid(at, "'.' and '..' are not valid keys for new records: URLs cannot address them"))
         }
         _ => Ok(()),
     }
 }
 
 /// Reads JSON. Returns 400 for invalid JSON, and 422 for JSON that does not fit the request type.
-pub(crate) fn parse_json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Problem> {
+pub fn parse_json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Problem> {
     // Serde would accept an array as the members of an object, in order.
     if bytes.trim_ascii_start().first() == Some(&b'[') {
         return Err(Problem::invalid("body", "expected an object, found an array"));
@@ -285,5 +295,18 @@ fn place<T: DeserializeOwned>(bytes: &[u8]) -> String {
     match read.err().map(|error| error.path().to_string()) {
         Some(path) if path != "." && path != "?" => path,
         _ => "body".to_owned(),
+    }
+}
+
+/// The id of an incident, mute or ticket in the path. Only its length and characters are checked here.
+pub struct Id(pub String);
+
+impl<S: Send + Sync> FromRequestParts<S> for Id {
+    type Rejection = Problem;
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
+        let Path(id) = Path::<String>::from_request_parts(parts, state).await?;
+        let fits =
+            id.len() <= NAME_BYTES_MAX && id.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-' || b == b'_');
+        if fits { Ok(Self(id)) } else { Err(Problem::not_found("object")) }
     }
 }

@@ -3,8 +3,8 @@
 //! This is one layer instead of five because writes of records are performance-critical.
 
 use crate::coding::{pack, takes_gzip};
-use crate::core::Core;
 use crate::cors::Origins;
+use crate::gateway::Gateway;
 use crate::limit::REQUEST_TIME_MAX;
 use crate::problem::{Problem, Unavailable};
 use crate::types::{Caller, TraceParent, Traffic};
@@ -13,7 +13,6 @@ use axum::extract::{MatchedPath, Request};
 use axum::response::{IntoResponse, Response};
 use axum::routing::Route;
 use axum::routing::future::RouteFuture;
-use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, Either};
 use http::header::{AUTHORIZATION, CACHE_CONTROL, X_CONTENT_TYPE_OPTIONS};
@@ -27,16 +26,18 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 use tower::Service;
 
-/// The state of all handlers. Each request clones it several times.
-pub(crate) type Api = Arc<Shared>;
-
-/// The things that all handlers share.
-pub(crate) struct Shared {
-    pub(crate) core: Arc<dyn Core>,
+/// The state of the guard.
+pub(crate) struct Guard {
+    pub(crate) gateway: Arc<dyn Gateway>,
     /// The origins of web pages that may call the API.
     pub(crate) origins: Origins,
-    /// The OpenAPI document.
-    pub(crate) document: Bytes,
+}
+
+/// The extension in which the guard passes a request's caller to the extractors.
+#[derive(Clone)]
+pub(crate) struct Arrival {
+    pub(crate) caller: Caller,
+    pub(crate) gateway: Arc<dyn Gateway>,
 }
 
 /// The address of the connection's peer: set by the server, never taken from a header.
@@ -48,7 +49,7 @@ const REQUEST_ID: HeaderName = HeaderName::from_static("holdfast-request");
 /// A route behind the guard. Axum's `from_fn` would box and clone the route once more for each request.
 #[derive(Clone)]
 pub(crate) struct Guarded {
-    pub(crate) api: Api,
+    pub(crate) guard: Arc<Guard>,
     pub(crate) route: Route,
 }
 
@@ -62,25 +63,25 @@ impl Service<Request> for Guarded {
     }
 
     fn call(&mut self, mut request: Request) -> Self::Future {
-        let api = Arc::clone(&self.api);
-        let (started, id, traffic) = (api.core.monotonic(), api.core.request_id(), Traffic::default());
+        let guard = Arc::clone(&self.guard);
+        let (started, id, traffic) = (guard.gateway.monotonic(), guard.gateway.request_id(), Traffic::default());
         let begun = Begun {
             started,
             id,
             method: method_name(request.method()),
             route: request.extensions().get::<MatchedPath>().cloned(),
-            origin: api.origins.of(request.headers()),
+            origin: guard.origins.of(request.headers()),
             takes_gzip: takes_gzip(request.headers()),
             traffic,
         };
-        let early = api.origins.preflight(request.method(), request.headers());
-        let early = early.or_else(|| name_caller(&mut request, &begun).err().map(Problem::into_response));
+        let early = guard.origins.preflight(request.method(), request.headers());
+        let early = early.or_else(|| name_caller(&guard, &mut request, &begun).err().map(Problem::into_response));
         let work = match early {
             Some(response) => Either::Left(std::future::ready(response)),
             // The route does nothing until its future is polled.
             None => Either::Right(answer(self.route.call(request), id)),
         };
-        Box::pin(async move { Ok(complete(&api, begun, work.await).await) })
+        Box::pin(async move { Ok(complete(&guard, begun, work.await).await) })
     }
 }
 
@@ -96,7 +97,7 @@ struct Begun {
 }
 
 /// Completes a response, and counts it.
-async fn complete(api: &Api, begun: Begun, mut response: Response) -> Response {
+async fn complete(guard: &Guard, begun: Begun, mut response: Response) -> Response {
     let Begun { started, id, method, route, origin, takes_gzip, traffic } = begun;
     if let Some(problem) = response.extensions_mut().remove::<Problem>() {
         problem.write(&mut response, id);
@@ -106,23 +107,23 @@ async fn complete(api: &Api, begun: Begun, mut response: Response) -> Response {
     }
     traffic.add(response.body().size_hint().exact().unwrap_or(0));
     if let Some((tenant, bytes)) = traffic.total() {
-        api.core.transferred(tenant, bytes);
+        guard.gateway.transferred(tenant, bytes);
     }
     let headers = response.headers_mut();
-    api.origins.open(headers, origin);
+    guard.origins.open(headers, origin);
     headers.insert(REQUEST_ID, hex(id));
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
-    let elapsed = api.core.monotonic().saturating_sub(started);
+    let elapsed = guard.gateway.monotonic().saturating_sub(started);
     let route = route.as_ref().map_or("unmatched", MatchedPath::as_str);
-    api.core.observe(method, route, response.status().as_u16(), elapsed);
+    guard.gateway.observe(method, route, response.status().as_u16(), elapsed);
     response
 }
 
 /// Stores the caller in a request, for the extractors.
-fn name_caller(request: &mut Request, begun: &Begun) -> Result<(), Problem> {
+fn name_caller(guard: &Guard, request: &mut Request, begun: &Begun) -> Result<(), Problem> {
     let caller = caller(request, begun.id, &begun.traffic)?;
-    request.extensions_mut().insert(caller);
+    request.extensions_mut().insert(Arrival { caller, gateway: Arc::clone(&guard.gateway) });
     request.extensions_mut().insert(begun.traffic.clone());
     Ok(())
 }
@@ -137,7 +138,7 @@ async fn answer(work: RouteFuture<Infallible>, id: u128) -> Response {
         }
         Err(_) => Problem::unavailable(
             Unavailable::Timeout,
-            "it took too long; whether a write happened is unknown: repeat it with the same Idempotency-Key",
+            "the request timed out and its outcome is unknown: retry with the same Idempotency-Key",
             Duration::from_secs(1),
         )
         .into_response(),

@@ -1,6 +1,5 @@
-//! Request headers for records: preconditions, durability, session tokens, idempotency keys.
+//! Request headers for records: preconditions, durability, consistency tokens, idempotency keys.
 
-use crate::guard::Api;
 use crate::limit::{ETAGS_MAX, REMOTES_MAX, TOKEN_BYTES_MAX};
 use crate::problem::Problem;
 use crate::types::{Durability, Etag, Precondition, WriteOptions};
@@ -10,27 +9,27 @@ use http::request::Parts;
 use model::limit::IDEMPOTENCY_KEY_BYTES_MAX;
 use utoipa::{IntoParams, ToSchema};
 
-/// The session token: in requests, the changes that the client has seen; in answers, the changes that the answer
-/// includes.
-pub(crate) const SESSION: HeaderName = HeaderName::from_static("holdfast-session");
-/// The id of the last event that a client of server-sent events has read: a session token.
+/// The consistency token: in requests, the changes that the client has seen; in responses, the changes that the
+/// response includes.
+pub const SESSION: HeaderName = HeaderName::from_static("holdfast-session");
+/// The id of the last event that a client of server-sent events has read: a consistency token.
 const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 /// The durability that a write waits for.
-pub(crate) const DURABILITY: HeaderName = HeaderName::from_static("holdfast-durability");
-/// The idempotency key: a repeated request gets the stored answer of the first one.
-pub(crate) const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
+pub const DURABILITY: HeaderName = HeaderName::from_static("holdfast-durability");
+/// The idempotency key: a repeated request gets the stored response of the first one.
+pub const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 /// The preferences of a client (RFC 7240). Unknown ones are ignored.
-pub(crate) const PREFER: HeaderName = HeaderName::from_static("prefer");
-/// The preference that an answer fulfils.
-pub(crate) const PREFERENCE_APPLIED: HeaderName = HeaderName::from_static("preference-applied");
-/// Marks a stored answer to a repeated request.
-pub(crate) const REPLAYED: HeaderName = HeaderName::from_static("idempotency-replayed");
+pub const PREFER: HeaderName = HeaderName::from_static("prefer");
+/// The preference that a response fulfils.
+pub const PREFERENCE_APPLIED: HeaderName = HeaderName::from_static("preference-applied");
+/// Marks a stored response to a repeated request.
+pub const REPLAYED: HeaderName = HeaderName::from_static("idempotency-replayed");
 
 /// The headers of a write, for the OpenAPI document.
 #[derive(IntoParams)]
 #[into_params(parameter_in = Header)]
 #[allow(dead_code, reason = "only its description is used")]
-pub(crate) struct WriteHeaderDoc {
+pub struct WriteHeaderDoc {
     /// The durability to wait for: `region` (default), or `remote:K` for K other regions in addition.
     #[param(
         rename = "Holdfast-Durability",
@@ -39,8 +38,8 @@ pub(crate) struct WriteHeaderDoc {
         example = "region"
     )]
     durability: String,
-    /// The session token of an earlier answer. The write is ordered after everything that the token covers, in every
-    /// region.
+    /// The consistency token of an earlier response. The write is ordered after everything that the token covers, in
+    /// every region.
     #[param(rename = "Holdfast-Session", required = false, min_length = 1, max_length = 8192)]
     session: String,
     /// A key that identifies the request. A request that is repeated with the same key is executed once.
@@ -57,11 +56,11 @@ pub(crate) struct WriteHeaderDoc {
     prefer: String,
 }
 
-/// The preference for an answer with a body, for the OpenAPI document.
+/// The preference for a response with a body, for the OpenAPI document.
 #[derive(IntoParams)]
 #[into_params(parameter_in = Header)]
 #[allow(dead_code, reason = "only its description is used")]
-pub(crate) struct PreferDoc {
+pub struct PreferDoc {
     /// `return=representation` asks for `200` with a body instead of `204`.
     #[param(rename = "Prefer", required = false, example = "return=representation")]
     prefer: String,
@@ -71,7 +70,7 @@ pub(crate) struct PreferDoc {
 #[derive(IntoParams)]
 #[into_params(parameter_in = Header)]
 #[allow(dead_code, reason = "only its description is used")]
-pub(crate) struct IdempotencyDoc {
+pub struct IdempotencyDoc {
     /// A key that identifies the request. A request that is repeated with the same key is executed once.
     #[param(
         rename = "Idempotency-Key",
@@ -93,7 +92,7 @@ struct TagsDoc(String);
 #[derive(IntoParams)]
 #[into_params(parameter_in = Header)]
 #[allow(dead_code, reason = "only its description is used")]
-pub(crate) struct PreconditionDoc {
+pub struct PreconditionDoc {
     /// `*`, or quoted entity tags of which the object must have one. Required for changing or deleting an existing
     /// object.
     #[param(rename = "If-Match", required = false, inline, example = "*")]
@@ -107,8 +106,8 @@ pub(crate) struct PreconditionDoc {
 #[derive(IntoParams)]
 #[into_params(parameter_in = Header)]
 #[allow(dead_code, reason = "only its description is used")]
-pub(crate) struct SeenHeaderDoc {
-    /// The last known `ETag` of the object. If the object has changed since, the answer is 412.
+pub struct SeenHeaderDoc {
+    /// The last known `ETag` of the object. If the object has changed since, the response is 412.
     #[param(rename = "If-Match", required = false, inline, example = "*")]
     if_match: TagsDoc,
 }
@@ -117,8 +116,8 @@ pub(crate) struct SeenHeaderDoc {
 #[derive(IntoParams)]
 #[into_params(parameter_in = Header)]
 #[allow(dead_code, reason = "only its description is used")]
-pub(crate) struct KnownHeaderDoc {
-    /// The `ETag` of an earlier answer. If the answer would be the same, it is 304 without a body.
+pub struct KnownHeaderDoc {
+    /// The `ETag` of an earlier response. If the response would be the same, it is 304 without a body.
     #[param(rename = "If-None-Match", required = false, inline)]
     if_none_match: TagsDoc,
 }
@@ -127,18 +126,18 @@ pub(crate) struct KnownHeaderDoc {
 #[derive(IntoParams)]
 #[into_params(parameter_in = Header)]
 #[allow(dead_code, reason = "only its description is used")]
-pub(crate) struct ReadHeaderDoc {
-    /// The session token of an earlier answer, for `level=session`.
+pub struct ReadHeaderDoc {
+    /// The consistency token of an earlier response, for `level=session`.
     #[param(rename = "Holdfast-Session", required = false, min_length = 1, max_length = 8192)]
     session: String,
 }
 
-/// The token of a follower, for the OpenAPI document.
+/// The token of a consumer, for the OpenAPI document.
 #[derive(IntoParams)]
 #[into_params(parameter_in = Header)]
 #[allow(dead_code, reason = "only its description is used")]
-pub(crate) struct FollowHeaderDoc {
-    /// The session token of the previous answer, or of the read or write after which to begin.
+pub struct FollowHeaderDoc {
+    /// The consistency token of the previous response, or of the read or write after which to begin.
     #[param(rename = "Holdfast-Session", required = false, min_length = 1, max_length = 8192)]
     session: String,
     /// The same, as clients of server-sent events send it.
@@ -150,8 +149,8 @@ pub(crate) struct FollowHeaderDoc {
 #[derive(IntoParams)]
 #[into_params(parameter_in = Header)]
 #[allow(dead_code, reason = "only its description is used")]
-pub(crate) struct TokenHeaderDoc {
-    /// The session token from the answer to the write.
+pub struct TokenHeaderDoc {
+    /// The consistency token from the response to the write.
     #[param(rename = "Holdfast-Session", min_length = 1, max_length = 8192)]
     session: String,
 }
@@ -166,13 +165,13 @@ fn single<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Result<Option<&'a st
     value.to_str().map(Some).map_err(|_| Problem::invalid(name.as_str(), "not visible ASCII"))
 }
 
-/// Returns the session token of the request.
-pub(crate) fn session_token(headers: &HeaderMap) -> Result<Option<String>, Problem> {
+/// Returns the consistency token of the request.
+pub fn session_token(headers: &HeaderMap) -> Result<Option<String>, Problem> {
     token_in(headers, &SESSION)
 }
 
-/// Returns the session token of a follower of changes.
-pub(crate) fn follower_token(headers: &HeaderMap) -> Result<Option<String>, Problem> {
+/// Returns the consistency token of a consumer of changes.
+pub fn follower_token(headers: &HeaderMap) -> Result<Option<String>, Problem> {
     // A client of server-sent events repeats its first headers when it connects again, so that this one is newer.
     match token_in(headers, &LAST_EVENT_ID)? {
         Some(token) => Ok(Some(token)),
@@ -197,19 +196,20 @@ enum Tags {
 
 /// The conditions in `If-Match` and `If-None-Match` (RFC 9110, section 13).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Conditions {
+pub struct Conditions {
     matching: Option<Tags>,
     differing: Option<Tags>,
 }
 
 impl Conditions {
-    pub(crate) fn read(headers: &HeaderMap) -> Result<Self, Problem> {
+    /// Parses the headers.
+    pub fn read(headers: &HeaderMap) -> Result<Self, Problem> {
         Ok(Self { matching: tags(headers, &IF_MATCH)?, differing: tags(headers, &IF_NONE_MATCH)? })
     }
 
     /// For reads: returns whether the client already has the version with this tag. `If-Match` is evaluated first
     /// (section 13.2.2).
-    pub(crate) fn is_known(&self, etag: &Etag) -> Result<bool, Problem> {
+    pub fn is_known(&self, etag: &Etag) -> Result<bool, Problem> {
         if matches!(&self.matching, Some(Tags::These(tags)) if !tags.contains(etag)) {
             return Err(Problem::PreconditionFailed { operation: None });
         }
@@ -221,7 +221,7 @@ impl Conditions {
     }
 
     /// For writes: combines both conditions into one precondition.
-    pub(crate) fn precondition(self) -> Precondition {
+    pub fn precondition(self) -> Precondition {
         match (self.matching, self.differing) {
             (None, None) => Precondition::Unstated,
             (Some(Tags::Any), None) => Precondition::Exists,
@@ -321,30 +321,31 @@ fn idempotency_key(headers: &HeaderMap) -> Result<Option<String>, Problem> {
     Ok(Some(key.to_owned()))
 }
 
-/// Returns whether the client prefers an answer with a body, such as the record that it wrote.
-pub(crate) fn wants_representation(headers: &HeaderMap) -> bool {
+/// Returns whether the client prefers a response with a body, such as the record that it wrote.
+pub fn wants_representation(headers: &HeaderMap) -> bool {
     let values = headers.get_all(PREFER).iter().filter_map(|value| value.to_str().ok());
     let mut preferences = values.flat_map(|value| value.split(',')).filter_map(|one| one.split(';').next());
     preferences.any(|one| one.replace(['"', ' '], "").eq_ignore_ascii_case("return=representation"))
 }
 
 /// The idempotency key of a request that does not write records.
-pub(crate) struct IdempotencyKey(pub(crate) Option<String>);
+pub struct IdempotencyKey(pub Option<String>);
 
-impl FromRequestParts<Api> for IdempotencyKey {
+impl<S: Send + Sync> FromRequestParts<S> for IdempotencyKey {
     type Rejection = Problem;
-    async fn from_request_parts(parts: &mut Parts, _: &Api) -> Result<Self, Problem> {
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
         idempotency_key(&parts.headers).map(Self)
     }
 }
 
 /// The options of a write. [`WriteHeaders::options`] adds the fingerprint.
-pub(crate) struct WriteHeaders {
+pub struct WriteHeaders {
     options: WriteOptions,
 }
 
 impl WriteHeaders {
-    pub(crate) fn read(headers: &HeaderMap) -> Result<Self, Problem> {
+    /// Parses the headers.
+    pub fn read(headers: &HeaderMap) -> Result<Self, Problem> {
         let durability = single(headers, &DURABILITY)?.map(durability).transpose()?.unwrap_or_default();
         let idempotency_key = idempotency_key(headers)?;
         let token = session_token(headers)?;
@@ -354,13 +355,7 @@ impl WriteHeaders {
     }
 
     /// Returns the options. If the request has an idempotency key, adds a fingerprint of the request.
-    pub(crate) fn options(
-        mut self,
-        method: &str,
-        place: &[&str],
-        precondition: &Precondition,
-        body: &[u8],
-    ) -> WriteOptions {
+    pub fn options(mut self, method: &str, place: &[&str], precondition: &Precondition, body: &[u8]) -> WriteOptions {
         if self.options.idempotency_key.is_some() {
             let mut hasher = blake3::Hasher::new();
             let precondition = format!("{precondition:?}");
@@ -375,36 +370,40 @@ impl WriteHeaders {
 }
 
 /// The headers of a write of one record.
-pub(crate) struct WriteHead {
-    pub(crate) precondition: Precondition,
-    pub(crate) headers: WriteHeaders,
+pub struct WriteHead {
+    /// The precondition of the write.
+    pub precondition: Precondition,
+    /// The other headers.
+    pub headers: WriteHeaders,
 }
 
-impl FromRequestParts<Api> for WriteHead {
+impl<S: Send + Sync> FromRequestParts<S> for WriteHead {
     type Rejection = Problem;
-    async fn from_request_parts(parts: &mut Parts, _: &Api) -> Result<Self, Problem> {
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
         let headers = WriteHeaders::read(&parts.headers)?;
         Ok(Self { precondition: Conditions::read(&parts.headers)?.precondition(), headers })
     }
 }
 
 /// Reads the headers of a transaction, whose preconditions are in its operations.
-impl FromRequestParts<Api> for WriteHeaders {
+impl<S: Send + Sync> FromRequestParts<S> for WriteHeaders {
     type Rejection = Problem;
-    async fn from_request_parts(parts: &mut Parts, _: &Api) -> Result<Self, Problem> {
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
         Self::read(&parts.headers)
     }
 }
 
 /// The headers of a read.
-pub(crate) struct ReadHead {
-    pub(crate) conditions: Conditions,
-    pub(crate) token: Option<String>,
+pub struct ReadHead {
+    /// The conditional headers.
+    pub conditions: Conditions,
+    /// The consistency token.
+    pub token: Option<String>,
 }
 
-impl FromRequestParts<Api> for ReadHead {
+impl<S: Send + Sync> FromRequestParts<S> for ReadHead {
     type Rejection = Problem;
-    async fn from_request_parts(parts: &mut Parts, _: &Api) -> Result<Self, Problem> {
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
         Ok(Self { conditions: Conditions::read(&parts.headers)?, token: session_token(&parts.headers)? })
     }
 }

@@ -1,31 +1,44 @@
-//! The Core API over HTTP: parses requests, enforces limits, and maps types and errors.
+//! The HTTP layer of the Core API: its types, the server, and the parts from which the topics build their routes.
 //!
-//! It decides nothing and stores nothing: every decision is behind [`Core`], which the node implements.
-//! It must never reach a tenant's data without a verified [`identity::Session`].
+//! It decides nothing and stores nothing. Read first:
+//!
+//! - [`types`]: the bodies of requests and responses, and [`Problem`], every error;
+//! - [`extract::Who`]: a caller with a verified [`identity::Session`], without which no handler reaches a tenant's data;
+//! - [`Routes`], which puts the topics' routes behind the guard, and [`serve`].
+//!
+//! Rules for every handler:
+//!
+//! - An object of another tenant and one that does not exist give the same [`Problem::NotFound`].
+//! - A write returns only when it is as durable as requested, or says that it is not ([`types::Durable`]).
+//! - Its future may be dropped at any await, when the client disconnects or the time limit is reached. A command that
+//!   was proposed is still applied, so nothing may be left half done.
+
+#![warn(missing_docs)]
 
 mod coding;
 mod console;
-pub mod core;
 mod cors;
-mod extract;
-mod filter;
+pub mod extract;
+mod gateway;
 mod guard;
-mod headers;
+pub mod headers;
 pub mod limit;
-mod number;
+pub mod list;
+pub mod number;
 pub mod openapi;
-mod page;
+pub mod page;
 pub mod problem;
 mod render;
-mod routes;
+pub mod response;
+mod router;
 mod server;
 pub mod types;
 
-pub use crate::core::{Answer, Core};
 pub use axum::Router;
 pub use cors::Origins;
+pub use gateway::Gateway;
 pub use guard::Peer;
-pub use openapi::{document, router};
-pub use problem::{Missing, Problem, Unauthenticated, Unavailable, Violation};
+pub use problem::{ApiResult, Missing, Problem, Unauthenticated, Unavailable, Violation};
 pub use render::TYPE_BASE;
+pub use router::Routes;
 pub use server::serve;

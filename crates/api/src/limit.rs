@@ -8,7 +8,7 @@ pub const BODY_BYTES_MAX: usize = 2 * 1024 * 1024;
 pub const STRANGERS_BODY_BYTES_MAX: usize = 8 * 1024;
 /// The size limit of a request line with its headers, in bytes.
 pub const HEADER_BYTES_MAX: usize = 32 * 1024;
-/// The size limit of a session token for `Holdfast-Session`, in bytes.
+/// The size limit of a consistency token for `Holdfast-Session`, in bytes.
 pub const TOKEN_BYTES_MAX: usize = 8 * 1024;
 /// The size limit of a page token, in bytes. That of the longest entry of an index has about 13,000.
 pub const PAGE_TOKEN_BYTES_MAX: usize = 16 * 1024;
@@ -25,7 +25,7 @@ pub const VIOLATIONS_MAX: usize = 20;
 /// The number of items of a page if the request gives none.
 pub const PAGE_ITEMS_DEFAULT: usize = 100;
 
-/// The size in bytes from which an answer is compressed for clients that accept it.
+/// The size in bytes from which a response is compressed for clients that accept it.
 pub const PACKED_BYTES_MIN: usize = 1024;
 
 /// The highest number of simultaneous connections of all clients.
@@ -42,7 +42,7 @@ pub const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(5);
 pub const HEADER_TIME_MAX: Duration = Duration::from_secs(60);
 /// The time after which an HTTP/2 connection without requests is closed.
 pub const IDLE_TIME_MAX: Duration = Duration::from_secs(60);
-/// The time that a client has to receive outstanding answers after its connection stopped accepting requests.
+/// The time that a client has to receive outstanding responses after its connection stopped accepting requests.
 pub const ANSWERS_TIME_MAX: Duration = Duration::from_secs(300);
 /// The time after which a connection is closed if the client reads nothing of what is written to it.
 pub const STALL_TIME_MAX: Duration = Duration::from_secs(60);
@@ -50,7 +50,7 @@ pub const STALL_TIME_MAX: Duration = Duration::from_secs(60);
 pub const LINGER_TIME_MAX: Duration = Duration::from_secs(2);
 /// The time limit for reading the rest of a body whose request has already been answered.
 pub const REST_TIME_MAX: Duration = Duration::from_secs(5);
-/// The time limit from the end of the headers to the answer, including reading the body.
+/// The time limit from the end of the headers to the response, including reading the body.
 pub const REQUEST_TIME_MAX: Duration = Duration::from_secs(30);
 /// The time that running requests have to finish when the node stops.
 pub const SHUTDOWN_TIME_MAX: Duration = Duration::from_secs(10);

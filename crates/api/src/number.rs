@@ -16,29 +16,29 @@ fn fit<T: TryFrom<i64>, E: Error>(number: i128) -> Result<T, E> {
 }
 
 /// Reads an optional whole number.
-pub(crate) fn some_whole<'de, D: Deserializer<'de>, T: TryFrom<i64>>(input: D) -> Result<Option<T>, D::Error> {
+pub fn some_whole<'de, D: Deserializer<'de>, T: TryFrom<i64>>(input: D) -> Result<Option<T>, D::Error> {
     let value = Option::<Value>::deserialize(input)?;
     value.map(|value| fit(whole(&value).map_err(D::Error::custom)?)).transpose()
 }
 
 /// Reads a whole number.
-pub(crate) fn a_whole<'de, D: Deserializer<'de>, T: TryFrom<i64>>(input: D) -> Result<T, D::Error> {
+pub fn a_whole<'de, D: Deserializer<'de>, T: TryFrom<i64>>(input: D) -> Result<T, D::Error> {
     fit(whole(&Value::deserialize(input)?).map_err(D::Error::custom)?)
 }
 
 /// Reads an optional time in Unix milliseconds.
-pub(crate) fn some_moment<'de, D: Deserializer<'de>>(input: D) -> Result<Option<u64>, D::Error> {
+pub fn some_moment<'de, D: Deserializer<'de>>(input: D) -> Result<Option<u64>, D::Error> {
     let value = Option::<Value>::deserialize(input)?;
     value.map(|value| fit(moment(&value).map_err(D::Error::custom)?)).transpose()
 }
 
 /// Reads a time in Unix milliseconds.
-pub(crate) fn a_moment<'de, D: Deserializer<'de>>(input: D) -> Result<u64, D::Error> {
+pub fn a_moment<'de, D: Deserializer<'de>>(input: D) -> Result<u64, D::Error> {
     fit(moment(&Value::deserialize(input)?).map_err(D::Error::custom)?)
 }
 
 /// Reads a map of whole numbers.
-pub(crate) fn wholes<'de, D: Deserializer<'de>>(input: D) -> Result<BTreeMap<String, i64>, D::Error> {
+pub fn wholes<'de, D: Deserializer<'de>>(input: D) -> Result<BTreeMap<String, i64>, D::Error> {
     let read = |(name, value): (String, Value)| {
         let number = whole(&value).and_then(model::value::fitting);
         number.map_err(|error| D::Error::custom(format!("{name}: {error}"))).map(|number| (name, number))

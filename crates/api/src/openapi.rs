@@ -1,24 +1,15 @@
-//! The router and its OpenAPI document. Both come from the same definitions, so that they cannot disagree.
+//! The OpenAPI document: the parts that all routes share.
 
-pub(crate) mod places;
-mod refusals;
-pub(crate) mod words;
+mod errors;
+pub mod parameters;
+pub mod schemas;
 
-use crate::core::Core;
-use crate::cors::Origins;
-use crate::guard::{Api, Guarded, Shared};
-use crate::problem::{Missing, Problem, Violation};
-use crate::routes;
-use axum::Router;
-use bytes::Bytes;
-use http::Uri;
+use crate::problem::{Missing, Violation};
 use serde::Serialize;
-use std::sync::{Arc, LazyLock};
 use utoipa::openapi::schema::{Object, Schema};
 use utoipa::openapi::security::{HttpAuthScheme, HttpBuilder, SecurityScheme};
 use utoipa::openapi::{OpenApi, Ref, RefOr};
 use utoipa::{Modify, OpenApi as _, ToSchema};
-use utoipa_axum::router::OpenApiRouter;
 
 /// Problem details (RFC 9457): `type` is stable and for programs, `detail` is for people.
 #[derive(Serialize, ToSchema)]
@@ -47,7 +38,7 @@ struct ProblemDocument {
     operation: Option<usize>,
     /// The size limit that was exceeded, in bytes.
     max_bytes: Option<u64>,
-    /// A session token to continue with after writes were lost.
+    /// A consistency token to continue with after writes were lost.
     repaired: Option<String>,
 }
 
@@ -65,54 +56,10 @@ struct SessionScheme;
 impl Modify for SessionScheme {
     fn modify(&self, document: &mut OpenApi) {
         let scheme = HttpBuilder::new().scheme(HttpAuthScheme::Bearer).description(Some(
-            "The token of POST /v1/sessions, only from the address that logged in; or the secret of a program.",
+            "The token from POST /v1/sessions, valid only from the login's address; or a service account's secret.",
         ));
         let components = document.components.get_or_insert_default();
         components.add_security_scheme("session", SecurityScheme::Http(scheme.build()));
-    }
-}
-
-fn described() -> OpenApiRouter<Api> {
-    OpenApiRouter::with_openapi(Document::openapi())
-        .merge(routes::session::router())
-        .merge(routes::passkey::router())
-        .merge(routes::oidc::router())
-        .merge(routes::scim::router())
-        .merge(routes::admin::router())
-        .merge(routes::access::router())
-        .merge(routes::programs::router())
-        .merge(routes::records::router())
-        .merge(routes::count::router())
-        .merge(routes::duplicates::router())
-        .merge(routes::history::router())
-        .merge(routes::changes::router())
-        .merge(routes::transactions::router())
-        .merge(routes::audit::router())
-        .merge(routes::detection::router())
-        .merge(routes::alerts::router())
-        .merge(routes::search::router())
-        .merge(routes::saved_searches::router())
-        .merge(routes::incidents::router())
-        .merge(routes::incident_acts::router())
-        .merge(routes::escalation::router())
-        .merge(routes::tickets::router())
-        .merge(routes::notices::router())
-        .merge(routes::pipeline::router())
-        .merge(routes::cluster::router())
-        .merge(routes::retention::router())
-        .merge(routes::erasure::router())
-        .merge(routes::keys::router())
-}
-
-/// Returns the name of the missing object for a 404. The usual cause of a deep path is a slash in a record's key.
-fn unknown(path: &str) -> &'static str {
-    let mut parts = path.trim_start_matches('/').splitn(8, '/');
-    let is_deep = parts.clone().count() == 8;
-    match [parts.next(), parts.next(), parts.nth(1), parts.nth(1)] {
-        [Some("v1"), Some("tenants"), Some("tables"), Some("records")] if is_deep => {
-            "resource; write a slash inside a record's key as %2F"
-        }
-        _ => "resource",
     }
 }
 
@@ -134,34 +81,11 @@ fn name_alternatives(document: &mut OpenApi) {
 }
 
 /// Completes the generated document. Replaces the router's syntax for a parameter that is the rest of a path.
-fn finished(mut document: OpenApi) -> OpenApi {
+pub(crate) fn finished(routes: OpenApi) -> OpenApi {
+    let mut document = Document::openapi().merge_from(routes);
     let paths = std::mem::take(&mut document.paths.paths);
     document.paths.paths = paths.into_iter().map(|(path, item)| (path.replace("{*", "{"), item)).collect();
     name_alternatives(&mut document);
-    refusals::add(&mut document);
+    errors::add(&mut document);
     document
-}
-
-/// Returns the OpenAPI document.
-pub fn document() -> OpenApi {
-    finished(described().split_for_parts().1)
-}
-
-/// Returns the router of the whole API, which calls `core`. Web pages of `origins` may call it too. Requests need a
-/// [`crate::Peer`] among their extensions.
-pub fn router(core: Arc<dyn Core>, origins: Origins) -> Router {
-    // The simulator starts many nodes in one process.
-    static DESCRIBED: LazyLock<(Router<Api>, Bytes)> = LazyLock::new(|| {
-        let (router, document) = described().split_for_parts();
-        (router, Bytes::from(finished(document).to_json().expect("the document has only strings for keys")))
-    });
-    let (router, document) = DESCRIBED.clone();
-    let api = Arc::new(Shared { core, origins, document });
-    let shared = Arc::clone(&api);
-    router
-        .merge(crate::console::router())
-        .fallback(|uri: Uri| async move { Problem::not_found(unknown(uri.path())) })
-        .method_not_allowed_fallback(|| async { Problem::MethodNotAllowed })
-        .layer(tower::layer::layer_fn(move |route| Guarded { api: Arc::clone(&shared), route }))
-        .with_state(api)
 }

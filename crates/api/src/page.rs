@@ -1,6 +1,5 @@
 //! Page tokens: sealed positions in lists. Clients can neither read nor change them, nor use them for another list.
 
-use crate::core::Core;
 use crate::limit::PAGE_TOKEN_BYTES_MAX;
 use crate::problem::Problem;
 use base64::Engine as _;
@@ -9,15 +8,15 @@ use identity::Session;
 use keyring::{SealKey, Secret};
 
 /// Seals positions in one list, which is identified by user, route and parameters.
-pub(crate) struct Seal {
+pub struct Seal {
     key: SealKey,
     context: Vec<u8>,
 }
 
 impl Seal {
     /// Creates a seal for the list of `route` with `parameters`, whose order matters. The name of the route has a
-    /// number once the form of its positions has changed, so that no version of the program misreads those of another.
-    pub(crate) fn new(core: &dyn Core, session: &Session, route: &str, parameters: &[Option<&str>]) -> Self {
+    /// number once the form of its positions has changed, so that no version of Holdfast misreads those of another.
+    pub fn new(secret: [u8; 32], session: &Session, route: &str, parameters: &[Option<&str>]) -> Self {
         let mut context = session.user().get().to_be_bytes().to_vec();
         for part in std::iter::once(&Some(route)).chain(parameters) {
             context.push(u8::from(part.is_some()));
@@ -25,16 +24,16 @@ impl Seal {
             context.extend((part.len() as u64).to_be_bytes());
             context.extend(part.as_bytes());
         }
-        Self { key: SealKey::new(&Secret::from_bytes(core.page_secret())), context }
+        Self { key: SealKey::new(&Secret::from_bytes(secret)), context }
     }
 
     /// Returns the token of a position. The same position gives the same token: no randomness is involved.
-    pub(crate) fn seal(&self, place: &str) -> String {
+    pub fn seal(&self, place: &str) -> String {
         URL_SAFE_NO_PAD.encode(self.key.seal_derived(place.as_bytes(), &self.context))
     }
 
     /// Returns the position in a token. Refuses tokens of other lists.
-    pub(crate) fn open(&self, token: Option<&str>) -> Result<Option<String>, Problem> {
+    pub fn open(&self, token: Option<&str>) -> Result<Option<String>, Problem> {
         let Some(token) = token else { return Ok(None) };
         let refused = || Problem::invalid("page_token", "not a token of this list with these parameters");
         if token.len() > PAGE_TOKEN_BYTES_MAX {

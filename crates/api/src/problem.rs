@@ -1,6 +1,7 @@
 //! Errors of the API, as RFC 9457 problem details.
 
 use identity::SessionError;
+use identity::scim::ScimError;
 use serde::Serialize;
 use std::time::Duration;
 use utoipa::ToSchema;
@@ -29,7 +30,7 @@ pub enum Unauthenticated {
     SessionRevoked,
     /// The session began in another region, and this one is cut off.
     SessionUnconfirmed,
-    /// The login or the password is wrong; the answer does not tell which.
+    /// The login or the password is wrong; the response does not tell which.
     CredentialsRefused,
     /// A passkey or the word of an identity provider is refused, for this reason.
     ProofRefused(&'static str),
@@ -107,22 +108,22 @@ pub enum Problem {
     /// 422: the idempotency key was used for another request.
     #[error("this Idempotency-Key was used for another request")]
     IdempotencyReuse,
-    /// 410: writes that the session token covers were lost with a region.
+    /// 410: writes that the consistency token covers were lost with a region.
     #[error("writes this session had seen were lost with region {region}")]
     LostWrites {
         /// The region.
         region: String,
-        /// A session token without the lost writes, to continue with.
+        /// A consistency token without the lost writes, to continue with.
         repaired: String,
     },
-    /// 410: changes after a follower's position are not kept any more, or it is of an earlier table of this name.
+    /// 410: changes after a consumer's position are not kept any more, or it is of an earlier table of this name.
     #[error(
-        "changes after this position are not kept any more, or the table is another one: read the records, and follow \
-         from the position of that answer"
+        "the changes after this position have expired, or the table was replaced: read the records again, and follow \
+         from the position in that response"
     )]
     ChangesGone,
     /// 412.
-    #[error("the record is not as the precondition says")]
+    #[error("ETag does not match: read the resource again")]
     PreconditionFailed {
         /// The index of the operation, if the request is a transaction.
         operation: Option<usize>,
@@ -148,7 +149,7 @@ pub enum Problem {
         expected: &'static str,
     },
     /// 415: the body is compressed with an unsupported method.
-    #[error("a body is read as it is, or with Content-Encoding: gzip")]
+    #[error("the content encoding is not supported: send the body uncompressed, or with Content-Encoding: gzip")]
     UnsupportedCoding,
     /// 422: well-formed, but not acceptable.
     #[error("the request is not valid")]
@@ -156,8 +157,8 @@ pub enum Problem {
         /// The faults of the request.
         violations: Vec<Violation>,
     },
-    /// 425: this region does not have everything yet that the session token covers.
-    #[error("this region lags behind the session")]
+    /// 425: this region does not have everything yet that the consistency token covers.
+    #[error("this region has not caught up with the consistency token: retry later")]
     Behind {
         /// The missing changes: for each origin the required and the available sequence number.
         missing: Vec<Missing>,
@@ -165,10 +166,10 @@ pub enum Problem {
         retry_after: Duration,
     },
     /// 428: the object to create exists.
-    #[error("it exists already: to replace it, say If-Match: its ETag, or * whatever it is")]
+    #[error("it already exists: send If-Match with its ETag, or * to overwrite")]
     PreconditionRequired,
     /// 428: a change without a precondition.
-    #[error("a change needs If-Match: the ETag of what you have seen, or * whatever it is")]
+    #[error("a precondition is required: send If-Match with its ETag, or * to overwrite")]
     PreconditionMissing,
     /// 429.
     #[error("too many requests")]
@@ -184,8 +185,8 @@ pub enum Problem {
         /// The time after which to retry.
         retry_after: Duration,
     },
-    /// 500: a defect. The details are in the log under the request's id, never in the answer.
-    #[error("the request could not be processed")]
+    /// 500: a defect. The details are in the log under the request's id, never in the response.
+    #[error("internal error: the node's log has the cause under this request's id")]
     Internal,
     /// 503.
     #[error("{detail}")]
@@ -199,7 +200,7 @@ pub enum Problem {
     },
 }
 
-/// Changes that a session token covers and this region does not have yet.
+/// Changes that a consistency token covers and this region does not have yet.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
 pub struct Missing {
     /// The origin of the changes: region and incarnation, such as `r1.0`.
@@ -257,5 +258,15 @@ impl From<SessionError> for Problem {
             SessionError::AddressMismatch(_) => Unauthenticated::SessionIpMismatch,
             SessionError::Revoked(_) | SessionError::AccountDisabled(_) => Unauthenticated::SessionRevoked,
         })
+    }
+}
+
+/// The result of a handler.
+pub type ApiResult<T> = Result<T, Problem>;
+
+/// The place of the violation is the `scimType`.
+impl From<ScimError> for Problem {
+    fn from(error: ScimError) -> Self {
+        Self::invalid(error.kind, error.detail)
     }
 }

@@ -33,28 +33,28 @@ impl Unauthenticated {
     fn detail(self) -> String {
         let detail = match self {
             Self::SessionMissing => "log in, and send the token as Authorization: Bearer",
-            Self::SessionInvalid => "the token is not one of this cluster's",
-            Self::SessionExpired => "the session has ended: log in again",
-            Self::SessionIpMismatch => "the session began at another address: log in from this one",
-            Self::SessionRevoked => "the session was ended: log in again",
-            Self::SessionUnconfirmed => "this region is cut off, and cannot confirm sessions of others: log in here",
-            Self::CredentialsRefused => "login and password do not fit",
+            Self::SessionInvalid => "the token was not issued by this cluster",
+            Self::SessionExpired => "the session has expired: log in again",
+            Self::SessionIpMismatch => "the session is bound to another IP address: log in from this one",
+            Self::SessionRevoked => "the session was revoked: log in again",
+            Self::SessionUnconfirmed => "this region is cut off and cannot confirm the session: log in here",
+            Self::CredentialsRefused => "the login or password is incorrect",
             Self::ProofRefused(why) => why,
             Self::PasskeyRequired => "log in with your passkey, or send a recovery code as totp",
-            Self::MfaRequired => "a one-time code is needed: send the one that is shown now as totp",
+            Self::MfaRequired => "a one-time code is required: send the current code as totp",
             Self::CodeUsed => "the one-time code was used before: wait for the next one",
             Self::CodeLate { seconds } => {
                 return format!(
-                    "the one-time code was right until {seconds} seconds ago: send the one that is shown now, or set \
-                     the clock of the device that shows it"
+                    "the one-time code expired {seconds} seconds ago: send the current code, or correct your \
+                     authenticator's clock"
                 );
             }
             Self::CodeWrong { now_ms } => {
                 let seconds = now_ms / 1000;
                 let (hours, minutes) = (seconds / 3600 % 24, seconds / 60 % 60);
                 return format!(
-                    "the one-time code is wrong; codes are made from the time, which is {hours:02}:{minutes:02}:{:02} \
-                     UTC here: compare the clock of the device that shows them",
+                    "the one-time code is wrong; the server's time is {hours:02}:{minutes:02}:{:02} UTC: check your \
+                     authenticator's clock",
                     seconds % 60
                 );
             }
@@ -173,7 +173,7 @@ impl Problem {
     }
 
     /// Writes the document into a response.
-    pub(crate) fn write(&self, response: &mut Response, request: u128) {
+    pub fn write(&self, response: &mut Response, request: u128) {
         *response.status_mut() = self.status();
         *response.body_mut() = Body::from(self.document(request).to_string());
         let headers = response.headers_mut();

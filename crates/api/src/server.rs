@@ -2,16 +2,15 @@
 //! time.
 
 mod connection;
-mod crowd;
+mod limit;
 mod rest;
 mod wire;
 
-use crate::core::Core;
-use crate::cors::Origins;
+use crate::gateway::Gateway;
 use crate::limit::{ACCEPT_PAUSE, SHUTDOWN_TIME_MAX};
-use crate::openapi::router;
+use axum::Router;
 use connection::{Connection, PROTOCOLS};
-use crowd::{Crowd, Seat};
+use limit::{ConnectionLimit, Permit};
 use std::future::Future;
 use std::io;
 use std::net::IpAddr;
@@ -29,50 +28,49 @@ use tokio_rustls::TlsAcceptor;
 pub async fn serve(
     listener: TcpListener,
     tls: Arc<rustls::ServerConfig>,
-    core: Arc<dyn Core>,
-    origins: Origins,
+    gateway: Arc<dyn Gateway>,
+    router: Router,
     shutdown: impl Future<Output = ()>,
 ) {
     let mut tls = rustls::ServerConfig::clone(&tls);
     tls.alpn_protocols = PROTOCOLS.map(<[u8]>::to_vec).to_vec();
     let acceptor = TlsAcceptor::from(Arc::new(tls));
-    let router = router(Arc::clone(&core), origins);
-    let crowd = Crowd::new();
+    let limit = ConnectionLimit::new();
     let (stop, stopped) = watch::channel(());
     let mut connections = JoinSet::new();
     let mut shutdown = pin!(shutdown);
     loop {
-        let (stream, peer, seat) = tokio::select! {
+        let (stream, peer, permit) = tokio::select! {
             biased;
             () = &mut shutdown => break,
             Some(_) = connections.join_next(), if !connections.is_empty() => continue,
-            accepted = accept(&listener, &crowd) => accepted,
+            accepted = accept(&listener, &limit) => accepted,
         };
-        let (core, router, stopped) = (Arc::clone(&core), router.clone(), stopped.clone());
-        let connection = Connection { peer, core, router, stopped, _seat: seat };
+        let (gateway, router, stopped) = (Arc::clone(&gateway), router.clone(), stopped.clone());
+        let connection = Connection { peer, gateway, router, stopped, _permit: permit };
         connections.spawn(connection.run(stream, acceptor.clone()));
     }
     drop(listener);
     drop(stop);
     let drained = async { while connections.join_next().await.is_some() {} };
     if tokio::time::timeout(SHUTDOWN_TIME_MAX, drained).await.is_err() {
-        tracing::warn!(connections = connections.len(), "requests in flight were cut off");
+        tracing::warn!(connections = connections.len(), "requests in flight were aborted");
         connections.shutdown().await;
     }
 }
 
 /// Returns the next connection as soon as the limits allow one.
-async fn accept(listener: &TcpListener, crowd: &Crowd) -> (TcpStream, IpAddr, Seat) {
-    let mut place = crowd.place().await;
+async fn accept(listener: &TcpListener, limit: &ConnectionLimit) -> (TcpStream, IpAddr, Permit) {
+    let mut slot = limit.slot().await;
     loop {
         match listener.accept().await {
             Ok((stream, peer)) => {
                 let peer = peer.ip().to_canonical();
-                match crowd.seat(place, peer) {
-                    Ok(seat) => return (stream, peer, seat),
+                match limit.permit(slot, peer) {
+                    Ok(permit) => return (stream, peer, permit),
                     Err(free) => {
-                        tracing::debug!(%peer, "an address has as many connections as it may");
-                        place = free;
+                        tracing::debug!(%peer, "a client address has reached its connection limit");
+                        slot = free;
                     }
                 }
             }

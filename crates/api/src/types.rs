@@ -1,4 +1,7 @@
-//! Requests and answers of [`crate::Core`]: plain data, no behaviour beyond their own syntax.
+//! The bodies of requests and responses: plain data, no behaviour beyond their own syntax.
+//!
+//! The command line reads responses into these types, also those of a node of the last release. A member that is added
+//! to a response therefore is an `Option`, or has `#[serde(default)]`.
 
 mod access;
 mod admin;
@@ -24,6 +27,7 @@ mod retention;
 mod saved_search;
 mod scim;
 mod search;
+mod severity;
 mod table;
 mod ticket;
 
@@ -51,5 +55,6 @@ pub use retention::*;
 pub use saved_search::*;
 pub use scim::*;
 pub use search::*;
+pub use severity::*;
 pub use table::*;
 pub use ticket::*;

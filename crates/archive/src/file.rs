@@ -12,7 +12,6 @@ use std::sync::{Arc, OnceLock};
 /// A file of the archive. After a call of `doom` it is removed once nobody reads it any more.
 #[derive(Debug)]
 pub struct FileEntry {
-    /// The path.
     pub path: PathBuf,
     /// The tenant and hour.
     pub partition: Partition,

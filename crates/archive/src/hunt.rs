@@ -39,7 +39,6 @@ pub struct Hunt {
     pub audit: Audit,
     /// The span in which the last event of an alert must lie.
     pub span: Span,
-    /// The rules.
     pub rules: RuleSet,
     /// The ids of the rules whose alerts are wanted; empty for all. The other rules still feed correlations.
     pub only: BTreeSet<String>,

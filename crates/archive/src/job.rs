@@ -56,12 +56,10 @@ pub struct About {
     pub began_ms: u64,
 }
 
-/// A job.
 #[derive(Debug)]
 pub struct Job {
     /// The description.
     pub about: About,
-    /// The progress.
     pub progress: Arc<Progress>,
     done: watch::Sender<Option<(u64, Outcome)>>,
 }

@@ -45,7 +45,6 @@ impl Span {
 /// The partition of one tenant and hour, which is a folder.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Partition {
-    /// The tenant.
     pub tenant: Arc<str>,
     /// The hour, counted from 1970.
     pub hour: u64,

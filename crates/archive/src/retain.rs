@@ -12,7 +12,6 @@ use std::sync::Arc;
 /// A legal hold: a span of a tenant's events that must not be removed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hold {
-    /// The tenant.
     pub tenant: Arc<str>,
     /// The span of event time.
     pub span: Span,
@@ -43,7 +42,6 @@ pub enum Why {
 /// A removed day of a tenant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Removed {
-    /// The tenant.
     pub tenant: Arc<str>,
     /// The day as `YYYY-MM-DD`.
     pub day: String,

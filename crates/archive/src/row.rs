@@ -25,7 +25,6 @@ pub struct Entry {
     pub tenant: Arc<str>,
     /// The format of the raw bytes.
     pub source: SourceKind,
-    /// The event.
     pub event: Event,
 }
 

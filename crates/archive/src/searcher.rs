@@ -35,9 +35,7 @@ pub const TELL_EVERY: Duration = Duration::from_millis(100);
 /// The scope of a search, as the node sends it to the program.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Work {
-    /// The question.
     pub question: Question,
-    /// The limits.
     pub limits: Limits,
     /// The files that the program may read.
     pub files: Vec<Readable>,

@@ -95,7 +95,6 @@ pub struct Minimum {
 pub struct Asset {
     /// The unique name, in lower case.
     pub name: String,
-    /// The description.
     pub description: String,
     /// The role that is responsible for the asset.
     pub owner: String,
@@ -132,7 +131,6 @@ impl Class {
         Self::ALL.get(usize::from(number)).copied()
     }
 
-    /// Returns the number.
     pub fn number(self) -> u8 {
         self.0
     }
@@ -178,7 +176,6 @@ impl Bia {
         asset.targets.get(&disruption).copied().unwrap_or_else(|| self.target(asset.class, disruption))
     }
 
-    /// Returns the name of a class.
     pub fn class_name(&self, class: Class) -> &str {
         &self.class_names[usize::from(class.0)]
     }

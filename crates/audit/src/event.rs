@@ -63,7 +63,6 @@ pub struct AuditEvent {
     pub group: u16,
     /// The action that was done or tried.
     pub action: Action,
-    /// The outcome.
     pub outcome: Outcome,
     /// The reason for the outcome: a stable identifier, not prose.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -94,7 +94,6 @@ impl Hash {
         STANDARD.encode(self.0)
     }
 
-    /// Returns the bytes.
     pub const fn as_bytes(&self) -> &[u8; HASH_SIZE_BYTES] {
         &self.0
     }

@@ -29,7 +29,6 @@ use tokio::runtime::Builder;
 /// The number of files that are read at once.
 const READS_AT_ONCE: usize = 32;
 
-/// A bucket.
 pub struct BucketStore(Arc<Shared>);
 
 impl BucketStore {

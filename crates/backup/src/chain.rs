@@ -20,7 +20,6 @@ pub struct Chain {
 /// A backup in a chain.
 #[derive(Debug)]
 pub struct Link {
-    /// The number.
     pub number: u64,
     /// The moment, in milliseconds since 1970.
     pub moment_ms: u64,

@@ -10,6 +10,8 @@ pub mod chain;
 pub mod cipher;
 pub mod manifest;
 pub mod rehearsal;
+pub mod restore;
+pub mod schedule;
 pub mod segment;
 mod signed;
 pub mod store;

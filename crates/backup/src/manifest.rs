@@ -23,9 +23,7 @@ const PURPOSE: &[u8] = b"holdfast backup manifest\n";
 pub struct Manifest {
     /// The version of the format.
     pub version: u32,
-    /// The cluster.
     pub cluster: String,
-    /// The region.
     pub region: String,
     /// The incarnation of the region. A new one begins its logs anew, or goes on from an earlier state.
     pub incarnation: u16,
@@ -151,7 +149,6 @@ impl Manifest {
         self.segments().map(|segment| segment.size_bytes).sum()
     }
 
-    /// Returns the segments.
     pub fn segments(&self) -> impl Iterator<Item = &Segment> {
         self.parts.values().flat_map(|part| part.whole.iter().chain(&part.news)).chain(&self.archive)
     }

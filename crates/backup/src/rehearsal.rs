@@ -14,13 +14,10 @@ const PURPOSE: &[u8] = b"holdfast backup rehearsal\n";
 /// The report about one test restore.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rehearsal {
-    /// The cluster.
     pub cluster: String,
-    /// The region.
     pub region: String,
     /// The time at which it ended by the zone's clock, in milliseconds since 1970.
     pub at_ms: u64,
-    /// The outcome.
     pub outcome: Outcome,
 }
 

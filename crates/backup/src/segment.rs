@@ -29,7 +29,6 @@ const AHEAD_BYTES: u64 = 16 << 20;
 pub struct Segment {
     /// Its name in the store.
     pub file: String,
-    /// Its size.
     pub size_bytes: u64,
     /// BLAKE3 digest of the file, in hexadecimal.
     pub blake3: String,

@@ -5,6 +5,8 @@
 //! It fails over to another node or region when one does not respond, and reads its own writes. It never retries a
 //! write that could take effect twice, and has no global state.
 
+#![warn(missing_docs)]
+
 mod answer;
 mod cluster;
 mod connect;

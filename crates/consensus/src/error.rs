@@ -8,7 +8,6 @@ pub enum StartError {
     /// The timing options or thresholds contradict each other.
     #[error("{group}: the timing is impossible: {reason}")]
     Options {
-        /// The group.
         group: GroupId,
         /// The contradiction.
         reason: String,
@@ -16,7 +15,6 @@ pub enum StartError {
     /// The log or the stored position has a gap or does not decode. This node must be rebuilt as a new learner.
     #[error("{group}: the log is damaged at index {index}: {reason}")]
     Damaged {
-        /// The group.
         group: GroupId,
         /// The index of the damage.
         index: u64,
@@ -26,7 +24,6 @@ pub enum StartError {
     /// The disk failed.
     #[error("{group}: reading the disk failed")]
     Disk {
-        /// The group.
         group: GroupId,
         /// The I/O error.
         #[source]
@@ -35,7 +32,6 @@ pub enum StartError {
     /// openraft refused the stored state.
     #[error("{group}: the stored state is refused: {reason}")]
     Refused {
-        /// The group.
         group: GroupId,
         /// The reason given by openraft.
         reason: String,

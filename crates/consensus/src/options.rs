@@ -60,7 +60,6 @@ impl Default for Timing {
     }
 }
 
-/// The options of a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupOptions {
     /// The id of the group.

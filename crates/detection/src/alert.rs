@@ -52,7 +52,6 @@ impl Severity {
 pub struct RuleReference {
     /// The rule's id. If it has none, its name or title.
     pub id: Arc<str>,
-    /// Its title.
     pub title: Arc<str>,
     /// The hash of its meaning.
     pub semantic_hash: SemanticHash,
@@ -67,7 +66,6 @@ pub struct Alert {
     pub id: AlertId,
     /// The tenant that owns the alert.
     pub tenant: Arc<str>,
-    /// The rule.
     pub rule: RuleReference,
     /// The severity, taken from the rule's level.
     pub severity: Severity,

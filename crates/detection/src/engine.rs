@@ -47,7 +47,6 @@ use streams::Streams;
 /// An input of the detector.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Input {
-    /// An event.
     Event(Event),
     /// An event that may wait for [`Detector::settle`] if it is out of order.
     Gathered(Event),
@@ -75,7 +74,6 @@ pub enum Effect {
     /// The burst of an alert continues. This is reported at once, then less often the longer the burst lasts, and at
     /// its end.
     Extended {
-        /// The alert.
         alert: AlertId,
         /// The number of events of the burst so far.
         count: u64,
@@ -199,7 +197,6 @@ impl Detector {
         Counts { keys, remembered: self.streams.remembered() as u64, ..self.counts }
     }
 
-    /// Returns the rules.
     pub fn rules(&self) -> &RuleSet {
         &self.rules
     }

@@ -48,7 +48,6 @@ const KINDS: [(&str, EntityKind); 8] = [
     ("badge", EntityKind::Badge),
 ];
 
-/// Returns the name of a kind.
 pub fn kind_name(kind: EntityKind) -> &'static str {
     KINDS.iter().find(|(_, known)| *known == kind).map_or("", |(name, _)| name)
 }
@@ -118,11 +117,9 @@ pub enum EntityKind {
     User,
     /// A network address, or the name a log gives for one.
     Address,
-    /// A session.
     Session,
     /// A host that wrote logs.
     Host,
-    /// A tenant.
     Tenant,
     /// A node of the platform.
     Node,
@@ -135,7 +132,6 @@ pub enum EntityKind {
 /// A person or thing that an alert concerns.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Entity {
-    /// The kind.
     pub kind: EntityKind,
     /// Its name, in lower case for users, addresses and hosts.
     pub name: Arc<str>,

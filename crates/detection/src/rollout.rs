@@ -17,7 +17,6 @@ const DAY_MS: f64 = model::duration::DAY_MS as f64;
 /// The id of a rule set: its [`crate::rules::RuleSet::fingerprint`].
 pub type SetId = crate::id::SemanticHash;
 
-/// The limits of a rollout.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct RolloutLimits {
@@ -44,14 +43,12 @@ impl Default for RolloutLimits {
 pub enum Input {
     /// A new set was compiled.
     Propose {
-        /// The set.
         set: SetId,
         /// The number of its documents that were refused; if there are any, the set is not rolled out.
         refused: usize,
     },
     /// The backtest of a set finished. The set stays in shadow until then, unless an operator activates it.
     Forecast {
-        /// The set.
         set: SetId,
         /// The forecast volume of each rule that the backtest covered, by rule id.
         forecast: BTreeMap<Arc<str>, Forecast>,
@@ -96,7 +93,6 @@ pub enum Effect {
     },
     /// Drop a set that never was active.
     Discard {
-        /// The set.
         set: SetId,
         /// The reason.
         why: Fault,
@@ -191,7 +187,6 @@ impl Rollout {
         self.in_charge
     }
 
-    /// Returns the phase.
     pub fn phase(&self) -> &Phase {
         &self.phase
     }

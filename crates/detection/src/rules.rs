@@ -132,7 +132,6 @@ impl RuleSet {
     pub fn rules(&self) -> &[Rule] {
         &self.rules
     }
-    /// Returns the correlations.
     pub fn correlations(&self) -> &[Arc<CorrelationPlan>] {
         &self.correlations
     }

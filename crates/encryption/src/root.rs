@@ -49,7 +49,6 @@ impl std::fmt::Debug for RootKey {
 /// The place of a root key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RootSource {
-    /// A file.
     File(PathBuf),
     /// A program and its arguments. It prints the key.
     Command(Vec<String>),
@@ -83,12 +82,7 @@ pub enum NoRootKey {
     },
     /// The command failed.
     #[error("the command for the root key, {command}: {reason}")]
-    Command {
-        /// The command.
-        command: String,
-        /// The reason.
-        reason: String,
-    },
+    Command { command: String, reason: String },
 }
 
 impl RootSource {

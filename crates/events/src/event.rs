@@ -145,10 +145,7 @@ pub enum RejectReason {
     Empty,
     /// The event is too large.
     #[error("larger than {limit_bytes} bytes")]
-    TooLarge {
-        /// The limit.
-        limit_bytes: u64,
-    },
+    TooLarge { limit_bytes: u64 },
     /// The event is not valid UTF-8.
     #[error("not UTF-8")]
     NotUtf8,

@@ -20,7 +20,6 @@ macro_rules! hashed_id {
             pub const fn from_bytes(bytes: [u8; $size]) -> Self {
                 Self(bytes)
             }
-            /// Returns its bytes.
             pub const fn as_bytes(&self) -> &[u8; $size] {
                 &self.0
             }

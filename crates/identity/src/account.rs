@@ -168,10 +168,7 @@ pub enum AccountError {
     /// The role exists only in the platform's own tenant, so that operators of the platform cannot access customers'
     /// data.
     #[error("role '{role}' exists only in the platform's tenant")]
-    RoleOfPlatform {
-        /// The role.
-        role: Role,
-    },
+    RoleOfPlatform { role: Role },
 }
 
 impl Account {

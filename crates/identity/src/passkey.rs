@@ -86,7 +86,6 @@ pub struct Assertion {
 /// A credential that is right, if its challenge is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Verified {
-    /// The passkey.
     pub passkey: Passkey,
     /// The challenge, in base64url.
     pub challenge: String,

@@ -112,7 +112,6 @@ pub(crate) struct Principal {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("'{action}' is not allowed")]
 pub struct Denied {
-    /// The action.
     pub action: Action,
     /// The names of the fences that forbid it. If there are none, no role permits it.
     pub fences: BTreeSet<String>,

@@ -123,7 +123,6 @@ pub const GRANTS_MAX: usize = 16;
 /// again.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Grant {
-    /// The role.
     pub role: Role,
     /// The permitted tables: `None` for every table. In a table, `None` permits every field, including those added
     /// later.

@@ -46,7 +46,6 @@ impl User {
         Self::parse(&document)
     }
 
-    /// The attributes.
     pub const fn attributes(&self) -> &Value {
         &self.0
     }

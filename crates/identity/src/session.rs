@@ -48,7 +48,6 @@ impl std::fmt::Debug for Issued {
 /// The owner of a refused token with a valid signature, for the audit log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Holder {
-    /// The session.
     pub session: SessionId,
     /// The account.
     pub user: UserId,

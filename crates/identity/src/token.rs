@@ -50,7 +50,6 @@ impl fmt::Display for KeyId {
 /// A session key as stored by the control plane.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionKey {
-    /// The id.
     pub id: KeyId,
     /// The secret key material.
     pub secret: Secret,

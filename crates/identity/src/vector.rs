@@ -15,7 +15,6 @@ pub const ORIGINS_MAX: usize = 128;
 pub struct VectorToken {
     /// The cluster's name.
     pub cluster: String,
-    /// The tenant.
     pub tenant: TenantId,
     /// The last seen change of each origin.
     pub vector: VersionVector,

@@ -27,7 +27,6 @@ pub const AHEAD_MS_MAX: u64 = 60_000;
 pub enum ChangeKind {
     /// The first alert opened the incident.
     Opened {
-        /// The alert.
         alert: AlertId,
         /// The tenant whose rules raised the alert.
         tenant: String,
@@ -36,7 +35,6 @@ pub enum ChangeKind {
     },
     /// An alert joined the incident because they share entities.
     AlertJoined {
-        /// The alert.
         alert: AlertId,
         /// The shared entity with the highest weight.
         shared: Entity,
@@ -54,7 +52,6 @@ pub enum ChangeKind {
     },
     /// The burst that an alert reported continues.
     AlertExtended {
-        /// The alert.
         alert: AlertId,
         /// The number of events so far.
         count: u64,
@@ -94,10 +91,7 @@ pub enum ChangeKind {
         to: Option<Priority>,
     },
     /// A post-mortem was written: events, cause and prevention. A later one replaces it.
-    PostMortemWritten {
-        /// The text.
-        text: String,
-    },
+    PostMortemWritten { text: String },
     /// The incident was closed.
     Closed {
         /// As [`ChangeKind::PostMortemWritten`].
@@ -167,7 +161,6 @@ pub enum ChangeKind {
     NotNotified {
         /// The intended person or receiver.
         target: String,
-        /// The reason.
         reason: String,
     },
 }

@@ -26,7 +26,6 @@ pub enum Input {
     },
     /// The burst that an alert reported continues.
     Extended {
-        /// The alert.
         alert: AlertId,
         /// The number of events so far.
         count: u64,
@@ -37,7 +36,6 @@ pub enum Input {
     },
     /// A command on an incident.
     Command {
-        /// The incident.
         incident: IncidentId,
         /// The author; the caller has checked the permission.
         by: String,
@@ -45,7 +43,6 @@ pub enum Input {
         why: Option<String>,
         /// The versions of the incident that the author accepts; if it has another one, the command is refused.
         seen: Option<BTreeSet<VersionId>>,
-        /// The command.
         command: IncidentCommand,
     },
     /// Changes made elsewhere, such as in another region; recorded ones change nothing.
@@ -75,21 +72,16 @@ pub enum IncidentCommand {
         /// The new status.
         to: Status,
     },
-    /// Sets the severity.
     SetSeverity {
         /// The severity; `None` takes it from the alerts.
         to: Option<Severity>,
     },
-    /// Sets the priority.
     SetPriority {
         /// The priority; `None` derives it from risk.
         to: Option<Priority>,
     },
     /// Writes the post-mortem: events, cause and prevention.
-    PostMortem {
-        /// The text.
-        text: String,
-    },
+    PostMortem { text: String },
     /// Closes the incident. Needs a post-mortem and no open reporting obligation.
     Close {
         /// The post-mortem; empty if one was written before.
@@ -157,7 +149,6 @@ pub enum IncidentCommand {
     NotNotified {
         /// The intended person or receiver.
         target: String,
-        /// The reason.
         reason: String,
     },
 }
@@ -176,7 +167,6 @@ pub enum Effect {
     Refused {
         /// The incident concerned.
         incident: IncidentId,
-        /// The reason.
         reason: Refusal,
     },
 }

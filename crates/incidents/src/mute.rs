@@ -32,7 +32,6 @@ pub enum Subject {
 pub struct Mute {
     /// The version of the stored form.
     pub version: u32,
-    /// The subject.
     pub subject: Subject,
     /// The tenant whose incidents are muted; `None` for all tenants.
     pub tenant: Option<Arc<str>>,

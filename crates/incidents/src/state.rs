@@ -72,7 +72,6 @@ pub struct Entry {
     pub id: ChangeId,
     /// The position in the incident's history as recorded so far, from 1.
     pub revision: u64,
-    /// The change.
     pub change: Arc<Change>,
     /// The reason why the change has no effect, if it has none: an earlier change in the order forbids it.
     pub void: Option<Refusal>,
@@ -89,7 +88,6 @@ pub struct Incident {
     pub tenant: Arc<str>,
     /// The title of the rule with the highest severity.
     pub title: Arc<str>,
-    /// The status.
     pub status: Status,
     /// The severity: set by a person, else the highest of the alerts.
     pub severity: Severity,
@@ -97,11 +95,9 @@ pub struct Incident {
     pub severity_set: Option<Severity>,
     /// The priority that a person set; see [`super::risk::priority`].
     pub priority_set: Option<Priority>,
-    /// The assignee.
     pub assignee: Option<String>,
     /// The entities that the alerts concern.
     pub entities: BTreeSet<Entity>,
-    /// The alerts.
     pub alerts: BTreeMap<AlertId, AlertLine>,
     /// The first and last events of each alert by time, at most [`EVENTS_MAX`].
     pub events: Vec<Arc<EventSummary>>,
@@ -125,7 +121,6 @@ pub struct Incident {
     pub clocks: Vec<Clock>,
     /// The suppression of notifications, if there is one.
     pub suppression: Option<Suppression>,
-    /// The alarm.
     pub alarm: Alarm,
     /// The ids of sent notifications.
     pub notified: BTreeSet<NotificationId>,

@@ -23,7 +23,6 @@ pub const MOMENTS_MAX: usize = 8_192;
 pub enum What {
     /// An event of one or more alerts.
     Event {
-        /// The event.
         event: Arc<EventSummary>,
         /// The alerts that contain the event.
         alerts: BTreeSet<AlertId>,

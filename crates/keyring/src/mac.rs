@@ -96,7 +96,6 @@ impl Tag {
         encoding::from_slice(bytes).map(Self)
     }
 
-    /// Returns the bytes.
     pub fn as_bytes(&self) -> &[u8; TAG_SIZE_BYTES] {
         &self.0
     }

@@ -74,7 +74,6 @@ impl SigningKey {
         self.0.seed.to_base64()
     }
 
-    /// Returns the seed.
     pub fn seed(&self) -> &Secret {
         &self.0.seed
     }
@@ -119,7 +118,6 @@ impl VerifyingKey {
         encoding::to_base64(&self.0)
     }
 
-    /// Returns the bytes.
     pub fn as_bytes(&self) -> &[u8; PUBLIC_SIZE_BYTES] {
         &self.0
     }
@@ -147,7 +145,6 @@ impl Signature {
         encoding::from_slice(bytes).map(Self)
     }
 
-    /// Returns the bytes.
     pub fn as_bytes(&self) -> &[u8; SIGNATURE_SIZE_BYTES] {
         &self.0
     }

@@ -50,7 +50,6 @@ pub enum Command {
     Ingest(Ingest),
     /// Assigns a leased task to a node of the region. The previous lease ends.
     Assign {
-        /// The task.
         task: String,
         /// The node that gets the task.
         to: NodeId,
@@ -58,7 +57,6 @@ pub enum Command {
     /// Claims a task for one boot of the node that it was assigned to. A lease is bound to a boot because reports that
     /// the process sent before a crash may still be on their way.
     Claim {
-        /// The task.
         task: String,
         /// The epoch of the lease as assigned.
         epoch: u64,
@@ -103,7 +101,6 @@ impl Command {
 /// The audit log entries of reads that a node has answered. Each is written once, however often it arrives.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Views {
-    /// The node.
     pub node: NodeId,
     /// A random number drawn at the start of the process.
     pub boot_id: u64,
@@ -118,11 +115,8 @@ pub struct Views {
 pub enum IndexCommand {
     /// The table has exactly these indexes. Others are dropped, and new ones still have to be built.
     Define {
-        /// The tenant.
         tenant: TenantId,
-        /// The table.
         table: TableId,
-        /// The indexes.
         indexes: Vec<Index>,
         /// The number of days for which earlier versions of records are kept; 0 for none.
         history_days: u16,
@@ -130,12 +124,7 @@ pub enum IndexCommand {
         evolved: EvolvedFields,
     },
     /// Indexes some more of the existing records, or removes some more entries of a dropped index.
-    Build {
-        /// The tenant.
-        tenant: TenantId,
-        /// The table.
-        table: TableId,
-    },
+    Build { tenant: TenantId, table: TableId },
     /// A `Define` of this version of the table. It changes nothing after one of a later version. Third edition.
     Versioned(u32, Box<IndexCommand>),
 }
@@ -143,7 +132,6 @@ pub enum IndexCommand {
 /// Work on the copy of a table: begins it, or copies some more records.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct CopyCommand {
-    /// The tenant.
     pub tenant: TenantId,
     /// The table that is copied.
     pub from: TableId,
@@ -219,9 +207,7 @@ pub struct Lease {
 /// A read of one record or of a range of a table.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Read {
-    /// The tenant.
     pub tenant: TenantId,
-    /// The table.
     pub table: TableId,
     /// The records to read.
     pub select: Select,
@@ -263,7 +249,6 @@ pub struct IndexRange {
     pub after: Option<Vec<u8>>,
     /// Whether the last records come first.
     pub descending: bool,
-    /// The conditions.
     pub conditions: Vec<model::index::Condition>,
     /// The fields whose type or merge rule was changed, as the caller knows them.
     pub evolved: EvolvedFields,

@@ -201,7 +201,6 @@ impl DataMachine {
         Ok(())
     }
 
-    /// The group.
     pub const fn group(&self) -> GroupId {
         self.group
     }

@@ -23,7 +23,6 @@ pub struct Copying {
 /// An index as it is stored with a group's data.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IndexState {
-    /// The index.
     pub index: Index,
     /// The progress.
     pub phase: Phase,
@@ -32,7 +31,6 @@ pub struct IndexState {
 /// Everything that a region derives from the records of a table, beside the records.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Derived {
-    /// The indexes.
     pub indexes: Vec<IndexState>,
     /// The number of days for which earlier versions of records are kept; 0 for none.
     pub history_days: u16,

@@ -15,7 +15,6 @@ pub struct AuditDraft {
     pub tenant: Option<String>,
     /// The user's login.
     pub user: Option<String>,
-    /// The session.
     pub session: Option<SessionId>,
     /// The address of the client's connection.
     pub address: Option<String>,
@@ -23,7 +22,6 @@ pub struct AuditDraft {
     pub resource: Option<String>,
     /// The names of the fields that were read or written.
     pub fields: Vec<String>,
-    /// The id of the request.
     pub request_id: Option<String>,
     /// The node that received the request.
     pub node: NodeId,

@@ -23,9 +23,7 @@ pub enum Host {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Address {
-    /// The host.
     pub host: Host,
-    /// The port.
     pub port: u16,
 }
 

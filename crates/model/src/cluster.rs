@@ -43,7 +43,6 @@ pub struct Cluster {
     pub links: Vec<ExpectedLink>,
 }
 
-/// A region.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "a table: [[regions]] with id, name and nodes")]
 pub struct Region {
@@ -58,7 +57,6 @@ pub struct Region {
     pub nodes: Vec<Node>,
 }
 
-/// A node.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "a table: [[regions.nodes]] with id, name, link, api and metrics")]
 pub struct Node {

@@ -108,7 +108,6 @@ impl PartitionId {
 /// with those that it lost.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct Origin {
-    /// The region.
     pub region: RegionId,
     /// The incarnation of the region.
     pub incarnation: u16,
@@ -158,7 +157,6 @@ impl SessionId {
     pub const fn new(bytes: [u8; 16]) -> Self {
         Self(bytes)
     }
-    /// Returns the bytes.
     pub const fn bytes(self) -> [u8; 16] {
         self.0
     }

@@ -48,7 +48,6 @@ pub enum Compare {
 /// A condition on a field of a record.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Condition {
-    /// The field.
     pub field: FieldId,
     /// The comparison.
     pub compare: Compare,

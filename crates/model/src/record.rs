@@ -21,7 +21,6 @@ pub struct Stamp {
 pub enum FieldState {
     /// A single value with its writer (`lww`).
     Register {
-        /// The value.
         value: Value,
         /// The change that wrote the value.
         stamp: Stamp,

@@ -10,7 +10,6 @@ use serde_json::Value as Json;
 /// The value of a field. New variants go last.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Value {
-    /// Null.
     Null,
     /// True or false.
     Bool(bool),
@@ -18,7 +17,6 @@ pub enum Value {
     Int(i64),
     /// A finite floating-point number.
     Float(f64),
-    /// Text.
     Text(String),
     /// Bytes, as base64 in JSON.
     Bytes(Vec<u8>),

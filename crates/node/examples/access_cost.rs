@@ -1,5 +1,6 @@
 //! Measures the processor time of access control: of all threads of a node on RocksDB, without HTTP.
 
+use crate::start::Start;
 use anyhow::{Context as _, Result};
 use api::core::Sessions as _;
 use api::types::{Caller, Login, Traffic};
@@ -11,11 +12,11 @@ use machine::command::Command;
 use machine::draft::AuditDraft;
 use model::cluster::Cluster;
 use model::{TenantId, UserId};
-use node::driver::detection::rule_snapshot::RuleSnapshot;
-use node::driver::views::journal::MemoryJournals;
-use node::start::{Disk, Running, Start};
-use node::world::{SystemClock, SystemEntropy, World};
+use node::start::{Disk, Running};
+use replica::audit_log::journal::MemoryJournals;
+use replica::world::{SystemClock, SystemEntropy, World};
 use rustix::time::{ClockId, clock_gettime};
+use siem::rules::snapshot::RuleSnapshot;
 use std::net::Ipv4Addr;
 use std::path::Path;
 use std::sync::Arc;

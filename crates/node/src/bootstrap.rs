@@ -1,7 +1,5 @@
 //! The initial secrets of a new cluster, its first administrator and session key: their file, and bringing them in.
 
-use crate::node::Node;
-use crate::world::SystemEntropy;
 use anyhow::Context;
 use identity::password::{Cost, PasswordHash};
 use identity::token::KeyId;
@@ -11,6 +9,8 @@ use keyring::Secret;
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
 use model::{TenantId, UserId};
+use replica::Node;
+use replica::world::SystemEntropy;
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 use std::sync::Arc;
@@ -64,7 +64,7 @@ pub(crate) async fn set_up(node: Arc<Node>, key: SessionKey, account: Account) {
     while node.control().keys.is_empty() {
         let draft = AuditDraft {
             user: Some(account.login.as_str().to_owned()),
-            node: node.place.id,
+            node: node.local.id,
             ..AuditDraft::new(audit::Action::ClusterBootstrap)
         };
         let command = ControlCommand::Bootstrap { key: key.clone(), account: account.clone(), draft };

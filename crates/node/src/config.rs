@@ -1,15 +1,18 @@
 //! A node's configuration: one TOML file. Unknown keys are refused. Secrets are given as paths of files.
 
-use crate::data_keys::RootPlace;
-use crate::driver::backup::BackupConfig;
-use crate::logins::{Honoured, ProviderConfig};
-use detection::rollout::RolloutLimits;
+use backup::schedule::destination::BackupConfig;
+use encryption::RootSource;
+use iam::accounts::logins::Sessions;
 use model::address::Address;
 use model::cluster::{Cluster, Node};
 use serde::Deserialize;
-use std::collections::BTreeMap;
+use siem::config::{ArchiveConfig, DetectionConfig};
+use siem::rules::source::RuleSource;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
+
+/// The upper bound of `stop.notice_ms`. A service manager would not wait longer either.
+const NOTICE_MS_MAX: u64 = 10 * 60 * 1_000;
 
 /// The configuration file. Paths are relative to its folder.
 #[derive(Clone, Debug, Deserialize)]
@@ -21,7 +24,7 @@ pub struct Config {
     pub cluster: PathBuf,
     /// The folder for all data of this node.
     pub data: PathBuf,
-    /// Whether to detect with the rule pack that comes with the program. A top-level key, because scripts append a
+    /// Whether to detect with the rule pack that comes with Holdfast. A top-level key, because scripts append a
     /// `[detection]` section to the file that `holdfast init` wrote.
     #[serde(default)]
     pub rule_pack: bool,
@@ -35,7 +38,6 @@ pub struct Config {
     /// Raft timing inside a region.
     #[serde(default)]
     pub raft: RaftTiming,
-    /// Detection.
     #[serde(default)]
     pub detection: DetectionConfig,
     /// The archive of past events.
@@ -106,7 +108,6 @@ pub struct Tls {
     pub certificate: PathBuf,
     /// The key of `certificate`.
     pub key: PathBuf,
-    /// The certificate of the API.
     pub api_certificate: PathBuf,
     /// The key of `api_certificate`.
     pub api_key: PathBuf,
@@ -164,118 +165,6 @@ impl From<GivenTiming> for RaftTiming {
     }
 }
 
-/// Detection, its sources and its sinks.
-#[derive(Clone, Debug, Deserialize)]
-#[serde(deny_unknown_fields, default, expecting = "a section: [detection]")]
-pub struct DetectionConfig {
-    /// A folder of Sigma rules, or a `packs.toml`. With `rule_pack` it extends the pack, and a file replaces the pack's
-    /// file of the same name. Without either, nothing is detected. The node reloads the rules when files change.
-    pub rules: Option<PathBuf>,
-    /// The rollout limits for changed rules. Changed rules first run in shadow, then raise alerts under watch.
-    pub rollout: RolloutLimits,
-    /// A list of networks (CSV or TOML: `network`, `country`) that locates the addresses of logins to the platform. The
-    /// node reloads it when it changes.
-    pub addresses: Option<PathBuf>,
-    /// The pipeline's topology of sources, transforms and sinks. It replaces `syslog_udp`, `syslog_tcp`, `file` and
-    /// `webhook`.
-    pub pipeline: Option<PathBuf>,
-    /// The maximum size of the dead-letter queue in bytes.
-    pub dead_letters_bytes_max: u64,
-    /// The address that receives syslog over UDP.
-    pub syslog_udp: Option<SocketAddr>,
-    /// The address that receives syslog over TCP.
-    pub syslog_tcp: Option<SocketAddr>,
-    /// A log file to follow.
-    pub file: Option<PathBuf>,
-    /// A webhook that incidents are sent to.
-    pub webhook: Option<Webhook>,
-}
-
-impl Default for DetectionConfig {
-    fn default() -> Self {
-        Self {
-            rules: None,
-            rollout: RolloutLimits::default(),
-            addresses: None,
-            pipeline: None,
-            dead_letters_bytes_max: pipeline::dead::BYTES_MAX,
-            syslog_udp: None,
-            syslog_tcp: None,
-            file: None,
-            webhook: None,
-        }
-    }
-}
-
-/// A webhook. Each revision of an incident is sent after it is stored, at least once.
-#[derive(Clone, Debug, Deserialize)]
-#[serde(deny_unknown_fields, expecting = "a table: { url = \"https://…\", secret = \"FILE\" }")]
-pub struct Webhook {
-    /// The URL: `https://…`, or `http://` to this machine.
-    pub url: String,
-    /// A file with the secret that signs the body (HMAC-SHA256).
-    pub secret: PathBuf,
-}
-
-impl Webhook {
-    /// Returns whether requests are encrypted or stay on this machine.
-    fn is_private(&self) -> bool {
-        let url = reqwest::Url::parse(&self.url);
-        url.is_ok_and(|url| url.scheme() == "https" || url.scheme() == "http" && url.host_str() == Some("127.0.0.1"))
-    }
-}
-
-/// The archive of past events on this node, in `archive/` of its data folder.
-#[derive(Clone, Debug, PartialEq, Deserialize)]
-#[serde(deny_unknown_fields, default, expecting = "a section: [archive]")]
-pub struct ArchiveConfig {
-    /// Whether this node archives events.
-    pub enabled: bool,
-    /// The retention in days, for tenants of the continuity classes 0 to 3.
-    pub retention_days: [u32; 4],
-    /// The maximum size of all files in bytes. When it is exceeded, the oldest files are deleted, and the deletion is
-    /// recorded.
-    pub max_bytes: u64,
-    /// The legal holds: events that are kept regardless of their age.
-    pub holds: Vec<LegalHold>,
-}
-
-impl Default for ArchiveConfig {
-    fn default() -> Self {
-        Self { enabled: true, retention_days: [400, 400, 180, 90], max_bytes: 100 << 30, holds: Vec::new() }
-    }
-}
-
-/// A legal hold on events of a tenant.
-#[derive(Clone, Debug, PartialEq, Deserialize)]
-#[serde(deny_unknown_fields, expecting = "a table: [[archive.holds]]")]
-pub struct LegalHold {
-    /// The name of the tenant.
-    pub tenant: String,
-    /// The start of the held span, such as `2026-01-01T00:00:00Z`; without it, the hold has no start.
-    pub from: Option<String>,
-    /// The end of the held span; without it, the hold has no end.
-    pub to: Option<String>,
-    /// The reason, for people.
-    pub reason: String,
-}
-
-impl LegalHold {
-    /// Returns the held span of time, or an error if a time cannot be parsed.
-    pub fn span(&self) -> Result<archive::Span, String> {
-        let moment = |text: &Option<String>, otherwise: u64| match text {
-            None => Ok(otherwise),
-            Some(text) => text
-                .parse::<jiff::Timestamp>()
-                .ok()
-                .and_then(|moment| u64::try_from(moment.as_millisecond()).ok())
-                .ok_or_else(|| format!("archive.holds of {}: '{text}' is not a moment", self.tenant)),
-        };
-        let all = archive::Span::ALL;
-        Ok(archive::Span { from_ms: moment(&self.from, all.from_ms)?, to_ms: moment(&self.to, all.to_ms)? })
-    }
-}
-
 /// Logs and traces.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields, default, expecting = "a section: [telemetry]")]
@@ -295,39 +184,6 @@ impl Default for Telemetry {
     }
 }
 
-/// Sessions and logins.
-#[derive(Clone, Debug, Deserialize)]
-#[serde(deny_unknown_fields, default, expecting = "a section: [sessions]")]
-pub struct Sessions {
-    /// The lifetime of a session in minutes.
-    pub lifetime_minutes: u32,
-    /// A list of leaked passwords that nobody may choose: a SHA-1 hash in each line, sorted, as `Pwned Passwords` has
-    /// them.
-    pub leaked_passwords: Option<PathBuf>,
-    /// The domain that passkeys are made for: WebAuthn's relying party id. A change makes all passkeys useless.
-    pub passkey_domain: String,
-    /// The origins of the pages that may use passkeys; by default the domain itself, with or without the API's port.
-    pub passkey_origins: Vec<String>,
-    /// The identity providers, by name.
-    pub oidc: BTreeMap<String, ProviderConfig>,
-    /// The sessions that this node honours while no majority of all nodes confirms its accounts.
-    pub when_cut_off: Honoured,
-}
-
-impl Default for Sessions {
-    fn default() -> Self {
-        Self {
-            lifetime_minutes: 480,
-            leaked_passwords: None,
-            passkey_domain: "localhost".into(),
-            passkey_origins: Vec::new(),
-            oidc: BTreeMap::new(),
-            when_cut_off: Honoured::default(),
-        }
-    }
-}
-
-/// The API.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Api {
@@ -351,9 +207,6 @@ impl Default for Stop {
     }
 }
 
-/// The upper bound of `stop.notice_ms`. A service manager would not wait longer either.
-const NOTICE_MS_MAX: u64 = 10 * 60 * 1_000;
-
 /// The reason why a configuration is refused. Each message names the file and says what to do.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
@@ -376,6 +229,11 @@ pub enum ConfigError {
 }
 
 impl Config {
+    /// Returns the source of the detection rules, if there is one.
+    pub fn rule_source(&self) -> Option<RuleSource> {
+        RuleSource::new(self.rule_pack, self.detection.rules.clone())
+    }
+
     /// Reads and checks the configuration file and the cluster's description that it names.
     pub fn load(path: &Path) -> Result<(Self, Cluster), ConfigError> {
         let text = read(path)?;
@@ -475,9 +333,36 @@ pub fn invalid(path: &Path, reason: &impl ToString) -> ConfigError {
     ConfigError::Invalid { path: path.to_owned(), reason: reason.to_string() }
 }
 
+/// The place of the root key in the configuration.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(untagged, expecting = "the path of a file, or a command that prints the key, as a list")]
+pub enum RootPlace {
+    File(PathBuf),
+    /// A program with its arguments.
+    Command(Vec<String>),
+}
+
+impl RootPlace {
+    /// Makes a relative path absolute, based on the folder of the configuration.
+    pub(crate) fn resolve(&mut self, folder: &Path) {
+        if let Self::File(path) = self {
+            *path = folder.join(&*path);
+        }
+    }
+
+    /// Returns the source of the key.
+    pub fn source(&self) -> RootSource {
+        match self {
+            Self::File(path) => RootSource::File(path.clone()),
+            Self::Command(command) => RootSource::Command(command.clone()),
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+    use siem::config::Webhook;
 
     #[test]
     fn a_webhook_in_plain_text_is_on_this_machine() {

@@ -1,36 +1,24 @@
-//! A Holdfast node: the state machines of the Raft groups, the tasks that drive them, and the handlers of API requests.
+//! A whole node: builds the topics on the Raft groups, and runs them on a real machine. It knows no command line.
 //!
-//! It does I/O and connects the crates that compute. It knows no command line: `cli` and the simulator start it.
+//! Read first:
+//!
+//! - [`Topics`]: everything that a node consists of;
+//! - [`Running::start`]: starts a node in any environment, for the program and for the simulator;
+//! - [`host::run`]: opens disk, network and signals by the [`config::Config`], and starts a node there.
 
-pub mod birth;
 pub mod bootstrap;
+pub mod cluster;
 pub mod config;
-pub mod data_keys;
-pub mod driver;
-pub mod event_log;
-pub mod handlers;
+mod health;
 pub mod host;
-mod host_certificates;
-mod host_door;
-mod host_reminders;
-mod host_rules;
-mod host_tasks;
-mod host_watch;
-pub mod intake;
-mod label;
-mod leaked;
-pub mod logins;
-pub mod node;
-pub mod prepared;
-mod problems;
-mod records;
-pub mod restore;
-pub mod rule_source;
+pub mod http;
+pub mod keys;
+mod peers;
+pub mod rejoin;
 pub mod start;
-pub mod telemetry;
-pub mod world;
+#[cfg(test)]
+mod tests;
+mod topics;
 
-pub use host_tasks::recover;
-pub use node::Node;
 pub use start::{Running, Start, StartFailed};
-pub use world::World;
+pub use topics::{Settings, Topics};

@@ -31,7 +31,6 @@ const GONE: &str = "gone";
 const ACTS: &str = "acts";
 const REPLAY: &str = "replay";
 
-/// A dead letter.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct DeadLetter {
     /// The time at which processing failed, in milliseconds since 1970.
@@ -42,7 +41,6 @@ pub struct DeadLetter {
     pub code: String,
     /// The reason in words.
     pub reason: String,
-    /// The event.
     pub event: Stored,
     /// Only the beginning of the event was kept, so it cannot be replayed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -148,7 +146,6 @@ impl Serialize for LetterId {
 /// A filter for letters. A letter must match all fields that are set.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Wanted {
-    /// The ids.
     pub ids: Option<BTreeSet<LetterId>>,
     /// The component that could not process the event.
     pub component: Option<String>,
@@ -402,7 +399,6 @@ pub fn replay(folder: &Path, keys: &Files, letters: &[(LetterId, DeadLetter)], b
 /// A file of letters that wait for replay.
 #[derive(Debug, Default)]
 pub struct Replay {
-    /// The letters.
     pub letters: Vec<DeadLetter>,
     /// The number of lines that cannot be decoded.
     pub unreadable: usize,

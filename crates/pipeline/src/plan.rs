@@ -86,7 +86,6 @@ pub enum NoPlan {
     /// A transform cannot be opened.
     #[error("{name}: {why}")]
     Transform {
-        /// Its name.
         name: Arc<str>,
         /// The reason.
         why: BadTransform,

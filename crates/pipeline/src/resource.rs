@@ -68,7 +68,6 @@ pub enum OpenError {
     /// The address cannot be listened on.
     #[error("cannot listen on {address}: {error}")]
     Bind {
-        /// The address.
         address: SocketAddr,
         /// The error of the operating system.
         error: std::io::Error,

@@ -19,7 +19,6 @@ pub struct Sheet {
     text: Text,
 }
 
-/// A row.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Row {
     /// The line on which it begins, from 1.
@@ -36,7 +35,6 @@ pub struct Row {
 pub enum File {
     /// A table with a header.
     Sheet(Sheet),
-    /// Objects.
     Objects(Objects),
 }
 

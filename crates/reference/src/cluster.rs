@@ -14,11 +14,9 @@ pub struct Node {
 /// An HTTP request.
 #[derive(Clone, Debug)]
 pub struct Request {
-    /// The method.
     pub method: &'static str,
     /// The path with its query, encoded.
     pub path: String,
-    /// The headers.
     pub headers: Vec<(&'static str, String)>,
     /// The JSON body, if there is one.
     pub body: Option<Value>,
@@ -49,9 +47,7 @@ pub enum Sent {
 /// The credentials of the platform's first administrator.
 #[derive(Clone)]
 pub struct Administrator {
-    /// The login.
     pub login: String,
-    /// The password.
     pub password: String,
     /// The secret of the second factor in base32.
     pub totp: String,

@@ -86,7 +86,6 @@ const FEATURES: [(Feature, u64); 22] = [
 /// The features and the retention times of a seed.
 #[derive(Clone, Debug)]
 pub struct Swarm {
-    /// The seed.
     pub seed: u64,
     /// The features that are switched on.
     pub features: Vec<Feature>,

@@ -16,7 +16,6 @@ impl ConflictId {
     pub const fn new(bytes: [u8; 16]) -> Self {
         Self(bytes)
     }
-    /// Returns the bytes.
     pub const fn bytes(self) -> [u8; 16] {
         self.0
     }

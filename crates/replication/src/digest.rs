@@ -25,7 +25,6 @@ impl Digest {
         }
         Self(*hasher.finalize().as_bytes())
     }
-    /// Returns the bytes.
     pub const fn bytes(&self) -> &[u8; 32] {
         &self.0
     }

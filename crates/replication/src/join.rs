@@ -33,11 +33,8 @@ impl Copy<'_> {
 /// The place of a record.
 #[derive(Clone, Copy, Debug)]
 pub struct Place<'a> {
-    /// The tenant.
     pub tenant: TenantId,
-    /// The table.
     pub table: TableId,
-    /// The key.
     pub key: &'a str,
 }
 

@@ -46,7 +46,6 @@ impl Writer<'_> {
 /// The effect of a merge on one field, as readers see it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct FieldChange {
-    /// The field.
     pub field: FieldId,
     /// The value before the merge, or `None` if there was none.
     pub before: Option<Value>,

@@ -46,7 +46,6 @@ pub enum OpKind {
 pub enum FieldWrite {
     /// Sets a value that is merged with concurrent values by `merge`, which is never [`Merge::Counter`].
     Set {
-        /// The value.
         value: Value,
         /// The merge rule of the field.
         merge: Merge,
@@ -69,7 +68,6 @@ pub enum FieldWrite {
     Hand {
         /// The region.
         to: RegionId,
-        /// The amount.
         amount: i64,
     },
 }

@@ -29,7 +29,6 @@ pub enum Next {
     NoCredit,
     /// Send [`crate::wire::Answer::Truncated`].
     Truncated {
-        /// The partition.
         partition: PartitionId,
         /// The origin of the truncated changes.
         origin: Origin,

@@ -48,7 +48,6 @@ pub enum Answer {
     /// The receiver needs a snapshot of this partition: the source has truncated changes that it lacks, or never had the
     /// content of changes that the receiver made before it lost its disks.
     Truncated {
-        /// The partition.
         partition: PartitionId,
         /// The origin of the truncated changes.
         origin: Origin,

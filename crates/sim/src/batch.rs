@@ -1,6 +1,6 @@
 //! Runs many seeds, each in a process of its own.
 
-use sim::plant::Trial;
+use crate::trial::Trial;
 use sim::{Load, Options};
 use std::collections::VecDeque;
 use std::process::{Child, Command, Stdio};

@@ -4,136 +4,26 @@
 
 pub mod audit;
 pub mod events;
+pub mod evidence;
 pub mod indexes;
 pub mod records;
 pub mod state;
 
-use crate::history::Op;
-use crate::setup::{CALLS, TENANTS};
 use crate::world::World;
-use machine::keys;
-use model::codec::decode;
-use model::{TableId, TenantId, UserId};
-use node::Node;
-use replication::Change;
-use std::collections::BTreeMap;
-use std::ops::Bound;
-use std::sync::Arc;
-use storage::{Keyspace, StateStore};
+use evidence::{Evidence, Findings};
 
-/// Descriptions of violated invariants.
-pub type Findings = Vec<String>;
-
-/// The ids of a workload tenant and its tables.
-#[derive(Clone, Copy, Debug)]
-pub struct Ids {
-    /// The tenant.
-    pub tenant: TenantId,
-    /// The table of calls.
-    pub calls: TableId,
-}
-
-/// The state of a region, read from one of its nodes. All of its nodes hold the same.
-pub struct RegionState {
-    /// The position of the region.
-    pub region: usize,
-    /// The node that was read.
-    pub node: Arc<Node>,
-    /// Every change that the region has applied, in order of stamps: also those that it has removed from its log, and
-    /// those that it got with a snapshot.
-    pub changes: Vec<Change>,
-}
-
-/// The input of all checks.
-pub struct Evidence {
-    /// The operations of all clients.
-    pub history: Vec<Op>,
-    /// The ids of each tenant of the workload.
-    pub ids: Vec<Ids>,
-    /// The user who works with each tenant's data.
-    pub users: Vec<UserId>,
-    /// The state of each region.
-    pub regions: Vec<RegionState>,
-    /// The region and the time of each power cut, in virtual microseconds.
-    pub power_cuts: Vec<(usize, u64)>,
-}
-
-/// Returns every row of a keyspace.
-pub fn rows(space: &dyn StateStore, keyspace: Keyspace) -> Vec<(Vec<u8>, Vec<u8>)> {
-    space.scan(keyspace, Bound::Unbounded, Bound::Unbounded, false, usize::MAX).unwrap_or_default()
-}
-
-/// Returns the ids of the workload's tenants, or none before all exist.
-fn ids(node: &Node) -> Option<Vec<Ids>> {
-    let control = node.control();
-    let of = |name: &str| {
-        let tenant = control.tenant(name)?;
-        Some(Ids { tenant: tenant.id, calls: tenant.table(CALLS)?.id })
-    };
-    TENANTS.iter().map(|plan| of(plan.name)).collect()
-}
-
-type Log = BTreeMap<Vec<u8>, Change>;
-
-/// Returns every change of a region that is or was in its log, by key.
-fn log(world: &World, region: usize, node: &Node) -> Log {
-    let spaces = node.data.values().map(|data| data.machine.read_space());
-    let here = spaces.flat_map(|space: Arc<dyn StateStore>| rows(&*space, keys::CHANGE));
-    let removed = world.removed[region].lock().clone();
-    let all = removed.into_iter().chain(here);
-    all.filter_map(|(key, value)| Some((key, decode::<Change>(&value).ok()?))).collect()
-}
-
-/// Returns every change that a node has applied, in order of stamps.
-fn changes(node: &Node, own: &Log, all: &Log) -> Vec<Change> {
-    let is_applied = |change: &&Change| {
-        let header = &change.header;
-        let vector = node.data_of(header.tenant).machine.vector(header.partition);
-        vector.get(header.origin) >= header.sequence
-    };
-    let joined = all.iter().filter(|(key, _)| !own.contains_key(*key)).map(|(_, change)| change).filter(is_applied);
-    let mut all: Vec<Change> = own.values().chain(joined).cloned().collect();
-    all.sort_by_key(|change| change.header.stamp());
-    all
-}
-
-/// Returns whether any region has removed a change from its log.
-fn is_removed(world: &World, key: &[u8]) -> bool {
-    world.removed.iter().any(|removed| removed.lock().contains_key(key))
+/// Runs the checks that need no history. `may_be_erased` selects the audit entries whose values may be gone.
+pub fn stored(world: &World, may_be_erased: &dyn Fn(&::audit::AuditEvent) -> bool) -> Findings {
+    let mut findings = Findings::new();
+    state::replicas_are_equal(world, &mut findings);
+    state::tenants_are_apart(world, &mut findings);
+    state::all_kinds_are_decided(world, &mut findings);
+    indexes::they_hold_what_records_hold(world, &mut findings);
+    audit::logs_verify(world, may_be_erased, &mut findings);
+    findings
 }
 
 impl Evidence {
-    /// Reads the current state; none if a region has no running node.
-    pub fn gather(world: &World, history: Vec<Op>) -> Option<Self> {
-        let mut regions = Vec::new();
-        let nodes = (0..crate::setup::REGIONS.len()).map(|region| world.node_in(region)).collect::<Option<Vec<_>>>()?;
-        let logs: Vec<Log> = nodes.iter().enumerate().map(|(region, node)| log(world, region, node)).collect();
-        // Changes that a region removed before others had them came with a snapshot. Those with the content come last.
-        let mut all = Log::new();
-        for (key, change) in logs.iter().flatten() {
-            if change.body().is_some() || !all.contains_key(key) {
-                all.insert(key.clone(), change.clone());
-            }
-        }
-        for (region, node) in nodes.into_iter().enumerate() {
-            // A change that was not removed must be there: only the removed ones are taken from other regions.
-            let gone: Log =
-                all.iter().filter(|(key, _)| is_removed(world, key)).map(|(k, c)| (k.clone(), c.clone())).collect();
-            let changes = changes(&node, &logs[region], &gone);
-            regions.push(RegionState { region, node, changes });
-        }
-        let node = world.any_node()?;
-        let (ids, control) = (ids(&node)?, node.control());
-        let users = TENANTS.iter().map(|plan| Some(control.user(plan.login)?.id)).collect::<Option<_>>()?;
-        Some(Self { history, ids, users, regions, power_cuts: world.power_cuts.clone() })
-    }
-
-    /// Returns the request id in the change of an operation: a hash of the user and the idempotency key.
-    pub fn request_id(&self, op: &Op) -> String {
-        let user = self.users[op.tenant].get().to_be_bytes();
-        blake3::hash(&[user.as_slice(), op.idempotency().as_bytes()].concat()).to_hex().to_string()
-    }
-
     /// Runs all checks on a cluster at rest.
     pub fn check(&self, world: &World) -> Findings {
         let mut findings = stored(world, &|_| false);
@@ -147,15 +37,4 @@ impl Evidence {
         events::each_alert_is_filed_once(self, &mut findings);
         findings
     }
-}
-
-/// Runs the checks that need no history. `may_be_erased` selects the audit entries whose values may be gone.
-pub fn stored(world: &World, may_be_erased: &dyn Fn(&::audit::AuditEvent) -> bool) -> Findings {
-    let mut findings = Findings::new();
-    state::replicas_are_equal(world, &mut findings);
-    state::tenants_are_apart(world, &mut findings);
-    state::all_kinds_are_decided(world, &mut findings);
-    indexes::they_hold_what_records_hold(world, &mut findings);
-    audit::logs_verify(world, may_be_erased, &mut findings);
-    findings
 }

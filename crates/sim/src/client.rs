@@ -7,13 +7,13 @@ use crate::random::Random;
 use crate::setup::{ANALYST, CALLS, METERS, PASSWORD, TENANTS, address};
 use crate::trace::Trace;
 use crate::world::{Seat, Seats, region_of};
-use api::core::{Answer, Ingest as _, Reads as _, Sessions as _, Writes as _};
+use api::ApiResult;
 use api::problem::{Problem, Unavailable};
 use api::types::{
     Caller, Change, Level, Login, Operation, Patch, Precondition, ReadOptions, RecordAt, Traffic, WriteOptions,
 };
 use bytes::Bytes;
-use node::Node;
+use node::Topics;
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -88,7 +88,7 @@ impl Office {
         let answer = tokio::select! {
             biased;
             _ = seat.ended.wait_for(|ended| *ended) => None,
-            answer = tokio::time::timeout(PATIENCE, self.perform(&seat.core, &caller, op)) => answer.ok(),
+            answer = tokio::time::timeout(PATIENCE, self.perform(&seat.topics, &caller, op)) => answer.ok(),
         };
         let asked = match answer {
             None => Asked::Unknown,
@@ -110,11 +110,11 @@ impl Office {
         }
     }
 
-    async fn perform(&self, core: &Node, caller: &Caller, op: &Op) -> Answer<Done> {
+    async fn perform(&self, topics: &Topics, caller: &Caller, op: &Op) -> ApiResult<Done> {
         if matches!(op.kind, Kind::Login | Kind::WrongLogin) {
-            return self.log_in(core, caller, op).await;
+            return self.log_in(topics, caller, op).await;
         }
-        let session = core.authenticate(caller).await?;
+        let session = topics.node.authenticate(caller).await?;
         let tenant = TENANTS[op.tenant].name;
         let at = RecordAt { tenant: tenant.into(), table: CALLS.into(), key: op.key.clone() };
         let write = WriteOptions {
@@ -137,17 +137,18 @@ impl Office {
                     precondition: anything(),
                     change: Some(change),
                 });
-                let done = core.transact(caller, &session, tenant, operations.into(), &write).await?;
+                let done = topics.records.transact(caller, &session, tenant, operations.into(), &write).await?;
                 return Ok(Done { replayed: done.replayed, ..Done::default() });
             }
             Kind::Ingest(signal) => {
                 let key = signal.is_keyed.then(|| op.idempotency());
-                core.ingest(caller, &session, "doors", vec![line(op, signal)], key.as_deref()).await?;
+                topics.ingestion.ingest(caller, &session, "doors", vec![line(op, signal)], key.as_deref()).await?;
                 return Ok(Done::default());
             }
             _ => {
                 let level = if op.kind == Kind::Read { Level::Linearizable } else { Level::Local };
-                return match core
+                return match topics
+                    .records
                     .get_record(caller, &session, &at, &ReadOptions { level, ..ReadOptions::default() })
                     .await
                 {
@@ -156,17 +157,17 @@ impl Office {
                 };
             }
         };
-        let written = core.write_record(caller, &session, &at, change, precondition, &write).await?;
+        let written = topics.records.write_record(caller, &session, &at, change, precondition, &write).await?;
         Ok(Done { replayed: written.replayed, ..Done::default() })
     }
 
-    async fn log_in(&self, core: &Node, caller: &Caller, op: &Op) -> Answer<Done> {
+    async fn log_in(&self, topics: &Topics, caller: &Caller, op: &Op) -> ApiResult<Done> {
         let right = op.kind == Kind::Login;
         let login = if right { TENANTS[op.tenant].login.to_owned() } else { format!("mallory{}", op.id) };
         let password = if right { PASSWORD } else { "Wrong-horse-8-battery" };
         let caller = Caller { address: if right { caller.address } else { op_address(op) }, ..caller.clone() };
         let request = Login { login, password: password.into(), totp: None };
-        match core.login(&caller, request).await {
+        match topics.accounts.login(&caller, request).await {
             Ok(_) => Ok(Done::default()),
             // This operation expects a refusal.
             Err(Problem::Unauthenticated(_)) if !right => Ok(Done::default()),
@@ -178,14 +179,18 @@ impl Office {
     pub async fn log_in_all(&mut self) -> anyhow::Result<()> {
         let logins: Vec<&'static str> = TENANTS.iter().map(|plan| plan.login).chain([ANALYST]).collect();
         for login in logins {
-            let core = {
+            let topics = {
                 let seats = self.seats.lock();
                 let seat = seats.values().next().ok_or_else(|| anyhow::anyhow!("nobody is there"))?;
-                Arc::clone(&seat.core)
+                Arc::clone(&seat.topics)
             };
             let caller = self.caller(None);
             let request = Login { login: login.into(), password: PASSWORD.into(), totp: None };
-            let begun = core.login(&caller, request).await.map_err(|problem| anyhow::anyhow!("{login}: {problem}"))?;
+            let begun = topics
+                .accounts
+                .login(&caller, request)
+                .await
+                .map_err(|problem| anyhow::anyhow!("{login}: {problem}"))?;
             self.tokens.insert(login, begun.token);
         }
         Ok(())

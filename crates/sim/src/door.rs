@@ -36,7 +36,6 @@ const CUT: u8 = 64;
 /// The context of a node's traced interfaces.
 #[derive(Clone)]
 pub struct Watch {
-    /// The node.
     pub node: NodeId,
     /// The trace that records everything.
     pub trace: Arc<Trace>,

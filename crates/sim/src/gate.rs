@@ -3,7 +3,7 @@
 use crate::batch::{Budget, Job, Said, each};
 use reference::Route;
 use sim::Load;
-use sim::plant::{TRIALS, Trial};
+use sim::trial::{TRIALS, Trial};
 use std::collections::BTreeSet;
 
 /// The number of seeds within which a planted bug must be caught.

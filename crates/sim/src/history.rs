@@ -48,7 +48,6 @@ pub struct Op {
     pub region: usize,
     /// The position of the tenant.
     pub tenant: usize,
-    /// The kind.
     pub kind: Kind,
     /// The record's key, or the door that the event is about.
     pub key: String,
@@ -56,7 +55,6 @@ pub struct Op {
     pub invoked: u64,
     /// The time at which the client learned the outcome, in virtual microseconds; `u64::MAX` if it is unknown.
     pub returned: u64,
-    /// The outcome.
     pub outcome: Outcome,
     /// The id of the request that succeeded, and whether its answer was that of an earlier attempt.
     pub request: Option<(u128, bool)>,

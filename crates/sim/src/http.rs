@@ -64,7 +64,7 @@ impl reference::Cluster for Endpoints {
         let id = setup::node_id(node.region, node.index as u64);
         tokio::time::sleep(LATENCY + self.weather.stall_left(id)).await;
         let Some(mut seat) = self.seats.lock().get(&id).cloned() else { return Sent::NotSent };
-        let router = seat.router.get_or_init(|| api::router(Arc::clone(&seat.core) as _, api::Origins::default()));
+        let router = seat.router.get_or_init(|| node::http::router(&seat.topics, api::Origins::default()).0);
         let responding = router.clone().oneshot(self.encode(request));
         let response = tokio::select! {
             biased;

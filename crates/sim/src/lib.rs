@@ -16,13 +16,16 @@ pub mod http;
 pub mod nemesis;
 pub mod plant;
 pub mod plot;
+pub mod populate;
 pub mod random;
 pub mod run;
 pub mod setup;
 pub mod sink;
 pub mod trace;
+pub mod trial;
 pub mod workload;
 pub mod world;
 
 pub use plant::Plant;
-pub use run::{Load, Options, Report, run};
+pub use run::options::{Load, Options, Report};
+pub use run::run;

@@ -3,10 +3,10 @@
 mod batch;
 mod gate;
 
+use crate::trial::Trial;
 use batch::{Budget, Job};
 use clap::{Parser, Subcommand};
-use node::birth::Said;
-use sim::plant::Trial;
+use node::host::data_folder::StartFlags;
 use sim::trace::Verbosity;
 use sim::{Load, Options, Report, run};
 use std::path::PathBuf;
@@ -129,7 +129,7 @@ fn main() -> anyhow::Result<ExitCode> {
 
 fn host(options: &Host) -> anyhow::Result<()> {
     let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
-    let said = Said { first: options.first, rejoin: options.rejoin, secrets: options.bootstrap.as_deref() };
+    let said = StartFlags { first: options.first, rejoin: options.rejoin, secrets: options.bootstrap.as_deref() };
     cli::start::run(&options.config, said, |prepared| prepared.defect = options.plant.plant.defect().into())
 }
 

@@ -4,19 +4,13 @@
 
 use crate::plot;
 use crate::random::{Random, SeededEntropy};
-use crate::world::World;
-use anyhow::{Context, bail};
 use identity::password::{Cost, PasswordHash};
 use identity::token::KeyId;
-use identity::{Account, Grant, Login, Role, SessionKey, totp::TotpSecret};
-use machine::control::retention::{Kept, RetentionChange};
-use machine::control::table::TableChange;
-use machine::control::{ControlCommand, ControlOutcome};
-use machine::draft::AuditDraft;
+use identity::totp::TotpSecret;
+use identity::{Account, Grant, Login, Role, SessionKey};
 use model::cluster::{Cluster, Environment, Node, Region};
-use model::{FieldKind, Merge, NodeId, RegionId, TenantId, UserId};
+use model::{NodeId, RegionId, TenantId, UserId};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::time::Duration;
 
 /// The regions, in order of their ids.
 pub const REGIONS: [&str; 3] = ["eu", "us", "ap"];
@@ -30,7 +24,6 @@ const DETECTION_SHARDS: u16 = 2;
 /// A tenant of the workload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TenantPlan {
-    /// The name.
     pub name: &'static str,
     /// The login that works with the tenant's data.
     pub login: &'static str,
@@ -96,7 +89,6 @@ pub fn rules() -> detection::rules::RuleSet {
     rules
 }
 
-/// Returns the id of a node.
 pub const fn node_id(region: usize, index: u64) -> NodeId {
     NodeId::new(region as u64 * NODES + index + 1)
 }
@@ -144,7 +136,7 @@ pub fn bootstrap(seed: u64, is_administrator: bool) -> (SessionKey, Account) {
     (key, account)
 }
 
-fn account(login: &str, tenant: TenantId, roles: &[Role], entropy: &SeededEntropy) -> Account {
+pub(crate) fn account(login: &str, tenant: TenantId, roles: &[Role], entropy: &SeededEntropy) -> Account {
     Account {
         id: UserId::new(0),
         login: Login::parse(login).expect("the plan's logins are sound"),
@@ -163,77 +155,4 @@ fn account(login: &str, tenant: TenantId, roles: &[Role], entropy: &SeededEntrop
 /// Returns the source address of all clients.
 pub const fn address() -> IpAddr {
     IpAddr::V4(Ipv4Addr::new(192, 0, 2, 7))
-}
-
-/// Sets short times for which changes and deletions are kept. They differ between seeds, so that regions which were cut
-/// off return sometimes before what they lack is removed and sometimes after it.
-async fn retain(node: &node::Node, random: &mut Random) -> anyhow::Result<()> {
-    let times = [
-        (Kept::Changes, random.between(1_000, 4_000)),
-        (Kept::MissingChanges, random.between(2_000, 12_000)),
-        (Kept::Deletions, 1_000),
-    ];
-    let changes = times.map(|(kept, ms)| RetentionChange::Time(kept, ms)).to_vec();
-    let draft = AuditDraft::new(audit::Action::RetentionUpdate);
-    node.propose_control(&ControlCommand::Retain { changes, draft }).await?;
-    Ok(())
-}
-
-/// Creates tenants, tables and users, and waits until every node has them.
-pub async fn create(world: &World, seed: u64, is_hunt: bool) -> anyhow::Result<()> {
-    let node = world.any_node().context("a node lives")?;
-    // Such a run lasts so long that looking for what is over would take most of its time.
-    if !is_hunt {
-        retain(&node, &mut Random::new(seed, 0x4e7a)).await?;
-    }
-    let entropy = SeededEntropy::new(Random::new(seed, 0xacc0));
-    for plan in TENANTS {
-        let allowed_regions = plan.regions.iter().map(|at| RegionId::new(*at as u16 + 1)).collect();
-        let command = ControlCommand::CreateTenant {
-            name: plan.name.into(),
-            allowed_regions,
-            continuity_class: 1,
-            draft: AuditDraft::new(audit::Action::TenantCreate),
-        };
-        let ControlOutcome::Tenant(tenant) = node.propose_control(&command).await? else { bail!("no tenant") };
-        let text = |name: &str| (name.to_owned(), FieldKind::Text, Merge::Lww);
-        let tables = [
-            (CALLS, vec![text("owner"), text("note")]),
-            (METERS, vec![("n".to_owned(), FieldKind::Int, Merge::Counter)]),
-        ];
-        for (name, fields) in tables {
-            let draft = AuditDraft::new(audit::Action::TableCreate);
-            let command = ControlCommand::CreateTable { tenant: tenant.id, name: name.into(), fields, draft };
-            let ControlOutcome::Table(table) = node.propose_control(&command).await? else { bail!("no table") };
-            let command = ControlCommand::ChangeTable {
-                tenant: tenant.id,
-                table: table.id,
-                version: table.version,
-                changes: vec![
-                    TableChange::AddIndex(table.fields.iter().map(|field| field.name.clone()).collect()),
-                    TableChange::SetHistory(1),
-                    TableChange::SetCombineReads(plan == TENANTS[COMBINING]),
-                ],
-                draft: AuditDraft::new(audit::Action::TableUpdate),
-            };
-            let ControlOutcome::Table(_) = node.propose_control(&command).await? else { bail!("no index") };
-        }
-        let account = account(plan.login, tenant.id, &[Role::Agent], &entropy);
-        let draft = AuditDraft::new(audit::Action::UserCreate);
-        let ControlOutcome::User(_) = node.propose_control(&ControlCommand::CreateUser { account, draft }).await?
-        else {
-            bail!("no user")
-        };
-    }
-    for _ in 0..600 {
-        let knows = |node: &node::Node| {
-            let control = node.control();
-            TENANTS.iter().all(|plan| control.user(plan.login).is_some())
-        };
-        if world.nodes().all(|node| knows(&node)) {
-            return Ok(());
-        }
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
-    bail!("not every node learned of the tenants")
 }

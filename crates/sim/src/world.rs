@@ -13,16 +13,17 @@ use crate::random::{Random, SeededEntropy};
 use crate::setup;
 use crate::sink::Outside;
 use crate::trace::Trace;
+use backup::schedule::destination::Destination;
 use consensus::{Group, Timing};
 use keyring::SigningKey;
 use model::cluster::Cluster;
 use model::{GroupId, NodeId};
-use node::driver::backup::{self, Destination};
-use node::driver::detection::rule_snapshot::RuleSnapshot;
-use node::driver::views::journal::MemoryJournals;
-use node::start;
-use node::{Node, Running, Start, World as Doors};
+use node::{Running, Settings, Start, Topics, start};
 use parking_lot::Mutex;
+use replica::Node;
+use replica::audit_log::journal::MemoryJournals;
+use replica::world::World as Doors;
+use siem::rules::snapshot::RuleSnapshot;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -86,8 +87,8 @@ pub fn region_of(node: NodeId) -> usize {
 /// The access of clients to a running node.
 #[derive(Clone)]
 pub struct Seat {
-    /// The node's API.
-    pub core: Arc<Node>,
+    /// The handlers.
+    pub topics: Arc<Topics>,
     /// The routes in front of it, built for the first request.
     pub router: Arc<OnceLock<api::Router>>,
     /// Becomes true when the node crashes. Clients that still wait for an answer get none.
@@ -140,7 +141,6 @@ pub struct World {
     pub cluster: Arc<Cluster>,
     /// The trace of the run.
     pub trace: Arc<Trace>,
-    /// The network.
     pub network: MemoryNetwork,
     /// The network's conditions.
     pub weather: Arc<Weather>,
@@ -285,19 +285,16 @@ impl World {
             world: doors,
             timing: Timing::default(),
             audit_key: audit_key(self.seed),
-            session_ms: 3_600_000,
-            password_cost: identity::password::Cost::Cheap,
-            rules: watch::channel(self.shape.rules.clone()).1,
-            limits: detection::rollout::RolloutLimits::default(),
-            addresses: None,
-            sinks: vec![Arc::clone(&self.outside) as _],
-            works: self
-                .shape
-                .has_backups
-                .then(|| destination(&self.vault))
-                .into_iter()
-                .flat_map(backup::tasks)
-                .collect(),
+            settings: Settings {
+                session_ms: 3_600_000,
+                password_cost: identity::password::Cost::Cheap,
+                rules: watch::channel(self.shape.rules.clone()).1,
+                limits: detection::rollout::RolloutLimits::default(),
+                addresses: None,
+                sinks: vec![Arc::clone(&self.outside) as _],
+                backup: self.shape.has_backups.then(|| destination(&self.vault)),
+                pipeline_tasks: Vec::new(),
+            },
             journals: Arc::new(machine.journals.clone()),
             bootstrap: matches!(disk, start::Disk::New).then(|| self.shape.bootstrap.clone()),
             disk,
@@ -309,15 +306,13 @@ impl World {
 
     /// Lets clients in when the program would.
     fn serve(&mut self, running: Running, engine: MemoryEngine, mut tasks: JoinSet<()>) {
-        let (core, seats) = (Arc::clone(&running.node), Arc::clone(&self.seats));
-        let (id, (tell_end, ended)) = (core.place.id, watch::channel(false));
-        self.machine(id).incarnation = core.region.incarnation;
-        if self.shape.has_backups {
-            let _ = core.backup.set(destination(&self.vault));
-        }
+        let (topics, seats) = (Arc::clone(&running.topics), Arc::clone(&self.seats));
+        let (id, (tell_end, ended)) = (running.node.local.id, watch::channel(false));
+        self.machine(id).incarnation = running.node.region.incarnation;
+        topics.backups.events.get_or_init(|| None);
         tasks.spawn(async move {
-            node::recover(&core).await;
-            seats.lock().insert(id, Seat { core, router: Arc::default(), ended });
+            node::host::recover(&topics.node).await;
+            seats.lock().insert(id, Seat { topics, router: Arc::default(), ended });
         });
         self.lives.insert(id, Life { running, engine, tasks, ended: tell_end });
     }
@@ -405,7 +400,7 @@ impl World {
         self.lives.values().find_map(|life| {
             let node = &life.running.node;
             let group = groups_of(node).into_iter().find_map(|group| group.status().fault);
-            life.engine.failed().or(group).map(|why| format!("stop: {} stopped by itself: {why}", node.place.name))
+            life.engine.failed().or(group).map(|why| format!("stop: {} stopped by itself: {why}", node.local.name))
         })
     }
 }

@@ -53,7 +53,6 @@ pub enum LogWrite {
         group: GroupId,
         /// The name of the value.
         key: &'static str,
-        /// The value.
         value: Vec<u8>,
     },
 }

@@ -27,7 +27,6 @@ const SKEW: Duration = Duration::from_secs(60 * 60);
 /// A certificate and its private key, as PEM.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Issued {
-    /// The certificate.
     pub certificate_pem: String,
     /// The private key (PKCS#8).
     pub key_pem: String,

@@ -168,7 +168,10 @@ async fn people_log_in_at_the_provider_of_their_tenant() {
         "grants": [{"role": "tenant-admin"}]});
     let mut codes = Codes::enrolled(&admin.post("/v1/users", new).await.is(201).json());
     admin.patch("/v1/users/bolt-tina", json!({"sso_name": "tina"})).await.is(200);
-    refused(anyone.post("/v1/sessions", json!({"login": "bolt-tina", "password": people::GIVEN})).await, "do not fit");
+    refused(
+        anyone.post("/v1/sessions", json!({"login": "bolt-tina", "password": people::GIVEN})).await,
+        "login or password is incorrect",
+    );
     finish(&come_back(&anyone, "bolt", "name=tina&amr=pwd").await).await.problem(401, "mfa-required");
     let mut with_code = come_back(&anyone, "bolt", "name=tina").await;
     with_code["totp"] = codes.next().await.into();

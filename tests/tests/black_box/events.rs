@@ -126,7 +126,12 @@ async fn a_hunt_finds_the_alerts_that_were_raised_and_files_hold() {
     .await;
     assert_eq!(hunted["id"], live["id"]);
     let sent = "title: mine\nid: mine\nlogsource: {product: holdfast}\ndetection:\n  s: {api.operation: login.failed}\n  condition: s\n";
-    let job = admin.post("/v1/events/hunt", json!({"tenant": "*", "rules": sent})).await.is(200).json();
+    // The burst is complete with the fifth login, and the sixth may reach the archive later.
+    let job = until("all logins in the archive", async || {
+        let job = admin.post("/v1/events/hunt", json!({"tenant": "*", "rules": sent})).await.is(200).json();
+        job["rows"].get(5).is_some().then_some(job)
+    })
+    .await;
     assert_eq!(job["rows"].as_array().unwrap().len(), 6, "{job:#}");
     admin.post("/v1/events/hunt", json!({"rules": "title: broken\n"})).await.problem(422, "invalid");
 

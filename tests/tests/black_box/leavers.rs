@@ -62,17 +62,17 @@ async fn a_leaver_is_out_in_every_region_and_the_log_proves_each_step() {
     refused(&log_in(), export, "table");
     refused(&log_in(), &format!("{REQUEST} --emergency"), "suspended");
     let hash = format!("sha256:{}", done(&ann, "access resume 1")["hash"].as_str().unwrap());
-    refused(&carol, export, "the session was ended");
+    refused(&carol, export, "the session was revoked");
     let carol = log_in();
     let abroad = bed.client("us-1").with(carol.token.as_deref().unwrap());
     until("she works in the other region", async || said(&run(&abroad, export)).contains("Grace").then_some(())).await;
 
     done(&tina, "users end acme-carol");
-    refused(&carol, export, "the session was ended");
+    refused(&carol, export, "the session was revoked");
     until("she is out there too", async || (abroad.get("/v1/me").await.status == 401).then_some(())).await;
     refused(&abroad.without(), &login, "401");
     assert_eq!(done(&ann, "access show 1")["stage"], "revoked");
-    refused(&tina, "users enable acme-carol", "for good");
+    refused(&tina, "users enable acme-carol", "permanently closed");
     refused(&tina, "users create acme-carol --person Another", "exists");
 
     let proven = done(&admin, "audit verify --resource access/1");

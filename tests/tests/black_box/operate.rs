@@ -33,7 +33,7 @@ async fn a_region_that_lost_its_disk_comes_back_and_its_state_is_told_truthfully
     bed.kill("us-1");
     let told = cluster(&bed, &admin, &["status"]);
     assert!(
-        !told.status.success() && said(&told).contains("STUCK region us: none of its nodes answers"),
+        !told.status.success() && said(&told).contains("STUCK region us: none of its nodes responds"),
         "{}",
         said(&told)
     );
@@ -95,11 +95,11 @@ fn a_check_and_a_start_judge_alike() {
     for (from, to, words) in [
         ("certificate = \"node.pem\"", "certificate = \"api.pem\"", ["api.pem", "does not name a node"]),
         ("key = \"node.key\"", "key = \"api.key\"", ["api.key", "private key"]),
-        ("data = \"data\"", "data = \"a-file\"", ["a-file", "no folder"]),
+        ("data = \"data\"", "data = \"a-file\"", ["a-file", "not a folder"]),
         ("data = \"data\"", "data = \"/proc/holdfast\"", ["/proc/holdfast", "cannot be written"]),
         ("[keys]", "[telemetry]\notlp = \"a b\"\n[keys]", ["telemetry.otlp", "a b"]),
         ("[keys]", "[telemetry]\nlog = \"=\"\n[keys]", ["telemetry.log", "invalid"]),
-        ("[keys]", syslog.as_str(), [api.as_str(), "only one of them"]),
+        ("[keys]", syslog.as_str(), [api.as_str(), "conflict: change one of them"]),
         (
             "[keys]",
             "[detection]\nwebhook = { url = \"https://localhost\", secret = \"none\" }\n[keys]",

@@ -51,7 +51,7 @@ async fn passwords_codes_and_first_logins_follow_the_rules() {
 
 #[tokio::test]
 async fn a_password_like_the_one_before_is_accepted_with_a_warning() {
-    const WARNING: &str = "like the one before";
+    const WARNING: &str = "too similar to the current one";
     let Some(bed) = Bed::start("eu", "1").await else { return };
     let anyone = bed.client("eu-1");
     let petra = json!({"login": "petra", "person": "Petra", "password": GIVEN, "grants": [{"role": "auditor"}]});

@@ -198,7 +198,7 @@ async fn strong_tables_are_written_in_one_region_and_stock_never_falls_below_zer
     .await;
     us.patch(&shelf, json!({"increment": {"left": 1}})).await.is(200);
     let unsure = buy(&us, 2).await.is(503);
-    assert!(unsure.text.contains("region eu, which may have more, cannot be asked now"), "{}", unsure.text);
+    assert!(unsure.text.contains("region eu, which may have more, cannot be reached"), "{}", unsure.text);
     // A client that tries again until its time is over still knows that nothing was done.
     let cluster = Cluster::new(us.base(), Some(Path::new(&bed.path("ca.pem")))).expect("an address");
     let cluster = cluster.with_token(us.token.as_deref().unwrap()).within(Duration::from_secs(4));

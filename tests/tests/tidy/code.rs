@@ -36,7 +36,7 @@ const WORLD: &[&str] = &[
 const EXCEPT: [(&str, &str); 2] =
     [("crates/detection/src/packs.rs", "std::fs"), ("crates/detection/src/rules/files.rs", "std::fs")];
 /// The only file that reads the machine's clocks.
-const CLOCKS: &str = "crates/node/src/world.rs";
+const CLOCKS: &str = "crates/replica/src/world.rs";
 
 /// Words that begin a clause in the place of a noun. No comment begins with one.
 const CLAUSES: [&str; 7] = ["What", "Who", "Whom", "Whose", "Whoever", "Whatever", "Where"];

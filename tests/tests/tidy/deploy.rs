@@ -13,8 +13,13 @@ const UNIT: &str = "deploy/holdfast@.service";
 const DROP_INS: &str = "deploy/drop-ins/";
 const INSTALL: &str = "docs/operate/install.md";
 /// The files with the types of `node.toml` and `cluster.toml`.
-const TYPES: [&str; 3] =
-    ["crates/node/src/config.rs", "crates/model/src/cluster.rs", "crates/detection/src/rollout.rs"];
+const TYPES: [&str; 5] = [
+    "crates/node/src/config.rs",
+    "crates/siem/src/config.rs",
+    "crates/iam/src/accounts/logins.rs",
+    "crates/model/src/cluster.rs",
+    "crates/detection/src/rollout.rs",
+];
 
 /// Checks that every key of a type that is read from a file is in a table of the page.
 fn settings(tree: &Tree) -> Vec<String> {
@@ -55,7 +60,7 @@ fn settings(tree: &Tree) -> Vec<String> {
 fn metrics(tree: &Tree) -> Vec<String> {
     const ALERTS: &str = "deploy/alerts.yml";
     let name = Regex::new(r"holdfast_[a-z_]+").expect("the pattern is well formed");
-    let code: String = shipped(tree).filter(|(path, _)| path.contains("/telemetry/")).map(|(_, text)| text).collect();
+    let code: String = shipped(tree).filter(|(path, _)| path.ends_with("metrics.rs")).map(|(_, text)| text).collect();
     let asked: BTreeSet<&str> =
         name.find_iter(tree.get(ALERTS).unwrap_or_default()).map(|found| found.as_str()).collect();
     let is_there = |name: &&str| {
@@ -151,6 +156,6 @@ fn planted_gaps_are_found() {
     let code = "#[derive(Clone, Deserialize)]\n#[serde(deny_unknown_fields)]\npub struct Config {\n    /// A.\n    pub node: String,\n    pub raft: Raft,\n    pub data: PathBuf,\n}\n";
     let page = "## node.toml\n| `node` | | its name |\n### `[raft]`\nAnd `data`.";
     finds(settings, &[(TYPES[0], code), (PAGE, page)], &["data of Config"]);
-    let metric = ("crates/node/src/telemetry/metrics.rs", "gauge(\"holdfast_a\")");
+    let metric = ("crates/replica/src/telemetry/metrics.rs", "gauge(\"holdfast_a\")");
     finds(metrics, &[metric, ("deploy/alerts.yml", "expr: holdfast_a > 1 or holdfast_b_bucket")], &["no holdfast_b"]);
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-const CRATES: [&str; 2] = ["api", "identity"];
+const CRATES: [&str; 3] = ["api", "identity", "store"];
 
 /// Finds the newest build of a crate beside this program.
 fn library(folder: &Path, name: &str) -> PathBuf {

@@ -1,12 +1,12 @@
 //! A client connection, from the handshake to its end.
 
-use crate::core::Core;
+use crate::gateway::Gateway;
 use crate::guard::Peer;
 use crate::limit::{
     ANSWERS_TIME_MAX, HANDSHAKE_TIME_MAX, HEADER_BYTES_MAX, HEADER_TIME_MAX, IDLE_TIME_MAX, LINGER_TIME_MAX,
     STREAMS_MAX,
 };
-use crate::server::crowd::Seat;
+use crate::server::limit::Permit;
 use crate::server::rest::Rest;
 use crate::server::wire::{Sending, Wire};
 use axum::Router;
@@ -33,15 +33,15 @@ pub(crate) const PROTOCOLS: [&[u8]; 3] = [b"h2", b"http/1.1", b"http/1.0"];
 /// An accepted connection.
 pub(crate) struct Connection {
     pub(crate) peer: IpAddr,
-    pub(crate) core: Arc<dyn Core>,
+    pub(crate) gateway: Arc<dyn Gateway>,
     pub(crate) router: Router,
     /// Notifies when the node stops: its sender is dropped then.
     pub(crate) stopped: watch::Receiver<()>,
-    pub(crate) _seat: Seat,
+    pub(crate) _permit: Permit,
 }
 
 /// Serves a connection until it ends. When `$enough` completes (the node stops, or the connection is idle for too
-/// long), it accepts no new requests, and the client has until `$answers` completes to receive the outstanding answers.
+/// long), it accepts no new requests, and the client has until `$answers` completes to receive the remaining ones.
 macro_rules! drive {
     ($connection:expr, $enough:expr, $answers:expr) => {{
         let mut connection = pin!($connection);
@@ -59,15 +59,15 @@ macro_rules! drive {
         };
         match ended {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => tracing::debug!(%error, "a connection broke off"),
-            Err(_) => tracing::debug!("a client did not take its answers in time"),
+            Ok(Err(error)) => tracing::debug!(%error, "a connection was lost"),
+            Err(_) => tracing::debug!("a client did not read its responses in time"),
         }
     }};
 }
 
 impl Connection {
     pub(crate) async fn run(mut self, stream: TcpStream, acceptor: TlsAcceptor) {
-        // Answers are written in one piece: delaying them to merge packets gains nothing.
+        // Responses are written in one piece: delaying them to merge packets gains nothing.
         let _ = stream.set_nodelay(true);
         let handshake = timeout(HANDSHAKE_TIME_MAX, acceptor.accept(stream));
         let tls = tokio::select! {
@@ -80,7 +80,7 @@ impl Connection {
                     return;
                 }
                 Err(_) => {
-                    tracing::debug!(peer = %self.peer, "a TLS handshake took too long");
+                    tracing::debug!(peer = %self.peer, "a TLS handshake timed out");
                     return;
                 }
             },
@@ -89,7 +89,7 @@ impl Connection {
         let (sending, pulse, last) = (Sending::default(), Pulse::new(), Arc::new(Notify::new()));
         let asked = Asked {
             peer: Peer(self.peer),
-            core: self.core,
+            gateway: self.gateway,
             router: self.router,
             sending: sending.clone(),
             pulse: pulse.clone(),
@@ -115,7 +115,7 @@ impl Connection {
             drive!(http.serve_connection(io, service), enough, pulse.answers());
         } else {
             let mut http = http1::Builder::new();
-            // Without `pipeline_flush`: with it, the answer to a malformed header would never be sent if unread bytes
+            // Without `pipeline_flush`: with it, the response to a malformed header would never be sent if unread bytes
             // follow.
             http.timer(TokioTimer::new()).header_read_timeout(HEADER_TIME_MAX).max_header_size(HEADER_BYTES_MAX);
             let enough = async {
@@ -130,11 +130,11 @@ impl Connection {
 #[derive(Clone)]
 struct Asked {
     peer: Peer,
-    core: Arc<dyn Core>,
+    gateway: Arc<dyn Gateway>,
     router: Router,
     sending: Sending,
     pulse: Pulse,
-    /// Notified after the last answer of an HTTP/2 connection.
+    /// Notified after the last response of an HTTP/2 connection.
     last: Arc<Notify>,
 }
 
@@ -151,7 +151,7 @@ impl Asked {
         if is_read {
             self.sending.done();
         }
-        let is_leaving = self.core.is_leaving();
+        let is_leaving = self.gateway.is_leaving();
         if is_h2 && is_leaving {
             self.last.notify_one();
         }
@@ -193,7 +193,7 @@ impl Pulse {
         Beat(self.clone())
     }
 
-    /// Waits for the time that the client has to receive its answers. A client that never sent a request gets only
+    /// Waits for the time that the client has to receive its responses. A client that never sent a request gets only
     /// [`LINGER_TIME_MAX`].
     async fn answers(&self) {
         sleep(LINGER_TIME_MAX).await;

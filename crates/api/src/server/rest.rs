@@ -1,4 +1,4 @@
-//! Unread request bodies: the rest is read after the answer, so that the connection can be used again.
+//! Unread request bodies: the rest is read after the response, so that the connection can be used again.
 
 use crate::limit::{BODY_BYTES_MAX, REST_TIME_MAX};
 use axum::body::HttpBody;

@@ -1,4 +1,4 @@
-//! The byte stream of a connection: closes it so that the client receives the last answer, and limits the time of
+//! The byte stream of a connection: closes it so that the client receives the last response, and limits the time of
 //! writes.
 
 use crate::limit::{LINGER_TIME_MAX, STALL_TIME_MAX};
@@ -25,7 +25,7 @@ impl Sending {
 /// A stream that fails when nothing can be written for [`STALL_TIME_MAX`].
 ///
 /// If it is closed while the client still sends, it continues to read for a while. Otherwise the operating system would
-/// reset the connection because of the unread bytes, and the client would lose the last answer.
+/// reset the connection because of the unread bytes, and the client would lose the last response.
 pub(crate) struct Wire<S> {
     stream: S,
     /// `None` for HTTP/2, where the stream is closed without reading on.
@@ -62,7 +62,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
         }
         self.enter(State::Stalled, STALL_TIME_MAX);
         ready!(self.clock.as_mut().poll(context));
-        Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "the client takes nothing")))
+        Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "the client has stopped reading")))
     }
 }
 

@@ -26,7 +26,7 @@ impl fmt::Debug for Login {
 }
 
 /// A new session.
-#[derive(Clone, Serialize, ToSchema)]
+#[derive(Clone, Serialize, Deserialize, ToSchema)]
 pub struct LoggedIn {
     /// The bearer token: valid in every region, from this client address only.
     pub token: String,
@@ -39,7 +39,7 @@ pub struct LoggedIn {
 }
 
 /// A change of one's own password.
-#[derive(Clone, Deserialize, ToSchema)]
+#[derive(Clone, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ChangePassword {
     /// The current password.
@@ -53,14 +53,14 @@ pub struct ChangePassword {
 }
 
 /// The result of a change of one's own password.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct PasswordChanged {
     /// The weaknesses of the new password, for its user. It is in force all the same.
     pub warnings: Vec<String>,
 }
 
 /// A second factor for one's own user.
-#[derive(Clone, Deserialize, ToSchema)]
+#[derive(Clone, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ChangeSecondFactor {
     /// The current password.
@@ -76,14 +76,14 @@ pub struct ChangeSecondFactor {
 }
 
 /// New recovery codes. Earlier ones are void.
-#[derive(Clone, Serialize, ToSchema)]
+#[derive(Clone, Serialize, Deserialize, ToSchema)]
 pub struct RecoveryCodes {
     /// The codes. Each replaces one code of the second factor. They are shown only here.
     pub recovery_codes: Vec<String>,
 }
 
 /// The current session.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct Me {
     /// The user.
     pub user: UserView,
@@ -105,7 +105,7 @@ pub struct Me {
 #[serde(deny_unknown_fields)]
 pub struct Grant {
     /// The role's name.
-    #[schema(schema_with = crate::openapi::words::role)]
+    #[schema(schema_with = crate::openapi::schemas::role)]
     pub role: String,
     /// The permitted tables by name, each with the names of its permitted fields or `null` for all of them. If absent,
     /// the role covers all tables of the user's tenant.
@@ -114,7 +114,7 @@ pub struct Grant {
 }
 
 /// A user to create.
-#[derive(Clone, Deserialize, ToSchema)]
+#[derive(Clone, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewUser {
     /// The login, unique in the cluster.
@@ -140,7 +140,7 @@ pub struct NewUser {
 }
 
 /// Changes of a user. Everything that is absent stays. All sessions of the user end.
-#[derive(Clone, Default, PartialEq, Eq, Deserialize, ToSchema)]
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 #[schema(min_properties = 1, example = json!({"disabled": true}))]
 pub struct UserChanges {
@@ -163,7 +163,7 @@ pub struct UserChanges {
     pub sso_name: Option<String>,
     /// Whether the lockout after wrong passwords ends.
     pub unlock: bool,
-    /// Whether the person has left: the account ends for good, with all its access and credentials.
+    /// Whether the person has left: the account ends permanently, with all its access and credentials.
     pub left: bool,
     /// The change request that this carries out, such as `CHG-1042`: at most 64 letters, digits, `-`, `_` and `.`.
     /// Without one, granting a privileged role raises an alert.
@@ -172,7 +172,7 @@ pub struct UserChanges {
 }
 
 /// A user.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct UserView {
     /// The login, unique in the cluster.
     pub login: String,
@@ -192,12 +192,12 @@ pub struct UserView {
     pub email: Option<String>,
     /// The person's name at the tenant's identity provider.
     pub sso_name: Option<String>,
-    /// Whether the person has left, so that the account has ended for good.
+    /// Whether the person has left, so that the account has ended permanently.
     pub left: bool,
 }
 
 /// A newly created user.
-#[derive(Clone, Serialize, ToSchema)]
+#[derive(Clone, Serialize, Deserialize, ToSchema)]
 pub struct CreatedUser {
     /// The user.
     #[serde(flatten)]
@@ -207,21 +207,21 @@ pub struct CreatedUser {
 }
 
 /// A list of users.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct UserList {
     /// The users, by login.
     pub users: Vec<UserView>,
 }
 
 /// A tenant to create.
-#[derive(Clone, Debug, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewTenant {
     /// The name, unique in the cluster.
     #[schema(pattern = "^[a-z][a-z0-9_-]{0,63}$", example = "acme")]
     pub name: String,
-    /// The names of the regions that may store its data; all regions if empty. The first one becomes the home region, in
-    /// which its strong tables are written.
+    /// The names of the regions that may store its data; all regions if empty. The first one becomes the home region,
+    /// in which its strong tables are written.
     #[serde(default)]
     pub allowed_regions: Vec<String>,
     /// The continuity class, from 0 (real time) to 3 (supporting).
@@ -230,7 +230,8 @@ pub struct NewTenant {
     pub continuity_class: u8,
 }
 
-/// The limits on the requests of a tenant's users. Each node counts for itself. Requests beyond them are refused with 429.
+/// The limits on the requests of a tenant's users. Each node counts for itself. Requests beyond them are refused with
+/// 429.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 #[schema(example = json!({"requests_per_second": 500}))]
@@ -239,7 +240,7 @@ pub struct Quota {
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "crate::number::some_whole")]
     #[schema(minimum = 1, maximum = 1_000_000)]
     pub requests_per_second: Option<u32>,
-    /// The size of requests and answers in a second, in bytes; no limit if absent.
+    /// The size of requests and responses in a second, in bytes; no limit if absent.
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "crate::number::some_whole")]
     #[schema(minimum = 1_000, maximum = 1_000_000_000_000_u64)]
     pub bytes_per_second: Option<u64>,
@@ -256,14 +257,14 @@ pub struct TenantChanges {
 }
 
 /// A tenant.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct TenantView {
     /// An opaque id that is never reused.
     pub id: u64,
     /// The name, unique in the cluster.
     pub name: String,
-    /// The names of the regions that may store its data. The first one is the home region, in which its strong tables are
-    /// written.
+    /// The names of the regions that may store its data. The first one is the home region, in which its strong tables
+    /// are written.
     pub allowed_regions: Vec<String>,
     /// The continuity class, from 0 (real time) to 3 (supporting).
     pub continuity_class: u8,
@@ -272,7 +273,7 @@ pub struct TenantView {
 }
 
 /// A list of tenants.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct TenantList {
     /// The tenants, by name.
     pub tenants: Vec<TenantView>,

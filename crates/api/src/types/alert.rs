@@ -1,13 +1,13 @@
 //! Alerts as the API returns them.
 
-use super::incident::Severity;
 use super::record::Page;
-use serde::Serialize;
+use super::severity::Severity;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use utoipa::ToSchema;
 
 /// An entity and the number of events that involve it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Concerned {
     /// The entity's kind and name, such as `user:ann`.
     pub entity: String,
@@ -16,7 +16,7 @@ pub struct Concerned {
 }
 
 /// The entities of one kind that an alert or incident involves.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct About {
     /// The kind: `user`, `address`, `host`, `badge`, `session`, `tenant`, `node` or `region`.
     pub kind: String,
@@ -29,13 +29,13 @@ pub struct About {
 }
 
 /// An alert: a match of a detection rule.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct AlertView {
     /// The alert's id. Replaying the same events gives the same id.
     pub id: String,
     /// The rule's id.
     pub rule: String,
-    /// The rule's name, if the answering node has loaded the rule and its name differs from its id.
+    /// The rule's name, if the responding node has loaded the rule and its name differs from its id.
     pub name: Option<String>,
     /// The rule's title.
     pub title: String,
@@ -60,7 +60,7 @@ pub struct AlertView {
 }
 
 /// An alert with its details and events.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct AlertDetail {
     /// The alert as in lists.
     #[serde(flatten)]
@@ -75,7 +75,7 @@ pub struct AlertDetail {
     pub concerned: Vec<Concerned>,
     /// The number of further involvements of entities that are not listed because there are too many.
     pub not_named: u64,
-    /// The rule's description, as loaded by the answering node.
+    /// The rule's description, as loaded by the responding node.
     pub description: Option<String>,
     /// The instructions for responders: a file beside the rule, or a URL.
     pub runbook: Option<String>,
@@ -92,7 +92,7 @@ pub struct AlertDetail {
 }
 
 /// A summary of an event.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct AlertEvent {
     /// The event's id.
     pub id: String,
@@ -130,7 +130,7 @@ pub struct AlertFilter {
 }
 
 /// A page of alerts.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct AlertList {
     /// The alerts, newest first.
     pub alerts: Vec<AlertView>,
@@ -144,7 +144,7 @@ pub struct AlertList {
 pub struct EventExplanation {
     /// The event as it was received.
     pub raw: String,
-    /// The matching rules among those that the alert's rule consists of, as the answering node has loaded them now.
+    /// The matching rules among those that the alert's rule consists of, as the responding node has loaded them now.
     pub matches: Vec<RuleMatch>,
 }
 

@@ -18,7 +18,7 @@ acknowledge_within = "10m"
 "#;
 
 /// The escalation policy: a document that defines people, teams, schedules and policies.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PolicyView {
     /// The revision number, starting at 1.
     pub revision: u64,
@@ -30,14 +30,14 @@ pub struct PolicyView {
     pub applied_ms: u64,
     /// The reason for the change.
     pub why: Option<String>,
-    /// Possible gaps: policies without a fallback, and recipients that no sink of the answering node can notify.
+    /// Possible gaps: policies without a fallback, and recipients that no sink of the responding node can notify.
     pub warnings: Vec<String>,
     /// The version for `If-Match`, also sent as `ETag`.
     pub etag: Etag,
 }
 
 /// A new escalation policy.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ApplyPolicy {
     /// The document, in TOML.
@@ -49,16 +49,16 @@ pub struct ApplyPolicy {
 }
 
 /// The people on call.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct OnCallList {
-    /// The time that the answer is for, in Unix milliseconds.
+    /// The time that the response is for, in Unix milliseconds.
     pub at_ms: u64,
     /// The schedules, by name.
     pub schedules: Vec<OnCallView>,
 }
 
 /// The person on call in a schedule.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct OnCallView {
     /// The name of the schedule.
     pub schedule: String,
@@ -71,20 +71,20 @@ pub struct OnCallView {
 }
 
 /// The escalations of incidents.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct EscalationList {
     /// The escalations: stopped ones last, otherwise the most recent first.
     pub escalations: Vec<EscalationView>,
 }
 
 /// The state of the escalation of one incident.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct EscalationView {
     /// The incident's id.
     pub incident: String,
     /// The name of the policy that applies.
     pub policy: Option<String>,
-    /// The state: `running`, `quiet` while notifications are muted, `exhausted` after the last step without an answer,
+    /// The state: `running`, `quiet` while notifications are muted, `exhausted` after the last step without a response,
     /// `no_policy`, or `stopped`.
     pub standing: String,
     /// The reason for stopping: `acknowledged`, `ended` or `merged`.

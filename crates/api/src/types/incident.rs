@@ -3,6 +3,7 @@
 use super::alert::{About, AlertView, Concerned};
 use super::incident_act::ClockView;
 use super::record::{Etag, Page};
+use super::severity::{IncidentStatus, Priority, Severity};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,68 +16,6 @@ pub struct Ingested {
     pub accepted: u64,
     /// The number of them that had been received before. They are stored only once.
     pub repeated: u64,
-}
-
-/// The severity of an alert or incident.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
-#[serde(rename_all = "snake_case")]
-pub enum Severity {
-    /// For information only.
-    Informational,
-    /// Can wait.
-    Low,
-    /// Needs attention this week.
-    Medium,
-    /// Needs attention today.
-    High,
-    /// Needs attention now.
-    Critical,
-}
-
-/// The urgency of an incident, derived from its severity and risk unless a person sets it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
-#[serde(rename_all = "snake_case")]
-pub enum Priority {
-    /// To be handled when there is time.
-    Low,
-    /// To be handled in turn.
-    Medium,
-    /// To be handled before others.
-    High,
-    /// To be handled now.
-    Critical,
-}
-
-/// The status of an incident, as in an OCSF Incident Finding.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
-#[serde(rename_all = "snake_case")]
-pub enum IncidentStatus {
-    /// Nobody has looked at it.
-    New,
-    /// Someone is working on it.
-    InProgress,
-    /// Work is paused until something else happens.
-    OnHold,
-    /// The cause is removed; the post-mortem is still to be written.
-    Resolved,
-    /// Finished, with a post-mortem.
-    Closed,
-}
-
-impl IncidentStatus {
-    /// All statuses, in the order of an incident's life cycle.
-    pub const ALL: [Self; 5] = [Self::New, Self::InProgress, Self::OnHold, Self::Resolved, Self::Closed];
-
-    /// The name used in the API.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::New => "new",
-            Self::InProgress => "in_progress",
-            Self::OnHold => "on_hold",
-            Self::Resolved => "resolved",
-            Self::Closed => "closed",
-        }
-    }
 }
 
 /// The order of a list of incidents.
@@ -124,7 +63,7 @@ pub struct IncidentFilter {
 }
 
 /// A page of incidents.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct IncidentList {
     /// The incidents in the requested order, without their events.
     pub incidents: Vec<IncidentSummary>,
@@ -135,7 +74,7 @@ pub struct IncidentList {
     pub next: Option<String>,
 }
 
-/// The revision of all incidents on the answering node.
+/// The revision of all incidents on the responding node.
 #[derive(Clone, Debug, Serialize, ToSchema)]
 pub struct IncidentsRevision {
     /// An opaque value that changes when an incident opens or its history grows.
@@ -143,7 +82,7 @@ pub struct IncidentsRevision {
 }
 
 /// A summary of an incident.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct IncidentSummary {
     /// The incident's id.
     pub id: String,
@@ -188,7 +127,7 @@ pub struct IncidentSummary {
 }
 
 /// An incident with its details.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct IncidentView {
     /// The summary.
     #[serde(flatten)]
@@ -226,8 +165,8 @@ pub struct IncidentView {
     pub etag: Etag,
 }
 
-/// A description of a rule, as loaded by the answering node.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
+/// A description of a rule, as loaded by the responding node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RuleNote {
     /// The rule's id.
     pub rule: String,
@@ -242,7 +181,7 @@ pub struct RuleNote {
 }
 
 /// Another incident that involves the same entities.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RelatedIncident {
     /// The incident's id.
     pub id: String,
@@ -257,7 +196,7 @@ pub struct RelatedIncident {
 }
 
 /// The components of an incident's risk.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct RiskView {
     /// The total, in points.
     pub score: u64,
@@ -272,7 +211,7 @@ pub struct RiskView {
 }
 
 /// ATT&CK tactics and techniques in one version of the matrix, whatever version the rules were written for.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct AttackView {
     /// The version of the matrix.
     pub version: u16,
@@ -287,7 +226,7 @@ pub struct AttackView {
 }
 
 /// A technique with a new id.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct RenamedTechnique {
     /// The id in the rule.
     pub written: String,
@@ -298,7 +237,7 @@ pub struct RenamedTechnique {
 }
 
 /// The entities of an incident. Two entities are connected if an alert involves both.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct EntityGraph {
     /// The entities, those with the most alerts first; kinds that occur in nearly every event come last.
     pub entities: Vec<EntityView>,
@@ -309,7 +248,7 @@ pub struct EntityGraph {
 }
 
 /// An entity that an incident involves.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct EntityView {
     /// The kind: `user`, `address`, `session`, `host`, `tenant`, `node`, `region` or `badge`.
     pub kind: String,
@@ -324,7 +263,7 @@ pub struct EntityView {
 }
 
 /// A connection of two entities.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct EntityEdge {
     /// The first entity: kind and name, such as `user:ann`.
     pub one: String,
@@ -335,7 +274,7 @@ pub struct EntityEdge {
 }
 
 /// An entry in the history of an incident.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct IncidentNote {
     /// The id of the change, for undoing it.
     pub id: String,
@@ -359,7 +298,7 @@ pub struct IncidentNote {
 }
 
 /// The timeline of an incident, oldest first.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct Timeline {
     /// The events, alerts and actions.
     pub moments: Vec<Moment>,
@@ -368,7 +307,7 @@ pub struct Timeline {
 }
 
 /// An item of a timeline.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case", tag = "kind")]
 pub enum Moment {
     /// An event of one or more alerts.

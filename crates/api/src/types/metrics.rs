@@ -3,7 +3,7 @@
 use serde::Serialize;
 use utoipa::ToSchema;
 
-/// The metrics of all nodes over time, as the answering node has sampled them since its start.
+/// The metrics of all nodes over time, as the responding node has sampled them since its start.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, ToSchema)]
 pub struct ClusterMetrics {
     /// The end of each interval, in Unix milliseconds, oldest first.
@@ -12,7 +12,7 @@ pub struct ClusterMetrics {
     pub nodes: Vec<NodeMetrics>,
 }
 
-/// The metrics of a node. Each list has a value for each interval, or `null` if the node did not answer.
+/// The metrics of a node. Each list has a value for each interval, or `null` if the node did not respond.
 ///
 /// Requests are those for the tables and records of tenants, except for following changes, which waits on purpose.
 #[derive(Clone, Debug, PartialEq, Serialize, ToSchema)]

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
-/// The status of the answering node's pipeline.
+/// The status of the responding node's pipeline.
 #[derive(Clone, Debug, Serialize, ToSchema)]
 pub struct PipelineStatus {
     /// The node.
@@ -46,7 +46,7 @@ pub struct DeadLetterFilter {
     pub page: Page,
 }
 
-/// A page of the answering node's dead letters.
+/// A page of the responding node's dead letters.
 #[derive(Clone, Debug, Serialize, ToSchema)]
 pub struct DeadLetterList {
     /// The node.
@@ -85,7 +85,7 @@ pub struct DeadLetterView {
     pub is_sample: bool,
 }
 
-/// A selection of the answering node's dead letters: by id, by component, by reason code, or `all`. An empty selection
+/// A selection of the responding node's dead letters: by id, by component, by reason code, or `all`. An empty selection
 /// is refused.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]

@@ -23,7 +23,7 @@ pub struct RecordAt {
 }
 
 /// A strong entity tag, without its quotes: visible ASCII without `"`.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, ToSchema)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(transparent)]
 pub struct Etag(String);
 
@@ -88,12 +88,12 @@ pub enum Change {
 }
 
 /// The body of a PUT of a record.
-#[derive(Clone, Debug, PartialEq, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(example = json!({"fields": {"name": "Barbara", "city": "Boston"}}))]
 pub struct PutBody {
     /// All fields of the record.
-    #[schema(schema_with = crate::openapi::words::fields)]
+    #[schema(schema_with = crate::openapi::schemas::fields)]
     pub fields: Fields,
 }
 
@@ -120,13 +120,13 @@ pub enum Level {
     /// Returns every write acknowledged in this region before the read began.
     #[default]
     Linearizable,
-    /// Returns at least the writes that the given session token has seen.
+    /// Returns at least the writes that the given consistency token has seen.
     Session,
     /// Returns every write acknowledged in the tenant's home region before the read began.
     Home,
 }
 
-/// The format of whole numbers and times in answers; requests accept both.
+/// The format of whole numbers and times in responses; requests accept both.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ValueForm {
@@ -154,7 +154,7 @@ pub struct ReadOptions {
     pub level: Level,
     /// The fields to return; all that the session may see if `None`.
     pub fields: Option<Vec<String>>,
-    /// The session token from `Holdfast-Session`, as received.
+    /// The consistency token from `Holdfast-Session`, as received.
     pub token: Option<String>,
     /// The format of values.
     pub values: ValueForm,
@@ -181,15 +181,15 @@ pub struct WriteOptions {
     pub idempotency_key: Option<String>,
     /// A digest of route and body, if there is an idempotency key. It distinguishes a retry from reuse of the key.
     pub fingerprint: Option<[u8; 32]>,
-    /// The session token from `Holdfast-Session`, as received. The write waits until this node has what the token has
-    /// seen.
+    /// The consistency token from `Holdfast-Session`, as received. The write waits until this node has what the token
+    /// has seen.
     pub token: Option<String>,
-    /// Whether the answer has the record as the write left it.
+    /// Whether the response has the record as the write left it.
     pub returns: bool,
 }
 
 /// A record.
-#[derive(Clone, Debug, PartialEq, Serialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct RecordView {
     /// The key.
     pub key: String,
@@ -202,12 +202,12 @@ pub struct RecordView {
     pub fields: Fields,
 }
 
-/// The result of a read, with an updated session token.
+/// The result of a read, with an updated consistency token.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Read<T> {
     /// The result.
     pub value: T,
-    /// The session token for `Holdfast-Session`.
+    /// The consistency token for `Holdfast-Session`.
     pub token: String,
 }
 
@@ -219,10 +219,10 @@ pub struct RecordCount {
 }
 
 /// Records with the same values.
-#[derive(Clone, Debug, PartialEq, Serialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Duplicate {
     /// The values that they have in common.
-    #[schema(schema_with = crate::openapi::words::fields)]
+    #[schema(schema_with = crate::openapi::schemas::fields)]
     pub fields: Fields,
     /// The keys of the records.
     pub keys: Vec<String>,
@@ -231,7 +231,7 @@ pub struct Duplicate {
 }
 
 /// A list of duplicates.
-#[derive(Clone, Debug, PartialEq, Serialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct DuplicateList {
     /// The values that several records have, in their order.
     pub duplicates: Vec<Duplicate>,
@@ -258,7 +258,7 @@ pub struct VersionPage {
     pub next: Option<String>,
 }
 
-/// The options of a follower of changes.
+/// The options of a consumer of changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Follow {
     /// The time to wait for the first change.
@@ -289,7 +289,7 @@ pub struct ChangeView {
 pub struct ChangeList {
     /// The changes. If there are none, nothing has changed in the time waited, or only what the session may not see.
     pub changes: Vec<ChangeView>,
-    /// Whether the node has later changes already, which may be of this table: ask again at once.
+    /// Whether the node has later changes already, which may be of this table: retry at once.
     pub more: bool,
 }
 
@@ -313,9 +313,9 @@ pub struct Written {
     pub created: bool,
     /// The record's new entity tag; `None` after a deletion.
     pub etag: Option<Etag>,
-    /// The session token for `Holdfast-Session`.
+    /// The consistency token for `Holdfast-Session`.
     pub token: String,
-    /// Whether this is the stored answer to an earlier request with the same idempotency key.
+    /// Whether this is the stored response to an earlier request with the same idempotency key.
     pub replayed: bool,
     /// The record as the write left it, if it was asked for.
     pub record: Option<RecordView>,
@@ -382,9 +382,9 @@ pub struct Transacted {
     pub durable: Durable,
     /// The result of each operation, in order.
     pub results: Vec<OperationResult>,
-    /// The session token for `Holdfast-Session`.
+    /// The consistency token for `Holdfast-Session`.
     pub token: String,
-    /// Whether this is the stored answer to an earlier request with the same idempotency key.
+    /// Whether this is the stored response to an earlier request with the same idempotency key.
     pub replayed: bool,
 }
 
@@ -444,4 +444,13 @@ pub struct DurabilityView {
     pub durable_in: Vec<String>,
     /// The other regions that may store the tenant's data and have not confirmed yet.
     pub pending_in: Vec<String>,
+}
+
+/// A page of records.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct RecordList {
+    /// The records, by key.
+    pub records: Vec<RecordView>,
+    /// The token of the next page, for `page_token`; `null` at the end.
+    pub next_page_token: Option<String>,
 }

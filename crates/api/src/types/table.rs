@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
 /// A table to create.
-#[derive(Clone, Debug, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(example = json!({"name": "contacts", "fields": [{"name": "city", "kind": "text"}]}))]
 pub struct NewTable {
@@ -36,7 +36,7 @@ pub struct NewTable {
     #[serde(default)]
     pub combine_reads: bool,
     /// The table whose records from a backup this one is for.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored_from: Option<TableSource>,
 }
 
@@ -49,15 +49,15 @@ pub struct TableChanges {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(max_items = 256)]
     pub add_fields: Vec<FieldSpec>,
-    /// Fields that get another type, merge rule or other rules, described as a whole. Stored values are converted when they
-    /// are read.
+    /// Fields that get another type, merge rule or other rules, described as a whole. Stored values are converted when
+    /// they are read.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(max_items = 256)]
     pub change_fields: Vec<FieldSpec>,
     /// Fields to rename: their present names, with the new ones.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub rename_fields: BTreeMap<String, String>,
-    /// Fields to remove. Their values are hidden for good, also if a new field gets the same name.
+    /// Fields to remove. Their values are hidden permanently, also if a new field gets the same name.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(max_items = 256)]
     pub retire_fields: Vec<String>,
@@ -83,13 +83,14 @@ pub struct TableChanges {
     /// Whether a session's reads by key share entries of the audit log, as the records of a query do.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub combine_reads: Option<bool>,
-    /// The table to exchange names with, and with them grants, references and the time of expiry. Allows no other change.
+    /// The table to exchange names with, and with them grants, references and the time of expiry. Allows no other
+    /// change.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub swap_with: Option<String>,
 }
 
 /// An index of a table.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct IndexView {
     /// The names of its fields, the most significant first.
     pub fields: Vec<String>,
@@ -107,11 +108,11 @@ pub struct FieldSpec {
     #[schema(pattern = "^[a-z][a-z0-9_-]{0,63}$", example = "city")]
     pub name: String,
     /// The type of the values.
-    #[schema(schema_with = crate::openapi::words::kind)]
+    #[schema(schema_with = crate::openapi::schemas::kind)]
     pub kind: FieldKind,
     /// The rule for merging concurrent writes: `lww`, `counter`, `max` or `min`.
     #[serde(default)]
-    #[schema(schema_with = crate::openapi::words::merge)]
+    #[schema(schema_with = crate::openapi::schemas::merge)]
     pub merge: Merge,
     /// Whether a record needs a value.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -146,7 +147,7 @@ pub struct FieldSpec {
 }
 
 /// A table.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct TableView {
     /// An opaque id that is never reused in the tenant.
     pub id: u32,
@@ -171,7 +172,7 @@ pub struct TableView {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restored_from: Option<TableSource>,
     /// In the response to a change: the regions that may not enforce its constraints yet.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub pending_regions: Vec<String>,
 }
 
@@ -186,20 +187,20 @@ pub struct TableSource {
 }
 
 /// A list of tables.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct TableList {
     /// The tables, by name.
     pub tables: Vec<TableView>,
     /// Dropped tables that can be restored, for those who may do so.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub dropped: Vec<DroppedTable>,
     /// Copies that do not have all records yet, for those who may make some.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub copying: Vec<TableCopy>,
 }
 
 /// A copy of a table to make.
-#[derive(Clone, Debug, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewCopy {
     /// The name of the new table, unique in the tenant.
@@ -208,7 +209,7 @@ pub struct NewCopy {
 }
 
 /// A copy of a table that is being made.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct TableCopy {
     /// The name that it will have.
     pub name: String,
@@ -219,7 +220,7 @@ pub struct TableCopy {
 }
 
 /// A dropped table.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DroppedTable {
     /// The name that it had.
     pub name: String,

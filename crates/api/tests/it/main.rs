@@ -1,16 +1,7 @@
-//! Tests of the API with an in-memory core.
+//! Tests of the server and the guard. The routes of the topics are tested in `crates/node/tests/api`.
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
-mod alerts;
-mod client;
 mod connections;
-mod console;
-mod cors;
-mod fake;
-mod hostile;
-mod openapi;
-mod pages;
 mod problems;
-mod records;
+mod routes;
 mod server;
-mod values;

@@ -1,6 +1,6 @@
 //! Tests for the listener: TLS, time limits, both versions of HTTP, and shutdown.
 
-use crate::fake::Fake;
+use crate::routes::{Probe, router};
 use api::limit::{HANDSHAKE_TIME_MAX, HEADER_BYTES_MAX, SHUTDOWN_TIME_MAX};
 use http::Request;
 use http_body_util::{BodyExt as _, Empty};
@@ -20,7 +20,7 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName}
 use tokio_rustls::rustls::{ClientConfig, RootCertStore, ServerConfig};
 
 pub struct Running {
-    pub core: Arc<Fake>,
+    probe: Arc<Probe>,
     address: SocketAddr,
     certificate: CertificateDer<'static>,
     stop: Option<oneshot::Sender<()>>,
@@ -40,13 +40,13 @@ impl Running {
             .unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let core = Arc::new(Fake::default());
+        let probe = Arc::new(Probe::default());
         let (stop, stopped) = oneshot::channel::<()>();
         let shutdown = async {
             let _ = stopped.await;
         };
-        let served = tokio::spawn(api::serve(listener, Arc::new(tls), core.clone(), api::Origins::default(), shutdown));
-        Self { core, address, certificate, stop: Some(stop), served }
+        let served = tokio::spawn(api::serve(listener, Arc::new(tls), probe.clone(), router(&probe), shutdown));
+        Self { probe, address, certificate, stop: Some(stop), served }
     }
 
     pub async fn connect(&self, protocols: &[&[u8]]) -> TlsStream<TcpStream> {
@@ -64,9 +64,7 @@ impl Running {
     }
 
     pub fn request(&self, key: &str) -> Request<Empty<Bytes>> {
-        let token = self.core.token("alice", self.address.ip());
         Request::get(format!("https://localhost/v1/tenants/acme/tables/calls/records/{key}"))
-            .header("authorization", format!("Bearer {token}"))
             .header("host", "localhost")
             .body(Empty::new())
             .unwrap()
@@ -81,7 +79,8 @@ async fn http_1_and_2_are_served_on_one_port_to_the_socket_s_address() {
     let one = tokio::spawn(connection);
     for _ in 0..2 {
         let response = sender.send_request(running.request("k")).await.unwrap();
-        assert_eq!(response.status(), 404, "kept alive, and the session's address is the socket's");
+        assert_eq!(response.status(), 404, "kept alive");
+        assert_eq!(running.probe.caller.lock().unwrap().take().unwrap().address, running.address.ip());
         let body = response.into_body().collect().await.unwrap().to_bytes();
         assert!(String::from_utf8_lossy(&body).contains("no such record"));
     }
@@ -90,6 +89,7 @@ async fn http_1_and_2_are_served_on_one_port_to_the_socket_s_address() {
     let two = tokio::spawn(connection);
     let response = sender.send_request(running.request("k")).await.unwrap();
     assert_eq!((response.status().as_u16(), response.version()), (404, http::Version::HTTP_2));
+    assert_eq!(running.probe.caller.lock().unwrap().take().unwrap().address, running.address.ip());
     drop(sender);
     one.abort();
     two.abort();
@@ -154,14 +154,14 @@ async fn a_stop_finishes_what_is_in_flight_and_takes_nothing_new() {
     let idle = running.connect(&[b"http/1.1"]).await;
     let request = running.request("held");
     let answer = tokio::spawn(async move { sender.send_request(request).await });
-    running.core.entered.notified().await;
+    running.probe.entered.notified().await;
     running.stop.take().unwrap().send(()).unwrap();
     let mut idle_end = Vec::new();
     let (mut idle_read, _idle_write) = tokio::io::split(idle);
     idle_read.read_to_end(&mut idle_end).await.expect("TLS says that it is over");
     assert!(TcpStream::connect(running.address).await.is_err(), "nobody listens any more");
     assert!(!running.served.is_finished());
-    running.core.release.notify_one();
+    running.probe.release.notify_one();
     assert_eq!(answer.await.unwrap().unwrap().status(), 404);
     running.served.await.unwrap();
     let _ = driven.await;
@@ -180,7 +180,7 @@ async fn before_a_stop_each_connection_ends_with_an_answer() {
     assert!(!is_last(sender.send_request(running.request("k")).await.unwrap().headers()));
     assert_eq!(streams.send_request(running.request("k")).await.unwrap().status(), 404);
 
-    running.core.leaves.store(true, Ordering::Relaxed);
+    running.probe.leaves.store(true, Ordering::Relaxed);
     let answer = sender.send_request(running.request("k")).await.unwrap();
     assert!(is_last(answer.headers()) && answer.status() == 404);
     answer.into_body().collect().await.unwrap();
@@ -205,7 +205,7 @@ async fn a_stop_does_not_wait_for_ever() {
     let driven = tokio::spawn(connection);
     let request = running.request("held");
     let answer = tokio::spawn(async move { sender.send_request(request).await });
-    running.core.entered.notified().await;
+    running.probe.entered.notified().await;
     tokio::time::pause();
     running.stop.take().unwrap().send(()).unwrap();
     tokio::time::advance(SHUTDOWN_TIME_MAX).await;

@@ -19,7 +19,6 @@ pub struct Table {
     reader: ParquetRecordBatchReaderBuilder<File>,
 }
 
-/// A row.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Row {
     /// The number of the row, from 1.

@@ -105,7 +105,6 @@ impl Note {
         &self.text
     }
 
-    /// Returns the signatures.
     pub fn signatures(&self) -> &[NoteSignature] {
         &self.signatures
     }
@@ -162,7 +161,6 @@ impl NoteKey {
         Ok(Self { name, key })
     }
 
-    /// Returns the name.
     pub fn name(&self) -> &str {
         &self.name
     }

@@ -23,7 +23,6 @@ pub struct Detail {
     /// The values after, or none if the record was deleted.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "present")]
     pub new: Option<serde_json::Value>,
-    /// The salt.
     pub salt: Salt,
 }
 
@@ -55,7 +54,6 @@ impl DetailDigest {
         Self(Sha256::digest(encoded).into())
     }
 
-    /// Returns the bytes.
     pub fn as_bytes(&self) -> &[u8; 32] {
         &self.0
     }
@@ -67,7 +65,6 @@ impl Salt {
         Self(bytes)
     }
 
-    /// Returns the bytes.
     pub fn as_bytes(&self) -> &[u8; 16] {
         &self.0
     }

@@ -29,7 +29,6 @@ pub struct Access {
     pub is_virtual_host: bool,
     /// The region of the bucket; servers other than Amazon's often take any.
     pub region: String,
-    /// The credentials.
     pub credentials: Credentials,
     /// The certificates (PEM) of the authorities that may sign the server's; those of the system if there are none.
     pub authority_pem: Option<String>,
@@ -40,7 +39,6 @@ pub struct Access {
 pub enum Credentials {
     /// A text in the form of `~/.aws/credentials`.
     File {
-        /// The text.
         text: String,
         /// The profile; without one, `default` or the only one.
         profile: Option<String>,

@@ -48,7 +48,6 @@ pub(crate) struct EvictionCounts {
     pub(crate) early: u64,
     /// Event ids that were remembered to recognise duplicates.
     pub(crate) remembered: u64,
-    /// Streams.
     pub(crate) streams: u64,
     /// Late entries that will not be reprocessed.
     pub(crate) late: u64,

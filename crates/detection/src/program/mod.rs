@@ -191,7 +191,6 @@ impl Program {
         }
     }
 
-    /// Returns its size.
     pub fn size(&self) -> ProgramSize {
         ProgramSize {
             rules: self.entries.len(),

@@ -44,7 +44,6 @@ pub struct TestReport {
 /// The result of one case.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct CaseResult {
-    /// The file.
     pub file: String,
     /// The name of the case, or of the file if it cannot be read.
     pub name: String,

@@ -41,11 +41,9 @@ impl CheckReport {
 /// The error of a refused document.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Problem {
-    /// The file.
     pub file: String,
     /// The line, from 1.
     pub line: u32,
-    /// The reason.
     pub reason: String,
 }
 
@@ -54,7 +52,6 @@ pub struct Problem {
 pub struct Finding {
     /// The rule's id.
     pub rule: String,
-    /// The file.
     pub file: String,
     /// The line at which its document begins.
     pub line: u32,

@@ -24,7 +24,6 @@ const NOW_MS: u64 = u64::MAX / 4;
 pub struct CorrelationExplained {
     /// Its id.
     pub rule: String,
-    /// Its title.
     pub title: String,
     /// Its condition in words.
     pub waits_for: String,

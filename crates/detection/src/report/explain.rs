@@ -17,7 +17,6 @@ const CHARACTERS_MAX: usize = 200;
 pub struct Explanation {
     /// The rule's id.
     pub rule: String,
-    /// Its title.
     pub title: String,
     /// Whether it matches: its log source and one of its conditions.
     pub matches: bool,
@@ -59,7 +58,6 @@ pub struct ConditionExplained {
 /// A selection with its result.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct SelectionExplained {
-    /// Its name.
     pub name: String,
     /// Whether it holds.
     pub holds: bool,
@@ -75,14 +73,12 @@ pub enum Part {
     All {
         /// Whether all parts hold.
         holds: bool,
-        /// The parts.
         parts: Vec<Part>,
     },
     /// One of the parts must hold.
     Any {
         /// Whether one of the parts holds.
         holds: bool,
-        /// The parts.
         parts: Vec<Part>,
     },
     /// The part must not hold.

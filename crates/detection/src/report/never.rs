@@ -109,7 +109,6 @@ pub enum FindingKind {
     },
     /// The rule uses a field that its events do not have.
     UnknownField {
-        /// The field.
         field: String,
         /// Whether the rule can never match without such fields. Otherwise only a part of it cannot.
         never: bool,

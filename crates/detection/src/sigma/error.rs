@@ -10,7 +10,6 @@ pub struct RuleError {
     pub file: Arc<str>,
     /// The line, from 1. If the exact line is unknown, the first line of the document.
     pub line: u32,
-    /// The reason.
     pub reason: Reason,
 }
 
@@ -55,36 +54,23 @@ pub enum Reason {
     NotAMapping,
     /// A required key is missing.
     #[error("{key} is missing")]
-    Missing {
-        /// The key.
-        key: String,
-    },
+    Missing { key: String },
     /// A value has the wrong type or is out of range.
     #[error("{key} must be {expected}")]
     Wrong {
-        /// The key.
         key: String,
         /// The requirement.
         expected: &'static str,
     },
     /// A modifier does not exist.
     #[error("unknown modifier {modifier}")]
-    UnknownModifier {
-        /// The modifier.
-        modifier: String,
-    },
+    UnknownModifier { modifier: String },
     /// Modifiers cannot be combined.
     #[error("modifier {modifier} cannot be used here")]
-    ModifierConflict {
-        /// The modifier.
-        modifier: String,
-    },
+    ModifierConflict { modifier: String },
     /// A placeholder has no values. It would never match, so its negation would match everything.
     #[error("nothing is given for the placeholder %{name}%")]
-    UnfilledPlaceholder {
-        /// Its name.
-        name: String,
-    },
+    UnfilledPlaceholder { name: String },
     /// A pipeline drops all of a selection or of a part of one, which would then match everything.
     #[error("the pipeline drops all of {name}")]
     Emptied {
@@ -99,10 +85,7 @@ pub enum Reason {
     },
     /// A network is not written as address/prefix.
     #[error("{text} is not a network in CIDR notation")]
-    BadCidr {
-        /// The text.
-        text: String,
-    },
+    BadCidr { text: String },
     /// A condition cannot be parsed.
     #[error("the condition does not parse at {at:?}")]
     BadCondition {
@@ -111,10 +94,7 @@ pub enum Reason {
     },
     /// A condition names a selection that does not exist.
     #[error("the condition names {name}, which no selection is called")]
-    UnknownSelection {
-        /// The name.
-        name: String,
-    },
+    UnknownSelection { name: String },
     /// An extended condition does not name one of the correlation's rules, which would be silenced for no reason.
     #[error("the condition does not name {name}, which is among its rules")]
     UnnamedRule {

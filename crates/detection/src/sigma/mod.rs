@@ -137,7 +137,6 @@ pub enum CorrelationKind {
     },
     /// A minimum number of distinct values of a field, or of several fields together.
     ValueCount {
-        /// The fields.
         fields: Vec<String>,
         /// The minimum.
         at_least: u32,
@@ -170,14 +169,12 @@ pub enum CorrelationKind {
     Value {
         /// The aggregate.
         of: Aggregate,
-        /// The field.
         field: String,
         /// The bounds, all of which must hold.
         bounds: Vec<Bound>,
     },
     /// An extended condition over the rules.
     Expression {
-        /// The condition.
         condition: RuleExpression,
         /// Whether the rules must match in the order in which they are listed.
         ordered: bool,
@@ -225,7 +222,6 @@ impl CorrelationKind {
 /// An aggregate of the values of a field.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Aggregate {
-    /// Their sum.
     Sum,
     /// Their mean.
     Average,
@@ -238,7 +234,6 @@ pub enum Aggregate {
 /// A bound of a correlation.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Bound {
-    /// The comparison.
     pub comparison: Comparison,
     /// The number to compare with.
     pub value: f64,

@@ -45,7 +45,6 @@ pub const OS_FIELD: &str = "device.os.type_id";
 /// The class of an OCSF event; zeros if the event is not OCSF.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Class {
-    /// The class.
     pub class_uid: u32,
     /// The activity within the class.
     pub activity_id: u32,

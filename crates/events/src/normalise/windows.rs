@@ -140,7 +140,6 @@ const FLAT: Shape = Shape {
 
 /// The full names of the fields that identify an event in a layout other than the flat one of [`field`].
 pub struct Names {
-    /// The channel.
     pub channel: String,
     /// The fields that may hold the id.
     pub event_id: Vec<String>,

@@ -26,7 +26,6 @@ pub enum Direction {
     Out,
 }
 
-/// A use of a badge.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct BadgeUse {

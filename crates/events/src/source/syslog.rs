@@ -31,13 +31,11 @@ pub struct Syslog {
     pub host: Option<String>,
     /// The program, without its process id: `sshd`, `su(pam_unix)`.
     pub program: Option<String>,
-    /// The process id.
     pub process_id: Option<String>,
     /// The message id of RFC 5424, or the message type of Cisco's devices: `SYS-5-CONFIG_I`.
     pub message_id: Option<String>,
     /// The structured data of RFC 5424: element, parameter, value.
     pub parameters: Vec<(String, String, String)>,
-    /// The message.
     pub message: String,
     /// The number of repetitions, if the line stands for several messages.
     pub repeated: Option<u32>,

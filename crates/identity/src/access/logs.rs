@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 /// A log that people look through. New variants go last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum LogKind {
-    /// Failed logins.
     FailedLogins,
     /// Reads and changes of records.
     AccessLog,

@@ -66,7 +66,6 @@ pub struct Deputy {
 pub struct Group {
     /// The owner of the service, who grants access to it.
     pub owner: UserId,
-    /// The roles.
     pub roles: Vec<GroupRole>,
     /// The purposes for which access can be granted; empty for any.
     pub purposes: BTreeSet<String>,
@@ -78,7 +77,6 @@ pub struct Group {
     pub emergency_hours: u8,
 }
 
-/// A role of a group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupRole {
     /// The name: that of the role or of the custom role.

@@ -11,7 +11,6 @@ use std::collections::BTreeSet;
 pub struct Access {
     /// The number, never reused.
     pub id: u64,
-    /// The tenant.
     pub tenant: TenantId,
     /// The person who asked, for nobody else.
     pub user: UserId,
@@ -32,7 +31,6 @@ pub struct Access {
 /// A request for access.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccessRequest {
-    /// The group.
     pub group: String,
     /// The purpose, one of the group's.
     pub purpose: String,

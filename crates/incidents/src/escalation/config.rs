@@ -15,7 +15,6 @@ use std::sync::Arc;
 /// A person who can be notified.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Person {
-    /// The login.
     pub login: Arc<str>,
     /// The e-mail address.
     pub email: Option<Arc<str>>,

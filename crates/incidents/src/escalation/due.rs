@@ -29,7 +29,6 @@ pub struct Notification {
     pub target: String,
     /// The login of the person behind the target at this time; `None` for a webhook.
     pub person: Option<Arc<str>>,
-    /// The channel.
     #[serde(skip)]
     pub channel: Channel,
     /// The time at which the notification became due.

@@ -10,7 +10,6 @@ pub struct PolicyError {
     pub file: Arc<str>,
     /// The line, from 1.
     pub line: u32,
-    /// The reason.
     pub reason: Reason,
 }
 
@@ -64,30 +63,20 @@ pub enum Reason {
     },
     /// Two items have the same name.
     #[error("{name} is there twice")]
-    Duplicate {
-        /// The name.
-        name: String,
-    },
+    Duplicate { name: String },
     /// A name refers to nothing.
     #[error("there is no {what} called {name}")]
     Unknown {
         /// The kind of item.
         what: &'static str,
-        /// Its name.
         name: String,
     },
     /// A target is not `person:`, `team:`, `schedule:` or `webhook:` followed by a name.
     #[error("{text} is not person:, team:, schedule: or webhook: with a name")]
-    BadTarget {
-        /// The text.
-        text: String,
-    },
+    BadTarget { text: String },
     /// An entity is not a kind and a name.
     #[error("{text} is not an entity such as host:db-1 or user:ann")]
-    BadEntity {
-        /// The text.
-        text: String,
-    },
+    BadEntity { text: String },
     /// A person has neither e-mail address nor webhook.
     #[error("{login} has neither email nor webhook")]
     Unreachable {
@@ -96,10 +85,7 @@ pub enum Reason {
     },
     /// A URL is neither `https://` nor `http://` on the same machine.
     #[error("{url} does not begin with https://, or with http:// and an address of the same machine")]
-    NotHttps {
-        /// The URL.
-        url: String,
-    },
+    NotHttps { url: String },
     /// An e-mail address is malformed.
     #[error("{address} is not an e-mail address")]
     BadAddress {
@@ -108,14 +94,10 @@ pub enum Reason {
     },
     /// A time zone is unknown.
     #[error("{name} is not a time zone")]
-    BadZone {
-        /// The name.
-        name: String,
-    },
+    BadZone { name: String },
     /// A date or time is malformed.
     #[error("{text} is not {expected}")]
     BadTime {
-        /// The text.
         text: String,
         /// The expected form.
         expected: &'static str,

@@ -63,7 +63,6 @@ pub struct Reminder {
     pub target: String,
     /// The login of the person behind the target at this time; `None` for a webhook.
     pub person: Option<Arc<str>>,
-    /// The channel.
     pub channel: Channel,
 }
 

@@ -41,7 +41,6 @@ pub struct State {
     pub begun_ms: u64,
     /// The severity at the start of the alarm, which selects the policy.
     pub severity: Severity,
-    /// The urgency.
     pub urgency: Urgency,
     /// The escalation that has already notified people, if there is one.
     pub called: Option<Begun>,

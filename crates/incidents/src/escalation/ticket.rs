@@ -46,9 +46,7 @@ pub enum TicketAct {
         incident: IncidentId,
         /// The queue in the other system.
         queue: String,
-        /// The title.
         title: String,
-        /// The description.
         description: String,
     },
     /// The title changed.
@@ -89,16 +87,13 @@ pub enum TicketAct {
     Sent {
         /// The sink's name.
         sink: String,
-        /// The revision.
         revision: u64,
     },
     /// A sink finally refused a revision.
     Failed {
         /// The sink's name.
         sink: String,
-        /// The revision.
         revision: u64,
-        /// The reason.
         reason: String,
     },
 }
@@ -169,18 +164,15 @@ impl TicketChange {
 pub enum SyncState {
     /// The sink accepted a revision.
     Sent {
-        /// The revision.
         revision: u64,
         /// The time of the answer.
         at_ms: u64,
     },
     /// The sink finally refused a revision.
     Failed {
-        /// The revision.
         revision: u64,
         /// The time of the answer.
         at_ms: u64,
-        /// The reason.
         reason: String,
     },
 }
@@ -204,7 +196,6 @@ pub struct Comment {
     pub at_ms: u64,
     /// The author.
     pub by: String,
-    /// The text.
     pub text: String,
 }
 
@@ -217,9 +208,7 @@ pub struct Ticket {
     pub incident: IncidentId,
     /// The queue in the other system.
     pub queue: String,
-    /// The title.
     pub title: String,
-    /// The description.
     pub description: String,
     /// The state of the work.
     pub state: TicketState,

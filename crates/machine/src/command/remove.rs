@@ -40,7 +40,6 @@ pub enum ForgetCommand {
     Changes(Vec<(PartitionId, Origin, u64)>),
     /// Tells the first received event that a node still needs.
     Needs {
-        /// The node.
         node: NodeId,
         /// The number of the event.
         event: u64,
@@ -55,7 +54,6 @@ pub enum ForgetCommand {
     Versions(Vec<Vec<u8>>),
     /// Removes records of which only the deletion is left.
     Deletions {
-        /// The partition.
         partition: PartitionId,
         /// The changes that all regions have.
         stable: VersionVector,
@@ -78,9 +76,7 @@ pub enum ForgetCommand {
 /// Records of a table whose time is over.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Expired {
-    /// The tenant.
     pub tenant: TenantId,
-    /// The table.
     pub table: TableId,
     /// The version of the table.
     pub schema_version: u32,

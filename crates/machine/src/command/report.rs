@@ -7,7 +7,6 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 /// The results of a node's work under a lease. They take effect all together, or not at all if the lease has ended.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Report {
-    /// The task.
     pub task: String,
     /// The epoch of the lease.
     pub epoch: u64,

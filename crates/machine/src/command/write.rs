@@ -33,7 +33,6 @@ pub type KnownTables = BTreeMap<TableId, KnownTable>;
 /// A table as the node that took the request knows it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct KnownTable {
-    /// The version.
     pub version: u32,
     /// The counters that must not fall below zero.
     pub floors: BTreeSet<FieldId>,
@@ -77,7 +76,6 @@ pub type EvolvedTables = BTreeMap<TableId, EvolvedFields>;
 /// Stock that a transaction lacks in its region.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Want {
-    /// The table.
     pub table: TableId,
     /// The key of the record.
     pub key: String,
@@ -90,7 +88,6 @@ pub struct Want {
 /// The request of another region for stock. Carrying it out twice only moves more.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Handover {
-    /// The tenant.
     pub tenant: TenantId,
     /// The region that asks.
     pub to: RegionId,
@@ -110,7 +107,6 @@ pub struct Handover {
 /// A transaction: all operations take effect, or none.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Transact {
-    /// The tenant.
     pub tenant: TenantId,
     /// The version of the tables that the operations were made for.
     pub schema_version: u32,
@@ -148,7 +144,6 @@ pub fn record(
 /// An operation on one record.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct RecordOperation {
-    /// The table.
     pub table: TableId,
     /// The key of the record.
     pub key: String,
@@ -156,7 +151,6 @@ pub struct RecordOperation {
     pub condition: Condition,
     /// The fields that the caller may see, which determine the entity tag; `None` for all.
     pub seen: Option<BTreeSet<FieldId>>,
-    /// The change.
     pub change: OperationChange,
     /// The name of the record in the audit log.
     pub resource: String,

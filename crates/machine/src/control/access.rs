@@ -23,13 +23,11 @@ pub const WAITING_MAX: usize = 16;
 /// Something that somebody does with an access.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccessOrder {
-    /// The tenant.
     pub tenant: TenantId,
     /// The access; `None` to ask for a new one.
     pub id: Option<u64>,
     /// The request, if it is a new request.
     pub wish: Option<AccessRequest>,
-    /// The act.
     pub act: Act,
     /// The person who acts.
     pub by: UserId,

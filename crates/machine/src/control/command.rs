@@ -26,20 +26,16 @@ pub enum ControlCommand {
     },
     /// Creates a tenant. Its id is assigned when the command is applied.
     CreateTenant {
-        /// The name.
         name: String,
         /// The regions that may store its data.
         allowed_regions: Vec<RegionId>,
-        /// The continuity class.
         continuity_class: u8,
         /// The audit draft.
         draft: AuditDraft,
     },
     /// Creates a table of a tenant. Its ids are assigned when the command is applied.
     CreateTable {
-        /// The tenant.
         tenant: TenantId,
-        /// The name.
         name: String,
         /// The fields, in order.
         fields: Vec<(String, FieldKind, Merge)>,
@@ -64,7 +60,6 @@ pub enum ControlCommand {
     Note(AuditDraft),
     /// Gives a new incarnation to a region that lost all its disks.
     BeginAnew {
-        /// The region.
         region: RegionId,
         /// The incarnation in the cluster description.
         described: u16,
@@ -73,9 +68,7 @@ pub enum ControlCommand {
     },
     /// Changes a table: all changes or none.
     ChangeTable {
-        /// The tenant.
         tenant: TenantId,
-        /// The table.
         table: TableId,
         /// The version that the changes were made for.
         version: u32,
@@ -86,9 +79,7 @@ pub enum ControlCommand {
     },
     /// Creates a table that the first release cannot describe.
     MakeTable {
-        /// The tenant.
         tenant: TenantId,
-        /// The name.
         name: String,
         /// The changes that lead from an empty table to it, in order.
         changes: Vec<TableChange>,
@@ -97,25 +88,20 @@ pub enum ControlCommand {
     },
     /// Hides a table and its records.
     DropTable {
-        /// The tenant.
         tenant: TenantId,
-        /// The table.
         table: TableId,
         /// The audit draft.
         draft: AuditDraft,
     },
     /// Takes back the table of this name that was dropped last.
     RestoreTable {
-        /// The tenant.
         tenant: TenantId,
-        /// The name.
         name: String,
         /// The audit draft.
         draft: AuditDraft,
     },
     /// Replaces the limits on the requests of a tenant's users.
     SetQuota {
-        /// The tenant.
         tenant: TenantId,
         /// The limits.
         quota: Quota,
@@ -124,7 +110,6 @@ pub enum ControlCommand {
     },
     /// Begins a copy of a table.
     CopyTable {
-        /// The tenant.
         tenant: TenantId,
         /// The table that is copied.
         from: TableId,
@@ -135,7 +120,6 @@ pub enum ControlCommand {
     },
     /// Shows a copy that has all records.
     FinishCopy {
-        /// The tenant.
         tenant: TenantId,
         /// The new table.
         table: TableId,
@@ -151,7 +135,6 @@ pub enum ControlCommand {
     },
     /// Begins an erasure, or goes on with one.
     Erase {
-        /// The change.
         change: ErasureChange,
         /// The audit draft.
         draft: AuditDraft,
@@ -174,7 +157,6 @@ pub enum ControlCommand {
     },
     /// Replaces a tenant's access policy if nobody has changed it in the meantime.
     SetConcept {
-        /// The tenant.
         tenant: TenantId,
         /// The policy, with the version increased by one.
         concept: AccessPolicy,
@@ -183,7 +165,6 @@ pub enum ControlCommand {
     },
     /// Records until when somebody has reviewed a log.
     SignLog {
-        /// The tenant.
         tenant: TenantId,
         /// The log.
         kind: LogKind,
@@ -203,23 +184,19 @@ pub enum ControlCommand {
     },
     /// Begins a rotation of store keys, or notes its progress.
     Rotate {
-        /// The change.
         change: RotationChange,
         /// The audit draft.
         draft: AuditDraft,
     },
     /// Decides that data is destroyed, if its time is over. Third edition.
     Destroy {
-        /// The data.
         data: Discarded,
         /// The audit draft.
         draft: AuditDraft,
     },
     /// Creates a table for the records that another one has in a backup. Third edition.
     MakeRestored {
-        /// The tenant.
         tenant: TenantId,
-        /// The name.
         name: String,
         /// The changes that lead from an empty table to it, in order.
         changes: Vec<TableChange>,
@@ -230,9 +207,7 @@ pub enum ControlCommand {
     },
     /// Lets two tables change places. Third edition.
     SwapTables {
-        /// The tenant.
         tenant: TenantId,
-        /// The tables.
         tables: [TableId; 2],
         /// The audit draft.
         draft: AuditDraft,

@@ -14,7 +14,6 @@ use model::TenantId;
 use model::codec::encode;
 
 impl Discarded {
-    /// Returns the tenant.
     pub const fn tenant(self) -> TenantId {
         let (Self::Tenant(tenant) | Self::Table(tenant, _)) = self;
         tenant

@@ -179,7 +179,6 @@ pub enum Subject {
 /// An erasure, and its progress.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Erasure {
-    /// The tenant.
     pub tenant: TenantId,
     /// The data.
     pub subject: Subject,
@@ -278,7 +277,6 @@ pub struct Replaced {
 /// The table whose records another one began with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Source {
-    /// The table.
     pub table: TableId,
     /// The moment of the records, in Unix milliseconds.
     pub moment_ms: u64,
@@ -292,7 +290,6 @@ pub struct Source {
 pub struct TableDetails {
     /// The fields that it had before.
     pub retired: Vec<Field>,
-    /// The indexes.
     pub indexes: Vec<Index>,
     /// The id of the next index.
     pub next_index: u16,

@@ -49,7 +49,6 @@ impl Timeline {
 
 /// The parameters of a new timeline.
 pub struct Beginning<'a> {
-    /// The restore.
     pub restore: Restore,
     /// The control plane in the last backup.
     pub latest: &'a Control,

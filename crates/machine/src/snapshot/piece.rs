@@ -72,7 +72,6 @@ impl Stage {
 /// A piece of a snapshot.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Piece {
-    /// The partition.
     pub partition: PartitionId,
     /// The changes that the source had applied before it read the piece.
     pub positions: Positions,
@@ -80,7 +79,6 @@ pub struct Piece {
     pub keys: (Vec<u8>, Vec<u8>),
     /// The first and the last field that the piece covers.
     pub fields: (FieldId, FieldId),
-    /// The content.
     pub content: Content,
     /// The fields with the merge rule `min`.
     pub minima: BTreeSet<(TableId, FieldId)>,
@@ -121,14 +119,12 @@ pub enum SnapshotCommand {
     Join {
         /// The region that the piece comes from.
         from: RegionId,
-        /// The piece.
         piece: Piece,
         /// The state of the transfer after the piece.
         transfer: Transfer,
     },
     /// Continues after these changes, whose effects were joined.
     Adopt {
-        /// The partition.
         partition: PartitionId,
         /// The changes.
         positions: Positions,

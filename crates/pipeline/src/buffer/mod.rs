@@ -83,7 +83,6 @@ pub enum NotAppended {
 pub enum Next {
     /// There are no more records.
     Nothing,
-    /// A record.
     Record {
         /// The sequence number, for [`Buffer::confirm`].
         sequence: u64,

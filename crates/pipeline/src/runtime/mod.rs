@@ -85,23 +85,18 @@ pub enum NotStarted {
     /// A source or sink cannot be opened.
     #[error("{name}: {why}")]
     Component {
-        /// Its name.
         name: Arc<str>,
         /// The reason.
         why: OpenError,
     },
     /// This node does not have a sink that the topology uses.
     #[error("{name}: this node has no such sink")]
-    NoInlet {
-        /// Its name.
-        name: Arc<str>,
-    },
+    NoInlet { name: Arc<str> },
     /// An I/O error.
     #[error("{path}: {error}", path = path.display())]
     Disk {
         /// The file or folder.
         path: PathBuf,
-        /// The error.
         error: io::Error,
     },
 }

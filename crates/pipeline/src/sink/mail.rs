@@ -48,7 +48,6 @@ pub enum Security {
 pub struct SmtpConfig {
     /// The host name, which the certificate must match.
     pub host: String,
-    /// The port.
     pub port: u16,
     /// The encryption of the connection.
     #[serde(default)]

@@ -29,7 +29,6 @@ use std::time::Duration;
 pub enum Topic {
     /// A normalised event.
     Event,
-    /// An alert.
     Alert,
     /// A change of an incident.
     Incident,
@@ -66,7 +65,6 @@ pub struct Notice {
     pub tenant: String,
     /// The time of the event, alert or change, in milliseconds since 1970.
     pub at_ms: u64,
-    /// The severity.
     pub severity: Severity,
     /// A summary for people, on one line.
     pub subject: String,

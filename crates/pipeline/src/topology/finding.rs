@@ -46,16 +46,10 @@ pub enum Problem {
     },
     /// The file has an unknown section.
     #[error("there is no section '{name}': use sources, transforms, sinks and tests")]
-    UnknownSection {
-        /// Its name.
-        name: String,
-    },
+    UnknownSection { name: String },
     /// A component or section is not a table.
     #[error("'{name}' must be a table")]
-    NotATable {
-        /// Its name.
-        name: String,
-    },
+    NotATable { name: String },
     /// There are too many components or tests.
     #[error("too many: split the file over several nodes")]
     TooMany,

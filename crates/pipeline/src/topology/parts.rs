@@ -35,9 +35,7 @@ pub const OWN_SINKS: [&str; 1] = [DETECTOR];
 pub struct Topology {
     /// The folder of the file. Relative paths of components start here.
     pub folder: PathBuf,
-    /// The sources.
     pub sources: Vec<SourceEntry>,
-    /// The transforms.
     pub transforms: Vec<TransformEntry>,
     /// The sinks, including the detector if it has inputs.
     pub sinks: Vec<SinkEntry>,
@@ -45,10 +43,8 @@ pub struct Topology {
     pub tests: Vec<Case>,
 }
 
-/// A source.
 #[derive(Clone, Debug)]
 pub struct SourceEntry {
-    /// Its name.
     pub name: Arc<str>,
     /// The line of its description.
     pub line: u32,
@@ -62,10 +58,8 @@ pub struct SourceEntry {
     pub(crate) lines: Lines,
 }
 
-/// A transform.
 #[derive(Clone, Debug)]
 pub struct TransformEntry {
-    /// Its name.
     pub name: Arc<str>,
     /// The line of its description.
     pub line: u32,
@@ -78,7 +72,6 @@ pub struct TransformEntry {
 /// A described or built-in sink.
 #[derive(Clone, Debug)]
 pub struct SinkEntry {
-    /// Its name.
     pub name: Arc<str>,
     /// The line of its description; 0 if it has none.
     pub line: u32,
@@ -117,9 +110,7 @@ pub enum Kind {
     Source,
     /// A built-in source.
     OwnSource,
-    /// A transform.
     Transform,
-    /// A sink.
     Sink,
 }
 

@@ -53,7 +53,6 @@ pub enum BadTransform {
     File {
         /// The file.
         path: String,
-        /// The error.
         error: std::io::Error,
     },
     /// A line of a file is invalid.

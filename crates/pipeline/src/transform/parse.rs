@@ -22,7 +22,6 @@ use std::borrow::Cow;
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ParseConfig {
-    /// The format.
     format: Format,
     /// The field whose text is parsed; the whole line by default.
     field: Option<String>,

@@ -26,9 +26,7 @@ pub enum Refusal {
     /// An attribute that the OCSF class requires is missing or has the wrong type.
     #[error("class {class_uid} of OCSF: {attribute} {why}")]
     NotOcsf {
-        /// The class.
         class_uid: u32,
-        /// The attribute.
         attribute: String,
         /// The reason.
         why: &'static str,

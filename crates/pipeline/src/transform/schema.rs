@@ -16,7 +16,6 @@ use std::ops::Bound;
 pub struct Class {
     /// Its number.
     pub uid: u32,
-    /// Its name.
     pub name: &'static str,
     /// The largest activity number. Activities begin at 1; 0 (unknown) and 99 (other) are valid in every class.
     pub activity_max: u32,

@@ -57,7 +57,6 @@ pub enum Constraint {
     Holds,
 }
 
-/// A table.
 #[derive(Debug, Default)]
 pub struct Table {
     pub name: String,

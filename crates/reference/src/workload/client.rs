@@ -9,7 +9,6 @@ use crate::{Check, Feature, Node, Random, Response, Route};
 use parking_lot::MutexGuard;
 use std::sync::Arc;
 
-/// A client.
 pub struct Client {
     pub(super) run: Arc<Run>,
     tenant: usize,

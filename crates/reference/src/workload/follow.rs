@@ -23,7 +23,6 @@ struct Followed {
     counts: BTreeMap<(String, String), usize>,
 }
 
-/// A follower.
 pub struct Follower {
     client: Client,
     followed: Option<Followed>,

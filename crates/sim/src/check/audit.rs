@@ -1,6 +1,6 @@
 //! Checks of the audit logs: each is complete and verifies, and holds every answered operation exactly once.
 
-use super::{Evidence, Findings, rows};
+use super::evidence::{Evidence, Findings, rows};
 use crate::history::{Kind, Op, Outcome};
 use crate::setup::{COMBINING, TENANTS};
 use crate::world::{World, groups_of};
@@ -8,7 +8,7 @@ use audit::merkle::leaf_hash;
 use audit::{AuditEvent, Detail, Frontier};
 use machine::keys;
 use model::GroupId;
-use node::Node;
+use replica::Node;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use storage::StateStore;
@@ -43,13 +43,13 @@ pub fn logs_verify(world: &World, may_be_erased: &dyn Fn(&AuditEvent) -> bool, f
                 let is_erased = event.as_ref().is_some_and(may_be_erased);
                 if digest != event.and_then(|event| event.detail_digest) && !(digest.is_none() && is_erased) {
                     findings
-                        .push(format!("audit: {} {}: a leaf and its values do not fit", node.place.name, log.group));
+                        .push(format!("audit: {} {}: a leaf and its values do not fit", node.local.name, log.group));
                 }
             }
             if leaves.len() as u64 != log.size || *frontier.root().as_bytes() != log.root {
                 findings.push(format!(
                     "audit: {} {}: {} leaves, a root over {}",
-                    node.place.name,
+                    node.local.name,
                     log.group,
                     leaves.len(),
                     log.size

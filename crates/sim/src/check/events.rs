@@ -1,19 +1,19 @@
 //! Checks of events and alerts: each event is stored once, and alerts equal those of an undisturbed run.
 
-use super::{Evidence, Findings, RegionState, rows};
+use super::evidence::{Evidence, Findings, RegionState, rows};
 use crate::history::{Kind, Outcome};
 use crate::setup;
 use crate::sink::Outside;
 use audit::AuditEvent;
 use detection::engine::{Detector, Effect, Input, Options};
 use detection::{Alert, Event, Position, RawEvent};
-use machine::control::platform;
+use machine::control::platform::{self, ONLY};
 use machine::keys;
 use model::codec::decode;
 use model::{Record, TenantId, Value};
-use node::driver::detection::record::{ONLY, SUPERSEDED_BY};
-use node::event_log::Taken;
 use pipeline::sink::Topic;
+use siem::detection::record::SUPERSEDED_BY;
+use siem::ingest::event_log::Taken;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ const NAMED_MAX: usize = 5;
 /// Returns the ids of the alerts that an undisturbed run would leave. One detector per region reads the region's
 /// events, each once and in the order in which they happened, then learns that no more will come. Another reads the
 /// events of all regions for the rule that correlates across them.
-pub fn undisturbed(nodes: &[Arc<node::Node>]) -> BTreeSet<String> {
+pub fn undisturbed(nodes: &[Arc<replica::Node>]) -> BTreeSet<String> {
     let mut standing = BTreeSet::new();
     let mut all = Vec::new();
     for node in nodes {
@@ -63,7 +63,7 @@ fn found(mut events: Vec<Event>) -> impl Iterator<Item = (String, Arc<str>)> {
 }
 
 /// Returns a region's events. Of events with the same source id it keeps the first.
-fn once(node: &node::Node) -> Vec<Event> {
+fn once(node: &replica::Node) -> Vec<Event> {
     let stream = format!("events/{}", node.region.name);
     let mut known = BTreeSet::new();
     let event = |(sequence, bytes): (u64, Vec<u8>)| {
@@ -86,7 +86,7 @@ pub struct Raised {
 }
 
 /// Returns the alerts that a node stores, by id.
-pub fn stored(node: &node::Node) -> BTreeMap<String, Raised> {
+pub fn stored(node: &replica::Node) -> BTreeMap<String, Raised> {
     let space = node.data_of(TenantId::PLATFORM).machine.read_space();
     let prefix = keys::record(TenantId::PLATFORM, platform::ALERTS, "");
     let of_alerts = rows(&*space, keys::DATA).into_iter().filter(|(key, _)| key.starts_with(&prefix));
@@ -105,12 +105,12 @@ pub fn stored(node: &node::Node) -> BTreeMap<String, Raised> {
 }
 
 /// Returns the ids of a node's alerts that are not superseded.
-pub fn standing(node: &node::Node) -> BTreeSet<String> {
+pub fn standing(node: &replica::Node) -> BTreeSet<String> {
     stored(node).into_iter().filter(|(_, alert)| alert.covered_by.is_none()).map(|(id, _)| id).collect()
 }
 
 /// Describes how a node's alerts differ from those of an undisturbed run.
-pub fn difference(expected: &BTreeSet<String>, node: &node::Node) -> Option<String> {
+pub fn difference(expected: &BTreeSet<String>, node: &replica::Node) -> Option<String> {
     let (stored, standing) = (stored(node), standing(node));
     let named = |id: &String| format!("{id} ({})", stored.get(id).map_or("unknown", |alert| alert.rule.as_str()));
     let missing: Vec<String> = expected.difference(&standing).map(named).collect();
@@ -128,7 +128,7 @@ fn few(named: &[String]) -> String {
 }
 
 /// Finds an alert that the notification target never received, or a notice that was invented or sent with two contents.
-pub fn untold(node: &node::Node, outside: &Outside) -> Option<String> {
+pub fn untold(node: &replica::Node, outside: &Outside) -> Option<String> {
     let told = outside.told();
     let alerts = stored(node);
     let missing = alerts.keys().find(|id| !told.contains_key(&format!("alert/{id}")));
@@ -144,9 +144,9 @@ pub fn untold(node: &node::Node, outside: &Outside) -> Option<String> {
 
 /// Finds alerts that are not in exactly one incident, and alerts of incidents that were never raised. A superseded
 /// alert may be in no incident if the last alert that supersedes it is in exactly one.
-pub fn misfiled(node: &node::Node) -> Vec<String> {
+pub fn misfiled(node: &replica::Node) -> Vec<String> {
     let (stored, mut filed) = (stored(node), BTreeMap::<String, u32>::new());
-    for incident in node::driver::incidents::cache::incidents(node).unwrap_or_default() {
+    for incident in siem::incidents::cache::incidents(node).unwrap_or_default() {
         for alert in incident.alerts.keys() {
             *filed.entry(alert.to_string()).or_default() += 1;
         }

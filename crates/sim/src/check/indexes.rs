@@ -1,12 +1,12 @@
 //! Checks of secondary indexes: in every replica they hold exactly what its records hold.
 
-use super::{Findings, rows};
+use super::evidence::{Findings, rows};
 use crate::world::World;
 use machine::index::{Phase, entry};
 use machine::keys;
 use model::Record;
 use model::codec::decode;
-use node::Node;
+use replica::Node;
 use replication::evolve::seen;
 use std::collections::BTreeMap;
 
@@ -47,7 +47,7 @@ pub fn they_hold_what_records_hold(world: &World, findings: &mut Findings) {
                 }
             }
             if stored != expected {
-                let (stored, expected, name) = (stored.len(), expected.len(), &node.place.name);
+                let (stored, expected, name) = (stored.len(), expected.len(), &node.local.name);
                 findings.push(format!("index: {name} {group}: {stored} entries are not the {expected} of the records"));
             }
         }

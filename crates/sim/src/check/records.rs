@@ -1,6 +1,6 @@
 //! Checks of change logs against records: each write is there once, the right one wins, and losers are listed.
 
-use super::{Evidence, Findings, Ids, RegionState};
+use super::evidence::{Evidence, Findings, Ids, RegionState};
 use crate::history::Outcome;
 use crate::setup::TENANTS;
 use crate::workload::CALL_KEYS;

@@ -1,6 +1,6 @@
 //! Checks of stored state: equal replicas, equal regions, sound change logs, separate tenants.
 
-use super::{Evidence, Findings, rows};
+use super::evidence::{Evidence, Findings, rows};
 use crate::door::PINNED_MARK;
 use crate::setup::{REGIONS, TENANTS};
 use crate::world::{World, region_of};
@@ -25,12 +25,12 @@ pub fn replicas_are_equal(world: &World, findings: &mut Findings) {
                 }
             }
             let (applied, hash) = (data.group.applied(), hasher.finalize());
-            let at = (region_of(node.place.id), *group);
-            let known = first.entry(at).or_insert_with(|| (applied, node.place.name.clone(), hash));
+            let at = (region_of(node.local.id), *group);
+            let known = first.entry(at).or_insert_with(|| (applied, node.local.name.clone(), hash));
             if known.0 == applied && known.2 != hash {
                 findings.push(format!(
                     "replicas: {} and {} differ in group {group} at {applied:?}",
-                    known.1, node.place.name
+                    known.1, node.local.name
                 ));
             }
         }
@@ -43,18 +43,18 @@ pub fn equal_vectors_mean_equal_digests(world: &World, findings: &mut Findings) 
     let mut known: BTreeMap<(PartitionId, Vec<(model::Origin, u64)>), (String, [u8; 32])> = BTreeMap::new();
     let pinned: Vec<PartitionId> = pinned_partitions(world);
     for node in world.nodes() {
-        let is_allowed = TENANTS.iter().all(|plan| plan.regions.contains(&region_of(node.place.id)));
+        let is_allowed = TENANTS.iter().all(|plan| plan.regions.contains(&region_of(node.local.id)));
         for data in node.data.values() {
             for (partition, vector, digest) in data.machine.digests().unwrap_or_default() {
                 if pinned.contains(&partition) && !is_allowed {
                     continue;
                 }
                 let key = (partition, vector.iter().collect());
-                let first = known.entry(key).or_insert_with(|| (node.place.name.clone(), digest));
+                let first = known.entry(key).or_insert_with(|| (node.local.name.clone(), digest));
                 if first.1 != digest {
                     findings.push(format!(
                         "convergence: {} and {} have the same vector of {partition} and different digests",
-                        first.0, node.place.name
+                        first.0, node.local.name
                     ));
                 }
             }
@@ -103,7 +103,7 @@ pub fn regions_are_equal(evidence: &Evidence, findings: &mut Findings) {
 }
 
 /// Returns a tenant's records without their deletions, which regions forget at different times.
-fn records_of(node: &node::Node, tenant: TenantId) -> BTreeMap<Vec<u8>, Record> {
+fn records_of(node: &replica::Node, tenant: TenantId) -> BTreeMap<Vec<u8>, Record> {
     let space = node.data_of(tenant).machine.read_space();
     let ours = rows(&*space, keys::DATA).into_iter().filter(|(key, _)| key.starts_with(&tenant.get().to_be_bytes()));
     let records = ours.map(|(key, row)| (key, Record { tombstone: None, ..decode(&row).unwrap_or_default() }));
@@ -170,18 +170,18 @@ pub fn tenants_are_apart(world: &World, findings: &mut Findings) {
         for (key, value) in node.data.values().flat_map(|data| rows(&*data.machine.read_space(), keys::DATA)) {
             let head = key.first_chunk::<8>().copied().map(u64::from_be_bytes);
             if let Some((_, mark)) = marks.iter().find(|(id, mark)| *id != head && holds(&value, mark.as_bytes())) {
-                findings.push(format!("tenants: {} has a value of {mark} under a key of {head:?}", node.place.name));
+                findings.push(format!("tenants: {} has a value of {mark} under a key of {head:?}", node.local.name));
             }
         }
     }
-    let forbidden = world.nodes().filter(|node| !TENANTS[1].regions.contains(&region_of(node.place.id)));
+    let forbidden = world.nodes().filter(|node| !TENANTS[1].regions.contains(&region_of(node.local.id)));
     for node in forbidden {
         for data in node.data.values() {
             let space = data.machine.read_space();
             for (number, name) in KEYSPACES.iter().enumerate() {
                 let all = rows(&*space, Keyspace(u8::try_from(number).unwrap_or(0)));
                 if all.iter().any(|(_, value)| holds(value, PINNED_MARK)) {
-                    findings.push(format!("residency: {} holds a pinned tenant's value in '{name}'", node.place.name));
+                    findings.push(format!("residency: {} holds a pinned tenant's value in '{name}'", node.local.name));
                 }
             }
         }
@@ -198,7 +198,7 @@ pub fn nothing_is_left(world: &World, erased: &[String], findings: &mut Findings
                 let mut found =
                     ends.filter_map(|end| erased.iter().find(|text| value[..end].ends_with(text.as_bytes())));
                 if let Some(text) = found.next() {
-                    let (node, keyspace, key) = (&node.place.name, KEYSPACES[number], key.escape_ascii());
+                    let (node, keyspace, key) = (&node.local.name, KEYSPACES[number], key.escape_ascii());
                     return findings.push(format!("removal: {node} still stores {text} in '{keyspace}' under {key}"));
                 }
             }

@@ -1,7 +1,9 @@
 //! A run that counts entries: each write in the change logs, each request in the audit logs, each event and alert.
 
-use super::{HEAL_WITHIN, Load, Options, Report, settle};
-use crate::check::{Evidence, Findings, events, indexes, state};
+use super::options::{HEAL_WITHIN, Load, Options, Report};
+use super::settle::settle;
+use crate::check::evidence::{Evidence, Findings};
+use crate::check::{events, indexes, state};
 use crate::client::Office;
 use crate::history::{History, Outcome};
 use crate::nemesis::Nemesis;
@@ -10,7 +12,7 @@ use crate::random::Random;
 use crate::setup::{self, NODES, REGIONS};
 use crate::workload::Workload;
 use crate::world::{Shape, World, groups_of};
-use node::driver::detection::rule_snapshot::RuleSnapshot;
+use siem::rules::snapshot::RuleSnapshot;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -72,7 +74,7 @@ pub(super) async fn play(options: Options, world: &mut World, report: &mut Repor
 }
 
 async fn set_up(world: &World, seed: u64, is_hunt: bool) -> anyhow::Result<Office> {
-    setup::create(world, seed, is_hunt).await?;
+    crate::populate::create(world, seed, is_hunt).await?;
     let (seats, trace) = (Arc::clone(&world.seats), Arc::clone(&world.trace));
     let mut office = Office { seats, trace, tokens: Default::default(), requests: Default::default() };
     office.log_in_all().await?;
@@ -108,7 +110,7 @@ fn lagging(world: &World) -> Option<String> {
     let nodes: Vec<_> = world.nodes().collect();
     let first = nodes.first()?;
     for node in &nodes {
-        let name = &node.place.name;
+        let name = &node.local.name;
         if let Some(group) = groups_of(node).into_iter().find(|group| group.leader().is_none()) {
             return Some(format!("{name} knows no leader of {}: {:?}", group.id(), group.status()));
         }
@@ -122,7 +124,7 @@ fn lagging(world: &World) -> Option<String> {
         for (group, data) in &node.data {
             let (ours, theirs) = (data.machine.vectors(), first.data[group].machine.vectors());
             if ours != theirs {
-                return Some(format!("{name} has {ours:?} of {group}, {} has {theirs:?}", first.place.name));
+                return Some(format!("{name} has {ours:?} of {group}, {} has {theirs:?}", first.local.name));
             }
             if data.group.applied() != near.data[group].group.applied() {
                 return Some(format!("{name} is behind in {group}"));

@@ -1,15 +1,17 @@
 //! A run of the reference model's workload. The model judges what clients see; the stored state is checked afterwards.
 
-use super::{HEAL_WITHIN, Options, Report, settle};
-use crate::check::{self, Findings, state};
+use super::options::{HEAL_WITHIN, Options, Report};
+use super::settle::settle;
+use crate::check::evidence::Findings;
+use crate::check::{self, state};
 use crate::http::Endpoints;
 use crate::nemesis::Nemesis;
 use crate::plant::Plant;
 use crate::random::Random;
 use crate::setup::{self, ANALYST, NODES, PASSWORD};
 use crate::world::{Shape, World};
-use node::driver::detection::rule_snapshot::RuleSnapshot;
 use reference::{Administrator, Feature, Settings, Swarm, Workload};
+use siem::rules::snapshot::RuleSnapshot;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -81,7 +83,7 @@ pub(super) async fn play(options: Options, world: &mut World, report: &mut Repor
     if !world.trace.findings().is_empty() {
         for node in world.nodes() {
             let vectors: Vec<_> = node.data.values().map(|data| data.machine.vectors()).collect();
-            world.trace.detail(|| format!("{} has {vectors:?}", node.place.name));
+            world.trace.detail(|| format!("{} has {vectors:?}", node.local.name));
         }
         return Ok(());
     }

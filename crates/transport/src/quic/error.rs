@@ -46,7 +46,6 @@ pub enum QuicError {
     /// The link cannot listen on the address.
     #[error("cannot listen on {address}: {error}")]
     Bind {
-        /// The address.
         address: SocketAddr,
         /// The I/O error.
         error: io::Error,

@@ -148,7 +148,7 @@ class _Node:
     def _connect(self, seconds: float) -> http.client.HTTPSConnection:
         parts = urlsplit(self.url)
         if parts.scheme != "https" or not parts.hostname:
-            message = f"{self.url}: an address is like https://eu-1.example.com:8443"
+            message = f"{self.url}: HTTPS is required: use an address such as https://eu-1.example.com:8443"
             raise ValueError(message)
         timeout = min(CONNECT_SECONDS, seconds)
         connection = http.client.HTTPSConnection(parts.hostname, parts.port, timeout=timeout, context=self.tls)
@@ -180,7 +180,7 @@ class Cluster:
     def __post_init__(self) -> None:
         """Prepare the connections, which are made when they are needed."""
         if self.ca is not None and not Path(self.ca).is_file():
-            message = f"{self.ca}: there is no such file; it is the cluster's ca.pem"
+            message = f"{self.ca}: there is no such file; give the path of the cluster's ca.pem"
             raise FileNotFoundError(message)
         tls = ssl.create_default_context(cafile=self.ca)
         self._nodes = [[_Node(url, tls) for url in region] for region in self.regions]
@@ -300,6 +300,6 @@ def connect() -> Cluster:
     """
     regions = [region.split(",") for region in os.environ.get("HOLDFAST_API", "").split()]
     if not regions:
-        message = "HOLDFAST_API is not set: the addresses of nodes, such as https://eu-1.example.com:8443"
+        message = "HOLDFAST_API is not set: set it to node addresses, such as https://eu-1.example.com:8443"
         raise ValueError(message)
     return Cluster(regions, os.environ.get("HOLDFAST_CA"), os.environ.get("HOLDFAST_TOKEN"))

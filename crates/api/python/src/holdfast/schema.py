@@ -206,7 +206,7 @@ class AlertView(TypedDict):
     last_event_ms: int
     """The time of the most recent of them, in Unix milliseconds."""
     name: NotRequired[str | None]
-    """The rule's name, if the answering node has loaded the rule and its name differs from its id."""
+    """The rule's name, if the responding node has loaded the rule and its name differs from its id."""
     rule: str
     """The rule's id."""
     severity: Severity
@@ -229,7 +229,7 @@ class AlertDetail(AlertView):
     concerned: list[Concerned]
     """The same entities with the number of events for each."""
     description: NotRequired[str | None]
-    """The rule's description, as loaded by the answering node."""
+    """The rule's description, as loaded by the responding node."""
     entities: list[str]
     """The entities involved, including those of events that continued the burst: kind and name, such as `user:ann`."""
     events: list[AlertEvent]
@@ -312,7 +312,7 @@ class ArchiveView(TypedDict):
     broken: dict[str, str]
     """The damaged files, with the reasons."""
     node: str
-    """The node that answered. Each node of a region has its own copy."""
+    """The node that responded. Each node of a region has its own copy."""
     open_rows: int
     """The number of events that are not in a file yet. They are searched too."""
     region: str
@@ -486,7 +486,7 @@ class ChangeList(TypedDict):
     changes: list[ChangeView]
     """The changes. If there are none, nothing has changed in the time waited, or only what the session may not see."""
     more: bool
-    """Whether the node has later changes already, which may be of this table: ask again at once."""
+    """Whether the node has later changes already, which may be of this table: retry at once."""
 
 
 class ChangePassword(TypedDict):
@@ -565,7 +565,7 @@ class CheckOperation(TypedDict):
 
 
 class ChosenLetters(TypedDict):
-    """A selection of the answering node's dead letters: by id, by component, by reason code, or `all`. An empty
+    """A selection of the responding node's dead letters: by id, by component, by reason code, or `all`. An empty
     selection is refused.
     """
 
@@ -623,7 +623,7 @@ class Close(TypedDict):
 
 
 class ClusterMetrics(TypedDict):
-    """The metrics of all nodes over time, as the answering node has sampled them since its start."""
+    """The metrics of all nodes over time, as the responding node has sampled them since its start."""
 
     nodes: list[NodeMetrics]
     """The nodes."""
@@ -681,7 +681,7 @@ class ComponentStatus(TypedDict):
 
 
 class ConceptView(TypedDict):
-    """The permissions concept of a tenant."""
+    """The access policy of a tenant."""
 
     apart: NotRequired[list[list[str]]]
     """Sets of roles. Nobody may hold two of a set."""
@@ -746,7 +746,7 @@ class Convergence(TypedDict):
     partitions: list[PartitionHash]
     """The partitions that contain data, by number."""
     region: str
-    """The region that answered."""
+    """The region that responded."""
 
 
 class UserView(TypedDict):
@@ -759,7 +759,7 @@ class UserView(TypedDict):
     grants: list[Grant]
     """The roles of the user."""
     left: bool
-    """Whether the person has left, so that the account has ended for good."""
+    """Whether the person has left, so that the account has ended permanently."""
     login: str
     """The login, unique in the cluster."""
     mfa: bool
@@ -789,11 +789,11 @@ class CustomRole(TypedDict):
     actions: NotRequired[list[str] | None]
     """The actions, such as `record.read`; all of the role if absent."""
     like: Literal["platform-admin", "tenant-admin", "agent", "reader", "soc", "auditor", "provisioner"]
-    """What the user may do."""
+    """The user's role."""
 
 
 class DeadLetterList(TypedDict):
-    """A page of the answering node's dead letters."""
+    """A page of the responding node's dead letters."""
 
     letters: list[DeadLetterView]
     """The dead letters, oldest first."""
@@ -856,7 +856,7 @@ class DetectionStatus(TypedDict):
     """The status of detection in this region. Any node answers; each shard runs on one of them."""
 
     node: str
-    """The node that answered."""
+    """The node that responded."""
     region: str
     """The region."""
     rules: KnownRules
@@ -882,7 +882,7 @@ class Duplicate(TypedDict):
     """Records with the same values."""
 
     fields: dict[str, Any]
-    """Values by the names of their fields."""
+    """Values by field name."""
     keys: list[str]
     """The keys of the records."""
     more: bool
@@ -1066,8 +1066,8 @@ class EscalationView(TypedDict):
     sent: int
     """The total number of notifications sent."""
     standing: str
-    """The state: `running`, `quiet` while notifications are muted, `exhausted` after the last step without an
-    answer, `no_policy`, or `stopped`.
+    """The state: `running`, `quiet` while notifications are muted, `exhausted` after the last step without a
+    response, `no_policy`, or `stopped`.
     """
     step: NotRequired[int | None]
     """The current step, starting at 1."""
@@ -1081,7 +1081,7 @@ class EventExplanation(TypedDict):
     """An event of an alert, with the reasons why it matches."""
 
     matches: list[RuleMatch]
-    """The matching rules among those that the alert's rule consists of, as the answering node has loaded them now."""
+    """The matching rules among those that the alert's rule consists of, as the responding node has loaded them now."""
     raw: str
     """The event as it was received."""
 
@@ -1098,7 +1098,7 @@ class EventHunt(TypedDict):
     pipelines: NotRequired[list[str]]
     """The processing pipelines for `rules`, applied in order: `ocsf`, which is built in, or a pipeline as YAML."""
     rules: NotRequired[str | None]
-    """Sigma rules as YAML; the rules of the answering node if absent."""
+    """Sigma rules as YAML; the rules of the responding node if absent."""
     tenant: NotRequired[str | None]
     """The tenant whose events to use, as for a search."""
     to_ms: NotRequired[int | None]
@@ -1129,7 +1129,7 @@ class EventSearch(TypedDict):
     to_ms: NotRequired[int | None]
     """The exclusive end of the searched time span, in Unix milliseconds; now if absent."""
     wait_ms: NotRequired[int | None]
-    """The time to wait for the result, in milliseconds: at most 20000, default 5000. After that, the answer refers
+    """The time to wait for the result, in milliseconds: at most 20000, default 5000. After that, the response refers
     to a job.
     """
 
@@ -1170,8 +1170,8 @@ class FieldSpec(TypedDict):
     maximum: NotRequired[Any]
     """The largest value."""
     merge: NotRequired[Literal["lww", "counter", "max", "min"]]
-    """What concurrent writes of several regions become: `lww` the later one, `counter` the sum of all increments
-    (only `int`), `max` and `min` the extreme (only `int`, `float`, `decimal`, `time` and `date`).
+    """How concurrent writes of several regions merge: `lww` the later one, `counter` the sum of all increments (only
+    `int`), `max` and `min` the extreme (only `int`, `float`, `decimal`, `time` and `date`).
     """
     min_length: NotRequired[int | None]
     """The least number of characters of a text, of bytes, of items of a list or of members of a map."""
@@ -1191,7 +1191,7 @@ class Grant(TypedDict):
     """A role held by a user, optionally restricted to tables and, in each, to fields."""
 
     role: Literal["platform-admin", "tenant-admin", "agent", "reader", "soc", "auditor", "provisioner"]
-    """What the user may do."""
+    """The user's role."""
     tables: NotRequired[dict[str, list[str] | None] | None]
     """The permitted tables by name, each with the names of its permitted fields or `null` for all of them. If
     absent, the role covers all tables of the user's tenant.
@@ -1349,7 +1349,7 @@ class IncidentView(IncidentSummary):
 
 
 class IncidentsRevision(TypedDict):
-    """The revision of all incidents on the answering node."""
+    """The revision of all incidents on the responding node."""
 
     revision: str
     """An opaque value that changes when an incident opens or its history grows."""
@@ -1471,7 +1471,7 @@ class LinkStatus(TypedDict):
     """The replication of a group from another region."""
 
     behind: NotRequired[int | None]
-    """The number of changes not yet received from the other region; `null` while it does not answer."""
+    """The number of changes not yet received from the other region; `null` while it does not respond."""
     exposed_ms: int
     """The age of the oldest change of this region that the other region has not made durable, in milliseconds; 0 if
     none.
@@ -1633,7 +1633,7 @@ class Merge(TypedDict):
 
 
 class Missing(TypedDict):
-    """Changes that a session token covers and this region does not have yet."""
+    """Changes that a consistency token covers and this region does not have yet."""
 
     known: int
     """The last sequence number that this region has."""
@@ -1750,20 +1750,20 @@ class NewPasskey(TypedDict):
 
 
 class NewProgram(TypedDict):
-    """A program to create."""
+    """A service account to create."""
 
     expires_ms: NotRequired[int | None]
-    """The time at which the program ends, at most a year from now, which is the default."""
+    """The time at which the service account expires, at most a year from now, which is the default."""
     grants: list[Grant]
-    """The roles: `agent` and `reader` with the tables that the program needs, `soc` or `auditor`."""
+    """The roles: `agent` and `reader` with the tables that the service account needs, `soc` or `auditor`."""
     name: str
     """The name, unique among the logins of the cluster."""
     networks: NotRequired[list[str]]
-    """The networks from which the program connects, such as `10.1.0.0/16`; any if empty."""
+    """The networks from which the service account connects, such as `10.1.0.0/16`; any if empty."""
     owner: NotRequired[str | None]
     """The login of the person who is responsible for it; the caller if absent."""
     tenant: NotRequired[str | None]
-    """The name of the program's tenant; the platform if absent."""
+    """The name of the service account's tenant; the platform if absent."""
 
 
 class NewRotation(TypedDict):
@@ -1785,33 +1785,33 @@ class NewSavedSearch(TypedDict):
 
 
 class ProgramView(TypedDict):
-    """A program."""
+    """A service account."""
 
     disabled: bool
-    """Whether the program is disabled."""
+    """Whether the service account is disabled."""
     expires_ms: int
-    """The time at which the program ends, in Unix milliseconds."""
+    """The time at which the service account expires, in Unix milliseconds."""
     grants: list[Grant]
     """The roles."""
     name: str
     """The name."""
     networks: list[str]
-    """The networks from which the program connects; any if empty."""
+    """The networks from which the service account connects; any if empty."""
     owner: str
     """The login of the person who is responsible for it."""
     owner_disabled: bool
-    """Whether that person's account is disabled: the program needs another owner."""
+    """Whether that person's account is disabled: the service account needs another owner."""
     secret_expires_ms: int
     """The time at which the newest secret expires, in Unix milliseconds."""
     tenant: NotRequired[str | None]
-    """The name of the program's tenant; `null` for the platform."""
+    """The name of the service account's tenant; `null` for the platform."""
 
 
 class NewSecret(ProgramView):
-    """A new secret of a program."""
+    """A new secret of a service account."""
 
     secret: str
-    """The secret, which the program sends as its bearer token. It is shown only here."""
+    """The secret, which the service account sends as its bearer token. It is shown only here."""
 
 
 class NewTable(TypedDict):
@@ -1880,7 +1880,7 @@ class NewUser(TypedDict):
 
 
 class NodeMetrics(TypedDict):
-    """The metrics of a node. Each list has a value for each interval, or `null` if the node did not answer."""
+    """The metrics of a node. Each list has a value for each interval, or `null` if the node did not respond."""
 
     disk_used_percent: list[float | None]
     """The highest used share of the disk with the node's data."""
@@ -1897,7 +1897,7 @@ class NodeMetrics(TypedDict):
 
 
 class NodeStatus(TypedDict):
-    """A node, queried for this answer."""
+    """A node, queried for this response."""
 
     answers: bool
     """Whether it answers this node."""
@@ -1964,7 +1964,7 @@ class OnCallList(TypedDict):
     """The people on call."""
 
     at_ms: int
-    """The time that the answer is for, in Unix milliseconds."""
+    """The time that the response is for, in Unix milliseconds."""
     schedules: list[OnCallView]
     """The schedules, by name."""
 
@@ -2061,7 +2061,7 @@ class PatchOperation(TypedDict):
 
 
 class PipelineStatus(TypedDict):
-    """The status of the answering node's pipeline."""
+    """The status of the responding node's pipeline."""
 
     components: list[ComponentStatus]
     """The sources, transforms and sinks, by name."""
@@ -2087,7 +2087,7 @@ class PolicyView(TypedDict):
     text: str
     """The document, in TOML."""
     warnings: list[str]
-    """Possible gaps: policies without a fallback, and recipients that no sink of the answering node can notify."""
+    """Possible gaps: policies without a fallback, and recipients that no sink of the responding node can notify."""
     why: NotRequired[str | None]
     """The reason for the change."""
 
@@ -2108,7 +2108,7 @@ class Problem(TypedDict):
     operation: NotRequired[int | None]
     """The index of the operation that caused the problem, if the request is a transaction."""
     repaired: NotRequired[str | None]
-    """A session token to continue with after writes were lost."""
+    """A consistency token to continue with after writes were lost."""
     retry_after_ms: NotRequired[int | None]
     """The time after which to retry, in milliseconds."""
     status: int
@@ -2122,39 +2122,39 @@ class Problem(TypedDict):
 
 
 class ProgramChanges(TypedDict):
-    """Changes of a program. Everything that is absent stays."""
+    """Changes of a service account. Everything that is absent stays."""
 
     disabled: NotRequired[bool | None]
-    """Whether the program is disabled."""
+    """Whether the service account is disabled."""
     expires_ms: NotRequired[int | None]
-    """The time at which the program ends, at most a year from now."""
+    """The time at which the service account expires, at most a year from now."""
     grants: NotRequired[list[Grant] | None]
     """The roles, instead of those before."""
     networks: NotRequired[list[str] | None]
-    """The networks from which the program connects; any if empty."""
+    """The networks from which the service account connects; any if empty."""
     owner: NotRequired[str | None]
     """The login of the person who is responsible for it."""
 
 
 class ProgramList(TypedDict):
-    """A list of programs."""
+    """A list of service accounts."""
 
     programs: list[ProgramView]
-    """The programs, by name."""
+    """The service accounts, by name."""
 
 
 class PutBody(TypedDict):
     """The body of a PUT of a record."""
 
     fields: dict[str, Any]
-    """Values by the names of their fields."""
+    """Values by field name."""
 
 
 class PutOperation(TypedDict):
     """Replaces all fields of the record. Without `if_match` or `overwrite`, it only creates the record."""
 
     fields: dict[str, Any]
-    """Values by the names of their fields."""
+    """Values by field name."""
     if_match: NotRequired[str | None]
     if_none_match: NotRequired[str | None]
     key: str
@@ -2170,7 +2170,7 @@ class Quota(TypedDict):
     """
 
     bytes_per_second: NotRequired[int | None]
-    """The size of requests and answers in a second, in bytes; no limit if absent."""
+    """The size of requests and responses in a second, in bytes; no limit if absent."""
     requests_per_second: NotRequired[int | None]
     """The number of requests in a second; no limit if absent."""
 
@@ -2407,7 +2407,7 @@ class RuleCount(TypedDict):
 
 
 class RuleView(TypedDict):
-    """A rule that the answering node has loaded."""
+    """A rule that the responding node has loaded."""
 
     alerts: bool
     """Whether the rule raises alerts, or only feeds correlations."""
@@ -2446,7 +2446,7 @@ class RuleDetail(RuleView):
     runbook: NotRequired[str | None]
     """The name of the file beside the rule that contains instructions for responders."""
     runbook_text: NotRequired[str | None]
-    """The content of that file, if the answering node has it."""
+    """The content of that file, if the responding node has it."""
     would_raise: list[WouldRaise]
     """The first alerts that the rule would have raised in shadow mode, at most five."""
 
@@ -2474,7 +2474,7 @@ class RuleMatch(TypedDict):
 
 
 class RuleNote(TypedDict):
-    """A description of a rule, as loaded by the answering node."""
+    """A description of a rule, as loaded by the responding node."""
 
     description: NotRequired[str | None]
     """The rule's description."""
@@ -2603,7 +2603,7 @@ class ShardReport(TypedDict):
     counts: dict[str, int]
     """All counters, named as in the metric `holdfast_detection_events_total`."""
     has_same_rules: bool
-    """Whether the reporting node has loaded the same rules as the answering node."""
+    """Whether the reporting node has loaded the same rules as the responding node."""
     keys: int
     """The number of group keys that correlations keep in memory."""
     late_spans: int
@@ -2747,7 +2747,7 @@ class TableChanges(TypedDict):
     rename_fields: NotRequired[dict[str, str]]
     """Fields to rename: their present names, with the new ones."""
     retire_fields: NotRequired[list[str]]
-    """Fields to remove. Their values are hidden for good, also if a new field gets the same name."""
+    """Fields to remove. Their values are hidden permanently, also if a new field gets the same name."""
     strong: NotRequired[bool | None]
     """Whether all writes take effect in the tenant's home region."""
     swap_with: NotRequired[str | None]
@@ -2909,14 +2909,14 @@ class TicketList(TypedDict):
 
 
 class TicketSink(TypedDict):
-    """The last answer of a sink."""
+    """The last response of a sink."""
 
     at_ms: int
-    """The time of the answer, in Unix milliseconds."""
+    """The time of the response, in Unix milliseconds."""
     refused: NotRequired[str | None]
     """The reason for a permanent rejection; `null` if the sink accepted it."""
     revision: int
-    """The revision that the answer is about."""
+    """The revision that the response is about."""
     sink: str
     """The sink's name."""
 
@@ -2947,7 +2947,7 @@ class TicketView(TypedDict):
     revision: int
     """The number of the newest revision, which is sent to the sinks."""
     sinks: list[TicketSink]
-    """The last answer of each sink."""
+    """The last response of each sink."""
     state: TicketState
     """The state of the work."""
     sync: TicketSync
@@ -3008,7 +3008,7 @@ class UserChanges(TypedDict):
     grants: NotRequired[list[Grant] | None]
     """The roles, instead of those before."""
     left: NotRequired[bool]
-    """Whether the person has left: the account ends for good, with all its access and credentials."""
+    """Whether the person has left: the account ends permanently, with all its access and credentials."""
     new_second_factor: NotRequired[bool]
     """Whether the user gets a new second factor, because the old one was lost. All passkeys are removed."""
     password: NotRequired[str | None]

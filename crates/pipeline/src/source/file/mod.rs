@@ -59,7 +59,6 @@ pub struct FileConfig {
     /// The path patterns, such as `/var/log/*.log`. They must not match the copies and compressed files that rotation
     /// creates.
     pub paths: Vec<PathBuf>,
-    /// The format.
     pub format: Format,
     /// The start position in files that exist at the first start.
     #[serde(default)]

@@ -1,0 +1,71 @@
+//! Responses with JSON, with bytes, and without a body.
+
+use crate::problem::Problem;
+use crate::types::Etag;
+use axum::body::Body;
+use axum::response::Response;
+use bytes::Bytes;
+use http::header::CONTENT_TYPE;
+use http::{HeaderValue, StatusCode};
+use serde::Serialize;
+
+/// The size limit of a reason, in bytes.
+pub const REASON_BYTES_MAX: usize = 2 * 1024;
+/// The memory reserved for a response, in bytes.
+const USUAL_BYTES: usize = 512;
+/// The number of headers for which a response has room at first.
+const USUAL_HEADERS: usize = 12;
+
+/// Refuses a reason that is too long. An empty one is allowed.
+pub fn check_reason_size(why: Option<&String>) -> Result<(), Problem> {
+    match why {
+        Some(why) if why.len() > REASON_BYTES_MAX => {
+            Err(Problem::invalid("why", format!("at most {REASON_BYTES_MAX} bytes")))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Serialises a response.
+pub fn serialised(value: &impl Serialize) -> Result<Bytes, Problem> {
+    let mut bytes = Vec::with_capacity(USUAL_BYTES);
+    serde_json::to_writer(&mut bytes, value).map_err(|error| {
+        tracing::error!(%error, "a response could not be serialised");
+        Problem::Internal
+    })?;
+    Ok(bytes.into())
+}
+
+/// Returns a JSON response.
+pub fn json(status: StatusCode, value: &impl Serialize) -> Result<Response, Problem> {
+    Ok(raw(status, "application/json", serialised(value)?))
+}
+
+/// Returns a response with a body of bytes.
+pub fn raw(status: StatusCode, content_type: &'static str, bytes: Bytes) -> Response {
+    let mut response = Response::new(Body::from(bytes));
+    *response.status_mut() = status;
+    response.headers_mut().reserve(USUAL_HEADERS);
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
+    response
+}
+
+/// Returns a response without a body.
+pub fn empty(status: StatusCode) -> Response {
+    let mut response = Response::new(Body::empty());
+    *response.status_mut() = status;
+    response
+}
+
+/// Converts text of the platform to a header value.
+pub fn header(text: &str) -> Result<HeaderValue, Problem> {
+    HeaderValue::from_str(text).map_err(|_| {
+        tracing::error!("a response header is not visible ASCII");
+        Problem::Internal
+    })
+}
+
+/// Returns an entity tag as the value of a header.
+pub fn quoted(etag: &Etag) -> Result<HeaderValue, Problem> {
+    header(&["\"", etag.as_str(), "\""].concat())
+}

@@ -1,0 +1,83 @@
+//! The router and its OpenAPI document. Both come from the same definitions, so that they cannot disagree.
+
+use crate::cors::Origins;
+use crate::extract::NoQuery;
+use crate::gateway::Gateway;
+use crate::guard::{Guard, Guarded};
+use crate::problem::Problem;
+use crate::response::raw;
+use crate::{console, openapi};
+use axum::Router;
+use axum::extract::State;
+use axum::response::Response;
+use bytes::Bytes;
+use http::{StatusCode, Uri};
+use std::sync::{Arc, OnceLock};
+use utoipa::openapi::OpenApi;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+/// The routes of all topics, for any node of type `N`. Describing them takes long and the simulator starts many nodes
+/// in one process, so they get their state only in [`Routes::router`].
+pub struct Routes<N> {
+    topics: Vec<Box<dyn Fn(&N) -> Router + Send + Sync>>,
+    described: OpenApi,
+    own: Router<Bytes>,
+    json: OnceLock<Bytes>,
+}
+
+impl<N> Default for Routes<N> {
+    fn default() -> Self {
+        let (own, described) = OpenApiRouter::new().routes(routes!(document)).split_for_parts();
+        Self { topics: Vec::new(), described, own, json: OnceLock::new() }
+    }
+}
+
+impl<N: 'static> Routes<N> {
+    /// Adds the routes of a topic, whose handlers get the part of the node that `state` selects.
+    #[must_use]
+    pub fn topic<T: Send + Sync + 'static>(mut self, routes: OpenApiRouter<Arc<T>>, state: fn(&N) -> &Arc<T>) -> Self {
+        let (router, described) = routes.split_for_parts();
+        self.described.merge(described);
+        self.topics.push(Box::new(move |node| router.clone().with_state(Arc::clone(state(node)))));
+        self
+    }
+
+    /// Returns the OpenAPI document.
+    pub fn document(&self) -> OpenApi {
+        openapi::finished(self.described.clone())
+    }
+
+    /// Returns the router of a node. Web pages of `origins` may call it too. Requests need a [`crate::Peer`] among their
+    /// extensions.
+    pub fn router(&self, node: &N, gateway: Arc<dyn Gateway>, origins: Origins) -> Router {
+        let json = || self.document().to_json().expect("the document has only strings for keys").into();
+        let own = self.own.clone().with_state(self.json.get_or_init(json).clone()).merge(console::router());
+        let guard = Arc::new(Guard { gateway, origins });
+        let router = self.topics.iter().fold(own, |router, topic| router.merge(topic(node)));
+        router
+            .fallback(|uri: Uri| async move { Problem::not_found(unknown(uri.path())) })
+            .method_not_allowed_fallback(|| async { Problem::MethodNotAllowed })
+            .layer(tower::layer::layer_fn(move |route| Guarded { guard: Arc::clone(&guard), route }))
+            .with_state(())
+    }
+}
+
+/// Get this document
+#[utoipa::path(get, path = "/v1/openapi.json", tag = "cluster", security(()),
+    responses((status = 200, content_type = "application/json", body = Object)))]
+async fn document(State(json): State<Bytes>, _: NoQuery) -> Response {
+    raw(StatusCode::OK, "application/json", json)
+}
+
+/// Returns the name of the missing object for a 404. The usual cause of a deep path is a slash in a record's key.
+fn unknown(path: &str) -> &'static str {
+    let mut parts = path.trim_start_matches('/').splitn(8, '/');
+    let is_deep = parts.clone().count() == 8;
+    match [parts.next(), parts.next(), parts.nth(1), parts.nth(1)] {
+        [Some("v1"), Some("tenants"), Some("tables"), Some("records")] if is_deep => {
+            "resource; write a slash inside a record's key as %2F"
+        }
+        _ => "resource",
+    }
+}

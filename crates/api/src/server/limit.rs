@@ -1,0 +1,85 @@
+//! Limits on the number of connections, in total and for each client address, so that no client can take all of them.
+
+use crate::limit::{CONNECTIONS_MAX, CONNECTIONS_PER_ADDRESS_MAX};
+use identity::lockout::subscriber;
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, PoisonError};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+/// The open connections.
+#[derive(Clone)]
+pub(crate) struct ConnectionLimit {
+    all: Arc<Semaphore>,
+    by_address: Arc<Mutex<HashMap<IpAddr, usize>>>,
+}
+
+/// A permit for a connection whose address is not known yet.
+pub(crate) struct Slot {
+    _permit: OwnedSemaphorePermit,
+}
+
+/// A permit for a connection from an address, released when dropped.
+pub(crate) struct Permit {
+    address: IpAddr,
+    by_address: Arc<Mutex<HashMap<IpAddr, usize>>>,
+    _slot: Slot,
+}
+
+impl ConnectionLimit {
+    pub(crate) fn new() -> Self {
+        Self { all: Arc::new(Semaphore::new(CONNECTIONS_MAX)), by_address: Arc::default() }
+    }
+
+    /// Waits until the total limit allows another connection.
+    pub(crate) async fn slot(&self) -> Slot {
+        Slot { _permit: Arc::clone(&self.all).acquire_owned().await.expect("the semaphore is never closed") }
+    }
+
+    /// Assigns a permit to an address. Returns the permit if the address has reached its limit.
+    pub(crate) fn permit(&self, slot: Slot, address: IpAddr) -> Result<Permit, Slot> {
+        let address = subscriber(address);
+        let mut by_address = self.by_address.lock().unwrap_or_else(PoisonError::into_inner);
+        let count = by_address.entry(address).or_default();
+        if *count >= CONNECTIONS_PER_ADDRESS_MAX {
+            return Err(slot);
+        }
+        *count += 1;
+        drop(by_address);
+        Ok(Permit { address, by_address: Arc::clone(&self.by_address), _slot: slot })
+    }
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        let mut by_address = self.by_address.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(count) = by_address.get_mut(&self.address) {
+            *count -= 1;
+            if *count == 0 {
+                by_address.remove(&self.address);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn an_address_has_its_share_and_others_have_theirs() {
+        let limit = ConnectionLimit::new();
+        let permit = async |address: &str| limit.permit(limit.slot().await, address.parse().unwrap());
+        let mut seats = Vec::new();
+        for number in 0..CONNECTIONS_PER_ADDRESS_MAX {
+            seats.push(permit(&format!("2001:db8::{number:x}")).await.ok().expect("there is room"));
+        }
+        assert!(permit("2001:db8::ffff:1").await.is_err(), "the same network");
+        assert!(permit("2001:db8:0:1::1").await.is_ok() && permit("192.0.2.1").await.is_ok());
+        seats.pop();
+        assert!(permit("2001:db8::ffff:1").await.is_ok());
+        drop(seats);
+        assert!(limit.by_address.lock().unwrap().is_empty(), "nobody is remembered");
+        assert_eq!(limit.all.available_permits(), CONNECTIONS_MAX);
+    }
+}

@@ -1,0 +1,167 @@
+//! Rebuilds the state of a data group from its segments, and goes on where an earlier attempt was cut off.
+
+use super::control::Plane;
+use super::{Progress, Source, invalid};
+use crate::Chain;
+use crate::schedule::write::{part_name, state_of};
+use anyhow::Context as _;
+use machine::Defect;
+use machine::log_writer::AuditLogWriter;
+use machine::rebuild::Rebuild;
+use model::codec::{decode, encode};
+use model::{GroupId, Hlc, Origin, RegionId};
+use serde::{Deserialize, Serialize};
+use std::io;
+use std::sync::Arc;
+use storage::{Batch, StateStore};
+
+/// The size at which the rows of a segment form a piece, in bytes. Each piece gets a mark. Smaller in tests.
+const PIECE_BYTES: usize = if cfg!(test) { 1 } else { 16 << 20 };
+/// No region has this origin, so that all changes are those of others.
+const NOBODY: Origin = Origin::new(RegionId::new(u16::MAX), u16::MAX);
+const REPLACED: &str = "it was replaced since the restore began: empty the data folder, and restore again";
+
+/// A place in the segments. Those before it were compared with their manifests.
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+struct Mark {
+    segment: usize,
+    /// The number of its pieces that were taken.
+    pieces: u64,
+    /// The hash of these and of the next one, if some of that may have been taken too. Anybody can encrypt a segment,
+    /// and only its end shows whether it is the signed one: so the next attempt must find the same rows.
+    hash: Option<[u8; 32]>,
+}
+
+/// The rows of a segment on their way into the state.
+struct Pieces<'a> {
+    rebuild: &'a mut Rebuild,
+    is_whole: bool,
+    /// The place that an earlier attempt has reached.
+    from: Mark,
+    count: u64,
+    hasher: blake3::Hasher,
+    piece: Batch,
+}
+
+impl<'a> Pieces<'a> {
+    fn new(rebuild: &'a mut Rebuild, is_whole: bool, from: Mark) -> Self {
+        Self { rebuild, is_whole, from, count: 0, hasher: blake3::Hasher::new(), piece: Batch::default() }
+    }
+
+    fn push(&mut self, batch: &Batch) -> io::Result<()> {
+        self.piece.append(batch.as_bytes())?;
+        if self.piece.as_bytes().len() >= PIECE_BYTES { self.take() } else { Ok(()) }
+    }
+
+    fn take(&mut self) -> io::Result<()> {
+        let (piece, pieces) = (std::mem::take(&mut self.piece), self.count);
+        let hash = Some(self.hasher.update(piece.as_bytes()).finalize().into());
+        self.count += 1;
+        if pieces < self.from.pieces {
+            return Ok(());
+        }
+        if self.from.hash.take().is_some_and(|before| Some(before) != hash) {
+            return Err(io::Error::other(REPLACED));
+        }
+        self.rebuild.mark(&encode(&Mark { pieces, hash, ..self.from }))?;
+        piece.writes().try_for_each(|row| if self.is_whole { self.rebuild.whole(row) } else { self.rebuild.news(row) })
+    }
+
+    /// Takes the rest, after the file was found to be the signed one.
+    fn finish(mut self) -> io::Result<()> {
+        self.take()?;
+        if self.from.hash.is_some() {
+            return Err(io::Error::other(REPLACED));
+        }
+        self.rebuild.mark(&encode(&Mark { pieces: self.count, ..self.from }))
+    }
+}
+
+impl Source {
+    /// Rebuilds a data group's state in a store that is empty, or that this has worked on with the same backups.
+    pub(super) fn data(
+        &self,
+        (chain, plane): (&Chain, &Plane),
+        group: GroupId,
+        space: Arc<dyn StateStore>,
+        progress: Progress<'_>,
+    ) -> anyhow::Result<Rebuild> {
+        let (cluster, name) = (&plane.cluster, part_name(group));
+        let region = cluster.regions.iter().find(|region| region.name == self.catalog.region);
+        let here = Origin::new(region.context("the backup describes another cluster")?.id, chain.last.incarnation);
+        let log_writer = AuditLogWriter::new(Arc::clone(cluster), self.catalog.region.as_str(), group);
+        let mut rebuild = Rebuild::new(group, NOBODY, cluster.partitions, space, log_writer)?;
+        let mut mark: Mark = rebuild.marked()?.as_deref().map(decode).transpose()?.unwrap_or_default();
+        let taken = chain.links.iter().take(mark.segment).filter_map(|link| link.steps.get(&name)?.segment.as_ref());
+        progress(taken.map(|segment| segment.size_bytes).sum());
+        self.steps(chain, (&name, mark.segment), |place, step, file| {
+            let history = plane.history.get(&place).filter(|_| !self.defect.has(Defect::VersionsNotRestored));
+            for ((tenant, table), days) in history.into_iter().flatten() {
+                let is_here = plane.control.tenants.get(tenant).is_some_and(|owner| owner.allows(here.region));
+                if is_here && cluster.group(*tenant) == group {
+                    rebuild.keep_versions(*tenant, *table, *days)?;
+                }
+            }
+            // A backup can have changes from shortly after its moment, but none from after that of the next one.
+            let cut_ms = self.cut_ms(chain).filter(|_| place > 0 && place + 2 >= chain.links.len());
+            if let Some(file) = file {
+                rebuild.begin(here, cut_ms.map(|at_ms| Hlc::new(at_ms, u16::MAX)));
+                let mut pieces = Pieces::new(&mut rebuild, place == 0, mark);
+                self.read(file, progress, |batch| pieces.push(batch))?;
+                pieces.finish()?;
+            }
+            // The hashes of a backup that is used only up to the moment are those of a later one.
+            if cut_ms.is_none() && state_of(rebuild.reached()?).digest() != step.state {
+                return Err(invalid(format!(
+                    "group {}: the state that comes out is not the one that was backed up",
+                    group.name()
+                )));
+            }
+            mark = Mark { segment: place + 1, ..Mark::default() };
+            if step.segment.is_some() { rebuild.mark(&encode(&mark)) } else { Ok(()) }
+        })?;
+        Ok(rebuild)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use machine::keys::{CONFLICT, KEYSPACES};
+    use model::cluster::Cluster;
+    use storage::{Engine as _, MemoryEngine};
+
+    /// Takes a segment with a row for each key, to its end or not, from the last mark on.
+    fn attempt(space: &Arc<dyn StateStore>, keys: &[u8], ends: bool) -> io::Result<()> {
+        let (group, origin) = (GroupId::new(0), Origin::new(RegionId::new(1), 1));
+        let log_writer = AuditLogWriter::new(Arc::new(Cluster::parse(CLUSTER).unwrap()), "eu", group);
+        let mut rebuild = Rebuild::new(group, origin, 4, Arc::clone(space), log_writer)?;
+        let mark = rebuild.marked()?.map(|mark| decode(&mark).unwrap()).unwrap_or_default();
+        let mut pieces = Pieces::new(&mut rebuild, true, mark);
+        for key in keys {
+            let mut batch = Batch::default();
+            batch.put(CONFLICT, [*key], b"");
+            pieces.push(&batch)?;
+        }
+        if ends { pieces.finish() } else { Ok(()) }
+    }
+
+    const CLUSTER: &str = "name = 'test'\nenvironment = 'development'\npartitions = 4\ngroups = 1\ndetection_shards = 1\n\
+        [[regions]]\nid = 1\nname = 'eu'\n[[regions.nodes]]\nid = 1\nname = 'eu-1'\n\
+        link = '127.0.0.1:1'\napi = '127.0.0.1:2'\nmetrics = '127.0.0.1:3'";
+
+    #[test]
+    fn a_restore_goes_on_only_with_the_rows_that_it_has_begun_with() {
+        for (first, goes_on) in
+            [("ab", true), ("abc", true), ("x", false), ("ax", false), ("xb", false), ("abcde", false)]
+        {
+            let space = MemoryEngine::new().space("data", &KEYSPACES).unwrap();
+            attempt(&space, first.as_bytes(), false).unwrap();
+            assert_eq!(attempt(&space, b"abc", true).is_ok(), goes_on, "after {first}");
+            if goes_on {
+                attempt(&space, b"abc", true).unwrap();
+                assert!(b"abc".iter().all(|key| space.get(CONFLICT, &[*key]).unwrap().is_some()));
+            }
+        }
+    }
+}

@@ -1,0 +1,106 @@
+//! Restores backups, without a running cluster: a whole region ([`region`]) into the data folder of a node, or
+//! a tenant into a temporary folder, to read its records ([`scratch`]).
+//!
+//! Everything is compared with the hashes that were noted when the backup was written. Needs the private key of a
+//! recipient, which no node has, or the keys of single files that its holder has handed over.
+
+mod control;
+mod group;
+mod latest;
+pub mod region;
+pub mod scratch;
+pub mod zone;
+
+use crate::chain::Step;
+use crate::segment::{self, Segment};
+use crate::store::Download;
+use crate::{Catalog, Chain, Decrypt, SegmentReader};
+use anyhow::Context as _;
+use std::io;
+use std::sync::Arc;
+use storage::Batch;
+
+/// The backups of a region, and the keys that they need.
+#[derive(Clone)]
+pub struct Source {
+    /// The backups.
+    pub catalog: Catalog,
+    /// The private keys.
+    pub cipher: Arc<dyn Decrypt>,
+    /// The moment to restore, in milliseconds since 1970; none for the last one.
+    pub at_ms: Option<u64>,
+    /// **For tests only.** An artificial defect.
+    pub defect: model::Planted,
+}
+
+/// Receives the size of each piece of the backups that was read, in bytes.
+pub type Progress<'a> = &'a dyn Fn(u64);
+
+impl Source {
+    /// Returns the backups that lead to the moment.
+    pub fn chain(&self) -> anyhow::Result<Chain> {
+        Ok(self.catalog.chain(self.at_ms)?)
+    }
+
+    /// Returns the moment if it lies within the last backup of a chain, of which only a part counts then.
+    fn cut_ms(&self, chain: &Chain) -> Option<u64> {
+        self.at_ms.filter(|_| chain.links.len() > 1)
+    }
+
+    /// Passes the rows of a segment to `take`.
+    fn read(
+        &self,
+        (segment, file): (&Segment, io::Result<Download>),
+        progress: Progress<'_>,
+        mut take: impl FnMut(&Batch) -> io::Result<()>,
+    ) -> io::Result<()> {
+        let (mut reader, mut told_bytes) = (SegmentReader::open(file?, segment, &*self.cipher)?, 0);
+        while let Some(batch) = reader.next_batch()? {
+            take(&batch).map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", segment.file)))?;
+            let before = std::mem::replace(&mut told_bytes, reader.read_bytes());
+            progress(told_bytes - before);
+        }
+        progress(segment.size_bytes - told_bytes);
+        Ok(())
+    }
+
+    /// Opens a segment that is read on its own.
+    fn open<'a>(&self, segment: &'a Segment) -> (&'a Segment, io::Result<Download>) {
+        (segment, segment::fetch(&*self.catalog.store, &[segment]).next().expect("each segment has a result"))
+    }
+
+    /// Calls `each` with the steps of a part from the place `from` on, and their files, which are read ahead. An error
+    /// gets the last moment that does not need its backup.
+    fn steps(
+        &self,
+        chain: &Chain,
+        (name, from): (&str, usize),
+        mut each: impl FnMut(usize, &Step, Option<(&Segment, io::Result<Download>)>) -> io::Result<()>,
+    ) -> anyhow::Result<()> {
+        let links = chain.links.iter().skip(from);
+        let steps =
+            links.map(|link| link.steps.get(name).with_context(|| format!("backup {} has no {name}", link.number)));
+        let steps: Vec<&Step> = steps.collect::<Result<_, _>>()?;
+        let segments: Vec<&Segment> = steps.iter().filter_map(|step| step.segment.as_ref()).collect();
+        let mut files = segments.iter().copied().zip(segment::fetch(&*self.catalog.store, &segments));
+        for (place, step) in (from..).zip(steps) {
+            let file = step.segment.as_ref().and_then(|_| files.next());
+            each(place, step, file).map_err(|error| self.catalog.broken(chain.links[place].number, error.into()))?;
+        }
+        Ok(())
+    }
+}
+
+/// Compares all files of a chain with their manifests, without opening them.
+pub fn check(catalog: &Catalog, chain: &Chain, progress: Progress<'_>) -> anyhow::Result<()> {
+    let (places, segments): (Vec<usize>, Vec<&Segment>) = chain.segments().unzip();
+    for (at, checked) in segment::check(&*catalog.store, &segments).enumerate() {
+        checked.map_err(|error| catalog.broken(chain.links[places[at]].number, error.into()))?;
+        progress(segments[at].size_bytes);
+    }
+    Ok(())
+}
+
+fn invalid(reason: String) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, reason)
+}

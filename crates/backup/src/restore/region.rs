@@ -1,0 +1,217 @@
+//! Restores a region into the storage of one of its nodes.
+//!
+//! Each region of a cluster is restored from its own backups. One node starts as if it were the only one that kept its
+//! disk, and its control plane begins a new timeline. The restored nodes of the other regions rejoin it with their
+//! data.
+
+use super::control::Plane;
+use super::latest::Latest;
+use super::{Progress, Source};
+use crate::schedule::write::{CONTROL, part_name};
+use crate::{Chain, time};
+use anyhow::{Context as _, ensure};
+use archive::Archive;
+use archive::transfer::Import;
+use identity::SessionKey;
+use identity::token::KeyId;
+use machine::control::Control;
+use machine::control::timeline::{self, Beginning, Knowledge, Restore};
+use machine::keys::{self, KEYSPACES};
+use machine::{Defect, rebuild};
+use model::cluster::{Cluster, Environment};
+use model::entropy::Entropy;
+use model::{GroupId, NodeId, RegionId, TenantId};
+use serde::{Deserialize, Serialize};
+use std::io;
+use std::sync::Arc;
+use storage::{Batch, Engine};
+
+const OTHER_HISTORY: &str = "the backups of this region are from before or after another restore than the cluster's: restore \
+                             all regions with the same --at, or empty this data folder to go on without these backups";
+
+/// A restored region. Times are in milliseconds since 1970.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Restored {
+    /// The number of the last backup that was used.
+    pub number: u64,
+    /// The moment that the region is back at.
+    pub moment_ms: u64,
+    /// The region's new incarnation, if it starts the cluster.
+    pub incarnation: u16,
+    /// The time of the full backup that was used.
+    pub full_ms: u64,
+    /// The timeline of the region's last backup.
+    pub last_timeline: u64,
+    /// The restore, if the region starts the cluster.
+    pub restore: Restore,
+    /// The things that are missing or need attention, for people.
+    pub notes: Vec<String>,
+}
+
+/// The place that a region is restored into.
+pub struct Target<'a> {
+    /// The storage: empty, or with the data groups of an attempt with the same backups that was cut off.
+    pub engine: &'a dyn Engine,
+    /// The archive of events, if there is one.
+    pub archive: Option<Arc<Archive>>,
+    /// The description of the cluster; none for that in the backups.
+    pub cluster: Option<&'a Cluster>,
+    /// The source of randomness.
+    pub entropy: &'a dyn Entropy,
+    /// The present time, in milliseconds since 1970.
+    pub now_ms: u64,
+}
+
+/// Rebuilds all groups and the archive. [`lead`] makes them ready for a start.
+pub fn rebuild(
+    source: &Source,
+    chain: &Chain,
+    target: &Target<'_>,
+    progress: Progress<'_>,
+) -> anyhow::Result<Restored> {
+    let space = target.engine.space(CONTROL, &KEYSPACES)?;
+    let plane = source.control(chain, &space, progress)?;
+    let cluster = target.cluster.unwrap_or(&plane.cluster);
+    let region = same_region(cluster, &plane.cluster, &source.catalog.region)?;
+    let latest = source.latest(&plane.cluster)?;
+    let is_reused = source.defect.has(Defect::TimelineReused);
+    let mut id = [1; 8];
+    if !is_reused {
+        target.entropy.fill(&mut id);
+    }
+    let knowledge = Knowledge::of(&plane.control, &latest.control, latest.manifest.parts[CONTROL].state.audit_size);
+    let restore =
+        Restore { id: u64::from_le_bytes(id).max(1), from: chain.last.timeline, at_ms: source.at_ms, knowledge };
+    let vectors = chain.last.parts.values().flat_map(|part| part.state.partitions.values()).flat_map(|one| &one.vector);
+    let known = cluster.regions.iter().flat_map(|one| [one.incarnation, plane.control.incarnation(one)]);
+    let later =
+        latest.control.incarnations.values().copied().chain([latest.manifest.incarnation]).filter(|_| !is_reused);
+    let incarnation = vectors.map(|(_, of, _)| *of).chain(known).chain(later).max().unwrap_or(0);
+    ensure!(incarnation < u16::MAX - 1, "the regions have used up their incarnation numbers");
+    let (key, now_ms, full_ms) =
+        (SessionKey::generate(KeyId::FIRST, target.entropy), target.now_ms, chain.links[0].moment_ms);
+    let backups = (region, full_ms);
+    let beginning =
+        Beginning { restore, latest: &latest.control, backups, incarnation, key, now_ms, defect: source.defect };
+    timeline::begin(&space, cluster, &beginning)?;
+    for group in (0..cluster.groups).map(GroupId::new) {
+        let space = target.engine.space(&part_name(group), &KEYSPACES)?;
+        drop(source.data((chain, &plane), group, Arc::clone(&space), progress)?);
+        space.flush()?;
+    }
+    if let Some(archive) = target.archive.as_ref().filter(|archive| archive.is_new()) {
+        fill(source, chain, archive, progress)?;
+    }
+    let notes = notes(chain, &plane, &latest, cluster, region);
+    let (number, moment_ms) = (chain.last.number, source.at_ms.unwrap_or(chain.last.moment_ms));
+    let last_timeline = latest.manifest.timeline;
+    Ok(Restored { number, moment_ms, incarnation: incarnation + 1, full_ms, last_timeline, restore, notes })
+}
+
+/// Returns the id of a region, if two descriptions place data in the same way.
+fn same_region(now: &Cluster, then: &Cluster, name: &str) -> anyhow::Result<RegionId> {
+    for (key, now, then) in [("groups", now.groups, then.groups), ("partitions", now.partitions, then.partitions)] {
+        ensure!(now == then, "{key} = {now}: the region was backed up with {key} = {then}; correct cluster.toml");
+    }
+    let id = |cluster: &Cluster| cluster.regions.iter().find(|region| region.name == name).map(|region| region.id);
+    id(now)
+        .filter(|_| id(now) == id(then))
+        .with_context(|| format!("region {name} was backed up with another id; correct cluster.toml"))
+}
+
+fn fill(source: &Source, chain: &Chain, archive: &Arc<Archive>, progress: Progress<'_>) -> anyhow::Result<()> {
+    // An archive that is not new is filled from the region's logs, and notices what they lack.
+    let Some(segment) = &chain.archive else { return Ok(archive.note_gap(0)?) };
+    let (mut import, mut last) = (Import::new(Arc::clone(archive)), None::<Vec<u8>>);
+    // The last piece makes the files count, so it waits until the segment has proved to be the signed one.
+    let read = source.read(source.open(segment), progress, |batch| {
+        let mut pieces = batch.writes().filter_map(|(.., piece)| piece.value());
+        pieces.try_for_each(|piece| match last.replace(piece.to_vec()).map(|before| import.take(&before)) {
+            Some(Ok(true)) => Err(crate::restore::invalid("it goes on after its end".into())),
+            taken => taken.transpose().map(drop),
+        })
+    });
+    read.map_err(|error| source.catalog.broken(chain.links[0].number, error.into()))?;
+    ensure!(import.take(&last.unwrap_or_default())?, "{}: the archive has no end", segment.file);
+    Ok(())
+}
+
+fn notes(chain: &Chain, plane: &Plane, latest: &Latest, cluster: &Cluster, here: RegionId) -> Vec<String> {
+    let (control, mut notes) = (&plane.control, Vec::new());
+    let name =
+        |region: &RegionId| cluster.region(*region).map_or_else(|| region.to_string(), |region| region.name.clone());
+    for tenant in control.tenants.values().filter(|tenant| tenant.id != TenantId::PLATFORM) {
+        if !tenant.allows(here) && !latest.control.is_deleted(tenant.id) {
+            let regions = tenant.allowed_regions.iter().map(name).collect::<Vec<_>>().join(" or ");
+            notes.push(format!("The records of tenant {} are only in the backups of {regions}.", tenant.name));
+        }
+        let is_gone = latest.control.is_deleted(tenant.id) && !control.is_deleted(tenant.id);
+        notes.extend(is_gone.then(|| {
+            format!("Tenant {} was deleted later and stays so: see `holdfast tenants restore`.", tenant.name)
+        }));
+        let hold = latest
+            .control
+            .retention
+            .holds
+            .get(&tenant.id)
+            .filter(|_| !control.retention.holds.contains_key(&tenant.id));
+        notes.extend(hold.map(|reason| format!("The later legal hold on tenant {} stays: {reason}", tenant.name)));
+    }
+    let later = latest.control.tenants.values().filter(|tenant| !control.tenants.contains_key(&tenant.id));
+    for tenant in later.filter(|tenant| latest.control.retention.holds.contains_key(&tenant.id)) {
+        notes.push(format!("Tenant {} was created later and is under a legal hold: keep its backups.", tenant.name));
+    }
+    if latest.is_outdated {
+        let since = time(latest.manifest.moment_ms);
+        notes.push(format!(
+            "Later backups are damaged: repeat the erasures and legal holds that were requested after {since}."
+        ));
+    }
+    if chain.archive.is_none() {
+        notes.push("The backups have no archive: only events that the region's log still had can be searched.".into());
+    }
+    if plane.cluster.environment == Environment::Production && cluster.environment != Environment::Production {
+        notes.push("The backups are of production and this cluster is not: protect it like production.".into());
+    }
+    notes
+}
+
+/// Makes a node the only member of the rebuilt data groups, and of the control group if it `starts` the cluster. The
+/// log must be empty.
+pub fn lead(engine: &dyn Engine, groups: u16, node: NodeId, starts: bool) -> io::Result<()> {
+    let data = (0..groups).map(GroupId::new).map(|group| (group, part_name(group)));
+    for (group, name) in data.chain(starts.then(|| (GroupId::CONTROL, CONTROL.to_owned()))) {
+        let (space, mut batch) = (engine.space(&name, &KEYSPACES)?, Batch::default());
+        rebuild::finish(&*space)?;
+        batch.put(keys::META, keys::META_POSITION, consensus::begin_restored(group, node, &*engine.log())?);
+        space.write(batch)?;
+        space.flush()?;
+    }
+    Ok(())
+}
+
+impl Restored {
+    /// Returns why the region's data does not belong to the cluster that has this control plane, if it does not.
+    pub fn misfit(&self, control: &Control) -> Option<String> {
+        let own = &self.restore;
+        // The data is an earlier state of the history that the cluster goes on with.
+        let theirs = control.timeline.restores.last().filter(|theirs| theirs.id != own.from);
+        let Some(theirs) = theirs else { return (control.timeline.id() != own.from).then(|| OTHER_HISTORY.into()) };
+        if theirs.at_ms != own.at_ms {
+            let at = theirs.at_ms.map_or_else(|| "without --at".into(), |at_ms| format!("with --at {}", time(at_ms)));
+            return Some(format!(
+                "the cluster was restored {at}: empty this data folder, and restore it in the same way"
+            ));
+        }
+        if theirs.from != own.from {
+            return Some(OTHER_HISTORY.into());
+        }
+        // A region that has run in this cluster without its data has learned from it.
+        (self.last_timeline != theirs.id && own.knowledge.is_beyond(&theirs.knowledge)).then(|| {
+            "the backups of this region know of tables, erasures or legal holds that the cluster lacks: stop all nodes, empty \
+             their data folders, restore the regions again, and start this one first"
+                .into()
+        })
+    }
+}

@@ -1,0 +1,46 @@
+//! Backups of a running region: when they are made, how they are written, and when they expire.
+
+pub mod audit_log;
+pub mod destination;
+mod plan;
+mod rehearsals;
+mod requests;
+pub mod routes;
+pub mod status;
+pub mod task;
+mod upkeep;
+pub mod write;
+
+use destination::Destination;
+use replica::Node;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock};
+
+/// The handlers and tasks of the region's backups.
+pub struct Scheduler {
+    node: Arc<Node>,
+    to: Option<Arc<Destination>>,
+    /// Set once the node knows whether it has an archive. Until then, a full backup would lack it.
+    pub events: OnceLock<Option<Events>>,
+}
+
+impl Scheduler {
+    /// Returns the destination, if the region has one and this node has started.
+    pub fn destination(&self) -> Option<&Arc<Destination>> {
+        self.to.as_ref().filter(|_| self.events.get().is_some())
+    }
+
+    /// Creates the topic on a node.
+    pub fn new(node: Arc<Node>, to: Option<Arc<Destination>>) -> Self {
+        Self { node, to, events: Default::default() }
+    }
+}
+
+/// The archive of events, which full backups include.
+#[derive(Clone)]
+pub struct Events {
+    /// The stored events.
+    pub archive: Arc<archive::Archive>,
+    /// Whether it may still be copied from another node.
+    pub is_awaited: Arc<AtomicBool>,
+}

@@ -1,0 +1,45 @@
+//! The routes for backups.
+
+use super::Scheduler;
+use api::ApiResult;
+use api::extract::{NoQuery, Query, State, Who};
+use api::response::json;
+use api::types::Backups;
+use axum::response::Response;
+use http::StatusCode;
+use serde::Deserialize;
+use std::sync::Arc;
+use utoipa::IntoParams;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+/// Returns the routes of this file.
+pub fn router() -> OpenApiRouter<Arc<Scheduler>> {
+    OpenApiRouter::new().routes(routes!(backups, back_up))
+}
+
+/// Get the schedule of the region's backups, and the last one
+#[utoipa::path(get, path = "/v1/backups", tag = "cluster", security(("session" = [])),
+    responses((status = 200, body = Backups)))]
+async fn backups(topic: State<Scheduler>, who: Who, _: NoQuery) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.backups(&who.caller, &who.session).await?)
+}
+
+/// The parameters of a backup.
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+struct BackupQuery {
+    /// Whether it is a full one, which depends on no earlier backup.
+    #[serde(default)]
+    full: bool,
+}
+
+/// Back the region up now
+///
+/// The response does not wait for the backup: it exists once the moment of `last` has reached `requested_ms`.
+#[utoipa::path(post, path = "/v1/backups", tag = "cluster", security(("session" = [])), params(BackupQuery),
+    responses((status = 202, body = Backups)))]
+async fn back_up(topic: State<Scheduler>, who: Who, Query(query): Query<BackupQuery>) -> ApiResult<Response> {
+    json(StatusCode::ACCEPTED, &topic.back_up(&who.caller, &who.session, query.full).await?)
+}

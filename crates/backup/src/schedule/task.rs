@@ -1,0 +1,303 @@
+//! Backs the region up. One node of the region does this at a time.
+//!
+//! The destination says what the last backup was, so a node that takes over continues after it. Two nodes that both
+//! believe they have the lease do no harm: only one manifest of each number is stored.
+
+use super::audit_log::{RECORD_ATTEMPTS, record};
+use super::destination::Destination;
+use super::plan::{self, Plan};
+use super::status::{self, Asked, Status, TASK};
+use super::write::{self, News, Writing};
+use super::{Scheduler, rehearsals, upkeep};
+use crate::{Catalog, Manifest, ManifestError};
+use async_trait::async_trait;
+use machine::entry::Edition;
+use model::codec::encode;
+use model::duration::DAY_MS;
+use replica::Node;
+use replica::leases::handle::{LeaseHandle, LeaseLost, LeasedTask};
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The interval at which the task looks whether a backup is due.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// The time that a group has to confirm that this node has all its entries.
+const CURRENT_WAIT: Duration = Duration::from_secs(1);
+/// The time within which all groups should have done so, in milliseconds, and the number of attempts at that.
+const CURRENT_MS_MAX: u64 = 50;
+const CURRENT_ATTEMPTS: u32 = 3;
+/// The pause after a failed backup, and the time for which one may wait before it counts as failed.
+const RETRY_AFTER_MS: u64 = 30_000;
+/// The longest time for which new entries of audit logs wait, if nothing else is new.
+const AUDIT_EVERY_MS: u64 = 3_600_000;
+/// A backup is overdue after this many intervals, but not before [`OVERDUE_MS_MIN`].
+const OVERDUE_INTERVALS: u64 = 3;
+const OVERDUE_MS_MIN: u64 = 300_000;
+/// The interval at which a lasting fault is recorded again.
+const TOLD_EVERY_MS: u64 = 3_600_000;
+
+/// Returns the leased tasks of a region that is backed up.
+pub fn tasks(topic: &Arc<Scheduler>) -> Vec<Arc<dyn LeasedTask>> {
+    let Some(to) = topic.to.clone() else { return Vec::new() };
+    let reports =
+        to.zone.map(|zone| Arc::new(rehearsals::Rehearsals { to: Arc::clone(&to), zone }) as Arc<dyn LeasedTask>);
+    let always: [Arc<dyn LeasedTask>; 2] =
+        [Arc::new(BackupTask { to: Arc::clone(&to), topic: Arc::clone(topic) }), Arc::new(upkeep::Upkeep(to))];
+    reports.into_iter().chain(always).collect()
+}
+
+/// The leased task that backs the region up.
+struct BackupTask {
+    to: Arc<Destination>,
+    topic: Arc<Scheduler>,
+}
+
+/// The progress of this node's lease.
+#[derive(Default)]
+struct Progress {
+    /// The number of the last backup, and its manifest if it can be continued; `None` until the destination was read.
+    last: Option<(u64, Option<Manifest>)>,
+    /// The time up to which everything is in a backup.
+    covered_ms: u64,
+    /// The time of this clock at the last backup under this lease.
+    made_ms: u64,
+    /// The time since which a backup waits for this node to catch up.
+    waiting_ms: Option<u64>,
+    failed_ms: u64,
+    told_ms: u64,
+    status: Status,
+}
+
+#[async_trait]
+impl LeasedTask for BackupTask {
+    fn task(&self) -> String {
+        TASK.into()
+    }
+
+    fn is_background(&self) -> bool {
+        true
+    }
+
+    async fn work(&self, mut lease: LeaseHandle) -> LeaseLost {
+        let node = Arc::clone(&lease.node);
+        let status = Status::of(&node).unwrap_or_default();
+        let mut progress = Progress { covered_ms: node.world.clock.wall_ms(), status, ..Progress::default() };
+        loop {
+            let before = progress.status.clone();
+            if self.topic.events.get().is_some() {
+                self.turn(&node, &mut progress).await;
+            }
+            if progress.status != before {
+                let row = (status::ROW.to_vec(), Some(encode(&progress.status)));
+                if lease.report(vec![row], Vec::new()).await.is_err() {
+                    return LeaseLost;
+                }
+            }
+            let _ = tokio::time::timeout(node.world.until_beat(LOOK_EVERY), self.to.requested.notified()).await;
+        }
+    }
+}
+
+impl BackupTask {
+    /// Makes a backup if one is due, and records its outcome.
+    async fn turn(&self, node: &Arc<Node>, progress: &mut Progress) {
+        let (plan, now_ms) = (Plan::of(node, &self.to.bia), node.world.clock.wall_ms());
+        let every_ms = plan.every.as_millis() as u64;
+        node.metrics.backup_seconds.with_label_values(&["interval"]).set(plan.every.as_secs_f64());
+        let is_asked = Asked::of(node).at_ms > progress.failed_ms;
+        if progress.failed_ms == 0 || is_asked || now_ms >= progress.failed_ms + RETRY_AFTER_MS {
+            match self.back_up_if_due(node, progress, every_ms, now_ms).await {
+                // Another node has just made a backup, or has applied more. This one soon has it too.
+                Err(error)
+                    if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::AlreadyExists)
+                        && now_ms < *progress.waiting_ms.get_or_insert(now_ms) + RETRY_AFTER_MS =>
+                {
+                    tracing::debug!(%error, "a backup is delayed");
+                    progress.last = None;
+                }
+                Ok(()) => {
+                    (progress.failed_ms, progress.told_ms) = (0, 0);
+                    (progress.waiting_ms, progress.status.failed) = (None, None);
+                }
+                Err(error) => {
+                    tracing::error!(%error, "the region was not backed up");
+                    node.metrics.backup_failures.inc();
+                    // The destination may have changed meanwhile.
+                    progress.last = None;
+                    if progress.failed_ms == 0 {
+                        let _ = record(node, audit::Action::BackupCreate, None, Some(error.to_string())).await;
+                    }
+                    (progress.failed_ms, progress.status.failed) = (now_ms, Some((now_ms, error.to_string())));
+                }
+            }
+        }
+        node.metrics.backup_seconds.with_label_values(&["covered_until"]).set(progress.covered_ms as f64 / 1_000.0);
+        let overdue_ms = (every_ms * OVERDUE_INTERVALS).max(OVERDUE_MS_MIN);
+        if let Some((_, reason)) = progress.status.failed.clone()
+            && now_ms > progress.covered_ms + overdue_ms
+            && now_ms > progress.told_ms + TOLD_EVERY_MS
+            // An entry that cannot be written now is written in the next turn.
+            && record(node, audit::Action::BackupOverdue, None, Some(reason)).await.is_ok()
+        {
+            progress.told_ms = now_ms;
+        }
+    }
+
+    async fn back_up_if_due(
+        &self,
+        node: &Arc<Node>,
+        progress: &mut Progress,
+        every_ms: u64,
+        now_ms: u64,
+    ) -> io::Result<()> {
+        let asked = Asked::of(node);
+        // A full backup has to follow whatever lies at the place by now.
+        if progress.last.is_none() || (progress.status.full_ms + 1..=now_ms).contains(&asked.full_ms) {
+            self.find_last(node, progress, now_ms).await?;
+        }
+        let (number, last) = progress.last.clone().unwrap_or_default();
+        let (is_due, is_full) = match &last {
+            None => (true, true),
+            Some(last) => {
+                let news = News::since(node, last);
+                if news < News::Data && write::goes_on(node, last) {
+                    progress.covered_ms = now_ms;
+                }
+                let made_ms = plan::made_ms(last.moment_ms, progress.made_ms, now_ms);
+                // Turns are not exactly a second apart.
+                let since_ms = now_ms - made_ms + LOOK_EVERY.as_millis() as u64 / 2;
+                let is_old = now_ms >= last.full_ms + u64::from(self.to.config.full_every_days) * DAY_MS;
+                // Backups of earlier editions lack the archive.
+                let is_outdated = last.keep_days == 0 && node.control().edition >= Edition::Third;
+                let is_asked = (last.full_ms + 1..=now_ms).contains(&asked.full_ms);
+                let is_full = is_old || is_outdated || is_asked || !write::goes_on(node, last);
+                let is_due =
+                    news == News::Data && since_ms >= every_ms || news == News::Audit && since_ms >= AUDIT_EVERY_MS;
+                (is_due || is_full || (made_ms + 1..=now_ms).contains(&asked.at_ms), is_full)
+            }
+        };
+        if !is_due {
+            return Ok(());
+        }
+        // The place may have been emptied, or its disk swapped.
+        let ends: Vec<u64> = last.iter().flat_map(|last| [last.full, last.number]).collect();
+        let is_there = self.to.with(node, move |all| are_readable(&all, &ends)).await?;
+        let (last, is_full) = (last.filter(|_| is_there), is_full || !is_there);
+        let now_ms = catch_up(node).await?;
+        // A clock that went back must not change the order.
+        let moment_ms = now_ms.max(progress.status.moment_ms);
+        let writing = Writing {
+            events: self.topic.events.get().cloned().flatten(),
+            node: Arc::clone(node),
+            to: Arc::clone(&self.to),
+            number,
+            last,
+            is_full,
+            moment_ms,
+        };
+        let manifest = self.back_up(node, writing).await?;
+        (progress.covered_ms, progress.made_ms, progress.status) = (now_ms, now_ms, Status::after(&manifest));
+        if let ahead_ms @ 1.. = manifest.moment_ms - now_ms {
+            tracing::warn!(
+                ahead_ms,
+                "an earlier backup is dated in the future, so this one gets the same time: check the clocks"
+            );
+        }
+        let size = |what| node.metrics.backup_bytes.with_label_values(&[what]);
+        size("last").set(manifest.size_bytes() as f64);
+        if manifest.is_full() {
+            size("full").set(manifest.size_bytes() as f64);
+        }
+        progress.last = Some((manifest.number, Some(manifest)));
+        Ok(())
+    }
+
+    async fn find_last(&self, node: &Node, progress: &mut Progress, now_ms: u64) -> io::Result<()> {
+        let known = progress.status.number;
+        let (number, found) = self.to.with(node, move |all| last(&all, known).map_err(io::Error::other)).await?;
+        if let Some(found) = &found {
+            progress.covered_ms = found.moment_ms.min(now_ms);
+            progress.status = Status { failed: progress.status.failed.take(), ..Status::after(found) };
+        }
+        progress.last = Some((number, found));
+        Ok(())
+    }
+
+    async fn back_up(&self, node: &Arc<Node>, writing: Writing) -> io::Result<Manifest> {
+        let write = move |all: Catalog| match writing.run(&*all.store) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound && !writing.is_full => {
+                tracing::warn!(%error, "a full backup is made instead of an increment");
+                Writing { is_full: true, ..writing }.run(&*all.store)
+            }
+            written => written,
+        };
+        let manifest = self.to.with(node, write).await?;
+        let (number, full, bytes) = (manifest.number, manifest.is_full(), manifest.size_bytes());
+        // The digest is in the audit log before the backup can be used, so that none exists unrecorded.
+        let new =
+            serde_json::json!({"number": number, "full": full, "bytes": bytes, "manifest_blake3": manifest.digest()});
+        let mut attempts = 1;
+        // A change of leaders or a moment of overload must not waste what was written.
+        while let Err(error) = record(node, audit::Action::BackupCreate, Some(new.to_string()), None).await {
+            attempts += 1;
+            if attempts > RECORD_ATTEMPTS {
+                return Err(error);
+            }
+        }
+        let key = Arc::clone(&node.audit_key);
+        let manifest = self.to.with(node, move |all| manifest.store(&*all.store, &key).map(|()| manifest)).await?;
+        tracing::info!(number, full, bytes, "the region was backed up");
+        Ok(manifest)
+    }
+}
+
+/// Returns the number of the last backup, and its manifest unless that is damaged or gone. The region remembers the
+/// number `known`, which is not used again.
+fn last(all: &Catalog, known: u64) -> Result<(u64, Option<Manifest>), ManifestError> {
+    let Some(numbers) = all.numbers(known)? else { return Ok((known, None)) };
+    match all.manifest(*numbers.end()) {
+        // If the region has never written here and can read nothing, these are the backups of another cluster.
+        Err(error) if error.is_damage() && (known > 0 || all.last_readable(numbers.clone())?.is_some()) => {
+            tracing::error!(%error, "the last backup is damaged: a full one follows");
+            Ok((*numbers.end(), None))
+        }
+        found => Ok((*numbers.end(), Some(found?))),
+    }
+}
+
+fn are_readable(all: &Catalog, numbers: &[u64]) -> io::Result<bool> {
+    match numbers.iter().find_map(|number| all.manifest(*number).err()) {
+        Some(error) if !error.is_damage() => Err(io::Error::other(error)),
+        damage => {
+            Ok(damage.inspect(|error| tracing::error!(%error, "the chain is broken: a full backup follows")).is_none())
+        }
+    }
+}
+
+/// Waits until this node has all that the region has acknowledged until a time, and returns that time.
+async fn catch_up(node: &Node) -> io::Result<u64> {
+    let is_current = async |group: &consensus::Group| {
+        let applied = async { group.wait_applied(group.read_index().await?).await.ok() };
+        tokio::time::timeout(CURRENT_WAIT, applied).await.is_ok_and(|applied| applied.is_some())
+    };
+    // A region that is cut off is backed up with the control plane as it knows it.
+    if node.control.group.is_led() {
+        is_current(&node.control.group).await;
+    }
+    let mut since_ms = 0;
+    // A full backup cannot leave out what came during the wait, so a long one is repeated.
+    for _ in 0..CURRENT_ATTEMPTS {
+        since_ms = node.world.clock.wall_ms();
+        for data in node.data.values().filter(|_| node.edition() >= Edition::Second) {
+            if !is_current(&data.group).await {
+                let reason = format!("group {} has no leader with a majority", data.group.id().name());
+                return Err(io::Error::new(io::ErrorKind::WouldBlock, reason));
+            }
+        }
+        if node.world.clock.wall_ms() <= since_ms + CURRENT_MS_MAX {
+            break;
+        }
+    }
+    Ok(since_ms)
+}

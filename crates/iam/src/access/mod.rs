@@ -1,0 +1,26 @@
+//! The access workflow: policies, requests, approvals, grants and reviews.
+
+mod log_review;
+pub mod notifications;
+mod policy;
+pub mod reminders;
+mod requests;
+pub mod routes;
+pub mod uses;
+
+use crate::audit::Auditor;
+use replica::Node;
+use std::sync::Arc;
+
+/// The handlers of requests for access.
+pub struct Workflow {
+    node: Arc<Node>,
+    auditor: Arc<Auditor>,
+}
+
+impl Workflow {
+    /// Creates the topic on a node.
+    pub fn new(node: Arc<Node>, auditor: Arc<Auditor>) -> Self {
+        Self { node, auditor }
+    }
+}

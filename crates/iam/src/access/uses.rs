@@ -1,0 +1,71 @@
+//! The last use of each access, from which reviews propose to end unused ones.
+//!
+//! Requests only add to a set in memory. A task finds the accesses behind it, and stores at most one time a day for
+//! each, which replicates to all regions.
+
+use api::ApiResult;
+use identity::access::{Access, GroupRole};
+use identity::{Account, Subject};
+use machine::command::Condition;
+use machine::control::{Control, platform};
+use machine::draft::AuditDraft;
+use replica::Node;
+use replica::audit_log::record::draft;
+use replica::auth::POLICY;
+use replica::auth::uses::Use;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The pause between two rounds of the task.
+const EVERY: Duration = Duration::from_secs(60);
+/// The age from which a stored use is replaced.
+const PRECISION_MS: u64 = 24 * 60 * 60 * 1000;
+
+/// Returns the time of the last use of an access in any region, to the day, in Unix milliseconds.
+pub(crate) fn used_ms(node: &Node, access: &Access) -> Option<u64> {
+    node.json_record(platform::USES, &access.id.to_string()).ok()?.map(|(_, at_ms)| at_ms)
+}
+
+/// Stores uses until the node stops.
+pub async fn run(node: Arc<Node>) {
+    loop {
+        tokio::time::sleep(EVERY).await;
+        let mut uses = std::mem::take(&mut *node.auth.uses.0.lock());
+        while let Some(&one) = uses.first() {
+            if store(&node, one).await.is_err() {
+                // The region has no quorum: the next round tries again.
+                node.auth.uses.0.lock().append(&mut uses);
+            }
+            uses.remove(&one);
+            tokio::task::yield_now().await;
+        }
+    }
+}
+
+async fn store(node: &Node, used: Use) -> ApiResult<()> {
+    let (control, now_ms) = (node.control(), node.now_ms());
+    let is_news = |access: &Access| {
+        let is_stale = || used_ms(node, access).is_none_or(|at_ms| at_ms + PRECISION_MS <= now_ms);
+        access.is_active(now_ms) && is_stale() && permits(&control, access, used)
+    };
+    let accesses: Vec<Arc<Access>> = control.access.of(used.0).filter(|access| is_news(access)).cloned().collect();
+    for access in accesses {
+        let draft = draft(node, audit::Action::AccessUse, format!("access/{}", access.id));
+        let draft = AuditDraft { tenant: node.tenant_name(access.tenant), user: None, ..draft };
+        node.keep_json(platform::USES, access.id.to_string(), Condition::Nothing, &now_ms, draft).await?;
+    }
+    Ok(())
+}
+
+/// Returns whether an access alone permits a use.
+fn permits(control: &Control, access: &Access, (user, action, resource): Use) -> bool {
+    let concept = control.access.concept(access.tenant);
+    concept.groups.get(&access.wish.group).zip(control.account(user)).is_some_and(|(group, account)| {
+        let alone = Account {
+            grants: group.roles.iter().map(GroupRole::narrowed).collect(),
+            must_change: false,
+            ..Account::clone(account)
+        };
+        POLICY.decide(Subject::new(&alone, true), action, resource).is_ok()
+    })
+}

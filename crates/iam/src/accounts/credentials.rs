@@ -1,0 +1,352 @@
+//! Authentication with passwords and one-time codes, and lockout after failures.
+//!
+//! Responses must not reveal which logins exist: an unknown login takes as much time as an existing one and is locked
+//! after as many failures.
+
+use super::Accounts;
+use super::hashing::Slot;
+use api::ApiResult;
+use api::problem::{Problem, Unauthenticated, Violation};
+use identity::lockout::{Count, Failures, Locked, LockoutPolicy, subscriber};
+use identity::password::{self, PasswordHash};
+use identity::totp::{TotpError, TotpSecret, TotpStep};
+use identity::{Account, Profile, RecoveryCode, Session};
+use keyring::Secret;
+use machine::command::{Condition, Found, Select};
+use machine::control::{ControlCommand, ControlOutcome, platform};
+use machine::draft::AuditDraft;
+use model::{FieldId, FieldState, Merge, Record, RegionId, TenantId, UserId, Value};
+use replica::problems::{failed_in_control, starting};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The fields of the platform's table of failed logins.
+const FAILED: FieldId = FieldId::new(1);
+const CLEARED: FieldId = FieldId::new(2);
+const LAST_MS: FieldId = FieldId::new(3);
+const SINCE_MS: FieldId = FieldId::new(4);
+/// The only field of the table of one-time codes.
+const STEP: FieldId = FieldId::new(1);
+/// The number of rows in which failures of addresses are counted, and also those of unknown logins. Attackers can
+/// choose both freely. Hashing them to a fixed number of rows limits the storage that they can use. Addresses that
+/// share a row are locked together, but even in a large attack only one row in hundreds is locked.
+const SHARED_ROWS: u32 = 1 << 20;
+
+/// An account, login or address whose failures are counted.
+struct Suspect {
+    key: String,
+    policy: LockoutPolicy,
+    /// The reason in the audit log for refusing an attempt during a lockout.
+    locked: &'static str,
+}
+
+/// A password that somebody chose.
+pub(super) struct NewPassword<'a> {
+    pub given: String,
+    pub login: &'a str,
+    /// The place of the password in the request, for violations.
+    pub at: &'static str,
+    /// The current password, if the same person chose it.
+    pub current: Option<&'a str>,
+    /// The passwords that are not accepted again.
+    pub earlier: Vec<PasswordHash>,
+}
+
+impl<'a> NewPassword<'a> {
+    /// Describes a password that an administrator gives to somebody, who must change it.
+    pub const fn given(given: String, login: &'a str) -> Self {
+        Self { given, login, at: "password", current: None, earlier: Vec::new() }
+    }
+}
+
+/// An attempt to authenticate.
+pub(super) struct Attempt {
+    account: Option<Arc<Account>>,
+    address: IpAddr,
+    draft: AuditDraft,
+    /// The account, or the login if there is no such account, and the address.
+    suspects: [Suspect; 2],
+}
+
+impl Accounts {
+    /// Creates an attempt to log in from an address. `draft` is the audit draft.
+    pub(super) fn attempt(
+        &self,
+        login: &str,
+        account: Option<Arc<Account>>,
+        address: IpAddr,
+        draft: AuditDraft,
+    ) -> ApiResult<Attempt> {
+        let control = self.node.control();
+        // The rows are derived from a secret, so that nobody can find out who shares a row with whom.
+        let secret = control.keys.first().ok_or_else(starting)?.secret.derive("holdfast lockout 1");
+        let suspect = |key, policy, locked| Suspect { key, policy, locked };
+        let whose = match &account {
+            Some(account) => suspect(account_key(account.id), LockoutPolicy::ACCOUNT, "account locked"),
+            None => suspect(shared_row(&secret, "login", login), LockoutPolicy::ACCOUNT, "login locked"),
+        };
+        let from = shared_row(&secret, "address", &subscriber(address).to_string());
+        let from = suspect(from, LockoutPolicy::ADDRESS, "address locked");
+        Ok(Attempt { account, address, draft, suspects: [whose, from] })
+    }
+
+    /// Returns whether the password is right. Refuses the attempt during a lockout.
+    pub(super) async fn is_password(&self, attempt: &Attempt, given: String) -> ApiResult<bool> {
+        let account = attempt.account.clone();
+        let check = move |cost| password::verify(&given, account.as_ref().map(|account| &account.password), cost);
+        self.turn(attempt).await?.run(check).await
+    }
+
+    /// Refuses the attempt during a lockout.
+    pub(super) async fn unlocked(&self, attempt: &Attempt) -> ApiResult<()> {
+        match self.lock_of(attempt)? {
+            Some(lock) => Err(self.refuse_locked(attempt, lock).await),
+            None => Ok(()),
+        }
+    }
+
+    /// Waits for permission to hash a password.
+    async fn turn(&self, attempt: &Attempt) -> ApiResult<Slot> {
+        self.unlocked(attempt).await?;
+        let slot = self.hashing.slot().await?;
+        // Check again, because other attempts may have failed while this one waited.
+        let Some(lock) = self.lock_of(attempt)? else { return Ok(slot) };
+        drop(slot);
+        Err(self.refuse_locked(attempt, lock).await)
+    }
+
+    fn lock_of(&self, attempt: &Attempt) -> ApiResult<Option<(&'static str, Locked)>> {
+        let now_ms = self.node.world.clock.wall_ms();
+        for suspect in &attempt.suspects {
+            if let Err(locked) = self.failures(&suspect.key)?.check(now_ms, &suspect.policy) {
+                return Ok(Some((suspect.locked, locked)));
+            }
+        }
+        Ok(None)
+    }
+
+    async fn refuse_locked(&self, attempt: &Attempt, (why, locked): (&str, Locked)) -> Problem {
+        match self.record_unjudged(attempt, why).await {
+            Ok(()) => Problem::TooMany { retry_after: Duration::from_millis(locked.retry_after_ms) },
+            Err(unrecorded) => unrecorded,
+        }
+    }
+
+    /// Audits an attempt that does not count as a failure. Such attempts can be repeated without limit.
+    async fn record_unjudged(&self, attempt: &Attempt, why: &str) -> ApiResult<()> {
+        let draft = AuditDraft { refused: Some(why.into()), ..attempt.draft.clone() };
+        let user = attempt.account.as_ref().map(|account| account.id);
+        self.node.record_refusal(TenantId::PLATFORM, attempt.address, user, draft).await
+    }
+
+    /// Counts a failure for the account and for the address. Each count is committed together with its audit log entry.
+    pub(super) async fn refuse(&self, attempt: &Attempt, why: &str, because: Unauthenticated) -> Problem {
+        let draft = AuditDraft { refused: Some(why.into()), ..attempt.draft.clone() };
+        let [whose, from] = &attempt.suspects;
+        // One failure gets only one entry with its own action: the second entry only records that the address was
+        // counted too.
+        let counted = tokio::join!(
+            self.count_failure(whose, draft.clone()),
+            self.count_failure(from, AuditDraft { action: audit::Action::LoginCounted, ..draft })
+        );
+        match counted {
+            (Ok(()), Ok(())) => Problem::Unauthenticated(because),
+            (Err(uncounted), _) | (_, Err(uncounted)) => uncounted,
+        }
+    }
+
+    async fn count_failure(&self, suspect: &Suspect, draft: AuditDraft) -> ApiResult<()> {
+        let known = self.failures(&suspect.key)?.of(self.node.region.id);
+        let next = known.after_failure(self.node.world.clock.wall_ms(), &suspect.policy);
+        let changes = [
+            (CLEARED, Merge::Max, known.cleared, next.cleared),
+            (SINCE_MS, Merge::Lww, known.since_ms, next.since_ms),
+            (LAST_MS, Merge::Max, known.last_ms, next.last_ms),
+        ];
+        let changed = changes.into_iter().filter(|(_, _, old, new)| old != new);
+        let set = changed.map(|(field, merge, _, new)| (field, merge, Value::Int(new.cast_signed()))).collect();
+        let key = row_of(&suspect.key, self.node.region.id);
+        self.node.keep(platform::FAILURES, key, Condition::Nothing, set, vec![(FAILED, 1)], draft).await
+    }
+
+    /// Records a login or an unlocking, and clears the account's failures in all regions. Clearing names the number of
+    /// known failures, so that concurrent ones remain.
+    pub(super) async fn succeed(&self, account: &Account, draft: AuditDraft) -> ApiResult<()> {
+        let key = account_key(account.id);
+        let known = self.failures(&key)?;
+        let mut standing: Vec<_> = known.counts().filter(|(_, count)| count.standing() > 0).collect();
+        let last = standing.pop();
+        let clear = |(region, count): (RegionId, Count), draft| {
+            let set = vec![(CLEARED, Merge::Max, Value::Int(count.after_success().cleared.cast_signed()))];
+            self.node.keep(platform::FAILURES, row_of(&key, region), Condition::Nothing, set, Vec::new(), draft)
+        };
+        for one in standing {
+            clear(one, AuditDraft { action: audit::Action::LoginCounted, ..draft.clone() }).await?;
+        }
+        match last {
+            Some(last) => clear(last, draft).await,
+            None => self.node.record(TenantId::PLATFORM, draft).await,
+        }
+    }
+
+    /// Returns the failures counted under a key in all regions, as far as they are known here.
+    fn failures(&self, key: &str) -> ApiResult<Failures> {
+        let mut counts = Vec::new();
+        for region in &self.node.cluster.regions {
+            let Found { records, .. } =
+                self.node.platform_records(platform::FAILURES, &Select::Key(row_of(key, region.id)))?;
+            let Some((_, record)) = records.first() else { continue };
+            let field = |id| number(record, id).unwrap_or(0).max(0).cast_unsigned();
+            let count = Count {
+                failed: field(FAILED),
+                cleared: field(CLEARED),
+                since_ms: field(SINCE_MS),
+                last_ms: field(LAST_MS),
+            };
+            counts.push((region.id, count));
+        }
+        Ok(counts.into_iter().collect())
+    }
+
+    /// Checks the second factor of an account if it has one, and returns whether it has. A wrong code counts as a
+    /// failure.
+    pub(super) async fn second_factor(
+        &self,
+        attempt: &Attempt,
+        account: &Account,
+        code: Option<&str>,
+    ) -> ApiResult<bool> {
+        if !self.node.control().profile(account.id).has_second_factor(account) {
+            return Ok(false);
+        }
+        if let Some(code) = code.filter(|code| RecoveryCode::is_one(code)) {
+            return self.recover(attempt, account, code).await;
+        }
+        let (Some(secret), Some(code)) = (&account.totp, code) else {
+            self.record_unjudged(attempt, "second factor missing").await?;
+            let needed =
+                if account.totp.is_some() { Unauthenticated::MfaRequired } else { Unauthenticated::PasskeyRequired };
+            return Err(Problem::Unauthenticated(needed));
+        };
+        match self.use_code(account.id, secret, code, &attempt.draft).await {
+            Ok(()) => Ok(true),
+            Err(Problem::Unauthenticated(because)) => Err(self.refuse(attempt, "second factor", because).await),
+            Err(undecided) => Err(undecided),
+        }
+    }
+
+    /// Checks the second factor before a change of credentials. Without one-time codes, that of the login counts.
+    pub(super) async fn second_factor_again(
+        &self,
+        attempt: &Attempt,
+        session: &Session,
+        code: Option<&str>,
+    ) -> ApiResult<()> {
+        if session.account().totp.is_none() && session.second_factor() {
+            return Ok(());
+        }
+        self.second_factor(attempt, session.account(), code).await.map(drop)
+    }
+
+    /// Accepts a recovery code in place of a one-time code, and crosses it out.
+    async fn recover(&self, attempt: &Attempt, account: &Account, code: &str) -> ApiResult<bool> {
+        let known = self.node.control().profile(account.id);
+        let Some(slot) = known.recovery.iter().position(|one| one.is(code)) else {
+            let now_ms = self.node.world.clock.wall_ms();
+            return Err(self.refuse(attempt, "recovery code", Unauthenticated::CodeWrong { now_ms }).await);
+        };
+        let mut profile = Profile { version: known.version + 1, ..Profile::clone(&known) };
+        profile.recovery.remove(slot);
+        let left = profile.recovery.len();
+        let draft = AuditDraft {
+            resource: Some(format!("users/{}/recovery-codes", account.login)),
+            fields: vec![format!("{left} left")],
+            ..AuditDraft { action: audit::Action::LoginCode, ..attempt.draft.clone() }
+        };
+        // The stored account, which may differ from the one that stands now.
+        let stored = self.node.control().users.get(&account.id).map(|stored| Account::clone(stored));
+        let account = stored.ok_or(Problem::not_found("user"))?;
+        match self.node.propose_control(&ControlCommand::KeepUser { account, profile, draft }).await {
+            Ok(ControlOutcome::User(_)) => Ok(true),
+            Ok(_) => Err(Problem::Unauthenticated(Unauthenticated::CodeUsed)),
+            Err(failure) => Err(failed_in_control(failure)),
+        }
+    }
+
+    /// Marks a one-time code as used, so that it is accepted only once: in this region immediately, in others after
+    /// replication.
+    async fn use_code(&self, user: UserId, secret: &TotpSecret, code: &str, draft: &AuditDraft) -> ApiResult<()> {
+        let key = user.get().to_string();
+        let known = self.node.platform_records(platform::FACTORS, &Select::Key(key.clone()))?;
+        let record = known.records.first().map(|(_, record)| record);
+        let last = record.and_then(|record| number(record, STEP)).map(|step| TotpStep::new(step.cast_unsigned()));
+        let now_ms = self.node.world.clock.wall_ms();
+        let step = secret.check(code, now_ms, last).map_err(|error| {
+            Problem::Unauthenticated(match error {
+                TotpError::Wrong => Unauthenticated::CodeWrong { now_ms },
+                TotpError::Late { seconds } => Unauthenticated::CodeLate { seconds },
+                TotpError::Replayed => Unauthenticated::CodeUsed,
+            })
+        })?;
+        // If two logins use the same code at once, the precondition accepts only the first.
+        let condition = record.map_or(Condition::BeAbsent, |record| Condition::BeAt(vec![record.version()]));
+        let set = vec![(STEP, Merge::Max, Value::Int(step.get().cast_signed()))];
+        let draft = AuditDraft { action: audit::Action::LoginCode, ..draft.clone() };
+        match self.node.keep(platform::FACTORS, key, condition, set, Vec::new(), draft).await {
+            Err(Problem::Conflict { .. }) => Err(Problem::Unauthenticated(Unauthenticated::CodeUsed)),
+            done => done,
+        }
+    }
+
+    /// Checks a new password against the rules and hashes it.
+    pub(super) async fn hash_password(&self, new: NewPassword<'_>) -> ApiResult<PasswordHash> {
+        let NewPassword { given, login, at, current, earlier } = new;
+        let mut broken = password::check_policy(&given, login).err().unwrap_or_default();
+        if current == Some(given.as_str()) {
+            broken.push(password::Violation::Reused);
+        }
+        let refuse = |broken: &[password::Violation]| {
+            let violations = broken.iter().map(|rule| Violation { at: at.into(), message: rule.to_string() }).collect();
+            Problem::Invalid { violations }
+        };
+        if !broken.is_empty() {
+            return Err(refuse(&broken));
+        }
+        let (leaked, entropy) = (self.leaked.get().cloned(), Arc::clone(&self.node.world.entropy));
+        let work = move |cost| {
+            if leaked.is_some_and(|leaked| leaked.has(&given)) {
+                return Err(password::Violation::Leaked);
+            }
+            if earlier.iter().any(|hash| password::verify(&given, Some(hash), cost)) {
+                return Err(password::Violation::Reused);
+            }
+            Ok(PasswordHash::new(&given, cost, &*entropy))
+        };
+        self.hashing.slot().await?.run(work).await?.map_err(|broken| refuse(&[broken]))
+    }
+}
+
+fn account_key(user: UserId) -> String {
+    format!("account/{}", user.get())
+}
+
+/// Returns the key under which failures of a freely chosen login or address are counted.
+fn shared_row(secret: &Secret, kind: &str, chosen: &str) -> String {
+    let hash = blake3::keyed_hash(secret.as_bytes(), chosen.as_bytes());
+    let [a, b, c, d, ..] = *hash.as_bytes();
+    format!("{kind}/{:05x}", u32::from_be_bytes([a, b, c, d]) % SHARED_ROWS)
+}
+
+/// Returns the key of a region's own row.
+fn row_of(key: &str, region: RegionId) -> String {
+    format!("{key}/{}", region.get())
+}
+
+/// Returns a number from a record of the platform.
+pub(super) fn number(record: &Record, field: FieldId) -> Option<i64> {
+    match record.fields.get(&field).map(FieldState::value) {
+        Some(Value::Int(number)) => Some(number),
+        _ => None,
+    }
+}

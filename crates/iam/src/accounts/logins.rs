@@ -1,0 +1,102 @@
+//! The parts of logins and sessions that only nodes on real machines have.
+
+use super::provider::{Provider, ProviderConfig};
+use anyhow::{Context as _, ensure};
+use identity::passkey::RelyingParty;
+use replica::auth::confirmation::Honoured;
+use reqwest::Url;
+use serde::Deserialize;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+/// The checked section `[sessions]`, with the state that belongs to it.
+pub struct Logins {
+    pub(super) party: RelyingParty,
+    pub(super) providers: BTreeMap<String, Provider>,
+}
+
+impl Logins {
+    /// Checks the section. Clients reach the node at `api_port`.
+    pub fn open(config: &Sessions, api_port: u16) -> anyhow::Result<Self> {
+        let mut providers = BTreeMap::new();
+        for (name, provider) in &config.oidc {
+            providers.insert(name.clone(), Provider::open(provider).with_context(|| format!("sessions.oidc.{name}"))?);
+        }
+        Ok(Self { party: party(config, api_port)?, providers })
+    }
+}
+
+fn party(config: &Sessions, api_port: u16) -> anyhow::Result<RelyingParty> {
+    let id = config.passkey_domain.clone();
+    ensure!(
+        Url::parse(&format!("https://{id}")).is_ok_and(|url| url.domain() == Some(id.as_str())),
+        "sessions.passkey_domain = '{id}': must be a lowercase domain without scheme or port; browsers reject IP \
+         addresses"
+    );
+    for origin in &config.passkey_origins {
+        let is_within = |host: &str| host == id || host.ends_with(&format!(".{id}"));
+        let fits = |url: Url| {
+            let is_secure = url.scheme() == "https" || id == "localhost";
+            is_secure && url.origin().ascii_serialization() == *origin && url.domain().is_some_and(is_within)
+        };
+        ensure!(
+            Url::parse(origin).is_ok_and(fits),
+            "sessions.passkey_origins: '{origin}' is not https://HOST or https://HOST:PORT with a host in {id}"
+        );
+    }
+    let mut origins = config.passkey_origins.clone();
+    if origins.is_empty() {
+        origins = vec![format!("https://{id}"), format!("https://{id}:{api_port}")];
+    }
+    Ok(RelyingParty { id, origins })
+}
+
+/// Sessions and logins.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields, default, expecting = "a section: [sessions]")]
+pub struct Sessions {
+    /// The lifetime of a session in minutes.
+    pub lifetime_minutes: u32,
+    /// A list of leaked passwords that nobody may choose: a SHA-1 hash in each line, sorted, as `Pwned Passwords` has
+    /// them.
+    pub leaked_passwords: Option<PathBuf>,
+    /// The domain that passkeys are made for: WebAuthn's relying party id. A change makes all passkeys useless.
+    pub passkey_domain: String,
+    /// The origins of the pages that may use passkeys; by default the domain itself, with or without the API's port.
+    pub passkey_origins: Vec<String>,
+    /// The identity providers, by name.
+    pub oidc: BTreeMap<String, ProviderConfig>,
+    /// The sessions that this node honours while no majority of all nodes confirms its accounts.
+    pub when_cut_off: Honoured,
+}
+
+impl Default for Sessions {
+    fn default() -> Self {
+        Self {
+            lifetime_minutes: 480,
+            leaked_passwords: None,
+            passkey_domain: "localhost".into(),
+            passkey_origins: Vec::new(),
+            oidc: BTreeMap::new(),
+            when_cut_off: Honoured::default(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn passkeys_are_for_pages_of_their_domain() {
+        let fits = |domain: &str, origin: &str| {
+            let (passkey_domain, passkey_origins) = (domain.into(), vec![origin.into()]);
+            party(&Sessions { passkey_domain, passkey_origins, ..Sessions::default() }, 1).is_ok()
+        };
+        assert!(fits("example.com", "https://eu.example.com:7401"));
+        for origin in ["https://badexample.com", "http://example.com", "https://example.com/"] {
+            assert!(!fits("example.com", origin), "{origin}");
+        }
+        assert!(!fits("127.0.0.1", "https://127.0.0.1"));
+    }
+}

@@ -1,0 +1,55 @@
+//! Accounts: users, service accounts, logins, second factors, single sign-on and provisioning.
+
+mod credentials;
+pub mod hashing;
+pub mod leaked;
+pub mod logins;
+mod oidc;
+mod passkeys;
+mod provider;
+pub mod routes;
+mod scim;
+mod service_accounts;
+mod sessions;
+mod users;
+
+use crate::access::Workflow;
+use api::ApiResult;
+use hashing::Hashing;
+use identity::password::Cost;
+use leaked::Leaked;
+use logins::Logins;
+use replica::Node;
+use replica::problems::starting;
+use std::sync::{Arc, OnceLock};
+
+/// The handlers of requests for accounts and sessions.
+pub struct Accounts {
+    node: Arc<Node>,
+    workflow: Arc<Workflow>,
+    /// The lifetime of sessions.
+    session_ms: u64,
+    hashing: Hashing,
+    /// The operator's list of leaked passwords, if there is one.
+    pub leaked: OnceLock<Arc<Leaked>>,
+    /// The settings of passkeys and identity providers. Simulated nodes have none.
+    pub logins: OnceLock<Logins>,
+}
+
+impl Accounts {
+    fn logins(&self) -> ApiResult<&Logins> {
+        self.logins.get().ok_or_else(starting)
+    }
+
+    /// Creates the topic on a node.
+    pub fn new(node: Arc<Node>, workflow: Arc<Workflow>, session_ms: u64, cost: Cost) -> Self {
+        Self {
+            node,
+            workflow,
+            session_ms,
+            hashing: Hashing::new(cost),
+            leaked: Default::default(),
+            logins: Default::default(),
+        }
+    }
+}

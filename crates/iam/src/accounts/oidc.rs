@@ -1,0 +1,107 @@
+//! Logins at an identity provider. A provider opens only those accounts of its own tenant that are linked to it.
+
+use super::Accounts;
+use super::provider::Provider;
+use api::ApiResult;
+use api::problem::{Problem, Unavailable};
+use api::types::{Caller, LoggedIn, OidcLogin, OidcOptions, OidcStart};
+use identity::Account;
+use identity::challenge::Purpose;
+use identity::oidc::{self, Expected, Flow, Identified};
+use replica::problems::{RETRY_AFTER, starting};
+use std::sync::Arc;
+
+impl Accounts {
+    /// Returns the way to a provider's login page.
+    pub async fn oidc_options(&self, caller: &Caller, request: OidcStart) -> ApiResult<OidcOptions> {
+        let OidcStart { provider: name, redirect_uri } = request;
+        let provider = self.provider(&name)?;
+        if !provider.config.allows(&redirect_uri) {
+            let rule = "one of the provider's redirect_uris, or http://127.0.0.1:PORT/callback";
+            return Err(Problem::invalid("redirect_uri", rule));
+        }
+        let ticket = self.challenge(caller, Purpose::Oidc { provider: name, redirect_uri: redirect_uri.clone() })?;
+        let flow = self.flow(&ticket)?;
+        let url = provider.login_page(&flow, &redirect_uri).await.map_err(|error| failing(provider, &error))?;
+        Ok(OidcOptions { url, state: flow.state, ticket })
+    }
+
+    /// Asks the provider who has logged in, and begins a session. The implementation audits failures.
+    pub async fn oidc_login(&self, caller: &Caller, request: OidcLogin) -> ApiResult<LoggedIn> {
+        let ticket = self.node.session_keys().ok_or_else(starting)?.answered(&request.ticket, self.occasion(caller));
+        let (name, redirect_uri) = match ticket.map(|ticket| ticket.purpose) {
+            Ok(Purpose::Oidc { provider, redirect_uri }) => (provider, redirect_uri),
+            other => {
+                return Err(self.refuse_proof(caller, None, "oidc", other.err().unwrap_or("it is no ticket")).await);
+            }
+        };
+        let (provider, method) = (self.provider(&name)?, format!("oidc:{name}"));
+        let person = self.identified(provider, &redirect_uri, &request).await?;
+        let (account, person) = match person.and_then(|person| Ok((self.linked(provider, &person)?, person))) {
+            Ok(both) => both,
+            Err(why) => return Err(self.refuse_proof(caller, None, &method, why).await),
+        };
+        if account.disabled {
+            return Err(self.refuse_proof(caller, Some(&account), &method, "the account is disabled").await);
+        }
+        let draft = self.login_draft(caller, Some(&account), &method);
+        let mut second_factor = person.has_second_factor || provider.config.second_factor;
+        if !second_factor && self.node.control().profile(account.id).has_second_factor(&account) {
+            let attempt =
+                self.attempt(account.login.as_str(), Some(Arc::clone(&account)), caller.address, draft.clone())?;
+            self.unlocked(&attempt).await?;
+            second_factor = self.second_factor(&attempt, &account, request.totp.as_deref()).await?;
+        }
+        self.begin(caller, &account, second_factor, draft).await
+    }
+
+    fn provider(&self, name: &str) -> ApiResult<&Provider> {
+        self.logins()?.providers.get(name).ok_or(Problem::not_found("provider"))
+    }
+
+    fn flow(&self, ticket: &str) -> ApiResult<Flow> {
+        Ok(Flow::of(&self.node.control().keys.first().ok_or_else(starting)?.secret, ticket))
+    }
+
+    /// Asks the provider who has logged in. The inner error is the reason for a refusal.
+    async fn identified(
+        &self,
+        provider: &Provider,
+        redirect_uri: &str,
+        request: &OidcLogin,
+    ) -> ApiResult<Result<Identified, &'static str>> {
+        let (config, flow) = (&provider.config, self.flow(&request.ticket)?);
+        // One provider must never get the code of another.
+        if request.code.is_empty() || request.iss.as_ref().is_some_and(|issuer| *issuer != config.issuer) {
+            return Ok(Err("the code is not one of this provider's"));
+        }
+        let redeemed = provider.redeem(&flow, redirect_uri, &request.code).await;
+        let Some((token, keys)) = redeemed.map_err(|error| failing(provider, &error))? else {
+            return Ok(Err("the provider refuses the code: it was used, has expired, or is of another login"));
+        };
+        let expected = Expected {
+            issuer: &config.issuer,
+            client_id: &config.client_id,
+            nonce: &flow.nonce,
+            claim: &config.claim,
+            now_ms: self.node.world.clock.wall_ms(),
+        };
+        Ok(oidc::verify(&token, &keys, expected))
+    }
+
+    /// Returns the account of a person in the provider's tenant.
+    fn linked(&self, provider: &Provider, person: &Identified) -> Result<Arc<Account>, &'static str> {
+        let control = self.node.control();
+        let tenant = control.tenant(&provider.config.tenant).ok_or("the provider's tenant does not exist")?;
+        let found = control.linked(tenant.id).find(|(_, name)| person.is(name));
+        let standing = found.and_then(|(account, _)| control.standing(account.id, self.node.world.clock.wall_ms()));
+        standing.ok_or("no account has this person's sso_name: ask an administrator")
+    }
+}
+
+/// Logs why a provider fails, which strangers are not told.
+fn failing(provider: &Provider, error: &anyhow::Error) -> Problem {
+    tracing::warn!(issuer = provider.config.issuer, error = format!("{error:#}"), "an identity provider failed");
+    let detail = "the identity provider is unreachable or rejects this cluster: see the node's log";
+    Problem::unavailable(Unavailable::Provider, detail, RETRY_AFTER)
+}

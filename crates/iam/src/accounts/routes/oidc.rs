@@ -1,0 +1,42 @@
+//! Routes for logins at an identity provider.
+
+use crate::accounts::Accounts;
+use api::ApiResult;
+use api::extract::{Anyone, NoQuery, State, StrangersJson};
+use api::response::json;
+use api::types::{LoggedIn, OidcLogin, OidcOptions, OidcStart};
+use axum::response::Response;
+use http::StatusCode;
+use std::sync::Arc;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+pub(super) fn router() -> OpenApiRouter<Arc<Accounts>> {
+    OpenApiRouter::new().routes(routes!(oidc_options)).routes(routes!(oidc_login))
+}
+
+/// Get the login page of an identity provider
+#[utoipa::path(post, path = "/v1/sessions/oidc/options", tag = "sessions", request_body = OidcStart, security(()),
+    responses((status = 200, body = OidcOptions)))]
+async fn oidc_options(
+    topic: State<Accounts>,
+    Anyone(caller): Anyone,
+    _: NoQuery,
+    StrangersJson(request): StrangersJson<OidcStart>,
+) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.oidc_options(&caller, request).await?)
+}
+
+/// Start a session after a login at an identity provider
+///
+/// The account is the one of the provider's tenant whose `sso_name` the provider names.
+#[utoipa::path(post, path = "/v1/sessions/oidc", tag = "sessions", request_body = OidcLogin, security(()),
+    responses((status = 201, body = LoggedIn)))]
+async fn oidc_login(
+    topic: State<Accounts>,
+    Anyone(caller): Anyone,
+    _: NoQuery,
+    StrangersJson(request): StrangersJson<OidcLogin>,
+) -> ApiResult<Response> {
+    json(StatusCode::CREATED, &topic.oidc_login(&caller, request).await?)
+}

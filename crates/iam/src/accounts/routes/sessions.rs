@@ -1,0 +1,96 @@
+//! Routes for sessions: login, logout, the current user and their password.
+
+use crate::accounts::Accounts;
+use api::ApiResult;
+use api::extract::{Anyone, Json, NoQuery, State, StrangersJson, Who};
+use api::headers::{PREFERENCE_APPLIED, PreferDoc, wants_representation};
+use api::response::{empty, json};
+use api::types::{ChangePassword, ChangeSecondFactor, LoggedIn, Login, Me, PasswordChanged, RecoveryCodes};
+use axum::response::Response;
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
+use std::sync::Arc;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+/// A warning in a response that has no body.
+const WARNING: HeaderName = HeaderName::from_static("holdfast-warning");
+
+pub(super) fn router() -> OpenApiRouter<Arc<Accounts>> {
+    OpenApiRouter::new()
+        .routes(routes!(login))
+        .routes(routes!(logout))
+        .routes(routes!(me))
+        .routes(routes!(change_password))
+        .routes(routes!(change_second_factor))
+}
+
+/// Start a session
+///
+/// The session is valid in every region, but only from the client address that began it.
+#[utoipa::path(post, path = "/v1/sessions", tag = "sessions", request_body = Login, security(()),
+    responses((status = 201, body = LoggedIn)))]
+async fn login(
+    topic: State<Accounts>,
+    Anyone(caller): Anyone,
+    _: NoQuery,
+    StrangersJson(request): StrangersJson<Login>,
+) -> ApiResult<Response> {
+    json(StatusCode::CREATED, &topic.login(&caller, request).await?)
+}
+
+/// End the session in every region
+#[utoipa::path(delete, path = "/v1/sessions/current", tag = "sessions", security(("session" = [])),
+    responses((status = 204)))]
+async fn logout(topic: State<Accounts>, who: Who, _: NoQuery) -> ApiResult<Response> {
+    topic.logout(&who.caller, &who.session).await?;
+    Ok(empty(StatusCode::NO_CONTENT))
+}
+
+/// Get the current session and its user
+#[utoipa::path(get, path = "/v1/me", tag = "sessions", security(("session" = [])),
+    responses((status = 200, body = Me)))]
+async fn me(topic: State<Accounts>, who: Who, _: NoQuery) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.me(&who.caller, &who.session).await?)
+}
+
+/// Change the password of the current user
+///
+/// Ends all sessions of the user, including this one. A password that is similar to the current one is accepted with a
+/// warning.
+#[utoipa::path(put, path = "/v1/me/password", tag = "sessions", request_body = ChangePassword,
+    security(("session" = [])), params(PreferDoc),
+    responses((status = 200, body = PasswordChanged), (status = 204, headers(("Holdfast-Warning" = String)))))]
+async fn change_password(
+    topic: State<Accounts>,
+    who: Who,
+    _: NoQuery,
+    headers: HeaderMap,
+    request: Json<ChangePassword>,
+) -> ApiResult<Response> {
+    let changed = topic.change_password(&who.caller, &who.session, request.value).await?;
+    if wants_representation(&headers) {
+        let mut response = json(StatusCode::OK, &changed)?;
+        response.headers_mut().insert(PREFERENCE_APPLIED, HeaderValue::from_static("return=representation"));
+        return Ok(response);
+    }
+    // Clients of earlier releases expect 204.
+    let mut response = empty(StatusCode::NO_CONTENT);
+    for warning in changed.warnings.iter().filter_map(|warning| HeaderValue::from_str(warning).ok()) {
+        response.headers_mut().append(WARNING, warning);
+    }
+    Ok(response)
+}
+
+/// Enrol a second factor for the current user, or replace it
+///
+/// Logins then need a code. Ends all sessions of the user, including this one.
+#[utoipa::path(put, path = "/v1/me/second-factor", tag = "sessions", request_body = ChangeSecondFactor,
+    security(("session" = [])), responses((status = 200, body = RecoveryCodes)))]
+async fn change_second_factor(
+    topic: State<Accounts>,
+    who: Who,
+    _: NoQuery,
+    request: Json<ChangeSecondFactor>,
+) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.change_second_factor(&who.caller, &who.session, request.value).await?)
+}

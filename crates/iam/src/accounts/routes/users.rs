@@ -1,0 +1,54 @@
+//! The routes for users.
+
+use crate::accounts::Accounts;
+use api::ApiResult;
+use api::extract::{InUser, Json, NoQuery, State, Who};
+use api::openapi::parameters::UserDoc;
+use api::problem::Problem;
+use api::response::json;
+use api::types::{CreatedUser, NewUser, UserChanges, UserList};
+use axum::response::Response;
+use http::StatusCode;
+use std::sync::Arc;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+pub(super) fn router() -> OpenApiRouter<Arc<Accounts>> {
+    OpenApiRouter::new().routes(routes!(create_user, users)).routes(routes!(change_user))
+}
+
+/// Create a user
+///
+/// For roles that need a second factor, the response contains the TOTP enrolment, which is not shown again. The user
+/// must change the password at the first login.
+#[utoipa::path(post, path = "/v1/users", tag = "users", request_body = NewUser, security(("session" = [])),
+    responses((status = 201, body = CreatedUser)))]
+async fn create_user(topic: State<Accounts>, who: Who, _: NoQuery, request: Json<NewUser>) -> ApiResult<Response> {
+    json(StatusCode::CREATED, &topic.create_user(&who.caller, &who.session, request.value).await?)
+}
+
+/// Change a user
+///
+/// Ends all sessions of the user, in other regions once it has replicated. If the user gets a second factor, the
+/// response contains its TOTP enrolment, which is not shown again.
+#[utoipa::path(patch, path = "/v1/users/{login}", tag = "users", request_body = UserChanges,
+    security(("session" = [])), params(UserDoc), responses((status = 200, body = CreatedUser)))]
+async fn change_user(
+    topic: State<Accounts>,
+    who: Who,
+    InUser(login): InUser,
+    _: NoQuery,
+    request: Json<UserChanges>,
+) -> ApiResult<Response> {
+    if request.value == (UserChanges { change: request.value.change.clone(), ..UserChanges::default() }) {
+        return Err(Problem::invalid("body", "nothing to change"));
+    }
+    json(StatusCode::OK, &topic.change_user(&who.caller, &who.session, &login, request.value).await?)
+}
+
+/// List the users that the session may see
+#[utoipa::path(get, path = "/v1/users", tag = "users", security(("session" = [])),
+    responses((status = 200, body = UserList)))]
+async fn users(topic: State<Accounts>, who: Who, _: NoQuery) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.users(&who.caller, &who.session).await?)
+}

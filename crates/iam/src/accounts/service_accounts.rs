@@ -1,0 +1,243 @@
+//! Requests on service accounts: accounts of application services, with secrets instead of a password.
+
+use super::Accounts;
+use crate::view::{parse_grants, user_view};
+use api::ApiResult;
+use api::problem::Problem;
+use api::types::{
+    Caller, Grant as GrantView, NewProgram, NewSecret, ProgramChanges, ProgramList, ProgramView, UserView,
+};
+use identity::password::PasswordHash;
+use identity::service_account::{self, LIFETIME_MS_MAX, NETWORKS_MAX, Network, ServiceAccount};
+use identity::{Account, Action, Grant, Login, Profile, Role, Session};
+use machine::control::{Control, ControlCommand, ControlOutcome};
+use machine::draft::AuditDraft;
+use model::{TenantId, UserId};
+use replica::audit_log::record::described;
+use replica::auth::authorize::ABSENT;
+use replica::auth::session::owner_of;
+use replica::problems::{failed_in_control, starting};
+use std::sync::Arc;
+
+impl Accounts {
+    /// Creates a service account with its first secret.
+    pub async fn create_service_account(
+        &self,
+        caller: &Caller,
+        session: &Session,
+        request: NewProgram,
+    ) -> ApiResult<NewSecret> {
+        let control = self.node.control();
+        let tenant = match &request.tenant {
+            None => Some(TenantId::PLATFORM),
+            Some(name) => control.tenant(name).map(|tenant| tenant.id),
+        };
+        let resource = format!("programs/{}", request.name);
+        self.node.permit(caller, session, Action::UserManage, tenant.unwrap_or(ABSENT), &resource).await?;
+        let tenant = tenant.ok_or(Problem::not_found("tenant"))?;
+        self.node.require_upgraded()?;
+        let login = Login::parse(&request.name).map_err(|error| Problem::invalid("name", error.to_string()))?;
+        let owner = request.owner.as_deref().unwrap_or(session.account().login.as_str());
+        let mut program = ServiceAccount {
+            owner: self.owner(session, tenant, owner)?,
+            expires_ms: self.service_account_expiry(request.expires_ms)?,
+            networks: networks(&request.networks)?,
+            secrets: Vec::new(),
+        };
+        let secret = program.rotate(&login, self.node.world.clock.wall_ms(), &*self.node.world.entropy);
+        let account = Account {
+            id: UserId::new(0),
+            login,
+            person: request.name.clone(),
+            tenant,
+            grants: self.service_account_grants(tenant, &request.grants)?,
+            password: PasswordHash::none(),
+            totp: None,
+            totp_last: None,
+            must_change: false,
+            disabled: false,
+            epoch: 1,
+        };
+        let values = serde_json::json!({"owner": owner, "tenant": request.tenant, "grants": request.grants,
+            "expires_ms": program.expires_ms, "networks": request.networks});
+        let draft = described(self.node.draft(caller, session, audit::Action::ProgramCreate), resource, &values);
+        let profile = Profile { program: Some(program), ..Profile::default() };
+        self.node.command(&ControlCommand::KeepUser { account, profile, draft }, "user or program").await?;
+        self.shown_secret(&request.name, secret)
+    }
+
+    /// Lists the service accounts that the session may manage.
+    pub async fn service_accounts(&self, caller: &Caller, session: &Session) -> ApiResult<ProgramList> {
+        let (control, capability) = (self.node.control(), self.node.capability(session));
+        let seen = |account: &&Arc<Account>| {
+            capability.permits(Action::UserManage, account.tenant).is_ok()
+                || owner_of(&control, account) == Some(session.user())
+        };
+        let mut programs: Vec<_> = control
+            .users
+            .values()
+            .filter(seen)
+            .filter_map(|account| self.service_account_view(&control, account))
+            .collect();
+        programs.sort_by(|one, other| one.name.cmp(&other.name));
+        self.node.viewed(caller, session, "programs").await?;
+        Ok(ProgramList { programs })
+    }
+
+    pub async fn change_service_account(
+        &self,
+        caller: &Caller,
+        session: &Session,
+        name: &str,
+        changes: ProgramChanges,
+    ) -> ApiResult<ProgramView> {
+        let control = self.node.control();
+        let found = control.user(name).filter(|account| owner_of(&control, account).is_some());
+        let resource = format!("programs/{name}");
+        let tenant = found.map_or(TenantId::PLATFORM, |account| account.tenant);
+        self.node.permit(caller, session, Action::UserManage, tenant, &resource).await?;
+        let known = found.ok_or(Problem::not_found("program"))?;
+        let mut profile = next_profile(&control, known.id);
+        let program = profile.program.as_mut().ok_or(Problem::not_found("program"))?;
+        let values = serde_json::json!(changes);
+        if let Some(owner) = &changes.owner {
+            program.owner = self.owner(session, tenant, owner)?;
+        }
+        if changes.expires_ms.is_some() {
+            program.expires_ms = self.service_account_expiry(changes.expires_ms)?;
+        }
+        if let Some(named) = &changes.networks {
+            program.networks = networks(named)?;
+        }
+        let mut account = Account::clone(known);
+        if let Some(grants) = &changes.grants {
+            account.grants = self.service_account_grants(tenant, grants)?;
+        }
+        account.disabled = changes.disabled.unwrap_or(account.disabled);
+        account.epoch += u32::from(account != **known);
+        let draft = described(self.node.draft(caller, session, audit::Action::ProgramUpdate), resource, &values);
+        self.store_service_account(account, profile, draft).await?;
+        let control = self.node.control();
+        let changed = control.user(name).and_then(|account| self.service_account_view(&control, account));
+        changed.ok_or_else(starting)
+    }
+
+    /// Gives a service account its next secret. Service accounts may do so for themselves, and owners for theirs.
+    pub async fn rotate_secret(&self, caller: &Caller, session: &Session, name: &str) -> ApiResult<NewSecret> {
+        let control = self.node.control();
+        let found = control.user(name).filter(|account| owner_of(&control, account).is_some());
+        let resource = format!("programs/{name}");
+        let is_own = found
+            .is_some_and(|account| account.id == session.user() || owner_of(&control, account) == Some(session.user()));
+        if !is_own || session.account().must_change {
+            let tenant = found.map_or(TenantId::PLATFORM, |account| account.tenant);
+            self.node.permit(caller, session, Action::UserManage, tenant, &resource).await?;
+        }
+        let draft =
+            AuditDraft { resource: Some(resource), ..self.node.draft(caller, session, audit::Action::ProgramSecret) };
+        self.next_secret(name, draft).await
+    }
+
+    async fn next_secret(&self, name: &str, draft: AuditDraft) -> ApiResult<NewSecret> {
+        let control = self.node.control();
+        let account = control.user(name).ok_or(Problem::not_found("program"))?;
+        let mut profile = next_profile(&control, account.id);
+        let program = profile.program.as_mut().ok_or(Problem::not_found("program"))?;
+        let now_ms = self.node.world.clock.wall_ms();
+        if program.expires_ms <= now_ms {
+            return Err(Problem::conflict("the service account has expired: change expires_ms first"));
+        }
+        let secret = program.rotate(&account.login, now_ms, &*self.node.world.entropy);
+        self.store_service_account(Account::clone(account), profile, draft).await?;
+        self.shown_secret(name, secret)
+    }
+
+    fn shown_secret(&self, name: &str, secret: String) -> ApiResult<NewSecret> {
+        let control = self.node.control();
+        let view = control.user(name).and_then(|account| self.service_account_view(&control, account));
+        Ok(NewSecret { program: view.ok_or_else(starting)?, secret })
+    }
+
+    async fn store_service_account(&self, account: Account, profile: Profile, draft: AuditDraft) -> ApiResult<()> {
+        match self.node.propose_control(&ControlCommand::KeepUser { account, profile, draft }).await {
+            Ok(ControlOutcome::User(_)) => Ok(()),
+            Ok(_) => Err(Problem::conflict("the service account was changed concurrently: read it again and retry")),
+            Err(failure) => Err(failed_in_control(failure)),
+        }
+    }
+
+    /// Returns the person who is responsible for a service account: of its tenant, or the administrator who creates it.
+    fn owner(&self, session: &Session, tenant: TenantId, login: &str) -> ApiResult<UserId> {
+        let control = self.node.control();
+        let is_person = |account: &&Arc<Account>| {
+            let is_near = account.tenant == tenant || account.id == session.user();
+            is_near && !account.disabled && control.profile(account.id).program.is_none()
+        };
+        let found = control.user(login).filter(is_person);
+        found.map(|account| account.id).ok_or_else(|| Problem::invalid("owner", "no such person in the tenant"))
+    }
+
+    fn service_account_expiry(&self, asked_ms: Option<u64>) -> ApiResult<u64> {
+        let now_ms = self.node.world.clock.wall_ms();
+        let latest_ms = now_ms + LIFETIME_MS_MAX;
+        let end_ms = asked_ms.unwrap_or(latest_ms);
+        if (now_ms..=latest_ms).contains(&end_ms) {
+            return Ok(end_ms);
+        }
+        Err(Problem::invalid("expires_ms", "in the future, and at most a year from now"))
+    }
+
+    /// Returns the roles of a service account. Those for records name the tables that the service account needs.
+    fn service_account_grants(&self, tenant: TenantId, grants: &[GrantView]) -> ApiResult<Vec<Grant>> {
+        let grants = parse_grants(&self.node, tenant, grants)?;
+        if grants.is_empty() {
+            return Err(Problem::invalid("grants", "at least one, with the tables that the account needs"));
+        }
+        for (index, grant) in grants.iter().enumerate() {
+            if !grant.role.is_for_programs() {
+                let message = format!("'{}' cannot be granted to a service account", grant.role);
+                return Err(Problem::invalid(format!("grants[{index}].role"), message));
+            }
+            if matches!(grant.role, Role::Agent | Role::Reader) && grant.tables.is_none() {
+                return Err(Problem::invalid(format!("grants[{index}].tables"), "name the tables that it needs"));
+            }
+        }
+        Ok(grants)
+    }
+
+    fn service_account_view(&self, control: &Control, account: &Account) -> Option<ProgramView> {
+        let profile = control.profile(account.id);
+        let program = profile.program.as_ref()?;
+        let UserView { login, tenant, grants, disabled, .. } = user_view(&self.node, account);
+        let owner = control.users.get(&program.owner);
+        Some(ProgramView {
+            name: login,
+            tenant,
+            owner: owner.map(|owner| owner.login.as_str().to_owned()).unwrap_or_default(),
+            owner_disabled: owner.is_none_or(|owner| owner.disabled),
+            grants,
+            expires_ms: program.expires_ms,
+            secret_expires_ms: program.secrets.first().map_or(0, |secret| secret.expires_ms),
+            networks: program.networks.iter().map(ToString::to_string).collect(),
+            disabled,
+        })
+    }
+}
+
+/// Returns a copy of a profile with the version that its next change needs.
+pub(super) fn next_profile(control: &Control, user: UserId) -> Profile {
+    let known = control.profile(user);
+    Profile { version: known.version + 1, ..Profile::clone(&known) }
+}
+
+fn networks(named: &[String]) -> ApiResult<Vec<Network>> {
+    if named.len() > NETWORKS_MAX {
+        return Err(Problem::invalid("networks", format!("at most {NETWORKS_MAX}")));
+    }
+    let parse = |(index, network): (usize, &String)| {
+        network.parse().map_err(|error: service_account::NotANetwork| {
+            Problem::invalid(format!("networks[{index}]"), error.to_string())
+        })
+    };
+    named.iter().enumerate().map(parse).collect()
+}

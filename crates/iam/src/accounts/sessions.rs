@@ -1,0 +1,210 @@
+//! Login and logout, and requests on the current user: description, password and second factor.
+
+use super::Accounts;
+use super::credentials::NewPassword;
+use crate::view::user_view;
+use api::ApiResult;
+use api::problem::{Problem, Unauthenticated};
+use api::types::{Caller, ChangePassword, ChangeSecondFactor, LoggedIn, Login, Me, PasswordChanged, RecoveryCodes};
+use identity::password::is_like;
+use identity::totp::TotpSecret;
+use identity::{Account, Profile, RecoveryCode, Session};
+use machine::command::Condition;
+use machine::control::{ControlCommand, ControlOutcome, platform};
+use machine::draft::AuditDraft;
+use model::{FieldId, Merge, TenantId, Value};
+use replica::auth::confirmation::Honoured;
+use replica::auth::session::{cut_off, owner_of};
+use replica::problems::{failed_in_control, starting};
+use std::sync::Arc;
+
+/// The only field of the table of revoked sessions.
+const UNTIL_MS: FieldId = FieldId::new(1);
+/// The warning about a new password that differs little from the one before.
+const SIMILAR: &str = "the new password is too similar to the current one";
+
+fn changed_meanwhile() -> Problem {
+    Problem::conflict("the account was changed concurrently: log in again")
+}
+
+impl Accounts {
+    /// Begins a session that is bound to `caller.address`. The implementation audits failures. Refuses attempts during
+    /// a lockout.
+    pub async fn login(&self, caller: &Caller, request: Login) -> ApiResult<LoggedIn> {
+        let control = self.node.control();
+        let account = control.user(&request.login);
+        let account = account.and_then(|account| control.standing(account.id, self.node.world.clock.wall_ms()));
+        // Service accounts have no password: their names are answered like unknown ones.
+        let account = account.filter(|account| owner_of(&control, account).is_none());
+        let draft = AuditDraft {
+            user: Some(request.login.chars().take(model::limit::NAME_BYTES_MAX).collect()),
+            ..self.login_draft(caller, account.as_deref(), "password")
+        };
+        let attempt = self.attempt(&request.login, account.clone(), caller.address, draft.clone())?;
+        let is_right = self.is_password(&attempt, request.password).await?;
+        let is_disabled = account.as_ref().is_some_and(|account| account.disabled);
+        let Some(account) = account.filter(|_| is_right && !is_disabled) else {
+            let why = if is_disabled { "account disabled" } else { "credentials" };
+            return Err(self.refuse(&attempt, why, Unauthenticated::CredentialsRefused).await);
+        };
+        let second_factor = self.second_factor(&attempt, &account, request.totp.as_deref()).await?;
+        self.begin(caller, &account, second_factor, draft).await
+    }
+
+    /// Ends the session: on this node immediately, elsewhere after replication.
+    pub async fn logout(&self, caller: &Caller, session: &Session) -> ApiResult<()> {
+        let set = vec![(UNTIL_MS, Merge::Max, Value::Int(session.expires_ms().cast_signed()))];
+        let draft = self.node.draft(caller, session, audit::Action::Logout);
+        self.node
+            .keep(platform::REVOCATIONS, session.id().to_string(), Condition::Nothing, set, Vec::new(), draft)
+            .await
+    }
+
+    /// Changes the password of the session's own user. Earlier sessions become void.
+    pub async fn change_password(
+        &self,
+        caller: &Caller,
+        session: &Session,
+        request: ChangePassword,
+    ) -> ApiResult<PasswordChanged> {
+        let account = Arc::clone(session.account());
+        let login = account.login.as_str();
+        let draft = self.node.draft(caller, session, audit::Action::PasswordChange);
+        // Count failures here too, so that a stolen token cannot be used to guess the password.
+        let attempt = self.attempt(login, Some(Arc::clone(&account)), caller.address, draft.clone())?;
+        if !self.is_password(&attempt, request.current.clone()).await? {
+            return Err(self.refuse(&attempt, "credentials", Unauthenticated::CredentialsRefused).await);
+        }
+        // Check the new password before the one-time code, which can be used only once.
+        let earlier = self.node.control().profile(account.id).earlier.clone();
+        let warnings = Vec::from_iter(is_like(&request.new, &request.current).then(|| SIMILAR.to_owned()));
+        let current = Some(&*request.current);
+        let new = NewPassword { given: request.new, login, at: "new", current, earlier };
+        let password = self.hash_password(new).await?;
+        self.second_factor_again(&attempt, session, request.totp.as_deref()).await?;
+        let changed = Account { password, must_change: false, ..self.next_account(session)? };
+        self.keep_own(&ControlCommand::UpdateUser { account: changed, draft }).await?;
+        Ok(PasswordChanged { warnings })
+    }
+
+    /// Enrols a second factor for the session's own user, or replaces it. Earlier sessions become void.
+    pub async fn change_second_factor(
+        &self,
+        caller: &Caller,
+        session: &Session,
+        request: ChangeSecondFactor,
+    ) -> ApiResult<RecoveryCodes> {
+        self.node.require_upgraded()?;
+        let account = Arc::clone(session.account());
+        let draft = self.node.draft(caller, session, audit::Action::FactorChange);
+        let attempt =
+            self.attempt(account.login.as_str(), Some(Arc::clone(&account)), caller.address, draft.clone())?;
+        if account.password.is_none() {
+            self.may_change_factors(caller, session).await?;
+            self.unlocked(&attempt).await?;
+        } else if !self.is_password(&attempt, request.current).await? {
+            return Err(self.refuse(&attempt, "credentials", Unauthenticated::CredentialsRefused).await);
+        }
+        let secret = TotpSecret::from_base32(&request.secret);
+        let secret = secret.ok_or_else(|| Problem::invalid("secret", "20 random bytes in base32"))?;
+        let is_shown = secret.check(&request.code, self.node.world.clock.wall_ms(), None);
+        is_shown.map_err(|error| Problem::invalid("code", format!("{error}; it must be one of the new secret")))?;
+        self.second_factor_again(&attempt, session, request.totp.as_deref()).await?;
+        let (recovery_codes, recovery) = RecoveryCode::draw(&*self.node.world.entropy);
+        let known = self.node.control().profile(account.id);
+        let profile = Profile { version: known.version + 1, recovery, ..Profile::clone(&known) };
+        let changed = Account { totp: Some(secret), ..self.next_account(session)? };
+        self.keep_own(&ControlCommand::KeepUser { account: changed, profile, draft }).await?;
+        Ok(RecoveryCodes { recovery_codes })
+    }
+
+    /// Describes the session and its user.
+    pub async fn me(&self, caller: &Caller, session: &Session) -> ApiResult<Me> {
+        Ok(Me {
+            user: user_view(&self.node, session.account()),
+            address: caller.address.to_canonical().to_string(),
+            expires_ms: session.expires_ms(),
+            must_change_password: session.account().must_change,
+            access_waiting: self.workflow.waiting_for(session),
+            permissions: self.node.permissions(session),
+        })
+    }
+
+    /// Creates the audit draft of a login that has not succeeded yet.
+    pub(super) fn login_draft(&self, caller: &Caller, account: Option<&Account>, method: &str) -> AuditDraft {
+        AuditDraft {
+            user: account.map(|account| account.login.as_str().to_owned()),
+            address: Some(caller.address.to_canonical().to_string()),
+            request_id: Some(format!("{:032x}", caller.request)),
+            tenant: account.and_then(|account| self.node.tenant_name(account.tenant)),
+            fields: vec![method.to_owned()],
+            node: self.node.local.id,
+            ..AuditDraft::new(audit::Action::LoginFailed)
+        }
+    }
+
+    /// Audits a refused login whose proof cannot be guessed, and so counts for no lockout.
+    pub(super) async fn refuse_proof(
+        &self,
+        caller: &Caller,
+        account: Option<&Account>,
+        method: &str,
+        why: &'static str,
+    ) -> Problem {
+        let draft = AuditDraft { refused: Some(why.into()), ..self.login_draft(caller, account, method) };
+        match self
+            .node
+            .record_refusal(TenantId::PLATFORM, caller.address, account.map(|account| account.id), draft)
+            .await
+        {
+            Ok(()) => Problem::Unauthenticated(Unauthenticated::ProofRefused(why)),
+            Err(unrecorded) => unrecorded,
+        }
+    }
+
+    /// Returns the session's stored account for its next epoch, which ends all its sessions.
+    pub(super) fn next_account(&self, session: &Session) -> ApiResult<Account> {
+        self.stored_account(session).map(|stored| Account { epoch: stored.epoch + 1, ..stored })
+    }
+
+    /// Returns the session's own account as it is stored. The one of the session may differ from it, because it says
+    /// what stands now.
+    pub(super) fn stored_account(&self, session: &Session) -> ApiResult<Account> {
+        let control = self.node.control();
+        let standing = control.standing(session.user(), self.node.world.clock.wall_ms());
+        let is_same = standing.is_some_and(|standing| standing.epoch == session.account().epoch);
+        let stored = control.users.get(&session.user()).filter(|_| is_same).ok_or_else(changed_meanwhile)?;
+        Ok(Account::clone(stored))
+    }
+
+    pub(super) async fn keep_own(&self, command: &ControlCommand) -> ApiResult<()> {
+        match self.node.propose_control(command).await.map_err(failed_in_control)? {
+            ControlOutcome::User(_) => Ok(()),
+            _ => Err(changed_meanwhile()),
+        }
+    }
+
+    pub(super) async fn begin(
+        &self,
+        caller: &Caller,
+        account: &Arc<Account>,
+        second_factor: bool,
+        draft: AuditDraft,
+    ) -> ApiResult<LoggedIn> {
+        let keys = self.node.session_keys().ok_or_else(starting)?;
+        let now_ms = self.node.world.clock.wall_ms();
+        if self.node.honoured() == Honoured::None {
+            return Err(self.node.refuse_unconfirmed(caller, account, draft, cut_off()).await);
+        }
+        let id = identity::session::draw_id(self.node.region.id, &*self.node.world.entropy);
+        let issued = keys.issue(account, caller.address, second_factor, now_ms, self.session_ms, id);
+        self.succeed(account, AuditDraft { action: audit::Action::Login, session: Some(issued.session), ..draft })
+            .await?;
+        Ok(LoggedIn {
+            token: issued.token,
+            expires_ms: issued.expires_ms,
+            must_change_password: account.must_change,
+            user: user_view(&self.node, account),
+        })
+    }
+}

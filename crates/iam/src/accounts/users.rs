@@ -1,0 +1,230 @@
+//! Requests by administrators to create, list and change users.
+
+use super::Accounts;
+use super::credentials::NewPassword;
+use crate::view::{parse_grants, user_view};
+use api::ApiResult;
+use api::problem::Problem;
+use api::types::{Caller, CreatedUser, NewUser, UserChanges, UserList};
+use identity::account::PERSON_BYTES_MAX;
+use identity::password::{self, PasswordHash};
+use identity::profile::{NAME_BYTES_MAX, is_email, is_name};
+use identity::role::GRANTS_MAX;
+use identity::totp::TotpSecret;
+use identity::{Account, AccountError, Action, Login, Profile, Session};
+use machine::control::{ControlCommand, ControlOutcome};
+use machine::draft::AuditDraft;
+use model::{TenantId, UserId};
+use replica::audit_log::record::described;
+use replica::auth::authorize::ABSENT;
+use replica::auth::session::owner_of;
+use replica::problems::failed_in_control;
+use std::sync::Arc;
+
+/// The size limit of a change request's name, in bytes.
+const CHANGE_BYTES_MAX: usize = 64;
+
+impl Accounts {
+    /// Changes an account, and ends all its sessions.
+    pub async fn change_user(
+        &self,
+        caller: &Caller,
+        session: &Session,
+        login: &str,
+        changes: UserChanges,
+    ) -> ApiResult<CreatedUser> {
+        let control = self.node.control();
+        let found = control.user(login).filter(|account| owner_of(&control, account).is_none()).cloned();
+        let resource = format!("users/{}", login.chars().take(model::limit::NAME_BYTES_MAX).collect::<String>());
+        let tenant = found.as_ref().map_or(TenantId::PLATFORM, |account| account.tenant);
+        self.node.permit(caller, session, Action::UserManage, tenant, &resource).await?;
+        check(login, &changes)?;
+        let known = found.ok_or(Problem::not_found("user"))?;
+        let before = control.profile(known.id);
+        if before.has_left {
+            return Err(Problem::conflict("a leaver's account is permanently closed: create a new one"));
+        }
+        let is_grave = changes.disabled.is_some() || changes.grants.is_some() || changes.sso_name.is_some();
+        if known.id == session.user() && (is_grave || changes.left || changes.unlock) {
+            return Err(Problem::conflict(
+                "you cannot disable, unlock or link your own account, or grant it roles: ask another administrator",
+            ));
+        }
+        let action = match changes.disabled {
+            _ if changes.left => audit::Action::UserDelete,
+            Some(true) => audit::Action::UserDisable,
+            Some(false) if known.disabled => audit::Action::UserEnable,
+            _ => audit::Action::UserUpdate,
+        };
+        let values = serde_json::json!({"person": changes.person, "grants": changes.grants, "disabled": changes.disabled,
+            "password": changes.password.as_ref().map(|_| "replaced"), "new_second_factor": changes.new_second_factor,
+            "email": changes.email, "sso_name": changes.sso_name});
+        let resource = match &changes.change {
+            Some(change) => format!("changes/{}/{resource}", crate::accounts::users::change_name(change)?),
+            None => resource,
+        };
+        let draft = described(self.node.draft(caller, session, action), resource, &values);
+        let unlock = AuditDraft { action: audit::Action::UserUnlock, values: None, ..draft.clone() };
+        let (account, profile) =
+            if changes.left { before.left(&known) } else { self.changed_user(&known, &before, &changes).await? };
+        let command = if changes.left || changes.email.is_some() || changes.sso_name.is_some() {
+            self.node.require_upgraded()?;
+            ControlCommand::KeepUser { account: account.clone(), profile, draft }
+        } else {
+            ControlCommand::UpdateUser { account: account.clone(), draft }
+        };
+        self.keep_user(&command).await?;
+        if changes.unlock {
+            self.succeed(&account, unlock).await?;
+        }
+        let secret = account.totp.as_ref().filter(|_| account.totp != known.totp);
+        let totp_uri = secret.map(|secret| secret.uri(login, &format!("Holdfast {}", self.node.cluster.name)));
+        Ok(CreatedUser { user: user_view(&self.node, &account), totp_uri })
+    }
+
+    /// Proposes the change of somebody's account.
+    async fn keep_user(&self, command: &ControlCommand) -> ApiResult<()> {
+        match self.node.propose_control(command).await.map_err(failed_in_control)? {
+            ControlOutcome::User(_) => Ok(()),
+            ControlOutcome::Invalid(reason) => Err(Problem::conflict(reason)),
+            _ => Err(Problem::conflict("the account was changed concurrently: read it again and retry")),
+        }
+    }
+
+    /// Returns an account and its profile after changes.
+    async fn changed_user(
+        &self,
+        known: &Account,
+        before: &Profile,
+        changes: &UserChanges,
+    ) -> ApiResult<(Account, Profile)> {
+        let changed =
+            |new: &Option<String>, old: &Option<String>| new.clone().or(old.clone()).filter(|text| !text.is_empty());
+        let (email, sso_name) = (changed(&changes.email, &before.email), changed(&changes.sso_name, &before.sso_name));
+        let mut account = Account { epoch: known.epoch + 1, ..known.clone() };
+        account.person = changes.person.clone().unwrap_or(account.person);
+        account.disabled = changes.disabled.unwrap_or(account.disabled);
+        if let Some(grants) = &changes.grants {
+            account.grants = parse_grants(&self.node, known.tenant, grants)?;
+        }
+        if let Some(password) = changes.password.clone() {
+            account.password = self.hash_password(NewPassword::given(password, known.login.as_str())).await?;
+            account.must_change = true;
+        } else if sso_name.is_some() && before.sso_name.is_none() {
+            // A password would let in people whom the provider keeps out.
+            (account.password, account.must_change) = (PasswordHash::none(), false);
+        }
+        let lacks_code = account.needs_second_factor() && !before.has_second_factor(known) && sso_name.is_none();
+        if changes.new_second_factor || lacks_code {
+            account.totp = Some(TotpSecret::generate(&*self.node.world.entropy));
+        }
+        account.check().map_err(|error| {
+            let at = if error == AccountError::Person { "person" } else { "grants" };
+            Problem::invalid(at, error.to_string())
+        })?;
+        let profile = Profile { email, sso_name, ..before.after(known, &account, self.node.world.clock.wall_ms()) };
+        Ok((account, profile))
+    }
+
+    /// Creates a user. For roles that need a second factor, the response contains the TOTP enrolment; it is never shown
+    /// again.
+    pub async fn create_user(&self, caller: &Caller, session: &Session, request: NewUser) -> ApiResult<CreatedUser> {
+        let tenant = match &request.tenant {
+            None => Some(TenantId::PLATFORM),
+            Some(name) => self.node.control().tenant(name).map(|tenant| tenant.id),
+        };
+        let resource = format!("users/{}", request.login);
+        self.node.permit(caller, session, Action::UserManage, tenant.unwrap_or(ABSENT), &resource).await?;
+        let tenant = tenant.ok_or(Problem::not_found("tenant"))?;
+        let resource = match &request.change {
+            Some(change) => format!("changes/{}/{resource}", change_name(change)?),
+            None => resource,
+        };
+        let login = Login::parse(&request.login).map_err(|error| Problem::invalid("login", error.to_string()))?;
+        let grants = parse_grants(&self.node, tenant, &request.grants)?;
+        if grants.is_empty() {
+            self.node.require_upgraded()?;
+        }
+        let values = serde_json::json!({"person": request.person, "tenant": request.tenant, "grants": request.grants});
+        let password = self.hash_password(NewPassword::given(request.password, login.as_str())).await?;
+        let needs_code = grants.iter().any(|grant| grant.role.needs_second_factor());
+        let totp = needs_code.then(|| TotpSecret::generate(&*self.node.world.entropy));
+        let totp_uri =
+            totp.as_ref().map(|secret| secret.uri(login.as_str(), &format!("Holdfast {}", self.node.cluster.name)));
+        let account = Account {
+            id: UserId::new(0),
+            login,
+            person: request.person,
+            tenant,
+            grants,
+            password,
+            totp,
+            totp_last: None,
+            must_change: true,
+            disabled: false,
+            epoch: 1,
+        };
+        account.check().map_err(|error| {
+            let at = if error == AccountError::Person { "person" } else { "grants" };
+            Problem::invalid(at, error.to_string())
+        })?;
+        let draft = described(self.node.draft(caller, session, audit::Action::UserCreate), resource, &values);
+        self.node.command(&ControlCommand::CreateUser { account: account.clone(), draft }, "user").await?;
+        Ok(CreatedUser { user: user_view(&self.node, &account), totp_uri })
+    }
+
+    /// Lists the users that the session may see, by login.
+    pub async fn users(&self, caller: &Caller, session: &Session) -> ApiResult<UserList> {
+        let capability = self.node.capability(session);
+        let control = self.node.control();
+        let seen = |account: &&Arc<Account>| {
+            !control.is_deleted(account.tenant)
+                && capability.permits(Action::UserManage, account.tenant).is_ok()
+                && owner_of(&control, account).is_none()
+        };
+        let mut users: Vec<_> =
+            control.users.values().filter(seen).map(|account| user_view(&self.node, account)).collect();
+        users.sort_by(|one, other| one.login.cmp(&other.login));
+        self.node.viewed(caller, session, "users").await?;
+        Ok(UserList { users })
+    }
+}
+
+/// Checks everything that does not depend on the account.
+fn check(login: &str, changes: &UserChanges) -> ApiResult<()> {
+    if changes.person.as_ref().is_some_and(|person| !(1..=PERSON_BYTES_MAX).contains(&person.len())) {
+        return Err(Problem::invalid("person", format!("1 to {PERSON_BYTES_MAX} bytes")));
+    }
+    if changes.grants.as_ref().is_some_and(|grants| grants.len() > GRANTS_MAX) {
+        return Err(Problem::invalid("grants", format!("at most {GRANTS_MAX}")));
+    }
+    if changes.email.as_ref().is_some_and(|email| !email.is_empty() && !is_email(email)) {
+        return Err(Problem::invalid("email", "an address such as carol@example.org, or nothing"));
+    }
+    if changes.sso_name.as_ref().is_some_and(|name| !name.is_empty() && (name.trim() != name || !is_name(name))) {
+        return Err(Problem::invalid(
+            "sso_name",
+            format!("at most {NAME_BYTES_MAX} bytes on one line, without spaces around"),
+        ));
+    }
+    if let Some(change) = &changes.change {
+        crate::accounts::users::change_name(change)?;
+    }
+    let broken = changes.password.as_ref().and_then(|password| password::check_policy(password, login).err());
+    match broken.into_iter().flatten().next() {
+        Some(rule) => Err(Problem::invalid("password", rule.to_string())),
+        None => Ok(()),
+    }
+}
+
+/// Checks the name of a change request, which becomes part of a resource name.
+fn change_name(name: &str) -> ApiResult<&str> {
+    let fits = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.');
+    if (1..=CHANGE_BYTES_MAX).contains(&name.len()) && name.bytes().all(fits) {
+        return Ok(name);
+    }
+    Err(Problem::invalid(
+        "change",
+        format!("letters, digits, -, _ and ., at most {CHANGE_BYTES_MAX}, such as CHG-1042"),
+    ))
+}

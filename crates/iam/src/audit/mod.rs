@@ -1,0 +1,30 @@
+//! Reading and verifying the audit log. It is written by `machine` and `replica::audit_log`.
+
+pub(crate) mod read;
+pub(crate) mod reader;
+pub mod routes;
+mod verification;
+pub mod verify;
+
+use replica::Node;
+use std::sync::Arc;
+use tokio::sync::Semaphore;
+use verify::Verifier;
+
+/// The number of pages that are built at once. Each keeps a processor busy for a while.
+const PAGES_MAX: usize = 2;
+
+/// The handlers of requests for the audit log.
+pub struct Auditor {
+    node: Arc<Node>,
+    /// The permits for building pages.
+    pub(crate) pages: Arc<Semaphore>,
+    verifier: Verifier,
+}
+
+impl Auditor {
+    /// Creates the topic on a node.
+    pub fn new(node: Arc<Node>) -> Self {
+        Self { node, pages: Arc::new(Semaphore::new(PAGES_MAX)), verifier: Default::default() }
+    }
+}

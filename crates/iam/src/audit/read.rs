@@ -1,0 +1,392 @@
+//! Requests for the audit log: entries, tiles and checkpoints.
+
+use super::Auditor;
+use super::reader::LogReader;
+use api::ApiResult;
+use api::problem::Problem;
+use api::types::{AuditEntry, AuditFilter, AuditList, AuditLogView, AuditLogs, AuditProof, Caller, LogFile};
+use audit::checkpoint::NoteSigner;
+use audit::{AuditEvent, Hash, proof, tile};
+use bytes::Bytes;
+use identity::{Action, Session};
+use machine::log_writer::first_entry;
+use machine::page::PAGE_BYTES;
+use model::{GroupId, TenantId};
+use replica::audit_log::reads;
+use replica::auth::authorize::ABSENT;
+use replica::problems::internal;
+use replica::wait::aside;
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+use storage::StateStore;
+
+/// The highest number of entries examined for one page, so that filters without matches end too.
+const LOOKED_AT_MAX: usize = 20_000;
+/// The size in bytes of values that count as one more examined entry.
+const LOOKED_AT_BYTES: usize = 1024;
+/// The time that a page waits for the entries of reads that this node has just answered.
+const VIEWS_WAIT: Duration = Duration::from_secs(1);
+/// The number of entries read at once from each log.
+const CHUNK: u64 = 64;
+
+impl Auditor {
+    /// Lists entries of the audit log, newest first. `filter.page.after` is the `next` of the previous page.
+    pub async fn audit_entries(
+        &self,
+        caller: &Caller,
+        session: &Session,
+        filter: &AuditFilter,
+    ) -> ApiResult<AuditList> {
+        let own = self.may_audit(caller, session, "audit").await?;
+        let sight = self.sight(session);
+        if own.is_some() && filter.tenant.is_some() && filter.tenant != own {
+            return Ok(AuditList { entries: Vec::new(), next: None });
+        }
+        let filter = AuditFilter { tenant: own.or_else(|| filter.tenant.clone()), ..filter.clone() };
+        reads::settle(&self.node, VIEWS_WAIT).await;
+        let mut readers = self.audit_readers();
+        readers.retain(|reader| filter.log.as_ref().is_none_or(|log| *log == reader.name));
+        // A page without matches reads thousands of entries. Therefore limit the number of such reads, and run them on
+        // blocking threads.
+        let turn = Arc::clone(&self.pages).acquire_owned().await;
+        let turn = turn.map_err(|error| internal("nothing closes it", &error))?;
+        let read = move || {
+            let list = list(&readers, &filter, &sight);
+            drop(turn);
+            list
+        };
+        aside(read).await?
+    }
+
+    /// Lists the audit logs of this region with their sizes and root hashes.
+    pub async fn audit_logs(&self, caller: &Caller, session: &Session) -> ApiResult<AuditLogs> {
+        self.may_audit_platform(caller, session, "audit/logs").await?;
+        let view = |reader: LogReader| {
+            let signer = self.signer(&reader.origin)?;
+            Ok(AuditLogView {
+                name: reader.name,
+                origin: reader.origin,
+                first: reader.first,
+                size: reader.size,
+                root: Hash::from_bytes(reader.root).to_base64(),
+                verifier: signer.key().to_string(),
+            })
+        };
+        Ok(AuditLogs { logs: self.audit_readers().into_iter().map(view).collect::<ApiResult<_>>()? })
+    }
+
+    /// Returns a file of a log: its checkpoint, a hash tile or an entry tile (C2SP tlog-tiles).
+    pub async fn audit_log_file(
+        &self,
+        caller: &Caller,
+        session: &Session,
+        log: &str,
+        file: LogFile,
+    ) -> ApiResult<Bytes> {
+        self.may_audit_platform(caller, session, "audit/files").await?;
+        let readers = self.audit_readers();
+        let reader = readers.iter().find(|reader| reader.name == log).ok_or(Problem::not_found("log"))?;
+        let failed = |error: io::Error| internal("the audit log cannot be read", &error);
+        match file {
+            LogFile::Checkpoint => Ok(reader.checkpoint(&self.signer(&reader.origin)?)?.into()),
+            LogFile::Tile(tile) => {
+                let (first, width) = (tile.first(), usize::from(tile.width()));
+                let height = match tile.kind() {
+                    tile::Kind::Hashes { level } => u32::from(level) * u32::from(tile::HEIGHT),
+                    tile::Kind::Entries => 0,
+                };
+                let is_removed = tile.kind() == tile::Kind::Entries && first < reader.first;
+                if is_removed || width as u64 > (reader.size >> height.min(63)).saturating_sub(first) {
+                    return Err(Problem::not_found("tile"));
+                }
+                match tile.kind() {
+                    tile::Kind::Hashes { level } => {
+                        Ok(tile::encode_hashes(&reader.hashes(level, first, width).map_err(failed)?).into())
+                    }
+                    tile::Kind::Entries => tile::encode_entries(&reader.leaves(first, width).map_err(failed)?)
+                        .map(Bytes::from)
+                        .map_err(|error| internal("an entry is too long", &error)),
+                }
+            }
+        }
+    }
+
+    /// Proves that an entry which the session may see is in its log.
+    pub async fn audit_proof(
+        &self,
+        caller: &Caller,
+        session: &Session,
+        log: &str,
+        index: u64,
+    ) -> ApiResult<AuditProof> {
+        let own = self.may_audit(caller, session, &format!("audit/logs/{log}/proofs/{index}")).await?;
+        let has_entry = |reader: &LogReader| reader.name == log && (reader.first..reader.size).contains(&index);
+        let reader = self.audit_readers().into_iter().find(has_entry).ok_or(Problem::not_found("entry"))?;
+        let entry = Backwards::new(&reader, index + 1)?.next;
+        let visible = entry.filter(|(event, _)| own.is_none() || event.tenant == own);
+        let (_, leaf) = visible.ok_or(Problem::not_found("entry"))?;
+        let path =
+            proof::inclusion(index, reader.size, |span| reader.hashes(span.level, span.first, span.count.into()));
+        let path = path.map_err(|error| internal("a proof cannot be made", &error))?;
+        let signer = self.signer(&reader.origin)?;
+        Ok(AuditProof {
+            leaf: String::from_utf8_lossy(&leaf).into_owned(),
+            index,
+            hashes: path.iter().map(Hash::to_base64).collect(),
+            checkpoint: reader.checkpoint(&signer)?,
+            verifier: signer.key().to_string(),
+        })
+    }
+
+    /// Returns readers for all logs on this node: one for each data group, and the control plane's.
+    pub(crate) fn audit_readers(&self) -> Vec<LogReader> {
+        let cluster = &self.node.cluster.name;
+        let first = |space: &dyn StateStore| first_entry(space).unwrap_or(0);
+        let data = self.node.data.iter().map(|(group, data)| {
+            let (size, root) = data.machine.audit_head();
+            let name = format!("{}-{}", self.node.region.name, group.get());
+            let origin = format!("holdfast/{cluster}/{}/{}", self.node.region.name, group.get());
+            let space = data.machine.read_space();
+            LogReader { name, origin, first: first(&*space), space, size, root }
+        });
+        let machine = &self.node.control.machine;
+        let (size, root) = machine.audit_head();
+        let space = machine.read_space();
+        let control = LogReader {
+            name: "control-65535".into(),
+            origin: format!("holdfast/{cluster}/control/{}", GroupId::CONTROL.get()),
+            first: first(&*space),
+            space,
+            size,
+            root,
+        };
+        data.chain([control]).collect()
+    }
+
+    fn sight(&self, session: &Session) -> Sight {
+        let capability = self.node.capability(session);
+        let may = |tenant| capability.permits(Action::AuditValues, tenant).is_ok();
+        Sight { own: self.node.tenant_name(session.tenant()), of_own: may(session.tenant()), of_others: may(ABSENT) }
+    }
+
+    fn signer(&self, origin: &str) -> ApiResult<NoteSigner> {
+        NoteSigner::new(origin, self.node.audit_key.as_ref().clone())
+            .map_err(|error| internal("the audit log's name cannot be signed for", &error))
+    }
+
+    async fn may_audit(&self, caller: &Caller, session: &Session, what: &str) -> ApiResult<Option<String>> {
+        self.node.permit(caller, session, Action::AuditRead, session.tenant(), what).await?;
+        self.node.viewed(caller, session, what).await?;
+        // A tenant's auditor sees the entries of its own tenant; the platform's auditor sees all.
+        Ok((session.tenant() != TenantId::PLATFORM)
+            .then(|| self.node.tenant_name(session.tenant()).unwrap_or_default()))
+    }
+
+    /// Checks and audits access to whole logs. Entries concern all tenants, so that only the platform's own auditors
+    /// have access.
+    pub(super) async fn may_audit_platform(&self, caller: &Caller, session: &Session, what: &str) -> ApiResult<()> {
+        self.node.permit(caller, session, Action::AuditRead, TenantId::PLATFORM, what).await?;
+        self.node.viewed(caller, session, what).await
+    }
+}
+
+/// The entries whose old and new values a session may see.
+struct Sight {
+    /// The session's tenant. Entries without a tenant are of the platform.
+    own: Option<String>,
+    of_own: bool,
+    of_others: bool,
+}
+
+impl Sight {
+    fn has(&self, event: &AuditEvent) -> bool {
+        let is_own = event.tenant.is_none() || event.tenant == self.own;
+        if is_own { self.of_own } else { self.of_others }
+    }
+}
+
+/// A log that is read from its end to its beginning.
+struct Backwards<'a> {
+    reader: &'a LogReader,
+    /// The index after the next entry.
+    end: u64,
+    /// The next entry, decoded and as it is stored; `None` at the beginning of the log.
+    next: Option<(AuditEvent, Vec<u8>)>,
+    /// The entries before it that were read already, newest last.
+    leaves: Vec<Vec<u8>>,
+}
+
+impl<'a> Backwards<'a> {
+    fn new(reader: &'a LogReader, end: u64) -> ApiResult<Self> {
+        let mut log = Self { reader, end, next: None, leaves: Vec::new() };
+        log.next = log.read(end)?;
+        Ok(log)
+    }
+
+    /// Returns the next entry. Its index is then `end`.
+    fn take(&mut self) -> ApiResult<Option<(AuditEvent, Vec<u8>)>> {
+        let end = self.end.saturating_sub(1);
+        let before = self.read(end)?;
+        self.end = end;
+        Ok(std::mem::replace(&mut self.next, before))
+    }
+
+    /// Reads the entry before an index.
+    fn read(&mut self, end: u64) -> ApiResult<Option<(AuditEvent, Vec<u8>)>> {
+        if self.leaves.is_empty() && end > self.reader.first {
+            let first = end.saturating_sub(CHUNK).max(self.reader.first);
+            let leaves = self.reader.leaves(first, (end - first) as usize);
+            self.leaves = leaves.map_err(|error| internal("the audit log cannot be read", &error))?;
+        }
+        let Some(leaf) = self.leaves.pop() else { return Ok(None) };
+        let event = AuditEvent::decode(&leaf).map_err(|error| internal("a leaf cannot be read", &error))?;
+        Ok(Some((event, leaf)))
+    }
+}
+
+/// Returns the entries that match a filter, newest first: at most the requested number. The page ends after the entry
+/// that reaches the size limit.
+fn list(readers: &[LogReader], filter: &AuditFilter, sight: &Sight) -> ApiResult<AuditList> {
+    // The position in each log, which decreases from page to page. The page token contains these positions.
+    let mut ends: BTreeMap<String, u64> = match &filter.page.after {
+        Some(after) => serde_json::from_str(after).map_err(|_| Problem::invalid("page_token", "invalid token"))?,
+        None => BTreeMap::new(),
+    };
+    let mut logs = Vec::with_capacity(readers.len());
+    for reader in readers {
+        let end = ends.get(&reader.name).copied().unwrap_or(reader.size);
+        logs.push(Backwards::new(reader, end)?);
+    }
+    let (mut entries, mut looked_at, mut size_bytes) = (Vec::new(), 0, 0);
+    let more = loop {
+        let newest = logs.iter_mut().filter_map(|log| Some((log.next.as_ref()?.0.time_ms, log)));
+        let Some((_, log)) = newest.max_by_key(|(time_ms, _)| *time_ms) else { break false };
+        if entries.len() >= filter.page.limit || size_bytes >= PAGE_BYTES || looked_at >= LOOKED_AT_MAX {
+            break true;
+        }
+        let Some((event, leaf)) = log.take()? else { continue };
+        let (entry, entry_bytes) = entry(log.reader, log.end, (&event, &leaf), filter, sight)?;
+        looked_at += 1 + entry_bytes / LOOKED_AT_BYTES;
+        if let Some(entry) = entry {
+            entries.push(entry);
+            size_bytes += entry_bytes;
+        }
+    };
+    ends.extend(logs.into_iter().map(|log| (log.reader.name.clone(), log.end)));
+    // A clock that was far ahead may have stamped earlier entries of a log with later times.
+    entries.sort_by_key(|entry| std::cmp::Reverse(entry.event["time_ms"].as_u64()));
+    let next = more.then(|| serde_json::to_string(&ends).expect("names and numbers have a JSON form"));
+    Ok(AuditList { entries, next })
+}
+
+/// Returns an entry unless the filter excludes it, and its stored size in bytes if its values were read.
+fn entry(
+    reader: &LogReader,
+    index: u64,
+    (event, leaf): (&AuditEvent, &[u8]),
+    filter: &AuditFilter,
+    sight: &Sight,
+) -> ApiResult<(Option<AuditEntry>, usize)> {
+    let is = |wanted: &Option<String>, value: Option<&str>| wanted.as_ref().is_none_or(|wanted| value == Some(wanted));
+    let resource = event.resource.as_deref().unwrap_or_default();
+    let inside = |wanted: &Option<String>, kind: &str| {
+        wanted.as_ref().is_none_or(|wanted| {
+            let mut parts = resource.splitn(6, '/');
+            std::iter::from_fn(|| Some((parts.next()?, parts.next()?)))
+                .any(|(name, value)| name == kind && value == wanted)
+        })
+    };
+    // Queries name their records in their values only.
+    let is_of_queries = filter.action.as_deref() == Some(audit::Action::RecordQuery.as_str());
+    let listed = filter.key.as_deref().filter(|_| is_of_queries && !inside(&filter.key, "records"));
+    let matches = is(&filter.tenant, event.tenant.as_deref())
+        && is(&filter.actor, event.user.as_deref())
+        && is(&filter.action, Some(event.action.as_str()))
+        && inside(&filter.table, "tables")
+        && (listed.is_some() || inside(&filter.key, "records"))
+        && filter.from_ms.is_none_or(|from| event.time_ms >= from)
+        && filter.to_ms.is_none_or(|to| event.time_ms < to);
+    if !matches {
+        return Ok((None, 0));
+    }
+    let detail = if sight.has(event) { reader.detail(index) } else { Ok(None) };
+    let detail = detail.map_err(|error| internal("an audit detail cannot be read", &error))?;
+    let size_bytes = leaf.len() + detail.as_ref().map_or(0, Vec::len);
+    let detail = detail.and_then(|bytes| serde_json::from_slice(&bytes).ok());
+    if listed.is_some_and(|key| !detail.as_ref().is_some_and(|detail| lists(detail, key))) {
+        return Ok((None, size_bytes));
+    }
+    let entry = AuditEntry {
+        log: reader.name.clone(),
+        index,
+        event: serde_json::from_slice(leaf).map_err(|error| internal("a leaf is not JSON", &error))?,
+        detail,
+    };
+    Ok((Some(entry), size_bytes))
+}
+
+/// Returns whether the values of a read list a record. They have `KEY@VERSION` for each.
+fn lists(detail: &serde_json::Value, key: &str) -> bool {
+    let mut seen = detail["new"].as_array().into_iter().flatten().filter_map(serde_json::Value::as_str);
+    seen.any(|seen| seen.rsplit_once('@').is_some_and(|(seen, _)| seen == key))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use api::types::Page;
+    use audit::{Action, Outcome};
+    use machine::keys;
+    use storage::{Batch, Engine as _, MemoryEngine};
+
+    /// Creates a log of entries with these times, each with old and new values of this size.
+    fn log(name: &str, times_ms: &[u64], size_bytes: usize) -> LogReader {
+        let space = MemoryEngine::new().space("data", &keys::KEYSPACES).unwrap();
+        let detail = serde_json::to_vec(&"x".repeat(size_bytes)).unwrap();
+        let mut batch = Batch::default();
+        for (index, time_ms) in (0..).zip(times_ms) {
+            let event = AuditEvent::new(*time_ms, "eu", "eu-1", 0, Action::RecordPatch, Outcome::Success);
+            batch.put(keys::AUDIT_LEAF, keys::number(index), event.encode());
+            batch.put(keys::AUDIT_DETAIL, keys::number(index), detail.clone());
+        }
+        space.write(batch).unwrap();
+        let (name, origin, size) = (name.into(), String::new(), times_ms.len() as u64);
+        LogReader { name, origin, first: 0, space, size, root: [0; 32] }
+    }
+
+    /// Returns the entries of all pages.
+    fn pages(logs: &[LogReader], limit: usize) -> Vec<Vec<AuditEntry>> {
+        let mut filter = AuditFilter { page: Page { after: None, limit }, ..AuditFilter::default() };
+        let mut pages = Vec::new();
+        loop {
+            let sight = Sight { own: None, of_own: true, of_others: true };
+            let AuditList { entries, next } = list(logs, &filter, &sight).unwrap();
+            pages.push(entries);
+            filter.page.after = next;
+            if filter.page.after.is_none() {
+                return pages;
+            }
+        }
+    }
+
+    #[test]
+    fn a_page_ends_with_its_bytes_and_all_pages_hold_every_entry_once() {
+        let pages = pages(&[log("eu-0", &[7; 5], PAGE_BYTES / 2)], 500);
+        let indices = pages.iter().map(|page| page.iter().map(|entry| entry.index).collect::<Vec<_>>());
+        assert_eq!(indices.collect::<Vec<_>>(), [vec![4, 3], vec![2, 1], vec![0]]);
+    }
+
+    #[test]
+    fn the_pages_of_several_logs_are_newest_first_as_a_whole() {
+        let times_ms: Vec<u64> = (0..3 * CHUNK).collect();
+        let of = |name, part: u64| {
+            let own = times_ms.iter().copied().filter(|time_ms| time_ms % 5 % 3 == part);
+            log(name, &own.collect::<Vec<_>>(), 0)
+        };
+        let pages = pages(&[of("eu-0", 0), of("eu-1", 1), of("eu-2", 2), log("eu-3", &[], 0)], 7);
+        let listed = pages.iter().flatten().map(|entry| entry.event["time_ms"].as_u64().unwrap());
+        assert!(listed.eq(times_ms.iter().rev().copied()));
+    }
+}

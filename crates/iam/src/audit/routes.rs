@@ -1,0 +1,178 @@
+//! Routes for the audit log: its entries, the files of its Merkle logs, and verification.
+
+use super::Auditor;
+use api::ApiResult;
+use api::extract::{NoQuery, Path, Query, State, Who};
+use api::list::{page, seal_next};
+use api::openapi::parameters::{LogDoc, Octets, TileDoc};
+use api::page::Seal;
+use api::problem::Problem;
+use api::response::{json, raw};
+use api::types::{AuditFilter, AuditList, AuditLogs, AuditProof, AuditVerification, LogFile};
+use axum::response::Response;
+use http::StatusCode;
+use model::limit::{KEY_BYTES_MAX, NAME_BYTES_MAX};
+use serde::Deserialize;
+use std::sync::Arc;
+use std::time::Duration;
+use utoipa::IntoParams;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+/// Returns the routes of this file.
+pub fn router() -> OpenApiRouter<Arc<Auditor>> {
+    OpenApiRouter::new()
+        .routes(routes!(entries))
+        .routes(routes!(logs))
+        .routes(routes!(checkpoint))
+        .routes(routes!(tile))
+        .routes(routes!(proof))
+        .routes(routes!(verify))
+}
+
+/// The parameters of a list of audit log entries.
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct EntryQuery {
+    /// Return only entries of this tenant.
+    #[param(max_length = 512)]
+    tenant: Option<String>,
+    /// Return only actions of the user with this login.
+    #[param(max_length = 512)]
+    actor: Option<String>,
+    /// Return only actions of this kind.
+    #[param(max_length = 512)]
+    action: Option<String>,
+    /// Return only entries about this table.
+    #[param(max_length = 512)]
+    table: Option<String>,
+    /// Return only entries about the record with this key. With `action=record.query`, also those whose values list it,
+    /// if the session may see values.
+    #[param(max_length = 512)]
+    key: Option<String>,
+    /// Return only entries of the log with this name, `{region}-{group}`.
+    #[param(max_length = 512)]
+    log: Option<String>,
+    /// Return only entries at or after this time, in Unix milliseconds or RFC 3339.
+    #[serde(default, deserialize_with = "api::number::some_moment")]
+    from_ms: Option<u64>,
+    /// Return only entries before this time.
+    #[serde(default, deserialize_with = "api::number::some_moment")]
+    to_ms: Option<u64>,
+    /// The highest number of entries to return: 1 to 500, default 100.
+    #[serde(default, deserialize_with = "api::number::some_whole")]
+    #[param(minimum = 1, maximum = 500)]
+    limit: Option<usize>,
+    /// The `next_page_token` of the previous page. All other parameters must be the same.
+    #[param(max_length = 4096)]
+    page_token: Option<String>,
+}
+
+/// List entries of the audit log, newest first
+#[utoipa::path(get, path = "/v1/audit/entries", tag = "audit", security(("session" = [])), params(EntryQuery),
+    responses((status = 200, body = AuditList)))]
+async fn entries(topic: State<Auditor>, who: Who, Query(query): Query<EntryQuery>) -> ApiResult<Response> {
+    let (from, to) = (query.from_ms.map(|ms| ms.to_string()), query.to_ms.map(|ms| ms.to_string()));
+    let parameters = [&query.tenant, &query.actor, &query.action, &query.table, &query.key, &query.log, &from, &to];
+    let parameters = parameters.map(Option::as_deref);
+    if parameters.iter().flatten().any(|value| value.len() > NAME_BYTES_MAX.max(KEY_BYTES_MAX)) {
+        return Err(Problem::invalid("query", format!("a parameter has more than {KEY_BYTES_MAX} bytes")));
+    }
+    let seal = Seal::new(topic.node.page_secret(), &who.session, "audit", &parameters);
+    let page = page(&seal, query.limit, query.page_token.as_deref())?;
+    let filter = AuditFilter {
+        tenant: query.tenant,
+        actor: query.actor,
+        action: query.action,
+        table: query.table,
+        key: query.key,
+        log: query.log,
+        from_ms: query.from_ms,
+        to_ms: query.to_ms,
+        page,
+    };
+    let mut list = topic.audit_entries(&who.caller, &who.session, &filter).await?;
+    seal_next(&seal, &mut list.next);
+    json(StatusCode::OK, &list)
+}
+
+/// List the audit logs of this region
+#[utoipa::path(get, path = "/v1/audit/logs", tag = "audit", security(("session" = [])),
+    responses((status = 200, body = AuditLogs)))]
+async fn logs(topic: State<Auditor>, who: Who, _: NoQuery) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.audit_logs(&who.caller, &who.session).await?)
+}
+
+/// Get the latest checkpoint of a log
+///
+/// The response is a signed note (C2SP tlog-checkpoint).
+#[utoipa::path(get, path = "/v1/audit/logs/{log}/checkpoint", tag = "audit", security(("session" = [])),
+    params(LogDoc),
+    responses((status = 200, body = String, content_type = "text/plain")))]
+async fn checkpoint(topic: State<Auditor>, who: Who, Path(log): Path<String>, _: NoQuery) -> ApiResult<Response> {
+    file(&topic, &who, &log, LogFile::Checkpoint, "text/plain; charset=utf-8").await
+}
+
+/// Get a tile of a log
+///
+/// A tile contains hashes (`{level}/{index}`) or entries (`entries/{index}`). Partial tiles end with `.p/{width}`. The
+/// format is C2SP tlog-tiles.
+#[utoipa::path(get, path = "/v1/audit/logs/{log}/tile/{*path}", tag = "audit", security(("session" = [])),
+    params(LogDoc, TileDoc),
+    responses((status = 200, body = inline(Octets), content_type = "application/octet-stream")))]
+async fn tile(
+    topic: State<Auditor>,
+    who: Who,
+    Path((log, path)): Path<(String, String)>,
+    _: NoQuery,
+) -> ApiResult<Response> {
+    let tile = format!("tile/{path}").parse::<audit::Tile>().map_err(|_| Problem::not_found("tile"))?;
+    file(&topic, &who, &log, LogFile::Tile(tile), "application/octet-stream").await
+}
+
+async fn file(topic: &Auditor, who: &Who, log: &str, file: LogFile, kind: &'static str) -> ApiResult<Response> {
+    model::schema::check_name(log).map_err(|_| Problem::not_found("log"))?;
+    let bytes = topic.audit_log_file(&who.caller, &who.session, log, file).await?;
+    Ok(raw(StatusCode::OK, kind, bytes))
+}
+
+/// Get the proof that an entry is in its log
+///
+/// Auditors of a tenant get proofs for its entries only.
+#[utoipa::path(get, path = "/v1/audit/logs/{log}/proofs/{index}", tag = "audit", security(("session" = [])),
+    params(LogDoc, ("index" = u64, Path, description = "The index of the entry.")),
+    responses((status = 200, body = AuditProof)))]
+async fn proof(
+    topic: State<Auditor>,
+    who: Who,
+    Path((log, index)): Path<(String, u64)>,
+    _: NoQuery,
+) -> ApiResult<Response> {
+    model::schema::check_name(&log).map_err(|_| Problem::not_found("log"))?;
+    json(StatusCode::OK, &topic.audit_proof(&who.caller, &who.session, &log, index).await?)
+}
+
+/// The parameters of a verification.
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct VerificationQuery {
+    /// The time to wait for the end of the verification, in milliseconds: at most 25000, which is the default.
+    #[serde(default, deserialize_with = "api::number::some_whole")]
+    wait_ms: Option<u64>,
+}
+
+/// Verify the audit logs of this region
+///
+/// Reads all logs from the first entry on and checks their hashes.
+/// If this takes longer than the request waits, the response is 202 with the progress: repeat the request until it is
+/// complete.
+#[utoipa::path(get, path = "/v1/audit/verification", tag = "audit", security(("session" = [])),
+    params(VerificationQuery),
+    responses((status = 200, body = AuditVerification), (status = 202, body = AuditVerification)))]
+async fn verify(topic: State<Auditor>, who: Who, Query(query): Query<VerificationQuery>) -> ApiResult<Response> {
+    let wait = query.wait_ms.map(Duration::from_millis);
+    let found = topic.audit_verify(&who.caller, &who.session, wait).await?;
+    json(if found.complete { StatusCode::OK } else { StatusCode::ACCEPTED }, &found)
+}

@@ -1,0 +1,61 @@
+//! Health, endpoints, and metrics of groups and links.
+
+use super::Overview;
+use api::ApiResult;
+use api::types::{Endpoints, Health, RegionEndpoints};
+use store::replication::links::link_state;
+
+impl Overview {
+    /// Checks that the process works at all. `Err` becomes 503.
+    pub async fn health(&self) -> ApiResult<Health> {
+        Ok(self.node.health_view())
+    }
+
+    /// Checks that this node can take traffic: groups have leaders, state is recovered. `Err` becomes 503.
+    pub async fn ready(&self) -> ApiResult<Health> {
+        self.node.readiness()
+    }
+
+    /// Returns the API addresses of all regions. They are public, so that clients can fail over.
+    pub async fn endpoints(&self) -> ApiResult<Endpoints> {
+        let region = |region: &model::cluster::Region| RegionEndpoints {
+            name: region.name.clone(),
+            api: region.nodes.iter().map(|node| format!("https://{}", node.api)).collect(),
+        };
+        Ok(Endpoints {
+            cluster: self.node.cluster.name.clone(),
+            region: self.node.region.name.clone(),
+            regions: self.node.cluster.regions.iter().map(region).collect(),
+        })
+    }
+
+    /// Updates the metrics of groups and links.
+    pub(crate) fn observe_groups(&self) {
+        let metrics = &self.node.metrics;
+        for (id, data) in &self.node.data {
+            let name = id.get().to_string();
+            metrics.applied_index.with_label_values(&[&name]).set(data.group.applied().unwrap_or(0).cast_signed());
+            metrics.leading.with_label_values(&[&name]).set(i64::from(data.group.is_leader()));
+            metrics.audit_leaves.with_label_values(&[&name]).set(data.machine.audit_head().0.cast_signed());
+        }
+        for group in self.node.data.values().map(|data| &data.group).chain([&self.node.control.group]) {
+            // A follower does not know whether its leader reaches a majority, so that only leaders report it.
+            let is_led = group.is_leader() && group.is_led();
+            metrics.led.with_label_values(&[&group.id().name()]).set(i64::from(is_led));
+        }
+        for (id, data) in &self.node.data {
+            for (region, age_ms) in self.node.exposure_ms(data) {
+                let labels = [id.get().to_string(), self.node.region_name(region)];
+                metrics
+                    .exposure_seconds
+                    .with_label_values(&labels.each_ref().map(String::as_str))
+                    .set(age_ms as f64 / 1000.0);
+            }
+        }
+        metrics.link_state.reset();
+        for ((group, region), link) in self.links.views.lock().iter() {
+            let labels = [group.get().to_string(), self.node.region_name(*region), link_state(link.state).to_owned()];
+            metrics.link_state.with_label_values(&labels.each_ref().map(String::as_str)).set(1);
+        }
+    }
+}

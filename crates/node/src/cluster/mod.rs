@@ -1,0 +1,26 @@
+//! The status and the metrics of the whole cluster, which any node can report.
+
+mod availability;
+pub mod history;
+pub(crate) mod reading;
+mod region_links;
+pub(crate) mod report;
+pub(crate) mod routes;
+pub(crate) mod sampler;
+mod status;
+
+use backup::schedule::Scheduler;
+use history::History;
+use parking_lot::Mutex;
+use replica::Node;
+use std::sync::Arc;
+use store::replication::links::Links;
+
+/// The handlers of requests about the cluster.
+pub struct Overview {
+    pub(crate) node: Arc<Node>,
+    pub(crate) links: Arc<Links>,
+    pub(crate) backups: Arc<Scheduler>,
+    /// The main metrics of all nodes over the last hours. Simulated nodes take no samples.
+    pub(crate) history: Mutex<History>,
+}

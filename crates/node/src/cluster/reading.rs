@@ -1,0 +1,53 @@
+//! The main counters of a node at one moment. Every node can request them from all others.
+
+use model::RegionId;
+use prometheus::core::Collector as _;
+use replica::Node;
+use replica::telemetry::metrics::SECONDS;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The counters of a node. They begin at 0 with each start.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Reading {
+    /// The number of requests for the data of tenants.
+    pub requests: u64,
+    /// The number of them that were answered within each of [`SECONDS`].
+    pub within: [u64; SECONDS.len()],
+    /// The used share of the disk.
+    pub disk_used_percent: Option<f64>,
+    /// The age of the oldest change that another region has not made durable, in the groups that the node leads.
+    pub exposed_ms: BTreeMap<RegionId, u64>,
+    /// The number of changes that arrived from a region, and the sum of their delays in seconds, by its name.
+    pub arrivals: BTreeMap<String, (u64, f64)>,
+}
+
+impl Reading {
+    pub(super) fn of(node: &Node, disk_used_percent: Option<f64>) -> Self {
+        let mut reading = Self { disk_used_percent, ..Self::default() };
+        for metric in node.metrics.request_seconds.collect().iter().flat_map(|family| family.get_metric()) {
+            if metric.get_label().iter().any(|label| is_for_data(label.value())) {
+                let histogram = metric.get_histogram();
+                reading.requests += histogram.get_sample_count();
+                let buckets = reading.within.iter_mut().zip(histogram.get_bucket());
+                buckets.for_each(|(sum, bucket)| *sum += bucket.cumulative_count());
+            }
+        }
+        for metric in node.metrics.remote_durable_seconds.collect().iter().flat_map(|family| family.get_metric()) {
+            let histogram = metric.get_histogram();
+            let totals = (histogram.get_sample_count(), histogram.get_sample_sum());
+            reading.arrivals.extend(metric.get_label().first().map(|from| (from.value().to_owned(), totals)));
+        }
+        let led = node.data.values().filter(|data| data.group.is_leader());
+        for (region, age_ms) in led.flat_map(|data| node.exposure_ms(data)) {
+            let oldest_ms = reading.exposed_ms.entry(region).or_default();
+            *oldest_ms = age_ms.max(*oldest_ms);
+        }
+        reading
+    }
+}
+
+/// Whether a route serves the data of tenants. Following changes is left out, because it waits on purpose.
+fn is_for_data(route: &str) -> bool {
+    route.starts_with("/v1/tenants/{tenant}/") && !route.ends_with("/changes")
+}

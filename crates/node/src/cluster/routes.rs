@@ -1,0 +1,79 @@
+//! Routes for the cluster: health, endpoints, status and the comparison of regions.
+
+use super::Overview;
+use api::ApiResult;
+use api::extract::{NoQuery, Query, State, Who};
+use api::response::json;
+use api::types::{ClusterMetrics, ClusterStatus, Convergence, Endpoints, Health};
+use axum::response::Response;
+use http::StatusCode;
+use serde::Deserialize;
+use std::sync::Arc;
+use utoipa::IntoParams;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+/// Returns the routes of this file.
+pub fn router() -> OpenApiRouter<Arc<Overview>> {
+    OpenApiRouter::new()
+        .routes(routes!(health))
+        .routes(routes!(ready))
+        .routes(routes!(endpoints))
+        .routes(routes!(status))
+        .routes(routes!(metrics))
+        .routes(routes!(convergence))
+}
+
+/// Check that this node works
+#[utoipa::path(get, path = "/healthz", tag = "cluster", security(()), responses((status = 200, body = Health)))]
+async fn health(topic: State<Overview>) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.health().await?)
+}
+
+/// Check that this node can take traffic
+#[utoipa::path(get, path = "/readyz", tag = "cluster", security(()), responses((status = 200, body = Health)))]
+async fn ready(topic: State<Overview>) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.ready().await?)
+}
+
+/// Get the API addresses of all regions
+///
+/// Clients use them to fail over to another region.
+#[utoipa::path(get, path = "/v1/endpoints", tag = "cluster", security(()),
+    responses((status = 200, body = Endpoints)))]
+async fn endpoints(topic: State<Overview>, _: NoQuery) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.endpoints().await?)
+}
+
+/// Get the status of the cluster, including everything that is stuck
+#[utoipa::path(get, path = "/v1/cluster/status", tag = "cluster", security(("session" = [])),
+    responses((status = 200, body = ClusterStatus)))]
+async fn status(topic: State<Overview>, who: Who, _: NoQuery) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.cluster_status(&who.caller, &who.session).await?)
+}
+
+/// The parameters of the cluster's metrics.
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+struct MetricsQuery {
+    /// The length of the time span that ends now: 60 by default. A node keeps 360.
+    #[serde(default, deserialize_with = "api::number::some_whole")]
+    minutes: Option<u64>,
+}
+
+/// Get throughput, latency, disk use and data at risk of all nodes over the last hours
+#[utoipa::path(get, path = "/v1/cluster/metrics", tag = "cluster", security(("session" = [])), params(MetricsQuery),
+    responses((status = 200, body = ClusterMetrics)))]
+async fn metrics(topic: State<Overview>, who: Who, Query(query): Query<MetricsQuery>) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.cluster_metrics(&who.caller, &who.session, query.minutes.unwrap_or(60)).await?)
+}
+
+/// Get the hash and version vector of each partition
+///
+/// Regions with equal vectors must have equal hashes.
+#[utoipa::path(get, path = "/v1/cluster/convergence", tag = "cluster", security(("session" = [])),
+    responses((status = 200, body = Convergence)))]
+async fn convergence(topic: State<Overview>, who: Who, _: NoQuery) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.convergence(&who.caller, &who.session).await?)
+}

@@ -1,0 +1,309 @@
+//! The status of the whole cluster, from any node, and the comparison of regions. Some facts are known only to leaders,
+//! so that the node asks them.
+
+use super::Overview;
+use super::report::{Heard, ask_all};
+use super::sampler::read_all;
+use crate::health::Report;
+use api::ApiResult;
+use api::types::{
+    Caller, ClusterMetrics, ClusterStatus, Convergence, DutyStatus, GroupStatus, LinkStatus, NodeStatus, PartitionHash,
+    Stuck,
+};
+use backup::schedule::status::Status;
+use consensus::Role;
+use futures::future::join_all;
+use identity::{Action, Session};
+use machine::command::Lease;
+use model::cluster::Region;
+use model::{GroupId, NodeId, PartitionId, RegionId, TenantId};
+use replica::problems::internal;
+use replication::inbox::State;
+use std::collections::{BTreeMap, BTreeSet};
+use store::replication::links::{LinkView, link_state};
+
+/// The number of missing entries from which on a member of a group is reported.
+const BEHIND_MAX: u64 = 1_000;
+/// The age of changes, in milliseconds, from which on missing durability in another region is reported.
+const EXPOSED_MS_MAX: u64 = 30_000;
+
+impl Overview {
+    /// Returns the state of nodes, groups and links, and what makes no progress.
+    pub async fn cluster_status(&self, caller: &Caller, session: &Session) -> ApiResult<ClusterStatus> {
+        self.node.permit(caller, session, Action::ClusterRead, TenantId::PLATFORM, "cluster").await?;
+        self.whole_status().await
+    }
+
+    /// Returns the main metrics of all nodes for the last minutes.
+    pub async fn cluster_metrics(&self, caller: &Caller, session: &Session, minutes: u64) -> ApiResult<ClusterMetrics> {
+        self.node.permit(caller, session, Action::ClusterRead, TenantId::PLATFORM, "cluster/metrics").await?;
+        let from_ms = self.node.world.clock.wall_ms().saturating_sub(minutes.saturating_mul(60_000));
+        Ok(self.history.lock().since(&self.node.cluster, from_ms))
+    }
+
+    /// Returns the hash and version vector of each partition here, for comparing regions. Equal vectors must have equal
+    /// hashes.
+    pub async fn convergence(&self, caller: &Caller, session: &Session) -> ApiResult<Convergence> {
+        self.node.permit(caller, session, Action::ClusterRead, TenantId::PLATFORM, "convergence").await?;
+        let control = self.node.control();
+        let elsewhere = control.tenants.values().filter(|tenant| !tenant.allows(self.node.region.id));
+        let in_part: BTreeSet<PartitionId> = elsewhere.map(|tenant| self.node.cluster.partition(tenant.id)).collect();
+        let mut partitions = Vec::new();
+        for data in self.node.data.values() {
+            for (partition, vector, hash) in
+                data.machine.digests().map_err(|error| internal("the hashes cannot be read", &error))?
+            {
+                partitions.push(PartitionHash {
+                    partition: partition.get(),
+                    hash: hex::encode(hash),
+                    vector: vector.iter().map(|(origin, sequence)| (origin.to_string(), sequence)).collect(),
+                    whole: !in_part.contains(&partition),
+                });
+            }
+        }
+        partitions.sort_by_key(|partition| partition.partition);
+        Ok(Convergence { region: self.node.region.name.clone(), partitions })
+    }
+
+    /// Queries all nodes and combines their reports.
+    pub(crate) async fn whole_status(&self) -> ApiResult<ClusterStatus> {
+        let (mut heard, readings) = futures::future::join(ask_all(&self.node), read_all(self)).await;
+        heard.insert(self.node.local.id, Heard::Says(Report::own(&self.node, &self.links)));
+        let mut raft: Vec<consensus::GroupStatus> =
+            self.node.data.values().map(|data| data.group.status()).chain([self.node.control.group.status()]).collect();
+        // A follower does not know whether its leader reaches a majority. Use the leader's own report.
+        for status in &mut raft {
+            if let Some(Heard::Says(report)) = status.leader.and_then(|leader| heard.get(&leader)) {
+                status.is_led &= report.leads.iter().all(|led| led.group != status.group || led.is_led);
+            }
+        }
+        let links = self.links_of(&heard);
+        let mut stuck: Vec<Stuck> = raft.iter().filter_map(|status| self.stuck_group(status)).collect();
+        stuck.extend(self.stuck_nodes(&heard));
+        stuck.extend(self.stuck_members(&heard));
+        stuck.extend(self.stuck_backups(&heard).await);
+        let silent = self.silent_regions(&heard);
+        // If a whole region does not respond, report it once instead of each of its links.
+        stuck.extend(
+            links
+                .iter()
+                .filter(|((_, from), _)| !silent.contains(from))
+                .filter_map(|(key, link)| self.stuck_link(*key, link)),
+        );
+        stuck.extend(self.node.clocks.fault().map(|why| Stuck { what: "clock".into(), why, since_ms: None }));
+        let exposed = self.exposed();
+        stuck.extend(exposed.iter().filter(|(_, ms)| **ms > EXPOSED_MS_MAX).map(|((group, to), ms)| Stuck {
+            what: format!("group {} in {}", group.name(), self.node.region_name(*to)),
+            why: format!("it lacks writes made here {} s ago", ms / 1_000),
+            since_ms: Some(self.node.world.clock.wall_ms().saturating_sub(*ms)),
+        }));
+        Ok(ClusterStatus {
+            cluster: self.node.cluster.name.clone(),
+            region: self.node.region.name.clone(),
+            node: self.node.local.name.clone(),
+            version: env!("CARGO_PKG_VERSION").into(),
+            nodes: self
+                .node
+                .cluster
+                .nodes()
+                .map(|(region, node)| node_view(region, node, heard.get(&node.id)))
+                .collect(),
+            groups: raft.iter().map(|status| self.group_view(status)).collect(),
+            duties: self.tasks()?,
+            links: links
+                .iter()
+                .map(|((group, region), link)| LinkStatus {
+                    region: self.node.region_name(*region),
+                    group: group.get().to_string(),
+                    state: link_state(link.state).into(),
+                    behind: link.behind,
+                    lag_ms: None,
+                    exposed_ms: exposed.get(&(*group, *region)).copied().unwrap_or(0),
+                })
+                .collect(),
+            region_links: self.region_links(&heard, &readings),
+            stuck,
+        })
+    }
+
+    fn tasks(&self) -> ApiResult<Vec<DutyStatus>> {
+        let leases =
+            self.node.home().machine.leases().map_err(|error| internal("the leased tasks cannot be read", &error))?;
+        let view = |(task, lease): (String, Lease)| DutyStatus {
+            node: self.node.node_name(lease.holder),
+            epoch: lease.epoch,
+            duty: task,
+        };
+        Ok(leases.into_iter().map(view).collect())
+    }
+
+    fn group_view(&self, status: &consensus::GroupStatus) -> GroupStatus {
+        GroupStatus {
+            group: status.group.name(),
+            // Without a current leader, do not name the previous one.
+            leader: status.leader.filter(|_| status.is_led).map(|leader| self.node.node_name(leader)),
+            role: role_name(status.role).into(),
+            term: status.term,
+            committed: status.committed.unwrap_or(0),
+            applied: status.applied.unwrap_or(0),
+            voters: status.voters.iter().map(|voter| self.node.node_name(*voter)).collect(),
+        }
+    }
+
+    /// Returns the links from other regions, as reported by the leaders of this region's groups.
+    fn links_of(&self, heard: &BTreeMap<NodeId, Heard>) -> BTreeMap<(GroupId, RegionId), LinkView> {
+        let near = self.node.region.nodes.iter().filter_map(|node| match heard.get(&node.id) {
+            Some(Heard::Says(report)) => Some(&report.links),
+            _ => None,
+        });
+        near.flatten().map(|(group, region, link)| ((*group, *region), *link)).collect()
+    }
+
+    /// Returns the age of the oldest change of this region that others have not made durable, by group and region.
+    fn exposed(&self) -> BTreeMap<(GroupId, RegionId), u64> {
+        let of = |(group, data): (&GroupId, &replica::DataGroup)| {
+            let group = *group;
+            self.node.exposure_ms(data).into_iter().map(move |(region, ms)| ((group, region), ms))
+        };
+        self.node.data.iter().flat_map(of).collect()
+    }
+
+    fn silent_regions(&self, heard: &BTreeMap<NodeId, Heard>) -> Vec<RegionId> {
+        let is_silent = |id: &NodeId| matches!(heard.get(id), Some(Heard::Silent));
+        let regions =
+            self.node.cluster.regions.iter().filter(|region| region.nodes.iter().all(|node| is_silent(&node.id)));
+        regions.map(|region| region.id).collect()
+    }
+
+    fn stuck_group(&self, status: &consensus::GroupStatus) -> Option<Stuck> {
+        let what = format!("group {}", status.group.name());
+        let stuck = |why: String| Some(Stuck { what: what.clone(), why, since_ms: None });
+        if let Some(fault) = &status.fault {
+            return stuck(format!("stopped on this node: {fault}"));
+        }
+        if status.voters.is_empty() {
+            return stuck("not initialised: not all nodes of the new cluster have been started".into());
+        }
+        if !status.is_led {
+            return stuck("no leader with a majority: a majority of its voters cannot be reached from here".into());
+        }
+        let (applied, committed) = (status.applied.unwrap_or(0), status.committed.unwrap_or(0));
+        (applied + BEHIND_MAX < committed)
+            .then(|| stuck(format!("{} entries are committed and not applied here yet", committed - applied)))?
+    }
+
+    /// Reports nodes that do not respond or take no requests.
+    fn stuck_nodes(&self, heard: &BTreeMap<NodeId, Heard>) -> Vec<Stuck> {
+        let silent = self.silent_regions(heard);
+        let mut stuck: Vec<Stuck> = silent
+            .iter()
+            .map(|region| Stuck {
+                what: format!("region {}", self.node.region_name(*region)),
+                why: "none of its nodes responds".into(),
+                since_ms: None,
+            })
+            .collect();
+        let others = self.node.cluster.nodes().filter(|(region, _)| !silent.contains(&region.id));
+        stuck.extend(others.filter_map(|(_, node)| {
+            let what = format!("node {}", node.name);
+            match heard.get(&node.id) {
+                Some(Heard::Silent) => {
+                    Some(Stuck { what, why: "does not respond".into(), since_ms: self.silent_since_ms(heard, node.id) })
+                }
+                Some(Heard::Says(Report { not_ready: Some(why), .. })) => {
+                    Some(Stuck { what, why: format!("accepts no requests: {why}"), since_ms: None })
+                }
+                _ => None,
+            }
+        }));
+        stuck
+    }
+
+    /// Returns the time at which a leader last received a message from a node.
+    fn silent_since_ms(&self, heard: &BTreeMap<NodeId, Heard>, id: NodeId) -> Option<u64> {
+        let leads = heard.values().filter_map(|heard| match heard {
+            Heard::Says(report) => Some(&report.leads),
+            _ => None,
+        });
+        let ages = leads.flatten().filter_map(|status| status.heard_ms.get(&id));
+        ages.min().map(|ms| self.node.world.clock.wall_ms().saturating_sub(*ms))
+    }
+
+    /// Reports members that answer but lack many log entries, according to the leaders of their groups.
+    fn stuck_members(&self, heard: &BTreeMap<NodeId, Heard>) -> Vec<Stuck> {
+        let mut stuck = Vec::new();
+        for (leader, heard_of) in heard {
+            let Heard::Says(report) = heard_of else { continue };
+            for status in &report.leads {
+                let last = status.last_log.unwrap_or(0);
+                for (id, matched) in &status.matched {
+                    // A new leader does not know the progress of its followers yet.
+                    let Some(matched) = matched.filter(|matched| matched + BEHIND_MAX < last) else { continue };
+                    if matches!(heard.get(id), Some(Heard::Silent)) {
+                        continue;
+                    }
+                    let region = self.node.cluster.node(*leader).map_or("", |(region, _)| region.name.as_str());
+                    stuck.push(Stuck {
+                        what: format!("node {}", self.node.node_name(*id)),
+                        why: format!("lacks {} entries of group {} in {region}", last - matched, status.group.name()),
+                        since_ms: None,
+                    });
+                }
+            }
+        }
+        stuck
+    }
+
+    fn stuck_link(&self, (group, from): (GroupId, RegionId), link: &LinkView) -> Option<Stuck> {
+        let why = match link.state {
+            State::Live => return None,
+            State::Lagging if !link.connected => "no replication stream from any node of the region".into(),
+            State::Lagging => format!("{} changes behind", link.behind.unwrap_or(0)),
+            State::NeedsSnapshot => "the other region has purged changes that are missing here".into(),
+            State::Bootstrapping => "merging a snapshot".into(),
+            State::ClockQuarantine => "its changes are stamped in the future: compare the regions' clocks".into(),
+            State::Fenced => "fenced".into(),
+        };
+        let what = format!("link from {} for group {}", self.node.region_name(from), group.get());
+        Some(Stuck { what, why, since_ms: Some(link.since_ms) })
+    }
+
+    /// Reports the regions whose latest attempt at a backup has failed.
+    pub(super) async fn stuck_backups(&self, heard: &BTreeMap<NodeId, Heard>) -> Vec<Stuck> {
+        let stuck = async |region: &Region| {
+            let is_ready =
+                |id: &NodeId| matches!(heard.get(id), Some(Heard::Says(report)) if report.not_ready.is_none());
+            let status = match region.id == self.node.region.id {
+                true => Status::of(&self.node).ok().filter(|_| self.backups.destination().is_some())?,
+                false => Status::ask(&self.node, region.nodes.iter().map(|node| node.id).find(is_ready)?).await?,
+            };
+            let since_ms = (status.number > 0).then_some(status.moment_ms);
+            Some(Stuck { what: format!("backups of region {}", region.name), why: status.failed?.1, since_ms })
+        };
+        join_all(self.node.cluster.regions.iter().map(&stuck)).await.into_iter().flatten().collect()
+    }
+}
+
+fn node_view(region: &model::cluster::Region, node: &model::cluster::Node, heard: Option<&Heard>) -> NodeStatus {
+    let (not_ready, leads) = match heard {
+        Some(Heard::Says(report)) => (report.not_ready.clone(), &report.leads[..]),
+        _ => (None, &[][..]),
+    };
+    NodeStatus {
+        node: node.name.clone(),
+        region: region.name.clone(),
+        answers: !matches!(heard, Some(Heard::Silent) | None),
+        not_ready,
+        leads: leads.iter().filter(|status| status.is_led).map(|status| status.group.name()).collect(),
+    }
+}
+
+const fn role_name(role: Role) -> &'static str {
+    match role {
+        Role::Leader => "leader",
+        Role::Follower => "follower",
+        Role::Candidate => "candidate",
+        Role::Learner => "learner",
+        Role::Stopped => "stopped",
+    }
+}

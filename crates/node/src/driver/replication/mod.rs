@@ -1,8 +1,0 @@
-//! Changes between regions: pulled, served, and missed.
-
-mod inherit;
-pub mod pull;
-pub mod serve;
-mod share;
-pub mod silence;
-pub mod snapshot;

@@ -1,0 +1,35 @@
+//! The health of one node, as it reports it to the others.
+
+use consensus::GroupStatus;
+use model::{GroupId, RegionId};
+use replica::Node;
+use serde::{Deserialize, Serialize};
+use store::replication::links::{LinkView, Links};
+
+/// The health of a node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Report {
+    /// The reason why the node takes no requests, if it does not.
+    pub not_ready: Option<String>,
+    /// The groups that the node leads. Only a leader hears all members.
+    pub leads: Vec<GroupStatus>,
+    /// The links to other regions, for the groups that the node leads.
+    pub links: Vec<(GroupId, RegionId, LinkView)>,
+}
+
+impl Report {
+    /// Returns the report of a node that is still starting.
+    pub fn starting() -> Self {
+        Self { not_ready: Some("it is starting, or copying its data from the other nodes".into()), ..Self::default() }
+    }
+
+    /// Returns the report of this node.
+    pub fn own(node: &Node, links: &Links) -> Self {
+        let groups = node.data.values().map(|data| &data.group).chain([&node.control.group]);
+        Self {
+            not_ready: node.readiness().err().map(|problem| problem.to_string()),
+            leads: groups.filter(|group| group.is_leader()).map(|group| group.status()).collect(),
+            links: links.views.lock().iter().map(|((group, region), link)| (*group, *region, *link)).collect(),
+        }
+    }
+}

@@ -1,0 +1,259 @@
+//! This node's certificates: takes renewed ones into use without a restart, and warns of those that expire soon.
+
+use crate::config::Tls;
+use anyhow::Context;
+use arc_swap::ArcSwap;
+use machine::command::Command;
+use machine::draft::AuditDraft;
+use model::duration::DAY_MS;
+use replica::Node;
+use rustls::client::verify_server_cert_signed_by_trust_anchor;
+use rustls::crypto::aws_lc_rs;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
+use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert};
+use rustls::sign::CertifiedKey;
+use rustls::{CertificateError, RootCertStore, ServerConfig};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+use tokio::time::Instant;
+use transport::QuicLink;
+
+/// The interval between checks of the files.
+const LOOK_EVERY: Duration = Duration::from_secs(5);
+/// The interval between warnings about a certificate that expires soon.
+const TELL_EVERY: Duration = Duration::from_secs(12 * 60 * 60);
+/// The remaining validity below which a certificate is reported. People need time to renew it.
+const SOON_MS: u64 = 30 * DAY_MS;
+
+/// The API's certificate and key. A replacement is used from the next connection on.
+#[derive(Debug)]
+pub(crate) struct ApiCertificate(ArcSwap<CertifiedKey>);
+
+impl ResolvesServerCert for ApiCertificate {
+    fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        Some(self.0.load_full())
+    }
+}
+
+impl ApiCertificate {
+    /// Reads the certificate and key files.
+    pub(crate) fn read(tls: &Tls) -> anyhow::Result<Arc<Self>> {
+        Ok(Arc::new(Self(ArcSwap::from_pointee(certified(tls)?))))
+    }
+
+    /// Returns the TLS configuration of the API.
+    pub(crate) fn config(self: &Arc<Self>) -> anyhow::Result<Arc<ServerConfig>> {
+        let builder = ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
+            .with_safe_default_protocol_versions()?;
+        Ok(Arc::new(builder.with_no_client_auth().with_cert_resolver(Arc::clone(self) as Arc<dyn ResolvesServerCert>)))
+    }
+}
+
+fn certified(tls: &Tls) -> anyhow::Result<CertifiedKey> {
+    let path = &tls.api_certificate;
+    let chain = CertificateDer::pem_file_iter(path).with_context(|| path.display().to_string())?;
+    let chain: Vec<_> = chain.collect::<Result<_, _>>().with_context(|| path.display().to_string())?;
+    anyhow::ensure!(!chain.is_empty(), "{}: there is no certificate in it", path.display());
+    let key = PrivateKeyDer::from_pem_file(&tls.api_key).with_context(|| tls.api_key.display().to_string())?;
+    CertifiedKey::from_der(chain, key, &aws_lc_rs::default_provider())
+        .with_context(|| format!("{} and {}", path.display(), tls.api_key.display()))
+}
+
+/// Returns the warnings about a node's certificates and keys before it starts, each with its file.
+pub(crate) fn concerns(tls: &Tls, now_ms: u64) -> Vec<String> {
+    let expiring = of(tls).into_iter().filter_map(|(_, path)| {
+        let why = concern(std::fs::read(path).ok().and_then(|pem| transport::expires_ms(&pem)), now_ms)?;
+        Some(format!("{}: the certificate {why}", path.display()))
+    });
+    let open = [&tls.key, &tls.api_key].into_iter().filter_map(|path| {
+        let mode = std::fs::metadata(path).ok()?.mode();
+        // Keys may be readable by their group, but not by everybody.
+        (mode & 0o007 != 0).then(|| format!("{}: everybody may read this key: chmod 600", path.display()))
+    });
+    expiring.chain(open).collect()
+}
+
+/// Returns whether one of the authorities signed a certificate, whether or not it has expired. All are PEM.
+pub(crate) fn is_signed(certificate: &str, authorities: &str, now_ms: u64) -> bool {
+    let chain: Vec<_> = CertificateDer::pem_slice_iter(certificate.as_bytes()).flatten().collect();
+    let Some((own, others)) = chain.split_first() else { return false };
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(CertificateDer::pem_slice_iter(authorities.as_bytes()).flatten());
+    let now = UnixTime::since_unix_epoch(Duration::from_millis(now_ms));
+    let algorithms = aws_lc_rs::default_provider().signature_verification_algorithms.all;
+    let verified = ParsedCertificate::try_from(own)
+        .and_then(|own| verify_server_cert_signed_by_trust_anchor(&own, &roots, others, now, algorithms));
+    !matches!(
+        verified,
+        Err(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature))
+    )
+}
+
+/// Returns a node's certificate files, each with its purpose.
+fn of(tls: &Tls) -> [(&'static str, &Path); 3] {
+    [("link", &tls.certificate), ("api", &tls.api_certificate), ("authority", &tls.authority)]
+}
+
+/// A certificate and its key. The operator replaces the two files one after the other.
+struct Pair {
+    files: [PathBuf; 2],
+    seen: [Option<(u64, SystemTime, u64)>; 2],
+    /// Whether the files changed and are not in use yet.
+    is_new: bool,
+}
+
+impl Pair {
+    fn of(certificate: &Path, key: &Path) -> Self {
+        let files = [certificate.to_owned(), key.to_owned()];
+        Self { seen: stamps(&files), files, is_new: false }
+    }
+
+    /// Tries to take changed files into use. Returns whether the attempt is over: it succeeded, or it failed although
+    /// the files have stopped changing.
+    fn follow(&mut self, replace: impl FnOnce() -> anyhow::Result<()>) -> bool {
+        let now = stamps(&self.files);
+        let has_settled = now == self.seen;
+        self.is_new |= !has_settled;
+        self.seen = now;
+        if !self.is_new {
+            return false;
+        }
+        let path = self.files[0].display();
+        match replace() {
+            Ok(()) => tracing::info!(%path, "a renewed certificate is used from the next connection on"),
+            // The other file may not have been replaced yet.
+            Err(_) if !has_settled => return false,
+            Err(error) => {
+                let error = format!("{error:#}");
+                tracing::warn!(%path, error, "a changed certificate cannot be used: the old one stays in use");
+            }
+        }
+        self.is_new = false;
+        true
+    }
+}
+
+/// Returns the inode, modification time and length of each file.
+fn stamps(files: &[PathBuf; 2]) -> [Option<(u64, SystemTime, u64)>; 2] {
+    files.each_ref().map(|path| {
+        let metadata = std::fs::metadata(path).ok()?;
+        Some((metadata.ino(), metadata.modified().ok()?, metadata.len()))
+    })
+}
+
+/// Watches the files until the node stops: reloads renewed certificates and records those that expire soon.
+pub(crate) async fn watch(node: Arc<Node>, link: Arc<QuicLink>, api: Arc<ApiCertificate>, tls: Tls) {
+    let mut of_api = Pair::of(&tls.api_certificate, &tls.api_key);
+    let mut of_link = Pair::of(&tls.certificate, &tls.key);
+    let (mut told, mut drafts) = (None::<Instant>, Vec::new());
+    loop {
+        tokio::time::sleep(LOOK_EVERY).await;
+        let is_replaced = of_api.follow(|| {
+            api.0.store(Arc::new(certified(&tls)?));
+            Ok(())
+        }) | of_link.follow(|| {
+            let (certificate, key) = (std::fs::read_to_string(&tls.certificate)?, std::fs::read_to_string(&tls.key)?);
+            Ok(link.reload(&certificate, &key)?)
+        });
+        if is_replaced || told.is_none_or(|told| told.elapsed() >= TELL_EVERY) {
+            told = Some(Instant::now());
+            drafts = expiring(&node, &tls);
+        }
+        // Without a leader nothing can be recorded. The next round tries again.
+        while let Some(draft) = drafts.last() {
+            if node.propose(node.cluster.home(), &Command::Note(AuditDraft::clone(draft))).await.is_err() {
+                break;
+            }
+            drafts.pop();
+        }
+    }
+}
+
+/// Updates the metrics and logs warnings about the certificates. Returns the audit drafts for those that expire soon.
+fn expiring(node: &Node, tls: &Tls) -> Vec<AuditDraft> {
+    let now_ms = node.world.clock.wall_ms();
+    let look = |(purpose, path): (&'static str, &Path)| {
+        let expires_ms = std::fs::read(path).ok().and_then(|pem| transport::expires_ms(&pem));
+        let gauge = node.metrics.certificates.with_label_values(&[purpose]);
+        gauge.set(expires_ms.map_or(0, |ms| i64::try_from(ms / 1_000).unwrap_or(i64::MAX)));
+        let why = concern(expires_ms, now_ms)?;
+        tracing::warn!(purpose, path = %path.display(), "the certificate {why}");
+        Some(AuditDraft {
+            refused: Some(why),
+            resource: Some(format!("certificates/{}/{purpose}", node.local.name)),
+            node: node.local.id,
+            ..AuditDraft::new(audit::Action::CertificateExpiring)
+        })
+    };
+    of(tls).into_iter().filter_map(look).collect()
+}
+
+/// Returns the warning about a certificate, if there is one.
+fn concern(expires_ms: Option<u64>, now_ms: u64) -> Option<String> {
+    match expires_ms {
+        None => Some("cannot be read".into()),
+        Some(expires_ms) if expires_ms <= now_ms => Some("has expired".into()),
+        Some(expires_ms) if expires_ms - now_ms < SOON_MS => {
+            Some(format!("expires in {} days", (expires_ms - now_ms) / DAY_MS))
+        }
+        Some(_) => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use replica::world::SystemEntropy;
+    use transport::Authority;
+
+    #[test]
+    fn a_certificate_is_told_of_in_its_last_month_and_when_it_cannot_be_read() {
+        let day = |days: u64| days * DAY_MS;
+        assert_eq!(concern(Some(day(400)), day(300)), None);
+        assert_eq!(concern(Some(day(330)), day(300)), None);
+        assert_eq!(concern(Some(day(330) - 1), day(300)).as_deref(), Some("expires in 29 days"));
+        assert_eq!(concern(Some(day(300)), day(300)).as_deref(), Some("has expired"));
+        assert_eq!(concern(None, 0).as_deref(), Some("cannot be read"));
+    }
+
+    #[test]
+    fn a_certificate_is_signed_by_its_own_authority_only() {
+        let (entropy, now_ms) = (SystemEntropy, 400 * DAY_MS);
+        let [own, same_name, other] =
+            ["mesh", "mesh", "other"].map(|cluster| Authority::create(cluster, now_ms, &entropy).unwrap());
+        let name = "spiffe://mesh/env/qa/region/1-eu/node/1-eu-1/zone/protected".parse().unwrap();
+        let node = own.issue_node(&name, now_ms, &entropy).unwrap().certificate_pem;
+        let is_signed = |by: &str, days: u64| is_signed(&node, by, now_ms + days * DAY_MS);
+        assert!(is_signed(own.certificate_pem(), 0) && is_signed(own.certificate_pem(), 1_000), "expired or not");
+        assert!(!is_signed(same_name.certificate_pem(), 0) && !is_signed(other.certificate_pem(), 0));
+        assert!(is_signed(&[other.certificate_pem(), own.certificate_pem()].concat(), 0), "both are trusted");
+    }
+
+    #[test]
+    fn a_pair_is_used_once_both_files_fit_and_a_bad_one_is_tried_once() {
+        let folder = tempfile::tempdir().unwrap();
+        let (certificate, key) = (folder.path().join("api.pem"), folder.path().join("api.key"));
+        let write = |path: &Path, text: &str| std::fs::write(path, text).unwrap();
+        write(&certificate, "1");
+        write(&key, "1");
+        let mut pair = Pair::of(&certificate, &key);
+        let fits = || {
+            let same = std::fs::read(&certificate)? == std::fs::read(&key)?;
+            anyhow::ensure!(same, "they do not belong together");
+            Ok(())
+        };
+        assert!(!pair.follow(fits), "nothing has changed");
+        write(&certificate, "22");
+        assert!(!pair.follow(fits), "the key is on its way");
+        write(&key, "22");
+        assert!(pair.follow(fits) && !pair.follow(fits));
+        write(&key, "333");
+        assert!(!pair.follow(fits) && pair.follow(fits), "it is told that it does not fit");
+        assert!(!pair.follow(fits), "once");
+        write(&certificate, "333");
+        assert!(pair.follow(fits));
+    }
+}

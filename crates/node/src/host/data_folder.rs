@@ -1,0 +1,219 @@
+//! Finds out whether a node's data folder is new, was lost, or holds the data that the node acknowledged.
+//!
+//! An empty folder is ambiguous: a new node may vote at once, but a node that lost its disk must not, because it has
+//! forgotten its earlier votes and entries.
+
+use super::files::{can_be_written, contents, make_private, remove};
+use super::label::{Found, Label};
+use super::restore::{self, STARTED};
+use crate::bootstrap;
+use crate::config::Config;
+use anyhow::{Context, bail};
+use backup::restore::region::Restored;
+use model::cluster::Cluster;
+use replica::Node;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// A marker file written by `holdfast format`: the folder is empty because it is new.
+const NEW: &str = "new";
+/// A marker file written by `holdfast format --rejoin` and by a start with `--rejoin`: the folder is empty because the
+/// data was lost.
+const LOST: &str = "lost";
+/// The file with the secrets of a new cluster. It is removed once the cluster is set up.
+const SECRETS: &str = "bootstrap.toml";
+
+/// The options of the command line about a node's disk.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct StartFlags<'a> {
+    /// `--first`: the disk is empty because the cluster is new.
+    pub first: bool,
+    /// `--rejoin`: the disk was lost.
+    pub rejoin: bool,
+    /// `--bootstrap`: the file with the secrets of a new cluster.
+    pub secrets: Option<&'a Path>,
+}
+
+/// The data that a node starts with.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum StartMode {
+    /// The data that the node acknowledged.
+    Kept(Found),
+    /// The data of a restore, with which the region rejoins a cluster.
+    Restored(Restored),
+    /// No data, because the cluster is new.
+    New,
+    /// No data, because the disk was lost.
+    Lost,
+    /// No data, and neither an option nor a marker file says why.
+    Unsaid,
+}
+
+/// The state of a data folder before the start.
+pub(crate) struct FolderState {
+    data: PathBuf,
+    /// The data in the folder.
+    pub begins: StartMode,
+    /// The file with the secrets of a new cluster.
+    pub secrets: Option<PathBuf>,
+    /// A message about a command line option that has no effect.
+    pub idle: Option<&'static str>,
+}
+
+impl FolderState {
+    /// Inspects the data folder without changing it.
+    pub fn look(config: &Config, cluster: &Cluster, said: StartFlags<'_>) -> anyhow::Result<Self> {
+        let data = config.data.clone();
+        can_be_written(&data)?;
+        if data.join(restore::UNFINISHED).exists() {
+            bail!("{}: a restore into this folder was interrupted: run it again, or empty the folder", data.display());
+        }
+        let found = Found::read(&data)?;
+        let contradictions = found.contradictions(cluster, &config.node);
+        if !contradictions.is_empty() {
+            let all = contradictions.iter().map(|one| format!("\n  {one}")).collect::<String>();
+            bail!(
+                "{}: this data was written under another configuration, which has to be put back:{all}",
+                data.display()
+            );
+        }
+        let is_marked = |marker| data.join(marker).exists();
+        let rejoins = said.rejoin || is_marked(LOST);
+        let begins = match (found, restore::restored(&data)) {
+            (Found::Nothing, _) if rejoins => StartMode::Lost,
+            (Found::Nothing, _) if said.first || is_marked(NEW) => StartMode::New,
+            (Found::Nothing, _) => StartMode::Unsaid,
+            (Found::Label(label), Some(restored)) if rejoins && !label.catches_up && !is_marked(STARTED) => {
+                StartMode::Restored(restored)
+            }
+            (found, _) => StartMode::Kept(found),
+        };
+        let idle = match &begins {
+            StartMode::Kept(_) if said.first => Some("--first is ignored: this node has its data"),
+            StartMode::Kept(_) if said.rejoin => {
+                Some("--rejoin is ignored: this node has its data; to discard it, move the folder away first")
+            }
+            _ => None,
+        };
+        let kept = data.join(SECRETS);
+        let secrets = said.secrets.map(Path::to_owned).or_else(|| kept.exists().then_some(kept));
+        Ok(Self { data, begins, secrets, idle })
+    }
+
+    /// Returns whether the node is the first one of a restored cluster, and has not started yet.
+    pub fn is_first_restored(&self) -> bool {
+        let is_whole = matches!(&self.begins, StartMode::Kept(Found::Label(label)) if !label.catches_up);
+        is_whole && restore::restored(&self.data).is_some() && !self.data.join(STARTED).exists()
+    }
+
+    /// Prepares the folder for a start, or fails if the node must not start.
+    pub fn prepare(&self) -> anyhow::Result<()> {
+        let data = &self.data;
+        match self.begins {
+            StartMode::Unsaid => bail!(
+                "{}: there is no data. Is its disk mounted? If the cluster is new, prepare every node with `holdfast \
+                 format`, or start it with --first. If this node lost its disk, start it with --rejoin: it then \
+                 copies the data from the other nodes before it votes again.",
+                data.display()
+            ),
+            StartMode::Lost => {
+                make_private(data)?;
+                // If this start is interrupted, the next one continues to rejoin without the option.
+                std::fs::write(data.join(LOST), "").with_context(|| data.display().to_string())?;
+                // Partly fetched data is useless, so rejoining always begins with an empty folder.
+                contents(data)?.iter().filter(|path| !path.ends_with(LOST)).try_for_each(|path| remove(path))
+            }
+            StartMode::Restored(_) => {
+                std::fs::write(data.join(LOST), "").with_context(|| data.display().to_string())?;
+                restore::give_up_control(data)
+            }
+            StartMode::New => {
+                make_private(data)?;
+                std::fs::write(data.join(NEW), "").with_context(|| data.display().to_string())
+            }
+            StartMode::Kept(_) => Ok(()),
+        }
+    }
+
+    /// Records that the node has started once and to which cluster and node the data belongs, and removes the marker
+    /// files.
+    pub fn done(&self, cluster: &Cluster, node: &str) -> anyhow::Result<()> {
+        let label = Label::of(cluster, node, false);
+        if self.begins != StartMode::Kept(Found::Label(label.clone())) {
+            label.write(&self.data)?;
+        }
+        if restore::restored(&self.data).is_some() {
+            std::fs::write(self.data.join(STARTED), "").with_context(|| self.data.display().to_string())?;
+        }
+        [NEW, LOST].into_iter().try_for_each(|marker| remove(&self.data.join(marker)))
+    }
+
+    /// Waits until the cluster is set up, then removes the secrets that `holdfast format` left in the data folder.
+    pub async fn delete_secrets(data: PathBuf, node: Arc<Node>) {
+        let mut changes = node.control.machine.changes();
+        while node.control().keys.is_empty() {
+            if changes.changed().await.is_err() {
+                return;
+            }
+        }
+        if let Err(error) = remove(&data.join(SECRETS)) {
+            tracing::warn!(%error, "the secrets of the new cluster could not be deleted: delete them by hand");
+        }
+    }
+}
+
+/// Runs `holdfast format`: prepares the empty data folder of a node, so that `holdfast start` needs no further options.
+pub fn format(path: &Path, secrets: Option<&Path>, rejoin: bool) -> anyhow::Result<()> {
+    let (config, _) = Config::load(path)?;
+    let data = &config.data;
+    make_private(data)?;
+    let is_restored = restore::restored(data).is_some() && !data.join(STARTED).exists();
+    if let Some(found) = contents(data)?.first().filter(|_| !(rejoin && is_restored)) {
+        bail!("{}: the data folder is not empty; only an empty one is formatted", found.display());
+    }
+    if rejoin {
+        std::fs::write(data.join(LOST), "").with_context(|| data.display().to_string())?;
+        println!("{}: at its next start, node {} copies its data from the other nodes.", data.display(), config.node);
+        return Ok(());
+    }
+    let beside = path.with_file_name(SECRETS);
+    let secrets = secrets.map(Path::to_owned).or_else(|| beside.exists().then_some(beside));
+    if let Some(secrets) = &secrets {
+        bootstrap::read(secrets)?;
+        // The copy keeps the mode of the file, which only its owner can read.
+        std::fs::copy(secrets, data.join(SECRETS)).with_context(|| secrets.display().to_string())?;
+    }
+    std::fs::write(data.join(NEW), "").with_context(|| data.display().to_string())?;
+    println!("{}: node {} is ready for its first start.", data.display(), config.node);
+    if let Some(secrets) = secrets {
+        println!("It sets the cluster up. Delete {} once the administrator has logged in.", secrets.display());
+    }
+    Ok(())
+}
+
+/// Returns a warning if others than the owner can enter an existing data folder, as those of the first release.
+pub(crate) fn concern(data: &Path) -> Option<String> {
+    let mode = std::fs::metadata(data).ok()?.permissions().mode();
+    (mode & 0o077 != 0).then(|| format!("{0}: others on this machine can read it: chmod 700 {0}", data.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::fs::Permissions;
+    use std::os::unix::fs::PermissionsExt as _;
+
+    #[test]
+    fn nobody_but_the_owner_gets_into_a_data_folder() {
+        let folder = tempfile::tempdir().unwrap();
+        let data = folder.path().join("nodes/eu-1");
+        make_private(&data).unwrap();
+        assert_eq!(std::fs::metadata(&data).unwrap().permissions().mode() & 0o777, 0o700);
+        assert_eq!(concern(&data), None);
+        std::fs::set_permissions(&data, Permissions::from_mode(0o755)).unwrap();
+        assert!(concern(&data).unwrap().contains("chmod 700"));
+        make_private(&data).unwrap();
+        assert_eq!(concern(&data), None);
+    }
+}

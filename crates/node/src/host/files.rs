@@ -1,0 +1,46 @@
+//! Checks and changes of the files in a data folder.
+
+use anyhow::{Context, bail};
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+
+/// Creates a data folder if it does not exist, and lets nobody but its owner in. A node without a root key writes
+/// everything to it as it is.
+pub(super) fn make_private(data: &Path) -> anyhow::Result<()> {
+    let made = std::fs::create_dir_all(data);
+    made.and_then(|()| std::fs::set_permissions(data, Permissions::from_mode(0o700)))
+        .with_context(|| data.display().to_string())
+}
+
+/// Checks that the path is a folder, or can be created, and is writable. Creates an unnamed temporary file for that.
+pub(super) fn can_be_written(data: &Path) -> anyhow::Result<()> {
+    let there = data.ancestors().find(|folder| folder.as_os_str().is_empty() || folder.exists());
+    let there = there.filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let reason = || format!("data = {:?}: {} cannot be written", data.display().to_string(), there.display());
+    if !there.is_dir() {
+        bail!("data = {:?}: {} is not a folder", data.display().to_string(), there.display());
+    }
+    tempfile::tempfile_in(there).map(drop).with_context(reason)
+}
+
+/// Returns the files and folders in a data folder, without the one that a new file system has.
+pub(super) fn contents(data: &Path) -> anyhow::Result<Vec<PathBuf>> {
+    let entries = data.exists().then(|| std::fs::read_dir(data)?.map(|entry| Ok(entry?.path())).collect());
+    let all: std::io::Result<Vec<PathBuf>> = entries.unwrap_or(Ok(Vec::new()));
+    Ok(all
+        .with_context(|| data.display().to_string())?
+        .into_iter()
+        .filter(|path| !path.ends_with("lost+found"))
+        .collect())
+}
+
+/// Removes a file or a folder, if it is there.
+pub(crate) fn remove(path: &Path) -> anyhow::Result<()> {
+    match if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) } {
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+            Err(error).with_context(|| path.display().to_string())
+        }
+        _ => Ok(()),
+    }
+}

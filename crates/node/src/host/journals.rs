@@ -1,0 +1,87 @@
+//! The journals of reads on disk, which keep a read until the audit log has it.
+
+use encryption::Files;
+use model::GroupId;
+use pipeline::buffer::{Buffer, BufferConfig, Next, Sync, WhenFull};
+use replica::audit_log::journal::{Journal, Journals};
+use std::io;
+use std::path::PathBuf;
+
+/// The maximum size of a journal, in bytes.
+const BYTES_MAX: u64 = 64 * 1024 * 1024;
+
+/// Journals in a folder.
+pub struct DiskJournals {
+    pub folder: PathBuf,
+    /// The encryption of its files.
+    pub files: Files,
+}
+
+impl Journals for DiskJournals {
+    fn open(&self, group: GroupId) -> io::Result<Box<dyn Journal>> {
+        let config = BufferConfig { max_bytes: BYTES_MAX, when_full: WhenFull::Block, sync: Sync::System };
+        let buffer = Buffer::open_with(&self.folder.join(group.get().to_string()), config, &self.files)?;
+        let removed = buffer.next_sequence() - buffer.waiting();
+        Ok(Box::new(DiskJournal { buffer, removed }))
+    }
+}
+
+struct DiskJournal {
+    buffer: Buffer,
+    /// The number of the first record that was not removed.
+    removed: u64,
+}
+
+impl Journal for DiskJournal {
+    fn records(&mut self) -> io::Result<Vec<Vec<u8>>> {
+        self.buffer.rewind();
+        let mut records = Vec::new();
+        loop {
+            match self.buffer.read()? {
+                Next::Nothing => return Ok(records),
+                Next::Record { bytes, .. } => records.push(bytes),
+                Next::Damaged { bytes, records } => {
+                    tracing::error!(bytes, records, "the audit log entries of some reads were damaged on the disk");
+                }
+            }
+        }
+    }
+
+    fn append(&mut self, record: Vec<u8>) -> io::Result<()> {
+        self.buffer.append(&[record]).map(|_| ()).map_err(io::Error::other)
+    }
+
+    fn remove(&mut self, count: usize) -> io::Result<()> {
+        self.removed = self.removed.saturating_add(count as u64).min(self.buffer.next_sequence());
+        if self.removed == 0 { Ok(()) } else { self.buffer.confirm(self.removed - 1) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use replica::audit_log::journal::MemoryJournals;
+
+    #[test]
+    fn records_are_there_after_a_restart_until_they_are_removed() {
+        let folder = tempfile::tempdir().unwrap();
+        let disk = DiskJournals { folder: folder.path().into(), files: Files::plain() };
+        let memory = MemoryJournals::default();
+        for journals in [&disk as &dyn Journals, &memory] {
+            let open = || journals.open(GroupId::new(1)).unwrap();
+            let mut journal = open();
+            for record in [b"a", b"b", b"c"] {
+                journal.append(record.to_vec()).unwrap();
+            }
+            journal.remove(1).unwrap();
+            drop(journal);
+            assert_eq!(open().records().unwrap(), [b"b", b"c"]);
+            open().remove(2).unwrap();
+            let mut journal = open();
+            assert!(journal.records().unwrap().is_empty());
+            journal.append(b"d".to_vec()).unwrap();
+            assert_eq!(open().records().unwrap(), [b"d"]);
+            assert!(journals.open(GroupId::new(2)).unwrap().records().unwrap().is_empty());
+        }
+    }
+}

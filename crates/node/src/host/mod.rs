@@ -1,0 +1,18 @@
+//! A node on a real machine: its data folder, certificates, sockets, signals and logs.
+
+mod certificates;
+pub mod data_folder;
+mod files;
+mod journals;
+mod label;
+mod metrics_server;
+mod monitor;
+mod pipeline_metrics;
+pub mod prepared;
+pub mod restore;
+mod run;
+mod tasks;
+pub mod telemetry;
+
+pub use run::run;
+pub use tasks::{recover, signal};

@@ -1,0 +1,101 @@
+//! The metrics of the event pipeline, in Prometheus format. They are read from the pipeline's counters on each request.
+
+use pipeline::runtime::{Monitor, Status};
+use pipeline::source::GAUGES as GAUGES_OF_SOURCES;
+use prometheus::{Counter, CounterVec, Encoder, IntGaugeVec, Opts, Registry, TextEncoder};
+
+/// The counters: name in the pipeline, factor to the metric's unit, metric name and help text.
+const COUNTERS: [(&str, f64, &str, &str); 10] = [
+    ("received", 1.0, "received_events_total", "Events received by a component."),
+    ("sent", 1.0, "sent_events_total", "Events sent on by a component."),
+    ("left_out", 1.0, "left_out_events_total", "Events filtered out as the topology specifies."),
+    ("dropped", 1.0, "dropped_events_total", "Events dropped by a full buffer that is configured to drop."),
+    ("dead_lettered", 1.0, "dead_letter_events_total", "Events that became dead letters."),
+    ("untimed", 1.0, "untimed_events_total", "Events without a readable timestamp, which get their time of receipt."),
+    ("unread", 1.0, "unread_events_total", "Events with another field that could not be read."),
+    ("waited_us", 1e-6, "waiting_seconds_total", "Time for which a component has applied backpressure."),
+    ("retries", 1.0, "retries_total", "Deliveries that a sink asked to have retried."),
+    ("restarts", 1.0, "restarts_total", "Restarts of a component's task."),
+];
+const GAUGES: [(&str, &str, &str); 3] = [
+    ("buffered_events", "buffered_events", "Events buffered for a component."),
+    ("buffered_bytes", "buffered_bytes", "Bytes buffered for a component, in memory or on disk."),
+    ("running", "running", "1 while a component's tasks run, 0 while one has ended unexpectedly."),
+];
+
+/// The metrics of a running pipeline. The number of time series is small because the configuration defines the
+/// components.
+pub struct PipelineMetrics {
+    monitor: Monitor,
+    registry: Registry,
+    counters: Vec<(&'static str, f64, CounterVec)>,
+    gauges: Vec<(&'static str, IntGaugeVec)>,
+    sources: CounterVec,
+    sources_now: IntGaugeVec,
+    dead_letters: IntGaugeVec,
+}
+
+impl PipelineMetrics {
+    /// Registers the instruments of a pipeline.
+    pub fn new(monitor: Monitor) -> Self {
+        let registry = Registry::new();
+        let options = |name: &str, help: &str| Opts::new(format!("holdfast_pipeline_{name}"), help);
+        let counter = |name: &str, help: &str, labels: &[&str]| {
+            let counter = CounterVec::new(options(name, help), labels).expect("the name is well formed");
+            registry.register(Box::new(counter.clone())).expect("every name is registered once");
+            counter
+        };
+        let gauge = |name: &str, help: &str, labels: &[&str]| {
+            let gauge = IntGaugeVec::new(options(name, help), labels).expect("the name is well formed");
+            registry.register(Box::new(gauge.clone())).expect("every name is registered once");
+            gauge
+        };
+        let counters = COUNTERS.map(|(what, one, name, help)| (what, one, counter(name, help, &["component"])));
+        let gauges = GAUGES.map(|(what, name, help)| (what, gauge(name, help, &["component"])));
+        let sources = counter("source_total", "Counters specific to a source.", &["component", "what"]);
+        let sources_now =
+            gauge("source_now", "Gauges specific to a source: connections, files.", &["component", "what"]);
+        let dead_letters = gauge("dead_letters", "Dead letters: bytes stored, and files purged.", &["what"]);
+        let (counters, gauges) = (counters.into(), gauges.into());
+        Self { monitor, registry, counters, gauges, sources, sources_now, dead_letters }
+    }
+
+    /// Returns the components of which a task ended unexpectedly.
+    pub fn down(&self) -> Vec<std::sync::Arc<str>> {
+        self.monitor.down()
+    }
+
+    /// Returns the current metrics in text format.
+    pub fn render(&self) -> String {
+        let Status { components, sources, dead_letters_bytes, dead_letters_files_lost } = self.monitor.status();
+        for (component, counts) in &components {
+            for (what, value) in counts.named() {
+                if let Some((_, one, counter)) = self.counters.iter().find(|(name, ..)| *name == what) {
+                    catch_up(&counter.with_label_values(&[&**component]), value as f64 * one);
+                } else if let Some((_, gauge)) = self.gauges.iter().find(|(name, _)| *name == what) {
+                    gauge.with_label_values(&[&**component]).set(value.cast_signed());
+                }
+            }
+        }
+        for (component, counts) in &sources {
+            for (what, value) in counts {
+                if GAUGES_OF_SOURCES.contains(what) {
+                    self.sources_now.with_label_values(&[&**component, what]).set(value.cast_signed());
+                    continue;
+                }
+                catch_up(&self.sources.with_label_values(&[&**component, what]), *value as f64);
+            }
+        }
+        for (what, value) in [("bytes", dead_letters_bytes), ("files_lost", dead_letters_files_lost)] {
+            self.dead_letters.with_label_values(&[what]).set(value.cast_signed());
+        }
+        let mut text = Vec::new();
+        TextEncoder::new().encode(&self.registry.gather(), &mut text).expect("writing to memory cannot fail");
+        String::from_utf8(text).expect("the encoder writes text")
+    }
+}
+
+/// Increases a counter to a value that was counted elsewhere.
+fn catch_up(counter: &Counter, to: f64) {
+    counter.inc_by((to - counter.get()).max(0.0));
+}

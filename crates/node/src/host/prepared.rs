@@ -1,0 +1,250 @@
+//! Everything that a node reads before it starts. `holdfast check-config` reads the same, checks that the data folder
+//! and the addresses are usable, and ends.
+
+use super::certificates::{self, ApiCertificate};
+use super::data_folder::{FolderState, StartFlags, StartMode};
+use super::label::Found;
+use super::telemetry;
+use crate::bootstrap;
+use crate::config::{self, Config, Sockets};
+use crate::keys::data_keys;
+use anyhow::{Context, bail};
+use backup::schedule::destination::Destination;
+use detection::rules::RuleSet;
+use detection::sigma::RuleError;
+use encryption::RootKey;
+use iam::accounts::leaked::Leaked;
+use iam::accounts::logins::Logins;
+use keyring::SigningKey;
+use model::cluster::Cluster;
+use model::entropy::Entropy;
+use model::time::Clock;
+use pipeline::resource::Resource;
+use pipeline::topology::Topology;
+use pipeline::transform::enrich::Addresses;
+use replica::world::{SystemClock, SystemEntropy};
+use siem::detection::reload;
+use siem::ingest::topology;
+use siem::rules::source::RuleSource;
+use std::io::ErrorKind;
+use std::net::{TcpListener, UdpSocket};
+use std::path::Path;
+use std::sync::Arc;
+use storage::rocks::OpenError;
+use transport::{Identity, QuicLink};
+
+/// The warning of a node without a root key.
+const NOT_ENCRYPTED: &str =
+    "the data is not encrypted: anyone with access to this node's disk can read it; set a root key in keys.root";
+
+/// The checked inputs of a node's start.
+pub struct Prepared {
+    /// The node's configuration.
+    pub config: Config,
+    /// The cluster's description, with the incarnation of this node's data.
+    pub cluster: Cluster,
+    /// Warnings that do not prevent the start.
+    pub concerns: Vec<String>,
+    /// **For tests only.** A defect to plant. No file and no flag of the program sets it.
+    pub defect: model::Planted,
+    pub(crate) folder_state: FolderState,
+    pub(crate) bootstrap: Option<(identity::SessionKey, identity::Account)>,
+    pub(crate) audit_key: SigningKey,
+    pub(crate) root_key: Option<RootKey>,
+    pub(crate) backup: Option<Arc<Destination>>,
+    pub(crate) api: Arc<ApiCertificate>,
+    pub(crate) leaked: Option<Leaked>,
+    pub(crate) logins: Logins,
+    pub(crate) addresses: Option<Arc<Addresses>>,
+    pub(crate) source: Option<RuleSource>,
+    pub(crate) rules: RuleSet,
+    pub(crate) refused_rules: Vec<RuleError>,
+    /// The addresses that the node listens on.
+    listens: Vec<Resource>,
+}
+
+impl Prepared {
+    /// Reads all files that the configuration names, and inspects the data folder. Changes nothing.
+    ///
+    /// # Errors
+    /// The first problem that would prevent the start, with its file.
+    pub fn read(config: Config, mut cluster: Cluster, said: StartFlags<'_>) -> anyhow::Result<Self> {
+        let folder_state = FolderState::look(&config, &cluster, said)?;
+        if let StartMode::Kept(Found::Label(label)) = &folder_state.begins {
+            let own =
+                cluster.regions.iter_mut().find(|region| region.nodes.iter().any(|node| node.name == config.node));
+            own.context("the configuration was checked")?.incarnation = label.incarnation;
+        }
+        let bootstrap = folder_state.secrets.as_deref().map(bootstrap::read).transpose()?;
+        let audit_key = config::read(&config.keys.audit)?;
+        let audit_key =
+            SigningKey::from_base64(audit_key.trim()).map_err(|error| config::invalid(&config.keys.audit, &error))?;
+        let root_key = data_keys::root_key(&config)?;
+        // A lost disk begins anew, with a new store key.
+        if folder_state.begins != StartMode::Lost {
+            data_keys::look(&config.data, root_key.as_ref(), &entropy())?;
+        }
+        let mut concerns = certificates::concerns(&config.tls, SystemClock::new().wall_ms());
+        concerns.extend(check_link(&config, &cluster)?);
+        if matches!(folder_state.begins, StartMode::Kept(_)) {
+            concerns.extend(crate::host::data_folder::concern(&config.data));
+        }
+        let leaked = config.sessions.leaked_passwords.as_deref().map(Leaked::open).transpose();
+        let leaked = leaked.context("sessions.leaked_passwords")?;
+        let (region, place) = cluster.node_named(&config.node).context("the configuration was checked")?;
+        let logins = Logins::open(&config.sessions, place.api.port)?;
+        if root_key.is_none() {
+            concerns.push(NOT_ENCRYPTED.into());
+        }
+        let destination = |backup| Destination::new(backup, &region.name, cluster.environment, &config.data);
+        let backup = config.backup.as_ref().map(destination).transpose()?.map(Arc::new);
+        concerns.extend(backup.iter().flat_map(|backup| backup.concerns.clone()));
+        let api = ApiCertificate::read(&config.tls)?;
+        let topology = topology::topology(&config.detection)?;
+        let file = config.detection.pipeline.as_deref().unwrap_or(Path::new("[detection]"));
+        let missing = topology::look(&topology, &file.display().to_string());
+        if !missing.is_empty() {
+            bail!("{}", missing.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n"));
+        }
+        topology::webhook(&config.detection, &(Arc::new(SystemClock::new()) as Arc<dyn Clock>))?;
+        let listens = listens(&config, &cluster, &topology)?;
+        let addresses = config.detection.addresses.as_deref().map(Addresses::open).transpose();
+        let addresses = addresses.context("detection.addresses")?.map(Arc::new);
+        let source = config.rule_source();
+        let (rules, refused_rules) = match &source {
+            Some(source) => source.load().context("detection.rules")?,
+            None => Default::default(),
+        };
+        concerns.extend(refused_rules.iter().map(|error| format!("a rule is skipped: {error}")));
+        if source.is_some() && reload::is_empty(&rules) {
+            concerns.push(reload::NO_RULES.into());
+        }
+        concerns.extend(folder_state.idle.map(str::to_owned));
+        Ok(Self {
+            config,
+            cluster,
+            concerns,
+            defect: model::Planted::NONE,
+            folder_state,
+            bootstrap,
+            audit_key,
+            root_key,
+            backup,
+            api,
+            leaked,
+            logins,
+            addresses,
+            source,
+            rules,
+            refused_rules,
+            listens,
+        })
+    }
+
+    /// Checks that a start would get its data folder and addresses. If the node is running already, it has them.
+    /// Problems that may not exist on the machine that the node is meant for become warnings. Needs a Tokio runtime.
+    ///
+    /// # Errors
+    /// The first problem that would prevent the start.
+    pub fn try_out(&mut self) -> anyhow::Result<()> {
+        self.concerns.extend(telemetry::check(&self.config.telemetry)?);
+        let files = data_keys::look(&self.config.data, self.root_key.as_ref(), &entropy())?.unwrap_or_default();
+        let looked = storage::rocks::look(&self.config.data, &files);
+        let runs = matches!(looked, Err(OpenError::InUse));
+        if !runs {
+            looked.map_err(|error| unopened(&self.config.data, error))?;
+        }
+        let unusable = self.backup.as_ref().and_then(|backup| backup.store().err());
+        self.concerns.extend(unusable.map(|error| format!("backup.to: {error}")));
+        let is_unsaid = self.folder_state.begins == StartMode::Unsaid;
+        if is_unsaid {
+            self.concerns.push(format!(
+                "{}: there is no data: `holdfast format` prepares a new node, and one that lost its disk with --rejoin",
+                self.config.data.display()
+            ));
+        }
+        for listens in &self.listens {
+            let bound = match listens {
+                Resource::Tcp(address) => TcpListener::bind(address).map(drop),
+                Resource::Udp(address) => UdpSocket::bind(address).map(drop),
+                Resource::Folder(_) => Ok(()),
+            };
+            let Err(error) = bound else { continue };
+            match error.kind() {
+                ErrorKind::AddrInUse if runs => {}
+                ErrorKind::AddrNotAvailable if is_unsaid => {
+                    self.concerns.push(format!("{listens}: this machine does not have that address"));
+                }
+                _ => return Err(error).with_context(|| format!("{listens}: the node cannot listen there")),
+            }
+        }
+        Ok(())
+    }
+}
+
+fn entropy() -> Arc<dyn Entropy> {
+    Arc::new(SystemEntropy)
+}
+
+/// Returns all addresses that a node listens on, or an error if two of them clash.
+fn listens(config: &Config, cluster: &Cluster, topology: &Topology) -> anyhow::Result<Vec<Resource>> {
+    let (_, place) = cluster.node_named(&config.node).context("the configuration was checked")?;
+    let Sockets { link, api, metrics } = config.listen.sockets(place);
+    let mut all = vec![Resource::Udp(link), Resource::Tcp(api), Resource::Tcp(metrics)];
+    all.extend(topology.sources.iter().flat_map(|source| source.config.resources()));
+    for (index, one) in all.iter().enumerate() {
+        if let Some(other) = all[..index].iter().find(|other| one.clashes(other)) {
+            bail!("the listen addresses {one} and {other} conflict: change one of them");
+        }
+    }
+    Ok(all)
+}
+
+/// Checks that the certificate for connections between nodes is this node's. Returns a warning if other nodes would
+/// refuse it.
+fn check_link(config: &Config, cluster: &Cluster) -> anyhow::Result<Option<String>> {
+    let tls = &config.tls;
+    let (certificate, key, roots) =
+        (config::read(&tls.certificate)?, config::read(&tls.key)?, config::read(&tls.authority)?);
+    let place = || format!("{}, {} and {}", tls.certificate.display(), tls.key.display(), tls.authority.display());
+    let named = QuicLink::check(&certificate, &key, &roots).with_context(place)?;
+    let (_, node) = cluster.node_named(&config.node).context("the configuration was checked")?;
+    let own = Identity::described(cluster, node.id).context("the node is in the description")?;
+    if own.node != named.node {
+        bail!("{}: this certificate is of {named}, and this node is {own}", tls.certificate.display());
+    }
+    let why = if own.peer() != named.peer() {
+        Some(format!("other nodes refuse a certificate of {named} for {own}"))
+    } else if !certificates::is_signed(&certificate, &roots, SystemClock::new().wall_ms()) {
+        let authority = tls.authority.display();
+        Some(format!("{authority} did not sign this certificate: this node and the others refuse each other"))
+    } else {
+        None
+    };
+    let why = why.filter(|_| cluster.nodes().count() > 1);
+    Ok(why.map(|why| format!("{}: {why}", tls.certificate.display())))
+}
+
+/// Returns the error for a data folder that does not open, with advice.
+pub(crate) fn unopened(data: &Path, error: OpenError) -> anyhow::Error {
+    let what = advice(&error);
+    anyhow::Error::new(error).context(format!("the data folder {}{what}", data.display()))
+}
+
+/// Returns advice on data that does not open. Only damaged data should be given up.
+fn advice(error: &OpenError) -> &'static str {
+    match error {
+        OpenError::Damaged { .. } => {
+            " is damaged: keep a copy, move it away, and start this node with --rejoin to copy the data from the \
+             other nodes"
+        }
+        OpenError::Io(error) if error.kind() == std::io::ErrorKind::StorageFull => {
+            ": its disk is full; nothing is lost: make room and start the node again"
+        }
+        OpenError::InUse
+        | OpenError::Format { .. }
+        | OpenError::Locked
+        | OpenError::OtherKey { .. }
+        | OpenError::Io(_) => "",
+    }
+}

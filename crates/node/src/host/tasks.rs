@@ -1,0 +1,120 @@
+//! Tasks of a node on a real machine: the end of the start, changed files, faults and signals.
+
+use pipeline::transform::enrich::Addresses;
+use replica::Node;
+use std::sync::Arc;
+use std::time::Duration;
+use store::replication::links::Links;
+use tokio::signal::unix::{self, Signal, SignalKind};
+
+/// The interval between checks of the list of addresses, and of sizes.
+const RELOAD_EVERY: Duration = Duration::from_secs(5);
+/// The interval between two searches for small files of audit logs.
+const MERGE_EVERY: Duration = Duration::from_secs(60);
+/// The pause after a merge, as a multiple of its duration. Other compactions catch up in it.
+const MERGE_REST: u32 = 3;
+/// The time that a start waits until the state contains everything that the node's logs had.
+const RECOVERY_WAIT: Duration = Duration::from_secs(5);
+
+/// Waits until this node's state contains everything that its logs had. After [`RECOVERY_WAIT`] the node serves what it
+/// has, because without a quorum the wait would not end.
+pub async fn recover(node: &Node) {
+    let groups = node.data.values().map(|data| &data.group).chain([&node.control.group]);
+    let all = futures::future::join_all(groups.map(|group| async move { (group.id(), group.recovered().await) }));
+    if tokio::time::timeout(RECOVERY_WAIT, all).await.is_err() {
+        tracing::warn!("not all groups have a quorum: serving the state from before the last stop");
+    }
+}
+
+/// Reloads a list of addresses when it has changed. Runs until the node stops.
+pub(crate) async fn reload(addresses: Arc<Addresses>) {
+    loop {
+        tokio::time::sleep(RELOAD_EVERY).await;
+        let list = Arc::clone(&addresses);
+        match tokio::task::spawn_blocking(move || list.reload()).await {
+            Ok(Ok(true)) => tracing::info!("detection.addresses was reloaded"),
+            Ok(Ok(false)) | Err(_) => {}
+            Ok(Err(error)) => tracing::warn!(%error, "detection.addresses was not reloaded: the old list stays in use"),
+        }
+    }
+}
+
+/// Keeps the sizes of the keyspaces in the metrics. Runs until the node stops.
+pub(crate) async fn measure(engine: Arc<storage::RocksEngine>, node: Arc<Node>) {
+    loop {
+        for (keyspace, size_bytes) in engine.keyspace_bytes() {
+            node.metrics.keyspace_bytes.with_label_values(&[keyspace]).set(size_bytes as f64);
+        }
+        tokio::time::sleep(RELOAD_EVERY).await;
+    }
+}
+
+/// Merges small files of the audit logs. Runs until the node stops.
+pub(crate) async fn merge(engine: Arc<storage::RocksEngine>, node: Arc<Node>) {
+    let mut pause = MERGE_EVERY;
+    loop {
+        tokio::time::sleep(pause).await;
+        let (engine, began) = (Arc::clone(&engine), node.world.clock.monotonic());
+        pause = match tokio::task::spawn_blocking(move || engine.merge_tables()).await {
+            Ok(Ok(true)) => node.world.clock.monotonic().saturating_sub(began).max(Duration::from_secs(1)) * MERGE_REST,
+            Ok(Ok(false)) | Err(_) => MERGE_EVERY,
+            Ok(Err(error)) => {
+                tracing::warn!(%error, "small files of the audit logs were not merged");
+                MERGE_EVERY
+            }
+        };
+    }
+}
+
+/// Waits until this node must stop, and returns the reason: a group has stopped because of a fault, or this region has
+/// lost changes that another region has from it.
+pub async fn fault(node: &Node, links: &Links) -> String {
+    let groups: Vec<_> = node.data.values().map(|data| &data.group).chain([&node.control.group]).collect();
+    loop {
+        if let Some(other) = links.forgotten.get() {
+            let region = &node.region.name;
+            return format!(
+                "region {other} has changes that region {region} wrote and has lost: its disks are new, or were put back \
+                 as they were long ago. Move the data folder of each node of {region} away, and start them with --rejoin"
+            );
+        }
+        if let Some(group) = groups.iter().find(|group| group.has_stopped()) {
+            let fault = group.status().fault.unwrap_or_else(|| "no reason is known".into());
+            return format!("group {} has stopped: {fault}", group.id().name());
+        }
+        let mut changes: Vec<_> = groups.iter().map(|group| group.changes()).collect();
+        let any = futures::future::select_all(changes.iter_mut().map(|changes| Box::pin(changes.changed())));
+        let _ = tokio::time::timeout(Duration::from_secs(1), any).await;
+    }
+}
+
+/// Waits for SIGTERM or SIGINT.
+pub async fn signal() -> std::io::Result<()> {
+    Signals::listen()?.next().await;
+    Ok(())
+}
+
+/// The signals SIGTERM and SIGINT. A signal that arrives while nothing waits for it is not lost.
+pub struct Signals {
+    terminate: Signal,
+    interrupt: Signal,
+}
+
+impl Signals {
+    /// Starts to listen.
+    pub fn listen() -> std::io::Result<Self> {
+        Ok(Self {
+            terminate: unix::signal(SignalKind::terminate())?,
+            interrupt: unix::signal(SignalKind::interrupt())?,
+        })
+    }
+
+    /// Waits for the next signal.
+    pub async fn next(&mut self) {
+        tokio::select! {
+            biased;
+            _ = self.terminate.recv() => {}
+            _ = self.interrupt.recv() => {}
+        }
+    }
+}

@@ -1,0 +1,106 @@
+//! The Core API of a node: the routes of all topics, behind one gateway.
+
+use crate::topics::Topics;
+use crate::{cluster, keys};
+use api::types::Caller;
+use api::{ApiResult, Origins, Router, Routes};
+use identity::Session;
+use model::TenantId;
+use parking_lot::Mutex;
+use replica::Node;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+
+/// The number of request ids that are generated with one system call.
+const IDS_AT_ONCE: usize = 32;
+
+/// The routes of all topics.
+pub static ROUTES: LazyLock<Routes<Topics>> = LazyLock::new(|| {
+    Routes::<Topics>::default()
+        .topic(store::records::routes::router(), |topics| &topics.records)
+        .topic(store::catalog::routes::router(), |topics| &topics.catalog)
+        .topic(store::retention::routes::router(), |topics| &topics.retention)
+        .topic(iam::accounts::routes::router(), |topics| &topics.accounts)
+        .topic(iam::access::routes::router(), |topics| &topics.workflow)
+        .topic(iam::audit::routes::router(), |topics| &topics.auditor)
+        .topic(siem::ingest::routes::router(), |topics| &topics.ingestion)
+        .topic(siem::search::routes::router(), |topics| &topics.search)
+        .topic(siem::detection::routes::router(), |topics| &topics.detection)
+        .topic(siem::incidents::routes::router(), |topics| &topics.incidents)
+        .topic(backup::schedule::routes::router(), |topics| &topics.backups)
+        .topic(cluster::routes::router(), |topics| &topics.overview)
+        .topic(keys::routes::router(), |topics| &topics.rotations)
+});
+
+/// Returns the router of a node, which web pages of `origins` may call too, and its gateway.
+pub fn router(topics: &Topics, origins: Origins) -> (Router, Arc<dyn api::Gateway>) {
+    let gateway = Arc::new(Gateway { node: Arc::clone(&topics.node), request_ids: Mutex::default() });
+    (ROUTES.router(topics, Arc::clone(&gateway) as _, origins), gateway)
+}
+
+struct Gateway {
+    node: Arc<Node>,
+    /// The ids of the next requests.
+    request_ids: Mutex<Vec<u128>>,
+}
+
+#[async_trait::async_trait]
+impl api::Gateway for Gateway {
+    async fn authenticate(&self, caller: &Caller) -> ApiResult<Session> {
+        self.node.authenticate(caller).await
+    }
+
+    fn monotonic(&self) -> Duration {
+        self.node.world.clock.monotonic()
+    }
+
+    fn request_id(&self) -> u128 {
+        let mut ids = self.request_ids.lock();
+        if ids.is_empty() {
+            let mut drawn = [[0; 16]; IDS_AT_ONCE];
+            self.node.world.entropy.fill(drawn.as_flattened_mut());
+            ids.extend(drawn.map(u128::from_be_bytes));
+        }
+        ids.pop().expect("some were just drawn")
+    }
+
+    fn observe(&self, method: &'static str, route: &str, status: u16, elapsed: Duration) {
+        self.node.metrics.requests.with_label_values(&[method, route, status_name(status)]).inc();
+        self.node.metrics.request_seconds.with_label_values(&[method, route]).observe(elapsed.as_secs_f64());
+    }
+
+    fn transferred(&self, tenant: TenantId, bytes: u64) {
+        if let Some(quota) = self.node.control().quotas.get(&tenant) {
+            self.node.auth.usage.spend(self.node.world.clock.monotonic(), tenant, *quota, bytes);
+        }
+    }
+
+    fn is_leaving(&self) -> bool {
+        self.node.stopping.load(Ordering::Acquire)
+    }
+}
+
+/// Returns a status as a metric label. Constant strings avoid an allocation for each request.
+const fn status_name(status: u16) -> &'static str {
+    match status {
+        200 => "200",
+        201 => "201",
+        202 => "202",
+        204 => "204",
+        400 => "400",
+        401 => "401",
+        403 => "403",
+        404 => "404",
+        409 => "409",
+        412 => "412",
+        422 => "422",
+        428 => "428",
+        429 => "429",
+        500 => "500",
+        503 => "503",
+        _ if status < 400 => "other_ok",
+        _ if status < 500 => "other_4xx",
+        _ => "other_5xx",
+    }
+}

@@ -1,0 +1,59 @@
+//! Requests about the store keys of all nodes.
+
+use super::Rotations;
+use super::rotation::RESOURCE;
+use api::ApiResult;
+use api::types::{Caller, NewRotation, RotatedNode, RotationList, RotationView};
+use identity::{Action, Session};
+use machine::control::rotation::{Rotation, RotationChange};
+use machine::control::{ControlCommand, ControlOutcome};
+use machine::draft::AuditDraft;
+use model::TenantId;
+use replica::problems::{failed_in_control, internal};
+
+impl Rotations {
+    /// Asks all nodes to replace their keys.
+    pub async fn rotate_keys(
+        &self,
+        caller: &Caller,
+        session: &Session,
+        request: NewRotation,
+    ) -> ApiResult<RotationView> {
+        self.node.permit(caller, session, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
+        self.node.require_upgraded()?;
+        let action = if request.destroy { audit::Action::KeyDestroy } else { audit::Action::KeyRotate };
+        let draft = AuditDraft { resource: Some(RESOURCE.into()), ..self.node.draft(caller, session, action) };
+        let command = ControlCommand::Rotate { change: RotationChange::Begin { destroys: request.destroy }, draft };
+        match self.node.propose_control(&command).await.map_err(failed_in_control)? {
+            ControlOutcome::Rotation(id) => {
+                let begun = self.node.control().rotations.get(&id).map(|begun| self.rotation_view(id, begun));
+                begun.ok_or_else(|| internal("a rotation has not been applied on this node yet", &id))
+            }
+            other => Err(internal("a rotation had an unexpected result", &format!("{other:?}"))),
+        }
+    }
+
+    /// Lists the rotations, newest first.
+    pub async fn rotations(&self, caller: &Caller, session: &Session) -> ApiResult<RotationList> {
+        self.node.permit(caller, session, Action::ClusterRead, TenantId::PLATFORM, RESOURCE).await?;
+        self.node.viewed(caller, session, RESOURCE).await?;
+        let rotations =
+            self.node.control().rotations.iter().rev().map(|(id, one)| self.rotation_view(*id, one)).collect();
+        Ok(RotationList { rotations })
+    }
+
+    fn rotation_view(&self, id: u64, rotation: &Rotation) -> RotationView {
+        let nodes = self.node.cluster.nodes().map(|(region, node)| {
+            let done = rotation.nodes.get(&node.id);
+            RotatedNode {
+                region: region.name.clone(),
+                node: node.name.clone(),
+                done_ms: done.map(|done| done.at_ms),
+                key: done.and_then(|done| done.key.clone()),
+                destroyed: done.map(|done| done.destroyed.clone()).unwrap_or_default(),
+            }
+        });
+        let erasures = rotation.erasures.iter().copied().collect();
+        RotationView { id, requested_ms: rotation.at_ms, destroy: rotation.destroys, erasures, nodes: nodes.collect() }
+    }
+}

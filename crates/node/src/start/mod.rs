@@ -1,0 +1,342 @@
+//! Starts and stops a node: its state stores, state machines, Raft groups and tasks, in that order.
+//!
+//! Nothing here depends on RocksDB or QUIC, so the simulator starts the same node in its own environment.
+
+mod parameters;
+
+pub use parameters::{Disk, Keep, Start, StartFailed};
+
+use crate::bootstrap;
+use crate::peers::Router;
+use crate::rejoin::gates::{Gate, Gates};
+use crate::rejoin::{Rejoin, region};
+use crate::topics::{Settings, Topics};
+use consensus::{Group, GroupOptions, StartError, Timing};
+use identity::{Account, SessionKey};
+use machine::control::ControlMachine;
+use machine::data::{DataMachine, Observer};
+use machine::evaluate::Prepare;
+use machine::keys::KEYSPACES;
+use machine::log_writer::AuditLogWriter;
+use model::cluster::{Cluster, Node as NodeConfig, Region};
+use model::time::Clock;
+use model::{GroupId, NodeId};
+use parameters::Back;
+use replica::audit_log::pending::PendingReads;
+use replica::audit_log::refusals::Refusals;
+use replica::audit_log::{anchor, reads, record};
+use replica::raft::clocks::Clocks;
+use replica::raft::edition;
+use replica::raft::log_clock::LogClock;
+use replica::raft::proposer::{BatchSender, Proposer};
+use replica::telemetry::metrics::Metrics;
+use replica::telemetry::watcher::Watcher;
+use replica::{ControlGroup, DataGroup, Node, leases};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+use store::catalog::{copy_task, index_task};
+use store::replication::{pull, silence};
+use store::retention::{self, erasure};
+use tokio::task::JoinSet;
+
+/// The factor for the Raft timing of the control group, which spans regions.
+const CONTROL_SLOWER: u64 = 4;
+/// The time limit for handing over leadership, and for other last steps, before a node stops.
+const HANDOVER_WAIT: Duration = Duration::from_millis(500);
+
+/// A started node and its background tasks.
+pub struct Running {
+    /// The Raft groups.
+    pub node: Arc<Node>,
+    /// The topics on them.
+    pub topics: Arc<Topics>,
+    gates: Arc<Gates>,
+    tasks: JoinSet<()>,
+    back: Back,
+    /// Taken when the leased tasks start, which is once the node is complete.
+    settings: Option<Settings>,
+}
+
+/// Creates the groups of a node while it starts.
+struct Groups<'a> {
+    start: &'a Start,
+    region: Region,
+    place: &'a NodeConfig,
+    clocks: Arc<Clocks>,
+    /// Whether the next groups have to take this node in again.
+    has_lost_log: bool,
+    tasks: &'a mut JoinSet<()>,
+}
+
+impl Groups<'_> {
+    async fn consensus(
+        &self,
+        id: GroupId,
+        machine: Arc<dyn consensus::Machine>,
+        slower: u64,
+    ) -> Result<Group, StartError> {
+        let timing = self.start.timing;
+        let timing = Timing {
+            heartbeat_ms: timing.heartbeat_ms * slower,
+            election_min_ms: timing.election_min_ms * slower,
+            election_max_ms: timing.election_max_ms * slower,
+            ..timing
+        };
+        let world = &self.start.world;
+        let options = GroupOptions {
+            timing,
+            first_beat: tokio::time::Instant::now() + world.until_beat(Duration::from_millis(timing.heartbeat_ms)),
+            has_lost_log: self.has_lost_log,
+            syncs_commits: id == GroupId::CONTROL,
+            defect: self.start.defect,
+            ..GroupOptions::new(id, self.place.id)
+        };
+        Group::start(options, world.engine.log(), Arc::clone(&world.link), machine).await
+    }
+
+    fn proposer(
+        &mut self,
+        group: &Group,
+        id: GroupId,
+        machine: Arc<dyn Prepare>,
+        control: &Arc<ControlMachine>,
+    ) -> Proposer {
+        let is_member = |region: &Region| id == GroupId::CONTROL || region.id == self.region.id;
+        let others = self.start.cluster.nodes().filter(|(region, node)| is_member(region) && node.id != self.place.id);
+        let sender = BatchSender {
+            group: group.clone(),
+            id,
+            machine,
+            control: Arc::clone(control),
+            local: self.place.id,
+            others: others.map(|(_, node)| node.id).collect(),
+            clocks: Arc::clone(&self.clocks),
+            world: self.start.world.clone(),
+            defect: self.start.defect,
+        };
+        Proposer::start(sender, self.tasks)
+    }
+
+    async fn control(&mut self) -> Result<ControlGroup, StartFailed> {
+        let cluster = &self.start.cluster;
+        let space = self.start.world.engine.space("control", &KEYSPACES)?;
+        let log_writer = AuditLogWriter::new(Arc::clone(cluster), "control", GroupId::CONTROL);
+        let machine = Arc::new(ControlMachine::open(space, Arc::clone(cluster), log_writer)?);
+        let group = self
+            .consensus(GroupId::CONTROL, Arc::clone(&machine) as Arc<dyn consensus::Machine>, CONTROL_SLOWER)
+            .await?;
+        let proposer = self.proposer(&group, GroupId::CONTROL, Arc::clone(&machine) as Arc<dyn Prepare>, &machine);
+        Ok(ControlGroup { group, machine, proposer })
+    }
+
+    async fn data(
+        &mut self,
+        id: GroupId,
+        observer: Arc<dyn Observer>,
+        control: &ControlGroup,
+    ) -> Result<DataGroup, StartFailed> {
+        let cluster = &self.start.cluster;
+        let space = self.start.world.engine.space(&format!("data-{}", id.get()), &KEYSPACES)?;
+        let log_writer = AuditLogWriter::new(Arc::clone(cluster), self.region.name.as_str(), id);
+        let machine = DataMachine::open(id, self.region.origin(), cluster.partitions, space, log_writer, observer)?;
+        let machine = Arc::new(machine.planted(self.start.defect).sized(self.start.sizes));
+        let group = self.consensus(id, Arc::clone(&machine) as Arc<dyn consensus::Machine>, 1).await?;
+        let proposer = self.proposer(&group, id, Arc::clone(&machine) as Arc<dyn Prepare>, &control.machine);
+        let others = self.region.nodes.iter().map(|node| node.id).filter(|node| *node != self.place.id).collect();
+        let pending = PendingReads::new(&*self.start.world.entropy, others, self.start.journals.open(id)?)?;
+        Ok(DataGroup { group, machine, proposer, reads: pending })
+    }
+}
+
+impl Running {
+    /// Starts a node. From now on it elects leaders, replicates and detects. A node that lost its disk rejoins the
+    /// control group first, which may take as long as the other nodes need to respond.
+    #[inline(never)]
+    pub fn start(start: Start) -> futures::future::BoxFuture<'static, Result<Self, StartFailed>> {
+        // A plain future would be compiled with all of the node's tasks in each crate that awaits it.
+        Box::pin(Self::begin(start))
+    }
+
+    async fn begin(mut start: Start) -> Result<Self, StartFailed> {
+        let described = Arc::clone(&start.cluster);
+        let (region, place) =
+            described.node_named(&start.name).ok_or_else(|| StartFailed::Unknown(start.name.clone()))?;
+        let gates = Arc::new(Gates::new(region.id));
+        let router = Arc::new(Router { gates: Arc::clone(&gates), topics: Default::default() });
+        let link = Arc::clone(&start.world.link);
+        let disk = std::mem::replace(&mut start.disk, Disk::Kept);
+        let comeback = matches!(disk, Disk::Lost(..))
+            .then(|| Rejoin::new(Arc::clone(&described), region, place, Arc::clone(&link), Arc::clone(&gates)));
+        if comeback.is_none() {
+            gates.is_of(region.incarnation);
+        }
+        let clocks = Arc::new(Clocks::new(Arc::clone(&start.world.clock)));
+        start.world.clock = Arc::clone(&clocks) as Arc<dyn Clock>;
+        link.serve(Arc::clone(&router) as Arc<dyn transport::Handler>);
+        let metrics = Arc::new(Metrics::new());
+        let clock = Arc::clone(&start.world.clock);
+        let log_clock = Arc::new(LogClock::default());
+        let (of_metrics, of_log_clock) = (Arc::clone(&metrics), Arc::clone(&log_clock));
+        let watcher = Watcher { metrics: of_metrics, clock, log_clock: of_log_clock, cluster: Arc::clone(&described) };
+        let watcher = Arc::new(watcher);
+        let mut tasks = JoinSet::new();
+        let others = described.nodes().map(|(_, node)| node.id).filter(|node| *node != place.id).collect();
+        tasks.spawn(Arc::clone(&clocks).run(start.world.clone(), others));
+        let (region, has_lost_log) = (region.clone(), comeback.is_some());
+        let mut groups =
+            Groups { start: &start, region, place, clocks: Arc::clone(&clocks), has_lost_log, tasks: &mut tasks };
+        let control = groups.control().await?;
+        gates.add(control.group.clone());
+        let is_first = matches!(disk, Disk::New);
+        let back = disk.back(&start, comeback, &control, &mut groups.region).await?;
+        let region = groups.region.clone();
+        groups.has_lost_log = matches!(back, Back::Returns(_));
+        if matches!(back, Back::Begins) {
+            // The other nodes of the region rejoin from this node, once it has all data.
+            (0..described.groups).map(GroupId::new).for_each(|group| gates.gate(group, Gate::Closed));
+        }
+        let mut data = BTreeMap::new();
+        for id in (0..described.groups).map(GroupId::new) {
+            let group = groups.data(id, Arc::clone(&watcher) as Arc<dyn Observer>, &control).await?;
+            gates.add(group.group.clone());
+            data.insert(id, group);
+        }
+        if is_first {
+            initialize(&described, &region, &control, &data).await;
+        }
+        if matches!(back, Back::Begins) {
+            found(&data, &BTreeSet::from([place.id])).await;
+        }
+        let cluster = in_incarnation(&described, &region);
+        let bootstrap = start.bootstrap.take();
+        let node = Arc::new(Node {
+            cluster,
+            region,
+            local: place.clone(),
+            world: start.world.clone(),
+            control,
+            data,
+            metrics,
+            audit_key: Arc::new(start.audit_key),
+            refusals: Refusals::default(),
+            stopping: Arc::new(AtomicBool::new(false)),
+            auth: Default::default(),
+            clocks,
+            log_clock,
+        });
+        let topics = Arc::new(Topics::new(&node, &start.settings));
+        router.topics.get_or_init(|| Arc::downgrade(&topics));
+        let mut running = Self { node, topics, gates, tasks, back, settings: Some(start.settings) };
+        running.drive_links(bootstrap);
+        if matches!(running.back, Back::Whole) {
+            running.drive_leased();
+        }
+        Ok(running)
+    }
+
+    fn drive_links(&mut self, bootstrap: Option<(SessionKey, Account)>) {
+        let node = &self.node;
+        for group in node.data.keys() {
+            for peer in node.cluster.regions.iter().filter(|peer| peer.id != node.region.id) {
+                self.tasks.spawn(pull::run(Arc::clone(node), Arc::clone(&self.topics.links), *group, peer.id));
+            }
+        }
+        for group in node.data.keys() {
+            self.tasks.spawn(reads::run(Arc::clone(node), *group));
+        }
+        if let Some((key, account)) = bootstrap {
+            self.tasks.spawn(bootstrap::set_up(Arc::clone(node), key, account));
+        }
+    }
+
+    fn drive_leased(&mut self) {
+        let Some(settings) = self.settings.take() else { return };
+        let node = &self.node;
+        self.tasks.spawn(anchor::run(Arc::clone(node)));
+        self.tasks.spawn(edition::run(Arc::clone(node)));
+        self.tasks.spawn(silence::run(Arc::clone(node), Arc::clone(&self.topics.links)));
+        self.tasks.spawn(record::run(Arc::clone(node)));
+        self.tasks.spawn(index_task::run(Arc::clone(node)));
+        self.tasks.spawn(copy_task::run(Arc::clone(node)));
+        self.tasks.spawn(retention::task::run(Arc::clone(&self.topics.retention)));
+        self.tasks.spawn(erasure::task::run(Arc::clone(&self.topics.retention)));
+        let tasks = self.topics.leased_tasks(settings);
+        self.tasks.spawn(leases::assign::run(Arc::clone(node), tasks, siem::detection::record::degraded));
+    }
+
+    /// Waits until the node is complete: it is a member of every group again, or its region has caught up after
+    /// starting over.
+    pub async fn come_back(&mut self) {
+        match &self.back {
+            Back::Whole => return,
+            Back::Returns(comeback) => {
+                for data in self.node.data.values() {
+                    comeback.data(&data.group).await;
+                }
+            }
+            Back::Restored => erasure::task::raise_fences(&self.node).await,
+            Back::Begins => {
+                region::catch_up(&self.node, &self.topics.links).await;
+                erasure::task::raise_fences(&self.node).await;
+                self.node.data.keys().for_each(|group| self.gates.gate(*group, Gate::Open));
+            }
+        }
+        self.back = Back::Whole;
+        self.drive_leased();
+    }
+
+    /// Hands over leadership, then stops all tasks and groups. Acknowledged writes are durable already.
+    pub async fn stop(mut self) {
+        self.node.stopping.store(true, Ordering::Release);
+        let _ = tokio::time::timeout(HANDOVER_WAIT, record::close(&self.node)).await;
+        reads::settle(&self.node, HANDOVER_WAIT).await;
+        let groups: Vec<Group> =
+            self.node.data.values().map(|data| data.group.clone()).chain([self.node.control.group.clone()]).collect();
+        for group in &groups {
+            if group.is_leader() {
+                let others = group.status().voters.into_iter().find(|voter| *voter != self.node.local.id);
+                if let Some(other) = others {
+                    let _ = tokio::time::timeout(HANDOVER_WAIT, group.transfer_leader(other)).await;
+                }
+            }
+        }
+        self.tasks.shutdown().await;
+        for group in groups {
+            group.shutdown().await;
+        }
+        self.node.world.link.close().await;
+    }
+}
+
+/// Initialises all groups at the first start. Every node proposes the same members, so it does not matter which one is
+/// first.
+async fn initialize(cluster: &Cluster, region: &Region, control: &ControlGroup, data: &BTreeMap<GroupId, DataGroup>) {
+    let all: BTreeSet<NodeId> = cluster.nodes().map(|(_, node)| node.id).collect();
+    found(data, &region.nodes.iter().map(|node| node.id).collect()).await;
+    found_one(&control.group, &all).await;
+}
+
+/// Initialises the data groups of a region with these voters, unless they exist already.
+async fn found(data: &BTreeMap<GroupId, DataGroup>, voters: &BTreeSet<NodeId>) {
+    for data in data.values() {
+        found_one(&data.group, voters).await;
+    }
+}
+
+async fn found_one(group: &Group, voters: &BTreeSet<NodeId>) {
+    if let Err(error) = group.initialize(voters).await {
+        tracing::warn!(group = group.id().name(), %error, "the group could not be initialised");
+    }
+}
+
+/// Returns the description with the current incarnation of a region.
+fn in_incarnation(described: &Arc<Cluster>, region: &Region) -> Arc<Cluster> {
+    let mut cluster = Arc::clone(described);
+    if described.region(region.id) != Some(region) {
+        let regions = &mut Arc::make_mut(&mut cluster).regions;
+        regions.iter_mut().filter(|one| one.id == region.id).for_each(|one| one.clone_from(region));
+    }
+    cluster
+}

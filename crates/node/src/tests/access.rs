@@ -1,0 +1,76 @@
+//! Tests of the tasks around access.
+
+use super::soc::{Fixture, Scripted, until};
+use api::types::AccessView;
+use iam::access::{notifications, uses};
+use identity::access::{AccessPolicy, Group, GroupRole};
+use identity::{Account, Action, Grant, Profile, Role};
+use machine::control::ControlCommand;
+use machine::draft::AuditDraft;
+use model::TenantId;
+use pipeline::sink::Topic;
+use serde_json::{from_value, json};
+use std::sync::Arc;
+use tokio::task::JoinSet;
+
+impl Fixture {
+    /// Creates the groups `soc` and `reader`. Olga owns both, and is Carol's superior.
+    async fn organise(&self) {
+        self.person("olga").await;
+        let (control, draft) = (self.node.control(), || AuditDraft::new(audit::Action::AccessPerson));
+        let owner = control.user("olga").unwrap().id;
+        for account in control.users.values() {
+            let (known, email) = (control.profile(account.id), Some(format!("{}@example.org", account.login)));
+            let profile =
+                Profile { version: known.version + 1, email, superior: Some(owner), ..Profile::clone(&known) };
+            let keep = ControlCommand::KeepUser { account: Account::clone(account), profile, draft: draft() };
+            self.node.propose_control(&keep).await.unwrap();
+        }
+        let groups = [Role::Soc, Role::Reader].map(|role| {
+            let roles = vec![GroupRole { name: role.name().into(), grant: Grant::whole(role), actions: None }];
+            let group =
+                Group { owner, roles, purposes: [].into(), days_max: 9, is_automatic: false, emergency_hours: 4 };
+            (role.name().to_owned(), group)
+        });
+        let concept = AccessPolicy { version: 1, groups: groups.into(), ..AccessPolicy::default() };
+        let set = ControlCommand::SetConcept { tenant: TenantId::PLATFORM, concept, draft: draft() };
+        self.node.propose_control(&set).await.unwrap();
+    }
+
+    async fn ask_for(&self, group: &str, emergency: bool) -> AccessView {
+        let until_ms = self.node.now_ms() + 86_400_000;
+        let wish = json!({"group": group, "purpose": "p", "why": "w", "until_ms": until_ms, "emergency": emergency});
+        self.topics.workflow.request_access(&self.caller, &self.session, from_value(wish).unwrap()).await.unwrap()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn people_who_must_act_are_notified_once() {
+    let mail = Scripted::file();
+    let bed = Fixture::start(vec![mail.clone()]).await;
+    let mut tasks = JoinSet::new();
+    tasks.spawn(notifications::run(Arc::clone(&bed.node), vec![mail.clone()]));
+    bed.organise().await;
+    for (count, emergency) in [(1, false), (2, true)] {
+        bed.ask_for("reader", emergency).await;
+        until("a notification", async || (mail.taken(Topic::Access).len() >= count).then_some(())).await;
+    }
+    let sent: Vec<_> =
+        mail.taken(Topic::Access).iter().map(|one| format!("{}: {}", one.to.concat(), one.subject)).collect();
+    let expected =
+        ["sign access 1", "review access 2"].map(|act| format!("olga@example.org: Please {act}: carol to reader"));
+    assert_eq!(sent, expected);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_use_counts_for_the_access_that_permits_it() {
+    let bed = Fixture::start(Vec::new()).await;
+    let mut tasks = JoinSet::new();
+    tasks.spawn(uses::run(Arc::clone(&bed.node)));
+    bed.organise().await;
+    let (reader, soc) = (bed.ask_for("reader", true).await, bed.ask_for("soc", true).await);
+    bed.node.permit(&bed.caller, &bed.session, Action::IncidentRead, TenantId::PLATFORM, "incidents").await.unwrap();
+    let used_ms = async |id| bed.topics.workflow.access(&bed.caller, &bed.session, id).await.unwrap().used_ms;
+    until("the use is stored", async || used_ms(soc.id).await).await;
+    assert_eq!(used_ms(reader.id).await, None);
+}

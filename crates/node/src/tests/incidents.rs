@@ -1,0 +1,78 @@
+//! Tests of incidents that are no longer in memory, and of commands that are refused.
+
+use super::soc::{Fixture, until};
+use api::types::{Assign, Close, IncidentAction, IncidentStatus, SetStatus};
+use audit::AuditEvent;
+use detection::engine::COVERAGE_DEGRADED;
+use detection::{Alert, EventSummary, RuleReference, SemanticHash, Severity};
+use incidents::CHANGE_SIZE_BYTES_MAX;
+use machine::command::Condition;
+use machine::control::platform;
+use machine::draft::AuditDraft;
+use machine::keys;
+use siem::incidents::cache::{Stored, stored_alerts};
+use std::collections::BTreeMap;
+use std::ops::Bound;
+
+impl Fixture {
+    /// Returns the refused operations in the audit log, each with its reason.
+    fn refusals(&self) -> Vec<(String, String)> {
+        let space = self.node.home().machine.read_space();
+        let leaves = space.scan(keys::AUDIT_LEAF, Bound::Unbounded, Bound::Unbounded, false, usize::MAX).unwrap();
+        let leaves = leaves.iter().map(|(_, leaf)| AuditEvent::decode(leaf).unwrap());
+        leaves.filter_map(|leaf| Some((leaf.action.as_str().to_owned(), leaf.reason?))).collect()
+    }
+}
+
+fn close() -> IncidentAction {
+    IncidentAction::Close(Close { cause: Some("a drill".into()), actions: Some("none".into()) })
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_incident_that_memory_has_forgotten_can_be_opened_again() {
+    let bed = Fixture::start(Vec::new()).await;
+    bed.topics.incidents.cache.reset(1).await;
+    let old = bed.happens(1, "mallory", Severity::High).await;
+    bed.operation(old, close()).await;
+    bed.happens(2, "trudy", Severity::High).await;
+    let is_known = bed.topics.incidents.cache.look(|desk| desk.get(old).is_some()).await.unwrap();
+    assert!(!is_known, "it is not in memory");
+    let again = SetStatus { status: IncidentStatus::InProgress, why: Some("it was not over".into()) };
+    let view = bed.operation(old, IncidentAction::SetStatus(again)).await;
+    assert_eq!((view.summary.status, view.history.len()), (IncidentStatus::InProgress, 3));
+    let is_known = bed.topics.incidents.cache.look(|desk| desk.get(old).is_some()).await.unwrap();
+    assert!(is_known, "and everybody sees it again");
+}
+
+#[tokio::test(start_paused = true)]
+async fn what_somebody_tried_in_vain_is_in_the_audit_log() {
+    let bed = Fixture::start(Vec::new()).await;
+    let id = bed.happens(1, "mallory", Severity::High).await;
+    bed.operation(id, IncidentAction::Assign(Assign { assignee: "ann".into() })).await;
+    assert!(bed.try_act(id, IncidentAction::Assign(Assign { assignee: "ann".into() })).await.is_err());
+    let none = IncidentAction::Close(Close::default());
+    assert!(bed.try_act(id, none).await.is_err());
+    let refusals = bed.refusals();
+    let of_acts: Vec<&str> =
+        refusals.iter().filter(|(action, _)| action == "incident.update").map(|(_, why)| why.as_str()).collect();
+    assert_eq!(of_acts.len(), 2, "{refusals:?}");
+    assert_eq!(of_acts[0], "nothing would change");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_alert_that_no_incident_can_hold_is_told_and_keeps_no_other_from_its_own() {
+    let bed = Fixture::start(Vec::new()).await;
+    let rule = RuleReference {
+        id: "huge".into(),
+        title: "Huge".into(),
+        semantic_hash: SemanticHash::from_bytes([1; 32]),
+        tags: Vec::new(),
+    };
+    let tenant = "x".repeat(CHANGE_SIZE_BYTES_MAX).into();
+    let huge = Alert::new(tenant, rule, Severity::High, BTreeMap::new(), Vec::<EventSummary>::new());
+    let draft = AuditDraft::new(audit::Action::AlertRaised);
+    bed.node.keep_json(platform::ALERTS, huge.id.to_string(), Condition::BeAbsent, &huge, draft).await.unwrap();
+    bed.happens(1, "mallory", Severity::High).await;
+    let told = |stored: &Stored| &*stored.alert.rule.id == COVERAGE_DEGRADED;
+    until("it is told", async || (stored_alerts(&bed.node, told).unwrap().len() == 1).then_some(())).await;
+}

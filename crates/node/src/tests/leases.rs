@@ -1,0 +1,77 @@
+//! Tests of the assignment and the restart of leased tasks.
+
+use super::fixture::Fixture;
+use async_trait::async_trait;
+use detection::engine::COVERAGE_DEGRADED;
+use detection::rollout::RolloutLimits;
+use replica::leases::assign::run;
+use replica::leases::handle::{LeaseHandle, LeaseLost, LeasedTask};
+use siem::detection::record::degraded;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+/// A task that first panics, then ends by itself, and then works.
+struct Flaky(AtomicUsize);
+
+#[async_trait]
+impl LeasedTask for Flaky {
+    fn task(&self) -> String {
+        "flaky".into()
+    }
+
+    async fn work(&self, mut lease: LeaseHandle) -> LeaseLost {
+        match self.0.fetch_add(1, Ordering::Relaxed) {
+            0 => panic!("planted"),
+            1 => LeaseLost,
+            _ => {
+                let stored = lease.report(vec![(b"done".to_vec(), Some(b"1".to_vec()))], Vec::new()).await;
+                if stored.is_err() { LeaseLost } else { std::future::pending().await }
+            }
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_duty_whose_work_ends_is_taken_up_again_and_told() {
+    let bed = Fixture::start("", RolloutLimits::default()).await;
+    let flaky: Arc<dyn LeasedTask> = Arc::new(Flaky(AtomicUsize::new(0)));
+    let tasks = tokio::spawn(run(Arc::clone(&bed.node), vec![flaky], degraded));
+    bed.until(|bed| !bed.node.home().machine.task_rows("flaky", b"done").unwrap().is_empty()).await;
+    assert_eq!(bed.node.metrics.duties.with_label_values(&["flaky", "taken_up_again"]).get(), 2);
+    assert_eq!(bed.alerts_of(COVERAGE_DEGRADED), 2);
+    tasks.abort();
+    bed.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_part_of_a_report_that_cannot_be_stored_is_told() {
+    struct Large;
+    #[async_trait]
+    impl LeasedTask for Large {
+        fn task(&self) -> String {
+            "large".into()
+        }
+        async fn work(&self, mut lease: LeaseHandle) -> LeaseLost {
+            let text = model::Value::Text("x".repeat(model::limit::VALUE_BYTES_MAX + 1));
+            let draft =
+                replica::audit_log::record::draft(&lease.node, audit::Action::AlertRaised, "alerts/large".into());
+            let set = vec![(machine::control::platform::ONLY, model::Merge::Lww, text)];
+            let table = machine::control::platform::ALERTS;
+            let condition = machine::command::Condition::BeAbsent;
+            let write = machine::command::record(table, "large".into(), condition, set, draft);
+            let row = (b"row".to_vec(), Some(vec![0; 5_000_000]));
+            let _ = lease.report(vec![row, (b"done".to_vec(), Some(vec![1]))], vec![write]).await;
+            std::future::pending().await
+        }
+    }
+    let bed = Fixture::start("", RolloutLimits::default()).await;
+    let tasks = tokio::spawn(run(Arc::clone(&bed.node), vec![Arc::new(Large) as Arc<dyn LeasedTask>], degraded));
+    bed.until(|bed| bed.alerts_of(COVERAGE_DEGRADED) == 1).await;
+    let rows = bed.node.home().machine.task_rows("large", b"").unwrap();
+    assert_eq!(rows, [(b"done".to_vec(), vec![1])], "what fits is stored");
+    for what in ["left_out", "refused"] {
+        assert_eq!(bed.node.metrics.duties.with_label_values(&["large", what]).get(), 1, "{what}");
+    }
+    tasks.abort();
+    bed.stop().await;
+}

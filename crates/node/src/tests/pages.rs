@@ -1,0 +1,216 @@
+//! Tests that a page reaches its recipient, or that the failure is recorded.
+
+use super::soc::{Fixture, Scripted, until};
+use api::types::{ChosenNotices, ClockKind, IncidentAction, StartClock};
+use detection::Severity;
+use machine::control::platform;
+use machine::keys;
+use model::TenantId;
+use pipeline::sink::{Notice, Refused, Sink, Topic};
+use siem::incidents::outbox::rejected::{RejectedNotification, letters};
+use std::sync::Arc;
+use std::time::Duration;
+use storage::Batch;
+
+const PEOPLE: &str = "version = 1
+[[person]]
+login = \"ann\"
+email = \"ann@example.org\"
+[[person]]
+login = \"bob\"
+email = \"bob@example.org\"
+[[person]]
+login = \"carl\"
+email = \"carl@example.org\"
+[[team]]
+name = \"soc\"
+members = [\"ann\", \"bob\"]
+";
+
+fn policy(severity: &str, notify: &str, rest: &str) -> String {
+    format!(
+        "{PEOPLE}[[policy]]\nname = \"all\"\nseverity_min = \"{severity}\"\n{rest}\
+         [[policy.step]]\nnotify = [{notify}]\nacknowledge_within = \"10m\"\n"
+    )
+}
+
+fn sinks(sinks: &[&Arc<Scripted>]) -> Vec<Arc<dyn Sink>> {
+    sinks.iter().map(|sink| Arc::clone(sink) as Arc<dyn Sink>).collect()
+}
+
+fn is_for(notice: &Notice, who: &str) -> bool {
+    notice.to.iter().any(|to| to.starts_with(who))
+}
+
+fn full(notice: &Notice) -> Result<(), Refused> {
+    if is_for(notice, "ann") { Err(Refused::Aside("452 mailbox full".into())) } else { Ok(()) }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_mailbox_keeps_nobody_else_waiting_and_an_acknowledgement_stops_what_waits() {
+    let mail = Scripted::new("mail", full);
+    let bed = Fixture::start(sinks(&[&mail])).await;
+    bed.policy(&policy("low", "\"team:soc\"", "fallback = [\"person:bob\"]\n")).await;
+    let id = bed.happens(1, "mallory", Severity::High).await;
+    until("bob is called", async || mail.called().contains(&"bob@example.org".into()).then_some(())).await;
+    bed.operation(id, IncidentAction::Acknowledge).await;
+    mail.answers(|_| Ok(()));
+    until("ann's call is withdrawn", async || (bed.pages("withdrawn") > 0).then_some(())).await;
+    tokio::time::sleep(Duration::from_secs(300)).await;
+    assert_eq!(mail.called(), ["bob@example.org"]);
+    assert_eq!((bed.pages("queued"), bed.pages("taken"), bed.pages("withdrawn")), (2, 1, 1));
+    let not_told = bed.operations(id, "not_notified").await;
+    assert_eq!(not_told, ["team:soc/ann: somebody has acknowledged in the meantime"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn calls_wait_for_nothing_else_that_is_told() {
+    let mail = Scripted::new("mail", |notice| match notice.topic {
+        Topic::Page => Ok(()),
+        _ => Err(Refused::Later("busy".into())),
+    });
+    let bed = Fixture::start(sinks(&[&mail])).await;
+    bed.policy(&policy("low", "\"person:ann\"", "")).await;
+    for number in 1..20 {
+        bed.happens(number, &format!("user{number}"), Severity::High).await;
+    }
+    until("all calls are made", async || (bed.pages("taken") == 19).then_some(())).await;
+    assert!(mail.taken(Topic::Alert).is_empty());
+    mail.answers(|_| Ok(()));
+    until("the rest is told", async || (mail.taken(Topic::Alert).len() == 19).then_some(())).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_first_policy_calls_once_about_many_incidents_and_names_whom_it_calls() {
+    let mail = Scripted::new("mail", |_| Ok(()));
+    let bed = Fixture::start(sinks(&[&mail])).await;
+    for number in 1..=20 {
+        bed.happens(number, &format!("user{number}"), Severity::High).await;
+    }
+    tokio::time::sleep(Duration::from_secs(7_200)).await;
+    let rota = "\n[[schedule]]\nname = \"primary\"\ntime_zone = \"UTC\"\n[[schedule.layer]]\nmembers = [\"ann\"]\n\
+                from = \"2000-01-01\"\nhand_over = \"09:00\"\nevery_days = 7\n";
+    let policy = policy("low", "\"schedule:primary\"", "fallback = [\"person:bob\"]\n");
+    bed.policy(&policy.replacen("[[policy]]", &format!("{rota}[[policy]]"), 1)).await;
+    until("all calls are made", async || (bed.pages("taken") == 20).then_some(())).await;
+    assert_eq!(mail.called(), ["ann@example.org"]);
+    let notice = mail.taken(Topic::Page).remove(0);
+    let body: serde_json::Value = serde_json::from_str(&notice.body).unwrap();
+    assert!(notice.subject.contains("and 19 more incidents: acknowledge within 10m"), "{}", notice.subject);
+    assert_eq!((&body["person"], &body["round"], &body["step"]), (&"ann".into(), &1.into(), &1.into()));
+    let told: std::collections::BTreeSet<String> =
+        body["also"].as_array().unwrap().iter().map(|one| one["incident"].to_string()).collect();
+    assert_eq!(told.len(), 19);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refused_call_is_kept_stands_in_the_timeline_and_is_told_again_when_somebody_says_so() {
+    let mail = Scripted::new("mail", |notice| match notice.topic {
+        Topic::Page => Err(Refused::Never("550 no such user".into())),
+        _ => Ok(()),
+    });
+    let bed = Fixture::start(sinks(&[&mail])).await;
+    bed.policy(&policy("low", "\"person:ann\"", "")).await;
+    let id = bed.happens(1, "mallory", Severity::High).await;
+    let letters = || letters(&bed.node, Some("mail")).unwrap();
+    let letter: RejectedNotification = until("it is refused", async || letters().pop()).await;
+    assert_eq!((letter.reason.as_str(), letter.topic), ("550 no such user", Topic::Page));
+    let not_told = bed.operations(id, "not_notified").await;
+    assert_eq!(not_told, ["person:ann: mail: 550 no such user"]);
+    assert_eq!((bed.pages("queued"), bed.pages("refused"), bed.pages("taken")), (1, 1, 0));
+    mail.answers(|_| Ok(()));
+    let chosen = |keys| ChosenNotices { sink: "mail".into(), keys };
+    let unknown = chosen(Some(vec!["page/none".into()]));
+    assert!(bed.topics.incidents.replay_notices(&bed.caller, &bed.session, unknown).await.is_err());
+    let done = bed.topics.incidents.replay_notices(&bed.caller, &bed.session, chosen(None)).await.unwrap();
+    assert_eq!(done.count, 1);
+    until("ann is called", async || (mail.called() == ["ann@example.org"]).then_some(())).await;
+    until("the letter is gone", async || letters().is_empty().then_some(())).await;
+    assert_eq!(mail.taken(Topic::Page)[0].key, letter.key, "under the key it had");
+}
+
+#[tokio::test(start_paused = true)]
+async fn what_was_refused_and_cannot_be_kept_yet_is_not_only_in_memory() {
+    let mail = Scripted::new("mail", |_| Ok(()));
+    let bed = Fixture::start(sinks(&[&mail])).await;
+    bed.policy(&policy("low", "\"person:ann\"", "")).await;
+    let space = bed.node.world.engine.space(&format!("data-{}", bed.node.cluster.home().get()), &keys::KEYSPACES);
+    let space = space.unwrap();
+    // The record of a rejected notification, which cannot be decoded.
+    let broken = keys::record(TenantId::PLATFORM, platform::REFUSED, "mail/a");
+    let (key, disk) = (broken.clone(), Arc::clone(&space));
+    mail.answers(move |notice| match notice.topic {
+        Topic::Page => {
+            let mut batch = Batch::default();
+            batch.put(keys::DATA, key.clone(), b"?".as_slice());
+            disk.write(batch).unwrap();
+            Err(Refused::Never("550 no such user".into()))
+        }
+        _ => Ok(()),
+    });
+    bed.happens(1, "mallory", Severity::High).await;
+    let waiting = || bed.node.home().machine.task_rows("sink/mail/calls", b"w").unwrap();
+    until("a successor would know of it", async || (waiting().len() == 1).then_some(())).await;
+    mail.answers(|_| Err(Refused::Never("550 no such user".into())));
+    let mut batch = Batch::default();
+    batch.delete(keys::DATA, broken);
+    space.write(batch).unwrap();
+    let letters = || letters(&bed.node, Some("mail")).unwrap();
+    let is_call = |letter: &RejectedNotification| letter.topic == Topic::Page;
+    until("it is kept", async || letters().iter().any(is_call).then_some(())).await;
+    until("it waits no longer", async || waiting().is_empty().then_some(())).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn what_was_refused_can_be_dropped() {
+    let hook = Scripted::new("hook", |_| Err(Refused::Never("answer 400".into())));
+    let bed = Fixture::start(sinks(&[&hook])).await;
+    bed.happens(1, "mallory", Severity::High).await;
+    // One notification is about the alert, the other about its new incident.
+    until("both are refused", async || (letters(&bed.node, None).unwrap().len() == 2).then_some(())).await;
+    let chosen = ChosenNotices { sink: "hook".into(), keys: None };
+    assert_eq!(bed.topics.incidents.drop_notices(&bed.caller, &bed.session, chosen).await.unwrap().count, 2);
+    assert!(letters(&bed.node, None).unwrap().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_that_no_sink_takes_in_time_is_said_and_so_is_that_nobody_answers_without_a_fallback() {
+    let file = Scripted::file();
+    let bed = Fixture::start(sinks(&[&file])).await;
+    let warnings = bed.policy(&policy("low", "\"person:ann\"", "")).await;
+    assert_eq!(warnings.len(), 2, "{warnings:?}");
+    assert!(warnings[0].contains("no fallback") && warnings[1].contains("person:ann"), "{warnings:?}");
+    let id = bed.happens(1, "mallory", Severity::High).await;
+    until("it is in the file", async || (!file.called().is_empty()).then_some(())).await;
+    tokio::time::sleep(Duration::from_secs(301)).await;
+    until("nobody was told", async || (bed.pages("untold") == 1).then_some(())).await;
+    assert_eq!(bed.operations(id, "not_notified").await, ["person:ann: no sink took it in time"]);
+    assert_eq!((bed.pages("taken"), bed.pages("exhausted")), (0, 0));
+    tokio::time::sleep(Duration::from_secs(300)).await;
+    until("nobody answers", async || (bed.pages("exhausted") > 0).then_some(())).await;
+    tokio::time::sleep(Duration::from_secs(60)).await;
+    assert_eq!((bed.pages("exhausted"), bed.pages("untold")), (1, 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hundred_reminders_and_more_at_once_are_all_told_whatever_the_policy_is_for() {
+    let mail = Scripted::new("mail", |_| Ok(()));
+    let bed = Fixture::start(sinks(&[&mail])).await;
+    let id = bed.happens(1, "mallory", Severity::Medium).await;
+    let now_ms = bed.node.now_ms();
+    for number in 0..64 {
+        let start = StartClock {
+            clock: ClockKind::ProcessorNotice,
+            subject: format!("tenant {number}"),
+            aware_ms: Some(now_ms - 13 * 3_600_000),
+            limit_hours: None,
+            why: None,
+        };
+        bed.operation(id, IncidentAction::StartClock(start)).await;
+    }
+    let twice = "\"team:soc\", \"person:carl\", \"person:carl\"";
+    bed.policy(&policy("critical", twice, "fallback = [\"person:bob\"]\n")).await;
+    until("all are reminded", async || (mail.called().len() == 192).then_some(())).await;
+    let stored = bed.node.json_records::<Notice>(platform::NOTICES, "reminder/").unwrap();
+    assert_eq!((stored.len(), bed.pages("reminded"), bed.pages("queued")), (192, 192, 0));
+}

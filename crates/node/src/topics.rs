@@ -1,0 +1,118 @@
+//! The topics of a node. Each gets the other topics that it uses, and no more.
+
+use crate::cluster::Overview;
+use crate::keys::Rotations;
+use backup::schedule::Scheduler;
+use backup::schedule::destination::Destination;
+use detection::rollout::RolloutLimits;
+use iam::access::Workflow;
+use iam::accounts::Accounts;
+use iam::audit::Auditor;
+use pipeline::sink::Sink;
+use pipeline::transform::enrich::Addresses;
+use replica::Node;
+use replica::leases::handle::LeasedTask;
+use siem::detection::Detection;
+use siem::detection::shard::Shard;
+use siem::incidents::Incidents;
+use siem::ingest::Ingestion;
+use siem::needs::Needs;
+use siem::rules::snapshot::RuleSnapshot;
+use siem::search::Search;
+use std::sync::Arc;
+use store::catalog::Catalog;
+use store::records::Records;
+use store::replication::links::Links;
+use store::retention::Retention;
+use tokio::sync::watch;
+
+/// The settings of the topics.
+#[derive(Clone)]
+pub struct Settings {
+    /// The lifetime of sessions in milliseconds.
+    pub session_ms: u64,
+    /// The cost of hashing a password.
+    pub password_cost: identity::password::Cost,
+    /// The detection rules, updated when they change.
+    pub rules: watch::Receiver<RuleSnapshot>,
+    /// The rollout limits for new rules.
+    pub limits: RolloutLimits,
+    /// The list that locates addresses, if one is configured.
+    pub addresses: Option<Arc<Addresses>>,
+    /// The sinks that notifications are sent to.
+    pub sinks: Vec<Arc<dyn Sink>>,
+    /// The destination of the region's backups, if there is one.
+    pub backup: Option<Arc<Destination>>,
+    /// The leased tasks of the pipeline.
+    pub pipeline_tasks: Vec<Arc<dyn LeasedTask>>,
+}
+
+/// A node's Raft groups, and the topics on them.
+pub struct Topics {
+    pub node: Arc<Node>,
+    pub links: Arc<Links>,
+    pub records: Arc<Records>,
+    pub catalog: Arc<Catalog>,
+    pub retention: Arc<Retention>,
+    pub accounts: Arc<Accounts>,
+    pub workflow: Arc<Workflow>,
+    pub auditor: Arc<Auditor>,
+    pub ingestion: Arc<Ingestion>,
+    pub search: Arc<Search>,
+    pub detection: Arc<Detection>,
+    pub incidents: Arc<Incidents>,
+    pub backups: Arc<Scheduler>,
+    pub overview: Arc<Overview>,
+    pub rotations: Arc<Rotations>,
+}
+
+impl Topics {
+    pub(crate) fn new(node: &Arc<Node>, settings: &Settings) -> Self {
+        let Settings { session_ms, password_cost, rules, addresses, sinks, backup, .. } = settings.clone();
+        let node = || Arc::clone(node);
+        let links = Arc::new(Links::default());
+        let auditor = Arc::new(Auditor::new(node()));
+        let workflow = Arc::new(Workflow::new(node(), Arc::clone(&auditor)));
+        let search = Arc::new(Search::new(node(), rules.clone(), addresses));
+        let incidents = Arc::new(Incidents::new(node(), rules.clone(), Arc::clone(&search), sinks));
+        let needs = Needs { node: node(), search: Arc::clone(&search), incidents: Arc::clone(&incidents) };
+        let retention = Retention::new(node(), Arc::new(needs), backup.as_ref().map(|to| to.kept_ms()));
+        let backups = Arc::new(Scheduler::new(node(), backup));
+        let overview = Overview {
+            node: node(),
+            links: Arc::clone(&links),
+            backups: Arc::clone(&backups),
+            history: Default::default(),
+        };
+        Self {
+            node: node(),
+            records: Arc::new(Records::new(node())),
+            catalog: Arc::new(Catalog::new(node())),
+            retention: Arc::new(retention),
+            accounts: Arc::new(Accounts::new(node(), Arc::clone(&workflow), session_ms, password_cost)),
+            ingestion: Arc::new(Ingestion::new(node())),
+            detection: Arc::new(Detection::new(node(), rules, Arc::clone(&search))),
+            overview: Arc::new(overview),
+            rotations: Arc::new(Rotations { node: node() }),
+            links,
+            workflow,
+            auditor,
+            search,
+            incidents,
+            backups,
+        }
+    }
+
+    /// Returns the tasks that one node of the region runs at a time.
+    pub(crate) fn leased_tasks(&self, settings: Settings) -> Vec<Arc<dyn LeasedTask>> {
+        let Settings { rules, limits, addresses, pipeline_tasks, .. } = settings;
+        let of = self.node.cluster.detection_shards;
+        let shard =
+            |number| Shard { number, of, rules: rules.clone(), limits: limits.clone(), addresses: addresses.clone() };
+        let mut tasks = self.incidents.tasks();
+        tasks.extend((0..of).map(|number| Arc::new(shard(number)) as Arc<dyn LeasedTask>));
+        tasks.extend(pipeline_tasks);
+        tasks.extend(backup::schedule::task::tasks(&self.backups));
+        tasks
+    }
+}

@@ -1,0 +1,308 @@
+//! Nodes in memory with virtual time, and clients that send requests to their routers without a socket.
+//!
+//! The tenant `acme` has the table `calls`, and the users alice and bob, who manage its tables and records. carol
+//! administers, monitors and audits the platform. The fuzz target `requests` includes this file.
+
+use axum::Router;
+use axum::body::{Body, to_bytes};
+use axum::extract::{MatchedPath, Request};
+use axum::http::{HeaderMap, StatusCode};
+use axum::middleware::{Next, from_fn};
+use axum::response::Response;
+use identity::password::{Cost, PasswordHash};
+use identity::{Account, Grant, Role, SessionKey};
+use machine::control::ControlCommand;
+use model::cluster::Cluster;
+use model::time::Clock;
+use model::{TenantId, UserId};
+use node::{Running, Settings, Start, Topics};
+use replica::Node;
+use replica::world::{SystemEntropy, World};
+use serde_json::{Value, json};
+use siem::ingest::topology::Intake;
+use std::any::Any;
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+use tokio::time::Instant;
+use tower::ServiceExt as _;
+use transport::MemoryNetwork;
+
+pub const HOME: &str = "192.0.2.1";
+pub const PASSWORD: &str = "Unlikely-horse-7-battery";
+pub const RECORDS: &str = "/v1/tenants/acme/tables/calls/records";
+pub const RECORD: &str = "/v1/tenants/acme/tables/calls/records/k";
+/// The time at which a node starts: 2026-12-18T00:00:00Z.
+pub const BEGIN_MS: u64 = 1_797_552_000_000;
+/// The detection rules of every node.
+pub const RULES: &str = "\
+{title: First, id: r0, logsource: {product: p}, detection: {s: {x: 0}, condition: s}}
+---
+{title: Second, id: r1, logsource: {product: p}, detection: {s: {x: 1}, condition: s}}
+---
+{title: Third, id: r2, correlation: {type: event_count, rules: [r0], group-by: [y], timespan: 1m, condition: {gte: 2}}}
+";
+const SESSION_MS: u64 = 86_400_000;
+/// The longest virtual time that a test waits for a condition.
+const PATIENCE: Duration = Duration::from_secs(120);
+
+/// The OpenAPI document.
+pub static DOCUMENT: LazyLock<Value> = LazyLock::new(|| serde_json::to_value(node::http::ROUTES.document()).unwrap());
+
+/// A client of one node.
+#[derive(Clone)]
+pub struct Client {
+    pub node: Arc<Node>,
+    pub topics: Arc<Topics>,
+    /// The node's data folder.
+    pub data: PathBuf,
+    pub address: IpAddr,
+    pub bearer: Option<String>,
+    router: Router,
+    /// Keeps the node running until its last client is dropped.
+    _running: Arc<dyn Any>,
+}
+
+/// A response with its complete body.
+pub struct Answer {
+    pub status: StatusCode,
+    pub headers: HeaderMap,
+    pub bytes: Vec<u8>,
+}
+
+impl Answer {
+    pub fn json(&self) -> Value {
+        serde_json::from_slice(&self.bytes).expect("the response is JSON")
+    }
+
+    pub fn header(&self, name: &str) -> &str {
+        self.headers.get(name).unwrap_or_else(|| panic!("no {name} in {}", self.text())).to_str().unwrap()
+    }
+
+    pub fn text(&self) -> String {
+        String::from_utf8_lossy(&self.bytes).into_owned()
+    }
+
+    /// Returns the last part of the problem's type.
+    pub fn kind(&self) -> String {
+        assert_eq!(self.header("content-type"), "application/problem+json", "{}", self.text());
+        let document = self.json();
+        assert_eq!(document["status"], self.status.as_u16());
+        document["type"].as_str().unwrap().strip_prefix(api::TYPE_BASE).unwrap().to_owned()
+    }
+}
+
+impl Client {
+    /// Starts a cluster of one node, and returns a client with a session of this user.
+    pub async fn start(login: &str) -> Self {
+        let [client] = Self::start_regions(&MemoryNetwork::new(7), ["eu"]).await;
+        client.of(login)
+    }
+
+    /// Starts a cluster with one node in each region, and returns a client of alice for each.
+    pub async fn start_regions<const N: usize>(network: &MemoryNetwork, regions: [&str; N]) -> [Self; N] {
+        let head = "name = 'test'\nenvironment = 'development'\npartitions = 4\ngroups = 1\ndetection_shards = 1\n";
+        let region = |(id, name)| {
+            let addresses = format!("link = '127.0.0.{id}:1'\napi = '127.0.0.{id}:2'\nmetrics = '127.0.0.{id}:3'");
+            format!(
+                "[[regions]]\nid = {id}\nname = '{name}'\n[[regions.nodes]]\nid = {id}\nname = '{name}-1'\n{addresses}\n"
+            )
+        };
+        let cluster = head.to_owned() + &(1..).zip(regions).map(region).collect::<String>();
+        let cluster = Arc::new(Cluster::parse(&cluster).unwrap());
+        let (clock, mut clients) = (Arc::new(VirtualClock(Instant::now())), Vec::new());
+        for region in regions {
+            clients.push(Self::start_node(&cluster, network, clock.clone(), format!("{region}-1")).await);
+        }
+        clients[0].populate().await;
+        for client in &clients {
+            let has_table = || client.node.control().tenant("acme").is_some_and(|acme| acme.table("calls").is_some());
+            until(async || (has_table() && client.node.home().group.is_leader()).then_some(())).await;
+        }
+        std::array::from_fn(|index| clients[index].of("alice"))
+    }
+
+    async fn start_node(cluster: &Arc<Cluster>, network: &MemoryNetwork, clock: Arc<dyn Clock>, name: String) -> Self {
+        let (region, place) = cluster.node_named(&name).unwrap();
+        let link = network.join(transport::Peer { node: place.id, region: region.id, zone: place.zone.clone() });
+        let (background, engine) = (tokio::runtime::Handle::current(), Arc::new(storage::MemoryEngine::auto_sync()));
+        let (rules, errors) = detection::rules::load_texts(vec![("rules.yml".into(), RULES.to_owned())]);
+        assert!(errors.is_empty(), "{errors:?}");
+        let (publisher, rules) = tokio::sync::watch::channel(siem::rules::snapshot::RuleSnapshot::of(Arc::new(rules)));
+        let settings = Settings {
+            session_ms: SESSION_MS,
+            password_cost: Cost::Cheap,
+            rules,
+            limits: Default::default(),
+            addresses: None,
+            sinks: Vec::new(),
+            backup: None,
+            pipeline_tasks: Vec::new(),
+        };
+        let carol = account("carol", TenantId::PLATFORM, &[Role::PlatformAdmin, Role::Soc, Role::Auditor]);
+        let start = Start {
+            cluster: Arc::clone(cluster),
+            name,
+            world: World { background, clock: Arc::clone(&clock), entropy: Arc::new(SystemEntropy), engine, link },
+            timing: Default::default(),
+            audit_key: keyring::SigningKey::generate(&SystemEntropy),
+            settings,
+            journals: Arc::new(replica::audit_log::journal::MemoryJournals::default()),
+            disk: node::start::Disk::New,
+            bootstrap: Some((SessionKey::generate(identity::token::KeyId::FIRST, &SystemEntropy), carol)),
+            defect: Default::default(),
+            sizes: Default::default(),
+        };
+        let running = Running::start(start).await.unwrap();
+        let (node, topics) = (Arc::clone(&running.node), Arc::clone(&running.topics));
+        let (folder, files, config) = (tempfile::tempdir().unwrap(), encryption::Files::plain(), Default::default());
+        let data = folder.path().to_owned();
+        let archive = siem::search::archiver::open(&node, &Default::default(), None, &data, &files, false).unwrap();
+        topics.search.opened.get_or_init(|| Some(archive));
+        let intake = Intake::load(&config, None, &clock).unwrap();
+        let (pipeline, piped) = intake.start(&node, &config, &data, files).await.unwrap();
+        topics.ingestion.piped.get_or_init(|| piped);
+        let (router, _running) = (router(&topics, &[]), Arc::new((running, pipeline, publisher, folder)));
+        Self { node, topics, data, address: HOME.parse().unwrap(), bearer: None, router, _running }
+    }
+
+    async fn populate(&self) {
+        let is_current = || self.node.control().edition == machine::entry::Edition::NEWEST;
+        until(async || (is_current() && self.node.session_keys().is_some()).then_some(())).await;
+        let created = self.of("carol").post("/v1/tenants", json!({"name": "acme", "continuity_class": 3})).await;
+        assert_eq!(created.status, 201, "{}", created.text());
+        let acme = self.node.control().tenant("acme").unwrap().id;
+        // Users that the API creates would have to change their passwords first.
+        for (login, roles) in [("alice", &[Role::Agent, Role::TenantAdmin][..]), ("bob", &[Role::Agent])] {
+            let draft = machine::draft::AuditDraft::new(audit::Action::UserCreate);
+            let create = ControlCommand::CreateUser { account: account(login, acme, roles), draft };
+            self.node.propose_control(&create).await.unwrap();
+        }
+        self.of("alice").create_table("calls").await;
+    }
+
+    /// Creates a table of `acme` with the counter `a` and the text `b`.
+    pub async fn create_table(&self, name: &str) {
+        let fields = json!([{"name": "a", "kind": "int", "merge": "counter"}, {"name": "b", "kind": "text"}]);
+        let created = self.post("/v1/tenants/acme/tables", json!({"name": name, "fields": fields})).await;
+        assert_eq!(created.status, 201, "{}", created.text());
+    }
+
+    /// Returns a client with a new session of this user, who has shown a second factor.
+    pub fn of(&self, login: &str) -> Self {
+        let (control, now_ms) = (self.node.control(), self.node.now_ms());
+        let account = control.standing(control.user(login).unwrap().id, now_ms).unwrap();
+        let id = identity::session::draw_id(self.node.region.id, &SystemEntropy);
+        let issued = self.node.session_keys().unwrap().issue(&account, self.address, true, now_ms, SESSION_MS, id);
+        Self { bearer: Some(issued.token), ..self.clone() }
+    }
+
+    /// Returns a client of the user whose roles reach a path.
+    pub fn permitted(&self, path: &str) -> Self {
+        self.of(if path.starts_with("/v1/tenants/acme/") { "alice" } else { "carol" })
+    }
+
+    /// Returns a client without a session.
+    pub fn anonymous(&self) -> Self {
+        Self { bearer: None, ..self.clone() }
+    }
+
+    /// Returns a client of a router that web pages of these origins may call.
+    pub fn allowing(&self, origins: &[&str]) -> Self {
+        Self { router: router(&self.topics, origins), ..self.clone() }
+    }
+
+    /// Sends a request, with the client's session unless it has an `Authorization` header.
+    pub async fn request(&self, mut request: Request) -> Answer {
+        if let Some(token) = &self.bearer {
+            request.headers_mut().entry("authorization").or_insert(format!("Bearer {token}").parse().unwrap());
+        }
+        request.extensions_mut().insert(api::Peer(self.address));
+        let (parts, body) = self.router.clone().oneshot(request).await.unwrap().into_parts();
+        Answer { status: parts.status, headers: parts.headers, bytes: to_bytes(body, usize::MAX).await.unwrap().into() }
+    }
+
+    pub async fn send(&self, method: &str, path: &str, headers: &[(&str, &str)], body: impl Into<Body>) -> Answer {
+        let request = Request::builder().method(method).uri(path);
+        let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
+        self.request(request.body(body.into()).unwrap()).await
+    }
+
+    pub async fn json(&self, method: &str, path: &str, headers: &[(&str, &str)], body: Value) -> Answer {
+        self.send(method, path, &[&[("content-type", "application/json")], headers].concat(), body.to_string()).await
+    }
+
+    pub async fn get(&self, path: &str) -> Answer {
+        self.send("GET", path, &[], "").await
+    }
+
+    pub async fn post(&self, path: &str, body: Value) -> Answer {
+        self.json("POST", path, &[], body).await
+    }
+
+    /// Writes the record at a path with `a` = 1.
+    pub async fn put(&self, path: &str, headers: &[(&str, &str)]) -> Answer {
+        self.json("PUT", path, headers, json!({"fields": {"a": 1}})).await
+    }
+}
+
+/// Returns a runtime with virtual time.
+pub fn runtime() -> tokio::runtime::Runtime {
+    tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build().unwrap()
+}
+
+/// Repeats a check until it returns a value, and panics after [`PATIENCE`].
+pub async fn until<T>(mut check: impl AsyncFnMut() -> Option<T>) -> T {
+    let end = Instant::now() + PATIENCE;
+    loop {
+        if let Some(found) = check().await {
+            return found;
+        }
+        assert!(Instant::now() < end, "the condition never held");
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+}
+
+struct VirtualClock(Instant);
+
+impl Clock for VirtualClock {
+    fn wall_ms(&self) -> u64 {
+        BEGIN_MS + self.0.elapsed().as_millis() as u64
+    }
+
+    fn monotonic(&self) -> Duration {
+        self.0.elapsed()
+    }
+}
+
+fn account(login: &str, tenant: TenantId, roles: &[Role]) -> Account {
+    Account {
+        id: UserId::new(0),
+        login: identity::Login::parse(login).unwrap(),
+        person: login.into(),
+        tenant,
+        grants: roles.iter().copied().map(Grant::whole).collect(),
+        password: PasswordHash::new(PASSWORD, Cost::Cheap, &SystemEntropy),
+        totp: None,
+        totp_last: None,
+        must_change: false,
+        disabled: false,
+        epoch: 1,
+    }
+}
+
+fn router(topics: &Topics, origins: &[&str]) -> Router {
+    node::http::router(topics, api::Origins::parse(origins).unwrap()).0.layer(from_fn(check_status))
+}
+
+/// Panics on a response whose status the OpenAPI document does not list for the operation.
+async fn check_status(request: Request, next: Next) -> Response {
+    let route = request.extensions().get::<MatchedPath>().map_or("", MatchedPath::as_str).replace("{*", "{");
+    let method = request.method().as_str().to_lowercase();
+    let response = next.run(request).await;
+    let (operation, status) = (&DOCUMENT["paths"][&route][&method], response.status());
+    let is_documented = operation.is_null() || operation["responses"][status.as_str()].is_object();
+    assert!(is_documented, "{method} {route} responds with {status}, which is not documented");
+    response
+}

@@ -1,0 +1,138 @@
+//! Tests that no input makes the server fail: the worst result is a client error.
+
+use crate::fixture::Client;
+use crate::for_each_value;
+use axum::body::Body;
+use http::request::Builder;
+use http::{HeaderValue, Request, Uri};
+use proptest::collection::vec;
+use proptest::prelude::*;
+
+const CASES: u32 = 400;
+
+const PLACES: [(&str, &str); 27] = [
+    ("POST", "/v1/sessions"),
+    ("PUT", "/v1/me/password"),
+    ("POST", "/v1/tenants"),
+    ("POST", "/v1/users"),
+    ("POST", "/v1/tenants/acme/tables"),
+    ("PUT", "/v1/tenants/acme/tables/calls/records/k"),
+    ("PATCH", "/v1/tenants/acme/tables/calls/records/k"),
+    ("DELETE", "/v1/tenants/acme/tables/calls/records/k"),
+    ("GET", "/v1/tenants/acme/tables/calls/records"),
+    ("POST", "/v1/tenants/acme/transactions"),
+    ("POST", "/v1/events"),
+    ("POST", "/v1/events/search"),
+    ("POST", "/v1/events/hunt"),
+    ("GET", "/v1/events/jobs/00000000000000000000000000000001"),
+    ("DELETE", "/v1/events/jobs/00000000000000000000000000000001"),
+    ("GET", "/v1/incidents"),
+    ("POST", "/v1/incidents/i1/close"),
+    ("POST", "/v1/incidents/i1/split"),
+    ("POST", "/v1/mutes"),
+    ("PUT", "/v1/escalation/policy"),
+    ("POST", "/v1/tickets"),
+    ("PATCH", "/v1/tickets/t1"),
+    ("GET", "/v1/notices/refused"),
+    ("POST", "/v1/notices/refused/replay"),
+    ("POST", "/v1/notices/refused/drop"),
+    ("GET", "/v1/audit/entries"),
+    ("GET", "/v1/audit/logs/eu-0/tile/0/000"),
+];
+
+const HEADERS: [&str; 8] = [
+    "if-match",
+    "if-none-match",
+    "holdfast-durability",
+    "holdfast-session",
+    "idempotency-key",
+    "traceparent",
+    "content-encoding",
+    "content-length",
+];
+
+/// Generates JSON of any shape, with the member names of real requests.
+fn json() -> impl Strategy<Value = serde_json::Value> {
+    let leaf = prop_oneof![
+        Just(serde_json::Value::Null),
+        any::<bool>().prop_map(Into::into),
+        any::<i64>().prop_map(Into::into),
+        any::<f64>().prop_map(Into::into),
+        ".{0,8}".prop_map(Into::into),
+        prop_oneof![Just("put"), Just("patch"), Just("*"), Just("lww")].prop_map(Into::into),
+    ];
+    let name = prop_oneof![
+        Just("fields"),
+        Just("set"),
+        Just("increment"),
+        Just("operations"),
+        Just("op"),
+        Just("table"),
+        Just("key"),
+        Just("login"),
+        Just("name"),
+        Just("password"),
+        Just("if_match"),
+        Just("grants"),
+        Just("kind"),
+        Just("other"),
+    ];
+    leaf.prop_recursive(4, 24, 5, move |inner| {
+        let members = vec((name.clone(), inner.clone()), 0..5);
+        prop_oneof![
+            vec(inner, 0..4).prop_map(serde_json::Value::from),
+            members.prop_map(|members| members.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()),
+        ]
+    })
+}
+
+/// Sends a request as a user who may, and checks that the response is a success or a client's problem.
+async fn check(client: &Client, request: Builder, body: impl Into<Body>) {
+    let request = request.body(body.into()).unwrap();
+    let answer = client.permitted(request.uri().path()).request(request).await;
+    assert!(answer.status.as_u16() < 500, "{} {}", answer.status, answer.text());
+    if answer.status.is_client_error() {
+        answer.kind();
+    }
+}
+
+/// Begins a request to one of [`PLACES`].
+fn to(place: usize, content_type: &str) -> Builder {
+    Request::builder().method(PLACES[place].0).uri(PLACES[place].1).header("content-type", content_type)
+}
+
+#[test]
+fn any_body_is_answered() {
+    for_each_value(CASES, (0..PLACES.len(), vec(any::<u8>(), 0..200)), async |client, (place, bytes)| {
+        let kind = if PLACES[place].1 == "/v1/events" { "application/x-ndjson" } else { "application/json" };
+        check(&client, to(place, kind), bytes).await;
+    });
+}
+
+#[test]
+fn any_json_is_answered() {
+    for_each_value(CASES, (0..PLACES.len(), json()), async |client, (place, value)| {
+        check(&client, to(place, "application/json").header("if-match", "*"), value.to_string()).await;
+    });
+}
+
+#[test]
+fn any_path_and_query_is_answered() {
+    let values = (0..PLACES.len(), "[ -~]{0,40}", "([a-z_]{0,10}=?[ -~]{0,20}&?){0,3}", any::<bool>());
+    for_each_value(CASES, values, async |client, (place, rest, query, is_below)| {
+        let (method, path) = PLACES[place];
+        let text = if is_below { format!("{path}/{rest}?{query}") } else { format!("/{rest}?{query}") };
+        let Ok(uri) = text.parse::<Uri>() else { return };
+        check(&client, Request::builder().method(method).uri(uri), "").await;
+    });
+}
+
+#[test]
+fn any_header_is_answered() {
+    let values = (0..PLACES.len(), 0..HEADERS.len(), vec(any::<u8>(), 0..60));
+    for_each_value(CASES, values, async |client, (place, name, bytes)| {
+        let Ok(value) = HeaderValue::from_bytes(&bytes) else { return };
+        check(&client, to(place, "application/json").header(HEADERS[name], &value), r#"{"fields":{"a":1}}"#).await;
+        check(&client, Request::get("/v1/me").header("authorization", value), "").await;
+    });
+}

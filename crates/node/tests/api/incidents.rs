@@ -1,0 +1,188 @@
+//! Tests for incidents, mutes, the escalation policy and tickets.
+
+use crate::fixture::{Answer, BEGIN_MS, Client, until};
+use detection::{Alert, Entity, EntityKind, EventId, EventSummary, RuleReference, SemanticHash, Severity};
+use machine::command::Condition;
+use machine::control::platform::ALERTS;
+use machine::draft::AuditDraft;
+use serde_json::{Value, json};
+
+const TOMORROW_MS: u64 = BEGIN_MS + 86_400_000;
+
+/// Stores an alert of a rule and a user with this number. Returns its id, and that of the incident which it opens.
+pub async fn raise(client: &Client, number: u8, severity: Severity) -> (String, String) {
+    let event = EventSummary {
+        id: EventId::from_bytes([number; 16]),
+        time_ms: client.node.now_ms(),
+        class_uid: 3002,
+        activity_id: 1,
+        text: "login failed".into(),
+        entities: [Entity { kind: EntityKind::User, name: format!("user{number}").into() }].into(),
+    };
+    let (id, semantic_hash) = (format!("rule{number}").into(), SemanticHash::from_bytes([number; 32]));
+    let rule = RuleReference { id, title: "Failed login".into(), semantic_hash, tags: Vec::new() };
+    let alert = Alert::new("platform".into(), rule, severity, Default::default(), vec![event]);
+    let (id, draft) = (alert.id.to_string(), AuditDraft::new(audit::Action::AlertRaised));
+    client.node.keep_json(ALERTS, id.clone(), Condition::BeAbsent, &alert, draft).await.unwrap();
+    let path = format!("/v1/alerts/{id}");
+    (id, until(async || client.get(&path).await.json()["incident"].as_str().map(str::to_owned)).await)
+}
+
+/// Starts a node with an incident, and returns its id.
+async fn start() -> (Client, String) {
+    let client = Client::start("carol").await;
+    let (_, incident) = raise(&client, 1, Severity::High).await;
+    (client, incident)
+}
+
+/// Returns carol's last entry in the history of an incident.
+fn last_note(incident: &Answer) -> Value {
+    assert_eq!(incident.status, 200, "{}", incident.text());
+    incident.json()["history"].as_array().unwrap().iter().rfind(|note| note["actor"] == "carol").unwrap().clone()
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_incident_is_worked_on() {
+    let (client, id) = start().await;
+    let post = async |what: &str, body: Value| client.post(&format!("/v1/incidents/{id}/{what}"), body).await;
+    assert_eq!(client.get("/v1/incidents?status=open&limit=5").await.json()["incidents"][0]["status"], "new");
+    assert_eq!(last_note(&post("acknowledge", json!({})).await)["act"], "acknowledged");
+    assert_eq!(last_note(&post("assign", json!({"assignee": "bob"})).await)["text"], "bob");
+    assert_eq!(last_note(&post("comments", json!({"text": "seen"})).await)["act"], "commented");
+    assert_eq!(post("close", json!({"cause": "c"})).await.kind(), "invalid");
+    assert_eq!(post("close", json!({"cause": "c", "actions": " "})).await.kind(), "invalid");
+    let closed = post("close", json!({"cause": "c", "actions": "a"})).await;
+    assert_eq!((&last_note(&closed)["act"], &closed.json()["id"]), (&json!("closed"), &json!(id)));
+    assert_eq!(client.get("/v1/incidents/a%20b").await.kind(), "not-found");
+}
+
+#[tokio::test(start_paused = true)]
+async fn incidents_are_found_and_a_poll_of_what_has_not_changed_is_empty() {
+    let (client, id) = start().await;
+    raise(&client, 2, Severity::High).await;
+    let all = "status=new,on_hold&severity=low&priority=low&assignee=&entity=user:user1&text=login&sort=risk&limit=1";
+    let found = client.get(&format!("/v1/incidents?{all}")).await;
+    assert_eq!(found.json()["total"], 1);
+    let poll =
+        client.send("GET", &format!("/v1/incidents?{all}"), &[("if-none-match", found.header("etag"))], "").await;
+    assert_eq!((poll.status.as_u16(), poll.bytes.len()), (304, 0));
+    for wrong in ["status=acknowledged", "status=new,", "severity=worst", "entity=ann", "sort=age", "mood=bad"] {
+        assert_eq!(client.get(&format!("/v1/incidents?{wrong}")).await.kind(), "invalid", "{wrong}");
+    }
+    let timeline = client.get(&format!("/v1/incidents/{id}/timeline")).await.json();
+    assert!(timeline["moments"].as_array().unwrap().iter().any(|moment| moment["kind"] == "act"), "{timeline}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_act_on_an_incident_that_has_changed_is_refused_where_the_client_says_so() {
+    let (client, id) = start().await;
+    let act = async |what: &str, tag: &str, body: Value| {
+        client.json("POST", &format!("/v1/incidents/{id}/{what}"), &[("if-match", tag)], body).await
+    };
+    let (seen, close) = (client.get(&format!("/v1/incidents/{id}")).await, json!({"cause": "c", "actions": "a"}));
+    assert_eq!(act("assign", seen.header("etag"), json!({"assignee": "bob"})).await.status, 200);
+    for outdated in [seen.header("etag"), "\"old\""] {
+        assert_eq!(act("close", outdated, close.clone()).await.kind(), "precondition-failed");
+    }
+    assert_eq!(act("close", "*", close).await.status, 200);
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_act_takes_its_own_body_and_no_other() {
+    let (client, id) = start().await;
+    let post = async |what: &str, body: Value| client.post(&format!("/v1/incidents/{id}/{what}"), body).await;
+    let ((alert, second), (_, third)) =
+        (raise(&client, 2, Severity::High).await, raise(&client, 3, Severity::High).await);
+    let good = [
+        ("assign", json!({"assignee": "bob"}), "assigned"),
+        ("unassign", json!({}), "unassigned"),
+        ("suppress", json!({"until_ms": TOMORROW_MS, "why": "known"}), "suppressed"),
+        ("unsuppress", json!({}), "unsuppressed"),
+        ("status", json!({"status": "on_hold", "why": "waiting"}), "status_set"),
+        ("severity", json!({"severity": null}), "severity_set"),
+        ("priority", json!({"priority": "critical"}), "priority_set"),
+        ("post-mortem", json!({"text": "a script"}), "post_mortem_written"),
+        ("clocks", json!({"clock": "processor_notice", "subject": "acme", "limit_hours": 12}), "clock_started"),
+        ("clocks", json!({"clock": "gdpr_authority", "subject": "CNIL"}), "clock_started"),
+        ("clocks/met", json!({"clock": "gdpr_authority", "subject": "CNIL", "reference": "1"}), "clock_met"),
+        ("clocks/stopped", json!({"clock": "processor_notice", "subject": "acme", "why": "no"}), "clock_stopped"),
+        ("merge", json!({"incidents": [second, third]}), "merged"),
+    ];
+    for (what, body, act) in good {
+        assert_eq!(last_note(&post(what, body).await)["act"], act);
+    }
+    let split = last_note(&post("split", json!({"alerts": [alert], "why": "another"})).await);
+    let undone = last_note(&post("undo", json!({"change": split["id"], "why": "wrong"})).await);
+    assert_eq!((&split["act"], &undone["act"]), (&json!("split"), &json!("undone")));
+    let wrong = [
+        ("status", json!({"status": "acknowledged"})),
+        ("severity", json!({"severity": "worst"})),
+        ("post-mortem", json!({"text": " "})),
+        ("merge", json!({"incidents": []})),
+        ("split", json!({"alerts": [alert], "why": ""})),
+        ("undo", json!({"change": "c1"})),
+        ("suppress", json!({"until_ms": TOMORROW_MS})),
+        ("clocks", json!({"clock": "gdpr", "subject": "x"})),
+        ("clocks/met", json!({"clock": "gdpr_authority", "subject": "CNIL"})),
+    ];
+    for (what, body) in wrong {
+        assert_eq!(post(what, body).await.kind(), "invalid", "{what}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn what_rests_is_listed_made_and_ended() {
+    let client = Client::start("carol").await;
+    let made = client.post("/v1/mutes", json!({"rule": "r0", "until_ms": TOMORROW_MS, "why": "test"})).await;
+    assert_eq!(made.status, 201);
+    assert_eq!(client.get("/v1/mutes").await.json()["mutes"], json!([made.json()]));
+    let path = format!("/v1/mutes/{}", made.json()["id"].as_str().unwrap());
+    assert_eq!(client.send("DELETE", &path, &[], "").await.status, 204);
+    assert_eq!(client.get("/v1/mutes").await.json()["mutes"], json!([]));
+}
+
+const POLICY: &str = r#"version = 1
+[[person]]
+login = "ann"
+email = "ann@example.org"
+[[policy]]
+name = "all"
+severity_min = "high"
+[[policy.step]]
+notify = ["person:ann"]
+acknowledge_within = "10m"
+"#;
+
+#[tokio::test(start_paused = true)]
+async fn a_policy_is_replaced_only_by_who_has_seen_it() {
+    let client = Client::start("carol").await;
+    let put =
+        async |headers: &[(&str, &str)], body: Value| client.json("PUT", "/v1/escalation/policy", headers, body).await;
+    assert_eq!(put(&[], json!({"text": POLICY})).await.status, 200);
+    let seen = client.get("/v1/escalation/policy").await;
+    assert_eq!((seen.json()["revision"].clone(), seen.header("etag")), (json!(1), "\"1\""));
+    assert_eq!(put(&[], json!({"text": POLICY})).await.kind(), "precondition-required");
+    assert_eq!(put(&[("if-match", "\"1\"")], json!({"text": POLICY})).await.json()["revision"], 2);
+    assert_eq!(put(&[("if-match", "\"1\"")], json!({"text": "x"})).await.kind(), "precondition-failed");
+    assert_eq!(put(&[], json!({"text": ""})).await.kind(), "invalid");
+    assert_eq!(client.get("/v1/escalation/on-call?at_ms=5").await.json()["at_ms"], 5);
+    assert_eq!(client.get("/v1/escalations").await.json()["escalations"], json!([]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_ticket_is_opened_changed_and_found() {
+    let (client, incident) = start().await;
+    let opened = client.post("/v1/tickets", json!({"incident": incident, "queue": "jira"})).await;
+    assert_eq!((opened.status.as_u16(), opened.json()["sync"].clone()), (201, json!("pending")));
+    let path = format!("/v1/tickets/{}", opened.json()["id"].as_str().unwrap());
+    assert_eq!(client.get(&path).await.header("etag"), "\"1\"");
+    let open = async || client.get("/v1/tickets?state=open&queue=jira&limit=3").await.json()["tickets"].take();
+    assert_eq!(open().await[0]["id"], opened.json()["id"]);
+    let patch = async |body: Value| client.json("PATCH", &path, &[], body).await;
+    assert_eq!(patch(json!({"fields": {"project": "SOC"}})).await.json()["fields"], json!({"project": "SOC"}));
+    let done = patch(json!({"state": "done", "fields": {"project": null}})).await.json();
+    assert_eq!((&done["state"], &done["fields"]), (&json!("done"), &json!({})));
+    assert_eq!(patch(json!({})).await.kind(), "invalid");
+    assert_eq!(patch(json!({"status": "done"})).await.kind(), "invalid");
+    assert_eq!(open().await, json!([]));
+}

@@ -1,0 +1,31 @@
+//! Tests of the Core API against nodes in memory.
+#![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
+
+mod alerts;
+mod console;
+mod cors;
+mod events;
+mod fixture;
+mod hostile;
+mod incidents;
+mod openapi;
+mod pages;
+mod problems;
+mod records;
+mod values;
+
+use fixture::Client;
+use proptest::prelude::{ProptestConfig, Strategy};
+use proptest::test_runner::TestRunner;
+
+/// Runs a test with `cases` generated values against one node, which would take too long to start for each.
+fn for_each_value<S: Strategy>(cases: u32, values: S, test: impl AsyncFn(Client, S::Value)) {
+    let runtime = fixture::runtime();
+    let client = runtime.block_on(Client::start("alice"));
+    let config = ProptestConfig { cases, failure_persistence: None, ..ProptestConfig::default() };
+    let outcome = TestRunner::new(config).run(&values, |value| {
+        runtime.block_on(test(client.clone(), value));
+        Ok(())
+    });
+    outcome.unwrap();
+}

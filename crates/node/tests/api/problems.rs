@@ -1,0 +1,97 @@
+//! Tests that wrong sessions, paths, parameters and bodies are refused with the right problem.
+
+use crate::fixture::{Client, HOME, PASSWORD, RECORD};
+use serde_json::json;
+
+#[tokio::test(start_paused = true)]
+async fn a_session_is_of_its_address() {
+    let mut client = Client::start("alice").await;
+    assert_eq!(client.get("/v1/me").await.json()["user"]["login"], "alice");
+    client.address = "192.0.2.2".parse().unwrap();
+    assert_eq!(client.get("/v1/me").await.kind(), "session-ip-mismatch");
+    let headers = [("x-forwarded-for", HOME), ("forwarded", "for=192.0.2.1")];
+    assert_eq!(client.send("GET", "/v1/me", &headers, "").await.kind(), "session-ip-mismatch");
+    client.bearer = Some("nonsense".into());
+    assert_eq!(client.get("/v1/me").await.kind(), "session-invalid");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_login_gives_a_token_that_works() {
+    let mut client = Client::start("alice").await.anonymous();
+    let login = |password: &str| json!({"login": "bob", "password": password});
+    let endless = "x".repeat(api::limit::STRANGERS_BODY_BYTES_MAX);
+    assert_eq!(client.post("/v1/sessions", login(&endless)).await.kind(), "too-large");
+    let refused = client.post("/v1/sessions", login("wrong")).await;
+    assert_eq!(refused.kind(), "credentials-refused");
+    let answer = client.post("/v1/sessions", login(PASSWORD)).await;
+    assert_eq!(answer.status, 201);
+    client.bearer = answer.json()["token"].as_str().map(str::to_owned);
+    assert_eq!(client.get("/v1/me").await.json()["user"]["login"], "bob");
+    assert_eq!(client.send("DELETE", "/v1/sessions/current", &[], "").await.status, 204);
+}
+
+#[tokio::test(start_paused = true)]
+async fn what_is_not_there_is_a_problem_too() {
+    let client = Client::start("carol").await;
+    for path in ["/", "/v1", "/v1/nothing", "/v1/tenants/", "/v1/tenants/acme/tables/calls/records/"] {
+        assert_eq!(client.get(path).await.kind(), "not-found", "{path}");
+    }
+    let answer = client.send("DELETE", "/v1/tenants", &[], "").await;
+    assert_eq!((answer.status.as_u16(), answer.kind().as_str()), (405, "method-not-allowed"));
+    assert!(answer.header("allow").contains("POST"));
+    let impossible = client.get("/v1/tenants/NO%20NAME").await.json();
+    let unknown = client.get("/v1/tenants/globex").await.json();
+    assert_eq!(impossible["detail"], unknown["detail"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn bodies_of_another_type_shape_or_size_are_refused() {
+    let client = Client::start("alice").await;
+    let put = async |kind: &str, body: String| client.send("PUT", RECORD, &[("content-type", kind)], body).await;
+    assert_eq!(put("text/plain", "{}".into()).await.status, 415);
+    assert_eq!(client.send("PUT", RECORD, &[], "{}").await.status, 415);
+    let zipped = [("content-type", "application/json"), ("content-encoding", "deflate")];
+    assert_eq!(client.send("PUT", RECORD, &zipped, "{}").await.status, 415);
+    assert_eq!(put("application/json", "{".into()).await.kind(), "malformed");
+    assert_eq!(put("application/json", "{\"fields\":{}} x".into()).await.kind(), "malformed");
+    assert_eq!(
+        put("application/json", format!("{{\"fields\":{{\"a\":{}", "[".repeat(100_000))).await.kind(),
+        "malformed"
+    );
+    let (unknown, twice) = (r#"{"fields":{"a":1},"more":1}"#, r#"{"fields":{"a":1},"fields":{"a":1}}"#);
+    for shape in ["[]", r#"[{"a":1}]"#, "{}", r#"{"fields":[]}"#, unknown, twice] {
+        assert_eq!(put("application/json", shape.into()).await.kind(), "invalid", "{shape}");
+    }
+    let exact = |size: usize| format!("{{\"fields\":{{\"a\":1}}}}{}", " ".repeat(size - 18));
+    assert_eq!(put("application/json; charset=utf-8", exact(api::limit::BODY_BYTES_MAX)).await.status, 201);
+    assert_eq!(put("application/json", exact(api::limit::BODY_BYTES_MAX + 1)).await.kind(), "too-large");
+    let endless = futures::stream::repeat_with(|| Ok::<_, std::io::Error>(bytes::Bytes::from_static(&[b' '; 65536])));
+    let body = axum::body::Body::from_stream(endless);
+    let answer = client.send("PUT", RECORD, &[("content-type", "application/json")], body).await;
+    assert_eq!(answer.kind(), "too-large", "not believed, but counted");
+}
+
+#[tokio::test(start_paused = true)]
+async fn unknown_query_parameters_are_refused_everywhere() {
+    let client = Client::start("alice").await;
+    for path in ["/v1/me", "/v1/tenants", RECORD, "/v1/tenants/acme/conflicts", "/v1/alerts", "/v1/audit/entries"] {
+        assert_eq!(client.get(&format!("{path}?surprise=1")).await.kind(), "invalid", "{path}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_metric_knows_templates_not_paths() {
+    let client = Client::start("alice").await;
+    client.node.metrics.requests.reset();
+    client.get(RECORD).await;
+    client.get("/nowhere/at/all").await;
+    client.send("BREW", "/v1/me", &[], "").await;
+    let wanted = [
+        r#"{method="GET",route="/v1/tenants/{tenant}/tables/{table}/records/{key}",status="404"} 1"#,
+        r#"{method="GET",route="unmatched",status="404"} 1"#,
+        r#"{method="OTHER",route="/v1/me",status="other_4xx"} 1"#,
+    ];
+    let metrics = client.node.metrics.render();
+    let series = metrics.lines().filter_map(|line| line.strip_prefix("holdfast_api_requests_total"));
+    assert_eq!(series.collect::<Vec<_>>(), wanted);
+}

@@ -1,0 +1,240 @@
+//! Tests for records: preconditions, options, transactions and changes.
+
+use crate::fixture::{Client, RECORD, RECORDS};
+use serde_json::{Value, json};
+use std::time::Duration;
+use transport::MemoryNetwork;
+
+const TRANSACTIONS: &str = "/v1/tenants/acme/transactions";
+
+fn fields(value: Value) -> Value {
+    json!({ "fields": value })
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_record_lives_by_its_entity_tag() {
+    let client = Client::start("alice").await;
+    assert_eq!(client.get(RECORD).await.kind(), "not-found");
+    let created = client.json("PUT", RECORD, &[], fields(json!({"a": 1, "b": "x"}))).await;
+    assert_eq!(created.status, 201);
+    let tag = created.header("etag").to_owned();
+    assert_eq!(format!("\"{}\"", created.json()["etag"].as_str().unwrap()), tag);
+    let seen = [("holdfast-session", created.header("holdfast-session"))];
+    let read = client.send("GET", &format!("{RECORD}?level=session"), &seen, "").await;
+    assert_eq!((read.header("etag"), read.json()["fields"].clone()), (tag.as_str(), json!({"a": 1, "b": "x"})));
+    assert_eq!(read.header("cache-control"), "no-store");
+    assert_eq!(client.put(RECORD, &[]).await.status, 428);
+    assert_eq!(client.put(RECORD, &[("if-none-match", "*")]).await.status, 412);
+    assert_eq!(client.put(RECORD, &[("if-match", "\"other\"")]).await.status, 412);
+    let patch = json!({"set": {"b": null}, "increment": {"a": 4}});
+    assert_eq!(client.json("PATCH", RECORD, &[], patch.clone()).await.status, 428);
+    let patched = client.json("PATCH", RECORD, &[("if-match", &tag)], patch).await;
+    assert_eq!(patched.status, 200);
+    assert_ne!(patched.header("etag"), tag);
+    assert_eq!(client.get(RECORD).await.json()["fields"], json!({"a": 5, "b": null}));
+    assert_eq!(client.send("DELETE", RECORD, &[], "").await.status, 428);
+    assert_eq!(client.send("DELETE", RECORD, &[("if-match", &tag)], "").await.status, 412);
+    let deleted = client.send("DELETE", RECORD, &[("if-match", "*")], "").await;
+    assert_eq!((deleted.status.as_u16(), deleted.bytes.len()), (204, 0));
+    assert_eq!(client.send("DELETE", RECORD, &[("if-match", "*")], "").await.status, 404);
+}
+
+#[tokio::test(start_paused = true)]
+async fn what_a_tenant_sends_and_gets_counts_for_its_quota() {
+    let client = Client::start("alice").await;
+    let quota = json!({"quota": {"bytes_per_second": 1_000}});
+    assert_eq!(client.of("carol").json("PATCH", "/v1/tenants/acme", &[], quota).await.status, 200);
+    // Each byte beyond the first thousand costs a millisecond.
+    let counted = async || {
+        let bytes = client.get("/v1/me").await.json()["retry_after_ms"].as_u64().unwrap() + 1_000;
+        tokio::time::sleep(Duration::from_millis(bytes)).await;
+        bytes as usize
+    };
+    let body = fields(json!({"b": "x".repeat(5_000)}));
+    let written = client.json("PUT", RECORD, &[], body.clone()).await;
+    assert_eq!(counted().await, body.to_string().len() + written.bytes.len());
+    let read = client.get(RECORD).await;
+    assert_eq!(counted().await, read.bytes.len());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reader_who_has_it_gets_no_body() {
+    let client = Client::start("alice").await;
+    let created = client.put(RECORD, &[]).await;
+    let tag = created.header("etag");
+    let cached = client.send("GET", RECORD, &[("if-none-match", tag)], "").await;
+    assert_eq!((cached.status.as_u16(), cached.bytes.len(), cached.header("etag")), (304, 0, tag));
+    assert_eq!(client.send("GET", RECORD, &[("if-none-match", "\"old\"")], "").await.status, 200);
+    assert_eq!(client.send("GET", RECORD, &[("if-match", "\"old\"")], "").await.status, 412);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_options_of_a_write_reach_the_core() {
+    let network = MemoryNetwork::new(7);
+    let [client, us, ap] = Client::start_regions(&network, ["eu", "us", "ap"]).await;
+    network.partition(&[client.node.local.id, us.node.local.id], &[ap.node.local.id]);
+    let forged = client.put(RECORD, &[("holdfast-session", "mine")]).await;
+    assert_eq!(forged.json()["violations"][0]["at"], "Holdfast-Session");
+    assert_eq!(client.put(RECORD, &[("holdfast-durability", "remote:1")]).await.status, 201);
+    let headers = [("holdfast-durability", "remote:2"), ("if-match", "*"), ("idempotency-key", "again")];
+    assert!(!client.put(RECORD, &headers).await.headers.contains_key("idempotency-replayed"));
+    let answer = client.put(RECORD, &headers).await;
+    assert_eq!((answer.status.as_u16(), answer.json()["durable"].clone()), (202, json!("locally")));
+    assert_eq!(answer.header("location"), "/v1/tenants/acme/durability");
+    assert_eq!(answer.header("idempotency-replayed"), "true");
+    let seen = [("holdfast-session", answer.header("holdfast-session"))];
+    let poll = client.send("GET", "/v1/tenants/acme/durability", &seen, "").await;
+    assert_eq!(poll.json(), json!({"durable_in": ["us"], "pending_in": ["ap"]}));
+    assert_eq!(client.get("/v1/tenants/acme/durability").await.kind(), "invalid");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_fingerprint_tells_a_retry_from_reuse_of_a_key() {
+    let client = Client::start("alice").await;
+    let requests = [
+        ("PUT", RECORD, "\"x\"", fields(json!({"a": 1}))),
+        ("PUT", RECORD, "\"x\"", fields(json!({"a": 2}))),
+        ("PUT", RECORD, "\"y\"", fields(json!({"a": 1}))),
+        ("PUT", "/v1/tenants/acme/tables/calls/records/l", "\"x\"", fields(json!({"a": 1}))),
+        ("PATCH", RECORD, "\"x\"", json!({"set": {"a": 1}})),
+    ];
+    let send = async |request: usize, key: usize| {
+        let (method, path, tag, body) = requests[request].clone();
+        client.json(method, path, &[("idempotency-key", &format!("k{key}")), ("if-none-match", tag)], body).await
+    };
+    for first in 0..requests.len() {
+        assert!(send(first, first).await.status.is_success());
+        assert_eq!(send(first, first).await.header("idempotency-replayed"), "true");
+        for other in (0..requests.len()).filter(|other| *other != first) {
+            assert_eq!(send(other, first).await.kind(), "idempotency-reuse", "{other} after {first}");
+        }
+    }
+    let without_key = async || client.put(RECORD, &[("if-match", "*")]).await;
+    assert_ne!(without_key().await.header("etag"), without_key().await.header("etag"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn wrong_headers_and_parameters_are_named() {
+    let client = Client::start("alice").await;
+    let wrong = [
+        ("holdfast-durability", "soon"),
+        ("holdfast-durability", "remote:99"),
+        ("idempotency-key", "with space"),
+        ("idempotency-key", ""),
+        ("if-match", "unquoted"),
+        ("holdfast-session", ""),
+    ];
+    for (name, value) in wrong {
+        let answer = client.put(RECORD, &[(name, value)]).await;
+        let at = answer.json()["violations"][0]["at"].as_str().unwrap().to_lowercase();
+        assert_eq!((answer.status.as_u16(), at.as_str()), (422, name), "{value}");
+    }
+    let both = [("if-match", "*"), ("if-none-match", "*")];
+    assert_eq!(client.put(RECORD, &both).await.status, 412, "there and not there");
+    for query in ["limit=0", "limit=501", "limit=-1", "limit=1&limit=2", "level=best", "level=session", "fields=a,,b"] {
+        assert_eq!(client.get(&format!("{RECORDS}?{query}")).await.status, 422, "{query}");
+    }
+    let long = format!("{RECORDS}/{}", "k".repeat(513));
+    assert_eq!(client.put(&long, &[]).await.kind(), "invalid");
+    assert_eq!(client.get(&format!("{RECORDS}/%ff")).await.kind(), "malformed");
+    for patch in [json!({}), json!({"set": {"a": 1}, "increment": {"a": 1}}), json!({"increment": {"a": 1.5}})] {
+        let answer = client.json("PATCH", RECORD, &[("if-match", "*")], patch.clone()).await;
+        assert_eq!(answer.kind(), "invalid", "{patch}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn keys_may_hold_anything_and_fields_are_chosen() {
+    let client = Client::start("alice").await;
+    let path = "/v1/tenants/acme/tables/calls/records/a%2Fb%20%C3%A4";
+    assert_eq!(client.json("PUT", path, &[], fields(json!({"a": 1, "b": "x"}))).await.status, 201);
+    let read = client.get(&format!("{path}?fields=b&level=local")).await.json();
+    assert_eq!((read["key"].clone(), read["fields"].clone()), (json!("a/b ä"), json!({"b": "x"})));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_transaction_keeps_its_operations_in_order() {
+    let client = Client::start("alice").await;
+    let mut tags = Vec::new();
+    for key in ["b", "c", "d"] {
+        tags.push(client.put(&format!("{RECORDS}/{key}"), &[]).await.json()["etag"].clone());
+    }
+    let body = json!({"operations": [
+        {"op": "put", "table": "calls", "key": "a", "fields": {"a": 7}, "if_none_match": "*"},
+        {"op": "patch", "table": "calls", "key": "b", "increment": {"a": -2}, "if_match": tags[0]},
+        {"op": "delete", "table": "calls", "key": "c"},
+        {"op": "check", "table": "calls", "key": "d", "if_match": "*"},
+    ]});
+    client.put(RECORD, &[]).await;
+    // Each precondition fails for another record.
+    for (operation, key) in [(0, "k"), (1, "k"), (3, "missing")] {
+        let mut body = body.clone();
+        body["operations"][operation]["key"] = key.into();
+        let refused = client.post(TRANSACTIONS, body).await;
+        assert_eq!((refused.status.as_u16(), &refused.json()["operation"]), (412, &json!(operation)));
+    }
+    let answer = client.json("POST", TRANSACTIONS, &[("idempotency-key", "t1")], body).await;
+    assert_eq!(answer.status, 200);
+    let seen = [("holdfast-session", answer.header("holdfast-session"))];
+    let list = client.send("GET", &format!("{RECORDS}?level=session&to=e"), &seen, "").await.json();
+    let records = list["records"].as_array().unwrap();
+    let stored: Value = records.iter().map(|record| json!([record["key"], record["fields"]["a"]])).collect();
+    assert_eq!(stored, json!([["a", 7], ["b", -1], ["d", 1]]));
+    let results = [&records[0]["etag"], &records[1]["etag"], &Value::Null, &tags[2]].map(|tag| json!({"etag": tag}));
+    assert_eq!(answer.json()["results"], json!(results));
+    let other = json!({"operations": [{"op": "delete", "table": "calls", "key": "d"}]});
+    let reused = client.json("POST", TRANSACTIONS, &[("idempotency-key", "t1")], other).await;
+    assert_eq!(reused.kind(), "idempotency-reuse");
+}
+
+#[tokio::test(start_paused = true)]
+async fn wrong_transactions_say_which_operation() {
+    let client = Client::start("alice").await;
+    let delete = json!({"op": "delete", "table": "calls", "key": "c"});
+    let wrong = [
+        json!([]),
+        json!(vec![delete.clone(); 129]),
+        json!([{"op": "explode", "table": "calls", "key": "c"}]),
+        json!([{"op": "delete", "table": "calls", "key": "c", "fields": {}}]),
+        json!([{"op": "delete", "table": "calls", "key": ""}]),
+        json!([{"op": "check", "table": "calls", "key": "c"}]),
+        json!([{"op": "put", "table": "calls", "key": "c", "fields": {"a": 1}, "if_none_match": "v1"}]),
+        json!([{"op": "put", "table": "calls", "key": "c", "fields": {"a": 1}, "if_match": "\"v1\""}]),
+    ];
+    for operations in wrong {
+        let answer = client.post(TRANSACTIONS, json!({ "operations": operations })).await;
+        assert_eq!(answer.kind(), "invalid", "{operations}");
+    }
+    let late = json!({"operations": [delete, {"op": "check", "table": "calls", "key": "c"}]});
+    let answer = client.post(TRANSACTIONS, late).await;
+    assert_eq!(answer.json()["violations"][0]["at"], "operations[1]");
+}
+
+#[tokio::test(start_paused = true)]
+async fn changes_are_followed_from_answer_to_answer_and_as_events() {
+    let client = Client::start("alice").await;
+    let changes = "/v1/tenants/acme/tables/calls/changes";
+    let begun = client.get(changes).await;
+    assert_eq!(begun.json(), json!({"changes": [], "more": false}));
+    client.put(&format!("{RECORD}%0A"), &[]).await;
+    client.put(RECORD, &[]).await;
+    let first = begun.header("holdfast-session");
+    let follow = async |token: &str| {
+        client.send("GET", &format!("{changes}?limit=1&wait=0"), &[("holdfast-session", token)], "").await
+    };
+    let next = follow(first).await;
+    let second = next.header("holdfast-session");
+    assert_eq!(next.json()["changes"][0]["key"], "k\n");
+    assert_eq!(follow(second).await.json()["changes"][0]["key"], "k");
+    let headers = [("accept", "text/event-stream"), ("holdfast-session", second), ("last-event-id", first)];
+    let events = client.send("GET", changes, &headers, "").await;
+    assert_eq!(events.header("content-type"), "text/event-stream");
+    let text = events.text();
+    let blocks: Vec<&str> = text.split_terminator("\n\n").collect();
+    // The id is in a block with data: `eventsource` of npm drops other blocks.
+    let position = format!("event: position\nid: {}\ndata: {{\"more\":false}}", events.header("holdfast-session"));
+    assert_eq!((blocks.len(), blocks[3]), (4, position.as_str()), "{text}");
+    let data = blocks[1].strip_prefix("event: change\ndata: ").unwrap();
+    assert_eq!(serde_json::from_str::<Value>(data).unwrap(), next.json()["changes"][0]);
+    assert_eq!(client.get(&format!("{changes}?wait=21")).await.status, 422);
+}

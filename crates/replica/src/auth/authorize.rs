@@ -1,0 +1,217 @@
+//! Access control: resolves names in requests to objects that the session may access. All access to data goes through
+//! here.
+
+use super::POLICY;
+use crate::node::Node;
+use api::ApiResult;
+use api::problem::{Problem, Unauthenticated};
+use api::types::Caller;
+use identity::{
+    Account, Action, Capability, FieldMask, Grant, Resource, Role, ScopeError, Session, SessionKeys, Subject,
+};
+use machine::control::table::TableDetails;
+use model::{EvolvedFields, Field, FieldId, FieldRule, Table, Tenant, TenantId};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// The maximum number of cached capabilities. When it is reached, the cache is cleared.
+const CAPABILITIES_MAX: usize = 10_000;
+/// Replaces the id of a tenant that does not exist during a permission check. Sessions without permission thus get the
+/// same response whether the tenant exists or not.
+pub const ABSENT: TenantId = TenantId::new(u64::MAX);
+
+/// A table of the session's own tenant, with the fields that the session may see.
+pub struct Target {
+    /// The owner of the table.
+    pub tenant: Arc<Tenant>,
+    /// The table, with the fields that the session may see.
+    pub table: Table,
+    /// The fields that the session may see.
+    pub mask: FieldMask,
+    /// The rules and indexes of the table, if it has any.
+    pub details: Option<Arc<TableDetails>>,
+}
+
+impl Target {
+    /// Returns the rules of a field.
+    pub fn rule(&self, field: FieldId) -> Option<&FieldRule> {
+        self.details.as_ref()?.rules.get(&field)
+    }
+    /// Returns the fields whose type or merge rule was changed.
+    pub fn evolved(&self) -> &EvolvedFields {
+        static NOTHING: EvolvedFields = EvolvedFields::new();
+        self.details.as_ref().map_or(&NOTHING, |details| &details.evolved)
+    }
+    /// Returns whether an operation that writes the field with this id in a record writes this field of the table.
+    pub fn is_place_of(&self, field: FieldId, written: FieldId) -> bool {
+        let evolved = self.evolved().get(&field);
+        field == written || evolved.is_some_and(|field| field.slots.iter().any(|place| place.id == written))
+    }
+    /// Returns the fields that determine entity tags, or `None` if the session may see all fields.
+    pub fn seen(&self) -> Option<BTreeSet<FieldId>> {
+        (!self.mask.is_whole()).then(|| self.table.fields.iter().map(|field| field.id).collect())
+    }
+    /// Returns the names of the fields, for the audit log.
+    pub fn names(&self) -> BTreeMap<FieldId, String> {
+        let places = |field: &Field| self.evolved().get(&field.id).map(|field| field.slots.clone()).unwrap_or_default();
+        let ids = |field: &Field| places(field).into_iter().map(|place| place.id).chain([field.id]);
+        let named = |field| ids(field).map(|id| (id, field.name.clone())).collect::<Vec<_>>();
+        self.table.fields.iter().flat_map(named).collect()
+    }
+    /// Returns the name of a record in the audit log.
+    pub fn resource(&self, key: &str) -> String {
+        ["tenants/", &self.tenant.name, "/tables/", &self.table.name, "/records/", key].concat()
+    }
+}
+
+impl Node {
+    /// Returns the permissions of a session. Every request takes the lock, so Cedar is not asked under it.
+    pub fn capability(&self, session: &Session) -> Arc<Capability> {
+        let account = session.account();
+        // A password expires without a change of the account.
+        let key = (account.id, account.epoch, session.second_factor(), account.must_change);
+        let mut known = self.auth.capabilities.lock();
+        // The roles of groups change without a change of the account too.
+        if let Some(capability) = known.get(&key).filter(|capability| capability.is_of(&account.grants)) {
+            return Arc::clone(capability);
+        }
+        let alike = known.values().find_map(|other| other.for_alike(session.subject()));
+        if known.len() >= CAPABILITIES_MAX {
+            known.clear();
+        }
+        let capability = Arc::new(alike.unwrap_or_else(|| Capability::new(&POLICY, session.subject())));
+        known.insert(key, Arc::clone(&capability));
+        capability
+    }
+
+    /// Returns the current session keys of the control plane, or `None` before the cluster is set up.
+    pub fn session_keys(&self) -> Option<Arc<SessionKeys>> {
+        let control = self.control();
+        let mut known = self.auth.session_keys.lock();
+        if let Some((version, keys)) = &*known
+            && *version == control.version
+        {
+            return Some(Arc::clone(keys));
+        }
+        let keys = Arc::new(SessionKeys::new(&control.keys).ok()?);
+        *known = Some((control.version, Arc::clone(&keys)));
+        Some(keys)
+    }
+
+    /// Returns the session's own tenant if the request names it. Any other tenant is treated as if it did not exist.
+    pub async fn own_tenant(&self, caller: &Caller, session: &Session, name: &str) -> ApiResult<Arc<Tenant>> {
+        let resource = || format!("tenants/{}", name.chars().take(model::limit::NAME_BYTES_MAX).collect::<String>());
+        let Some(tenant) = self.control().tenant(name).cloned() else {
+            return Err(self.deny(caller, session, resource(), "no such tenant", Problem::not_found("tenant")).await);
+        };
+        match session.scope(tenant.id) {
+            Ok(_) => Ok(tenant),
+            Err(ScopeError::OtherTenant) => {
+                Err(self.deny(caller, session, resource(), "another tenant", Problem::not_found("tenant")).await)
+            }
+            Err(ScopeError::SecondFactorNeeded) => Err(Problem::Unauthenticated(Unauthenticated::MfaRequired)),
+            Err(ScopeError::MustChange) => Err(Problem::MustChangePassword),
+        }
+    }
+
+    /// Refuses access if the tenant's data must not be stored in this region.
+    pub fn resident(&self, tenant: &Tenant) -> ApiResult<()> {
+        if tenant.allows(self.region.id) {
+            return Ok(());
+        }
+        let allowed: Vec<String> = tenant.allowed_regions.iter().map(|region| self.region_name(*region)).collect();
+        let detail = format!("this tenant's data is not in region {}; use {}", self.region.name, allowed.join(", "));
+        Err(Problem::forbidden(detail))
+    }
+
+    /// Checks access to a table for an action, and returns the table as the session may see it.
+    pub async fn target(
+        &self,
+        caller: &Caller,
+        session: &Session,
+        action: Action,
+        tenant: &str,
+        table: &str,
+    ) -> ApiResult<Target> {
+        let tenant = self.own_tenant(caller, session, tenant).await?;
+        self.resident(&tenant)?;
+        // The fields and their details have to be of one version.
+        let control = self.control();
+        let tenant = control.tenants.get(&tenant.id).map_or(tenant, Arc::clone);
+        let Some(found) = tenant.table(table) else { return Err(Problem::not_found("table")) };
+        let capability = self.capability(session);
+        match capability.allows(action, found.id) {
+            Ok(mask) => {
+                self.auth.uses.note(session, action, Resource::Table(tenant.id, found.id));
+                let table = mask.table(found).into_owned();
+                let details = control.details(tenant.id, found.id);
+                Ok(Target { tenant, table, mask, details })
+            }
+            Err(denied) => {
+                let resource = format!("tenants/{}/tables/{}", tenant.name, found.name);
+                // If the session has no permission on the table at all, the response is the same as if the table did
+                // not exist.
+                let hidden = capability.allows(Action::TableRead, found.id).is_err();
+                let problem = if hidden { Problem::not_found("table") } else { Problem::forbidden(denied.to_string()) };
+                Err(self.deny(caller, session, resource, &denied.to_string(), problem).await)
+            }
+        }
+    }
+
+    /// Checks permission for an action on a tenant or on the platform.
+    pub async fn permit(
+        &self,
+        caller: &Caller,
+        session: &Session,
+        action: Action,
+        tenant: TenantId,
+        resource: &str,
+    ) -> ApiResult<Arc<Capability>> {
+        if session.account().must_change {
+            return Err(Problem::MustChangePassword);
+        }
+        let capability = self.capability(session);
+        match capability.permits(action, tenant) {
+            Ok(()) => {
+                self.auth.uses.note(session, action, Resource::Tenant(tenant));
+                Ok(capability)
+            }
+            Err(denied) if denied.needs_second_factor() => Err(Problem::Unauthenticated(Unauthenticated::MfaRequired)),
+            Err(denied) => {
+                let why = denied.to_string();
+                let problem = Problem::forbidden(why.clone() + &advice(session, &capability, action));
+                Err(self.deny(caller, session, resource.to_owned(), &why, problem).await)
+            }
+        }
+    }
+
+    /// Returns the actions that a session may take in its own tenant, or on at least one of its tables.
+    pub fn permissions(&self, session: &Session) -> Vec<String> {
+        let (capability, control) = (self.capability(session), self.control());
+        let tables = control.tenants.get(&session.tenant()).map_or(&[][..], |tenant| &tenant.tables[..]);
+        let may = |action: &&Action| {
+            capability.permits(**action, session.tenant()).is_ok()
+                || tables.iter().any(|table| capability.allows(**action, table.id).is_ok())
+        };
+        Action::ALL.iter().filter(may).map(|action| action.name().to_owned()).collect()
+    }
+}
+
+/// Names the roles that a denied action needs. The text does not depend on the object, so it tells nothing about other
+/// tenants.
+fn advice(session: &Session, capability: &Capability, action: Action) -> String {
+    let is_elsewhere = capability.permits(action, session.tenant()).is_ok();
+    let resource = Resource::Tenant(if is_elsewhere { ABSENT } else { TenantId::PLATFORM });
+    let permits = |role: &&Role| {
+        let grants = vec![Grant::whole(**role)];
+        let account = Account { tenant: TenantId::PLATFORM, grants, ..Account::clone(session.account()) };
+        POLICY.decide(Subject::new(&account, true), action, resource).is_ok()
+    };
+    let roles = Role::ALL.iter().filter(permits).map(|role| role.name()).collect::<Vec<_>>().join(" or ");
+    match (is_elsewhere, roles.is_empty()) {
+        (true, true) => ": your tenant has no such object".into(),
+        (true, false) => format!(": your tenant has no such object; others need the role {roles} in tenant platform"),
+        (false, true) => String::new(),
+        (false, false) => format!(": it needs the role {roles}"),
+    }
+}

@@ -1,0 +1,35 @@
+//! Requests that change the control plane: tenants, tables and accounts.
+
+use crate::node::Node;
+use crate::problems::{failed_in_control, internal};
+use api::ApiResult;
+use api::problem::Problem;
+use machine::control::{ControlCommand, ControlOutcome};
+
+/// The reason for refusing something that nodes of an earlier release cannot apply.
+pub const OLD_NODES: &str = "this requires all nodes of the cluster to be upgraded";
+
+impl Node {
+    /// Returns the mail addresses of those accounts that have one.
+    pub fn email_addresses(&self, logins: &[String]) -> Vec<String> {
+        let control = self.control();
+        logins.iter().filter_map(|login| control.profile(control.user(login)?.id).email.clone()).collect()
+    }
+
+    /// Proposes a control command, and converts refusals to problems.
+    pub async fn command(&self, command: &ControlCommand, what: &'static str) -> ApiResult<ControlOutcome> {
+        match self.propose_control(command).await.map_err(failed_in_control)? {
+            ControlOutcome::Exists => Err(Problem::conflict(format!("a {what} with this name already exists"))),
+            ControlOutcome::Missing => Err(Problem::not_found("tenant")),
+            ControlOutcome::Invalid(reason) => Err(Problem::invalid(what, reason)),
+            done => Ok(done),
+        }
+    }
+
+    /// Refuses what nodes of the first release could not follow.
+    pub fn require_upgraded(&self) -> ApiResult<()> {
+        let is_past = self.control.machine.is_past_first();
+        let is_past = is_past.map_err(|error| internal("the control plane cannot be read", &error))?;
+        if is_past { Ok(()) } else { Err(Problem::conflict(OLD_NODES)) }
+    }
+}

@@ -1,0 +1,23 @@
+//! The core of a node: its Raft groups, and what every topic needs of them.
+//!
+//! The topics (`store`, `iam`, `siem`, `backup`) are built on this crate, which knows none of them. Read first:
+//!
+//! - [`Node`]: the groups. [`Node::propose`] sends a command, [`Node::permit`] and [`Node::target`] authorise a request,
+//!   and [`Node::record`] writes to the audit log;
+//! - [`world::World`]: clock, randomness, disk and network, which the simulator replaces;
+//! - [`leases::handle::LeasedTask`]: work that one node of a region does at a time.
+
+pub mod audit_log;
+pub mod auth;
+pub mod control;
+pub mod health;
+pub mod leases;
+pub mod node;
+pub mod platform;
+pub mod problems;
+pub mod raft;
+pub mod telemetry;
+pub mod wait;
+pub mod world;
+
+pub use node::{ControlGroup, DataGroup, Node};

@@ -1,0 +1,213 @@
+//! A node: its groups with their state machines, and the shared state that request handlers use.
+
+use crate::audit_log::pending::PendingReads;
+use crate::audit_log::refusals::Refusals;
+use crate::auth::Auth;
+use crate::problems::failed;
+use crate::raft::batch::ProposeFailed;
+use crate::raft::clocks::Clocks;
+use crate::raft::log_clock::LogClock;
+use crate::raft::proposer::Proposer;
+use crate::telemetry::metrics::Metrics;
+use crate::world::World;
+use api::ApiResult;
+use bytes::Bytes;
+use consensus::Group;
+use keyring::SigningKey;
+use machine::command::{Command, Outcome};
+use machine::control::{Control, ControlCommand, ControlMachine, ControlOutcome};
+use machine::data::DataMachine;
+use machine::draft::AuditDraft;
+use machine::entry::Edition;
+use model::cluster::{Cluster, Node as NodeConfig, Region};
+use model::codec::{decode, encode, encode_sized};
+use model::{GroupId, NodeId, TenantId};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
+
+/// The usual size of a tenant's encoded command, in bytes.
+const COMMAND_BYTES: usize = 512;
+/// The longest time that a request waits until this node has applied its own change.
+const SEE_WAIT: Duration = Duration::from_secs(2);
+
+/// Waits until the entry is applied here, for a limited time. The command is durable already, so a node that lags
+/// answers anyway.
+async fn see(group: &Group, index: u64) {
+    let _ = tokio::time::timeout(SEE_WAIT, group.wait_applied(index)).await;
+}
+
+/// A data group on this node.
+pub struct DataGroup {
+    /// The Raft group.
+    pub group: Group,
+    /// The state machine.
+    pub machine: Arc<DataMachine>,
+    /// The sender of commands to the group's leader.
+    pub proposer: Proposer,
+    /// The reads that this node has answered, on their way to the audit log.
+    pub reads: PendingReads,
+}
+
+/// The control group on this node.
+pub struct ControlGroup {
+    /// The Raft group.
+    pub group: Group,
+    /// The state machine.
+    pub machine: Arc<ControlMachine>,
+    /// The sender of commands to the group's leader.
+    pub proposer: Proposer,
+}
+
+/// A running node. All request handlers and background tasks share it.
+pub struct Node {
+    /// The cluster's description.
+    pub cluster: Arc<Cluster>,
+    /// The region of this node.
+    pub region: Region,
+    /// The description of this node.
+    pub local: NodeConfig,
+    /// The environment of this node. Its wall clock is the time that the nodes agree on.
+    pub world: World,
+    /// The control group, which spans all regions.
+    pub control: ControlGroup,
+    /// The data groups of this node's region.
+    pub data: BTreeMap<GroupId, DataGroup>,
+    /// The metrics of this node.
+    pub metrics: Arc<Metrics>,
+    /// The key that signs this region's audit checkpoints.
+    pub audit_key: Arc<SigningKey>,
+    /// The refusals that anybody can cause at will. The audit log gets repeated ones as a count.
+    pub refusals: Refusals,
+    /// Whether the node is stopping and should get no more requests.
+    pub stopping: Arc<AtomicBool>,
+    /// The state of authentication and authorisation.
+    pub auth: Auth,
+    /// The clocks of all nodes.
+    pub clocks: Arc<Clocks>,
+    /// The log clock: the time according to the entries of the region's log.
+    pub log_clock: Arc<LogClock>,
+}
+
+impl Node {
+    /// Returns the control plane's state on this node.
+    pub fn control(&self) -> Arc<Control> {
+        self.control.machine.control()
+    }
+
+    /// Returns the present time in Unix milliseconds, once this node has every change that the control plane has made
+    /// until then; `None` if no majority confirms that. Data whose time was over by then is under no hold that this node
+    /// does not know.
+    pub async fn confirmed_now(&self) -> Option<u64> {
+        // Until then this node goes by its own clock.
+        self.clocks.asked().await;
+        let (now_ms, group) = (self.world.clock.wall_ms(), &self.control.group);
+        let confirmed = async { group.wait_applied(group.read_index().await?).await.ok() };
+        tokio::time::timeout(SEE_WAIT, confirmed).await.ok().flatten().map(|_| now_ms)
+    }
+
+    /// Returns the group that holds a tenant.
+    pub fn data_of(&self, tenant: TenantId) -> &DataGroup {
+        self.data.get(&self.cluster.group(tenant)).expect("a node has every data group of its region")
+    }
+
+    /// Returns the group that holds the platform's own records and the leases of this region.
+    pub fn home(&self) -> &DataGroup {
+        self.data_of(TenantId::PLATFORM)
+    }
+
+    /// Returns the sender of commands to a group's leader.
+    pub fn proposer(&self, group: GroupId) -> Option<&Proposer> {
+        if group == GroupId::CONTROL {
+            return Some(&self.control.proposer);
+        }
+        self.data.get(&group).map(|group| &group.proposer)
+    }
+
+    /// Sends a command to a data group and returns its outcome.
+    pub async fn propose(&self, group: GroupId, command: &Command) -> Result<Outcome, ProposeFailed> {
+        self.propose_for(command.tenant(), group, command).await
+    }
+
+    /// Does the same as [`Node::propose`], in the turn of a tenant.
+    pub async fn propose_for(
+        &self,
+        tenant: TenantId,
+        group: GroupId,
+        command: &Command,
+    ) -> Result<Outcome, ProposeFailed> {
+        let group = self.data.get(&group).expect("a node has every data group of its region");
+        let done = group.proposer.propose(tenant, encode_sized(command, COMMAND_BYTES).into()).await?;
+        decode(&done.result).map_err(|_| ProposeFailed::Unknown)
+    }
+
+    /// Does the same as [`Node::propose`], and waits until this node has applied the command, so that the next request
+    /// sees its effects.
+    pub async fn propose_and_see(&self, group: GroupId, command: &Command) -> Result<Outcome, ProposeFailed> {
+        let group = self.data.get(&group).expect("a node has every data group of its region");
+        let done = group.proposer.propose(command.tenant(), Bytes::from(encode(command))).await?;
+        see(&group.group, done.index).await;
+        decode(&done.result).map_err(|_| ProposeFailed::Unknown)
+    }
+
+    /// Sends a command to the control group, and waits until this node has applied it.
+    pub async fn propose_control(&self, command: &ControlCommand) -> Result<ControlOutcome, ProposeFailed> {
+        let done = self.control.proposer.propose(TenantId::PLATFORM, Bytes::from(encode(command))).await?;
+        see(&self.control.group, done.index).await;
+        decode(&done.result).map_err(|_| ProposeFailed::Unknown)
+    }
+
+    /// Waits until any group of this node has applied something.
+    pub async fn changed(&self) {
+        let mut changes: Vec<_> = self.data.values().map(|data| data.machine.changes()).collect();
+        changes.push(self.control.machine.changes());
+        let _ = futures::future::select_all(changes.iter_mut().map(|changes| Box::pin(changes.changed()))).await;
+    }
+
+    /// Returns the name of a region, or its id if the region is unknown.
+    pub fn region_name(&self, id: model::RegionId) -> String {
+        self.cluster.region(id).map_or_else(|| id.to_string(), |region| region.name.clone())
+    }
+
+    /// Returns the name of a node, or its id if the node is unknown.
+    pub fn node_name(&self, id: NodeId) -> String {
+        self.cluster.node(id).map_or_else(|| id.to_string(), |(_, node)| node.name.clone())
+    }
+
+    /// Returns the name of a tenant, if this node knows it.
+    pub fn tenant_name(&self, id: TenantId) -> Option<String> {
+        self.control().tenants.get(&id).map(|tenant| tenant.name.clone())
+    }
+
+    /// Writes an entry to the audit log of a tenant's group.
+    pub async fn record(&self, tenant: TenantId, draft: AuditDraft) -> ApiResult<()> {
+        let group = self.cluster.group(tenant);
+        // Boxed, because most requests never get here, and each would copy the memory for it.
+        let note = async move { self.propose_for(tenant, group, &Command::Note(draft)).await };
+        Box::pin(note).await.map(|_| ()).map_err(failed)
+    }
+
+    /// Returns the time for incidents, escalations and tickets, in milliseconds since 1970.
+    pub fn now_ms(&self) -> u64 {
+        self.log_clock.now_ms(&*self.world.clock)
+    }
+
+    /// Returns by how much this node's clock is ahead of the other nodes' clocks, in milliseconds. If none is known,
+    /// the region's log serves for comparison.
+    pub fn clock_ahead_ms(&self) -> i64 {
+        self.clocks.ahead_ms().unwrap_or_else(|| self.log_clock.ahead_ms(&*self.world.clock))
+    }
+
+    /// Returns the newest edition that all nodes of the region know. Batches of reads need the second.
+    pub fn edition(&self) -> Edition {
+        self.clocks.edition(&self.home().reads.others)
+    }
+
+    /// The secret that seals page tokens: the same on every node of the cluster, used for nothing else.
+    pub fn page_secret(&self) -> [u8; 32] {
+        // The oldest session key is the same on every node.
+        let control = self.control();
+        control.keys.first().map_or([0; 32], |key| key.secret.derive("holdfast page token 1").as_bytes().to_owned())
+    }
+}

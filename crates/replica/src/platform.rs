@@ -1,0 +1,162 @@
+//! Records of the platform's own tenant. Most of them consist of one JSON field. Reads return versions, and writes take
+//! preconditions.
+
+use crate::node::Node;
+use crate::problems::{failed, internal};
+use api::ApiResult;
+use api::problem::Problem;
+use machine::command::{
+    Command, Condition, Found, OperationChange, Outcome, RecordOperation, Refusal, Select, Transact,
+};
+use machine::control::platform::ONLY;
+use machine::draft::AuditDraft;
+use model::{FieldId, FieldState, Merge, Record, Stamp, TableId, TenantId, Value};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::collections::BTreeMap;
+
+impl Node {
+    /// Reads records of the platform's own tenant from this node's state.
+    pub fn platform_records(&self, table: TableId, select: &Select) -> ApiResult<Found> {
+        let machine = &self.home().machine;
+        machine
+            .read_local(TenantId::PLATFORM, table, select)
+            .map_err(|error| internal("the platform's records cannot be read", &error))
+    }
+
+    /// Returns a record and its version from this node's state.
+    pub fn json_record<T: DeserializeOwned>(&self, table: TableId, key: &str) -> ApiResult<Option<(Stamp, T)>> {
+        let found = self.platform_records(table, &Select::Key(key.to_owned()))?;
+        Ok(found.records.first().and_then(|(key, record)| value_of(key, record)))
+    }
+
+    /// Returns the first record whose key begins with `prefix`.
+    pub fn first_json_record<T: DeserializeOwned>(&self, table: TableId, prefix: &str) -> ApiResult<Option<T>> {
+        let select = Select::Range { from: prefix.to_owned(), to: None, after: None, limit: 1 };
+        let found = self.platform_records(table, &select)?;
+        let first = found.records.first().filter(|(key, _)| key.starts_with(prefix));
+        Ok(first.and_then(|(key, record)| value_of(key, record)).map(|(_, value)| value))
+    }
+
+    /// Returns all records whose keys begin with `prefix`, by key.
+    pub fn json_records<T: DeserializeOwned>(
+        &self,
+        table: TableId,
+        prefix: &str,
+    ) -> ApiResult<Vec<(String, Stamp, T)>> {
+        let mut all = Vec::new();
+        self.each_record(table, prefix, |key, record| {
+            all.extend(value_of(&key, &record).map(|(version, value)| (key, version, value)));
+        })?;
+        Ok(all)
+    }
+
+    /// Passes every record whose key begins with `prefix` to `show`, by key.
+    pub fn each_record(&self, table: TableId, prefix: &str, mut show: impl FnMut(String, Record)) -> ApiResult<()> {
+        let mut after = None;
+        loop {
+            let limit = model::limit::PAGE_RECORDS_MAX as u32;
+            let select = Select::Range { from: prefix.to_owned(), to: None, after, limit };
+            let found = self.platform_records(table, &select)?;
+            for (key, record) in found.records {
+                if !key.starts_with(prefix) {
+                    return Ok(());
+                }
+                show(key, record);
+            }
+            match found.more {
+                Some(more) => after = Some(more),
+                None => return Ok(()),
+            }
+        }
+    }
+
+    /// Writes a record. Returns a conflict if the precondition does not hold.
+    pub async fn keep_json(
+        &self,
+        table: TableId,
+        key: String,
+        condition: Condition,
+        value: &impl Serialize,
+        draft: AuditDraft,
+    ) -> ApiResult<()> {
+        self.keep(table, key, condition, vec![only(json(value)?)], Vec::new(), draft).await
+    }
+
+    /// Writes a record with fields of its own. Returns a conflict if the precondition does not hold.
+    pub async fn keep(
+        &self,
+        table: TableId,
+        key: String,
+        condition: Condition,
+        set: Vec<(FieldId, Merge, Value)>,
+        increment: Vec<(FieldId, i64)>,
+        draft: AuditDraft,
+    ) -> ApiResult<()> {
+        let resource = draft.resource.clone().unwrap_or_else(|| format!("platform/{}/{key}", table.get()));
+        let change = OperationChange::Upsert { set, increment };
+        let operation = RecordOperation { table, key, condition, seen: None, change, resource, names: BTreeMap::new() };
+        self.keep_all(vec![operation], draft).await
+    }
+
+    /// Writes records, all of them or none, and waits until this node has applied them.
+    pub async fn keep_all(&self, operations: Vec<RecordOperation>, draft: AuditDraft) -> ApiResult<()> {
+        let command = Command::Transact(transact(operations, draft));
+        match self.propose_and_see(self.cluster.home(), &command).await.map_err(failed)? {
+            Outcome::Written(_) => Ok(()),
+            Outcome::Refused(Refusal::PreconditionFailed(_)) => {
+                Err(Problem::conflict("it has changed in the meantime: look again, then decide"))
+            }
+            other => Err(internal("records of the platform were refused", &format!("{other:?}"))),
+        }
+    }
+}
+
+/// Returns the operation that writes a record, for use in a transaction.
+pub fn put(
+    table: TableId,
+    key: String,
+    condition: Condition,
+    value: &impl Serialize,
+    resource: String,
+) -> ApiResult<RecordOperation> {
+    Ok(put_json(table, key, condition, json(value)?, resource))
+}
+
+/// Does the same as [`put`] with a value that is JSON already.
+pub fn put_json(table: TableId, key: String, condition: Condition, json: String, resource: String) -> RecordOperation {
+    let change = OperationChange::Upsert { set: vec![only(json)], increment: Vec::new() };
+    RecordOperation { table, key, condition, seen: None, change, resource, names: BTreeMap::new() }
+}
+
+fn json(value: &impl Serialize) -> ApiResult<String> {
+    serde_json::to_string(value).map_err(|error| internal("a record cannot be encoded as JSON", &error))
+}
+
+/// Returns the only field of a record, with its JSON.
+fn only(json: String) -> (FieldId, Merge, Value) {
+    (ONLY, Merge::Lww, Value::Text(json))
+}
+
+/// Returns the name of an enum variant without fields, as it is stored.
+pub fn word(variant: &impl Serialize) -> String {
+    let json = serde_json::to_value(variant).unwrap_or_default();
+    json.as_str().unwrap_or_default().to_owned()
+}
+
+/// Returns a transaction of the platform's own tenant.
+pub fn transact(operations: Vec<RecordOperation>, draft: AuditDraft) -> Transact {
+    Transact { tenant: TenantId::PLATFORM, schema_version: 1, operations, idempotency: None, draft, trace: None }
+}
+
+/// Decodes a record. Logs and skips records that cannot be decoded, so that one faulty record does not hide the others.
+fn value_of<T: DeserializeOwned>(key: &str, record: &Record) -> Option<(Stamp, T)> {
+    let Some(Value::Text(json)) = record.fields.get(&ONLY).map(FieldState::value) else { return None };
+    match serde_json::from_str(&json) {
+        Ok(value) => Some((record.version(), value)),
+        Err(error) => {
+            tracing::error!(%error, key, "a record of the platform cannot be read");
+            None
+        }
+    }
+}

@@ -1,0 +1,208 @@
+//! The commands that share one log entry, and how long they wait for each other.
+
+use super::queue::Exit;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout_at};
+
+/// An entry takes no more commands once it has this many.
+pub(super) const BATCH_COMMANDS_MAX: usize = 512;
+/// An entry takes no more commands once they have this many bytes.
+const BATCH_BYTES_MAX: usize = 2 * 1024 * 1024;
+
+/// The log index of commands that were carried out, and one result for each.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Placed {
+    pub index: u64,
+    pub results: Vec<Bytes>,
+}
+
+/// The outcome of several commands, also as sent between nodes.
+pub(super) type Answer = Result<Placed, ProposeFailed>;
+
+/// A queued batch: commands that are answered together. It contains one command of this node, or those that another
+/// node forwarded.
+pub(super) struct PendingCommands {
+    pub(super) commands: Vec<Bytes>,
+    /// Whether another node forwarded the commands. If the leader is not here, that node looks for it again.
+    pub(super) is_forwarded: bool,
+    pub(super) reply: oneshot::Sender<Answer>,
+}
+
+impl PendingCommands {
+    fn size_bytes(&self) -> usize {
+        self.commands.iter().map(Bytes::len).sum()
+    }
+}
+
+/// The queued batches that share one log entry.
+#[derive(Default)]
+pub(super) struct Batch {
+    pending: Vec<PendingCommands>,
+    commands: usize,
+    size_bytes: usize,
+}
+
+impl Batch {
+    pub fn push(&mut self, pending: PendingCommands) {
+        self.commands += pending.commands.len();
+        self.size_bytes += pending.size_bytes();
+        self.pending.push(pending);
+    }
+
+    /// Returns the number of commands.
+    pub fn count(&self) -> usize {
+        self.commands
+    }
+
+    /// Adds what is queued, and waits for `siblings`: a number of commands until a time. Returns the queued batch that
+    /// did not fit.
+    pub async fn gather(
+        &mut self,
+        waiting: &mut Exit<PendingCommands>,
+        siblings: Option<(usize, Instant)>,
+    ) -> Option<PendingCommands> {
+        while !self.is_full() {
+            let next = match waiting.try_next() {
+                Some(next) => next,
+                None => {
+                    let (_, until) = siblings.filter(|(count, _)| self.commands < *count)?;
+                    // A timer that is over already would still wait for the next millisecond.
+                    if Instant::now() >= until {
+                        return None;
+                    }
+                    timeout_at(until, waiting.next()).await.ok()?
+                }
+            };
+            if !self.has_room_for(&next) {
+                return Some(next);
+            }
+            self.push(next);
+        }
+        None
+    }
+
+    fn is_full(&self) -> bool {
+        self.commands >= BATCH_COMMANDS_MAX || self.size_bytes >= BATCH_BYTES_MAX
+    }
+
+    /// Returns whether a queued batch fits into the entry. One that is too large on its own gets an entry of its own,
+    /// so that only its sender sees the failure.
+    fn has_room_for(&self, pending: &PendingCommands) -> bool {
+        self.pending.is_empty() || self.size_bytes.saturating_add(pending.size_bytes()) <= COMMAND_BYTES_MAX
+    }
+
+    /// Returns the commands of all queued batches, in order.
+    pub fn all(&self) -> Vec<Bytes> {
+        self.pending.iter().flat_map(|pending| &pending.commands).cloned().collect()
+    }
+
+    /// Returns forwarded commands to the node that sent them. Only that node knows how long its callers wait.
+    pub(super) fn return_forwarded(&mut self) {
+        for pending in self.pending.extract_if(.., |pending| pending.is_forwarded) {
+            let _ = pending.reply.send(Err(ProposeFailed::NoLeader));
+        }
+    }
+
+    /// Answers the callers whose commands were carried out. Those may be the first ones only. A node that forwarded
+    /// several commands gets the results so far, and sends the others again. Callers that have gone away are ignored,
+    /// since their commands are unaffected.
+    pub fn answer(&mut self, placed: Placed) {
+        let Placed { index, results } = placed;
+        let mut results = results.into_iter();
+        for pending in std::mem::take(&mut self.pending) {
+            let results: Vec<Bytes> = results.by_ref().take(pending.commands.len()).collect();
+            if results.is_empty() {
+                self.pending.push(pending);
+            } else {
+                let _ = pending.reply.send(Ok(Placed { index, results }));
+            }
+        }
+    }
+
+    /// Tells all callers that their commands failed.
+    pub(super) fn fail(self, failed: ProposeFailed) {
+        for pending in self.pending {
+            let _ = pending.reply.send(Err(failed));
+        }
+    }
+}
+
+/// The largest size in bytes of one command, and of all commands in an entry. The rest is reserved for the entry's own
+/// fields.
+pub const COMMAND_BYTES_MAX: usize = consensus::COMMAND_BYTES_MAX - 64 * 1024;
+
+/// The reason why a command was not carried out, or may not have been.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
+pub enum ProposeFailed {
+    /// No leader could be reached in time. Nothing was done.
+    #[error("no leader could be reached in time")]
+    NoLeader,
+    /// The connection to the leader was lost. The command may or may not have been carried out.
+    #[error("the leader was lost during the request: the outcome is unknown")]
+    Unknown,
+    /// Too many commands are waiting. Nothing was done.
+    #[error("too many commands are waiting")]
+    Busy,
+    /// This node is shutting down. Nothing was done.
+    #[error("the node is shutting down")]
+    Stopped,
+    /// The command is larger than any command may be. Nothing was done, and retrying is useless.
+    #[error("the command is too large")]
+    TooLarge,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::raft::queue::{Lane, queue};
+    use std::time::Duration;
+
+    /// Returns a batch's number of commands and the milliseconds until it leaves, if commands arrive at these
+    /// times.
+    async fn gathered(arrivals: &[u64], siblings: Option<(usize, u64)>) -> (usize, u128) {
+        let ((entrance, mut waiting), began) = (queue(), Instant::now());
+        let at = |ms| began + Duration::from_millis(ms);
+        let arrive = async {
+            for ms in arrivals.iter().copied() {
+                tokio::time::sleep_until(at(ms)).await;
+                let reply = oneshot::channel().0;
+                let pending = PendingCommands { commands: vec![Bytes::new()], is_forwarded: false, reply };
+                assert!(entrance.push(Lane::Nodes, pending).is_ok());
+            }
+        };
+        let gather = async {
+            let mut batch = Batch::default();
+            batch.push(waiting.next().await);
+            assert!(batch.gather(&mut waiting, siblings.map(|(count, ms)| (count, at(ms)))).await.is_none());
+            (batch.commands, began.elapsed().as_millis())
+        };
+        let ((), gathered) = tokio::join!(arrive, gather);
+        gathered
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_siblings_are_waited_for_until_they_are_there_or_their_time_is_over() {
+        assert_eq!(gathered(&[0, 1, 2, 3], None).await, (1, 0));
+        assert_eq!(gathered(&[0, 1, 2, 3], Some((3, 4))).await, (3, 2));
+        assert_eq!(gathered(&[0, 1, 2, 3], Some((9, 4))).await, (4, 4));
+    }
+
+    #[test]
+    fn callers_are_answered_as_far_as_their_commands_were_carried_out() {
+        let mut batch = Batch::default();
+        let mut answers = [1, 3, 1].map(|count| {
+            let (reply, answer) = oneshot::channel();
+            batch.push(PendingCommands { commands: vec![Bytes::new(); count], is_forwarded: count > 1, reply });
+            answer
+        });
+        batch.answer(Placed { index: 7, results: vec![Bytes::from_static(b"a"), Bytes::from_static(b"b")] });
+        assert_eq!(batch.all().len(), 1, "nothing is known of the last one, which is sent again");
+        let results = |answer: &mut oneshot::Receiver<Answer>| answer.try_recv().unwrap().unwrap().results;
+        assert_eq!(results(&mut answers[0]), ["a"]);
+        assert_eq!(results(&mut answers[1]), ["b"], "its sender sends the other two again");
+        batch.fail(ProposeFailed::Unknown);
+        assert_eq!(answers[2].try_recv().unwrap().unwrap_err(), ProposeFailed::Unknown);
+    }
+}

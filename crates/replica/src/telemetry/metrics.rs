@@ -1,0 +1,338 @@
+//! The metrics of a node, in Prometheus format (`/metrics`).
+//!
+//! Names follow Prometheus' conventions: base units, `_total` for counters. Labels never contain values that clients
+//! can choose freely.
+
+use prometheus::{
+    Counter, Encoder, Gauge, GaugeVec, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGaugeVec, Opts,
+    Registry, TextEncoder,
+};
+
+/// The upper bounds of the buckets of latencies.
+pub const SECONDS: [f64; 14] = [0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0, 10.0];
+/// Buckets for the reaction times of people, which range from minutes to weeks.
+const PEOPLE_SECONDS: [f64; 12] =
+    [30.0, 60.0, 300.0, 900.0, 1_800.0, 3_600.0, 14_400.0, 43_200.0, 86_400.0, 259_200.0, 604_800.0, 2_592_000.0];
+
+/// All metrics of a node.
+pub struct Metrics {
+    registry: Registry,
+    /// Requests, by method, route and status.
+    pub requests: IntCounterVec,
+    /// Response times, by method and route.
+    pub request_seconds: HistogramVec,
+    /// The total time that requests waited for the quota of their tenant.
+    pub turn_wait_seconds: Counter,
+    /// Commands that this node executed, by group and kind.
+    pub commands: IntCounterVec,
+    /// The applied log index of each group.
+    pub applied_index: IntGaugeVec,
+    /// 1 if this node leads the group.
+    pub leading: IntGaugeVec,
+    /// 1 if this node leads the group and reaches a majority of it.
+    pub led: IntGaugeVec,
+    /// The number of times that this node became the leader of each group.
+    pub leader_changes: IntCounterVec,
+    /// The disk with this node's data: its size and its free space.
+    pub disk_bytes: GaugeVec,
+    /// 1 if this node encrypts its data.
+    pub encrypted: Gauge,
+    /// The size of this node's tables and archived events that are not encrypted yet, if new ones are.
+    pub plain_bytes: Gauge,
+    /// The size of the tables of each keyspace.
+    pub keyspace_bytes: GaugeVec,
+    /// The start time of this process, in Unix seconds.
+    pub start_seconds: Gauge,
+    /// Writes to the shared log: syncs, entries, bytes.
+    pub log: GaugeVec,
+    /// The time from the commit of a change in its region to its commit here.
+    pub remote_durable_seconds: HistogramVec,
+    /// The age of the oldest change of this region that another region has not made durable, by group and region.
+    pub exposure_seconds: GaugeVec,
+    /// The replication links: 1 for the state that a link is in.
+    pub link_state: IntGaugeVec,
+    /// Concurrent writes that lost, by group.
+    pub conflicts: IntCounterVec,
+    /// Counters of the detector, by shard and kind.
+    pub detection: IntCounterVec,
+    /// The age of the oldest unread event of a shard, by stream; set on the node that runs the shard.
+    pub detection_lag_seconds: GaugeVec,
+    /// The memory use of a shard: group keys, event ids for deduplication, time spans to evaluate again.
+    pub detection_state: IntGaugeVec,
+    /// The rollout of rules: 1 for the phase that a shard is in.
+    pub rollout: IntGaugeVec,
+    /// Faults of leased tasks, by task and kind.
+    pub duties: IntCounterVec,
+    /// Reloads of the rules, by result.
+    pub rules: IntCounterVec,
+    /// Notifications to sinks, by result.
+    pub notices: IntCounterVec,
+    /// Incidents, by status and severity; set on the node that runs escalations.
+    pub incidents: IntGaugeVec,
+    /// Open reporting deadlines, by whether they are overdue; set on the node that runs escalations.
+    pub clocks: IntGaugeVec,
+    /// Notifications of people on call, by result.
+    pub pages: IntCounterVec,
+    /// Refused transactions in reports of leased tasks, by action.
+    pub reports_refused: IntCounterVec,
+    /// Recipients in the escalation policy that no sink of this node can notify; set on the node that runs escalations.
+    pub unreached: IntGaugeVec,
+    /// The time by which this node's clock is ahead of the other nodes' clocks.
+    pub clock_ahead_seconds: Gauge,
+    /// The time from the first notification of people to an acknowledgement, by severity.
+    pub acknowledge_seconds: HistogramVec,
+    /// The time from opening to closing an incident, by severity.
+    pub close_seconds: HistogramVec,
+    /// The event archive: files, events, bytes and damaged files.
+    pub archive: GaugeVec,
+    /// Times of this region's backups: up to when they cover everything, and the interval; set on their node.
+    pub backup_seconds: GaugeVec,
+    /// The size of the files of the last backup, and of the last full one; set on the node that makes them.
+    pub backup_bytes: GaugeVec,
+    /// The number of failed backups.
+    pub backup_failures: IntCounter,
+    /// The number of failed writes to the archive.
+    pub archive_errors: IntCounter,
+    /// Entries of the audit log, by group.
+    pub audit_leaves: IntGaugeVec,
+    /// The memory used by this process, in bytes.
+    pub resident_bytes: Gauge,
+    /// Events that were delivered again and therefore not stored.
+    pub events_repeated: IntCounter,
+    /// The expiry time of each of this node's certificates, in Unix seconds; 0 if it cannot be read.
+    pub certificates: IntGaugeVec,
+    /// The transport between nodes: the number of other nodes, and of refused connections.
+    pub transport: GaugeVec,
+}
+
+impl Metrics {
+    /// Creates and registers all metrics.
+    pub fn new() -> Self {
+        let registry = Registry::new();
+        let metrics = Self {
+            requests: counter("holdfast_api_requests_total", "Requests answered.", &["method", "route", "status"]),
+            request_seconds: histogram(
+                "holdfast_api_request_duration_seconds",
+                "Time to respond to a request.",
+                &["method", "route"],
+            ),
+            turn_wait_seconds: Counter::with_opts(Opts::new(
+                "holdfast_turn_wait_seconds_total",
+                "How long requests waited until the quota of their tenant allowed them.",
+            ))
+            .expect("the name is well formed"),
+            commands: counter("holdfast_commands_total", "Commands executed by this node, which usually leads their group.", &["group", "kind"]),
+            applied_index: int_gauge("holdfast_raft_applied_index", "Applied log index.", &["group"]),
+            leading: int_gauge("holdfast_raft_leading", "1 where this node leads the group.", &["group"]),
+            led: int_gauge(
+                "holdfast_raft_led",
+                "1 where this node leads the group and hears a majority of it; the control group is \"control\".",
+                &["group"],
+            ),
+            leader_changes: counter(
+                "holdfast_raft_leader_changes_total",
+                "How often this node became the leader of the group.",
+                &["group"],
+            ),
+            disk_bytes: gauge(
+                "holdfast_disk_bytes",
+                "The disk of this node's data: its size, and what is free for the node.",
+                &["what"],
+            ),
+            encrypted: single("holdfast_data_encrypted", "1 where this node encrypts its data."),
+            keyspace_bytes: gauge("holdfast_keyspace_bytes", "Size of the tables of all groups.", &["keyspace"]),
+            plain_bytes: single(
+                "holdfast_data_not_encrypted_yet_bytes",
+                "Unencrypted data that is being encrypted in the background.",
+            ),
+            start_seconds: Gauge::with_opts(Opts::new(
+                "holdfast_start_time_seconds",
+                "When this process started: a disk that is full or fails ends it, and it starts again.",
+            ))
+            .expect("the name is well formed"),
+            log: gauge("holdfast_log_writes", "Shared log since the start: syncs, entries, bytes.", &["what"]),
+            remote_durable_seconds: histogram(
+                "holdfast_replication_remote_durable_seconds",
+                "From a change's commit in its region to its commit here.",
+                &["from"],
+            ),
+            exposure_seconds: gauge(
+                "holdfast_replication_exposure_seconds",
+                "Age of the oldest change of this region that the other region has not made durable.",
+                &["group", "to"],
+            ),
+            link_state: int_gauge(
+                "holdfast_replication_link_state",
+                "1 for the state the link is in.",
+                &["group", "from", "state"],
+            ),
+            conflicts: counter("holdfast_conflicts_total", "Concurrent writes that lost.", &["group"]),
+            detection: counter(
+                "holdfast_detection_events_total",
+                "Events processed by detection, and their outcomes.",
+                &["shard", "what"],
+            ),
+            detection_lag_seconds: gauge(
+                "holdfast_detection_lag_seconds",
+                "Age of the next event that a shard reads.",
+                &["shard", "stream"],
+            ),
+            detection_state: int_gauge("holdfast_detection_state", "Size of a shard's state.", &["shard", "what"]),
+            rollout: int_gauge("holdfast_rules_rollout", "1 for the rollout's current phase.", &["shard", "phase"]),
+            duties: counter("holdfast_duty_faults_total", "Failures of leased tasks.", &["duty", "what"]),
+            rules: counter("holdfast_rules_read_total", "Rule reloads by outcome.", &["what"]),
+            notices: counter("holdfast_notices_total", "Notifications by outcome.", &["sink", "what"]),
+            incidents: int_gauge("holdfast_incidents", "Current number of incidents.", &["status", "severity"]),
+            clocks: int_gauge("holdfast_incident_clocks", "Open reporting deadlines.", &["state"]),
+            pages: counter("holdfast_escalation_pages_total", "Pages by outcome.", &["what"]),
+            reports_refused: counter(
+                "holdfast_reports_refused_total",
+                "Rejected transactions in reports of leased tasks.",
+                &["action"],
+            ),
+            unreached: int_gauge(
+                "holdfast_escalation_unreached",
+                "Contacts of the escalation policy that no sink can page.",
+                &["policy"],
+            ),
+            clock_ahead_seconds: Gauge::with_opts(Opts::new(
+                "holdfast_clock_ahead_seconds",
+                "How far this node's clock is ahead of the other nodes' (alone: of its log); negative where it is behind.",
+            ))
+            .expect("the name is well formed"),
+            acknowledge_seconds: histogram_of(
+                "holdfast_incident_acknowledge_seconds",
+                "Time from a page to its acknowledgement.",
+                &["severity"],
+                &PEOPLE_SECONDS,
+            ),
+            close_seconds: histogram_of(
+                "holdfast_incident_close_seconds",
+                "Time from the opening of an incident to its end.",
+                &["severity"],
+                &PEOPLE_SECONDS,
+            ),
+            archive: gauge("holdfast_archive", "The event archive: files, rows, bytes, open, broken.", &["what"]),
+            backup_seconds: gauge(
+                "holdfast_backup_seconds",
+                "Backups of the region: the Unix time up to which everything is in one (covered_until), the interval, \
+                 and of the last successful test restore its Unix time (restored_at) and duration (restore).",
+                &["what"],
+            ),
+            backup_bytes: gauge("holdfast_backup_bytes", "Size of the last backup, and of the last full one.", &["what"]),
+            backup_failures: IntCounter::new("holdfast_backup_failures_total", "Backups that failed; each is tried again.")
+                .expect("the name is well formed"),
+            archive_errors: IntCounter::new(
+                "holdfast_archive_errors_total",
+                "How often files of the archive could not be written: events wait in the region's log.",
+            )
+            .expect("the name is well formed"),
+            audit_leaves: int_gauge("holdfast_audit_leaves", "Leaves of the audit log.", &["group"]),
+            resident_bytes: Gauge::with_opts(Opts::new("holdfast_resident_memory_bytes", "Memory of this process."))
+                .expect("the name is well formed"),
+            events_repeated: IntCounter::new(
+                "holdfast_ingest_repeated_events_total",
+                "Duplicate events that were not added to the region's log.",
+            )
+            .expect("the name is well formed"),
+            certificates: int_gauge(
+                "holdfast_certificate_expiry_timestamp_seconds",
+                "When this node's certificates expire; 0 where one cannot be read.",
+                &["certificate"],
+            ),
+            transport: gauge("holdfast_transport", "Links between nodes, by what is counted.", &["what"]),
+            registry,
+        };
+        metrics.register();
+        metrics
+    }
+
+    fn register(&self) {
+        let instruments: Vec<Box<dyn prometheus::core::Collector>> = vec![
+            Box::new(self.requests.clone()),
+            Box::new(self.request_seconds.clone()),
+            Box::new(self.turn_wait_seconds.clone()),
+            Box::new(self.commands.clone()),
+            Box::new(self.applied_index.clone()),
+            Box::new(self.leading.clone()),
+            Box::new(self.led.clone()),
+            Box::new(self.leader_changes.clone()),
+            Box::new(self.disk_bytes.clone()),
+            Box::new(self.encrypted.clone()),
+            Box::new(self.plain_bytes.clone()),
+            Box::new(self.keyspace_bytes.clone()),
+            Box::new(self.start_seconds.clone()),
+            Box::new(self.log.clone()),
+            Box::new(self.remote_durable_seconds.clone()),
+            Box::new(self.exposure_seconds.clone()),
+            Box::new(self.link_state.clone()),
+            Box::new(self.conflicts.clone()),
+            Box::new(self.detection.clone()),
+            Box::new(self.detection_lag_seconds.clone()),
+            Box::new(self.detection_state.clone()),
+            Box::new(self.rollout.clone()),
+            Box::new(self.duties.clone()),
+            Box::new(self.rules.clone()),
+            Box::new(self.notices.clone()),
+            Box::new(self.incidents.clone()),
+            Box::new(self.clocks.clone()),
+            Box::new(self.pages.clone()),
+            Box::new(self.reports_refused.clone()),
+            Box::new(self.unreached.clone()),
+            Box::new(self.clock_ahead_seconds.clone()),
+            Box::new(self.acknowledge_seconds.clone()),
+            Box::new(self.close_seconds.clone()),
+            Box::new(self.archive.clone()),
+            Box::new(self.backup_seconds.clone()),
+            Box::new(self.backup_bytes.clone()),
+            Box::new(self.backup_failures.clone()),
+            Box::new(self.archive_errors.clone()),
+            Box::new(self.audit_leaves.clone()),
+            Box::new(self.resident_bytes.clone()),
+            Box::new(self.events_repeated.clone()),
+            Box::new(self.certificates.clone()),
+            Box::new(self.transport.clone()),
+        ];
+        for instrument in instruments {
+            self.registry.register(instrument).expect("every name is registered once");
+        }
+    }
+
+    /// Returns the metrics in text format.
+    pub fn render(&self) -> String {
+        let mut text = Vec::new();
+        TextEncoder::new().encode(&self.registry.gather(), &mut text).expect("writing to memory cannot fail");
+        String::from_utf8(text).expect("the encoder writes text")
+    }
+}
+
+impl Default for Metrics {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+fn counter(name: &str, help: &str, labels: &[&str]) -> IntCounterVec {
+    IntCounterVec::new(Opts::new(name, help), labels).expect("names and labels are well formed")
+}
+
+fn single(name: &str, help: &str) -> Gauge {
+    Gauge::with_opts(Opts::new(name, help)).expect("the name is well formed")
+}
+
+fn gauge(name: &str, help: &str, labels: &[&str]) -> GaugeVec {
+    GaugeVec::new(Opts::new(name, help), labels).expect("names and labels are well formed")
+}
+
+fn int_gauge(name: &str, help: &str, labels: &[&str]) -> IntGaugeVec {
+    IntGaugeVec::new(Opts::new(name, help), labels).expect("names and labels are well formed")
+}
+
+fn histogram(name: &str, help: &str, labels: &[&str]) -> HistogramVec {
+    histogram_of(name, help, labels, &SECONDS)
+}
+
+fn histogram_of(name: &str, help: &str, labels: &[&str], buckets: &[f64]) -> HistogramVec {
+    let options = HistogramOpts::new(name, help).buckets(buckets.to_vec());
+    HistogramVec::new(options, labels).expect("names and labels are well formed")
+}

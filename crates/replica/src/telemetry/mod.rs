@@ -1,0 +1,5 @@
+//! Metrics and traces.
+
+pub mod metrics;
+pub mod trace;
+pub mod watcher;

@@ -1,0 +1,68 @@
+//! Bounded waiting for the state of a group.
+
+use crate::node::{DataGroup, Node};
+use crate::problems::{RETRY_AFTER, failed, internal};
+use crate::raft::batch::ProposeFailed;
+use api::ApiResult;
+use api::problem::{Problem, Unavailable};
+use machine::data::DataMachine;
+use model::{RegionId, Tenant, TenantId, VersionVector};
+use std::time::Duration;
+use tokio::runtime::{Handle, RuntimeFlavor};
+
+/// The time that a read or write waits for changes that its session has seen.
+pub const SEEN_WAIT: Duration = Duration::from_secs(2);
+
+impl Node {
+    /// Waits until this node has these changes, and returns whether it has.
+    pub async fn has_seen(&self, tenant: TenantId, wanted: &VersionVector, wait: Duration) -> bool {
+        let (machine, partition) = (&self.data_of(tenant).machine, self.cluster.partition(tenant));
+        let mut seen = std::pin::pin!(until(machine, wait, || machine.vector(partition).covers(wanted)));
+        tokio::select! {
+            biased;
+            seen = &mut seen => seen,
+            // The request makes the leader announce its last commit at once.
+            _ = self.data_of(tenant).group.read_index() => seen.await,
+        }
+    }
+
+    /// Returns the other regions that may store the tenant's data.
+    pub fn other_regions(&self, tenant: &Tenant) -> Vec<RegionId> {
+        tenant.allowed_regions.iter().copied().filter(|region| *region != self.region.id).collect()
+    }
+}
+
+/// Waits until this node has applied an entry of a group.
+pub async fn reach(data: &DataGroup, index: u64) -> ApiResult<()> {
+    match tokio::time::timeout(SEEN_WAIT, data.group.wait_applied(index)).await {
+        Ok(Ok(())) => Ok(()),
+        Ok(Err(_)) => Err(failed(ProposeFailed::Stopped)),
+        Err(_) => Err(Problem::unavailable(
+            Unavailable::Timeout,
+            "this node lags behind its region: retry, or use another node",
+            RETRY_AFTER,
+        )),
+    }
+}
+
+/// Does long work on a thread of its own. The simulator has only one, and stays deterministic.
+pub async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> ApiResult<T> {
+    if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
+        return Ok(work());
+    }
+    tokio::task::spawn_blocking(work).await.map_err(|error| internal("a long read ended", &error))
+}
+
+/// Waits for a condition that depends on the state machine. Checks it after every applied batch.
+pub async fn until(machine: &DataMachine, wait: Duration, holds: impl Fn() -> bool) -> bool {
+    let mut changes = machine.changes();
+    let waiting = async {
+        while !holds() {
+            if changes.changed().await.is_err() {
+                return false;
+            }
+        }
+        true
+    };
+    tokio::time::timeout(wait, waiting).await.unwrap_or(false)
+}

@@ -1,0 +1,72 @@
+//! The environment of one node behind traits. The binary opens it on a real machine; the simulator provides its own.
+
+use model::entropy::Entropy;
+use model::time::Clock;
+use std::sync::Arc;
+use std::time::Duration;
+use storage::Engine;
+use transport::Link;
+
+/// The clock, randomness, disk, network and threads of one node.
+#[derive(Clone)]
+pub struct World {
+    /// The wall clock and the monotonic clock.
+    pub clock: Arc<dyn Clock>,
+    /// The source of randomness.
+    pub entropy: Arc<dyn Entropy>,
+    /// The storage engine.
+    pub engine: Arc<dyn Engine>,
+    /// The connections to other nodes.
+    pub link: Arc<dyn Link>,
+    /// The runtime for work that no client waits for.
+    pub background: tokio::runtime::Handle,
+}
+
+impl World {
+    /// Returns the time until the monotonic clock next shows a multiple of an interval. Timers that end at such times
+    /// end together, and waking up is most of what an idle node does.
+    pub fn until_beat(&self, every: Duration) -> Duration {
+        every - Duration::from_nanos_u128(self.clock.monotonic().as_nanos() % every.as_nanos().max(1))
+    }
+}
+
+/// The clocks of the machine.
+pub struct SystemClock {
+    start: std::time::Instant,
+}
+
+impl SystemClock {
+    /// Creates a clock whose monotonic time starts now.
+    #[expect(clippy::disallowed_methods, reason = "all other code reads the time here")]
+    pub fn new() -> Self {
+        Self { start: std::time::Instant::now() }
+    }
+}
+
+impl Default for SystemClock {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+impl Clock for SystemClock {
+    #[expect(clippy::disallowed_methods, reason = "all other code reads the time here")]
+    fn wall_ms(&self) -> u64 {
+        let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
+        u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
+    }
+    fn monotonic(&self) -> Duration {
+        self.start.elapsed()
+    }
+}
+
+/// The randomness of the operating system.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct SystemEntropy;
+
+impl Entropy for SystemEntropy {
+    fn fill(&self, bytes: &mut [u8]) {
+        use rand::TryRng as _;
+        rand::rngs::SysRng.try_fill_bytes(bytes).expect("the operating system has randomness");
+    }
+}

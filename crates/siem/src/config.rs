@@ -1,0 +1,118 @@
+//! The sections `[detection]` and `[archive]` of a node's configuration.
+
+use detection::rollout::RolloutLimits;
+use serde::Deserialize;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+/// Detection, its sources and its sinks.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields, default, expecting = "a section: [detection]")]
+pub struct DetectionConfig {
+    /// A folder of Sigma rules, or a `packs.toml`. With `rule_pack` it extends the pack, and a file replaces the pack's
+    /// file of the same name. Without either, nothing is detected. The node reloads the rules when files change.
+    pub rules: Option<PathBuf>,
+    /// The rollout limits for changed rules. Changed rules first run in shadow, then raise alerts under watch.
+    pub rollout: RolloutLimits,
+    /// A list of networks (CSV or TOML: `network`, `country`) that locates the addresses of logins to the platform. The
+    /// node reloads it when it changes.
+    pub addresses: Option<PathBuf>,
+    /// The pipeline's topology of sources, transforms and sinks. It replaces `syslog_udp`, `syslog_tcp`, `file` and
+    /// `webhook`.
+    pub pipeline: Option<PathBuf>,
+    /// The maximum size of the dead-letter queue in bytes.
+    pub dead_letters_bytes_max: u64,
+    /// The address that receives syslog over UDP.
+    pub syslog_udp: Option<SocketAddr>,
+    /// The address that receives syslog over TCP.
+    pub syslog_tcp: Option<SocketAddr>,
+    /// A log file to follow.
+    pub file: Option<PathBuf>,
+    /// A webhook that incidents are sent to.
+    pub webhook: Option<Webhook>,
+}
+
+impl Default for DetectionConfig {
+    fn default() -> Self {
+        Self {
+            rules: None,
+            rollout: RolloutLimits::default(),
+            addresses: None,
+            pipeline: None,
+            dead_letters_bytes_max: pipeline::dead::BYTES_MAX,
+            syslog_udp: None,
+            syslog_tcp: None,
+            file: None,
+            webhook: None,
+        }
+    }
+}
+
+/// A webhook. Each revision of an incident is sent after it is stored, at least once.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields, expecting = "a table: { url = \"https://…\", secret = \"FILE\" }")]
+pub struct Webhook {
+    /// The URL: `https://…`, or `http://` to this machine.
+    pub url: String,
+    /// A file with the secret that signs the body (HMAC-SHA256).
+    pub secret: PathBuf,
+}
+
+impl Webhook {
+    /// Returns whether requests are encrypted or stay on this machine.
+    pub fn is_private(&self) -> bool {
+        let url = reqwest::Url::parse(&self.url);
+        url.is_ok_and(|url| url.scheme() == "https" || url.scheme() == "http" && url.host_str() == Some("127.0.0.1"))
+    }
+}
+
+/// The archive of past events on this node, in `archive/` of its data folder.
+#[derive(Clone, Debug, PartialEq, Deserialize)]
+#[serde(deny_unknown_fields, default, expecting = "a section: [archive]")]
+pub struct ArchiveConfig {
+    /// Whether this node archives events.
+    pub enabled: bool,
+    /// The retention in days, for tenants of the continuity classes 0 to 3.
+    pub retention_days: [u32; 4],
+    /// The maximum size of all files in bytes. When it is exceeded, the oldest files are deleted, and the deletion is
+    /// recorded.
+    pub max_bytes: u64,
+    /// The legal holds: events that are kept regardless of their age.
+    pub holds: Vec<LegalHold>,
+}
+
+impl Default for ArchiveConfig {
+    fn default() -> Self {
+        Self { enabled: true, retention_days: [400, 400, 180, 90], max_bytes: 100 << 30, holds: Vec::new() }
+    }
+}
+
+/// A legal hold on events of a tenant.
+#[derive(Clone, Debug, PartialEq, Deserialize)]
+#[serde(deny_unknown_fields, expecting = "a table: [[archive.holds]]")]
+pub struct LegalHold {
+    /// The name of the tenant.
+    pub tenant: String,
+    /// The start of the held span, such as `2026-01-01T00:00:00Z`; without it, the hold has no start.
+    pub from: Option<String>,
+    /// The end of the held span; without it, the hold has no end.
+    pub to: Option<String>,
+    /// The reason, for people.
+    pub reason: String,
+}
+
+impl LegalHold {
+    /// Returns the held span of time, or an error if a time cannot be parsed.
+    pub fn span(&self) -> Result<archive::Span, String> {
+        let moment = |text: &Option<String>, otherwise: u64| match text {
+            None => Ok(otherwise),
+            Some(text) => text
+                .parse::<jiff::Timestamp>()
+                .ok()
+                .and_then(|moment| u64::try_from(moment.as_millisecond()).ok())
+                .ok_or_else(|| format!("archive.holds of {}: '{text}' is not a valid time", self.tenant)),
+        };
+        let all = archive::Span::ALL;
+        Ok(archive::Span { from_ms: moment(&self.from, all.from_ms)?, to_ms: moment(&self.to, all.to_ms)? })
+    }
+}

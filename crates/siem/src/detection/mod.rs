@@ -1,0 +1,34 @@
+//! Detection: each [`shard`] reads all events of the region and stores alerts. Changed rules go through a [`rollout`].
+
+mod examples;
+mod gauge;
+pub mod record;
+pub mod reload;
+mod reprocess;
+mod requests;
+mod rollout;
+pub mod routes;
+mod rule_requests;
+pub mod segments;
+pub mod shard;
+mod status;
+
+use crate::rules::snapshot::RuleSnapshot;
+use crate::search::Search;
+use replica::Node;
+use std::sync::Arc;
+use tokio::sync::watch;
+
+/// The handlers of requests about detection and its rules.
+pub struct Detection {
+    node: Arc<Node>,
+    rules: watch::Receiver<RuleSnapshot>,
+    search: Arc<Search>,
+}
+
+impl Detection {
+    /// Creates the topic on a node.
+    pub fn new(node: Arc<Node>, rules: watch::Receiver<RuleSnapshot>, search: Arc<Search>) -> Self {
+        Self { node, rules, search }
+    }
+}

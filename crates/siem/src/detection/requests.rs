@@ -1,0 +1,160 @@
+//! Requests on detection and its rules. Any node of the region can answer: the node that runs
+//! a shard stores its status and its progress as state of the leased task.
+
+use super::status::Status;
+use super::{Detection, shard};
+use crate::ingest::streams::{self, Turn};
+use crate::permission::{may_manage, may_see, may_see_alerts};
+use api::ApiResult;
+use api::types::{
+    Caller, ChargeRule, DetectionStatus, KnownRules, RejectedRules, RuleCount, RuleDetail, RuleFilter, RuleList,
+    RuleOnTrial, RulesOnTrial, ShardReport, ShardStatus, StreamStatus, TenantLimits,
+};
+use detection::SemanticHash;
+use detection::report::{TenantRules, tenants};
+use identity::Session;
+use replica::problems::internal;
+use std::sync::Arc;
+
+/// The counters that indicate missed detections.
+const LOSSES: [&str; 7] =
+    ["keys_evicted", "entries_lost", "early", "forgotten_early", "late_unseen", "not_numbers", "rows_lost"];
+
+impl Detection {
+    /// Returns the status of detection in this region.
+    pub async fn detection(&self, caller: &Caller, session: &Session) -> ApiResult<DetectionStatus> {
+        may_see(&self.node, caller, session, "detection").await?;
+        self.detection_status()
+    }
+
+    /// Lists the rules that this node has loaded, by id. `filter.page.after` is the `next` of the previous page. A
+    /// tenant's own SOC sees those that apply to the tenant.
+    pub async fn rules(&self, caller: &Caller, session: &Session, filter: &RuleFilter) -> ApiResult<RuleList> {
+        let own = may_see_alerts(&self.node, caller, session, "detection/rules").await?;
+        self.rules_listed(own.as_deref(), filter)
+    }
+
+    /// Returns one rule by its id or name.
+    pub async fn rule(&self, caller: &Caller, session: &Session, id: &str) -> ApiResult<RuleDetail> {
+        let own = may_see_alerts(&self.node, caller, session, &format!("detection/rules/{id}")).await?;
+        self.rule_detail(own.as_deref(), id)
+    }
+
+    /// Activates a rule that is on trial without waiting for the end of the trial.
+    pub async fn charge_rule(
+        &self,
+        caller: &Caller,
+        session: &Session,
+        id: &str,
+        request: ChargeRule,
+    ) -> ApiResult<RuleDetail> {
+        let what = format!("detection/rules/{id}");
+        may_manage(&self.node, caller, session, &what).await?;
+        let done = self.promote_rule(caller, session, id, request).await;
+        self.node.audit_refusal(caller, session, audit::Action::RuleCharge, what, done).await
+    }
+
+    /// Returns the status of all shards and streams of the region.
+    pub fn detection_status(&self) -> ApiResult<DetectionStatus> {
+        let known = self.rules.borrow().clone();
+        let identity = known.rules.identity();
+        let leases =
+            self.node.home().machine.leases().map_err(|error| internal("the leased tasks cannot be read", &error))?;
+        let shard = |shard: u16| {
+            let task = shard::task_of(shard);
+            let lease = leases.get(&task);
+            Ok(ShardStatus {
+                shard,
+                node: lease.map(|lease| self.node.node_name(lease.holder)),
+                epoch: lease.map(|lease| lease.epoch),
+                report: self.shard_status(shard)?.map(|status| report(status, identity)),
+                streams: self.stream_status(shard)?,
+            })
+        };
+        Ok(DetectionStatus {
+            region: self.node.region.name.clone(),
+            node: self.node.local.name.clone(),
+            rules: KnownRules {
+                set: identity.to_string(),
+                rules: known.rules.rules().len() as u64,
+                correlations: known.rules.correlations().len() as u64,
+                is_foretold: known.forecast.is_some(),
+            },
+            shards: (0..self.node.cluster.detection_shards).map(shard).collect::<ApiResult<_>>()?,
+            tenants: tenants(&known.rules).into_iter().map(limits).collect(),
+        })
+    }
+
+    /// Returns the last reported status of a shard.
+    fn shard_status(&self, shard: u16) -> ApiResult<Option<Status>> {
+        shard::status_of(&self.node, shard).map_err(|error| internal("the status of a shard cannot be read", &error))
+    }
+
+    fn stream_status(&self, shard: u16) -> ApiResult<Vec<StreamStatus>> {
+        let read = |error| internal("the position of a shard cannot be read", &error);
+        let places = shard::places_of(&self.node, shard).map_err(read)?;
+        let now_ms = self.node.world.clock.wall_ms();
+        let view = |stream: String| {
+            let (next, head) = (places.get(&stream).copied().unwrap_or(0), streams::head(&self.node, &stream));
+            let behind = head.saturating_sub(next);
+            // Read the stream only if there are unread events.
+            let waiting = if behind > 0 {
+                streams::try_turn(&self.node, None, &stream, next).map_err(read)?
+            } else {
+                Turn::default()
+            };
+            let since_ms = waiting.events.iter().find_map(|(_, event)| Some(event.as_ref()?.raw.received_ms));
+            Ok(StreamStatus { stream, next, head, behind, behind_ms: since_ms.map(|ms| now_ms.saturating_sub(ms)) })
+        };
+        streams::detected(&self.node).into_iter().map(view).collect()
+    }
+
+    /// Returns the last reported status of each shard.
+    pub(super) fn shard_statuses(&self) -> ApiResult<Vec<Option<Status>>> {
+        (0..self.node.cluster.detection_shards).map(|shard| self.shard_status(shard)).collect()
+    }
+}
+
+fn report(status: Status, known: SemanticHash) -> ShardReport {
+    let hash = |set: Option<SemanticHash>| set.map(|set| set.to_string()).unwrap_or_default();
+    let texts = |rules: Vec<Arc<str>>| rules.iter().map(ToString::to_string).collect();
+    let is_loss = |(name, count): &(&String, &u64)| **count > 0 && LOSSES.contains(&name.as_str());
+    let losses = status.counts.iter().filter(is_loss).map(|(name, count)| (name.clone(), *count)).collect();
+    let on_trial =
+        |(rule, alerts, allowed): (Arc<str>, u64, Option<u64>)| RuleOnTrial { rule: rule.to_string(), alerts, allowed };
+    ShardReport {
+        at_ms: status.at_ms,
+        has_same_rules: status.known == Some(known),
+        set: hash(status.in_charge),
+        rules: status.rules,
+        correlations: status.correlations,
+        phase: status.phase,
+        trial: status.trial.map(|trial| RulesOnTrial {
+            set: hash(trial.set),
+            since_ms: trial.since_ms,
+            events: trial.events,
+            is_foretold: trial.is_foretold,
+            new: trial.new,
+            rules: trial.first.into_iter().map(on_trial).collect(),
+        }),
+        rejected: status.rejected.map(|rejected| RejectedRules { why: rejected.why, rules: texts(rejected.rules) }),
+        shadows: status.shadows.into_iter().map(|(rule, count)| RuleCount { rule: rule.to_string(), count }).collect(),
+        late_spans: status.late_spans,
+        keys: status.keys,
+        remembered: status.remembered,
+        counts: status.counts,
+        losses,
+    }
+}
+
+fn limits(of: TenantRules) -> TenantLimits {
+    TenantLimits {
+        tenant: of.tenant.map(|tenant| tenant.to_string()),
+        rules: of.rules as u64,
+        own: of.own as u64,
+        rules_max: of.rules_max as u64,
+        alerts_per_rule_hour: of.alerts_per_rule_hour,
+        alerts_show_text: of.shows_text,
+        disabled: of.disabled.iter().map(ToString::to_string).collect(),
+    }
+}

@@ -1,0 +1,208 @@
+//! The rules in requests on detection: lists, descriptions, would-be alerts, and early activation.
+
+use super::Detection;
+use super::examples::Example;
+use super::rollout::part::Wanted;
+use super::shard::{self, WANTED};
+use super::status::{OnTrial, RULES_TOLD, Status};
+use crate::incidents::about::other_name;
+use crate::incidents::kinds::severity;
+use crate::list::paged;
+use crate::rules::snapshot::RuleSnapshot;
+use api::ApiResult;
+use api::problem::Problem;
+use api::types::{
+    Caller, ChargeRule, Concerned, RuleDetail, RuleFilter, RuleList, RuleSource, RuleTrial, RuleView, WouldRaise,
+};
+use detection::SemanticHash;
+use detection::report::{Listed, listing};
+use detection::sigma::{Audience, Rule};
+use identity::Session;
+use machine::command::Condition;
+use machine::control::platform;
+use machine::draft::AuditDraft;
+use replica::problems::internal;
+use std::borrow::Cow;
+use std::sync::Arc;
+
+impl Detection {
+    /// Lists all rules, or those that apply to the tenant `own`.
+    pub fn rules_listed(&self, own: Option<&str>, filter: &RuleFilter) -> ApiResult<RuleList> {
+        let known = self.rules.borrow().clone();
+        list(&known, &self.shard_statuses()?, own, filter)
+    }
+
+    /// Describes a rule that this node has loaded, by its id or name.
+    pub(super) fn rule_detail(&self, own: Option<&str>, id: &str) -> ApiResult<RuleDetail> {
+        let known = self.rules.borrow().clone();
+        let rules = own.map_or(Cow::Borrowed(&*known.rules), |own| Cow::Owned(known.rules.for_tenant(own)));
+        let all = listing(&rules, own);
+        let one = find(&all, id).ok_or(Problem::not_found("rule"))?;
+        let header = one.header;
+        let source = self.search.archive().and_then(|worker| worker.rules.as_ref());
+        // Would-be alerts may name several tenants, so that only the platform sees them.
+        let would_raise = if own.is_none() { self.would_raise(&header.reference.id)? } else { Vec::new() };
+        Ok(RuleDetail {
+            rule: rule(one, known.rules.identity(), &self.shard_statuses()?),
+            description: header.description.as_deref().map(str::to_owned),
+            runbook: header.runbook.as_deref().map(str::to_owned),
+            runbook_text: source.and_then(|source| source.runbook(header)),
+            made_of: rules.made_of(&header.reference.id).into_iter().map(made_of).collect(),
+            would_raise,
+        })
+    }
+
+    fn would_raise(&self, rule: &str) -> ApiResult<Vec<WouldRaise>> {
+        let view = |one: &Example| WouldRaise {
+            first_ms: one.first_ms,
+            last_ms: one.last_ms,
+            events: one.events,
+            concerned: one
+                .whom
+                .iter()
+                .map(|(entity, events)| Concerned { entity: entity.clone(), events: *events })
+                .collect(),
+        };
+        for shard in 0..self.node.cluster.detection_shards {
+            let read = |error| internal("the alerts of rules in shadow cannot be read", &error);
+            if let Some(found) = shard::would_raise(&self.node, shard).map_err(read)?.get(rule) {
+                return Ok(found.iter().map(view).collect());
+            }
+        }
+        Ok(Vec::new())
+    }
+
+    /// Stores the request to activate a rule that is on trial.
+    pub(super) async fn promote_rule(
+        &self,
+        caller: &Caller,
+        session: &Session,
+        id: &str,
+        request: ChargeRule,
+    ) -> ApiResult<RuleDetail> {
+        let known = self.rules.borrow().clone();
+        let reference = {
+            let all = listing(&known.rules, None);
+            find(&all, id).ok_or(Problem::not_found("rule"))?.header.reference.clone()
+        };
+        let rejected = self.shard_statuses()?.into_iter().flatten().filter_map(|status| status.rejected);
+        if let Some(rejected) = rejected.into_iter().find(|rejected| rejected.rules.contains(&reference.id)) {
+            let why = format!("it failed and is not retried until it changes: {}", rejected.why);
+            return Err(Problem::conflict(why));
+        }
+        let wanted = Wanted {
+            rule: reference.id.clone(),
+            meaning: reference.semantic_hash,
+            at_ms: self.node.world.clock.wall_ms(),
+            by: session.account().login.as_str().to_owned(),
+            why: request.why,
+        };
+        // There is one record for each rule, so that a new request replaces the previous one.
+        let key = format!("{WANTED}{}", &blake3::hash(reference.id.as_bytes()).to_hex()[..32]);
+        let resource = Some(format!("detection/rules/{}", reference.id));
+        let draft = AuditDraft { resource, ..self.node.draft(caller, session, audit::Action::RuleCharge) };
+        self.node.keep_json(platform::POLICIES, key, Condition::Nothing, &wanted, draft).await?;
+        self.rule_detail(None, &reference.id)
+    }
+}
+
+fn list(
+    known: &RuleSnapshot,
+    statuses: &[Option<Status>],
+    own: Option<&str>,
+    filter: &RuleFilter,
+) -> ApiResult<RuleList> {
+    let identity = known.rules.identity();
+    let rules = own.map_or(Cow::Borrowed(&*known.rules), |own| Cow::Owned(known.rules.for_tenant(own)));
+    let all = listing(&rules, own);
+    let total = all.len() as u64;
+    let (page, next) = paged(all, &filter.page)?;
+    let view = |one: Listed<'_>| rule(&one, identity, statuses);
+    Ok(RuleList { rules: page.into_iter().map(view).collect(), total, next })
+}
+
+fn rule(one: &Listed<'_>, known: SemanticHash, statuses: &[Option<Status>]) -> RuleView {
+    let reference = &one.header.reference;
+    let (audience, tenant) = match &one.header.audience {
+        Audience::Platform => ("platform", None),
+        Audience::Tenants => ("tenants", None),
+        Audience::Tenant(tenant) => ("tenant", Some(tenant.to_string())),
+    };
+    RuleView {
+        id: reference.id.to_string(),
+        name: other_name(&one.header.name, &reference.id),
+        title: reference.title.to_string(),
+        level: severity(one.header.severity),
+        kind: one.kind.into(),
+        tags: reference.tags.iter().map(ToString::to_string).collect(),
+        audience: audience.into(),
+        tenant,
+        alerts: one.alerts,
+        shadow: one.header.shadow,
+        semantic_hash: reference.semantic_hash.to_string(),
+        status: standing(one, known, statuses),
+        trial: on_trial(&reference.id, statuses),
+    }
+}
+
+/// Returns the rollout status of a rule as text.
+fn standing(one: &Listed<'_>, known: SemanticHash, statuses: &[Option<Status>]) -> String {
+    let id = &one.header.reference.id;
+    let is_taken_up = |status: &Option<Status>| status.as_ref().is_some_and(|status| status.known == Some(known));
+    if !statuses.iter().all(is_taken_up) {
+        return "not known to all shards yet".into();
+    }
+    let told = || statuses.iter().flatten();
+    let rejected = told().filter_map(|status| status.rejected.as_ref()).find(|rejected| rejected.rules.contains(id));
+    if let Some(rejected) = rejected {
+        return format!("rejected: {}", rejected.why);
+    }
+    match on_trial(id, statuses).as_ref().map(|trial| trial.phase.as_str()) {
+        Some("shadow") => return "on trial in shadow".into(),
+        Some(_) => return "in charge, and watched".into(),
+        None => {}
+    }
+    let is_cut = |status: &Status| {
+        let of_trial = status.trial.as_ref().is_some_and(|trial| trial.new > trial.first.len() as u64);
+        of_trial || status.rejected.as_ref().is_some_and(|rejected| rejected.rules.len() >= RULES_TOLD)
+    };
+    match (one.header.shadow, told().any(is_cut)) {
+        (true, _) => "in shadow: it counts what it would raise".into(),
+        (false, true) => "in charge, or on trial with many others".into(),
+        (false, false) => "in charge".into(),
+    }
+}
+
+/// Returns the progress of a rule's trial.
+fn on_trial(id: &str, statuses: &[Option<Status>]) -> Option<RuleTrial> {
+    let of = |status: &Status| {
+        let trial: &OnTrial = status.trial.as_ref()?;
+        let (_, alerts, allowed) = trial.first.iter().find(|(rule, ..)| **rule == *id)?;
+        let standing = trial.standing.get(id);
+        Some(RuleTrial {
+            phase: standing.map_or(&status.phase, |standing| &standing.phase).clone(),
+            since_ms: standing.map_or(trial.since_ms, |standing| standing.since_ms),
+            until_ms: standing.map_or(trial.since_ms, |standing| standing.until_ms),
+            alerts: *alerts,
+            allowed: *allowed,
+        })
+    };
+    statuses.iter().flatten().find_map(of)
+}
+
+fn made_of(rule: &Rule) -> RuleSource {
+    let text = |part: &Option<Arc<str>>| part.as_deref().map(str::to_owned);
+    let header = &rule.header;
+    RuleSource {
+        rule: header.name.as_ref().unwrap_or(&header.reference.id).to_string(),
+        product: text(&rule.source.product),
+        category: text(&rule.source.category),
+        service: text(&rule.source.service),
+    }
+}
+
+/// Finds a rule by its id, or else by its name.
+fn find<'a, 'b>(all: &'a [Listed<'b>], id: &str) -> Option<&'a Listed<'b>> {
+    let by_name = || all.iter().find(|one| one.header.name.as_deref() == Some(id));
+    all.iter().find(|one| &*one.header.reference.id == id).or_else(by_name)
+}

@@ -1,0 +1,47 @@
+//! Incidents: alerts are [grouped](grouping), people are [paged](escalation), and sinks are [notified](outbox).
+
+pub(crate) mod about;
+mod act;
+mod alerts;
+pub mod cache;
+pub(crate) mod change_log;
+pub mod escalation;
+pub mod grouping;
+pub(crate) mod kinds;
+mod mutes;
+pub mod outbox;
+mod requests;
+pub mod routes;
+mod tasks;
+mod tickets;
+mod view;
+
+use crate::rules::snapshot::RuleSnapshot;
+use crate::search::Search;
+use cache::Cache;
+use pipeline::sink::Sink;
+use replica::Node;
+use std::sync::Arc;
+use tokio::sync::watch;
+
+/// The handlers of requests for alerts, incidents, tickets and notifications.
+pub struct Incidents {
+    node: Arc<Node>,
+    rules: watch::Receiver<RuleSnapshot>,
+    search: Arc<Search>,
+    sinks: Vec<Arc<dyn Sink>>,
+    /// The incidents in memory.
+    pub cache: Arc<Cache>,
+}
+
+impl Incidents {
+    /// Creates the topic on a node.
+    pub fn new(
+        node: Arc<Node>,
+        rules: watch::Receiver<RuleSnapshot>,
+        search: Arc<Search>,
+        sinks: Vec<Arc<dyn Sink>>,
+    ) -> Self {
+        Self { cache: Arc::new(Cache::new(Arc::clone(&node))), node, rules, search, sinks }
+    }
+}

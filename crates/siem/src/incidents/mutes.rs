@@ -1,0 +1,120 @@
+//! Mutes of notifications. There is one record for each entity or rule, and a later mute replaces it.
+
+use super::Incidents;
+use super::escalation::policy::active_mutes;
+use crate::list::resource;
+use crate::permission::{may_manage, may_see};
+use api::ApiResult;
+use api::problem::Problem;
+use api::types::{Caller, MuteList, MuteView, NewMute};
+use detection::entity;
+use identity::Session;
+use incidents::IncidentEngine;
+use incidents::mute::{MUTES_MAX, Mute, NotMuted, Subject, VERSION};
+use machine::command::Condition;
+use machine::control::platform;
+use machine::draft::AuditDraft;
+use std::sync::Arc;
+
+/// The prefix of the rule ids that the detector itself uses for alerts.
+const OWN: &str = "holdfast-";
+
+impl Incidents {
+    /// Lists the entities and rules whose notifications are muted.
+    pub async fn mutes(&self, caller: &Caller, session: &Session) -> ApiResult<MuteList> {
+        may_see(&self.node, caller, session, "mutes").await?;
+        let mut mutes = active_mutes(&self.node)?;
+        mutes.sort_by_key(|mute| (mute.until_ms, mute.id()));
+        Ok(MuteList { mutes: mutes.iter().map(view).collect() })
+    }
+
+    /// Mutes notifications about an entity or a rule. A later mute of the same entity or rule replaces it.
+    pub async fn mute(&self, caller: &Caller, session: &Session, request: NewMute) -> ApiResult<MuteView> {
+        may_manage(&self.node, caller, session, "mutes").await?;
+        let done = self.new_mute(caller, session, request).await;
+        self.node.audit_refusal(caller, session, audit::Action::IncidentMute, "mutes".to_owned(), done).await
+    }
+
+    /// Ends a mute.
+    pub async fn unmute(&self, caller: &Caller, session: &Session, id: &str) -> ApiResult<()> {
+        may_manage(&self.node, caller, session, &resource("mutes", id)).await?;
+        let mutes = active_mutes(&self.node)?;
+        let mute = mutes.into_iter().find(|mute| mute.id().to_string() == id).ok_or(Problem::not_found("mute"))?;
+        let ended = Mute { until_ms: 0, by: session.account().login.as_str().into(), ..mute };
+        self.keep_mute(caller, session, audit::Action::IncidentUnmute, &ended).await
+    }
+
+    async fn new_mute(&self, caller: &Caller, session: &Session, request: NewMute) -> ApiResult<MuteView> {
+        if let Some(name) = &request.tenant
+            && self.node.control().tenant(name).is_none()
+        {
+            return Err(Problem::invalid("tenant", "there is no such tenant"));
+        }
+        let mute = Mute {
+            version: VERSION,
+            subject: self.subject(&request).await?,
+            tenant: request.tenant.map(Into::into),
+            until_ms: request.until_ms,
+            by: session.account().login.as_str().into(),
+            why: request.why.into(),
+        };
+        mute.check(self.node.world.clock.wall_ms()).map_err(|error| match error {
+            NotMuted::TimeOutOfRange => Problem::invalid("until_ms", error.to_string()),
+            NotMuted::ReasonRequired => Problem::invalid("why", error.to_string()),
+            NotMuted::RuleRequired => Problem::invalid("rule", error.to_string()),
+        })?;
+        if active_mutes(&self.node)?.len() >= MUTES_MAX {
+            return Err(Problem::conflict(format!("{MUTES_MAX} entities and rules rest already")));
+        }
+        self.keep_mute(caller, session, audit::Action::IncidentMute, &mute).await?;
+        Ok(view(&mute))
+    }
+
+    async fn keep_mute(&self, caller: &Caller, session: &Session, action: audit::Action, mute: &Mute) -> ApiResult<()> {
+        let id = mute.id().to_string();
+        let draft = AuditDraft { resource: Some(format!("mutes/{id}")), ..self.node.draft(caller, session, action) };
+        self.node.keep_json(platform::MUTES, id, Condition::Nothing, mute, draft).await
+    }
+
+    async fn subject(&self, request: &NewMute) -> ApiResult<Subject> {
+        match (&request.entity, &request.rule) {
+            (Some(text), None) => {
+                let entity = text.split_once(':').and_then(|(kind, name)| entity::parse(kind, name));
+                entity.map(Subject::Entity).ok_or_else(|| Problem::invalid("entity", "kind and name, such as user:ann"))
+            }
+            (None, Some(rule)) => self.rule_called(rule).await.map(Subject::Rule),
+            _ => Err(Problem::invalid("entity", "specify either entity or rule")),
+        }
+    }
+
+    /// Returns the id of a rule by its id or name. Also accepts rules that are no longer loaded but raised an alert.
+    async fn rule_called(&self, name: &str) -> ApiResult<Arc<str>> {
+        let rules = Arc::clone(&self.rules.borrow().rules);
+        if let Some(header) = rules.header(name) {
+            return Ok(header.reference.id.clone());
+        }
+        let has_raised = |engine: &IncidentEngine| {
+            engine.iter().flat_map(|incident| incident.alerts.values()).any(|line| *line.rule == *name)
+        };
+        if name.starts_with(OWN) || self.cache.look(has_raised).await? {
+            return Ok(name.into());
+        }
+        Err(Problem::invalid("rule", "no rule has this id or name, and no alert came from one"))
+    }
+}
+
+fn view(mute: &Mute) -> MuteView {
+    let (entity, rule) = match &mute.subject {
+        Subject::Entity(entity) => (Some(entity::text(entity)), None),
+        Subject::Rule(rule) => (None, Some(rule.to_string())),
+    };
+    MuteView {
+        id: mute.id().to_string(),
+        entity,
+        rule,
+        tenant: mute.tenant.as_ref().map(ToString::to_string),
+        until_ms: mute.until_ms,
+        by: mute.by.to_string(),
+        why: mute.why.to_string(),
+    }
+}

@@ -1,0 +1,130 @@
+//! Notifications that a sink rejected permanently. They are stored by sink and key until an operator has them sent
+//! again or drops them.
+//!
+//! Instead of the notification, the stored record names the record that it reports. That one exists for at least as
+//! long.
+
+use super::queue::{Item, Source};
+use api::ApiResult;
+use detection::Severity;
+use machine::command::{Condition, OperationChange, RecordOperation, Transact};
+use machine::control::platform;
+use machine::draft::AuditDraft;
+use model::RegionId;
+use pipeline::sink::Topic;
+use replica::Node;
+use replica::audit_log::record::draft;
+use replica::platform::{put, transact};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The current version of the stored format.
+const VERSION: u32 = 1;
+/// The maximum number of rejected notifications per sink. Beyond it, the oldest one is deleted and counted as lost.
+const LETTERS_MAX: usize = 10_000;
+/// The longest subject and the longest reason in characters.
+const TEXT_CHARACTERS_MAX: usize = 300;
+
+/// A notification that was rejected permanently.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct RejectedNotification {
+    version: u32,
+    pub(crate) sink: String,
+    /// The notification's key.
+    pub key: String,
+    pub(crate) source: Source,
+    /// The region whose outbox sent the notification.
+    pub(crate) region: RegionId,
+    pub(crate) topic: Topic,
+    pub(crate) tenant: String,
+    pub(crate) severity: Severity,
+    pub(crate) subject: String,
+    /// The time of the event, alert or change that it reports, in milliseconds since 1970.
+    pub(crate) at_ms: u64,
+    pub(crate) refused_ms: u64,
+    pub(crate) reason: String,
+    /// Whether an operator wants it sent again.
+    pub(crate) is_asked_for: bool,
+}
+
+impl RejectedNotification {
+    pub(super) fn of(node: &Node, sink: &str, item: &Item) -> Self {
+        let cut = |text: &str| text.chars().take(TEXT_CHARACTERS_MAX).collect();
+        let notice = &item.notice;
+        Self {
+            version: VERSION,
+            sink: sink.to_owned(),
+            key: notice.key.clone(),
+            source: item.source.clone(),
+            region: node.region.id,
+            topic: notice.topic,
+            tenant: cut(&notice.tenant),
+            severity: notice.severity,
+            subject: cut(&notice.subject),
+            at_ms: notice.at_ms,
+            refused_ms: node.now_ms(),
+            reason: cut(&item.reason),
+            is_asked_for: false,
+        }
+    }
+
+    /// Returns a copy that is marked to be sent again.
+    pub(crate) fn asked_for(&self) -> Self {
+        Self { is_asked_for: true, ..self.clone() }
+    }
+
+    pub(crate) fn record_key(sink: &str, key: &str) -> String {
+        format!("{sink}/{key}")
+    }
+
+    /// Returns its name in the audit log.
+    pub fn resource(sink: &str, key: &str) -> String {
+        format!("sinks/{sink}/{key}")
+    }
+
+    /// Returns the operation that stores it.
+    pub fn put(&self) -> ApiResult<RecordOperation> {
+        let key = Self::record_key(&self.sink, &self.key);
+        put(platform::REFUSED, key, Condition::Nothing, self, Self::resource(&self.sink, &self.key))
+    }
+
+    /// Returns the operation that deletes it.
+    pub fn delete(sink: &str, key: &str) -> RecordOperation {
+        RecordOperation {
+            table: platform::REFUSED,
+            key: Self::record_key(sink, key),
+            condition: Condition::Nothing,
+            seen: None,
+            change: OperationChange::Delete,
+            resource: Self::resource(sink, key),
+            names: BTreeMap::new(),
+        }
+    }
+}
+
+/// Returns the rejected notifications of one sink, or of all.
+pub fn letters(node: &Node, sink: Option<&str>) -> ApiResult<Vec<RejectedNotification>> {
+    let prefix = sink.map(|sink| format!("{sink}/")).unwrap_or_default();
+    let found = node.json_records::<RejectedNotification>(platform::REFUSED, &prefix)?;
+    Ok(found.into_iter().map(|(_, _, letter)| letter).collect())
+}
+
+/// Returns the transactions that store a permanently rejected notification, with the reason in the audit log.
+pub(super) fn refused(node: &Node, sink: &str, item: &Item) -> ApiResult<Vec<Transact>> {
+    let letter = RejectedNotification::of(node, sink, item);
+    let mut writes = Vec::new();
+    let known = letters(node, Some(sink))?;
+    if known.len() >= LETTERS_MAX
+        && let Some(oldest) = known.iter().min_by_key(|letter| letter.refused_ms)
+    {
+        tracing::error!(sink, key = oldest.key, "too many notifications were rejected: the oldest is lost");
+        node.metrics.notices.with_label_values(&[sink, "lost"]).inc();
+        let why = Some(format!("more than {LETTERS_MAX} were refused"));
+        let draft = AuditDraft { refused: why, ..draft(node, audit::Action::NoticeRefused, String::new()) };
+        writes.push(transact(vec![RejectedNotification::delete(sink, &oldest.key)], draft));
+    }
+    let action = if letter.topic == Topic::Page { audit::Action::CallRefused } else { audit::Action::NoticeRefused };
+    let draft = AuditDraft { refused: Some(letter.reason.clone()), ..draft(node, action, String::new()) };
+    writes.push(transact(vec![letter.put()?], draft));
+    Ok(writes)
+}

@@ -1,0 +1,185 @@
+//! Requests for incidents, and actions on them.
+
+use super::act::{self, incident_id};
+use super::cache::{self, Stored};
+use super::escalation::policy::{active_mutes, policy_document};
+use super::{Incidents, about, escalation, view};
+use crate::list::{paged, resource};
+use crate::permission::{may_manage, may_see};
+use api::ApiResult;
+use api::problem::Problem;
+use api::types::{
+    Caller, IncidentAction, IncidentFilter, IncidentList, IncidentView, IncidentsRevision, Precondition, Timeline,
+};
+use detection::{IncidentId, VersionId};
+use identity::{Action, Session};
+use incidents::{ChangeKind, Effect, Entry, Incident, Input, Refusal, timeline};
+use model::TenantId;
+use std::sync::Arc;
+
+impl Incidents {
+    /// Lists incidents in the requested order.
+    pub async fn incidents(
+        &self,
+        caller: &Caller,
+        session: &Session,
+        filter: &IncidentFilter,
+    ) -> ApiResult<IncidentList> {
+        may_see(&self.node, caller, session, "incidents").await?;
+        let now = self.now()?;
+        let wanted = view::Wanted::new(filter)?;
+        let found = self.cache.look(|engine| {
+            let all = engine.iter().filter(|incident| incident.merged_into.is_none() && wanted.is_of(incident));
+            let summaries = all.map(|incident| view::summary(incident, &now));
+            let mut found: Vec<_> = summaries.filter(|summary| wanted.is_as_urgent(summary)).collect();
+            view::sort(&mut found, filter.sort);
+            let rows = if filter.alike { about::alike(found) } else { found };
+            let total = rows.len() as u64;
+            let (mut incidents, next) = paged(rows, &filter.page)?;
+            incidents.iter_mut().for_each(|row| about::tell_about(engine.incidents(), row));
+            Ok(IncidentList { incidents, total, next })
+        });
+        found.await?
+    }
+
+    /// Returns a value that changes with the incidents. It shows no data, so it is not audited.
+    pub async fn incidents_revision(&self, caller: &Caller, session: &Session) -> ApiResult<IncidentsRevision> {
+        self.node.permit(caller, session, Action::IncidentRead, TenantId::PLATFORM, "incidents").await?;
+        let hash = self.cache.look(|engine| {
+            let lengths = engine.iter().flat_map(|incident| incident.history.len().to_be_bytes());
+            blake3::hash(&lengths.collect::<Vec<u8>>())
+        });
+        Ok(IncidentsRevision { revision: hash.await?.to_hex()[..16].to_owned() })
+    }
+
+    /// Returns one incident with its alerts, events, entities, reporting deadlines and history.
+    pub async fn incident(&self, caller: &Caller, session: &Session, id: &str) -> ApiResult<IncidentView> {
+        may_see(&self.node, caller, session, &resource("incidents", id)).await?;
+        self.incident_view(incident_id(id)?).await
+    }
+
+    /// Returns the incident's events, alerts and actions in chronological order.
+    pub async fn incident_timeline(&self, caller: &Caller, session: &Session, id: &str) -> ApiResult<Timeline> {
+        may_see(&self.node, caller, session, &resource("incidents", id)).await?;
+        self.cache
+            .look_at(incident_id(id)?, |board, incident| {
+                let stored = self.alerts_of(incident)?;
+                let alerts = stored.iter().map(|stored| &stored.alert);
+                Ok(view::timeline(timeline::timeline(board, incident, alerts)))
+            })
+            .await
+    }
+
+    /// Performs an action on an incident. With [`Precondition::Matches`] it is performed only if the incident has one
+    /// of these versions; other preconditions are ignored.
+    pub async fn act_on_incident(
+        &self,
+        caller: &Caller,
+        session: &Session,
+        id: &str,
+        action: IncidentAction,
+        precondition: Precondition,
+    ) -> ApiResult<IncidentView> {
+        let what = resource("incidents", id);
+        may_manage(&self.node, caller, session, &what).await?;
+        let done = self.do_to_incident(caller, session, id, action, precondition).await;
+        self.node.audit_refusal(caller, session, audit::Action::IncidentUpdate, what, done).await
+    }
+
+    async fn incident_view(&self, id: IncidentId) -> ApiResult<IncidentView> {
+        let now = self.now()?;
+        let rules = Arc::clone(&self.rules.borrow().rules);
+        self.cache
+            .look_at(id, |board, incident| {
+                let alerts = self.alerts_of(incident)?;
+                let version = board.version(id).ok_or(Problem::not_found("incident"))?;
+                let mut view = view::incident(board, incident, &alerts, &rules, version, &now)?;
+                for (note, entry) in view.history.iter_mut().zip(&incident.history) {
+                    if let ChangeKind::Notified { notification, .. } = &entry.change.kind {
+                        note.outcome = Some(escalation::task::outcome(&self.node, *notification).to_owned());
+                    }
+                }
+                Ok(view)
+            })
+            .await
+    }
+
+    /// Returns the stored alerts of an incident, oldest first.
+    fn alerts_of(&self, incident: &Incident) -> ApiResult<Vec<Stored>> {
+        let mut alerts = Vec::with_capacity(incident.alerts.len());
+        for id in incident.alerts.keys() {
+            alerts.extend(cache::stored_alert(&self.node, *id)?);
+        }
+        alerts.sort_by_key(|stored| (stored.alert.last_ms, stored.alert.id));
+        Ok(alerts)
+    }
+
+    fn now(&self) -> ApiResult<view::Now> {
+        let book = policy_document(&self.node)?.and_then(|document| document.config().ok()).unwrap_or_default();
+        let weights = escalation::task::weights(&book);
+        Ok(view::Now { ms: self.node.world.clock.wall_ms(), mutes: active_mutes(&self.node)?, weights })
+    }
+
+    /// Updates the metrics for people's reaction times.
+    fn measure(&self, incident: &Incident, change: &Entry) {
+        let now_ms = change.change.at_ms();
+        let seconds = |since_ms: u64| now_ms.saturating_sub(since_ms) as f64 / 1_000.0;
+        let severity = [incident.severity.name()];
+        let seen = incident.alarm.acknowledged.as_ref().is_some_and(|seen| seen.at_ms == now_ms);
+        if seen {
+            let began_ms = incident.alarm.begun_ms;
+            self.node.metrics.acknowledge_seconds.with_label_values(&severity).observe(seconds(began_ms));
+        }
+        if matches!(change.change.kind, ChangeKind::Closed { .. }) {
+            self.node.metrics.close_seconds.with_label_values(&severity).observe(seconds(incident.opened_ms));
+        }
+    }
+
+    async fn do_to_incident(
+        &self,
+        caller: &Caller,
+        session: &Session,
+        id: &str,
+        action: IncidentAction,
+        precondition: Precondition,
+    ) -> ApiResult<IncidentView> {
+        let incident = incident_id(id)?;
+        let mut seen = match precondition {
+            Precondition::Matches(tags) => {
+                Some(tags.iter().filter_map(|tag| tag.as_str().parse::<VersionId>().ok()).collect())
+            }
+            _ => None,
+        };
+        let time = act::time(&action);
+        let (why, acts) = act::of(action, self.node.now_ms())?;
+        let by = session.account().login.as_str();
+        let base = self.node.draft(caller, session, audit::Action::IncidentUpdate);
+        for act in acts {
+            // The first of several commands changes the version, so that the precondition applies only to that one.
+            let input =
+                Input::Command { incident, by: by.to_owned(), why: why.clone(), seen: seen.take(), command: act };
+            let effects = self.cache.apply(&input, &base).await?;
+            for effect in effects {
+                match effect {
+                    Effect::Refused { reason, .. } => return Err(refused(reason, time)),
+                    Effect::Changed { incident, change } => self.measure(&incident, &change),
+                }
+            }
+        }
+        self.incident_view(incident).await
+    }
+}
+
+/// Converts a refused command to a problem. `time` is the request's field with a time, and its permitted values.
+fn refused(reason: Refusal, time: (&str, &str)) -> Problem {
+    match reason {
+        Refusal::Unknown => Problem::not_found("incident"),
+        Refusal::Changed => Problem::PreconditionFailed { operation: None },
+        Refusal::TextRequired | Refusal::TextTooLong => Problem::invalid("text", reason.to_string()),
+        Refusal::ReasonRequired => Problem::invalid("why", reason.to_string()),
+        Refusal::TimeOutOfRange => Problem::invalid(time.0, time.1),
+        Refusal::NotAPart => Problem::invalid("alerts", reason.to_string()),
+        Refusal::OtherTenant | Refusal::TooLarge => Problem::invalid("incidents", reason.to_string()),
+        _ => Problem::conflict(reason.to_string()),
+    }
+}

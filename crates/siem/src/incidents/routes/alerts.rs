@@ -1,0 +1,118 @@
+//! Routes for reading alerts.
+
+use crate::incidents::Incidents;
+use api::ApiResult;
+use api::extract::{NoQuery, Path, Query, State, Who};
+use api::list::{bounded, entity, page, seal_next};
+use api::openapi::parameters::IdDoc;
+use api::page::Seal;
+use api::problem::Problem;
+use api::response::json;
+use api::types::{AlertDetail, AlertFilter, AlertList, EventExplanation, Severity};
+use axum::response::Response;
+use http::StatusCode;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use utoipa::IntoParams;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+pub(super) fn router() -> OpenApiRouter<Arc<Incidents>> {
+    OpenApiRouter::new().routes(routes!(alerts)).routes(routes!(alert)).routes(routes!(explain_event))
+}
+
+/// The parameters of a list of alerts.
+#[derive(Deserialize, Serialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct AlertQuery {
+    /// Return only alerts of the rule with this id or name.
+    #[param(max_length = 512)]
+    rule: Option<String>,
+    /// Return only alerts of at least this severity.
+    #[param(inline)]
+    severity: Option<Severity>,
+    /// Return only alerts of this tenant.
+    #[param(max_length = 512)]
+    tenant: Option<String>,
+    /// Return only alerts that involve this entity, given as kind and name, such as `user:ann`.
+    #[param(
+        max_length = 512,
+        pattern = "^(user|address|session|host|tenant|node|region|badge):.+$",
+        example = "user:ann"
+    )]
+    entity: Option<String>,
+    /// Return only alerts completed at or after this time, in Unix milliseconds or RFC 3339.
+    #[serde(default, deserialize_with = "api::number::some_moment")]
+    from_ms: Option<u64>,
+    /// Return only alerts completed before this time.
+    #[serde(default, deserialize_with = "api::number::some_moment")]
+    to_ms: Option<u64>,
+    /// Whether to include alerts that a late event invalidated.
+    superseded: Option<bool>,
+    /// The highest number of alerts to return: 1 to 500, default 100.
+    #[serde(skip_serializing)]
+    #[serde(default, deserialize_with = "api::number::some_whole")]
+    #[param(minimum = 1, maximum = 500)]
+    limit: Option<usize>,
+    /// The `next_page_token` of the previous page. All other parameters must be the same.
+    #[serde(skip_serializing)]
+    #[param(max_length = 4096)]
+    page_token: Option<String>,
+}
+
+impl AlertQuery {
+    /// Returns the parameters that a page token is bound to: everything that determines which alerts are in the list.
+    fn sealed(&self) -> Result<String, Problem> {
+        serde_json::to_string(self).map_err(|_| Problem::Internal)
+    }
+
+    fn filter(self, seal: &Seal) -> Result<AlertFilter, Problem> {
+        bounded([("rule", &self.rule), ("tenant", &self.tenant), ("entity", &self.entity)])?;
+        Ok(AlertFilter {
+            rule: self.rule,
+            severity: self.severity,
+            tenant: self.tenant,
+            entity: self.entity.as_deref().map(entity).transpose()?,
+            from_ms: self.from_ms,
+            to_ms: self.to_ms,
+            superseded: self.superseded.unwrap_or(false),
+            page: page(seal, self.limit, self.page_token.as_deref())?,
+        })
+    }
+}
+
+/// List alerts, newest first
+#[utoipa::path(get, path = "/v1/alerts", tag = "detection", security(("session" = [])), params(AlertQuery),
+    responses((status = 200, body = AlertList)))]
+async fn alerts(topic: State<Incidents>, who: Who, Query(query): Query<AlertQuery>) -> ApiResult<Response> {
+    let sealed = query.sealed()?;
+    let seal = Seal::new(topic.node.page_secret(), &who.session, "alerts", &[Some(&sealed)]);
+    let mut list = topic.alerts(&who.caller, &who.session, &query.filter(&seal)?).await?;
+    seal_next(&seal, &mut list.next);
+    json(StatusCode::OK, &list)
+}
+
+/// Get an alert with its events
+#[utoipa::path(get, path = "/v1/alerts/{id}", tag = "detection", security(("session" = [])),
+    params(IdDoc),
+    responses((status = 200, body = AlertDetail)))]
+async fn alert(topic: State<Incidents>, who: Who, Path(id): Path<String>, _: NoQuery) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.alert(&who.caller, &who.session, &id).await?)
+}
+
+/// Explain why an event is part of an alert
+///
+/// The event is read from the archive of the responding node, and audited like a search. The response is 404 if the
+/// archive does not have it, or if a search of the session would leave it out.
+#[utoipa::path(get, path = "/v1/alerts/{id}/events/{event}", tag = "detection", security(("session" = [])),
+    params(IdDoc, ("event" = String, Path, description = "The id of one of the alert's events.")),
+    responses((status = 200, body = EventExplanation)))]
+async fn explain_event(
+    topic: State<Incidents>,
+    who: Who,
+    Path((id, event)): Path<(String, String)>,
+    _: NoQuery,
+) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.explain_event(&who.caller, &who.session, &id, &event).await?)
+}

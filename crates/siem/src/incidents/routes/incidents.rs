@@ -1,0 +1,218 @@
+//! Routes for reading incidents, and for muting notifications about entities and rules.
+
+use crate::incidents::Incidents;
+use api::ApiResult;
+use api::extract::{Id, Json, NoQuery, Query, State, Who};
+use api::headers::{Conditions, KnownHeaderDoc, ReadHead};
+use api::list::{bounded, entity, page, seal_next};
+use api::openapi::parameters::IdDoc;
+use api::page::Seal;
+use api::problem::Problem;
+use api::response::{empty, json, quoted, raw, serialised};
+use api::types::{
+    Etag, IncidentFilter, IncidentList, IncidentSort, IncidentStatus, IncidentView, IncidentsRevision, MuteList,
+    MuteView, NewMute, Priority, Severity, Timeline,
+};
+use axum::response::Response;
+use http::StatusCode;
+use http::header::ETAG;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use utoipa::IntoParams;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+pub(super) fn router() -> OpenApiRouter<Arc<Incidents>> {
+    OpenApiRouter::new()
+        .routes(routes!(incidents))
+        .routes(routes!(incidents_revision))
+        .routes(routes!(incident))
+        .routes(routes!(incident_timeline))
+        .routes(routes!(mutes, mute))
+        .routes(routes!(unmute))
+}
+
+/// The parameters of a list of incidents.
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct IncidentQuery {
+    /// Return only incidents with one of these statuses, separated by commas: `new`, `in_progress`, `on_hold`,
+    /// `resolved`, `closed`; `open` stands for all but `closed`.
+    #[param(
+        pattern = "^(new|in_progress|on_hold|resolved|closed|open)(,(new|in_progress|on_hold|resolved|closed|open))*$",
+        example = "open"
+    )]
+    status: Option<String>,
+    /// Return only incidents of at least this severity.
+    #[param(inline)]
+    severity: Option<Severity>,
+    /// Return only incidents of at least this priority.
+    #[param(inline)]
+    priority: Option<Priority>,
+    /// Return only incidents assigned to this login, or unassigned ones if it is empty.
+    #[param(max_length = 512)]
+    assignee: Option<String>,
+    /// Return only incidents of this tenant.
+    #[param(max_length = 512)]
+    tenant: Option<String>,
+    /// Return only incidents that involve this entity, given as kind and name, such as `user:ann`.
+    #[param(
+        max_length = 512,
+        pattern = "^(user|address|session|host|tenant|node|region|badge):.+$",
+        example = "user:ann"
+    )]
+    entity: Option<String>,
+    /// Return only incidents with this text in their id, title, entities, rules or comments. A text such as `user:ann`
+    /// is searched among the entities.
+    #[param(max_length = 512)]
+    text: Option<String>,
+    /// Whether to combine incidents with the same title, severity, status, tenant and assignee into one row.
+    alike: Option<bool>,
+    /// The order of the list; `newest` if absent.
+    #[param(inline)]
+    sort: Option<IncidentSort>,
+    /// The highest number of incidents to return: 1 to 500, default 100.
+    #[serde(default, deserialize_with = "api::number::some_whole")]
+    #[param(minimum = 1, maximum = 500)]
+    limit: Option<usize>,
+    /// The `next_page_token` of the previous page. All other parameters must be the same.
+    #[param(max_length = 4096)]
+    page_token: Option<String>,
+}
+
+fn statuses(text: &str) -> Result<BTreeSet<IncidentStatus>, Problem> {
+    let mut statuses = BTreeSet::new();
+    for name in text.split(',') {
+        match IncidentStatus::ALL.into_iter().find(|status| status.name() == name) {
+            Some(status) => drop(statuses.insert(status)),
+            None if name == "open" => {
+                statuses.extend(IncidentStatus::ALL.into_iter().filter(|status| *status != IncidentStatus::Closed));
+            }
+            None => {
+                let known = IncidentStatus::ALL.map(IncidentStatus::name).join(", ");
+                return Err(Problem::invalid("status", format!("{known} or open, separated by commas")));
+            }
+        }
+    }
+    Ok(statuses)
+}
+
+impl IncidentQuery {
+    fn filter(self, seal: &Seal) -> Result<IncidentFilter, Problem> {
+        bounded([("assignee", &self.assignee), ("entity", &self.entity)])?;
+        bounded([("tenant", &self.tenant), ("text", &self.text)])?;
+        Ok(IncidentFilter {
+            statuses: self.status.as_deref().map(statuses).transpose()?.unwrap_or_default(),
+            severity: self.severity,
+            priority: self.priority,
+            assignee: self.assignee,
+            tenant: self.tenant,
+            entity: self.entity.as_deref().map(entity).transpose()?,
+            text: self.text,
+            alike: self.alike.unwrap_or(false),
+            sort: self.sort.unwrap_or_default(),
+            page: page(seal, self.limit, self.page_token.as_deref())?,
+        })
+    }
+}
+
+/// List incidents
+///
+/// Incidents that were merged into others are not listed. A client that polls can send the `ETag` as `If-None-Match`
+/// and gets 304 while the response is unchanged.
+#[utoipa::path(get, path = "/v1/incidents", tag = "incidents", security(("session" = [])),
+    params(IncidentQuery, KnownHeaderDoc),
+    responses((status = 200, body = IncidentList, headers(("ETag" = String))), (status = 304)))]
+async fn incidents(
+    topic: State<Incidents>,
+    who: Who,
+    Query(query): Query<IncidentQuery>,
+    head: ReadHead,
+) -> ApiResult<Response> {
+    let severity = query.severity.map(|severity| format!("{severity:?}"));
+    let priority = query.priority.map(|priority| format!("{priority:?}"));
+    let sort = query.sort.map(|sort| format!("{sort:?}"));
+    let alike = query.alike.filter(|alike| *alike).map(|_| "alike".to_owned());
+    let texts = [&query.status, &query.assignee, &query.tenant, &query.entity, &query.text];
+    let words = [&severity, &priority, &sort, &alike];
+    let parameters: Vec<Option<&str>> = texts.into_iter().chain(words).map(Option::as_deref).collect();
+    let seal = Seal::new(topic.node.page_secret(), &who.session, "incidents", &parameters);
+    let mut list = topic.incidents(&who.caller, &who.session, &query.filter(&seal)?).await?;
+    seal_next(&seal, &mut list.next);
+    tagged(&list, None, &head.conditions)
+}
+
+/// Get the revision of all incidents
+///
+/// A live view polls this, and reads incidents again when it changes. It shows no data and is not in the audit log.
+#[utoipa::path(get, path = "/v1/incidents/revision", tag = "incidents", security(("session" = [])),
+    responses((status = 200, body = IncidentsRevision)))]
+async fn incidents_revision(topic: State<Incidents>, who: Who, _: NoQuery) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.incidents_revision(&who.caller, &who.session).await?)
+}
+
+/// Returns a response with an entity tag, or 304 if the client already has this version. If `etag` is `None`, the tag
+/// is a hash of the body.
+pub(crate) fn tagged(value: &impl Serialize, etag: Option<&Etag>, conditions: &Conditions) -> ApiResult<Response> {
+    let bytes = serialised(value)?;
+    let of_bytes = Etag::new(blake3::hash(&bytes).to_hex()[..32].to_owned());
+    let etag = etag.cloned().or(of_bytes).ok_or(Problem::Internal)?;
+    let mut response = match conditions.is_known(&etag)? {
+        true => empty(StatusCode::NOT_MODIFIED),
+        false => raw(StatusCode::OK, "application/json", bytes),
+    };
+    response.headers_mut().insert(ETAG, quoted(&etag)?);
+    Ok(response)
+}
+
+/// Get an incident
+///
+/// The response contains its alerts, events, entity graph, risk, ATT&CK techniques, reporting deadlines and history.
+/// The `ETag` changes with actions and alerts, but not while the risk decreases or a burst continues.
+#[utoipa::path(get, path = "/v1/incidents/{id}", tag = "incidents", security(("session" = [])),
+    params(IdDoc, KnownHeaderDoc),
+    responses((status = 200, body = IncidentView, headers(("ETag" = String))), (status = 304)))]
+async fn incident(topic: State<Incidents>, who: Who, id: Id, _: NoQuery, head: ReadHead) -> ApiResult<Response> {
+    let view = topic.incident(&who.caller, &who.session, &id.0).await?;
+    tagged(&view, Some(&view.etag), &head.conditions)
+}
+
+/// Get the timeline of an incident: events, alerts and actions in chronological order
+#[utoipa::path(get, path = "/v1/incidents/{id}/timeline", tag = "incidents", security(("session" = [])),
+    params(IdDoc, KnownHeaderDoc), responses((status = 200, body = Timeline, headers(("ETag" = String))), (status = 304)))]
+async fn incident_timeline(
+    topic: State<Incidents>,
+    who: Who,
+    id: Id,
+    _: NoQuery,
+    head: ReadHead,
+) -> ApiResult<Response> {
+    let timeline = topic.incident_timeline(&who.caller, &who.session, &id.0).await?;
+    tagged(&timeline, None, &head.conditions)
+}
+
+/// List the entities and rules whose notifications are muted
+#[utoipa::path(get, path = "/v1/mutes", tag = "incidents", security(("session" = [])),
+    responses((status = 200, body = MuteList)))]
+async fn mutes(topic: State<Incidents>, who: Who, _: NoQuery) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.mutes(&who.caller, &who.session).await?)
+}
+
+/// Mute notifications about an entity or a rule for a while
+///
+/// Its alerts still open and join incidents and add to their risk, but nobody is notified.
+#[utoipa::path(post, path = "/v1/mutes", tag = "incidents", security(("session" = [])), request_body = NewMute,
+    responses((status = 201, body = MuteView)))]
+async fn mute(topic: State<Incidents>, who: Who, _: NoQuery, request: Json<NewMute>) -> ApiResult<Response> {
+    json(StatusCode::CREATED, &topic.mute(&who.caller, &who.session, request.value).await?)
+}
+
+/// Unmute notifications about an entity or a rule
+#[utoipa::path(delete, path = "/v1/mutes/{id}", tag = "incidents", security(("session" = [])),
+    params(IdDoc), responses((status = 204)))]
+async fn unmute(topic: State<Incidents>, who: Who, id: Id, _: NoQuery) -> ApiResult<Response> {
+    topic.unmute(&who.caller, &who.session, &id.0).await?;
+    Ok(empty(StatusCode::NO_CONTENT))
+}

@@ -1,0 +1,86 @@
+//! Routes for notifications that a sink permanently rejected: list, replay, delete.
+
+use crate::incidents::Incidents;
+use api::ApiResult;
+use api::extract::{Json, NoQuery, Query, State, Who};
+use api::list::{bounded, named, page, seal_next};
+use api::page::Seal;
+use api::problem::Problem;
+use api::response::json;
+use api::types::{ChosenNotices, NoticesDone, RefusedFilter, RefusedList};
+use axum::response::Response;
+use http::StatusCode;
+use serde::Deserialize;
+use std::sync::Arc;
+use utoipa::IntoParams;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+/// The highest number of keys in one request.
+const KEYS_MAX: usize = 500;
+
+pub(super) fn router() -> OpenApiRouter<Arc<Incidents>> {
+    OpenApiRouter::new().routes(routes!(refused)).routes(routes!(replay)).routes(routes!(drop_refused))
+}
+
+/// The parameters of a list of rejected notifications.
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct RefusedQuery {
+    /// Return only notifications to this sink.
+    #[param(max_length = 512)]
+    sink: Option<String>,
+    /// The highest number of notifications to return: 1 to 500, default 100.
+    #[serde(default, deserialize_with = "api::number::some_whole")]
+    #[param(minimum = 1, maximum = 500)]
+    limit: Option<usize>,
+    /// The `next_page_token` of the previous page. All other parameters must be the same.
+    #[param(max_length = 4096)]
+    page_token: Option<String>,
+}
+
+/// List notifications that a sink permanently rejected, newest first
+#[utoipa::path(get, path = "/v1/notices/refused", tag = "notices", security(("session" = [])), params(RefusedQuery),
+    responses((status = 200, body = RefusedList)))]
+async fn refused(topic: State<Incidents>, who: Who, Query(query): Query<RefusedQuery>) -> ApiResult<Response> {
+    bounded([("sink", &query.sink)])?;
+    let seal = Seal::new(topic.node.page_secret(), &who.session, "notices/refused", &[query.sink.as_deref()]);
+    let page = page(&seal, query.limit, query.page_token.as_deref())?;
+    let filter = RefusedFilter { sink: query.sink, page };
+    let mut list = topic.refused_notices(&who.caller, &who.session, &filter).await?;
+    seal_next(&seal, &mut list.next);
+    json(StatusCode::OK, &list)
+}
+
+/// Send rejected notifications again
+///
+/// They keep their keys. Pages that are no longer needed are deleted instead.
+#[utoipa::path(post, path = "/v1/notices/refused/replay", tag = "notices", security(("session" = [])),
+    request_body = ChosenNotices, responses((status = 200, body = NoticesDone)))]
+async fn replay(topic: State<Incidents>, who: Who, _: NoQuery, request: Json<ChosenNotices>) -> ApiResult<Response> {
+    check(&request.value)?;
+    json(StatusCode::OK, &topic.replay_notices(&who.caller, &who.session, request.value).await?)
+}
+
+/// Delete rejected notifications
+#[utoipa::path(post, path = "/v1/notices/refused/drop", tag = "notices", security(("session" = [])),
+    request_body = ChosenNotices, responses((status = 200, body = NoticesDone)))]
+async fn drop_refused(
+    topic: State<Incidents>,
+    who: Who,
+    _: NoQuery,
+    request: Json<ChosenNotices>,
+) -> ApiResult<Response> {
+    check(&request.value)?;
+    json(StatusCode::OK, &topic.drop_notices(&who.caller, &who.session, request.value).await?)
+}
+
+fn check(chosen: &ChosenNotices) -> Result<(), Problem> {
+    named("sink", Some(&chosen.sink))?;
+    let Some(keys) = &chosen.keys else { return Ok(()) };
+    if keys.is_empty() || keys.len() > KEYS_MAX {
+        return Err(Problem::invalid("keys", format!("1 to {KEYS_MAX} keys")));
+    }
+    keys.iter().try_for_each(|key| named("keys", Some(key)))
+}

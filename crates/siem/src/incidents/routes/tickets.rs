@@ -1,0 +1,114 @@
+//! Routes for tickets, which are opened for incidents and sent to other systems.
+
+use super::actions::{TEXT_BYTES_MAX, check_text};
+use super::incidents::tagged;
+use crate::incidents::Incidents;
+use api::ApiResult;
+use api::extract::{Id, Json, NoQuery, Query, State, Who};
+use api::headers::{Conditions, KnownHeaderDoc, ReadHead, SeenHeaderDoc};
+use api::list::{bounded, named, page, seal_next};
+use api::openapi::parameters::IdDoc;
+use api::page::Seal;
+use api::problem::Problem;
+use api::response::json;
+use api::types::{ChangeTicket, NewTicket, TicketFilter, TicketList, TicketState, TicketView};
+use axum::response::Response;
+use http::StatusCode;
+use serde::Deserialize;
+use std::sync::Arc;
+use utoipa::IntoParams;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+pub(super) fn router() -> OpenApiRouter<Arc<Incidents>> {
+    OpenApiRouter::new().routes(routes!(tickets, open_ticket)).routes(routes!(ticket, change_ticket))
+}
+
+/// The parameters of a list of tickets.
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct TicketQuery {
+    /// Return only tickets about this incident.
+    #[param(max_length = 512)]
+    incident: Option<String>,
+    /// Return only tickets of this queue.
+    #[param(max_length = 512)]
+    queue: Option<String>,
+    /// Return only tickets in this state.
+    #[param(inline)]
+    state: Option<TicketState>,
+    /// The highest number of tickets to return: 1 to 500, default 100.
+    #[serde(default, deserialize_with = "api::number::some_whole")]
+    #[param(minimum = 1, maximum = 500)]
+    limit: Option<usize>,
+    /// The `next_page_token` of the previous page. All other parameters must be the same.
+    #[param(max_length = 4096)]
+    page_token: Option<String>,
+}
+
+/// List tickets, most recently changed first
+#[utoipa::path(get, path = "/v1/tickets", tag = "tickets", security(("session" = [])), params(TicketQuery),
+    responses((status = 200, body = TicketList)))]
+async fn tickets(topic: State<Incidents>, who: Who, Query(query): Query<TicketQuery>) -> ApiResult<Response> {
+    bounded([("incident", &query.incident), ("queue", &query.queue)])?;
+    let state = query.state.map(|state| format!("{state:?}"));
+    let parameters = [query.incident.as_deref(), query.queue.as_deref(), state.as_deref()];
+    let seal = Seal::new(topic.node.page_secret(), &who.session, "tickets", &parameters);
+    let page = page(&seal, query.limit, query.page_token.as_deref())?;
+    let filter = TicketFilter { incident: query.incident, queue: query.queue, state: query.state, page };
+    let mut list = topic.tickets(&who.caller, &who.session, &filter).await?;
+    seal_next(&seal, &mut list.next);
+    json(StatusCode::OK, &list)
+}
+
+/// Open a ticket for an incident
+///
+/// An incident can have one ticket in each queue. Each revision is sent to the sinks that accept tickets, under the
+/// same key for every attempt.
+#[utoipa::path(post, path = "/v1/tickets", tag = "tickets", security(("session" = [])), request_body = NewTicket,
+    responses((status = 201, body = TicketView)))]
+async fn open_ticket(topic: State<Incidents>, who: Who, _: NoQuery, request: Json<NewTicket>) -> ApiResult<Response> {
+    named("queue", Some(&request.value.queue))?;
+    named("title", request.value.title.as_deref())?;
+    if request.value.description.len() > TEXT_BYTES_MAX {
+        return Err(Problem::invalid("description", format!("at most {TEXT_BYTES_MAX} bytes")));
+    }
+    json(StatusCode::CREATED, &topic.open_ticket(&who.caller, &who.session, request.value).await?)
+}
+
+/// Get a ticket with its synchronisation status
+#[utoipa::path(get, path = "/v1/tickets/{id}", tag = "tickets", security(("session" = [])),
+    params(IdDoc, KnownHeaderDoc),
+    responses((status = 200, body = TicketView, headers(("ETag" = String))), (status = 304)))]
+async fn ticket(topic: State<Incidents>, who: Who, id: Id, _: NoQuery, head: ReadHead) -> ApiResult<Response> {
+    let view = topic.ticket(&who.caller, &who.session, &id.0).await?;
+    tagged(&view, Some(&view.etag), &head.conditions)
+}
+
+/// Change a ticket
+///
+/// Makes all requested changes or none.
+#[utoipa::path(patch, path = "/v1/tickets/{id}", tag = "tickets", security(("session" = [])),
+    params(IdDoc, SeenHeaderDoc), request_body = ChangeTicket,
+    responses((status = 200, body = TicketView, headers(("ETag" = String)))))]
+async fn change_ticket(
+    topic: State<Incidents>,
+    who: Who,
+    id: Id,
+    _: NoQuery,
+    head: ReadHead,
+    request: Json<ChangeTicket>,
+) -> ApiResult<Response> {
+    if request.value == ChangeTicket::default() {
+        return Err(Problem::invalid("body", "nothing to change"));
+    }
+    let ChangeTicket { title, comment, link, unlink, .. } = &request.value;
+    named("title", title.as_deref())?;
+    named("link", link.as_deref())?;
+    named("unlink", unlink.as_deref())?;
+    comment.as_deref().map_or(Ok(()), |comment| check_text("comment", comment))?;
+    let (caller, session) = (&who.caller, &who.session);
+    let view = topic.change_ticket(caller, session, &id.0, request.value, head.conditions.precondition()).await?;
+    tagged(&view, Some(&view.etag), &Conditions::default())
+}

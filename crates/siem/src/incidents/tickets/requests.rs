@@ -1,0 +1,186 @@
+//! Requests on tickets.
+
+use super::stored::{
+    Head, state, stored, stored_ticket, ticket_change, ticket_changes, ticket_head, ticket_notice, view,
+};
+use crate::incidents::Incidents;
+use crate::incidents::act::incident_id;
+use crate::list::{paged, resource};
+use crate::permission::{may_manage, may_see};
+use api::problem::Problem;
+use api::types::{Caller, ChangeTicket, Etag, NewTicket, Precondition, TicketFilter, TicketList, TicketView};
+use api::{ApiResult, types as said};
+use identity::Session;
+use incidents::escalation::ticket::{NotDone, Sync, Ticket, TicketAct, TicketChange, TicketState, ticket_id};
+use machine::command::Condition;
+use machine::control::platform;
+use model::Hlc;
+use pipeline::sink::Sink;
+use replica::platform::put;
+use std::sync::Arc;
+
+/// The number of attempts to apply a change while others change the same ticket.
+const ATTEMPTS: usize = 16;
+
+impl Incidents {
+    /// Lists tickets, most recently changed first.
+    pub async fn tickets(&self, caller: &Caller, session: &Session, filter: &TicketFilter) -> ApiResult<TicketList> {
+        may_see(&self.node, caller, session, "tickets").await?;
+        let wanted = |ticket: &Ticket| {
+            filter.incident.as_ref().is_none_or(|id| *id == ticket.incident.to_string())
+                && filter.queue.as_ref().is_none_or(|queue| *queue == ticket.queue)
+                && filter.state.is_none_or(|wanted| wanted == state(ticket.state))
+        };
+        let mut tickets: Vec<Ticket> =
+            ticket_changes(&self.node)?.into_values().filter_map(Ticket::fold).filter(wanted).collect();
+        tickets.sort_by_key(|ticket| std::cmp::Reverse((ticket.updated_ms, ticket.id)));
+        let (tickets, next) = paged(tickets, &filter.page)?;
+        let seen =
+            |ticket: Ticket| ticket_head(&self.node, &ticket.id.to_string()).and_then(|head| view(ticket, &head));
+        Ok(TicketList { tickets: tickets.into_iter().map(seen).collect::<ApiResult<_>>()?, next })
+    }
+
+    /// Returns one ticket.
+    pub async fn ticket(&self, caller: &Caller, session: &Session, id: &str) -> ApiResult<TicketView> {
+        may_see(&self.node, caller, session, &resource("tickets", id)).await?;
+        let ticket = stored_ticket(&self.node, id)?.0;
+        view(ticket, &ticket_head(&self.node, id)?)
+    }
+
+    /// Opens a ticket for an incident in a queue.
+    pub async fn open_ticket(&self, caller: &Caller, session: &Session, request: NewTicket) -> ApiResult<TicketView> {
+        let what = resource("tickets", &request.incident);
+        may_manage(&self.node, caller, session, &what).await?;
+        let done = self.open_new_ticket(caller, session, request).await;
+        self.node.audit_refusal(caller, session, audit::Action::TicketUpdate, what, done).await
+    }
+
+    /// Changes a ticket: all requested changes or none.
+    pub async fn change_ticket(
+        &self,
+        caller: &Caller,
+        session: &Session,
+        id: &str,
+        request: ChangeTicket,
+        precondition: Precondition,
+    ) -> ApiResult<TicketView> {
+        let what = resource("tickets", id);
+        may_manage(&self.node, caller, session, &what).await?;
+        let done = self.do_to_ticket(caller, session, id, request, precondition).await;
+        self.node.audit_refusal(caller, session, audit::Action::TicketUpdate, what, done).await
+    }
+
+    async fn open_new_ticket(&self, caller: &Caller, session: &Session, request: NewTicket) -> ApiResult<TicketView> {
+        let incident = incident_id(&request.incident)?;
+        let known_title = self.cache.look_at(incident, |_, incident| Ok(incident.title.to_string())).await?;
+        if stored_ticket(&self.node, &ticket_id(incident, &request.queue).to_string()).is_ok() {
+            return Err(Problem::conflict("the incident has a ticket in this queue"));
+        }
+        let opened = TicketAct::Opened {
+            incident,
+            queue: request.queue,
+            title: request.title.unwrap_or(known_title),
+            description: request.description,
+        };
+        opened.check().map_err(not_done)?;
+        let change = ticket_change(&self.node, Hlc::ZERO, session.account().login.as_str(), opened);
+        let ticket = Ticket::fold([change.clone()]).ok_or(Problem::Internal)?;
+        self.keep_ticket(caller, session, ticket, vec![change], Head::default()).await
+    }
+
+    async fn do_to_ticket(
+        &self,
+        caller: &Caller,
+        session: &Session,
+        id: &str,
+        request: ChangeTicket,
+        precondition: Precondition,
+    ) -> ApiResult<TicketView> {
+        for _ in 0..ATTEMPTS {
+            // Read the head first, so that the ticket is at least as new as the head.
+            let head = ticket_head(&self.node, id)?;
+            let (mut ticket, mut last) = stored_ticket(&self.node, id)?;
+            let revision = ticket.revision.to_string();
+            let is_it = |tags: &[Etag]| tags.iter().any(|tag| tag.as_str() == revision);
+            if matches!(&precondition, Precondition::Matches(tags) if !is_it(tags)) {
+                return Err(Problem::PreconditionFailed { operation: None });
+            }
+            let mut changes = Vec::new();
+            for act in acts(request.clone()) {
+                act.check().map_err(not_done)?;
+                if act == TicketAct::Retried && ticket.sync(&head.sinks) == Sync::Sent {
+                    return Err(not_done(NotDone::NoEffect));
+                }
+                let change = ticket_change(&self.node, last, session.account().login.as_str(), act);
+                ticket.apply(&change).map_err(not_done)?;
+                last = change.hlc;
+                changes.push(change);
+            }
+            match self.keep_ticket(caller, session, ticket, changes, head).await {
+                // Someone else changed the ticket at the same time. Try again with its new state, if the precondition
+                // still holds.
+                Err(Problem::Conflict { .. }) => {}
+                other => return other,
+            }
+        }
+        Err(Problem::conflict("others change the ticket all the time; look again, then decide"))
+    }
+
+    /// Stores changes, together with a notification about the new state of the ticket.
+    async fn keep_ticket(
+        &self,
+        caller: &Caller,
+        session: &Session,
+        ticket: Ticket,
+        changes: Vec<TicketChange>,
+        head: Head,
+    ) -> ApiResult<TicketView> {
+        let id = ticket.id.to_string();
+        let mut acts = Vec::with_capacity(changes.len() + 2);
+        for change in &changes {
+            acts.push(stored(&id, change)?);
+        }
+        let when = changes.last().map(|change| change.hlc).unwrap_or_default();
+        // The key contains time and region, because concurrent changes in two regions create two revisions with the
+        // same number.
+        let notice =
+            ticket_notice(&self.cache, &ticket, &format!("{:x}-{}", when.bits(), self.node.region.id.get())).await?;
+        let wants = |sink: &&Arc<dyn Sink>| sink.wants(&notice);
+        let sinks = self.sinks.iter().filter(wants).map(|sink| sink.name().to_owned()).collect();
+        let condition = head.version.map_or(Condition::BeAbsent, |version| Condition::BeAt(vec![version]));
+        let head = Head { last: when, sinks, ..Head::default() };
+        let view = view(ticket, &head)?;
+        acts.push(put(platform::TICKET_HEADS, id.clone(), condition, &head, format!("tickets/{id}"))?);
+        acts.push(put(platform::NOTICES, notice.key.clone(), Condition::BeAbsent, &notice, notice.key.clone())?);
+        self.node.keep_all(acts, self.node.draft(caller, session, audit::Action::TicketUpdate)).await?;
+        Ok(view)
+    }
+}
+
+/// Returns the requested changes in the order in which they are applied.
+fn acts(request: ChangeTicket) -> Vec<TicketAct> {
+    let ChangeTicket { title, state, fields, comment, link, unlink, retry } = request;
+    let state = state.map(|state| match state {
+        said::TicketState::Open => TicketState::Open,
+        said::TicketState::InProgress => TicketState::InProgress,
+        said::TicketState::Waiting => TicketState::Waiting,
+        said::TicketState::Done => TicketState::Done,
+    });
+    let fields = fields.into_iter().map(|(name, value)| TicketAct::FieldSet { name, value });
+    let single = [
+        title.map(|title| TicketAct::Titled { title }),
+        comment.map(|text| TicketAct::Commented { text }),
+        link.map(|to| TicketAct::Linked { to }),
+        unlink.map(|to| TicketAct::Unlinked { to }),
+        state.map(|to| TicketAct::StateSet { to }),
+        retry.then_some(TicketAct::Retried),
+    ];
+    fields.chain(single.into_iter().flatten()).collect()
+}
+
+fn not_done(why: NotDone) -> Problem {
+    match why {
+        NotDone::BadText => Problem::invalid("body", why.to_string()),
+        NotDone::NoEffect | NotDone::Full => Problem::conflict(why.to_string()),
+    }
+}

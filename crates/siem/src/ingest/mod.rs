@@ -1,0 +1,27 @@
+//! Ingestion: events from the API and from the pipeline go into the region's event log.
+
+mod audit_source;
+mod dead_letters;
+pub mod event_log;
+mod requests;
+pub mod routes;
+pub mod streams;
+pub mod topology;
+
+use replica::Node;
+use std::sync::{Arc, OnceLock};
+use topology::RunningPipeline;
+
+/// The handlers of requests that bring events, and of those about the pipeline.
+pub struct Ingestion {
+    node: Arc<Node>,
+    /// The running pipeline. Simulated nodes have none.
+    pub piped: OnceLock<RunningPipeline>,
+}
+
+impl Ingestion {
+    /// Creates the topic on a node.
+    pub fn new(node: Arc<Node>) -> Self {
+        Self { node, piped: Default::default() }
+    }
+}

@@ -1,0 +1,255 @@
+//! The routes for events of other systems, the pipeline and its dead letters.
+
+use super::Ingestion;
+use api::ApiResult;
+use api::extract::{Json, NoQuery, Query, State, Who, body, is_of};
+use api::headers::{IdempotencyDoc, IdempotencyKey};
+use api::limit::{EVENT_BYTES_MAX, EVENTS_MAX, VIOLATIONS_MAX};
+use api::list::{named, page, seal_next};
+use api::openapi::parameters::EventListDoc;
+use api::page::Seal;
+use api::problem::{Problem, Violation};
+use api::response::json;
+use api::types::{ChosenLetters, DeadLetterFilter, DeadLetterList, Ingested, LettersDone, PipelineStatus};
+use axum::extract::{FromRequest, Request};
+use axum::response::Response;
+use bytes::Bytes;
+use http::StatusCode;
+use serde::Deserialize;
+use serde_json::value::RawValue;
+use std::sync::Arc;
+use utoipa::IntoParams;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+/// The highest number of ids in one request.
+const IDS_MAX: usize = 500;
+/// The byte order mark that Windows programs write before UTF-8 text.
+const MARK: &[u8] = b"\xef\xbb\xbf";
+
+/// Returns the routes of this file.
+pub fn router() -> OpenApiRouter<Arc<Ingestion>> {
+    OpenApiRouter::new()
+        .routes(routes!(ingest))
+        .routes(routes!(pipeline))
+        .routes(routes!(dead_letters))
+        .routes(routes!(replay_letters))
+        .routes(routes!(drop_letters))
+}
+
+/// The parameters of a list of dead letters.
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct DeadLetterQuery {
+    /// Return only dead letters of this component.
+    #[param(min_length = 1, max_length = 512)]
+    component: Option<String>,
+    /// Return only dead letters with this reason code.
+    #[param(min_length = 1, max_length = 512)]
+    code: Option<String>,
+    /// The highest number of dead letters to return: 1 to 500, default 100.
+    #[serde(default, deserialize_with = "api::number::some_whole")]
+    #[param(minimum = 1, maximum = 500)]
+    limit: Option<usize>,
+    /// The `next_page_token` of the previous page. All other parameters must be the same.
+    #[param(max_length = 4096)]
+    page_token: Option<String>,
+}
+
+/// Get the status of the responding node's pipeline
+#[utoipa::path(get, path = "/v1/pipeline", tag = "pipeline", security(("session" = [])),
+    responses((status = 200, body = PipelineStatus)))]
+async fn pipeline(topic: State<Ingestion>, who: Who, _: NoQuery) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.pipeline(&who.caller, &who.session).await?)
+}
+
+/// List events that the responding node could not process, oldest first
+#[utoipa::path(get, path = "/v1/pipeline/dead-letters", tag = "pipeline", security(("session" = [])),
+    params(DeadLetterQuery), responses((status = 200, body = DeadLetterList)))]
+async fn dead_letters(topic: State<Ingestion>, who: Who, Query(query): Query<DeadLetterQuery>) -> ApiResult<Response> {
+    named("component", query.component.as_deref())?;
+    named("code", query.code.as_deref())?;
+    let about = [query.component.as_deref(), query.code.as_deref()];
+    let seal = Seal::new(topic.node.page_secret(), &who.session, "pipeline/dead-letters", &about);
+    let page = page(&seal, query.limit, query.page_token.as_deref())?;
+    let filter = DeadLetterFilter { component: query.component, code: query.code, page };
+    let mut list = topic.dead_letters(&who.caller, &who.session, &filter).await?;
+    seal_next(&seal, &mut list.next);
+    json(StatusCode::OK, &list)
+}
+
+/// Process dead letters again, in the component that failed
+#[utoipa::path(post, path = "/v1/pipeline/dead-letters/replay", tag = "pipeline", security(("session" = [])),
+    request_body = ChosenLetters, responses((status = 200, body = LettersDone)))]
+async fn replay_letters(
+    topic: State<Ingestion>,
+    who: Who,
+    _: NoQuery,
+    request: Json<ChosenLetters>,
+) -> ApiResult<Response> {
+    check_chosen(&request.value)?;
+    json(StatusCode::OK, &topic.replay_letters(&who.caller, &who.session, request.value).await?)
+}
+
+/// Delete dead letters
+#[utoipa::path(post, path = "/v1/pipeline/dead-letters/drop", tag = "pipeline", security(("session" = [])),
+    request_body = ChosenLetters, responses((status = 200, body = LettersDone)))]
+async fn drop_letters(
+    topic: State<Ingestion>,
+    who: Who,
+    _: NoQuery,
+    request: Json<ChosenLetters>,
+) -> ApiResult<Response> {
+    check_chosen(&request.value)?;
+    json(StatusCode::OK, &topic.drop_letters(&who.caller, &who.session, request.value).await?)
+}
+
+fn check_chosen(chosen: &ChosenLetters) -> Result<(), Problem> {
+    named("node", Some(&chosen.node))?;
+    named("component", chosen.component.as_deref())?;
+    named("code", chosen.code.as_deref())?;
+    if let Some(ids) = &chosen.ids {
+        if ids.is_empty() || ids.len() > IDS_MAX {
+            return Err(Problem::invalid("ids", format!("1 to {IDS_MAX} names")));
+        }
+        ids.iter().try_for_each(|id| named("ids", Some(id)))?;
+    }
+    let is_narrowed = chosen.ids.is_some() || chosen.component.is_some() || chosen.code.is_some();
+    match is_narrowed != chosen.all {
+        true => Ok(()),
+        false => Err(Problem::invalid("all", "specify either `all`, or a selection by `ids`, `component` or `code`")),
+    }
+}
+
+/// The parameters of a request with events.
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct SourceQuery {
+    /// The name of the event source, which rules can refer to; `http` if absent.
+    #[param(pattern = "^[a-z][a-z0-9_-]{0,63}$", example = "firewall")]
+    source: Option<String>,
+}
+
+/// The JSON objects of a body, one per line or in lists. If one of them is malformed, all are refused.
+pub(crate) struct Lines(Vec<Bytes>);
+
+impl<S: Send + Sync> FromRequest<S> for Lines {
+    type Rejection = Problem;
+    async fn from_request(request: Request, _: &S) -> Result<Self, Problem> {
+        let is_json = is_of(request.headers(), "application/json");
+        let expected = if is_json { "application/json" } else { "application/x-ndjson" };
+        lines(&body(request, expected).await?).map(Self)
+    }
+}
+
+fn lines(bytes: &Bytes) -> Result<Vec<Bytes>, Problem> {
+    let bytes = &bytes.slice(if bytes.starts_with(MARK) { MARK.len() } else { 0 }..);
+    let read = by_line(bytes);
+    // The body is not one event per line. Accept lists of events, and events that span several lines, but nothing else.
+    if matches!(read, Err(Problem::Invalid { .. }))
+        && let Some(events) = objects(bytes).filter(|events| (1..=EVENTS_MAX).contains(&events.len()))
+    {
+        return Ok(events);
+    }
+    if read.is_err() && std::str::from_utf8(bytes).is_err() {
+        return Err(Problem::invalid("body", "not UTF-8, as JSON must be: save it as UTF-8"));
+    }
+    read
+}
+
+/// Returns the JSON objects of a body, which may follow each other or be in lists. Returns `None` if the body contains
+/// anything else.
+fn objects(bytes: &Bytes) -> Option<Vec<Bytes>> {
+    let mut events = Vec::new();
+    for value in serde_json::Deserializer::from_slice(bytes).into_iter::<&RawValue>() {
+        let value = value.ok()?.get();
+        match value.starts_with('[') {
+            true => events.extend(serde_json::from_str::<Vec<&RawValue>>(value).ok()?.iter().map(|event| event.get())),
+            false => events.push(value),
+        }
+    }
+    let is_event = |event: &&str| event.starts_with('{') && event.len() <= EVENT_BYTES_MAX;
+    events.iter().all(is_event).then(|| events.iter().map(|event| bytes.slice_ref(event.as_bytes())).collect())
+}
+
+fn by_line(bytes: &Bytes) -> Result<Vec<Bytes>, Problem> {
+    let mut events = Vec::new();
+    let mut violations = Vec::new();
+    for (index, line) in bytes.split(|byte| *byte == b'\n').enumerate() {
+        let line = line.trim_ascii();
+        if line.is_empty() {
+            continue;
+        }
+        match check_line(line) {
+            Ok(()) => events.push(bytes.slice_ref(line)),
+            Err(message) => violations.push(Violation { at: format!("line {}", index + 1), message }),
+        }
+        if violations.len() >= VIOLATIONS_MAX {
+            break;
+        }
+        if events.len() > EVENTS_MAX {
+            return Err(Problem::invalid("body", format!("more than {EVENTS_MAX} events")));
+        }
+    }
+    match (violations.is_empty(), events.is_empty()) {
+        (false, _) => Err(Problem::Invalid { violations }),
+        (true, true) => Err(Problem::invalid("body", "no events")),
+        (true, false) => Ok(events),
+    }
+}
+
+fn check_line(line: &[u8]) -> Result<(), String> {
+    if line.len() > EVENT_BYTES_MAX {
+        return Err(format!("{} bytes; {EVENT_BYTES_MAX} are allowed", line.len()));
+    }
+    if line[0] != b'{' {
+        return Err("not a JSON object".into());
+    }
+    serde_json::from_slice::<&RawValue>(line).map(|_| ()).map_err(|error| format!("not JSON: {error}"))
+}
+
+/// Send events to the detection pipeline
+///
+/// The body contains one JSON object per line, or a list of them. The response is sent after the events are stored
+/// durably. If there is no response, send the same request again: with the same `Idempotency-Key`, it is processed
+/// once. Without a key, only events that contain a time are recognised as repeated.
+#[utoipa::path(post, path = "/v1/events", tag = "detection", security(("session" = [])),
+    params(SourceQuery, IdempotencyDoc),
+    request_body(content((String = "application/x-ndjson"), (EventListDoc = "application/json"))),
+    responses((status = 202, body = Ingested)))]
+async fn ingest(
+    topic: State<Ingestion>,
+    who: Who,
+    Query(query): Query<SourceQuery>,
+    IdempotencyKey(key): IdempotencyKey,
+    Lines(lines): Lines,
+) -> ApiResult<Response> {
+    let source = query.source.as_deref().unwrap_or("http");
+    model::schema::check_name(source).map_err(|error| Problem::invalid("source", error.to_string()))?;
+    json(StatusCode::ACCEPTED, &topic.ingest(&who.caller, &who.session, source, lines, key.as_deref()).await?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn events_are_taken_in_whatever_holds_nothing_else() {
+        for body in [
+            "{\"a\":1}\r\n\n{\"b\":2}",
+            "\u{feff}{\"a\":1}\n{\"b\":2}\n",
+            "[{\"a\":1},{\"b\":2}]",
+            "[\n{\"a\":1},\n{\"b\":2}\n]\n",
+        ] {
+            assert_eq!(lines(&Bytes::from(body)).unwrap(), ["{\"a\":1}", "{\"b\":2}"], "{body}");
+        }
+        assert_eq!(lines(&Bytes::from("{\n\"a\": 1\n}")).unwrap().len(), 1);
+        for body in ["", "[]", "[1]", "{\"a\":1}\nx", "[{\"a\":1},", "7"] {
+            assert!(lines(&Bytes::from(body)).is_err(), "{body}");
+        }
+        let latin = lines(&Bytes::from_static(b"{\"user\":\"M\xfcller\"}")).unwrap_err();
+        assert!(format!("{latin:?}").contains("not UTF-8"), "{latin:?}");
+    }
+}

@@ -1,0 +1,18 @@
+//! Security operations on a node: the routes, handlers and tasks around `pipeline`, `archive`, `detection` and `incidents`.
+//!
+//! Each folder is a topic, in the order in which an event passes them. Read first:
+//!
+//! - [`ingest::Ingestion`], and [`ingest::streams`], which everything after it reads;
+//! - [`search::Search`]: the archive of events;
+//! - [`detection::shard::Shard`]: events in, alerts out;
+//! - [`incidents::Incidents`]: alerts grouped into incidents, escalation, tickets and notifications.
+
+pub mod config;
+pub mod detection;
+pub mod incidents;
+pub mod ingest;
+pub mod list;
+pub mod needs;
+pub mod permission;
+pub mod rules;
+pub mod search;

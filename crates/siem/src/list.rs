@@ -1,0 +1,32 @@
+//! Pages of lists, and names of resources.
+
+use api::ApiResult;
+use api::problem::Problem;
+use api::types::Page;
+
+/// Returns the name of an object in the audit log. Limits the length of the id, which is not checked yet.
+pub(crate) fn resource(what: &str, id: &str) -> String {
+    format!("{what}/{}", id.chars().take(64).collect::<String>())
+}
+
+/// Returns a page of a list that is sorted by descending `place`. The page token is the place of the previous page's
+/// last item.
+pub(crate) fn paged_by<T>(items: Vec<T>, page: &Page, place: impl Fn(&T) -> String) -> (Vec<T>, Option<String>) {
+    let after = page.after.as_deref();
+    let mut rest = items.into_iter().skip_while(|item| after.is_some_and(|after| *place(item) >= *after)).peekable();
+    let items: Vec<T> = rest.by_ref().take(page.limit).collect();
+    let next = rest.peek().and(items.last()).map(&place);
+    (items, next)
+}
+
+/// Returns a page of a list in memory. The page token is the number of items on previous pages.
+pub(crate) fn paged<T>(items: Vec<T>, page: &Page) -> ApiResult<(Vec<T>, Option<String>)> {
+    let skip = match &page.after {
+        Some(after) => after.parse::<usize>().map_err(|_| Problem::invalid("page_token", "invalid token"))?,
+        None => 0,
+    };
+    let total = items.len();
+    let items: Vec<T> = items.into_iter().skip(skip).take(page.limit).collect();
+    let next = (skip + items.len() < total).then(|| (skip + items.len()).to_string());
+    Ok((items, next))
+}

@@ -1,0 +1,60 @@
+//! Tells retention which events and changes the topics have yet to read.
+
+use crate::detection::shard;
+use crate::incidents::Incidents;
+use crate::incidents::change_log::PLACE;
+use crate::ingest::event_log::Taken;
+use crate::ingest::streams;
+use crate::search::Search;
+use model::Origin;
+use model::codec::decode;
+use replica::Node;
+use std::io;
+use std::sync::Arc;
+use store::retention::Consumers;
+
+/// The consumers of the region's logs.
+pub struct Needs {
+    /// The node, whose home group has the positions of the leased tasks.
+    pub node: Arc<Node>,
+    /// The archive reads events.
+    pub search: Arc<Search>,
+    /// Grouping and notifications read the platform's changes.
+    pub incidents: Arc<Incidents>,
+}
+
+impl Needs {
+    fn events(&self) -> String {
+        format!("events/{}", self.node.region.name)
+    }
+}
+
+impl Consumers for Needs {
+    // Detection reads the match records of all regions, and again for late events, so they stay as long as other events.
+    fn unneeded_changes(&self, origin: Origin, mut last: u64) -> io::Result<u64> {
+        let node = &*self.node;
+        for stream in streams::detected(node).iter().filter(|stream| streams::origin_of(node, stream) == Some(origin)) {
+            last = last.min(shard::next_of_all(node, stream)?.saturating_sub(1));
+        }
+        if origin == node.region.origin() {
+            for consumer in self.incidents.consumers() {
+                let rows = node.home().machine.task_rows(&consumer.task(), PLACE)?;
+                let position = rows.into_iter().find(|(key, _)| key == PLACE).and_then(|(_, row)| decode(&row).ok());
+                last = last.min(position.unwrap_or(0));
+            }
+        }
+        Ok(last)
+    }
+
+    fn first_event_for_node(&self) -> u64 {
+        self.search.archive().map_or(u64::MAX, |worker| worker.archive.written(&self.events()))
+    }
+
+    fn first_event_for_region(&self) -> io::Result<u64> {
+        shard::next_of_all(&self.node, &self.events())
+    }
+
+    fn received_ms(&self, event: &[u8]) -> Option<u64> {
+        Taken::read(event).ok().map(|event| event.raw.received_ms)
+    }
+}

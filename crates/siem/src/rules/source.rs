@@ -1,0 +1,200 @@
+//! The sources of a node's detection rules: the pack that comes with Holdfast, a folder, or both.
+
+use detection::packs;
+use detection::rules::{RuleSet, load_texts};
+use detection::sigma::{Header, RuleError};
+use std::path::{Component, Path, PathBuf};
+
+macro_rules! pack {
+    ($($name:literal),* $(,)?) => {
+        /// The rule files of `cluster/rules`, each with its name.
+        const PACK: &[(&str, &str)] = &[$(($name, include_str!(concat!("../../../../cluster/rules/", $name)))),*];
+    };
+}
+macro_rules! runbooks {
+    ($($name:literal),* $(,)?) => {
+        /// The files of `cluster/rules/runbooks`, under the names that the rules use.
+        const RUNBOOKS: &[(&str, &str)] = &[$((
+            concat!("runbooks/", $name, ".md"),
+            include_str!(concat!("../../../../cluster/rules/runbooks/", $name, ".md")),
+        )),*];
+    };
+}
+/// The maximum size of a runbook in bytes. Larger files are not shown.
+const RUNBOOK_BYTES_MAX: u64 = 64 * 1024;
+
+pack!["api-data.yml", "api-logins.yml", "api-sessions.yml", "linux-ssh.yml", "platform.yml", "presence.yml"];
+
+runbooks!(
+    "access_emergency",
+    "access_review_overdue",
+    "account_locked",
+    "alerts_muted",
+    "api_account_tried_in_regions",
+    "api_brute_force",
+    "api_brute_force_succeeded",
+    "api_password_spraying",
+    "audit_gap",
+    "audit_verification_failed",
+    "backup_overdue",
+    "badge_tries_doors",
+    "bulk_export",
+    "bulk_export_by_query",
+    "bulk_reads",
+    "call_refused",
+    "certificate_near_expiry",
+    "clock_quarantined",
+    "control_disabled",
+    "cross_tenant_probe",
+    "detection_state_lost",
+    "impossible_presence",
+    "impossible_travel",
+    "key_destroyed",
+    "lockout_storm",
+    "log_review_finding",
+    "notices_not_delivered",
+    "own_impossible_presence",
+    "privilege_granted_outside_change",
+    "program_secret_ends",
+    "reads_combined",
+    "reads_outside_purpose",
+    "replication_refused",
+    "replication_silence",
+    "restore_failed",
+    "role_granted",
+    "session_address_refused",
+    "ssh_brute_force",
+    "ssh_brute_force_succeeded",
+    "tenant_deleted",
+);
+
+/// The sources of a node's rules.
+#[derive(Clone, Debug)]
+pub struct RuleSource {
+    with_pack: bool,
+    folder: Option<PathBuf>,
+}
+
+impl RuleSource {
+    /// Returns the sources that a configuration names, or `None` if there are none and nothing is detected.
+    pub fn new(with_pack: bool, folder: Option<PathBuf>) -> Option<Self> {
+        let source = Self { with_pack, folder };
+        (source.with_pack || source.folder.is_some()).then_some(source)
+    }
+
+    /// Returns the pack that comes with Holdfast as the only source.
+    pub fn pack() -> Self {
+        Self { with_pack: true, folder: None }
+    }
+
+    /// Returns the folder, or the `packs.toml`, that is watched for changes.
+    pub fn folder(&self) -> Option<&Path> {
+        self.folder.as_deref()
+    }
+
+    /// Returns the text of a rule's runbook: a file beside the rule, or one that comes with Holdfast.
+    pub fn runbook(&self, header: &Header) -> Option<String> {
+        let name = header.runbook.as_deref()?;
+        let own = self.folder.as_deref().and_then(|folder| read_beside(folder, &header.file, name));
+        let brought = || RUNBOOKS.iter().find(|(known, _)| self.with_pack && *known == name);
+        own.or_else(|| brought().map(|(_, text)| (*text).to_owned()))
+    }
+
+    /// Loads the rules. Also returns the errors of the rules that were left out.
+    ///
+    /// # Errors
+    /// The error in the folder's `packs.toml`, with its file and line.
+    pub fn load(&self) -> Result<(RuleSet, Vec<RuleError>), RuleError> {
+        let own = |(name, text): &(&str, &str)| ((*name).to_owned(), (*text).to_owned());
+        let pack = if self.with_pack { PACK.iter().map(own).collect() } else { Vec::new() };
+        match &self.folder {
+            Some(folder) => packs::load_with(pack, folder),
+            None => Ok(load_texts(pack)),
+        }
+    }
+}
+
+/// Reads a small file that a rule names, beside the rule or in the folder of all rules. Never reads a file outside that
+/// folder.
+fn read_beside(folder: &Path, rule: &str, name: &str) -> Option<String> {
+    let folder = if folder.is_dir() { folder } else { folder.parent()? };
+    let is_plain = |path: &Path| path.components().all(|part| matches!(part, Component::Normal(_)));
+    let beside = Path::new(rule).parent().unwrap_or(Path::new(""));
+    if !is_plain(Path::new(name)) || !is_plain(beside) {
+        return None;
+    }
+    let root = folder.canonicalize().ok()?;
+    let files = [folder.join(beside).join(name), folder.join(name)];
+    let file = files.iter().filter_map(|file| file.canonicalize().ok()).find(|file| file.starts_with(&root))?;
+    let is_small = std::fs::metadata(&file).is_ok_and(|meta| meta.is_file() && meta.len() <= RUNBOOK_BYTES_MAX);
+    is_small.then(|| std::fs::read_to_string(&file).ok()).flatten()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::collections::BTreeSet;
+
+    const OWN: &str = "title: A\nname: own\nlogsource: {product: p}\ndetection: {s: {x: 1}, condition: s}\n";
+
+    fn ids(source: &RuleSource) -> BTreeSet<String> {
+        let (rules, errors) = source.load().unwrap();
+        assert!(errors.is_empty(), "{errors:?}");
+        let of_rules = rules.rules().iter().map(|rule| rule.header.reference.id.to_string());
+        of_rules.chain(rules.correlations().iter().map(|plan| plan.header.reference.id.to_string())).collect()
+    }
+
+    #[test]
+    fn the_program_brings_every_file_of_the_pack() {
+        let files = std::fs::read_dir("../../cluster/rules").unwrap().map(|entry| entry.unwrap().file_name());
+        let files: BTreeSet<String> = files.map(|name| name.into_string().unwrap()).collect();
+        let rules = files.iter().filter(|name| name.ends_with(".yml")).map(String::as_str);
+        assert_eq!(PACK.iter().map(|(name, _)| *name).collect::<Vec<_>>(), rules.collect::<Vec<_>>());
+        assert!(ids(&RuleSource::pack()).contains("api_brute_force"));
+        let runbooks = std::fs::read_dir("../../cluster/rules/runbooks").unwrap().count();
+        assert_eq!(RUNBOOKS.len(), runbooks);
+    }
+
+    #[test]
+    fn a_runbook_is_a_file_beside_its_rule_and_never_one_elsewhere() {
+        let outer = tempfile::tempdir().unwrap();
+        let folder = outer.path().join("rules");
+        std::fs::create_dir_all(folder.join("runbooks")).unwrap();
+        std::fs::write(outer.path().join("secret.md"), "secret").unwrap();
+        std::fs::write(folder.join("runbooks/own.md"), "what to do").unwrap();
+        std::os::unix::fs::symlink(outer.path().join("secret.md"), folder.join("runbooks/link.md")).unwrap();
+        let read = |with_pack, name: &str| {
+            let rule = OWN.replace("name: own\n", &format!("name: own\nreferences: [{name}]\n"));
+            std::fs::write(folder.join("own.yml"), rule).unwrap();
+            let source = RuleSource { with_pack, folder: Some(folder.clone()) };
+            let (rules, errors) = source.load().unwrap();
+            assert!(errors.is_empty(), "{errors:?}");
+            source.runbook(rules.header("own").unwrap())
+        };
+        assert_eq!(read(false, "runbooks/own.md").as_deref(), Some("what to do"));
+        for elsewhere in ["runbooks/link.md", "../secret.md", "/etc/hostname", "runbooks/none.md"] {
+            assert_eq!(read(false, elsewhere), None, "{elsewhere}");
+        }
+        assert!(read(true, "runbooks/ssh_brute_force.md").unwrap().contains("SSH"));
+        assert_eq!(read(false, "runbooks/ssh_brute_force.md"), None);
+    }
+
+    #[test]
+    fn a_folder_extends_the_pack_replaces_its_files_or_stands_alone() {
+        let folder = tempfile::tempdir().unwrap();
+        let source = |with_pack| RuleSource { with_pack, folder: Some(folder.path().to_owned()) };
+        let pack = ids(&RuleSource::pack());
+        std::fs::write(folder.path().join("own.yml"), OWN).unwrap();
+        assert_eq!(ids(&source(false)), BTreeSet::from(["own".to_owned()]));
+        assert_eq!(ids(&source(true)), pack.iter().cloned().chain(["own".to_owned()]).collect());
+
+        // A file of the same name replaces the pack's file.
+        std::fs::write(folder.path().join("linux-ssh.yml"), OWN.replace("name: own", "name: mine")).unwrap();
+        let replaced = ids(&source(true));
+        assert!(replaced.contains("mine") && !replaced.contains("ssh_brute_force") && pack.contains("ssh_brute_force"));
+
+        // With a packs.toml in the folder, the program's pack is one more pack.
+        std::fs::write(folder.path().join("packs.toml"), "[[pack]]\nname = \"ours\"\nfolders = [\".\"]\n").unwrap();
+        assert_eq!(ids(&source(true)), pack.iter().cloned().chain(["own".to_owned(), "mine".to_owned()]).collect());
+    }
+}

@@ -1,0 +1,39 @@
+//! The archive of events on this node, and searches and hunts in it.
+
+pub mod archiver;
+pub mod copy;
+mod explain;
+mod hunt;
+mod jobs;
+pub mod routes;
+mod saved;
+pub mod worker;
+
+use crate::rules::snapshot::RuleSnapshot;
+use pipeline::transform::enrich::Addresses;
+use replica::Node;
+use std::sync::{Arc, OnceLock};
+use tokio::sync::watch;
+use worker::ArchiveWorker;
+
+/// The handlers of searches and hunts.
+pub struct Search {
+    node: Arc<Node>,
+    rules: watch::Receiver<RuleSnapshot>,
+    /// The list that locates addresses, if one is configured.
+    addresses: Option<Arc<Addresses>>,
+    /// Set once the node knows whether it has an archive. Simulated nodes have none.
+    pub opened: OnceLock<Option<ArchiveWorker>>,
+}
+
+impl Search {
+    /// Returns the archive, if this node has one.
+    pub fn archive(&self) -> Option<&ArchiveWorker> {
+        self.opened.get()?.as_ref()
+    }
+
+    /// Creates the topic on a node.
+    pub fn new(node: Arc<Node>, rules: watch::Receiver<RuleSnapshot>, addresses: Option<Arc<Addresses>>) -> Self {
+        Self { node, rules, addresses, opened: Default::default() }
+    }
+}

@@ -1,0 +1,147 @@
+//! Routes for searches and hunts through stored events, and for their jobs.
+
+use crate::search::Search;
+use api::ApiResult;
+use api::extract::{Json, NoQuery, Path, Query, State, Who};
+use api::openapi::parameters::JobDoc;
+use api::problem::Problem;
+use api::response::{empty, json};
+use api::types::{ArchiveView, EventHunt, EventSearch, JobList, JobState, JobView};
+use axum::response::Response;
+use http::StatusCode;
+use model::limit::NAME_BYTES_MAX;
+use serde::Deserialize;
+use std::sync::Arc;
+use utoipa::IntoParams;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+/// The size limit of a query, in bytes.
+const QUERY_BYTES_MAX: usize = 16 * 1024;
+/// The size limit of a hunt's rules, in bytes.
+const RULES_BYTES_MAX: usize = 1024 * 1024;
+/// The highest number of pipelines for a hunt's rules.
+const PIPELINES_MAX: usize = 8;
+/// The highest number of rules that a hunt may name.
+const ONLY_MAX: usize = 1000;
+/// The highest number of rows in one response.
+const PAGE_ROWS_MAX: usize = 1000;
+
+pub(super) fn router() -> OpenApiRouter<Arc<Search>> {
+    OpenApiRouter::new()
+        .routes(routes!(search_events))
+        .routes(routes!(hunt_events))
+        .routes(routes!(event_jobs))
+        .routes(routes!(event_job, cancel_event_job))
+        .routes(routes!(event_archive))
+}
+
+fn check(tenant: Option<&String>, texts: &[(&str, Option<&String>, usize)]) -> Result<(), Problem> {
+    if tenant.is_some_and(|tenant| tenant.len() > NAME_BYTES_MAX) {
+        return Err(Problem::not_found("tenant"));
+    }
+    let too_long = texts.iter().find(|(_, text, max)| text.is_some_and(|text| text.len() > *max));
+    too_long.map_or(Ok(()), |(at, _, max)| Err(Problem::invalid(*at, format!("more than {max} bytes"))))
+}
+
+fn answer(view: &JobView) -> ApiResult<Response> {
+    let status = if view.state == JobState::Running { StatusCode::ACCEPTED } else { StatusCode::OK };
+    json(status, view)
+}
+
+/// Search stored events
+///
+/// If the result is ready in time, the response is 200 with the result. Otherwise it is 202 with a job, from which the
+/// result can be read later.
+#[utoipa::path(post, path = "/v1/events/search", tag = "events", security(("session" = [])),
+    request_body = EventSearch, responses((status = 200, body = JobView), (status = 202, body = JobView)))]
+async fn search_events(topic: State<Search>, who: Who, _: NoQuery, request: Json<EventSearch>) -> ApiResult<Response> {
+    let request = request.value;
+    let texts = [("query", request.query.as_ref(), QUERY_BYTES_MAX), ("sql", request.sql.as_ref(), QUERY_BYTES_MAX)];
+    check(request.tenant.as_ref(), &texts)?;
+    if request.query.is_some() == request.sql.is_some() {
+        return Err(Problem::invalid("query", "either query or sql"));
+    }
+    if request.interval_ms.is_some_and(|interval_ms| interval_ms == 0 || request.sql.is_some()) {
+        return Err(Problem::invalid("interval_ms", "at least 1, and only with query"));
+    }
+    answer(&topic.search_events(&who.caller, &who.session, request).await?)
+}
+
+/// Run detection rules over stored events
+#[utoipa::path(post, path = "/v1/events/hunt", tag = "events", security(("session" = [])),
+    request_body = EventHunt, responses((status = 200, body = JobView), (status = 202, body = JobView)))]
+async fn hunt_events(topic: State<Search>, who: Who, _: NoQuery, request: Json<EventHunt>) -> ApiResult<Response> {
+    let request = request.value;
+    check(request.tenant.as_ref(), &[("rules", request.rules.as_ref(), RULES_BYTES_MAX)])?;
+    if request.only.len() > ONLY_MAX {
+        return Err(Problem::invalid("only", format!("more than {ONLY_MAX} rules")));
+    }
+    let pipelines = &request.pipelines;
+    if pipelines.len() > PIPELINES_MAX || pipelines.iter().map(String::len).sum::<usize>() > RULES_BYTES_MAX {
+        let detail = format!("more than {PIPELINES_MAX} pipelines, or {RULES_BYTES_MAX} bytes of them");
+        return Err(Problem::invalid("pipelines", detail));
+    }
+    if request.rules.is_none() && !pipelines.is_empty() {
+        return Err(Problem::invalid("pipelines", "pipelines apply only to rules sent with the request"));
+    }
+    answer(&topic.hunt_events(&who.caller, &who.session, request).await?)
+}
+
+/// List searches and hunts that are running or ended within the last hour
+#[utoipa::path(get, path = "/v1/events/jobs", tag = "events", security(("session" = [])),
+    responses((status = 200, body = JobList)))]
+async fn event_jobs(topic: State<Search>, who: Who, _: NoQuery) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.event_jobs(&who.caller, &who.session).await?)
+}
+
+/// The parameters of a read of a job's rows.
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct JobQuery {
+    /// The number of rows to skip: the `next` of the previous page.
+    #[serde(default, deserialize_with = "api::number::some_whole")]
+    after: Option<usize>,
+    /// The highest number of rows to return: 1 to 1000, default 1000.
+    #[serde(default, deserialize_with = "api::number::some_whole")]
+    #[param(minimum = 1, maximum = 1000)]
+    limit: Option<usize>,
+}
+
+fn id(text: &str) -> Result<u128, Problem> {
+    let known = (text.len() == 32).then(|| u128::from_str_radix(text, 16).ok()).flatten();
+    known.ok_or(Problem::not_found("job"))
+}
+
+/// Get the progress and the results of a search or hunt
+#[utoipa::path(get, path = "/v1/events/jobs/{id}", tag = "events", security(("session" = [])),
+    params(JobDoc, JobQuery), responses((status = 200, body = JobView)))]
+async fn event_job(
+    topic: State<Search>,
+    who: Who,
+    Path(text): Path<String>,
+    Query(query): Query<JobQuery>,
+) -> ApiResult<Response> {
+    let limit = query.limit.unwrap_or(PAGE_ROWS_MAX);
+    if !(1..=PAGE_ROWS_MAX).contains(&limit) {
+        return Err(Problem::invalid("limit", format!("1 to {PAGE_ROWS_MAX}")));
+    }
+    let view = topic.event_job(&who.caller, &who.session, id(&text)?, query.after.unwrap_or(0), limit).await?;
+    json(StatusCode::OK, &view)
+}
+
+/// Cancel a search or hunt, or delete one that has ended
+#[utoipa::path(delete, path = "/v1/events/jobs/{id}", tag = "events", security(("session" = [])),
+    params(JobDoc), responses((status = 204)))]
+async fn cancel_event_job(topic: State<Search>, who: Who, Path(text): Path<String>, _: NoQuery) -> ApiResult<Response> {
+    topic.cancel_event_job(&who.caller, &who.session, id(&text)?).await?;
+    Ok(empty(StatusCode::NO_CONTENT))
+}
+
+/// Describe the event archive of the responding node
+#[utoipa::path(get, path = "/v1/events/archive", tag = "events", security(("session" = [])),
+    responses((status = 200, body = ArchiveView)))]
+async fn event_archive(topic: State<Search>, who: Who, _: NoQuery) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.event_archive(&who.caller, &who.session).await?)
+}

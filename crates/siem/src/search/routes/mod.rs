@@ -1,0 +1,13 @@
+//! The routes for searches, hunts and saved searches.
+
+mod jobs;
+mod saved;
+
+use super::Search;
+use std::sync::Arc;
+use utoipa_axum::router::OpenApiRouter;
+
+/// Returns all routes of the topic.
+pub fn router() -> OpenApiRouter<Arc<Search>> {
+    jobs::router().merge(saved::router())
+}

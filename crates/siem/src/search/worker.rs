@@ -1,0 +1,75 @@
+//! A node's archive with its settings.
+
+use crate::config::ArchiveConfig;
+use crate::rules::source::RuleSource;
+use archive::job::Jobs;
+use archive::retain::{Hold, Policy};
+use archive::{Archive, Span};
+use model::Tenant;
+use replica::Node;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+use store::retention::erasure::task::is_erased;
+use tokio::sync::Semaphore;
+
+/// A node's archive, its settings and the searches in it.
+pub struct ArchiveWorker {
+    /// The stored events.
+    pub archive: Arc<Archive>,
+    /// The running searches and hunts.
+    pub jobs: Jobs,
+    /// Acquired while a search program is started. A query is being parsed then and does not count as a job yet.
+    pub starts: Semaphore,
+    /// The settings, such as the retention times.
+    pub config: ArchiveConfig,
+    /// The source of the node's own rules, for hunts.
+    pub rules: Option<RuleSource>,
+    /// Whether the archive is new and may still be copied from another node.
+    pub is_awaited: Arc<AtomicBool>,
+}
+
+impl ArchiveWorker {
+    /// Returns the retention policy for the current tenants.
+    pub fn policy(&self, node: &Node) -> Policy {
+        let days = |class: u8| self.config.retention_days[usize::from(class.min(3))];
+        let control = node.control();
+        let kept = |tenant: &Tenant| if is_erased(node, tenant.id) { 0 } else { days(tenant.continuity_class) };
+        let tenants = control.tenants.values().map(|tenant| (tenant.name.as_str().into(), kept(tenant)));
+        let hold = |hold: &crate::config::LegalHold| {
+            let span = hold.span().unwrap_or(Span::ALL);
+            Hold { tenant: hold.tenant.as_str().into(), span }
+        };
+        let held = control.retention.holds.keys().filter_map(|tenant| node.tenant_name(*tenant));
+        let held = held.map(|tenant| Hold { tenant: tenant.into(), span: Span::ALL });
+        Policy {
+            days: days(0),
+            tenants: tenants.collect(),
+            holds: self.config.holds.iter().map(hold).chain(held).collect(),
+            size_bytes_max: self.config.max_bytes,
+        }
+    }
+
+    /// Returns a note for the result of a search if the archive may lack events of its span.
+    pub(crate) fn gap_in(&self, span: Span) -> Option<String> {
+        if self.is_awaited.load(Ordering::Acquire) {
+            return Some("events are missing: this node is still copying its archive; use another node".into());
+        }
+        let since_ms = self.archive.complete_since_ms();
+        let time = jiff::Timestamp::from_millisecond(since_ms.cast_signed()).unwrap_or(jiff::Timestamp::MAX);
+        (span.from_ms < since_ms)
+            .then(|| format!("events that were received before {time:.3} may be missing on this node"))
+    }
+}
+
+/// The pause after a disk error.
+pub(super) const RETRY: Duration = Duration::from_secs(5);
+
+/// Runs work in the background. Returns `None` if it panicked.
+pub(super) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
+    let done = tokio::task::spawn_blocking(work).await.ok();
+    if done.is_none() {
+        tracing::error!("work on the archive ended early");
+    }
+    done
+}

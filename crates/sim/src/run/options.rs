@@ -1,0 +1,87 @@
+//! The options and the report of a run.
+
+use crate::nemesis::Nemesis;
+use crate::plant::Plant;
+use crate::random::Random;
+use crate::trace::Verbosity;
+use reference::{Feature, Swarm};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// The time that the cluster has to recover after everything is repaired.
+pub const HEAL_WITHIN: Duration = Duration::from_secs(30);
+
+/// The clients of a run, which decide what can be checked.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Load {
+    /// The workload of the reference model.
+    #[default]
+    Model,
+    /// Requests and events, whose entries in change logs, audit logs and the event log are counted.
+    Logs,
+    /// The same with many more events. This many nodes that hold leases are killed, and no other faults occur.
+    Hunt(u64),
+}
+
+/// The options of a run.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Options {
+    /// The seed, which determines the whole run.
+    pub seed: u64,
+    /// The clients.
+    pub load: Load,
+    /// The bug to plant.
+    pub plant: Option<Plant>,
+    /// The amount of output.
+    pub verbosity: Verbosity,
+}
+
+impl Options {
+    /// Returns the faults of the run.
+    pub fn nemesis(&self) -> Nemesis {
+        match self.load {
+            Load::Model => Nemesis::new(self.seed),
+            Load::Logs => Nemesis::new(self.seed).keeping_disks(),
+            Load::Hunt(_) => Nemesis::hunter(self.seed),
+        }
+    }
+
+    /// Returns the features of the run. The search for a planted bug saves the time for backups unless it needs them.
+    pub fn swarm(&self) -> Swarm {
+        let swarm = Swarm::new(self.seed);
+        if self.plant.is_none_or(Plant::needs_backups) { swarm } else { swarm.without(Feature::Backups) }
+    }
+
+    /// Returns the time for which faults occur.
+    pub(super) fn duration(&self) -> Duration {
+        Random::new(self.seed, 0x1e46).millis(8_000, 20_000)
+    }
+}
+
+/// The result of a run.
+#[derive(Clone, Debug, Default)]
+pub struct Report {
+    pub seed: u64,
+    /// The violated invariants, each after the name of its check and a colon; empty if the run is good.
+    pub findings: Vec<String>,
+    /// The hash of everything that happened.
+    pub trace: String,
+    /// The number of events in the hash.
+    pub events: u64,
+    /// The number of operations of clients.
+    pub operations: u64,
+    /// The number of acknowledged operations.
+    pub acknowledged: u64,
+    /// The routes of the model's workload on which a request succeeded.
+    pub routes: BTreeSet<reference::Route>,
+    /// The number of crashes of nodes.
+    pub kills: u64,
+    /// The number of alerts that were raised.
+    pub alerts: usize,
+    /// The titles of the alerts' rules.
+    pub rules: BTreeSet<String>,
+    /// The virtual duration, in milliseconds.
+    pub virtual_ms: u64,
+    /// The newest lines for a reader.
+    pub lines: Vec<String>,
+}

@@ -1,0 +1,63 @@
+//! Requests for copies of tables.
+
+use super::Catalog;
+use api::ApiResult;
+use api::problem::Problem;
+use api::types::{Caller, NewCopy, TableCopy};
+use identity::{Action, Session};
+use machine::control::{ControlCommand, ControlOutcome};
+use model::schema::check_name;
+use model::{Table, TableId, Tenant};
+use replica::audit_log::record::described;
+use replica::problems::{failed_in_control, internal};
+
+impl Catalog {
+    /// Starts to copy a table. [`super::copy_task`] copies the records.
+    async fn begin_copy(
+        &self,
+        caller: &Caller,
+        session: &Session,
+        (tenant, table): (&str, &str),
+        request: NewCopy,
+    ) -> ApiResult<TableCopy> {
+        let owner = self.node.own_tenant(caller, session, tenant).await?;
+        let resource = format!("tenants/{tenant}/tables/{table}");
+        self.node.permit(caller, session, Action::TableManage, owner.id, &resource).await?;
+        self.node.require_upgraded()?;
+        check_name(&request.name).map_err(|error| Problem::invalid("name", error.to_string()))?;
+        let from = owner.table(table).ok_or(Problem::not_found("table"))?.id;
+        let draft = self.node.draft(caller, session, audit::Action::TableCopy);
+        let draft = described(draft, resource, &serde_json::json!({"name": request.name}));
+        let command = ControlCommand::CopyTable { tenant: owner.id, from, name: request.name, draft };
+        match self.node.propose_control(&command).await.map_err(failed_in_control)? {
+            ControlOutcome::Table(copy) => self.copy_view(&owner, &copy, from),
+            ControlOutcome::Exists => Err(Problem::conflict("a table with this name already exists")),
+            ControlOutcome::Missing => Err(Problem::not_found("table")),
+            ControlOutcome::Invalid(reason) => Err(Problem::conflict(reason)),
+            other => Err(internal("a copy had an unexpected result", &format!("{other:?}"))),
+        }
+    }
+
+    pub(super) fn copy_view(&self, owner: &Tenant, copy: &Table, from: TableId) -> ApiResult<TableCopy> {
+        let copying = self.node.data_of(owner.id).machine.copying(owner.id, from);
+        let copying = copying.map_err(|error| internal("a copy's progress cannot be read", &error))?;
+        let source = owner.tables.iter().find(|table| table.id == from);
+        Ok(TableCopy {
+            name: copy.name.clone(),
+            from: source.map(|table| table.name.clone()),
+            records: copying.filter(|copying| copying.to == copy.id).map(|copying| copying.count),
+        })
+    }
+
+    /// Begins a copy of a table under another name.
+    pub async fn copy_table(
+        &self,
+        caller: &Caller,
+        session: &Session,
+        tenant: &str,
+        table: &str,
+        request: NewCopy,
+    ) -> ApiResult<TableCopy> {
+        self.begin_copy(caller, session, (tenant, table), request).await
+    }
+}

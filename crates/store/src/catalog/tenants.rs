@@ -1,0 +1,147 @@
+//! Requests on tenants and their quotas.
+
+use super::Catalog;
+use api::ApiResult;
+use api::problem::Problem;
+use api::types::{Caller, NewTenant, Quota as QuotaView, TenantChanges, TenantList, TenantView};
+use identity::{Action, Session};
+use machine::control::{ControlCommand, ControlOutcome};
+use model::{Quota, Tenant, TenantId};
+use replica::Node;
+use replica::audit_log::record::described;
+use replica::problems::{failed_in_control, internal};
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+/// The highest continuity class, for tenants that can wait longest.
+const CONTINUITY_CLASS_MAX: u8 = 3;
+/// The range of requests in a second.
+const REQUESTS: RangeInclusive<u32> = 1..=1_000_000;
+/// The range of bytes in a second.
+const BYTES: RangeInclusive<u64> = 1_000..=1_000_000_000_000;
+
+impl Catalog {
+    pub async fn create_tenant(&self, caller: &Caller, session: &Session, request: NewTenant) -> ApiResult<TenantView> {
+        let resource = format!("tenants/{}", request.name);
+        self.node.permit(caller, session, Action::TenantManage, TenantId::PLATFORM, &resource).await?;
+        let allowed_regions = if request.allowed_regions.is_empty() {
+            self.node.cluster.regions.iter().map(|region| region.id).collect()
+        } else {
+            let region = |name: &String| self.node.cluster.region_named(name).map(|region| region.id);
+            let found: Option<Vec<_>> = request.allowed_regions.iter().map(region).collect();
+            let known =
+                || self.node.cluster.regions.iter().map(|region| region.name.as_str()).collect::<Vec<_>>().join(", ");
+            let found =
+                found.ok_or_else(|| Problem::invalid("allowed_regions", format!("the cluster has {}", known())))?;
+            // The first one is the home region, so that their order stays.
+            let mut named = BTreeSet::new();
+            found.into_iter().filter(|region| named.insert(*region)).collect()
+        };
+        if request.continuity_class > CONTINUITY_CLASS_MAX {
+            return Err(Problem::invalid("continuity_class", format!("0 to {CONTINUITY_CLASS_MAX}")));
+        }
+        if self
+            .node
+            .control()
+            .tenant_ids
+            .get(&request.name)
+            .is_some_and(|tenant| self.node.control().is_deleted(*tenant))
+        {
+            return Err(Problem::conflict("a tenant of this name was deleted, and the audit log still has the name"));
+        }
+        let values = serde_json::json!({"name": request.name, "allowed_regions": request.allowed_regions, "continuity_class": request.continuity_class});
+        let draft = described(self.node.draft(caller, session, audit::Action::TenantCreate), resource, &values);
+        let command = ControlCommand::CreateTenant {
+            name: request.name,
+            allowed_regions,
+            continuity_class: request.continuity_class,
+            draft,
+        };
+        match self.node.command(&command, "tenant").await? {
+            ControlOutcome::Tenant(tenant) => Ok(tenant_view(&self.node, &tenant)),
+            other => Err(internal("a tenant command had an unexpected result", &format!("{other:?}"))),
+        }
+    }
+
+    /// Lists the tenants that the session may see, by name.
+    pub async fn tenants(&self, caller: &Caller, session: &Session) -> ApiResult<TenantList> {
+        let capability = self.node.capability(session);
+        let control = self.node.control();
+        let seen = |tenant: &&Arc<Tenant>| {
+            !control.is_deleted(tenant.id) && capability.permits(Action::TenantRead, tenant.id).is_ok()
+        };
+        let mut tenants: Vec<_> =
+            control.tenants.values().filter(seen).map(|tenant| tenant_view(&self.node, tenant)).collect();
+        tenants.sort_by(|one, other| one.name.cmp(&other.name));
+        self.node.viewed(caller, session, "tenants").await?;
+        Ok(TenantList { tenants })
+    }
+
+    /// Returns one tenant.
+    pub async fn tenant(&self, caller: &Caller, session: &Session, name: &str) -> ApiResult<TenantView> {
+        let found = self.node.control().tenant(name).cloned();
+        let capability = self.node.capability(session);
+        match found.filter(|tenant| capability.permits(Action::TenantRead, tenant.id).is_ok()) {
+            Some(tenant) => {
+                self.node.viewed(caller, session, &format!("tenants/{}", tenant.name)).await?;
+                Ok(tenant_view(&self.node, &tenant))
+            }
+            None => {
+                let resource =
+                    format!("tenants/{}", name.chars().take(model::limit::NAME_BYTES_MAX).collect::<String>());
+                Err(self.node.deny(caller, session, resource, "no such tenant", Problem::not_found("tenant")).await)
+            }
+        }
+    }
+
+    /// Changes a tenant's settings.
+    pub async fn change_tenant(
+        &self,
+        caller: &Caller,
+        session: &Session,
+        name: &str,
+        changes: TenantChanges,
+    ) -> ApiResult<TenantView> {
+        let resource = format!("tenants/{name}");
+        self.node.permit(caller, session, Action::TenantManage, TenantId::PLATFORM, &resource).await?;
+        let found = self.node.control().tenant(name).filter(|tenant| tenant.id != TenantId::PLATFORM).cloned();
+        let tenant = found.ok_or(Problem::not_found("tenant"))?;
+        let Some(wanted) = changes.quota else { return Ok(tenant_view(&self.node, &tenant)) };
+        let within = |name: &str, is_within: bool, least: u64, most: u64| match is_within {
+            true => Ok(()),
+            false => Err(Problem::invalid(format!("quota.{name}"), format!("{least} to {most}, or none"))),
+        };
+        let QuotaView { requests_per_second, bytes_per_second } = wanted;
+        let is_within = requests_per_second.is_none_or(|requests| REQUESTS.contains(&requests));
+        within("requests_per_second", is_within, u64::from(*REQUESTS.start()), u64::from(*REQUESTS.end()))?;
+        let is_within = bytes_per_second.is_none_or(|bytes| BYTES.contains(&bytes));
+        within("bytes_per_second", is_within, *BYTES.start(), *BYTES.end())?;
+        self.node.require_upgraded()?;
+        let draft = self.node.draft(caller, session, audit::Action::TenantUpdate);
+        let draft = described(draft, resource, &serde_json::json!(changes));
+        let quota = Quota { requests_per_second, bytes_per_second };
+        let command = ControlCommand::SetQuota { tenant: tenant.id, quota, draft };
+        match self.node.propose_control(&command).await.map_err(failed_in_control)? {
+            ControlOutcome::Tenant(tenant) => Ok(tenant_view(&self.node, &tenant)),
+            ControlOutcome::Missing => Err(Problem::not_found("tenant")),
+            other => Err(internal("a quota command had an unexpected result", &format!("{other:?}"))),
+        }
+    }
+}
+
+pub(crate) fn tenant_view(node: &Node, tenant: &Tenant) -> TenantView {
+    TenantView {
+        id: tenant.id.get(),
+        name: tenant.name.clone(),
+        allowed_regions: tenant.allowed_regions.iter().map(|region| node.region_name(*region)).collect(),
+        continuity_class: tenant.continuity_class,
+        quota: view(node.control().quotas.get(&tenant.id).copied().unwrap_or_default()),
+    }
+}
+
+/// Returns a quota as the API shows it.
+fn view(quota: Quota) -> QuotaView {
+    let Quota { requests_per_second, bytes_per_second } = quota;
+    QuotaView { requests_per_second, bytes_per_second }
+}

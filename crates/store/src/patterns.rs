@@ -1,0 +1,55 @@
+//! A cache of the compiled patterns that fields must match.
+
+use parking_lot::Mutex;
+use regex::Regex;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The number of patterns that are kept ready. If there are more, all are read again.
+const PATTERNS_MAX: usize = 1024;
+/// The size limit of a pattern that is ready, in bytes.
+const PATTERN_BYTES_MAX: usize = 1024 * 1024;
+
+/// The patterns of fields, ready to be used.
+#[derive(Default)]
+pub struct Patterns(Mutex<BTreeMap<String, Arc<Regex>>>);
+
+impl Patterns {
+    /// Returns whether a whole text matches, or the reason why the pattern cannot be read.
+    pub fn matches(&self, pattern: &str, text: &str) -> Result<bool, String> {
+        // All tenants share the lock, so no text is matched under it.
+        let known = self.0.lock().get(pattern).cloned();
+        if let Some(known) = known {
+            return Ok(known.is_match(text));
+        }
+        let whole = format!("^(?:{pattern})$");
+        let ready = regex::RegexBuilder::new(&whole).size_limit(PATTERN_BYTES_MAX).build().map_err(|error| {
+            // The last line of the message says what is wrong; those before it point into the pattern.
+            format!("the pattern cannot be read: {}", error.to_string().lines().last().unwrap_or_default().trim())
+        })?;
+        let is_match = ready.is_match(text);
+        let mut known = self.0.lock();
+        if known.len() >= PATTERNS_MAX {
+            known.clear();
+        }
+        known.insert(pattern.to_owned(), Arc::new(ready));
+        Ok(is_match)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pattern_matches_whole_texts_and_is_kept() {
+        let patterns = Patterns::default();
+        for _ in 0..2 {
+            assert_eq!(patterns.matches("[a-z]+|x1", "abc"), Ok(true));
+            assert_eq!(patterns.matches("[a-z]+|x1", "abc1"), Ok(false));
+        }
+        assert_eq!(patterns.0.lock().len(), 1);
+        assert!(patterns.matches("(", "").unwrap_err().contains("unclosed group"));
+        assert!(patterns.matches("(a{1000}){1000}", "").unwrap_err().contains("size limit"));
+    }
+}

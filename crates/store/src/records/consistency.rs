@@ -1,0 +1,105 @@
+//! Bounded waiting: for changes that a session has seen, and for the durability of writes in other regions.
+
+use super::Records;
+use super::cursor::TABLE_FOLLOWS;
+use api::ApiResult;
+use api::problem::{Missing, Problem};
+use api::types::{Caller, Durability, Durable};
+use identity::{Session, VectorToken};
+use model::{RegionId, Stamp, Tenant, TenantId, VersionVector};
+use replica::problems::{RETRY_AFTER, internal, starting};
+use replica::wait::{SEEN_WAIT, until};
+use std::time::Duration;
+
+/// The time that a write waits for other regions.
+const REMOTE_WAIT: Duration = Duration::from_secs(5);
+
+impl Records {
+    /// Returns a signed consistency token for a version vector.
+    pub fn sign(&self, tenant: TenantId, vector: VersionVector) -> ApiResult<String> {
+        let keys = self.node.session_keys().ok_or_else(starting)?;
+        let token = VectorToken { cluster: self.node.cluster.name.clone(), tenant, vector };
+        token.sign(&keys).map_err(|error| internal("a consistency token could not be made", &error))
+    }
+
+    /// Returns the version vector in a consistency token.
+    pub(super) fn seen_by(&self, tenant: TenantId, token: &str) -> ApiResult<VersionVector> {
+        let keys = self.node.session_keys().ok_or_else(starting)?;
+        let signed = token.split_once(TABLE_FOLLOWS).map_or(token, |(signed, _)| signed);
+        VectorToken::verify(signed, &keys, &self.node.cluster.name, tenant)
+            .map_err(|error| Problem::invalid("Holdfast-Session", error.to_string()))
+    }
+
+    /// Waits until this node has everything that the token has seen.
+    pub(super) async fn catch_up(&self, tenant: TenantId, token: Option<&str>) -> ApiResult<()> {
+        let Some(token) = token else { return Ok(()) };
+        let wanted = self.seen_by(tenant, token)?;
+        if self.node.has_seen(tenant, &wanted, SEEN_WAIT).await {
+            return Ok(());
+        }
+        Err(Problem::Behind { missing: self.missing(tenant, &wanted), retry_after: RETRY_AFTER })
+    }
+
+    /// Does the same for a write that was made for this session and these tables. If they have changed during the wait,
+    /// it is answered as if it had not waited, and the client sends it again.
+    pub(super) async fn catch_up_to_write(
+        &self,
+        caller: &Caller,
+        session: &Session,
+        tenant: &Tenant,
+        token: Option<&str>,
+    ) -> ApiResult<()> {
+        let Some(token) = token else { return Ok(()) };
+        let missing = self.missing(tenant.id, &self.seen_by(tenant.id, token)?);
+        if missing.is_empty() {
+            return Ok(());
+        }
+        Box::pin(self.catch_up(tenant.id, Some(token))).await?;
+        let is_same = Box::pin(self.node.verified(caller)).await?.account() == session.account()
+            && self.node.control().tenants.get(&tenant.id).is_some_and(|now| now.tables == tenant.tables);
+        if is_same { Ok(()) } else { Err(Problem::Behind { missing, retry_after: RETRY_AFTER }) }
+    }
+
+    /// Returns those of some changes that this node lacks.
+    fn missing(&self, tenant: TenantId, wanted: &VersionVector) -> Vec<Missing> {
+        let known = self.node.data_of(tenant).machine.vector(self.node.cluster.partition(tenant));
+        wanted
+            .iter()
+            .filter(|(origin, sequence)| known.get(*origin) < *sequence)
+            .map(|(origin, wanted)| Missing { origin: origin.to_string(), wanted, known: known.get(origin) })
+            .collect()
+    }
+
+    /// Refuses a durability that can never be reached, before anything is written.
+    pub(super) fn check_durability(&self, tenant: &Tenant, durability: Durability) -> ApiResult<()> {
+        let others = self.node.other_regions(tenant).len();
+        match durability {
+            Durability::Remote(count) if usize::from(count) > others => Err(Problem::invalid(
+                "Holdfast-Durability",
+                format!("remote:{count}, but this tenant's data may be in {others} other regions only"),
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// Waits until the requested number of other regions has made a change durable.
+    pub(super) async fn durable(&self, tenant: &Tenant, stamp: Stamp, durability: Durability) -> Durable {
+        let Durability::Remote(count) = durability else { return Durable::AsAsked };
+        let machine = &self.node.data_of(tenant.id).machine;
+        let partition = self.node.cluster.partition(tenant.id);
+        // The change may have been made in another region than this one.
+        let others = || tenant.allowed_regions.iter().copied().filter(|region| *region != stamp.origin.region);
+        let reached = until(machine, REMOTE_WAIT, || {
+            let progress = machine.progress();
+            let has = |region: &RegionId| {
+                if *region == self.node.region.id {
+                    return machine.vector(partition).get(stamp.origin) >= stamp.sequence;
+                }
+                let vector = progress.get(region).and_then(|partitions| partitions.get(&partition));
+                vector.is_some_and(|vector| vector.get(stamp.origin) >= stamp.sequence)
+            };
+            others().filter(has).count() >= usize::from(count)
+        });
+        if reached.await { Durable::AsAsked } else { Durable::Locally }
+    }
+}

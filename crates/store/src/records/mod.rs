@@ -1,0 +1,33 @@
+//! Records: reads, writes, transactions, queries, versions and change feeds.
+
+mod change;
+mod consistency;
+mod cursor;
+mod duplicates;
+mod etag;
+mod feed;
+mod filter;
+mod find;
+mod history;
+mod read;
+mod recheck;
+mod replay;
+pub mod routes;
+mod write;
+
+use crate::patterns::Patterns;
+use replica::Node;
+use std::sync::Arc;
+
+/// The handlers of requests for records.
+pub struct Records {
+    node: Arc<Node>,
+    patterns: Patterns,
+}
+
+impl Records {
+    /// Creates the topic on a node.
+    pub fn new(node: Arc<Node>) -> Self {
+        Self { node, patterns: Default::default() }
+    }
+}

@@ -1,0 +1,460 @@
+//! Reads: records, ranges of keys, conflicts, and the durability of writes.
+
+use super::cursor::{Basis, Position, bind, entry_of, foreign, unbind};
+use super::find::{by_index, named};
+use super::recheck::Reading;
+use super::{Records, etag};
+use crate::replication::home::{self, abroad};
+use api::ApiResult;
+use api::problem::Problem;
+use api::types::{
+    Caller, ChangeList, ConflictList, ConflictView, DuplicateList, DurabilityView, Follow, KeyRange, Level, Page, Read,
+    ReadOptions, RecordAt, RecordCount, RecordPage, RecordView, ValueForm, VersionPage,
+};
+use identity::{Action, Session};
+use machine::Defect;
+use machine::command::{Command, Found, IndexRange, Outcome, Read as ReadCommand, Select};
+use machine::draft::AuditDraft;
+use machine::entry::Edition;
+use model::codec::{CodecError, decode, encode};
+use model::{Field, FieldId, Record, RegionId, Stamp, VersionVector};
+use replica::auth::authorize::Target;
+use replica::problems::{RETRY_AFTER, failed, internal};
+use replica::telemetry::trace;
+use replica::wait::reach;
+use replication::Conflict;
+use replication::evolve::seen;
+use std::borrow::Cow;
+use tracing::Instrument as _;
+
+impl Records {
+    /// Reads one record, or returns [`Problem::NotFound`](api::Problem::NotFound). The read is in the audit log
+    /// before this returns.
+    pub async fn get_record(
+        &self,
+        caller: &Caller,
+        session: &Session,
+        at: &RecordAt,
+        options: &ReadOptions,
+    ) -> ApiResult<Read<RecordView>> {
+        let span = trace::continued(tracing::debug_span!("read", node = %self.node.local.name), caller.trace);
+        let work = async {
+            let mut reading = Reading::begin(&self.node, caller, session, &at.tenant, &at.table).await?;
+            loop {
+                let answer = match options.at_ms {
+                    Some(at_ms) => Box::pin(self.record_at(&reading, &at.key, at_ms, options)).await,
+                    None => self.read_one(&reading, &at.key, options).await,
+                };
+                if reading.holds().await? {
+                    return answer;
+                }
+            }
+        };
+        work.instrument(span).await
+    }
+
+    /// Reads a range of keys in order. `range.limit` is within bounds; `range.after` comes from the unsealed page
+    /// token.
+    pub async fn query(
+        &self,
+        caller: &Caller,
+        session: &Session,
+        tenant: &str,
+        table: &str,
+        range: &KeyRange,
+        options: &ReadOptions,
+    ) -> ApiResult<Read<RecordPage>> {
+        let span = trace::continued(tracing::debug_span!("query", node = %self.node.local.name), caller.trace);
+        let work = async {
+            let mut reading = Reading::begin(&self.node, caller, session, tenant, table).await?;
+            loop {
+                let answer = self.read_page(&reading, range, options).await;
+                if reading.holds().await? {
+                    return answer;
+                }
+            }
+        };
+        work.instrument(span).await
+    }
+
+    /// Counts the records that `range.filter` describes.
+    pub async fn count(
+        &self,
+        caller: &Caller,
+        session: &Session,
+        tenant: &str,
+        table: &str,
+        range: &KeyRange,
+        options: &ReadOptions,
+    ) -> ApiResult<Read<RecordCount>> {
+        let mut reading = Reading::begin(&self.node, caller, session, tenant, table).await?;
+        loop {
+            let answer = self.count_records(&reading, range, options).await;
+            if reading.holds().await? {
+                return answer;
+            }
+        }
+    }
+
+    /// Lists the versions of a record, newest first. `page.after` is the `next` of the previous page.
+    pub async fn versions(
+        &self,
+        caller: &Caller,
+        session: &Session,
+        at: &RecordAt,
+        page: &Page,
+        options: &ReadOptions,
+    ) -> ApiResult<Read<VersionPage>> {
+        let mut reading = Reading::begin(&self.node, caller, session, &at.tenant, &at.table).await?;
+        loop {
+            let answer = self.record_versions(&reading, &at.key, page, options).await;
+            if reading.holds().await? {
+                return answer;
+            }
+        }
+    }
+
+    /// Lists records that have the same values in these fields. `page.after` is the `next` of the previous page.
+    pub async fn duplicates(
+        &self,
+        caller: &Caller,
+        session: &Session,
+        tenant: &str,
+        table: &str,
+        fields: &[String],
+        page: &Page,
+    ) -> ApiResult<DuplicateList> {
+        let mut reading = Reading::begin(&self.node, caller, session, tenant, table).await?;
+        loop {
+            let answer = self.list_duplicates(&reading, fields, page).await;
+            if reading.holds().await? {
+                return answer;
+            }
+        }
+    }
+
+    /// Returns the changes of a table that the consistency token (`read.token`) has not seen; without a token, none and
+    /// a token for those to come.
+    pub async fn changes(
+        &self,
+        caller: &Caller,
+        session: &Session,
+        tenant: &str,
+        table: &str,
+        follow: &Follow,
+        options: &ReadOptions,
+    ) -> ApiResult<Read<ChangeList>> {
+        self.follow(Reading::begin(&self.node, caller, session, tenant, table).await?, follow, options).await
+    }
+
+    /// Lists concurrent overwrites with the values that lost, newest first. `page.after` is the `next` of the previous
+    /// page.
+    pub async fn conflicts(
+        &self,
+        caller: &Caller,
+        session: &Session,
+        tenant: &str,
+        page: &Page,
+        values: ValueForm,
+    ) -> ApiResult<ConflictList> {
+        let tenant = self.node.own_tenant(caller, session, tenant).await?;
+        let bases = [Basis::region(&self.node)];
+        let after = page.after.as_deref().map(|bound| unbind(&bases, bound)).transpose()?;
+        let after = after.map(hex::decode).transpose().map_err(|_| foreign())?;
+        let machine = &self.node.data_of(tenant.id).machine;
+        let (rows, more) = machine
+            .conflicts(tenant.id, after.as_deref(), page.limit)
+            .map_err(|error| internal("the conflict list cannot be read", &error))?;
+        let next = rows.last().filter(|_| more).map(|(id, _)| bind(&bases, &hex::encode(id)));
+        let capability = self.node.capability(session);
+        let conflicts: Vec<ConflictView> = rows
+            .iter()
+            .filter(|(_, conflict)| {
+                let mask = capability.allows(Action::RecordRead, conflict.table);
+                let erased =
+                    self.node.control().erased_until(self.node.region.id, tenant.id, conflict.table, &conflict.key);
+                mask.is_ok_and(|mask| mask.allows(self.field_of(&tenant, conflict)))
+                    && erased.is_none_or(|until| conflict.loser.stamp.hlc > until)
+            })
+            .map(|(_, conflict)| self.conflict_view(&tenant, conflict, values))
+            .collect();
+        let resource = Some(format!("tenants/{}/conflicts", tenant.name));
+        let fields = conflicts.iter().map(|conflict| format!("{}/{}", conflict.table, conflict.key)).collect();
+        self.node
+            .record(
+                tenant.id,
+                AuditDraft { resource, fields, ..self.node.draft(caller, session, audit::Action::RecordView) },
+            )
+            .await?;
+        Ok(ConflictList { conflicts, next })
+    }
+
+    /// Returns which other regions have made the writes of a consistency token (from `Holdfast-Session`) durable.
+    pub async fn durability(
+        &self,
+        caller: &Caller,
+        session: &Session,
+        tenant: &str,
+        token: &str,
+    ) -> ApiResult<DurabilityView> {
+        let tenant = self.node.own_tenant(caller, session, tenant).await?;
+        let seen = self.seen_by(tenant.id, token)?;
+        let progress = self.node.data_of(tenant.id).machine.progress();
+        let partition = self.node.cluster.partition(tenant.id);
+        let (durable, pending) = self.node.other_regions(&tenant).into_iter().partition::<Vec<_>, _>(|region| {
+            let vector = progress.get(region).and_then(|partitions| partitions.get(&partition));
+            vector.is_some_and(|vector| vector.covers(&seen))
+        });
+        let names =
+            |regions: Vec<model::RegionId>| regions.into_iter().map(|region| self.node.region_name(region)).collect();
+        Ok(DurabilityView { durable_in: names(durable), pending_in: names(pending) })
+    }
+
+    pub(super) fn read_entry(
+        &self,
+        caller: &Caller,
+        session: &Session,
+        action: audit::Action,
+        resource: String,
+        wanted: &[Field],
+    ) -> AuditDraft {
+        let fields = wanted.iter().map(|field| field.name.clone()).collect();
+        AuditDraft { resource: Some(resource), fields, ..self.node.draft(caller, session, action) }
+    }
+
+    async fn read_one(&self, reading: &Reading<'_>, key: &str, options: &ReadOptions) -> ApiResult<Read<RecordView>> {
+        let Reading { caller, session, target, .. } = reading;
+        let wanted = wanted(target, options)?;
+        let draft = self.read_entry(caller, session, audit::Action::RecordView, target.resource(key), &wanted);
+        let found = self.find(target, Select::Key(key.to_owned()), options, draft).await?;
+        if found.records.iter().any(|(_, record)| reading.lacks_field_of(record)) {
+            Box::pin(reading.wait_for_description()).await;
+        }
+        let view = found.records.iter().find_map(|(key, record)| view(target, &wanted, options.values, key, record));
+        let value = view.ok_or(Problem::not_found("record"))?;
+        Ok(Read { value, token: self.sign(target.tenant.id, found.vector)? })
+    }
+
+    async fn read_page(
+        &self,
+        reading: &Reading<'_>,
+        range: &KeyRange,
+        options: &ReadOptions,
+    ) -> ApiResult<Read<RecordPage>> {
+        let Reading { caller, session, target, .. } = reading;
+        let bases =
+            [Basis::table(target), named(target, range.filter.iter().map(|one| &one.field).chain(&range.order))];
+        let after = range.after.as_deref().map(|bound| unbind(&bases, bound)).transpose()?;
+        let wanted = wanted(target, options)?;
+        let resource = format!("{}*", target.resource(range.prefix.as_deref().unwrap_or("")));
+        let draft = self.read_entry(caller, session, audit::Action::RecordQuery, resource, &wanted);
+        let select = self.select(target, range, after)?;
+        let index = if let Select::Index(range) = &select { format!("{} ", range.index) } else { String::new() };
+        let found = self.find(target, select, options, draft).await?;
+        if found.records.iter().any(|(_, record)| reading.lacks_field_of(record)) {
+            Box::pin(reading.wait_for_description()).await;
+        }
+        let view = |(key, record): &(String, Record)| view(target, &wanted, options.values, key, record);
+        let records = found.records.iter().filter_map(view).collect();
+        let value = RecordPage { records, more: found.more.map(|last| bind(&bases, &(index + &last))) };
+        Ok(Read { value, token: self.sign_position(target, Position { seen: found.vector, begun: None })? })
+    }
+
+    /// Returns the selection of a list after a place: a range of keys, or of an index.
+    fn select(&self, target: &Target, range: &KeyRange, after: Option<&str>) -> ApiResult<Select> {
+        if range.filter.is_empty() && range.order.is_none() {
+            return Ok(select(range, after));
+        }
+        let machine = &self.node.data_of(target.tenant.id).machine;
+        let indexes = machine.indexes(target.tenant.id, target.table.id);
+        let indexes = indexes.map_err(|error| internal("the indexes cannot be read", &error))?;
+        let (kept, after) = after.map(entry_of).transpose()?.unzip();
+        let kept = kept.filter(|_| !machine.has(Defect::IndexRechosen));
+        Ok(Select::Index(IndexRange { after, ..by_index(target, &indexes, range, kept)? }))
+    }
+
+    /// Reads with the requested consistency level. The read is on record when this returns.
+    ///
+    /// The rare ways are boxed, which keeps the future of every read small.
+    async fn find(
+        &self,
+        target: &Target,
+        select: Select,
+        options: &ReadOptions,
+        draft: AuditDraft,
+    ) -> ApiResult<Found> {
+        let (tenant, table) = (target.tenant.id, target.table.id);
+        let home = home::of(&self.node, &target.tenant);
+        if options.level == Level::Home && home != self.node.region.id {
+            let seen = options.token.as_deref().map(|token| self.seen_by(tenant, token)).transpose()?;
+            let read = ReadCommand { tenant, table, select, draft };
+            return Box::pin(self.find_in(home, read, seen.unwrap_or_default())).await;
+        }
+        self.catch_up(tenant, options.token.as_deref()).await?;
+        let (data, has_views) = (self.node.data_of(tenant), self.node.edition() >= Edition::Second);
+        if matches!(options.level, Level::Linearizable | Level::Home) {
+            match if has_views { data.group.read_index().await } else { None } {
+                Some(index) => reach(data, index).await?,
+                None => {
+                    let read = ReadCommand { tenant, table, select: select.clone(), draft: draft.clone() };
+                    if let Some(found) = Box::pin(self.find_in_order(read)).await? {
+                        return Ok(found);
+                    }
+                }
+            }
+        }
+        let found = data.machine.read_local(tenant, table, &select);
+        let found = found.map_err(|error| match error.kind() {
+            std::io::ErrorKind::NotFound => Problem::conflict("the required index has just been dropped"),
+            _ => internal("a local read failed", &error),
+        })?;
+        let draft = completed(draft, target, &select, &found);
+        if has_views {
+            self.node.record_read(tenant, table, draft).await?;
+        } else {
+            self.node.record(tenant, draft).await?;
+        }
+        Ok(found)
+    }
+
+    /// Reads in another region.
+    async fn find_in(&self, region: RegionId, read: ReadCommand, seen: VersionVector) -> ApiResult<Found> {
+        match home::ask(&self.node, region, Command::Read(read), seen).await {
+            Ok((_, Outcome::Records(found))) => Ok(found),
+            Ok((_, Outcome::Refused(_))) => Err(Problem::conflict("the index is not ready in the other region")),
+            Ok((_, Outcome::Crowded)) => Err(Problem::TooMany { retry_after: RETRY_AFTER }),
+            Ok((_, other)) => Err(internal("a read in another region had an unexpected result", &format!("{other:?}"))),
+            Err(error) => Err(abroad(error, &self.node.region_name(region))),
+        }
+    }
+
+    /// Reads through the log. Returns `None` if the result was too large for the entry or for the connection to the
+    /// leader. In that case this node has applied the entry, and its local state is recent enough to read.
+    async fn find_in_order(&self, read: ReadCommand) -> ApiResult<Option<Found>> {
+        let data = self.node.data_of(read.tenant);
+        let (tenant, command) = (read.tenant, encode(&Command::Read(read)));
+        let done = data.proposer.propose(tenant, command.into()).await.map_err(failed)?;
+        match decode(&done.result) {
+            Ok(Outcome::Records(found)) => Ok(Some(found)),
+            Ok(Outcome::Refused(_)) => Err(Problem::conflict("the required index has just been dropped")),
+            Ok(Outcome::Crowded) | Err(CodecError::Empty) => reach(data, done.index).await.map(|()| None),
+            other => Err(internal("a read had an unexpected result", &format!("{other:?}"))),
+        }
+    }
+
+    /// Returns the field of a conflict. If the merge rule was changed, records have its values under other ids too.
+    fn field_of(&self, tenant: &model::Tenant, conflict: &Conflict) -> FieldId {
+        let details = self.node.control().details(tenant.id, conflict.table).unwrap_or_default();
+        let has_place = |field: &model::Evolved| field.slots.iter().any(|place| place.id == conflict.field);
+        details.evolved.iter().find(|(_, field)| has_place(field)).map_or(conflict.field, |(id, _)| *id)
+    }
+
+    fn conflict_view(&self, tenant: &model::Tenant, conflict: &Conflict, values: ValueForm) -> ConflictView {
+        let table = tenant.tables.iter().find(|table| table.id == conflict.table);
+        let field =
+            table.and_then(|table| table.field_by_id(self.field_of(tenant, conflict))).map(|field| field.name.clone());
+        let json =
+            |side: &replication::Side| side.value.as_ref().map_or(serde_json::Value::Null, |value| values.write(value));
+        let region = |stamp: Stamp| self.node.region_name(stamp.origin.region);
+        ConflictView {
+            table: table.map_or_else(|| conflict.table.to_string(), |table| table.name.clone()),
+            key: conflict.key.clone(),
+            field,
+            lost: json(&conflict.loser),
+            won: json(&conflict.winner),
+            lost_region: region(conflict.loser.stamp),
+            won_region: region(conflict.winner.stamp),
+            lost_ms: conflict.loser.stamp.hlc.wall_ms(),
+            won_ms: conflict.winner.stamp.hlc.wall_ms(),
+        }
+    }
+}
+
+/// Adds to the draft of a read what it found.
+fn completed(mut draft: AuditDraft, target: &Target, select: &Select, found: &Found) -> AuditDraft {
+    let mut seen: Vec<String> =
+        found.records.iter().map(|(key, record)| format!("{key}@{}", record.version().hlc)).collect();
+    if let Select::Key(key) = select {
+        draft.refused = seen.is_empty().then(|| "not found".to_owned());
+        if target.details.as_ref().is_some_and(|details| details.combines_reads) {
+            // Only the list tells such reads apart, which lets them share an entry.
+            seen.resize_with(1, || format!("{key}@none"));
+            (draft.action, draft.resource) = (audit::Action::RecordQuery, Some(target.resource("*")));
+            draft.request_id = None;
+        }
+    }
+    AuditDraft { values: Some((None, serde_json::to_string(&seen).ok())), ..draft }
+}
+
+/// Returns the requested fields, or all that the session may see.
+pub(super) fn wanted<'a>(target: &'a Target, options: &ReadOptions) -> ApiResult<Cow<'a, [Field]>> {
+    let Some(names) = &options.fields else { return Ok(Cow::Borrowed(&target.table.fields)) };
+    let field = |name: &String| {
+        target.table.field(name).cloned().ok_or_else(|| Problem::invalid("fields", format!("no field '{name}'")))
+    };
+    names.iter().map(field).collect()
+}
+
+/// Converts a record to the view of the session, or returns `None` if the session may see nothing of it.
+pub(super) fn view(
+    target: &Target,
+    wanted: &[Field],
+    values: ValueForm,
+    key: &str,
+    record: &Record,
+) -> Option<RecordView> {
+    let record = seen(record, target.evolved());
+    let known = target.mask.record(&record);
+    if !known.exists() {
+        return None;
+    }
+    let name = |id: FieldId| wanted.iter().find(|field| field.id == id).map(|field| &field.name);
+    let fields = known
+        .visible()
+        .filter_map(|(id, state)| Some((name(id)?, state.value())))
+        .filter(|(_, value)| !value.is_absent())
+        .map(|(name, value)| (name.clone(), values.write(&value)))
+        .collect();
+    let version = known.version();
+    Some(RecordView { key: key.to_owned(), etag: etag::of(version), updated_ms: version.hlc.wall_ms(), fields })
+}
+
+fn select(range: &KeyRange, after: Option<&str>) -> Select {
+    let prefix = range.prefix.as_deref().unwrap_or("");
+    let from = range.from.as_deref().unwrap_or("").max(prefix).to_owned();
+    let end = after_prefix(prefix);
+    let to = match (range.to.clone(), end) {
+        (Some(to), Some(end)) => Some(to.min(end)),
+        (to, end) => to.or(end),
+    };
+    Select::Range { from, to, after: after.map(str::to_owned), limit: u32::try_from(range.limit).unwrap_or(u32::MAX) }
+}
+
+/// Returns the end of the range of keys that begin with `prefix`.
+fn after_prefix(prefix: &str) -> Option<String> {
+    let mut characters: Vec<char> = prefix.chars().collect();
+    while let Some(last) = characters.pop() {
+        // Skip the surrogates, which are not characters.
+        let next = if last as u32 == 0xD7FF { Some('\u{E000}') } else { char::from_u32(last as u32 + 1) };
+        if let Some(next) = next {
+            characters.push(next);
+            return Some(characters.into_iter().collect());
+        }
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    proptest! {
+        #[test]
+        fn a_prefix_holds_exactly_the_keys_that_begin_with_it(prefix in "\\PC{1,6}", key in "\\PC{0,8}") {
+            let end = after_prefix(&prefix);
+            let inside = key.as_str() >= prefix.as_str() && end.as_ref().is_none_or(|end| key < *end);
+            prop_assert_eq!(inside, key.starts_with(&prefix));
+        }
+    }
+}

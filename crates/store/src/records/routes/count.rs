@@ -1,0 +1,56 @@
+//! The route that counts records.
+
+use super::records::read_options;
+use crate::records::{Records, filter};
+use api::ApiResult;
+use api::extract::{InTable, Query, State, Who};
+use api::headers::{ReadHead, ReadHeaderDoc, SESSION};
+use api::openapi::parameters::{TableDoc, TenantDoc};
+use api::problem::Problem;
+use api::response::{header, json};
+use api::types::{KeyRange, RecordCount};
+use axum::response::Response;
+use http::StatusCode;
+use serde::Deserialize;
+use std::sync::Arc;
+use utoipa::IntoParams;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+pub(super) fn router() -> OpenApiRouter<Arc<Records>> {
+    OpenApiRouter::new().routes(routes!(count_records))
+}
+
+/// The parameters of a count.
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct CountQuery {
+    /// Count only records that fulfil these conditions, as in a list of records. Needs an index.
+    #[param(min_length = 1, max_length = 4096, example = "city = \"Basel\"")]
+    filter: Option<String>,
+}
+
+/// Count the records of a table
+///
+/// The number is that of one moment, which the `Holdfast-Session` of the response names.
+#[utoipa::path(get, path = "/v1/tenants/{tenant}/tables/{table}/count", tag = "records",
+    security(("session" = [])),
+    params(TenantDoc, TableDoc, CountQuery, ReadHeaderDoc),
+    responses((status = 200, body = RecordCount, headers(("Holdfast-Session" = String)))))]
+async fn count_records(
+    topic: State<Records>,
+    who: Who,
+    at: InTable,
+    Query(query): Query<CountQuery>,
+    head: ReadHead,
+) -> ApiResult<Response> {
+    let filter = query.filter.as_deref().map(filter::parse).transpose();
+    let filter = filter.map_err(|message| Problem::invalid("filter", message))?.unwrap_or_default();
+    let options = read_options(None, None, None, head.token)?;
+    let range = KeyRange { filter, ..KeyRange::default() };
+    let read = topic.count(&who.caller, &who.session, &at.tenant, &at.table, &range, &options).await?;
+    let mut response = json(StatusCode::OK, &read.value)?;
+    response.headers_mut().insert(SESSION, header(&read.token)?);
+    Ok(response)
+}

@@ -1,0 +1,254 @@
+//! Routes for transactions on several records, for concurrent overwrites and for the durability of writes.
+
+use super::records::{check_patch, seen};
+use crate::records::Records;
+use api::ApiResult;
+use api::extract::{InTenant, Json, NoQuery, Query, State, Who, check_key, check_new_key};
+use api::headers::{ReadHead, SESSION, TokenHeaderDoc, WriteHeaderDoc, WriteHeaders};
+use api::list::{page, seal_next};
+use api::openapi::parameters::TenantDoc;
+use api::page::Seal;
+use api::problem::Problem;
+use api::response::{header, json};
+use api::types::{
+    Change, ConflictList, DurabilityView, Durable, Etag, Fields, Operation, OperationResult, Patch, Precondition,
+    ValueForm,
+};
+use axum::response::Response;
+use http::StatusCode;
+use model::limit::TRANSACTION_OPERATIONS_MAX;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use utoipa::{IntoParams, ToSchema};
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+pub(super) fn router() -> OpenApiRouter<Arc<Records>> {
+    OpenApiRouter::new().routes(routes!(transact)).routes(routes!(conflicts)).routes(routes!(durability))
+}
+
+/// Operations that are executed all or not at all.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(example = json!({"operations": [
+    {"op": "put", "table": "contacts", "key": "c-9", "fields": {"name": "Barbara"}},
+    {"op": "patch", "table": "contacts", "key": "c-1", "increment": {"visits": 1}, "if_match": "*"},
+]}))]
+pub(crate) struct Transaction {
+    /// 1 to 128 operations. All preconditions are checked against the state before the transaction.
+    #[schema(min_items = 1, max_items = 128)]
+    operations: Vec<OperationBody>,
+}
+
+/// An operation on one record.
+///
+/// `if_match` is `*` (the record exists) or an entity tag without quotes; `if_none_match` is `*` (the record does not
+/// exist).
+#[derive(Deserialize, ToSchema)]
+#[serde(tag = "op", rename_all = "snake_case", deny_unknown_fields)]
+pub(crate) enum OperationBody {
+    /// Replaces all fields of the record. Without `if_match` or `overwrite`, it only creates the record.
+    #[schema(title = "PutOperation")]
+    Put {
+        #[schema(pattern = "^[a-z][a-z0-9_-]{0,63}$")]
+        table: String,
+        #[schema(min_length = 1, max_length = 512)]
+        key: String,
+        #[schema(schema_with = api::openapi::schemas::fields)]
+        fields: Fields,
+        #[schema(pattern = r#"^(\*|[!#-~]{1,128})$"#)]
+        if_match: Option<String>,
+        #[schema(pattern = r"^\*$")]
+        if_none_match: Option<String>,
+        /// Whether to create or replace the record, whichever is needed.
+        #[serde(default)]
+        overwrite: bool,
+    },
+    /// Sets fields or increments counters.
+    #[schema(title = "PatchOperation")]
+    Patch {
+        #[schema(pattern = "^[a-z][a-z0-9_-]{0,63}$")]
+        table: String,
+        #[schema(min_length = 1, max_length = 512)]
+        key: String,
+        #[serde(default)]
+        #[schema(value_type = BTreeMap<String, Value>)]
+        set: Fields,
+        #[serde(default, deserialize_with = "api::number::wholes")]
+        increment: BTreeMap<String, i64>,
+        #[schema(pattern = r#"^(\*|[!#-~]{1,128})$"#)]
+        if_match: Option<String>,
+    },
+    /// Deletes the record.
+    #[schema(title = "DeleteOperation")]
+    Delete {
+        #[schema(pattern = "^[a-z][a-z0-9_-]{0,63}$")]
+        table: String,
+        #[schema(min_length = 1, max_length = 512)]
+        key: String,
+        #[schema(pattern = r#"^(\*|[!#-~]{1,128})$"#)]
+        if_match: Option<String>,
+    },
+    /// Checks the precondition and changes nothing.
+    #[schema(title = "CheckOperation")]
+    Check {
+        #[schema(pattern = "^[a-z][a-z0-9_-]{0,63}$")]
+        table: String,
+        #[schema(min_length = 1, max_length = 512)]
+        key: String,
+        #[schema(pattern = r#"^(\*|[!#-~]{1,128})$"#)]
+        if_match: Option<String>,
+        #[schema(pattern = r"^\*$")]
+        if_none_match: Option<String>,
+    },
+}
+
+/// The result of a transaction.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct TransactionView {
+    /// The result of each operation, in order.
+    results: Vec<OperationResult>,
+    /// The durability reached: `as_asked`, or `locally` if other regions did not confirm in time. In that case do not
+    /// repeat the transaction, but poll its durability.
+    durable: Durable,
+}
+
+fn precondition(at: &str, if_match: Option<String>, if_none_match: Option<String>) -> Result<Precondition, Problem> {
+    match (if_match.as_deref(), if_none_match.as_deref()) {
+        (None, None) => Ok(Precondition::Unstated),
+        (Some("*"), None) => Ok(Precondition::Exists),
+        (Some(tag), None) => match Etag::new(tag) {
+            Some(tag) => Ok(Precondition::Matches(vec![tag])),
+            None => Err(Problem::invalid(format!("{at}.if_match"), "'*' or an entity tag without quotes")),
+        },
+        (None, Some("*")) => Ok(Precondition::Absent),
+        (None, Some(_)) => Err(Problem::invalid(format!("{at}.if_none_match"), "only '*'")),
+        (Some(_), Some(_)) => Err(Problem::invalid(at, "specify either if_match or if_none_match")),
+    }
+}
+
+impl OperationBody {
+    fn read(self, index: usize) -> Result<Operation, Problem> {
+        let at = format!("operations[{index}]");
+        let (table, key, precondition, change) = match self {
+            Self::Put { table, key, fields, if_match, if_none_match, overwrite } => {
+                let precondition = match (precondition(&at, if_match, if_none_match)?, overwrite) {
+                    // No version is excluded, so that this holds for every record, and for one that does not exist.
+                    (Precondition::Unstated, true) => Precondition::Differs(Vec::new()),
+                    (_, true) => return Err(Problem::invalid(at, "a precondition and overwrite exclude each other")),
+                    (precondition, false) => precondition,
+                };
+                check_new_key(&format!("{at}.key"), &key, &precondition)?;
+                (table, key, precondition, Some(Change::Put(fields)))
+            }
+            Self::Patch { table, key, set, increment, if_match } => {
+                let patch = Patch { set, increment };
+                check_patch(&at, &patch)?;
+                (table, key, precondition(&at, if_match, None)?, Some(Change::Patch(patch)))
+            }
+            Self::Delete { table, key, if_match } => {
+                (table, key, precondition(&at, if_match, None)?, Some(Change::Delete))
+            }
+            Self::Check { table, key, if_match, if_none_match } => {
+                let precondition = precondition(&at, if_match, if_none_match)?;
+                if precondition == Precondition::Unstated {
+                    return Err(Problem::invalid(at, "a check needs if_match or if_none_match"));
+                }
+                (table, key, precondition, None)
+            }
+        };
+        model::schema::check_name(&table).map_err(|_| Problem::not_found("table"))?;
+        check_key(&format!("{at}.key"), &key)?;
+        Ok(Operation { table, key, precondition, change })
+    }
+}
+
+/// Change several records at once
+///
+/// The changes are made all or not at all, in this region and in every other.
+#[utoipa::path(post, path = "/v1/tenants/{tenant}/transactions", tag = "records", request_body = Transaction,
+    security(("session" = [])), params(TenantDoc, WriteHeaderDoc),
+    responses((status = 200, body = TransactionView),
+        (status = 202, description = "Durable in this region only, so far", body = TransactionView)))]
+async fn transact(
+    topic: State<Records>,
+    who: Who,
+    InTenant(tenant): InTenant,
+    _: NoQuery,
+    headers: WriteHeaders,
+    body: Json<Transaction>,
+) -> ApiResult<Response> {
+    let count = body.value.operations.len();
+    if !(1..=TRANSACTION_OPERATIONS_MAX).contains(&count) {
+        let message = format!("1 to {TRANSACTION_OPERATIONS_MAX} operations, not {count}");
+        return Err(Problem::invalid("operations", message));
+    }
+    let operations = body.value.operations.into_iter().enumerate().map(|(index, operation)| operation.read(index));
+    let operations = operations.collect::<Result<Vec<_>, _>>()?;
+    let options = headers.options("POST", &[&tenant, "transactions"], &Precondition::Unstated, &body.bytes);
+    let done = topic.transact(&who.caller, &who.session, &tenant, operations, &options).await?;
+    let status = match done.durable {
+        Durable::AsAsked => StatusCode::OK,
+        Durable::Locally => StatusCode::ACCEPTED,
+    };
+    let mut response = json(status, &TransactionView { results: done.results, durable: done.durable })?;
+    seen(&mut response, &tenant, done.durable, &done.token, done.replayed)?;
+    Ok(response)
+}
+
+/// The parameters of a list of concurrent overwrites.
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct ConflictQuery {
+    /// The format of values: `text` writes whole numbers as text, which no parser rounds, and times as RFC 3339.
+    /// Default `number`.
+    #[param(inline)]
+    values: Option<ValueForm>,
+    /// The highest number of overwrites to return: 1 to 500, default 100.
+    #[serde(default, deserialize_with = "api::number::some_whole")]
+    #[param(minimum = 1, maximum = 500)]
+    limit: Option<usize>,
+    /// The `next_page_token` of the previous page.
+    #[param(max_length = 4096)]
+    page_token: Option<String>,
+}
+
+/// List concurrent overwrites, newest first
+///
+/// If two regions write a field at the same time, one value wins. The value that lost is kept here.
+#[utoipa::path(get, path = "/v1/tenants/{tenant}/conflicts", tag = "records", security(("session" = [])),
+    params(TenantDoc, ConflictQuery), responses((status = 200, body = ConflictList)))]
+async fn conflicts(
+    topic: State<Records>,
+    who: Who,
+    InTenant(tenant): InTenant,
+    Query(query): Query<ConflictQuery>,
+) -> ApiResult<Response> {
+    let seal = Seal::new(topic.node.page_secret(), &who.session, "conflicts/2", &[Some(&tenant)]);
+    let page = page(&seal, query.limit, query.page_token.as_deref())?;
+    let values = query.values.unwrap_or_default();
+    let mut list = topic.conflicts(&who.caller, &who.session, &tenant, &page, values).await?;
+    seal_next(&seal, &mut list.next);
+    json(StatusCode::OK, &list)
+}
+
+/// Get the durability of writes in other regions
+///
+/// Send a write's consistency token as `Holdfast-Session`.
+#[utoipa::path(get, path = "/v1/tenants/{tenant}/durability", tag = "records", security(("session" = [])),
+    params(TenantDoc, TokenHeaderDoc), responses((status = 200, body = DurabilityView)))]
+async fn durability(
+    topic: State<Records>,
+    who: Who,
+    InTenant(tenant): InTenant,
+    _: NoQuery,
+    head: ReadHead,
+) -> ApiResult<Response> {
+    let token = head.token.ok_or_else(|| Problem::invalid("Holdfast-Session", "a write's consistency token"))?;
+    let view = topic.durability(&who.caller, &who.session, &tenant, &token).await?;
+    let mut response = json(StatusCode::OK, &view)?;
+    response.headers_mut().insert(SESSION, header(&token)?);
+    Ok(response)
+}

@@ -1,0 +1,47 @@
+//! The state of this node's links to other regions.
+
+use model::{GroupId, RegionId};
+use parking_lot::Mutex;
+use replication::inbox::State;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::OnceLock;
+
+/// The links of the groups that this node leads.
+#[derive(Default)]
+pub struct Links {
+    /// The task of each link updates its entry.
+    pub views: Mutex<BTreeMap<(GroupId, RegionId), LinkView>>,
+    /// The name of a region that has changes of this region which this region itself has lost.
+    pub forgotten: OnceLock<String>,
+}
+
+/// The state of a link, for relays, status and metrics.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LinkView {
+    /// The state of its inbox.
+    pub state: State,
+    /// Whether its stream is open.
+    pub connected: bool,
+    /// The number of the peer's changes that are missing here, once the peer has reported its versions.
+    pub behind: Option<u64>,
+    /// Whether this region has received everything that the peer had when it first connected.
+    pub has_caught_up: bool,
+    /// The time at which the link entered this state, in milliseconds since 1970.
+    pub since_ms: u64,
+    /// The incarnation of the peer. Nothing arrives from earlier ones any more. Other nodes are not told.
+    #[serde(skip)]
+    pub incarnation: u16,
+}
+
+/// Returns the name of a link's state in the API and in metrics.
+pub const fn link_state(state: State) -> &'static str {
+    match state {
+        State::Live => "live",
+        State::Lagging => "lagging",
+        State::NeedsSnapshot => "needs_snapshot",
+        State::Bootstrapping => "bootstrapping",
+        State::ClockQuarantine => "clock_quarantine",
+        State::Fenced => "fenced",
+    }
+}

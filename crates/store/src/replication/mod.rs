@@ -1,0 +1,12 @@
+//! Replication between regions. The leader of each group [pulls](pull) the changes of every other region, which
+//! [serves](serve) them from its change log, or from a [`snapshot`] once that is truncated.
+
+pub(crate) mod fence;
+pub mod home;
+mod inherit;
+pub mod links;
+pub mod pull;
+pub mod serve;
+mod share;
+pub mod silence;
+pub mod snapshot;

@@ -1,0 +1,279 @@
+//! Snapshot transfer between regions, for a region that lacks changes which were already purged from the change log:
+//! after a long outage, or after it lost all its disks.
+//!
+//! - The *receiver* is the leader of the partition's group in that region; the *source* is any node of another region.
+//! - A *piece* is a bounded part of the partition's state, with data of at most one tenant. A [`Cursor`] addresses it.
+//! - *Positions* name the last change of each origin that the source had applied when it sent the first piece.
+//! - To *join* a piece is to merge it with the local state. The receiver may have writes that the source lacks, so a
+//!   snapshot cannot simply replace its state.
+//! - To *adopt* positions is to advance the receiver's version vector to them, as if it had applied those changes.
+//!
+//! 1. The receiver requests the piece at its cursor ([`ask`]), starting with the default cursor.
+//! 2. The source responds ([`answer`]) if it has reached the positions. It sends only tenants that both regions may
+//!    hold ([`scope`]).
+//! 3. The receiver verifies the piece and commits it through its own Raft log together with the next cursor ([`join`]).
+//!    A new leader therefore resumes there, with any source of the same region.
+//! 4. Steps 1 to 3 repeat up to the last piece ([`transfer`]).
+//! 5. The receiver adopts the positions ([`adopt`]). If the source may not hold some of the receiver's tenants, this
+//!    waits for snapshots of regions that do. Replication then continues from the change log.
+
+use super::home::nodes_of;
+use super::inherit;
+use super::links::Links;
+use bytes::Bytes;
+use machine::Defect;
+use machine::command::Command;
+use machine::entry::Edition;
+use machine::snapshot::{
+    Cursor, Ends, Piece, Positions, Scope, SnapshotCommand, Summary, Transfer, Unsound, adoptable,
+};
+use model::codec::{decode, encode};
+use model::{FieldId, GroupId, Merge, Origin, PartitionId, RegionId, TableId, Tenant, TenantId, VersionVector};
+use replica::Node;
+use replica::raft::batch::ProposeFailed;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+use transport::{LinkError, Peer, Service};
+
+/// The time that the other region has to send a piece.
+const PIECE_WAIT: Duration = Duration::from_secs(30);
+/// The time to wait for other regions' snapshots if the first one lacks some tenants.
+const OTHERS_WAIT: Duration = Duration::from_secs(30);
+/// If nothing of a partition arrives for this long, the other links are busy with other partitions.
+const STANDSTILL: Duration = Duration::from_secs(3);
+const LOOK_EVERY: Duration = Duration::from_millis(500);
+
+/// The reason why a snapshot was not joined completely. The next attempt continues where this one ended.
+#[derive(Debug, thiserror::Error)]
+pub enum SnapshotFailed {
+    /// The state of this node cannot be read.
+    #[error("the state cannot be read: {0}")]
+    Disk(#[from] io::Error),
+    /// The group cannot take a piece.
+    #[error(transparent)]
+    Group(#[from] ProposeFailed),
+    /// No node of the other region has sent the next piece.
+    #[error("no node of the other region sent the next piece")]
+    Silent,
+    /// The nodes that answered sent pieces that failed verification.
+    #[error("a piece failed verification: {0}")]
+    Unsound(#[from] Unsound),
+    /// The snapshot lacks tenants whose data is in other regions only.
+    #[error("the rest is in regions that have sent no snapshot yet")]
+    Incomplete,
+}
+
+/// A request for a piece.
+#[derive(Serialize, Deserialize)]
+struct Request {
+    partition: PartitionId,
+    at: Cursor,
+    /// The changes that the source had when it sent the first piece. A node that has less cannot go on.
+    seen: VersionVector,
+}
+
+/// An option that is appended to a request from the third edition on. New variants go last.
+#[derive(Serialize, Deserialize)]
+enum RequestOption {
+    /// The response ends with a [`Summary`].
+    Summary,
+    /// Instead of a piece, the response names the [ends](inherit) of the receiver's incarnations before this one.
+    Ends(u16),
+}
+
+fn vector(positions: &Positions) -> VersionVector {
+    positions.iter().map(|(origin, position)| (*origin, position.sequence)).collect()
+}
+
+/// Responds to a request of another region. Returns `None` to refuse it.
+pub async fn answer(node: &Arc<Node>, links: &Links, peer: &Peer, request: &[u8]) -> Option<Bytes> {
+    let with_option = decode::<(Request, RequestOption)>(request).map(|(request, option)| (request, Some(option)));
+    let (Request { partition, at, seen }, option) =
+        with_option.or_else(|_| decode(request).map(|old| (old, None))).ok()?;
+    if let Some(RequestOption::Ends(incarnation)) = option {
+        return inherit::answer(node, links, Origin::new(peer.region, incarnation), partition).await;
+    }
+    let machine = Arc::clone(&node.data.get(&partition.group(node.cluster.groups))?.machine);
+    if !machine.vector(partition).covers(&seen) {
+        return None;
+    }
+    let scope = scope(node, partition, peer.region)?;
+    let piece = machine.piece(partition, &scope, &at);
+    let (piece, next, summary) =
+        piece.inspect_err(|error| tracing::error!(%error, %partition, "a snapshot cannot be read")).ok()?;
+    Some(Bytes::from(if option.is_some() { encode(&(piece, next, summary)) } else { encode(&(piece, next)) }))
+}
+
+/// Returns the tenants of a partition that a region may receive, or `None` while a tenant with records is unknown here.
+fn scope(node: &Node, partition: PartitionId, to: RegionId) -> Option<Scope> {
+    let control = node.control();
+    let machine = &node.data[&partition.group(node.cluster.groups)].machine;
+    if !machine.tenants_with_records(partition).ok()?.iter().all(|tenant| control.tenants.contains_key(tenant)) {
+        return None;
+    }
+    let mut scope = Scope::default();
+    for tenant in tenants_of(node, partition).iter().filter(|tenant| tenant.allows(to) && tenant.allows(node.region.id))
+    {
+        let fields = control.all_tables(tenant.id).flat_map(|table| {
+            let details = control.details(tenant.id, table.id).unwrap_or_default();
+            let rules =
+                table.fields.iter().chain(&details.retired).flat_map(|field| match details.evolved.get(&field.id) {
+                    // Each slot of a field merges by the rule that the field had then.
+                    Some(evolved) => evolved.slots.iter().map(|place| (place.id, place.merge)).collect(),
+                    None => vec![(field.id, field.merge)],
+                });
+            // The receiver needs to know the fields with the merge rule `min` to join their values.
+            let minima = rules.filter(|(_, merge)| *merge == Merge::Min).map(|(field, _)| (table.id, field));
+            minima.collect::<Vec<(TableId, FieldId)>>()
+        });
+        scope.minima.insert(tenant.id, fields.collect());
+        scope.tenants.insert(tenant.id);
+    }
+    Some(scope)
+}
+
+fn tenants_of(node: &Node, partition: PartitionId) -> Vec<Arc<Tenant>> {
+    let control = node.control();
+    control.tenants.values().filter(|tenant| node.cluster.partition(tenant.id) == partition).cloned().collect()
+}
+
+/// Joins a snapshot of a partition from another region. Continues where an earlier attempt ended.
+pub async fn fetch(node: &Node, from: RegionId, partition: PartitionId) -> Result<(), SnapshotFailed> {
+    let begun = node.data[&partition.group(node.cluster.groups)].machine.transfers(partition)?.remove(&from);
+    // If everything is joined and still not enough, the rest has to come from other regions.
+    if begun.is_none_or(|begun| begun.next.is_some() || has(node, partition, &begun)) {
+        transfer(node, from, partition).await?;
+    }
+    adopt(node, from, partition).await
+}
+
+/// Joins the remaining pieces of a snapshot, or those of a new one.
+async fn transfer(node: &Node, from: RegionId, partition: PartitionId) -> Result<(), SnapshotFailed> {
+    let group = partition.group(node.cluster.groups);
+    let machine = &node.data[&group].machine;
+    let begun = machine.transfers(partition)?.remove(&from).filter(|begun| begun.next.is_some());
+    let mut transfer = begun.unwrap_or_else(|| Transfer::begin(machine.vector(partition)));
+    while let Some(at) = transfer.next.clone() {
+        let is_first = at == Cursor::default();
+        let (mut piece, next) = ask(node, from, &Request { partition, at, seen: vector(&transfer.positions) }).await?;
+        if is_first {
+            transfer.positions.clone_from(&piece.positions);
+        }
+        while let Some(rest) = machine.split(&mut piece)? {
+            join(node, group, from, std::mem::replace(&mut piece, rest), &transfer).await?;
+        }
+        transfer.next = next;
+        join(node, group, from, piece, &transfer).await?;
+    }
+    Ok(())
+}
+
+/// Returns whether this region has reached a transfer's positions, so that nothing is left to adopt. Its own current
+/// origin always counts as reached.
+fn has(node: &Node, partition: PartitionId, transfer: &Transfer) -> bool {
+    let known = node.data[&partition.group(node.cluster.groups)].machine.vector(partition);
+    let is_known = |(origin, sequence)| origin == node.region.origin() || known.get(origin) >= sequence;
+    vector(&transfer.positions).iter().all(is_known)
+}
+
+/// Commits a piece together with the progress of its transfer. While clients use the group,
+/// [`throttled`](super::share::quarter) pauses afterwards, so that the transfer takes at most a quarter of its time.
+async fn join(
+    node: &Node,
+    group: GroupId,
+    from: RegionId,
+    piece: Piece,
+    transfer: &Transfer,
+) -> Result<(), SnapshotFailed> {
+    let command = SnapshotCommand::Join { from, piece, transfer: transfer.clone() };
+    let served = || node.data[&group].machine.audit_head().0;
+    crate::replication::share::throttled(served, node.propose_and_see(group, &Command::Snapshot(command))).await?;
+    Ok(())
+}
+
+/// Advances the version vector as far as the joined snapshots allow, until it reaches the positions of `from`. Waits up
+/// to [`OTHERS_WAIT`] for the snapshots of other regions, and fetches one itself if their links make no progress.
+async fn adopt(node: &Node, from: RegionId, partition: PartitionId) -> Result<(), SnapshotFailed> {
+    let (group, here) = (partition.group(node.cluster.groups), node.region.id);
+    let (machine, until) = (&node.data[&group].machine, Instant::now() + OTHERS_WAIT);
+    let (mut ends, mut before, mut moved) = (Ends::new(), (BTreeMap::new(), VersionVector::new()), Instant::now());
+    loop {
+        let (tenants, transfers) = (tenants_of(node, partition), machine.transfers(partition)?);
+        let (tenants, known): (Vec<&Tenant>, _) =
+            (tenants.iter().map(Arc::as_ref).collect(), machine.vector(partition));
+        let positions = adoptable(&transfers, &tenants, here, &known, &ends);
+        if !positions.is_empty() {
+            let beyond = inherit::beyond(&positions, &tenants, here, &ends);
+            if !beyond.is_empty() {
+                node.propose(group, &inherit::loss(node, partition, &beyond)).await?;
+            }
+            let command = SnapshotCommand::Adopt { partition, positions };
+            node.propose_and_see(group, &Command::Snapshot(command)).await?;
+        }
+        let Some(joined) = transfers.get(&from).filter(|transfer| !has(node, partition, transfer)) else {
+            return Ok(());
+        };
+        if Instant::now() >= until {
+            return Err(SnapshotFailed::Incomplete);
+        }
+        if inherit::lacks(node, &known, &vector(&joined.positions)) && node.control().edition >= Edition::Third {
+            let request = Request { partition, at: Cursor::default(), seen: VersionVector::new() };
+            inherit::ask(node, &encode(&(request, RequestOption::Ends(node.region.incarnation))).into(), &mut ends)
+                .await;
+        }
+        let unjoined = ends.iter().find_map(|(region, end)| {
+            let whole = transfers.get(region).filter(|transfer| transfer.next.is_none());
+            let mut has = whole.map(|transfer| vector(&transfer.positions)).unwrap_or_default();
+            has.join(&known);
+            inherit::lacks(node, &has, end).then_some(*region)
+        });
+        if (&transfers, &known) != (&before.0, &before.1) {
+            (before, moved) = ((transfers, known), Instant::now());
+        } else if let Some(region) = unjoined.filter(|_| moved.elapsed() >= STANDSTILL) {
+            transfer(node, region, partition).await?;
+        }
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
+}
+
+/// Asks the nodes of a region in turn for a piece, until one passes verification. Returns it with the next cursor.
+async fn ask(node: &Node, region: RegionId, request: &Request) -> Result<(Piece, Option<Cursor>), SnapshotFailed> {
+    let has_summary = node.control().edition >= Edition::Third;
+    let bytes = Bytes::from(if has_summary { encode(&(request, RequestOption::Summary)) } else { encode(request) });
+    let read = |answer: &[u8]| match has_summary {
+        true => decode::<(Piece, Option<Cursor>, Summary)>(answer).map(|(piece, next, sum)| (piece, next, Some(sum))),
+        false => decode(answer).map(|(piece, next)| (piece, next, None)),
+    };
+    let mut failure = SnapshotFailed::Silent;
+    for to in nodes_of(node, region) {
+        let answer = node.world.link.call(to, Service::Pull, bytes.clone(), PIECE_WAIT).await;
+        match answer.and_then(|answer| read(&answer).map_err(|_| LinkError::Refused(to))) {
+            Ok((piece, ..)) if !is_permitted(node, &piece, request.partition) => {
+                tracing::warn!(%to, "a node of another region sent a piece that was not requested");
+            }
+            Ok((piece, next, _)) if node.home().machine.has(Defect::SnapshotSkips) => return Ok((piece, next)),
+            // The source's cursor is ignored: that of older releases skips records.
+            Ok((mut piece, _, summary)) => match piece.verify(&request.at, summary) {
+                Ok(next) => return Ok((piece, next)),
+                Err(error) => failure = error.into(),
+            },
+            Err(error) => tracing::debug!(%error, "a piece of a snapshot was not sent"),
+        }
+    }
+    Err(failure)
+}
+
+/// The receiver enforces data residency too: a piece has data of one tenant only, which may be here.
+fn is_permitted(node: &Node, piece: &Piece, partition: PartitionId) -> bool {
+    let control = node.control();
+    let tenants: BTreeSet<TenantId> = piece.tenants().collect();
+    let may_be_here =
+        |tenant: &TenantId| control.tenants.get(tenant).is_some_and(|tenant| tenant.allows(node.region.id));
+    piece.partition == partition
+        && tenants.len() <= 1
+        && tenants.iter().all(|tenant| may_be_here(tenant) && node.cluster.partition(*tenant) == partition)
+}

@@ -1,0 +1,102 @@
+//! Truncates the change log: changes are purged once all regions have them and the period for change-feed consumers has
+//! passed, and after a longer time in any case. A region that lacks them then gets a snapshot.
+
+use super::Consumers;
+use super::round::{RetentionError, cutoff, held};
+use machine::control::retention::Kept;
+use machine::forget::ForgetCommand;
+use machine::values::ProgressOfRegions;
+use model::{Origin, PartitionId, TenantId};
+use replica::{DataGroup, Node};
+use std::collections::BTreeMap;
+use std::io;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The age of changes by this node's monotonic clock. Their own stamps may come from a clock that was years ahead, and
+/// would keep the log, and with it erased data, for as long.
+#[derive(Default)]
+pub(super) struct Ages(BTreeMap<(PartitionId, Origin, Kept), Age>);
+
+/// Two marks in the changes of an origin.
+struct Age {
+    /// The last change that is known to be over, and a time at which it was here.
+    cutoff: (u64, Instant),
+    /// A later one, with a time at which it was here.
+    next: (u64, Instant),
+}
+
+impl Ages {
+    /// Returns a change that has been here for longer than `time`, or 0. It lags by that time at most.
+    fn last_expired(&mut self, key: (PartitionId, Origin, Kept), head: u64, time: Duration) -> u64 {
+        let now = Instant::now();
+        let age = self.0.entry(key).or_insert(Age { cutoff: (0, now), next: (head, now) });
+        if now - age.next.1 > time {
+            *age = Age { cutoff: age.next, next: (head, now) };
+        }
+        // An administrator may have made the time longer.
+        if now - age.cutoff.1 > time { age.cutoff.0 } else { 0 }
+    }
+}
+
+pub(super) async fn purge(
+    node: &Node,
+    consumers: &dyn Consumers,
+    data: &DataGroup,
+    ages: &mut Ages,
+) -> Result<(), RetentionError> {
+    let (held, progress, mut upto) = (held(node), data.machine.progress(), Vec::new());
+    for (partition, positions) in data.machine.positions() {
+        if held.contains(&partition) {
+            continue;
+        }
+        for (origin, position) in positions {
+            let mut last_expired = |kept| -> io::Result<u64> {
+                let time = Duration::from_millis(node.control().retention.time_ms(kept));
+                let stamped = data.machine.last_before(partition, origin, position, cutoff(node, kept))?;
+                Ok(ages.last_expired((partition, origin, kept), position.sequence, time).max(stamped.unwrap_or(0)))
+            };
+            let (followed, missed) = (last_expired(Kept::Changes)?, last_expired(Kept::MissingChanges)?);
+            if followed == 0 {
+                continue;
+            }
+            let mut last = followed.min(everywhere(node, &progress, partition, origin)).max(missed);
+            if partition == node.cluster.partition(TenantId::PLATFORM) {
+                last = last.min(consumers.unneeded_changes(origin, last_expired(Kept::Events)?)?);
+            }
+            if data.machine.changes_after(partition, origin, 0, 1)?.iter().any(|first| first.header.sequence <= last) {
+                upto.push((partition, origin, last));
+            }
+        }
+    }
+    if upto.is_empty() {
+        return Ok(());
+    }
+    crate::retention::round::purge(node, data, ForgetCommand::Changes(upto)).await
+}
+
+/// Returns the last change of an origin that every other region has on disk.
+fn everywhere(node: &Node, progress: &ProgressOfRegions, partition: PartitionId, origin: Origin) -> u64 {
+    let others = node.cluster.regions.iter().filter(|region| region.id != node.region.id);
+    let has = |region: &model::cluster::Region| {
+        progress.get(&region.id).and_then(|partitions| partitions.get(&partition)).map_or(0, |known| known.get(origin))
+    };
+    others.map(has).min().unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use model::RegionId;
+
+    #[tokio::test(start_paused = true)]
+    async fn changes_are_over_after_their_time_here_whatever_their_stamps() {
+        let (mut ages, key) = (Ages::default(), (PartitionId::new(1), Origin::new(RegionId::new(1), 0), Kept::Changes));
+        for (passed, head, time, expected) in
+            [(0, 5, 10, 0), (10, 7, 10, 0), (1, 9, 10, 5), (1, 9, 60, 0), (10, 9, 10, 9)]
+        {
+            tokio::time::advance(Duration::from_secs(passed)).await;
+            assert_eq!(ages.last_expired(key, head, Duration::from_secs(time)), expected);
+        }
+    }
+}

@@ -1,0 +1,203 @@
+//! Requests to erase tenants and records.
+
+use super::task::fence_of;
+use crate::catalog::tenants::tenant_view;
+use crate::replication::fence;
+use crate::retention::Retention;
+use api::ApiResult;
+use api::problem::{Problem, Violation};
+use api::types::{Caller, ErasedRegion, ErasedTable, ErasureList, ErasureView, NewErasure, TenantView};
+use identity::{Action, Session};
+use machine::Defect;
+use machine::control::destroy::Discarded;
+use machine::control::erasure::{Erasure, ErasureChange, Subject};
+use machine::control::{Control, ControlCommand, ControlOutcome};
+use machine::draft::AuditDraft;
+use model::{RegionId, Table, TableId, Tenant, TenantId, limit};
+use replica::Node;
+use replica::audit_log::record::described;
+use replica::problems::failed_in_control;
+use replica::raft::batch::ProposeFailed;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The highest number of records of one erasure.
+const RECORDS_MAX: usize = 1_000;
+
+impl Retention {
+    /// Deletes a tenant: nobody sees it any more, and later its data is erased.
+    pub async fn delete_tenant(&self, caller: &Caller, session: &Session, name: &str) -> ApiResult<ErasureView> {
+        let resource = format!("tenants/{name}");
+        self.node.permit(caller, session, Action::TenantManage, TenantId::PLATFORM, &resource).await?;
+        self.node.require_upgraded()?;
+        let found =
+            self.node.control().tenant(name).filter(|tenant| tenant.id != TenantId::PLATFORM).map(|tenant| tenant.id);
+        let tenant = found.ok_or(Problem::not_found("tenant"))?;
+        let draft = self.node.draft(caller, session, audit::Action::TenantDelete);
+        self.begin_erasure(ErasureChange::Tenant(tenant), AuditDraft { resource: Some(resource), ..draft }).await
+    }
+
+    /// Takes a deleted tenant back.
+    pub async fn restore_tenant(&self, caller: &Caller, session: &Session, name: &str) -> ApiResult<TenantView> {
+        let resource = format!("tenants/{name}");
+        self.node.permit(caller, session, Action::TenantManage, TenantId::PLATFORM, &resource).await?;
+        let control = self.node.control();
+        let found = control.tenant_ids.get(name).filter(|tenant| control.is_deleted(**tenant));
+        let tenant = *found.ok_or(Problem::not_found("deleted tenant"))?;
+        let draft = self.node.draft(caller, session, audit::Action::TenantRestore);
+        let draft = AuditDraft { resource: Some(resource), ..draft };
+        let command = ControlCommand::Erase { change: ErasureChange::TakeBack(tenant), draft };
+        match self.node.propose_control(&command).await.map_err(failed_in_control)? {
+            ControlOutcome::Tenant(tenant) => Ok(tenant_view(&self.node, &tenant)),
+            _ => Err(Problem::conflict("the grace period has expired: its data is being erased")),
+        }
+    }
+
+    /// Erases records of a tenant.
+    pub async fn erase(
+        &self,
+        caller: &Caller,
+        session: &Session,
+        name: &str,
+        request: NewErasure,
+    ) -> ApiResult<ErasureView> {
+        let owner = self.node.own_tenant(caller, session, name).await?;
+        let resource = format!("tenants/{name}/erasures");
+        self.node.permit(caller, session, Action::TableManage, owner.id, &resource).await?;
+        self.node.require_upgraded()?;
+        let records = records(&owner, request)?;
+        // The audit log would keep the keys longer than anything else.
+        let count = |(table, keys): (&TableId, &BTreeSet<String>)| {
+            let table = owner.tables.iter().find(|known| known.id == *table);
+            (table.map(|table| table.name.clone()).unwrap_or_default(), keys.len())
+        };
+        let values = serde_json::json!(records.iter().map(count).collect::<BTreeMap<_, _>>());
+        let draft = described(self.node.draft(caller, session, audit::Action::RecordErase), resource, &values);
+        self.begin_erasure(ErasureChange::Records(owner.id, records), draft).await
+    }
+
+    /// Lists the erasures that the session may see, newest first.
+    pub async fn erasures(&self, caller: &Caller, session: &Session) -> ApiResult<ErasureList> {
+        let is_of_platform = session.tenant() == TenantId::PLATFORM;
+        let action = if is_of_platform { Action::TenantManage } else { Action::TableManage };
+        self.node.permit(caller, session, action, session.tenant(), "erasures").await?;
+        self.node.viewed(caller, session, "erasures").await?;
+        let control = self.node.control();
+        // A restore keeps the erasures of tenants that were created after its moment.
+        let seen = control.erasures.iter().rev().filter(|(_, erasure)| control.tenants.contains_key(&erasure.tenant));
+        let seen = seen.filter(|(_, erasure)| is_of_platform || erasure.tenant == session.tenant());
+        let erasures = seen.map(|(id, erasure)| self.erasure_view(*id, erasure, !is_of_platform)).collect();
+        Ok(ErasureList { erasures })
+    }
+
+    async fn begin_erasure(&self, change: ErasureChange, draft: AuditDraft) -> ApiResult<ErasureView> {
+        match self.node.propose_control(&ControlCommand::Erase { change, draft }).await.map_err(failed_in_control)? {
+            ControlOutcome::Erasure(id) => {
+                let begun = self.node.control().erasures.get(&id).cloned();
+                let begun = begun.ok_or_else(|| failed_in_control(ProposeFailed::Unknown))?;
+                let pending_regions = self.delete_at_once(id, &begun).await;
+                Ok(ErasureView { pending_regions, keys: BTreeMap::new(), ..self.erasure_view(id, &begun, true) })
+            }
+            ControlOutcome::Invalid(reason) => Err(Problem::conflict(reason)),
+            _ => Err(Problem::not_found("tenant")),
+        }
+    }
+
+    /// Has the regions delete the records of an erasure before its response. Returns those that will do so later.
+    async fn delete_at_once(&self, id: u64, erasure: &Erasure) -> Vec<String> {
+        let is_wanted = erasure.subject != Subject::Tenant && !self.node.home().machine.has(Defect::ErasedOnce);
+        let owner = self.node.control().tenants.get(&erasure.tenant).cloned();
+        let Some(owner) = owner.filter(|_| is_wanted) else { return Vec::new() };
+        let pending = fence::raise(&self.node, &owner, fence_of(&self.node, id, erasure)).await;
+        pending.into_iter().map(|region| self.node.region_name(region)).collect()
+    }
+
+    fn erasure_view(&self, id: u64, erasure: &Erasure, with_keys: bool) -> ErasureView {
+        let control = self.node.control();
+        let owner = control.tenants.get(&erasure.tenant);
+        let all: Vec<RegionId> = self.node.cluster.regions.iter().map(|region| region.id).collect();
+        let region = |region: RegionId| {
+            let erased = erasure.regions.get(&region);
+            ErasedRegion {
+                region: self.node.region_name(region),
+                erased_ms: erased.map(|erased| erased.at_ms),
+                audit_values: erased.map(|erased| erased.values),
+                keys_destroyed_ms: keys_destroyed_ms(&self.node, id, region),
+                backups_until_ms: erased.and_then(|erased| erased.backups_until_ms),
+            }
+        };
+        let nothing = BTreeMap::new();
+        let records = if let Subject::Records(records) = &erasure.subject { records } else { &nothing };
+        let (mut keys, mut tables) = (BTreeMap::<_, Vec<String>>::new(), Vec::new());
+        for table in control.all_tables(erasure.tenant).filter(|table| with_keys && records.contains_key(&table.id)) {
+            keys.entry(table.name.clone()).or_default().extend(records[&table.id].iter().cloned());
+            let ids = control.restored_from(erasure.tenant, table.id).map(TableId::get).collect();
+            tables.push(ErasedTable { name: table.name.clone(), ids, copies: copies(&control, erasure, table.id) });
+        }
+        let until = erasure.regions.values().filter_map(|erased| erased.backups_until_ms).max();
+        ErasureView {
+            id,
+            tenant: owner.map(|owner| owner.name.clone()).unwrap_or_default(),
+            whole: erasure.subject == Subject::Tenant,
+            records: records.values().map(|keys| keys.len() as u64).sum(),
+            keys,
+            tables,
+            requested_ms: erasure.at_ms,
+            begins_ms: erasure.begins_ms,
+            deleted: erasure.deleted.is_some(),
+            ended_ms: erasure.ended_ms,
+            backups_until_ms: until.filter(|_| erasure.ended_ms.is_some()),
+            regions: owner.iter().flat_map(|owner| erasure.expected(owner, &all)).map(region).collect(),
+            pending_regions: Vec::new(),
+        }
+    }
+}
+
+/// Converts names of tables to ids. The error lists all faults.
+fn records(owner: &Tenant, request: NewErasure) -> ApiResult<BTreeMap<TableId, BTreeSet<String>>> {
+    let (mut records, mut violations) = (BTreeMap::new(), Vec::new());
+    let mut wrong = |at: String, message: String| violations.push(Violation { at, message });
+    for (name, keys) in request.records {
+        let at = format!("records.{name}");
+        for (place, _) in keys.iter().enumerate().filter(|(_, key)| !(1..=limit::KEY_BYTES_MAX).contains(&key.len())) {
+            wrong(format!("{at}[{place}]"), format!("a key has 1 to {} bytes", limit::KEY_BYTES_MAX));
+        }
+        match owner.table(&name) {
+            Some(table) => drop(records.insert(table.id, keys.into_iter().collect::<BTreeSet<_>>())),
+            None => wrong(at, "no such table".into()),
+        }
+    }
+    let count: usize = records.values().map(BTreeSet::len).sum();
+    if !(1..=RECORDS_MAX).contains(&count) && violations.is_empty() {
+        violations.push(Violation { at: "records".into(), message: format!("1 to {RECORDS_MAX} records at once") });
+    }
+    if violations.is_empty() { Ok(records) } else { Err(Problem::Invalid { violations }) }
+}
+
+/// Returns the names of the relatives of a table that an erasure has left its records in.
+fn copies(control: &Control, erasure: &Erasure, table: TableId) -> Vec<String> {
+    let (tenant, relatives) = (erasure.tenant, control.relatives(erasure.tenant, table));
+    let keys_in = |of: &Erasure, table| match &of.subject {
+        Subject::Records(records) if of.tenant == tenant => records.get(&table).cloned().unwrap_or_default(),
+        _ => BTreeSet::new(),
+    };
+    let has_records = |other: &&Table| {
+        let is_later =
+            other.id > table && control.sources.get(&(tenant, other.id)).is_some_and(|of| of.moment_ms > erasure.at_ms);
+        let erased = || control.erasures.values().flat_map(|one| keys_in(one, other.id)).collect::<BTreeSet<_>>();
+        !is_later
+            && !control.is_destroyed(Discarded::Table(tenant, other.id))
+            && !erased().is_superset(&keys_in(erasure, table))
+    };
+    let others = control.all_tables(tenant).filter(|other| other.id != table && relatives.contains(&other.id));
+    others.filter(has_records).map(|other| other.name.clone()).collect()
+}
+
+/// Returns the time at which all nodes of a region had destroyed the keys of an erasure.
+fn keys_destroyed_ms(node: &Node, erasure: u64, region: RegionId) -> Option<u64> {
+    let control = node.control();
+    let rotation = control.rotations.values().find(|rotation| rotation.erasures.contains(&erasure))?;
+    node.cluster.region(region)?.nodes.iter().try_fold(0, |last_ms, node| {
+        let done = rotation.nodes.get(&node.id).filter(|done| !done.destroyed.is_empty())?;
+        Some(done.at_ms.max(last_ms))
+    })
+}

@@ -1,0 +1,48 @@
+//! Retention: the periods for which data is kept, legal holds, the task that purges expired data, and erasure.
+
+mod changes;
+mod decide;
+mod entries;
+pub mod erasure;
+mod events;
+mod expiry;
+mod records;
+mod round;
+pub mod routes;
+mod rows;
+mod scan;
+mod settings;
+pub mod task;
+mod versions;
+
+use model::Origin;
+use replica::Node;
+use std::io;
+use std::sync::Arc;
+
+/// The handlers and tasks of retention and erasure.
+pub struct Retention {
+    node: Arc<Node>,
+    consumers: Arc<dyn Consumers>,
+    /// The time for which the region's backups keep data, if it has any.
+    backups_kept_ms: Option<u64>,
+}
+
+impl Retention {
+    /// Creates the topic on a node.
+    pub fn new(node: Arc<Node>, consumers: Arc<dyn Consumers>, backups_kept_ms: Option<u64>) -> Self {
+        Self { node, consumers, backups_kept_ms }
+    }
+}
+
+/// The readers of the region's logs outside the store. Nothing is purged that they have yet to read.
+pub trait Consumers: Send + Sync {
+    /// Returns the last of the platform's changes from `origin`, up to `last`, that no consumer needs.
+    fn unneeded_changes(&self, origin: Origin, last: u64) -> io::Result<u64>;
+    /// Returns the first received event that this node needs.
+    fn first_event_for_node(&self) -> u64;
+    /// Returns the first received event that the region's leased tasks need.
+    fn first_event_for_region(&self) -> io::Result<u64>;
+    /// Returns the time at which a stored event was received, unless it cannot be decoded.
+    fn received_ms(&self, event: &[u8]) -> Option<u64>;
+}

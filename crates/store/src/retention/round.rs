@@ -1,0 +1,39 @@
+//! The steps that all parts of a retention round share.
+
+use machine::command::Command;
+use machine::control::retention::Kept;
+use machine::forget::ForgetCommand;
+use model::{Hlc, PartitionId};
+use replica::raft::batch::ProposeFailed;
+use replica::{DataGroup, Node};
+use std::collections::BTreeSet;
+use std::io;
+
+/// The reason why something was not removed. The next round tries it again.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum RetentionError {
+    #[error("the state cannot be read: {0}")]
+    Disk(#[from] io::Error),
+    #[error(transparent)]
+    Refused(#[from] ProposeFailed),
+}
+
+pub(super) async fn purge(node: &Node, data: &DataGroup, command: ForgetCommand) -> Result<(), RetentionError> {
+    node.propose(data.group.id(), &Command::Forget(command)).await?;
+    Ok(())
+}
+
+/// Returns the time before which data of a kind has expired.
+pub(super) fn cutoff(node: &Node, kept: Kept) -> Hlc {
+    cutoff_at(node, kept, node.world.clock.wall_ms())
+}
+
+/// Returns the time before which data of a kind was over at a moment.
+pub(super) fn cutoff_at(node: &Node, kept: Kept, now_ms: u64) -> Hlc {
+    Hlc::new(now_ms.saturating_sub(node.control().retention.time_ms(kept)), 0)
+}
+
+/// Returns the partitions with tenants under a legal hold. Nothing of them is removed.
+pub(super) fn held(node: &Node) -> BTreeSet<PartitionId> {
+    node.control().retention.holds.keys().map(|tenant| node.cluster.partition(*tenant)).collect()
+}

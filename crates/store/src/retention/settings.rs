@@ -1,0 +1,134 @@
+//! Requests on retention: what is kept, and for how long.
+
+use super::Retention;
+use api::ApiResult;
+use api::problem::{Problem, Violation};
+use api::types::{Caller, LegalHold, LogRetention, RetentionChanges, RetentionView, TableRetention as TableView};
+use identity::{Action, Session};
+use machine::control::retention::{Kept, RetentionChange};
+use machine::control::{ControlCommand, ControlOutcome};
+use machine::entry::Edition;
+use model::cluster::Environment;
+use model::duration::DAY_MS;
+use model::{Table, TenantId};
+use replica::audit_log::record::described;
+use replica::problems::internal;
+
+/// The longest time that can be set, in days.
+const DAYS_MAX: u64 = 36_500;
+/// The size limit of the reason of a legal hold, in bytes.
+const REASON_BYTES_MAX: usize = 2048;
+const RESOURCE: &str = "retention";
+
+impl Retention {
+    /// Returns what is kept, and for how long.
+    pub async fn retention(&self, caller: &Caller, session: &Session) -> ApiResult<RetentionView> {
+        self.node.permit(caller, session, Action::ClusterRead, TenantId::PLATFORM, RESOURCE).await?;
+        self.node.viewed(caller, session, RESOURCE).await?;
+        Ok(self.retention_view())
+    }
+
+    /// Changes it: all changes or none.
+    pub async fn change_retention(
+        &self,
+        caller: &Caller,
+        session: &Session,
+        changes: RetentionChanges,
+    ) -> ApiResult<RetentionView> {
+        self.node.permit(caller, session, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
+        self.node.require_upgraded()?;
+        let values = serde_json::json!({
+            "logs": changes.logs, "tables": changes.tables, "holds": changes.holds,
+        });
+        let changes = self.retention_changes(changes)?;
+        let draft = self.node.draft(caller, session, audit::Action::RetentionUpdate);
+        let draft = described(draft, RESOURCE.into(), &values);
+        match self.node.command(&ControlCommand::Retain { changes, draft }, "retention").await? {
+            ControlOutcome::Noted => Ok(self.retention_view()),
+            ControlOutcome::Invalid(reason) => Err(Problem::conflict(reason)),
+            other => Err(internal("a change of retention had an unexpected result", &format!("{other:?}"))),
+        }
+    }
+
+    /// Returns the shortest time that can be set. Clusters for development may try out short ones.
+    fn least_ms(&self, kept: Kept) -> u64 {
+        if self.node.cluster.environment == Environment::Development { 1_000 } else { kept.least_ms() }
+    }
+
+    fn retention_view(&self) -> RetentionView {
+        let control = self.node.control();
+        let retention = &control.retention;
+        let logs = Kept::ALL.into_iter().map(|kept| LogRetention {
+            name: kept.name().into(),
+            seconds: retention.time_ms(kept) / 1_000,
+            default_seconds: kept.default_ms() / 1_000,
+            least_seconds: self.least_ms(kept) / 1_000,
+        });
+        let table = |((tenant, table), ms): (&(TenantId, model::TableId), &u64)| {
+            let tenant = control.tenants.get(tenant)?;
+            let table = tenant.tables.iter().find(|known| known.id == *table)?;
+            let (days, seconds) = (Some(ms.div_ceil(DAY_MS)), (ms % DAY_MS > 0).then_some(ms / 1_000));
+            Some(TableView { tenant: tenant.name.clone(), table: table.name.clone(), days, seconds })
+        };
+        let hold = |(tenant, reason): (&TenantId, &String)| {
+            let tenant = control.tenants.get(tenant)?;
+            Some(LegalHold { tenant: tenant.name.clone(), reason: Some(reason.clone()) })
+        };
+        RetentionView {
+            logs: logs.collect(),
+            tables: retention.tables.iter().filter_map(table).collect(),
+            holds: retention.holds.iter().filter_map(hold).collect(),
+        }
+    }
+
+    /// Converts the requested changes. The error lists all faults.
+    fn retention_changes(&self, request: RetentionChanges) -> ApiResult<Vec<RetentionChange>> {
+        let control = self.node.control();
+        let (mut changes, mut violations) = (Vec::new(), Vec::new());
+        let mut take = |at: String, change: Result<RetentionChange, String>| match change {
+            Ok(change) => changes.push(change),
+            Err(message) => violations.push(Violation { at, message }),
+        };
+        for (name, seconds) in request.logs {
+            let kept = Kept::ALL.into_iter().find(|kept| kept.name() == name);
+            let names = || Kept::ALL.map(Kept::name).join(", ");
+            let change = kept.ok_or_else(|| format!("unknown; there are {}", names())).and_then(|kept| {
+                let (least, most) = (self.least_ms(kept) / 1_000, DAYS_MAX * DAY_MS / 1_000);
+                let is_fine = (least..=most).contains(&seconds);
+                is_fine
+                    .then(|| RetentionChange::Time(kept, seconds * 1_000))
+                    .ok_or(format!("{least} to {most} seconds"))
+            });
+            take(format!("logs.{name}"), change);
+        }
+        for (place, TableView { tenant, table, days, seconds }) in request.tables.into_iter().enumerate() {
+            let owner = control.tenant(&tenant).filter(|owner| owner.id != TenantId::PLATFORM);
+            let found: Option<(TenantId, &Table)> = owner.and_then(|owner| Some((owner.id, owner.table(&table)?)));
+            let least_ms = self.least_ms(Kept::DroppedTables);
+            let ms =
+                seconds.map(|seconds| seconds.saturating_mul(1_000)).or(days.map(|days| days.saturating_mul(DAY_MS)));
+            let change = match (found, ms) {
+                (None, _) => Err(format!("there is no table '{table}' of '{tenant}'")),
+                (Some(_), Some(ms)) if !(least_ms..=DAYS_MAX * DAY_MS).contains(&ms) => {
+                    Err(format!("1 to {DAYS_MAX} days"))
+                }
+                (Some((tenant, table)), ms) => Ok(RetentionChange::Table(tenant, table.id, ms)),
+            };
+            take(format!("tables[{place}]"), change);
+        }
+        for (place, LegalHold { tenant, reason }) in request.holds.into_iter().enumerate() {
+            let is_long = |reason: &String| reason.trim().is_empty() || reason.len() > REASON_BYTES_MAX;
+            // A hold keeps a deleted tenant too. Earlier editions would not order it against the erasure.
+            let deleted = control.tenant_ids.get(&tenant).filter(|_| control.edition >= Edition::Third);
+            let change = match control.tenant(&tenant).map(|tenant| tenant.id).or(deleted.copied()) {
+                None => Err(format!("there is no tenant '{tenant}'")),
+                Some(_) if reason.as_ref().is_some_and(is_long) => {
+                    Err(format!("a reason has 1 to {REASON_BYTES_MAX} bytes"))
+                }
+                Some(tenant) => Ok(RetentionChange::Hold(tenant, reason)),
+            };
+            take(format!("holds[{place}]"), change);
+        }
+        if violations.is_empty() { Ok(changes) } else { Err(Problem::Invalid { violations }) }
+    }
+}

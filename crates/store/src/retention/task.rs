@@ -1,0 +1,104 @@
+//! Purges expired data: the leader of each group does it for its region, in rounds.
+//!
+//! Records are deleted by changes like any other, in the tenant's home region. Everything else is removed in each
+//! region once nothing there needs it any more.
+//!
+//! A node's copy of the control plane may lack a restore or a legal hold. So tenants and tables are destroyed only
+//! after a decision there, and other data of tenants only if its time was over at a moment for which the copy is
+//! confirmed.
+
+use super::records::{self, Sweep};
+use super::round::RetentionError;
+use super::{Consumers, Retention, changes, decide, entries, events, rows, versions};
+use machine::Defect;
+use machine::control::Control;
+use machine::control::retention::Kept;
+use machine::entry::Edition;
+use model::GroupId;
+use replica::{DataGroup, Node};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, timeout_at};
+
+/// The longest pause between two rounds.
+const ROUND_MAX: Duration = Duration::from_secs(600);
+/// The shortest pause between two rounds.
+const ROUND_MIN: Duration = Duration::from_millis(500);
+/// The number of rounds in the shortest time for which anything is kept.
+const ROUNDS: u32 = 8;
+
+/// Runs until the node stops.
+pub async fn run(topic: Arc<Retention>) {
+    let (node, consumers) = (&*topic.node, &*topic.consumers);
+    let mut sweeps: BTreeMap<GroupId, Sweep> = BTreeMap::new();
+    let mut changes = node.control.machine.changes();
+    loop {
+        let ended = Instant::now();
+        // An administrator may shorten a time meanwhile, and with it the pause.
+        while let Ok(Ok(())) = timeout_at(ended + pause(&node.control()), changes.changed()).await {}
+        // A node of the first release would neither understand this, nor return after long without changes.
+        if !node.control.machine.is_past_first().unwrap_or(false) {
+            continue;
+        }
+        if let Err(error) = events::tell(node, consumers).await {
+            tracing::debug!(%error, "this node's position in the event log could not be reported");
+        }
+        let leads = node.control.group.is_leader() || node.data.values().any(|data| data.group.is_leader());
+        let now_ms = if leads { confirmed_now(node).await } else { None };
+        if let Some(now_ms) = now_ms.filter(|_| node.control.group.is_leader())
+            && let Err(error) = round_of_control(node, now_ms).await
+        {
+            tracing::warn!(%error, "expired data of the control plane could not be purged; retrying");
+        }
+        for (group, data) in &node.data {
+            if !data.group.is_leader() || !data.machine.is_past_first().unwrap_or(false) {
+                sweeps.remove(group);
+                continue;
+            }
+            if let Err(error) = round(node, consumers, data, sweeps.entry(*group).or_default(), now_ms).await {
+                tracing::warn!(group = group.name(), %error, "expired data could not be purged; retrying");
+            }
+        }
+    }
+}
+
+async fn confirmed_now(node: &Node) -> Option<u64> {
+    match node.home().machine.has(Defect::Undecided) {
+        true => Some(node.world.clock.wall_ms()),
+        false => node.confirmed_now().await,
+    }
+}
+
+async fn round_of_control(node: &Node, now_ms: u64) -> Result<(), RetentionError> {
+    if node.control().edition >= Edition::Third {
+        decide::destroy(node, now_ms).await?;
+    }
+    entries::purge_of_control(node, now_ms).await
+}
+
+/// A region that is cut off still removes its logs, which would fill its disks. The audit log has their values too.
+async fn round(
+    node: &Node,
+    consumers: &dyn Consumers,
+    data: &DataGroup,
+    sweep: &mut Sweep,
+    now_ms: Option<u64>,
+) -> Result<(), RetentionError> {
+    changes::purge(node, consumers, data, &mut sweep.ages).await?;
+    if data.group.id() == node.cluster.home() {
+        events::purge(node, consumers, data).await?;
+    }
+    rows::purge_requests(node, data, sweep).await?;
+    let Some(now_ms) = now_ms else { return Ok(()) };
+    entries::purge(node, data, now_ms).await?;
+    rows::purge_conflicts(node, data, now_ms).await?;
+    versions::sweep(node, data, &mut sweep.versions, now_ms).await?;
+    records::sweep(node, data, sweep, now_ms).await
+}
+
+fn pause(control: &Control) -> Duration {
+    let times = Kept::ALL.into_iter().map(|kept| control.retention.time_ms(kept));
+    let shortest = times.chain(control.retention.tables.values().copied()).min().unwrap_or(u64::MAX);
+    (Duration::from_millis(shortest) / ROUNDS).clamp(ROUND_MIN, ROUND_MAX)
+}
