@@ -144,7 +144,7 @@ impl Catalog {
     fn advice(&self, damaged: u64) -> String {
         let Ok(Some(before)) = self.last_readable(1..=damaged.saturating_sub(1)) else { return String::new() };
         format!(
-            "; the last moment before this damage is that of backup {}: --at {}. If the region runs, `holdfast backup now \
+            "; the last moment before this damage is that of backup {}: --at {}. If the region runs, `holdfast backups create \
              --full` begins a new chain",
             before.number,
             time(before.moment_ms)

@@ -1,8 +1,6 @@
 //! Measures the processor time of access control: of all threads of a node on RocksDB, without HTTP.
 
-use crate::start::Start;
 use anyhow::{Context as _, Result};
-use api::core::Sessions as _;
 use api::types::{Caller, Login, Traffic};
 use futures::future::try_join_all;
 use identity::password::{self, Cost, PasswordHash};
@@ -12,7 +10,8 @@ use machine::command::Command;
 use machine::draft::AuditDraft;
 use model::cluster::Cluster;
 use model::{TenantId, UserId};
-use node::start::{Disk, Running};
+use node::Settings;
+use node::start::{Disk, Running, Start};
 use replica::audit_log::journal::MemoryJournals;
 use replica::world::{SystemClock, SystemEntropy, World};
 use rustix::time::{ClockId, clock_gettime};
@@ -44,7 +43,9 @@ async fn main() -> Result<()> {
     node.control.machine.changes().wait_for(|_| node.session_keys().is_some()).await?;
     let address = Ipv4Addr::LOCALHOST.into();
     let anybody = Caller { address, request: 7, trace: None, bearer: None, traffic: Traffic::default() };
-    let log_in = || node.login(&anybody, Login { login: "carol".into(), password: PASSWORD.into(), totp: None });
+    let log_in = || {
+        running.topics.accounts.login(&anybody, Login { login: "carol".into(), password: PASSWORD.into(), totp: None })
+    };
     let caller = Caller { bearer: Some(log_in().await?.token), ..anybody.clone() };
     let (session, policy) = (node.authenticate(&caller).await?, Arc::new(Policy::builtin()));
 
@@ -114,13 +115,16 @@ async fn start(folder: &Path) -> Result<Running> {
         world,
         timing: consensus::Timing::default(),
         audit_key: keyring::SigningKey::generate(&SystemEntropy),
-        session_ms: 3_600_000,
-        password_cost: Cost::Cheap,
-        rules: tokio::sync::watch::channel(RuleSnapshot::of(detection::rules::RuleSet::default())).1,
-        limits: Default::default(),
-        addresses: None,
-        sinks: Vec::new(),
-        works: Vec::new(),
+        settings: Settings {
+            session_ms: 3_600_000,
+            password_cost: Cost::Cheap,
+            rules: tokio::sync::watch::channel(RuleSnapshot::of(detection::rules::RuleSet::default())).1,
+            limits: Default::default(),
+            addresses: None,
+            sinks: Vec::new(),
+            backup: None,
+            pipeline_tasks: Vec::new(),
+        },
         journals: Arc::new(MemoryJournals::default()),
         disk: Disk::New,
         bootstrap: Some((SessionKey::generate(KeyId::FIRST, &SystemEntropy), account)),

@@ -1,6 +1,6 @@
 //! Runs many seeds, each in a process of its own.
 
-use crate::trial::Trial;
+use sim::trial::Trial;
 use sim::{Load, Options};
 use std::collections::VecDeque;
 use std::process::{Child, Command, Stdio};

@@ -3,11 +3,11 @@
 mod batch;
 mod gate;
 
-use crate::trial::Trial;
 use batch::{Budget, Job};
 use clap::{Parser, Subcommand};
 use node::host::data_folder::StartFlags;
 use sim::trace::Verbosity;
+use sim::trial::Trial;
 use sim::{Load, Options, Report, run};
 use std::path::PathBuf;
 use std::process::ExitCode;

@@ -34,7 +34,7 @@ pub struct BackupConfig {
     /// The public keys (`age1…`) that backups are encrypted for. Whoever has the private key of one can read them; this
     /// node cannot.
     pub recipients: Vec<String>,
-    /// The public key that the backup zone signs its reports with, as `holdfast backup zone` prints it.
+    /// The public key that the backup zone signs its reports with, as `holdfast backups test` prints it.
     pub zone: Option<String>,
     /// The business impact analysis from which the schedule follows; without one, the built-in analysis.
     pub continuity: Option<PathBuf>,
@@ -215,7 +215,7 @@ impl Destination {
             None => CONTINUITY.to_owned(),
         };
         let zone = config.zone.as_deref().map(VerifyingKey::from_base64).transpose();
-        let zone = zone.context("backup.zone: the key that `holdfast backup zone` prints")?;
+        let zone = zone.context("backup.zone: the key that `holdfast backups test` prints")?;
         let (bia, concerns) = (Bia::parse(&text).context("backup.continuity")?, config.concerns(region, data));
         Ok(Self {
             config: config.clone(),

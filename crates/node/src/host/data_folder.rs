@@ -202,7 +202,6 @@ pub(crate) fn concern(data: &Path) -> Option<String> {
 mod tests {
     use super::*;
     use std::fs::Permissions;
-    use std::os::unix::fs::PermissionsExt as _;
 
     #[test]
     fn nobody_but_the_owner_gets_into_a_data_folder() {

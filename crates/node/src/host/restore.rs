@@ -91,7 +91,7 @@ impl Job<'_> {
             super::files::contents(&config.data)?.first().filter(|_| !config.data.join(UNFINISHED).exists())
         {
             bail!(
-                "{}: there is data, which a restore never replaces: move it away first. `holdfast backup verify` tests backups beside a running node",
+                "{}: there is data, which a restore never replaces: move it away first. `holdfast backups verify` tests backups beside a running node",
                 found.display()
             );
         }

@@ -227,7 +227,7 @@ mod tests {
             let (parts, left_out) = in_parts(rows.clone(), Vec::new());
             let too_large = |row: &&Row| row.1.as_ref().is_some_and(|value| value.len() + 1 > PIECE_BYTES_MAX);
             prop_assert_eq!(left_out.len(), rows.iter().filter(too_large).count());
-            prop_assert!(parts.iter().all(|part| encode(part).len() < crate::raft::proposer::COMMAND_BYTES_MAX));
+            prop_assert!(parts.iter().all(|part| encode(part).len() < crate::raft::batch::COMMAND_BYTES_MAX));
             let stored: Vec<Row> = parts.into_iter().flat_map(|(rows, _)| rows).collect();
             prop_assert_eq!(stored, rows.into_iter().filter(|row| !too_large(&row)).collect::<Vec<_>>());
         }

@@ -35,14 +35,14 @@ pub struct RejectedNotification {
     pub(crate) source: Source,
     /// The region whose outbox sent the notification.
     pub(crate) region: RegionId,
-    pub(crate) topic: Topic,
+    pub topic: Topic,
     pub(crate) tenant: String,
     pub(crate) severity: Severity,
     pub(crate) subject: String,
     /// The time of the event, alert or change that it reports, in milliseconds since 1970.
     pub(crate) at_ms: u64,
     pub(crate) refused_ms: u64,
-    pub(crate) reason: String,
+    pub reason: String,
     /// Whether an operator wants it sent again.
     pub(crate) is_asked_for: bool,
 }
