@@ -51,6 +51,14 @@ async fn the_second_release_s_backups_restore() {
 
 /// Returns the command that runs a program with another wall clock. Its arguments begin with the time.
 fn faketime() -> Command {
+    // A process that is killed under libfaketime leaves files named by its id, and the next one with that id fails.
+    for file in std::fs::read_dir("/dev/shm").into_iter().flatten().flatten() {
+        let name = file.file_name().to_string_lossy().into_owned();
+        let id = name.split_once("faketime_").and_then(|(_, rest)| rest.split_once('_'));
+        if id.is_some_and(|(_, id)| !std::path::Path::new("/proc").join(id).exists()) {
+            let _ = std::fs::remove_file(file.path());
+        }
+    }
     let mut command = Command::new("faketime");
     command.args(["-m", "--exclude-monotonic"]).env("FAKETIME_FORCE_MONOTONIC_FIX", "0");
     // The time counts from the real clock, also if the tests themselves run under faketime.

@@ -224,7 +224,7 @@ mod tests {
         // A new error in an existing rule rejects the set.
         let broken = GOOD.replace("condition: s", "condition: t");
         let why = refused(&pack, &[("a.yml", &broken), ("b.yml", BAD)]).unwrap();
-        assert!(why.contains("a would be lost") && why.contains("1 new mistakes") && why.contains("a.yml:"), "{why}");
+        assert!(why.contains("a would be lost") && why.contains("1 new errors") && why.contains("a.yml:"), "{why}");
     }
 
     #[test]
