@@ -12,8 +12,8 @@ PARTS: list[tuple[str, str]] = [
     ("writing and syncing the log", r"storage::rocks::log"),
     ("links between nodes", r"quinn|transport::"),
     ("openraft", r"openraft::|consensus::"),
-    ("HTTP, TLS, sessions, policy", r"node::handlers|hyper|axum|api::|rustls"),
-    ("other work of the node", r"node::"),
+    ("HTTP, TLS, sessions, policy", r"store::records|replica::auth|hyper|axum|api::|rustls"),
+    ("other work of the node", r"(node|replica|store|iam|siem|backup)::"),
     ("tokio", r"tokio::runtime"),
 ]
 

@@ -46,7 +46,6 @@ pub trait Client: Send + 'static {
 
 /// A running product.
 pub trait Product {
-    /// The type of its clients.
     type Client: Client;
     /// Returns the product's name in reports.
     fn name(&self) -> &'static str;

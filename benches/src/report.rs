@@ -64,7 +64,6 @@ pub struct Machine {
     pub processor: String,
     /// The number of cores.
     pub cores: usize,
-    /// The memory in GiB.
     pub memory_gib: f64,
     /// The kernel's release.
     pub kernel: String,

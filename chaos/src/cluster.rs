@@ -82,7 +82,6 @@ impl Lab {
         Ok(Self { directory: directory.to_owned(), description, nodes, health, is_kept: false, is_ours })
     }
 
-    /// Returns the cluster's description.
     pub fn description(&self) -> &Cluster {
         &self.description
     }
@@ -183,7 +182,6 @@ impl Lab {
         Ok(struck)
     }
 
-    /// Returns a node's process.
     pub fn node(&mut self, name: &str) -> Result<&mut NodeProcess> {
         self.nodes.get_mut(name).with_context(|| format!("no node is named '{name}'"))
     }

@@ -84,7 +84,6 @@ impl Fault {
         }
     }
 
-    /// Injects the fault.
     pub async fn inject(&self, scene: &mut Scene<'_>) -> Result<Injected> {
         let region = scene.region(self.region())?;
         let before = leader(scene.site, region, &scene.group, None).await;

@@ -126,7 +126,6 @@ impl Operation {
     pub fn is_ok(&self) -> bool {
         self.outcome == Outcome::Ok
     }
-    /// Whether it is an acknowledged write.
     pub fn is_acknowledged_write(&self) -> bool {
         self.is_ok() && self.act.is_write()
     }
@@ -139,7 +138,6 @@ impl Operation {
 /// The numbers of operations by outcome.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Tally {
-    /// All operations.
     pub operations: u64,
     /// Acknowledged operations.
     pub ok: u64,

@@ -54,7 +54,6 @@ impl NodeProcess {
         }
     }
 
-    /// Starts the process.
     pub fn start(&mut self, birth: Birth<'_>) -> Result<()> {
         if self.child.is_some() {
             bail!("{} runs already", self.name);
@@ -157,7 +156,6 @@ impl NodeProcess {
         self.child.take().map(|child| child.id())
     }
 
-    /// Returns the path of the node's log.
     pub fn log(&self) -> &Path {
         &self.log
     }

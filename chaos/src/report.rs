@@ -23,7 +23,6 @@ pub struct Machine {
     pub processors: usize,
     /// The kernel and its release.
     pub kernel: String,
-    /// The memory in KiB.
     pub memory_kib: u64,
 }
 
@@ -85,7 +84,6 @@ pub struct Before {
 }
 
 impl Report {
-    /// Creates a report of runs.
     pub fn new(scenario: Scenario, is_short: bool, owner: String, build: String, runs: Vec<Run>) -> Self {
         let time_s = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).map_or(0, |since| since.as_secs());
         let counted: Vec<&Run> = runs.iter().filter(|run| run.verdict != Verdict::Void).collect();

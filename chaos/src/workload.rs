@@ -137,7 +137,6 @@ pub struct Prefixes {
     pub created: String,
     /// The prefix of records that every region sets.
     pub hot: String,
-    /// The prefix of counters.
     pub counters: String,
 }
 

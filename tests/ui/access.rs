@@ -3,9 +3,9 @@
 use api::types::{Caller, Change, Precondition, ReadOptions, RecordAt, WriteOptions};
 
 async fn read(records: &store::records::Records, caller: &Caller, at: &RecordAt) {
-    let _ = records.get_record(caller, at, &ReadOptions::default()).await; //~ takes 4 arguments but 3
+    let _ = records.get_record(caller, at, &ReadOptions::default()).await; //~ expected `&Who`, found `&Caller`
 }
 
 async fn delete(records: &store::records::Records, caller: &Caller, at: &RecordAt, options: &WriteOptions) {
-    let _ = records.write_record(caller, caller, at, Change::Delete, Precondition::Exists, options).await; //~ mismatched
+    let _ = records.write_record(caller, at, Change::Delete, Precondition::Exists, options).await; //~ expected `&Who`
 }

@@ -57,7 +57,6 @@ pub(super) fn run(
     Ok(Reload { kind, rules: count_of_rules, load_ms, pause_ms, keys: reloaded.keys, lost })
 }
 
-/// Counts an effect.
 fn count(effect: &Effect, told: &mut BTreeMap<String, usize>) {
     let name = match effect {
         Effect::Alert(alert) => format!("alert {:?}", alert.id),

@@ -1,6 +1,6 @@
 //! Compression with gzip: of request bodies within the size limit, and of responses for clients that accept it.
 
-use crate::limit::PACKED_BYTES_MIN;
+use crate::limit::COMPRESS_BYTES_MIN;
 use crate::problem::Problem;
 use axum::body::{Body, HttpBody as _};
 use axum::response::Response;
@@ -13,16 +13,16 @@ use http::{HeaderMap, HeaderValue};
 use http_body_util::BodyExt as _;
 use std::io::{Read as _, Write as _};
 
-/// The size in bytes up to which answers are compressed on the current thread. Larger ones would delay other requests.
-const AT_ONCE_BYTES_MAX: usize = 32 * 1024;
+/// The largest response that is compressed on the current thread, in bytes. Larger ones would delay other requests.
+const INLINE_BYTES_MAX: usize = 32 * 1024;
 
 /// Whether a request's body is compressed with gzip. Refuses other encodings.
-pub(crate) fn is_packed(headers: &HeaderMap) -> Result<bool, Problem> {
+pub(crate) fn is_compressed(headers: &HeaderMap) -> Result<bool, Problem> {
     let mut codings = headers.get_all(CONTENT_ENCODING).iter().flat_map(|value| value.as_bytes().split(|b| *b == b','));
-    codings.try_fold(false, |is_packed, coding| match coding.trim_ascii() {
-        b"" => Ok(is_packed),
-        coding if coding.eq_ignore_ascii_case(b"identity") => Ok(is_packed),
-        coding if is_gzip(coding) && !is_packed => Ok(true),
+    codings.try_fold(false, |is_compressed, coding| match coding.trim_ascii() {
+        b"" => Ok(is_compressed),
+        coding if coding.eq_ignore_ascii_case(b"identity") => Ok(is_compressed),
+        coding if is_gzip(coding) && !is_compressed => Ok(true),
         _ => Err(Problem::UnsupportedCoding),
     })
 }
@@ -32,9 +32,9 @@ fn is_gzip(coding: &[u8]) -> bool {
 }
 
 /// Decompresses a body. Stops as soon as it exceeds the size limit.
-pub(crate) fn unpack(packed: &[u8], bytes_max: usize) -> Result<Bytes, Problem> {
+pub(crate) fn decompress(compressed: &[u8], bytes_max: usize) -> Result<Bytes, Problem> {
     let mut plain = Vec::new();
-    let read = MultiGzDecoder::new(packed).take(bytes_max as u64 + 1).read_to_end(&mut plain);
+    let read = MultiGzDecoder::new(compressed).take(bytes_max as u64 + 1).read_to_end(&mut plain);
     if plain.len() > bytes_max {
         return Err(Problem::TooLarge { max_bytes: bytes_max as u64 });
     }
@@ -43,7 +43,7 @@ pub(crate) fn unpack(packed: &[u8], bytes_max: usize) -> Result<Bytes, Problem> 
 }
 
 /// Whether a client accepts gzip (RFC 9110, section 12.5.3), by name or by `*`. An entry by name takes precedence.
-pub(crate) fn takes_gzip(headers: &HeaderMap) -> bool {
+pub(crate) fn accepts_gzip(headers: &HeaderMap) -> bool {
     let lines = headers.get_all(ACCEPT_ENCODING).iter().filter_map(|value| value.to_str().ok());
     let (mut named, mut any) = (None, None);
     for element in lines.flat_map(|line| line.split(',')) {
@@ -60,38 +60,37 @@ pub(crate) fn takes_gzip(headers: &HeaderMap) -> bool {
     named.or(any).unwrap_or(false)
 }
 
-/// Compresses a response if that saves space.
-///
-/// The `ETag` stays the same: it names a version for `If-Match`, and answers are neither cached nor sent in parts.
-pub(crate) async fn pack(response: Response) -> Response {
+/// Compresses a response, unless it is small or binary. The `ETag` stays the same: it names a version for `If-Match`,
+/// and responses are neither cached nor sent in ranges.
+pub(crate) async fn compress(response: Response) -> Response {
     let size = response.body().size_hint().exact().unwrap_or(0);
     let headers = response.headers();
-    let is_noise = headers.get(CONTENT_TYPE).is_some_and(|kind| kind == "application/octet-stream");
-    if size < PACKED_BYTES_MIN as u64 || is_noise {
+    let is_binary = headers.get(CONTENT_TYPE).is_some_and(|kind| kind == "application/octet-stream");
+    if size < COMPRESS_BYTES_MIN as u64 || is_binary {
         return response;
     }
     let (mut head, body) = response.into_parts();
     // The body is already in memory, so that collecting it cannot fail.
     let plain = body.collect().await.map(|body| body.to_bytes()).unwrap_or_default();
-    let packed = if plain.len() <= AT_ONCE_BYTES_MAX {
+    let compressed = if plain.len() <= INLINE_BYTES_MAX {
         gzip(&plain)
     } else {
         let plain = plain.clone();
         tokio::task::spawn_blocking(move || gzip(&plain)).await.unwrap_or_default()
     };
     head.headers.append(VARY, HeaderValue::from_static("accept-encoding"));
-    if packed.is_empty() {
+    if compressed.is_empty() {
         return Response::from_parts(head, Body::from(plain));
     }
     head.headers.remove(CONTENT_LENGTH);
     head.headers.insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
-    Response::from_parts(head, Body::from(packed))
+    Response::from_parts(head, Body::from(compressed))
 }
 
 /// Compresses bytes. Returns an empty vector on failure.
 fn gzip(plain: &[u8]) -> Vec<u8> {
-    let mut packer = GzEncoder::new(Vec::with_capacity(plain.len() / 4), Compression::fast());
-    packer.write_all(plain).and_then(|()| packer.finish()).unwrap_or_default()
+    let mut encoder = GzEncoder::new(Vec::with_capacity(plain.len() / 4), Compression::fast());
+    encoder.write_all(plain).and_then(|()| encoder.finish()).unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -99,8 +98,8 @@ mod tests {
     use super::*;
     use crate::limit::BODY_BYTES_MAX;
 
-    fn unpack(packed: &[u8]) -> Result<Bytes, Problem> {
-        super::unpack(packed, BODY_BYTES_MAX)
+    fn decompress(packed: &[u8]) -> Result<Bytes, Problem> {
+        super::decompress(packed, BODY_BYTES_MAX)
     }
 
     fn headers(name: http::HeaderName, lines: &[&str]) -> HeaderMap {
@@ -109,7 +108,7 @@ mod tests {
 
     #[test]
     fn gzip_is_sent_to_those_who_take_it() {
-        let takes = |lines: &[&str]| takes_gzip(&headers(ACCEPT_ENCODING, lines));
+        let takes = |lines: &[&str]| accepts_gzip(&headers(ACCEPT_ENCODING, lines));
         for yes in ["gzip", "deflate, gzip;q=1.0, *;q=0.5", "GZIP", "*", "br;q=1, x-gzip; q=0.1", "gzip, *;q=0"] {
             assert!(takes(&[yes]), "{yes}");
         }
@@ -121,7 +120,7 @@ mod tests {
 
     #[test]
     fn one_layer_of_gzip_is_known() {
-        let packed = |lines: &[&str]| is_packed(&headers(CONTENT_ENCODING, lines));
+        let packed = |lines: &[&str]| is_compressed(&headers(CONTENT_ENCODING, lines));
         assert_eq!([packed(&[]), packed(&["identity"]), packed(&[""])], [Ok(false), Ok(false), Ok(false)]);
         assert_eq!([packed(&["gzip"]), packed(&["identity, X-GZIP"])], [Ok(true), Ok(true)]);
         for unknown in [&["br"][..], &["gzip, gzip"], &["gzip", "gzip"], &["zstd"], &["deflate"]] {
@@ -132,16 +131,16 @@ mod tests {
     #[test]
     fn a_body_is_unpacked_within_its_bound() {
         let text = b"{\"fields\":{}}".repeat(100);
-        assert_eq!(unpack(&gzip(&text)), Ok(text.clone().into()));
+        assert_eq!(decompress(&gzip(&text)), Ok(text.clone().into()));
         let twice = [gzip(&text), gzip(&text)].concat();
-        assert_eq!(unpack(&twice).unwrap().len(), 2 * text.len(), "members follow each other");
+        assert_eq!(decompress(&twice).unwrap().len(), 2 * text.len(), "members follow each other");
         let edge = vec![b' '; BODY_BYTES_MAX];
-        assert_eq!(unpack(&gzip(&edge)).unwrap().len(), BODY_BYTES_MAX);
+        assert_eq!(decompress(&gzip(&edge)).unwrap().len(), BODY_BYTES_MAX);
         let bomb = gzip(&vec![0; 64 * BODY_BYTES_MAX]);
         assert!(bomb.len() < BODY_BYTES_MAX);
-        assert_eq!(unpack(&bomb), Err(Problem::TooLarge { max_bytes: BODY_BYTES_MAX as u64 }));
+        assert_eq!(decompress(&bomb), Err(Problem::TooLarge { max_bytes: BODY_BYTES_MAX as u64 }));
         for broken in [&gzip(&text)[..20], b"{}", b""] {
-            assert!(matches!(unpack(broken), Err(Problem::Malformed { .. })), "{broken:?}");
+            assert!(matches!(decompress(broken), Err(Problem::Malformed { .. })), "{broken:?}");
         }
     }
 }

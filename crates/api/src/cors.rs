@@ -1,5 +1,4 @@
-//! Access for web pages (CORS, as the Fetch standard defines it). No page has access unless the configuration names its
-//! origin.
+//! CORS, as the Fetch standard defines it. A web page has access only if the configuration names its origin.
 
 use crate::problem::Problem;
 use axum::response::{IntoResponse as _, Response};
@@ -17,10 +16,10 @@ pub struct Origins(Arc<[HeaderValue]>);
 
 /// Response headers that pages may read, in addition to those that are always readable.
 const EXPOSED: &str = "etag, location, retry-after, www-authenticate, holdfast-session, holdfast-request, idempotency-replayed, \
-     holdfast-warning";
+     holdfast-warning, preference-applied";
 const METHODS: &str = "GET, HEAD, POST, PUT, PATCH, DELETE";
 /// The time in seconds for which a browser may cache the permission: the longest that browsers accept.
-const REMEMBERED: &str = "7200";
+const MAX_AGE_SECONDS: &str = "7200";
 
 impl Origins {
     /// Reads origins such as `https://app.example.com`. The error names the invalid one and the reason.
@@ -29,7 +28,7 @@ impl Origins {
     }
 
     /// Returns the origin of a request if it is one of these.
-    pub(crate) fn of(&self, headers: &HeaderMap) -> Option<HeaderValue> {
+    pub(crate) fn allowed_origin(&self, headers: &HeaderMap) -> Option<HeaderValue> {
         let origin = headers.get(ORIGIN).filter(|_| !self.0.is_empty())?;
         self.0.iter().find(|known| *known == origin).cloned()
     }
@@ -40,24 +39,24 @@ impl Origins {
         if method != Method::OPTIONS || !headers.contains_key(ACCESS_CONTROL_REQUEST_METHOD) {
             return None;
         }
-        if self.of(headers).is_none() {
+        if self.allowed_origin(headers).is_none() {
             let origin = String::from_utf8_lossy(origin.as_bytes()).into_owned();
             let detail = format!("origin {origin} is not allowed: add it to `api.origins` in the node's configuration");
             return Some(Problem::forbidden(detail).into_response());
         }
         let mut response = StatusCode::NO_CONTENT.into_response();
-        let answer = response.headers_mut();
-        answer.insert(ACCESS_CONTROL_ALLOW_METHODS, HeaderValue::from_static(METHODS));
-        answer.insert(ACCESS_CONTROL_MAX_AGE, HeaderValue::from_static(REMEMBERED));
+        let allowed = response.headers_mut();
+        allowed.insert(ACCESS_CONTROL_ALLOW_METHODS, HeaderValue::from_static(METHODS));
+        allowed.insert(ACCESS_CONTROL_MAX_AGE, HeaderValue::from_static(MAX_AGE_SECONDS));
         // Any requested header is allowed: headers of pages are processed like those of other clients.
-        if let Some(asked) = headers.get(ACCESS_CONTROL_REQUEST_HEADERS) {
-            answer.insert(ACCESS_CONTROL_ALLOW_HEADERS, asked.clone());
+        if let Some(requested) = headers.get(ACCESS_CONTROL_REQUEST_HEADERS) {
+            allowed.insert(ACCESS_CONTROL_ALLOW_HEADERS, requested.clone());
         }
         Some(response)
     }
 
-    /// Allows the page to read a response if its origin is known.
-    pub(crate) fn open(&self, headers: &mut HeaderMap, origin: Option<HeaderValue>) {
+    /// Adds the CORS headers to a response. `origin` is the result of [`Self::allowed_origin`] for its request.
+    pub(crate) fn add_headers(&self, headers: &mut HeaderMap, origin: Option<HeaderValue>) {
         if self.0.is_empty() {
             return;
         }
@@ -71,26 +70,26 @@ impl Origins {
 
 /// Returns an origin in the form that browsers send: lower case, without a path and without the default port.
 fn parse(text: &str) -> Result<HeaderValue, String> {
-    let wrong = |why: &str| format!("'{text}' is not an origin such as https://app.example.com: {why}");
+    let invalid = |why: &str| format!("'{text}' is not an origin such as https://app.example.com: {why}");
     if text == "*" {
-        return Err(wrong("list each origin, because an allowed page acts with its user's permissions"));
+        return Err(invalid("list each origin, because an allowed page acts with its user's permissions"));
     }
-    let uri = text.parse::<Uri>().map_err(|error| wrong(&error.to_string()))?;
-    let port = match uri.scheme_str() {
+    let uri = text.parse::<Uri>().map_err(|error| invalid(&error.to_string()))?;
+    let default_port = match uri.scheme_str() {
         Some("https") => 443,
         Some("http") => 80,
-        _ => return Err(wrong("it must begin with https:// or http://")),
+        _ => return Err(invalid("it must begin with https:// or http://")),
     };
-    let (Some(scheme), Some(authority)) = (uri.scheme_str(), uri.authority()) else { return Err(wrong("no host")) };
+    let (Some(scheme), Some(authority)) = (uri.scheme_str(), uri.authority()) else { return Err(invalid("no host")) };
     if authority.as_str().contains('@') || !matches!(uri.path_and_query().map(|path| path.as_str()), None | Some("/")) {
-        return Err(wrong("it must have only a host and an optional port"));
+        return Err(invalid("it must have only a host and an optional port"));
     }
     let host = authority.host().to_ascii_lowercase();
-    let origin = match authority.port_u16().filter(|other| *other != port) {
+    let origin = match authority.port_u16().filter(|port| *port != default_port) {
         Some(port) => format!("{scheme}://{host}:{port}"),
         None => format!("{scheme}://{host}"),
     };
-    HeaderValue::from_str(&origin).map_err(|error| wrong(&error.to_string()))
+    HeaderValue::from_str(&origin).map_err(|error| invalid(&error.to_string()))
 }
 
 #[cfg(test)]

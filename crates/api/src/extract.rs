@@ -1,35 +1,26 @@
 //! Extractors for the parts of a request. Each part is checked, and each refusal is a [`Problem`].
 
-use crate::coding::{is_packed, unpack};
+use crate::coding::{decompress, is_compressed};
 use crate::guard::Arrival;
-use crate::limit::{BODY_BYTES_MAX, PAGE_ITEMS_DEFAULT, STRANGERS_BODY_BYTES_MAX};
+use crate::limit::{ANONYMOUS_BODY_BYTES_MAX, BODY_BYTES_MAX, PAGE_ITEMS_DEFAULT};
 use crate::problem::Problem;
-use crate::types::{Caller, Precondition, RecordAt, Traffic};
+use crate::types::{Caller, Precondition, RecordAt, Traffic, Who};
 use axum::extract::{FromRequest, FromRequestParts, Path as AxumPath, Request};
 use bytes::Bytes;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use http::request::Parts;
 use http::{HeaderMap, Uri};
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
-use identity::Session;
 use model::limit::{KEY_BYTES_MAX, NAME_BYTES_MAX, PAGE_RECORDS_MAX};
 use serde::de::DeserializeOwned;
 
 /// The state of the topic that a route belongs to.
 pub type State<T> = axum::extract::State<std::sync::Arc<T>>;
 
-/// An unauthenticated caller, for logins.
+/// A caller whose bearer token is neither required nor verified, for logins.
 pub struct Anyone(pub Caller);
 
-/// A caller with a verified session. Nothing else in this crate gives access to a session.
-pub struct Who {
-    /// The address and the request.
-    pub caller: Caller,
-    /// The verified session.
-    pub session: Session,
-}
-
-/// Takes the caller that [`crate::guard`] stored in the request.
+/// Takes the unverified caller (address, bearer token) that the middleware [`crate::guard`] stored in the request.
 fn arrival(parts: &mut Parts) -> Result<Arrival, Problem> {
     parts.extensions.remove::<Arrival>().ok_or(Problem::Internal)
 }
@@ -48,8 +39,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Who {
         if caller.bearer.is_none() {
             return Err(Problem::unauthenticated());
         }
-        let session = gateway.authenticate(&caller).await?;
-        Ok(Self { caller, session })
+        gateway.authenticate(caller).await
     }
 }
 
@@ -89,21 +79,22 @@ pub struct WrongParameter {
 /// Reads the query parameters of a URI.
 pub fn parameters<T: DeserializeOwned>(uri: &Uri) -> Result<T, WrongParameter> {
     let query = uri.query().unwrap_or_default();
-    // Only a wrong query is worth keeping track of names.
+    // Tracking the name of the failing parameter takes time, so only an invalid query is parsed again with it.
     if let Ok(parameters) = serde_urlencoded::from_str(query) {
         return Ok(parameters);
     }
     let pairs = form_urlencoded::parse(query.as_bytes());
     serde_path_to_error::deserialize(serde_urlencoded::Deserializer::new(pairs)).map_err(|error| {
         let name = match error.path().to_string() {
+            // The path `.` means the query as a whole.
             nothing if nothing == "." => "query".to_owned(),
             name => name,
         };
         let message = error.into_inner().to_string();
-        let known = message.strip_prefix("unknown field ").and_then(|rest| rest.split_once("expected "));
-        match known {
-            Some((_, known)) => {
-                let message = format!("there is no such parameter: expected {known}");
+        let expected = message.strip_prefix("unknown field ").and_then(|rest| rest.split_once("expected "));
+        match expected {
+            Some((_, expected)) => {
+                let message = format!("there is no such parameter: expected {expected}");
                 WrongParameter { name, is_unknown: true, message }
             }
             None => WrongParameter { name, is_unknown: false, message },
@@ -199,7 +190,7 @@ pub fn page_limit(limit: Option<usize>) -> Result<usize, Problem> {
     }
 }
 
-/// Whether the headers declare this content type.
+/// Whether the headers declare this content type. Its parameters, such as `charset`, are ignored.
 pub fn is_of(headers: &HeaderMap, expected: &str) -> bool {
     let essence = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
     let essence = essence.map(|value| value.split(';').next().unwrap_or_default().trim());
@@ -216,7 +207,7 @@ async fn body_within(bytes_max: usize, request: Request, expected: &'static str)
     if !is_of(headers, expected) {
         return Err(Problem::UnsupportedMediaType { expected });
     }
-    let is_packed = is_packed(headers)?;
+    let is_compressed = is_compressed(headers)?;
     let too_large = Problem::TooLarge { max_bytes: bytes_max as u64 };
     let declared = headers.get(CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
     if declared.is_some_and(|length| length > bytes_max as u64) {
@@ -227,7 +218,7 @@ async fn body_within(bytes_max: usize, request: Request, expected: &'static str)
         Ok(collected) => {
             let body = collected.to_bytes();
             traffic.add(body.len() as u64);
-            if is_packed { unpack(&body, bytes_max) } else { Ok(body) }
+            if is_compressed { decompress(&body, bytes_max) } else { Ok(body) }
         }
         Err(error) if error.is::<LengthLimitError>() => Err(too_large),
         Err(_) => Err(Problem::malformed("the request body is incomplete")),
@@ -251,26 +242,24 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Json<T> {
     }
 }
 
-/// A JSON body of an unauthenticated client, which is given little memory.
-pub struct StrangersJson<T>(pub T);
+/// A JSON body of an unauthenticated client, with the lower size limit [`ANONYMOUS_BODY_BYTES_MAX`].
+pub struct AnonymousJson<T>(pub T);
 
-impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for StrangersJson<T> {
+impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for AnonymousJson<T> {
     type Rejection = Problem;
     async fn from_request(request: Request, _: &S) -> Result<Self, Problem> {
-        let bytes = body_within(STRANGERS_BODY_BYTES_MAX, request, "application/json").await?;
+        let bytes = body_within(ANONYMOUS_BODY_BYTES_MAX, request, "application/json").await?;
         parse_json(&bytes).map(Self)
     }
 }
 
-/// Checks the key of a record that may be new.
-///
-/// Clients remove path segments `.` and `..` before they send a request (RFC 3986, section 5.2.4), even if they are
-/// percent-encoded: nobody could access a record with such a key.
+/// Refuses `.` and `..` as the key of a record that may be new. Clients remove these path segments before they send a
+/// request (RFC 3986, section 5.2.4), even if they are percent-encoded, so nobody could access the record.
 pub fn check_new_key(at: &str, key: &str, precondition: &Precondition) -> Result<(), Problem> {
-    let is_there =
+    let must_exist =
         matches!(precondition, Precondition::Exists | Precondition::Matches(_) | Precondition::ExistsOtherwise(_));
     match key {
-        "." | ".." if !is_there => {
+        "." | ".." if !must_exist => {
             Err(Problem::invalid(at, "'.' and '..' are not valid keys for new records: URLs cannot address them"))
         }
         _ => Ok(()),
@@ -284,13 +273,13 @@ pub fn parse_json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Problem> {
         return Err(Problem::invalid("body", "expected an object, found an array"));
     }
     serde_json::from_slice(bytes).map_err(|error| match error.classify() {
-        serde_json::error::Category::Data => Problem::invalid(place::<T>(bytes), error.to_string()),
+        serde_json::error::Category::Data => Problem::invalid(fault_path::<T>(bytes), error.to_string()),
         _ => Problem::malformed(format!("the body is not JSON: {error}")),
     })
 }
 
 /// Returns the JSON path of the first fault. Parses the body a second time, which only refused requests need.
-fn place<T: DeserializeOwned>(bytes: &[u8]) -> String {
+fn fault_path<T: DeserializeOwned>(bytes: &[u8]) -> String {
     let read = serde_path_to_error::deserialize::<_, T>(&mut serde_json::Deserializer::from_slice(bytes));
     match read.err().map(|error| error.path().to_string()) {
         Some(path) if path != "." && path != "?" => path,

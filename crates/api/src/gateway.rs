@@ -1,8 +1,7 @@
-//! The part of the node that every request passes, whatever its route.
+//! The node's services that the server and [`crate::guard`] need for every request, whatever its route.
 
 use crate::problem::ApiResult;
-use crate::types::Caller;
-use identity::Session;
+use crate::types::{Caller, Who};
 use model::TenantId;
 use std::time::Duration;
 
@@ -14,7 +13,7 @@ pub trait Gateway: Send + Sync + 'static {
     /// Returns a random id for a request.
     fn request_id(&self) -> u128;
     /// Verifies the bearer token of a caller for its address.
-    async fn authenticate(&self, caller: &Caller) -> ApiResult<Session>;
+    async fn authenticate(&self, caller: Caller) -> ApiResult<Who>;
     /// Records the metrics of a response. `route` is the route's template (`/v1/tenants/{tenant}`), never the requested
     /// path, or `unmatched` if no route matched. `method` is a standard method or `OTHER`.
     fn observe(&self, method: &'static str, route: &str, status: u16, elapsed: Duration);

@@ -1,8 +1,7 @@
-//! The layer around every request: caller, time limit, panics, error documents and metrics.
-//!
-//! This is one layer instead of five because writes of records are performance-critical.
+//! The middleware around every route: request id, CORS, caller, time limit, panics, problem documents, compression and
+//! metrics. It is one layer instead of several, because each layer slows down writes of records.
 
-use crate::coding::{pack, takes_gzip};
+use crate::coding::{accepts_gzip, compress};
 use crate::cors::Origins;
 use crate::gateway::Gateway;
 use crate::limit::REQUEST_TIME_MAX;
@@ -26,7 +25,6 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 use tower::Service;
 
-/// The state of the guard.
 pub(crate) struct Guard {
     pub(crate) gateway: Arc<dyn Gateway>,
     /// The origins of web pages that may call the API.
@@ -65,52 +63,55 @@ impl Service<Request> for Guarded {
     fn call(&mut self, mut request: Request) -> Self::Future {
         let guard = Arc::clone(&self.guard);
         let (started, id, traffic) = (guard.gateway.monotonic(), guard.gateway.request_id(), Traffic::default());
-        let begun = Begun {
+        let info = RequestInfo {
             started,
             id,
             method: method_name(request.method()),
             route: request.extensions().get::<MatchedPath>().cloned(),
-            origin: guard.origins.of(request.headers()),
-            takes_gzip: takes_gzip(request.headers()),
+            origin: guard.origins.allowed_origin(request.headers()),
+            accepts_gzip: accepts_gzip(request.headers()),
             traffic,
         };
+        // A CORS preflight, or a request with a malformed `Authorization`, gets its response without the route.
         let early = guard.origins.preflight(request.method(), request.headers());
-        let early = early.or_else(|| name_caller(&guard, &mut request, &begun).err().map(Problem::into_response));
+        let early = early.or_else(|| attach_caller(&guard, &mut request, &info).err().map(Problem::into_response));
         let work = match early {
             Some(response) => Either::Left(std::future::ready(response)),
             // The route does nothing until its future is polled.
-            None => Either::Right(answer(self.route.call(request), id)),
+            None => Either::Right(run_handler(self.route.call(request), id)),
         };
-        Box::pin(async move { Ok(complete(&guard, begun, work.await).await) })
+        Box::pin(async move { Ok(complete(&guard, info, work.await).await) })
     }
 }
 
 /// The facts about a request that its response needs.
-struct Begun {
+struct RequestInfo {
     started: Duration,
     id: u128,
     method: &'static str,
     route: Option<MatchedPath>,
     origin: Option<HeaderValue>,
-    takes_gzip: bool,
+    accepts_gzip: bool,
     traffic: Traffic,
 }
 
-/// Completes a response, and counts it.
-async fn complete(guard: &Guard, begun: Begun, mut response: Response) -> Response {
-    let Begun { started, id, method, route, origin, takes_gzip, traffic } = begun;
+/// Renders a problem, compresses the body, adds the common headers, and records the traffic and the metrics.
+async fn complete(guard: &Guard, info: RequestInfo, mut response: Response) -> Response {
+    let RequestInfo { started, id, method, route, origin, accepts_gzip, traffic } = info;
+    // An error arrives as an extension without a body, because its document needs the request's id.
     if let Some(problem) = response.extensions_mut().remove::<Problem>() {
         problem.write(&mut response, id);
     }
-    if takes_gzip {
-        response = pack(response).await;
+    if accepts_gzip {
+        response = compress(response).await;
     }
     traffic.add(response.body().size_hint().exact().unwrap_or(0));
+    // The bytes of both bodies count for the quota of the session's tenant; `None` without a session.
     if let Some((tenant, bytes)) = traffic.total() {
         guard.gateway.transferred(tenant, bytes);
     }
     let headers = response.headers_mut();
-    guard.origins.open(headers, origin);
+    guard.origins.add_headers(headers, origin);
     headers.insert(REQUEST_ID, hex(id));
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
@@ -121,15 +122,15 @@ async fn complete(guard: &Guard, begun: Begun, mut response: Response) -> Respon
 }
 
 /// Stores the caller in a request, for the extractors.
-fn name_caller(guard: &Guard, request: &mut Request, begun: &Begun) -> Result<(), Problem> {
-    let caller = caller(request, begun.id, &begun.traffic)?;
+fn attach_caller(guard: &Guard, request: &mut Request, info: &RequestInfo) -> Result<(), Problem> {
+    let caller = caller(request, info.id, &info.traffic)?;
     request.extensions_mut().insert(Arrival { caller, gateway: Arc::clone(&guard.gateway) });
-    request.extensions_mut().insert(begun.traffic.clone());
+    request.extensions_mut().insert(info.traffic.clone());
     Ok(())
 }
 
-/// Runs the handler within the time limit.
-async fn answer(work: RouteFuture<Infallible>, id: u128) -> Response {
+/// Runs the handler. A panic becomes a 500, and exceeding the time limit a 503.
+async fn run_handler(work: RouteFuture<Infallible>, id: u128) -> Response {
     match tokio::time::timeout(REQUEST_TIME_MAX, AssertUnwindSafe(work).catch_unwind()).await {
         Ok(Ok(Ok(response))) => response,
         Ok(Err(_)) => {
@@ -149,8 +150,7 @@ fn hex(id: u128) -> HeaderValue {
     HeaderValue::from_str(Hex::of(id).as_str()).expect("hex digits are visible ASCII")
 }
 
-/// Returns the method as a metric label. Unknown methods share one label, so that clients cannot create new time
-/// series.
+/// Returns the method as a metric label. Unknown methods share one, so that clients cannot create new time series.
 fn method_name(method: &Method) -> &'static str {
     const KNOWN: [&str; 7] = ["GET", "PUT", "PATCH", "POST", "DELETE", "HEAD", "OPTIONS"];
     KNOWN.into_iter().find(|known| *known == method.as_str()).unwrap_or("OTHER")

@@ -1,4 +1,6 @@
-//! Request headers for records: preconditions, durability, consistency tokens, idempotency keys.
+//! Request headers: preconditions, durability, consistency tokens, idempotency keys.
+//!
+//! The `…Doc` structs only describe them in the OpenAPI document. Handlers use the extractors at the end of the file.
 
 use crate::limit::{ETAGS_MAX, REMOTES_MAX, TOKEN_BYTES_MAX};
 use crate::problem::Problem;
@@ -9,8 +11,7 @@ use http::request::Parts;
 use model::limit::IDEMPOTENCY_KEY_BYTES_MAX;
 use utoipa::{IntoParams, ToSchema};
 
-/// The consistency token: in requests, the changes that the client has seen; in responses, the changes that the
-/// response includes.
+/// The consistency token: in a request, the changes that the client has seen; in a response, those that it includes.
 pub const SESSION: HeaderName = HeaderName::from_static("holdfast-session");
 /// The id of the last event that a client of server-sent events has read: a consistency token.
 const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
@@ -171,8 +172,8 @@ pub fn session_token(headers: &HeaderMap) -> Result<Option<String>, Problem> {
 }
 
 /// Returns the consistency token of a consumer of changes.
-pub fn follower_token(headers: &HeaderMap) -> Result<Option<String>, Problem> {
-    // A client of server-sent events repeats its first headers when it connects again, so that this one is newer.
+pub fn consumer_token(headers: &HeaderMap) -> Result<Option<String>, Problem> {
+    // A reconnecting client of server-sent events repeats its original headers, so `Last-Event-ID` is the newer token.
     match token_in(headers, &LAST_EVENT_ID)? {
         Some(token) => Ok(Some(token)),
         None => session_token(headers),
@@ -197,23 +198,23 @@ enum Tags {
 /// The conditions in `If-Match` and `If-None-Match` (RFC 9110, section 13).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Conditions {
-    matching: Option<Tags>,
-    differing: Option<Tags>,
+    if_match: Option<Tags>,
+    if_none_match: Option<Tags>,
 }
 
 impl Conditions {
     /// Parses the headers.
     pub fn read(headers: &HeaderMap) -> Result<Self, Problem> {
-        Ok(Self { matching: tags(headers, &IF_MATCH)?, differing: tags(headers, &IF_NONE_MATCH)? })
+        Ok(Self { if_match: tags(headers, &IF_MATCH)?, if_none_match: tags(headers, &IF_NONE_MATCH)? })
     }
 
-    /// For reads: returns whether the client already has the version with this tag. `If-Match` is evaluated first
-    /// (section 13.2.2).
+    /// For reads: returns whether `If-None-Match` covers this tag, so that the response is 304. `If-Match` is evaluated
+    /// first (section 13.2.2), and its failure is the error.
     pub fn is_known(&self, etag: &Etag) -> Result<bool, Problem> {
-        if matches!(&self.matching, Some(Tags::These(tags)) if !tags.contains(etag)) {
+        if matches!(&self.if_match, Some(Tags::These(tags)) if !tags.contains(etag)) {
             return Err(Problem::PreconditionFailed { operation: None });
         }
-        Ok(match &self.differing {
+        Ok(match &self.if_none_match {
             None => false,
             Some(Tags::Any) => true,
             Some(Tags::These(tags)) => tags.contains(etag),
@@ -222,7 +223,7 @@ impl Conditions {
 
     /// For writes: combines both conditions into one precondition.
     pub fn precondition(self) -> Precondition {
-        match (self.matching, self.differing) {
+        match (self.if_match, self.if_none_match) {
             (None, None) => Precondition::Unstated,
             (Some(Tags::Any), None) => Precondition::Exists,
             (Some(Tags::These(tags)), None) => Precondition::Matches(tags),
@@ -243,6 +244,7 @@ impl Conditions {
 fn tags(headers: &HeaderMap, name: &HeaderName) -> Result<Option<Tags>, Problem> {
     let at = if *name == IF_MATCH { "If-Match" } else { "If-None-Match" };
     let wrong = || Problem::invalid(at, "'*', or entity tags in quotes, separated by commas");
+    // `count` includes `*` and the tags that can never match, which `tags` leaves out. `*` must stand alone.
     let (mut count, mut is_any, mut tags) = (0, false, Vec::new());
     for value in headers.get_all(name) {
         let mut rest = value.as_bytes();
@@ -274,8 +276,7 @@ fn tags(headers: &HeaderMap, name: &HeaderName) -> Result<Option<Tags>, Problem>
     }
 }
 
-/// An element of a list: whether the tag is weak, and the tag if this server could have issued it. `None` stands for
-/// `*`.
+/// An element of a list: `None` for `*`; else whether the tag is weak, and the tag if this server could have issued it.
 type Element = Option<(bool, Option<Etag>)>;
 
 /// Returns the first element of a list and the rest, which is empty or starts with a comma.
@@ -354,12 +355,12 @@ impl WriteHeaders {
         Ok(Self { options })
     }
 
-    /// Returns the options. If the request has an idempotency key, adds a fingerprint of the request.
-    pub fn options(mut self, method: &str, place: &[&str], precondition: &Precondition, body: &[u8]) -> WriteOptions {
+    /// Returns the options. With an idempotency key, adds a hash of the request, to detect reuse of the key.
+    pub fn options(mut self, method: &str, path: &[&str], precondition: &Precondition, body: &[u8]) -> WriteOptions {
         if self.options.idempotency_key.is_some() {
             let mut hasher = blake3::Hasher::new();
             let precondition = format!("{precondition:?}");
-            for part in std::iter::once(&method).chain(place).chain(std::iter::once(&precondition.as_str())) {
+            for part in std::iter::once(&method).chain(path).chain(std::iter::once(&precondition.as_str())) {
                 hasher.update(&(part.len() as u64).to_be_bytes()).update(part.as_bytes());
             }
             hasher.update(body);

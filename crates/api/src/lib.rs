@@ -3,7 +3,7 @@
 //! It decides nothing and stores nothing. Read first:
 //!
 //! - [`types`]: the bodies of requests and responses, and [`Problem`], every error;
-//! - [`extract::Who`]: a caller with a verified [`identity::Session`], without which no handler reaches a tenant's data;
+//! - [`types::Who`]: a caller with a verified [`identity::Session`], without which no handler reaches a tenant's data;
 //! - [`Routes`], which puts the topics' routes behind the guard, and [`serve`].
 //!
 //! Rules for every handler:

@@ -16,7 +16,7 @@ const SEARCH_BYTES_MAX: usize = 512;
 #[serde(deny_unknown_fields)]
 pub struct ListQuery {
     /// The highest number of items to return: 1 to 500, default 100.
-    #[serde(default, deserialize_with = "crate::number::some_whole")]
+    #[serde(default, deserialize_with = "crate::number::optional_integer")]
     #[param(minimum = 1, maximum = 500)]
     limit: Option<usize>,
     /// The `next_page_token` of the previous page. All other parameters must be the same.
@@ -29,7 +29,7 @@ pub fn page(seal: &Seal, limit: Option<usize>, token: Option<&str>) -> Result<Pa
     Ok(Page { limit: page_limit(limit)?, after: seal.open(token)? })
 }
 
-/// Refuses parameters that are too long.
+/// Refuses parameters, given as name and value, that are longer than the limit of search texts.
 pub fn bounded<const N: usize>(parameters: [(&str, &Option<String>); N]) -> Result<(), Problem> {
     match parameters.iter().find(|(_, text)| text.as_ref().is_some_and(|text| text.len() > SEARCH_BYTES_MAX)) {
         Some((name, _)) => Err(Problem::invalid(*name, format!("at most {SEARCH_BYTES_MAX} bytes"))),
@@ -54,10 +54,10 @@ pub fn entity(text: &str) -> Result<(String, String), Problem> {
     Ok((kind.to_owned(), name.to_owned()))
 }
 
-/// Seals the position of the next page.
+/// Replaces the plain position of the next page, if there is one, with its page token.
 pub fn seal_next(seal: &Seal, next: &mut Option<String>) {
-    if let Some(place) = next.take() {
-        *next = Some(seal.seal(&place));
+    if let Some(position) = next.take() {
+        *next = Some(seal.seal(&position));
     }
 }
 

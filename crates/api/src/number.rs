@@ -1,7 +1,5 @@
-//! Deserialisation of whole numbers and times in requests, in every form that clients write them.
-//!
-//! Applies to parameters and members that are not fields of records. Fields are read by [`model::Value`], by the same
-//! rules.
+//! Functions for `#[serde(deserialize_with)]` that accept integers as `7`, `7.0` or `"7"`, and times also as RFC 3339.
+//! They are for parameters and members of requests; [`model::Value`] reads the fields of records by the same rules.
 
 use model::value::{moment, whole};
 use serde::de::{Deserialize, Deserializer, Error};
@@ -16,7 +14,7 @@ fn fit<T: TryFrom<i64>, E: Error>(number: i128) -> Result<T, E> {
 }
 
 /// Reads an optional whole number.
-pub fn some_whole<'de, D: Deserializer<'de>, T: TryFrom<i64>>(input: D) -> Result<Option<T>, D::Error> {
+pub fn optional_integer<'de, D: Deserializer<'de>, T: TryFrom<i64>>(input: D) -> Result<Option<T>, D::Error> {
     let value = Option::<Value>::deserialize(input)?;
     value.map(|value| fit(whole(&value).map_err(D::Error::custom)?)).transpose()
 }
@@ -27,7 +25,7 @@ pub fn a_whole<'de, D: Deserializer<'de>, T: TryFrom<i64>>(input: D) -> Result<T
 }
 
 /// Reads an optional time in Unix milliseconds.
-pub fn some_moment<'de, D: Deserializer<'de>>(input: D) -> Result<Option<u64>, D::Error> {
+pub fn optional_time<'de, D: Deserializer<'de>>(input: D) -> Result<Option<u64>, D::Error> {
     let value = Option::<Value>::deserialize(input)?;
     value.map(|value| fit(moment(&value).map_err(D::Error::custom)?)).transpose()
 }

@@ -80,7 +80,7 @@ fn name_alternatives(document: &mut OpenApi) {
     schemas.extend(named);
 }
 
-/// Completes the generated document. Replaces the router's syntax for a parameter that is the rest of a path.
+/// Completes the generated document: rewrites axum's wildcard `{*name}` as `{name}`, and adds the error responses.
 pub(crate) fn finished(routes: OpenApi) -> OpenApi {
     let mut document = Document::openapi().merge_from(routes);
     let paths = std::mem::take(&mut document.paths.paths);

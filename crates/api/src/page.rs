@@ -14,8 +14,8 @@ pub struct Seal {
 }
 
 impl Seal {
-    /// Creates a seal for the list of `route` with `parameters`, whose order matters. The name of the route has a
-    /// number once the form of its positions has changed, so that no version of Holdfast misreads those of another.
+    /// Creates a seal for the list of `route` with `parameters`, whose order matters. If the format of a list's
+    /// positions changes, add a version number to its `route`, so that no release misreads the tokens of another.
     pub fn new(secret: [u8; 32], session: &Session, route: &str, parameters: &[Option<&str>]) -> Self {
         let mut context = session.user().get().to_be_bytes().to_vec();
         for part in std::iter::once(&Some(route)).chain(parameters) {
@@ -28,8 +28,8 @@ impl Seal {
     }
 
     /// Returns the token of a position. The same position gives the same token: no randomness is involved.
-    pub fn seal(&self, place: &str) -> String {
-        URL_SAFE_NO_PAD.encode(self.key.seal_derived(place.as_bytes(), &self.context))
+    pub fn seal(&self, position: &str) -> String {
+        URL_SAFE_NO_PAD.encode(self.key.seal_derived(position.as_bytes(), &self.context))
     }
 
     /// Returns the position in a token. Refuses tokens of other lists.
@@ -40,7 +40,7 @@ impl Seal {
             return Err(refused());
         }
         let sealed = URL_SAFE_NO_PAD.decode(token).map_err(|_| refused())?;
-        let place = self.key.open(&sealed, &self.context).map_err(|_| refused())?;
-        String::from_utf8(place).map(Some).map_err(|_| refused())
+        let position = self.key.open(&sealed, &self.context).map_err(|_| refused())?;
+        String::from_utf8(position).map(Some).map_err(|_| refused())
     }
 }

@@ -32,7 +32,7 @@ pub enum Unauthenticated {
     SessionUnconfirmed,
     /// The login or the password is wrong; the response does not tell which.
     CredentialsRefused,
-    /// A passkey or the word of an identity provider is refused, for this reason.
+    /// A passkey or the assertion of an identity provider is refused, for this reason.
     ProofRefused(&'static str),
     /// The account has a passkey and no one-time codes.
     PasskeyRequired,
@@ -116,7 +116,7 @@ pub enum Problem {
         /// A consistency token without the lost writes, to continue with.
         repaired: String,
     },
-    /// 410: changes after a consumer's position are not kept any more, or it is of an earlier table of this name.
+    /// 410: the changes after a consumer's position have expired, or the position is of an earlier table of this name.
     #[error(
         "the changes after this position have expired, or the table was replaced: read the records again, and follow \
          from the position in that response"
@@ -185,7 +185,7 @@ pub enum Problem {
         /// The time after which to retry.
         retry_after: Duration,
     },
-    /// 500: a defect. The details are in the log under the request's id, never in the response.
+    /// 500: a bug. The details are in the log under the request's id, never in the response.
     #[error("internal error: the node's log has the cause under this request's id")]
     Internal,
     /// 503.
@@ -264,7 +264,7 @@ impl From<SessionError> for Problem {
 /// The result of a handler.
 pub type ApiResult<T> = Result<T, Problem>;
 
-/// The place of the violation is the `scimType`.
+/// Puts the `scimType` into the violation's `at`.
 impl From<ScimError> for Problem {
     fn from(error: ScimError) -> Self {
         Self::invalid(error.kind, error.detail)

@@ -18,7 +18,7 @@ impl Unauthenticated {
         match self {
             Self::SessionMissing => "session-missing",
             Self::SessionInvalid => "session-invalid",
-            // Clients know what to do about this type: they log in again.
+            // An unconfirmed session counts as expired, because clients react to this type by logging in again.
             Self::SessionExpired | Self::SessionUnconfirmed => "session-expired",
             Self::SessionIpMismatch => "session-ip-mismatch",
             Self::SessionRevoked => "session-revoked",
@@ -137,7 +137,7 @@ impl Problem {
         }
     }
 
-    fn extra(&self, members: &mut Map<String, Value>) {
+    fn add_members(&self, members: &mut Map<String, Value>) {
         let (name, value) = match self {
             Self::Invalid { violations } => ("violations", json!(violations)),
             Self::Behind { missing, .. } => ("missing", json!(missing)),
@@ -168,7 +168,7 @@ impl Problem {
         if let Some(after) = self.retry_after() {
             members.insert("retry_after_ms".into(), u64::try_from(after.as_millis()).unwrap_or(u64::MAX).into());
         }
-        self.extra(&mut members);
+        self.add_members(&mut members);
         Value::Object(members)
     }
 

@@ -9,11 +9,11 @@ use http::header::CONTENT_TYPE;
 use http::{HeaderValue, StatusCode};
 use serde::Serialize;
 
-/// The size limit of a reason, in bytes.
+/// The size limit of the member `why` of a request, in bytes.
 pub const REASON_BYTES_MAX: usize = 2 * 1024;
-/// The memory reserved for a response, in bytes.
+/// The initial capacity of a JSON body, in bytes.
 const USUAL_BYTES: usize = 512;
-/// The number of headers for which a response has room at first.
+/// The initial capacity for headers.
 const USUAL_HEADERS: usize = 12;
 
 /// Refuses a reason that is too long. An empty one is allowed.
@@ -57,7 +57,7 @@ pub fn empty(status: StatusCode) -> Response {
     response
 }
 
-/// Converts text of the platform to a header value.
+/// Converts text that the server produced to a header value. Invalid text is a bug, and gives a 500.
 pub fn header(text: &str) -> Result<HeaderValue, Problem> {
     HeaderValue::from_str(text).map_err(|_| {
         tracing::error!("a response header is not visible ASCII");

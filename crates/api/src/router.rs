@@ -17,19 +17,19 @@ use utoipa::openapi::OpenApi;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-/// The routes of all topics, for any node of type `N`. Describing them takes long and the simulator starts many nodes
-/// in one process, so they get their state only in [`Routes::router`].
+/// The routes of all topics, for any node of type `N`. Building their OpenAPI description is slow, and the simulator
+/// starts many nodes in one process: so they are built once, and bound to a node only in [`Routes::router`].
 pub struct Routes<N> {
     topics: Vec<Box<dyn Fn(&N) -> Router + Send + Sync>>,
     described: OpenApi,
-    own: Router<Bytes>,
+    document_route: Router<Bytes>,
     json: OnceLock<Bytes>,
 }
 
 impl<N> Default for Routes<N> {
     fn default() -> Self {
-        let (own, described) = OpenApiRouter::new().routes(routes!(document)).split_for_parts();
-        Self { topics: Vec::new(), described, own, json: OnceLock::new() }
+        let (document_route, described) = OpenApiRouter::new().routes(routes!(document)).split_for_parts();
+        Self { topics: Vec::new(), described, document_route, json: OnceLock::new() }
     }
 }
 
@@ -48,15 +48,14 @@ impl<N: 'static> Routes<N> {
         openapi::finished(self.described.clone())
     }
 
-    /// Returns the router of a node. Web pages of `origins` may call it too. Requests need a [`crate::Peer`] among their
-    /// extensions.
+    /// Returns the router of a node. `origins` is for CORS. Requests need a [`crate::Peer`] among their extensions.
     pub fn router(&self, node: &N, gateway: Arc<dyn Gateway>, origins: Origins) -> Router {
         let json = || self.document().to_json().expect("the document has only strings for keys").into();
-        let own = self.own.clone().with_state(self.json.get_or_init(json).clone()).merge(console::router());
+        let base = self.document_route.clone().with_state(self.json.get_or_init(json).clone()).merge(console::router());
         let guard = Arc::new(Guard { gateway, origins });
-        let router = self.topics.iter().fold(own, |router, topic| router.merge(topic(node)));
+        let router = self.topics.iter().fold(base, |router, topic| router.merge(topic(node)));
         router
-            .fallback(|uri: Uri| async move { Problem::not_found(unknown(uri.path())) })
+            .fallback(|uri: Uri| async move { Problem::not_found(missing_object(uri.path())) })
             .method_not_allowed_fallback(|| async { Problem::MethodNotAllowed })
             .layer(tower::layer::layer_fn(move |route| Guarded { guard: Arc::clone(&guard), route }))
             .with_state(())
@@ -70,10 +69,12 @@ async fn document(State(json): State<Bytes>, _: NoQuery) -> Response {
     raw(StatusCode::OK, "application/json", json)
 }
 
-/// Returns the name of the missing object for a 404. The usual cause of a deep path is a slash in a record's key.
-fn unknown(path: &str) -> &'static str {
+/// Returns the object that a 404 names. `/v1/tenants/T/tables/T/records/KEY` has seven segments; an eighth usually
+/// means an unescaped slash in the key.
+fn missing_object(path: &str) -> &'static str {
     let mut parts = path.trim_start_matches('/').splitn(8, '/');
     let is_deep = parts.clone().count() == 8;
+    // The first, second, fourth and sixth segment.
     match [parts.next(), parts.next(), parts.nth(1), parts.nth(1)] {
         [Some("v1"), Some("tenants"), Some("tables"), Some("records")] if is_deep => {
             "resource; write a slash inside a record's key as %2F"

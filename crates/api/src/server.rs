@@ -1,5 +1,4 @@
-//! The listener: accepts TLS connections only, runs each handshake in its own task, and limits everything in number and
-//! time.
+//! The TLS listener: [`serve`] accepts connections within [`limit`], and runs each [`connection`] in its own task.
 
 mod connection;
 mod limit;
@@ -23,8 +22,7 @@ use tokio_rustls::TlsAcceptor;
 
 /// Serves the API until `shutdown` completes, then lets running requests finish for at most [`SHUTDOWN_TIME_MAX`].
 ///
-/// `tls` provides the certificate; its protocols are replaced by the supported ones. `origins` are the origins of web
-/// pages that may call the API.
+/// `tls` provides the certificate; its ALPN protocols are replaced by the supported ones.
 pub async fn serve(
     listener: TcpListener,
     tls: Arc<rustls::ServerConfig>,
@@ -51,6 +49,7 @@ pub async fn serve(
         connections.spawn(connection.run(stream, acceptor.clone()));
     }
     drop(listener);
+    // Dropping the sender tells every connection to stop accepting requests.
     drop(stop);
     let drained = async { while connections.join_next().await.is_some() {} };
     if tokio::time::timeout(SHUTDOWN_TIME_MAX, drained).await.is_err() {
@@ -59,7 +58,7 @@ pub async fn serve(
     }
 }
 
-/// Returns the next connection as soon as the limits allow one.
+/// Waits for a slot within the total limit, then accepts connections, closing those whose address is at its own limit.
 async fn accept(listener: &TcpListener, limit: &ConnectionLimit) -> (TcpStream, IpAddr, Permit) {
     let mut slot = limit.slot().await;
     loop {

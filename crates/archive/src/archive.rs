@@ -1,4 +1,6 @@
-//! The archive of one node: open events, files, and the commits that turn one into the other.
+//! The archive of one node: its Parquet files, and the "open" events that are buffered in memory until
+//! [`Archive::roll`] writes them to new files and commits those. A partition is one tenant and hour. Strays, events
+//! received over a day late, lie in separate files of the hour of their receipt.
 //!
 //! Each commit has a number, its epoch, which is part of its files' names. A commit counts once `commit.json` has its
 //! number. Files of a later epoch are leftovers of a crash, and are removed at the next start. The same file holds the
@@ -26,19 +28,19 @@ use std::sync::Arc;
 
 /// The number of open events at which they are written to files.
 pub const OPEN_ROWS_MAX: usize = 50_000;
-/// The number of events that are converted into columns at a time, so that the memory for it is used again.
+/// The number of events that are converted into columns at a time, which bounds the memory for the conversion.
 const BATCH_ROWS: usize = 256;
 /// The memory of open events at which they are written to files.
 pub const OPEN_BYTES_MAX: usize = 64 << 20;
 /// The age of the oldest open event at which all are written to files.
 pub const OPEN_MS_MAX: u64 = 60_000;
-/// The age for each tenant with open events, if that is more in all, since each of them gets a file.
-const TENANT_MS: u64 = 1_000;
+/// Raises that age to this much per tenant with open events, at most tenfold, because each tenant gets its own file.
+const OPEN_MS_PER_TENANT: u64 = 1_000;
 /// The number of broken files that are remembered. There may be more.
 const BROKEN_MAX: usize = 1000;
 /// The largest number of files. Beyond it nothing is written until some are merged or removed.
 const FILES_MAX: usize = 4_000_000;
-/// The file with the commit that counts.
+/// The file with the latest commit.
 const COMMIT: &str = "commit.json";
 
 /// The content of `commit.json`.
@@ -57,25 +59,20 @@ pub(crate) struct Commit {
 
 const VERSION: u32 = 1;
 
-/// A selection of tenants.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Tenants {
-    /// Every tenant, for the platform's own users.
+    /// Every tenant, for users of the platform.
     All,
-    /// These tenants.
     Only(BTreeSet<Arc<str>>),
 }
 
 impl Tenants {
-    /// Selects one tenant.
     pub fn one(name: &str) -> Self {
         Self::Only(BTreeSet::from([name.into()]))
     }
-    /// Selects no tenant.
     pub fn none() -> Self {
         Self::Only(BTreeSet::new())
     }
-    /// Whether the selection includes a tenant.
     pub fn has(&self, name: &str) -> bool {
         match self {
             Self::All => true,
@@ -103,6 +100,7 @@ pub(crate) struct State {
 #[derive(Debug)]
 pub struct Archive {
     root: PathBuf,
+    /// The encryption settings for files. The list of files is in `state`.
     pub(crate) files: Files,
     pub(crate) state: RwLock<State>,
     /// The last commit. The lock serialises all changes of files.
@@ -114,11 +112,9 @@ pub struct Archive {
 /// The files that a commit wrote.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Written {
-    /// The number of files.
     pub files: usize,
     /// The number of events.
     pub rows: u64,
-    /// The size in bytes.
     pub size_bytes: u64,
 }
 
@@ -144,6 +140,7 @@ impl Archive {
         for path in &commit.replaced {
             let _ = fs::remove_file(root.join(path));
         }
+        // `true`: delete unfinished files and those of later epochs.
         for file in find(root, files, commit.epoch, true)? {
             insert(&mut state.files, file);
         }
@@ -159,15 +156,14 @@ impl Archive {
     }
 
     /// Lists the files of an archive that no node has open, without changing anything.
-    pub(crate) fn look(root: &Path, files: &Files) -> Result<Vec<Arc<FileEntry>>, ArchiveError> {
+    pub(crate) fn list_offline(root: &Path, files: &Files) -> Result<Vec<Arc<FileEntry>>, ArchiveError> {
         let commit = read_commit(&root.join(COMMIT), files)?;
         let mut found = find(root, files, commit.epoch, false)?;
         found.sort_by(|one, other| one.partition.cmp(&other.partition));
-        let counts = |file: &Arc<FileEntry>| !commit.replaced.iter().any(|path| root.join(path) == file.path);
-        Ok(found.into_iter().filter(counts).collect())
+        let is_live = |file: &Arc<FileEntry>| !commit.replaced.iter().any(|path| root.join(path) == file.path);
+        Ok(found.into_iter().filter(is_live).collect())
     }
 
-    /// Returns the archive's folder.
     pub fn root(&self) -> &Path {
         &self.root
     }
@@ -182,14 +178,13 @@ impl Archive {
         self.commit.lock().next.get(stream).copied().unwrap_or(0)
     }
 
-    /// Adds the event at a position of a stream, or records that the position holds none. Ignores positions that were
-    /// already read.
+    /// Adds the event at a position of a stream; `None` only advances the position. Ignores positions already read.
     pub fn take(&self, stream: &str, sequence: u64, entry: Option<Entry>, now_ms: u64) {
         self.take_row(stream, sequence, entry.as_ref().map(Row::of), now_ms);
     }
 
-    /// Does the same as [`Self::take`] with an entry of an audit log, faster. It belongs to the tenant that it names, if
-    /// that one `exists`.
+    /// A faster [`Self::take`] for an audit log entry. Its owner is the tenant that it names if that one `exists`, else
+    /// the platform.
     pub fn take_audit(&self, stream: &str, sequence: u64, raw: &RawEvent, exists: impl Fn(&str) -> bool, now_ms: u64) {
         let row = Row::of_audit(raw, |name| layout::is_tenant(name) && exists(name));
         self.take_row(stream, sequence, row, now_ms);
@@ -214,7 +209,7 @@ impl Archive {
     pub fn is_full(&self, now_ms: u64) -> bool {
         let state = self.state.read();
         let open = &state.open;
-        let age_ms_max = (open.tenants.len() as u64 * TENANT_MS).clamp(OPEN_MS_MAX, 10 * OPEN_MS_MAX);
+        let age_ms_max = (open.tenants.len() as u64 * OPEN_MS_PER_TENANT).clamp(OPEN_MS_MAX, 10 * OPEN_MS_MAX);
         open.entries.len() >= OPEN_ROWS_MAX
             || open.size_bytes >= OPEN_BYTES_MAX
             || open.since_ms.is_some_and(|since_ms| now_ms.saturating_sub(since_ms) >= age_ms_max)
@@ -227,26 +222,28 @@ impl Archive {
             let state = self.state.read();
             (state.open.entries.clone(), state.open.next.clone())
         };
+        // No stream has advanced since the last commit, so there are no open events either.
         if next == commit.next {
             return Ok(Written::default());
         }
-        self.check_room()?;
+        self.check_file_limit()?;
         let epoch = commit.epoch + 1;
-        let mut made = Vec::new();
+        let mut new_files = Vec::new();
+        // One file for each partition, and another for its strays. `commit` discards them all if one write failed.
         let done = sorted(&entries).into_iter().try_for_each(|((partition, stray), entries)| {
             let rows = entries.chunks(BATCH_ROWS).map(|entries| row::columns(entries.iter().map(Arc::as_ref)));
             let bytes = write::file(&partition.tenant, Effort::Quick, rows)?;
-            self.write(partition, epoch, stray, entries.len() as u64, bytes, &mut made)
+            self.write(partition, epoch, stray, entries.len() as u64, bytes, &mut new_files)
         });
-        self.commit(&mut commit, done, next, &made, &[])?;
-        let written = written(&made);
+        self.commit(&mut commit, done, next, &new_files, &[])?;
+        let written = written(&new_files);
         let mut state = self.state.write();
         state.open.committed(entries.len(), now_ms);
-        made.into_iter().for_each(|file| insert(&mut state.files, file));
+        new_files.into_iter().for_each(|file| insert(&mut state.files, file));
         Ok(written)
     }
 
-    fn check_room(&self) -> Result<(), ArchiveError> {
+    fn check_file_limit(&self) -> Result<(), ArchiveError> {
         if self.state.read().files.values().map(Vec::len).sum::<usize>() < self.files_max {
             return Ok(());
         }
@@ -255,43 +252,42 @@ impl Archive {
         Err(failed(&self.root)(error))
     }
 
-    /// Replaces files of a partition by one new file with this content. Readers see either the old files or the new one.
-    /// Does nothing if one of the old files is already gone.
+    /// Atomically replaces files of a partition by one with this content. Does nothing if one of them is already gone.
     pub(crate) fn replace(&self, old: &[Arc<FileEntry>], rows: u64, bytes: Vec<u8>) -> Result<Written, ArchiveError> {
         let Some(first) = old.first() else { return Ok(Written::default()) };
         let mut commit = self.commit.lock();
-        let is_there =
+        let has_all =
             |files: &Vec<Arc<FileEntry>>| old.iter().all(|old| files.iter().any(|file| Arc::ptr_eq(old, file)));
-        if !self.state.read().files.get(&first.partition).is_some_and(is_there) {
+        if !self.state.read().files.get(&first.partition).is_some_and(has_all) {
             return Ok(Written::default());
         }
         let epoch = commit.epoch + 1;
-        let mut made = Vec::new();
-        let done = self.write(first.partition.clone(), epoch, first.name.stray, rows, bytes, &mut made);
+        let mut new_files = Vec::new();
+        let done = self.write(first.partition.clone(), epoch, first.name.stray, rows, bytes, &mut new_files);
         let next = commit.next.clone();
-        self.commit(&mut commit, done, next, &made, old)?;
-        let written = written(&made);
+        self.commit(&mut commit, done, next, &new_files, old)?;
+        let written = written(&new_files);
         let mut state = self.state.write();
         let files = state.files.entry(first.partition.clone()).or_default();
         files.retain(|file| !old.iter().any(|old| Arc::ptr_eq(old, file)));
-        files.extend(made);
+        files.extend(new_files);
         drop(state);
-        old.iter().for_each(|file| file.doom());
+        old.iter().for_each(|file| file.mark_obsolete());
         Ok(written)
     }
 
     /// Removes whole partitions. Their files are deleted once nobody reads them any more.
     pub(crate) fn remove(&self, partitions: &[Partition]) {
-        let _one_at_a_time = self.commit.lock();
+        let _commit_lock = self.commit.lock();
         for partition in partitions {
             let files = self.state.write().files.remove(partition).unwrap_or_default();
-            files.iter().for_each(|file| file.doom());
+            files.iter().for_each(|file| file.mark_obsolete());
             drop(files);
             disk::remove_empty(&self.root, &partition.folder(&self.root, &self.files));
         }
     }
 
-    /// Writes a file. Adds it to `made` first, because a failed write may leave it behind.
+    /// Writes a file without syncing it. Adds it to `new_files` first, because a failed write may leave it behind.
     pub(crate) fn write(
         &self,
         partition: Partition,
@@ -299,7 +295,7 @@ impl Archive {
         stray: bool,
         rows: u64,
         bytes: Vec<u8>,
-        made: &mut Vec<Arc<FileEntry>>,
+        new_files: &mut Vec<Arc<FileEntry>>,
     ) -> Result<(), ArchiveError> {
         let name = FileName { epoch, rows, stray, hash: FileName::hash_of(&blake3::hash(&bytes)) };
         let files = self.files_for(&partition.tenant)?;
@@ -307,27 +303,28 @@ impl Archive {
         let folder = partition.folder(&self.root, &self.files);
         disk::make_folder(&self.root, &folder)?;
         let path = folder.join(name.text());
-        made.push(FileEntry::new(path.clone(), partition, name, bytes.len() as u64, Access::Node(files)));
+        new_files.push(FileEntry::new(path.clone(), partition, name, bytes.len() as u64, Access::Node(files)));
         disk::write_unsynced(&path, &bytes)
     }
 
-    /// Commits new files in place of old ones. If this fails, the new files do not count. Every later commit then lists
-    /// them as replaced until they are gone, unless it writes a file with the same name, which holds the same events.
+    /// Syncs `new_files` and commits them in place of `old`, with the stream positions `next`. If that or
+    /// `write_result` failed, the new files are discarded. Every later commit then lists them as replaced until they
+    /// are deleted, unless it writes a file with the same name, which holds the same events.
     pub(crate) fn commit(
         &self,
         current: &mut Commit,
-        made_all: Result<(), ArchiveError>,
+        write_result: Result<(), ArchiveError>,
         next: BTreeMap<String, u64>,
-        made: &[Arc<FileEntry>],
+        new_files: &[Arc<FileEntry>],
         old: &[Arc<FileEntry>],
     ) -> Result<(), ArchiveError> {
         let relative = |file: &Arc<FileEntry>| file.path.strip_prefix(&self.root).unwrap_or(&file.path).to_owned();
         current.replaced.retain(|path| self.root.join(path).exists());
-        let done = made_all.and_then(|()| {
-            disk::sync_all(&self.root, &made.iter().map(|file| file.path.as_path()).collect::<Vec<_>>())?;
-            let made: BTreeSet<PathBuf> = made.iter().map(relative).collect();
+        let done = write_result.and_then(|()| {
+            disk::sync_all(&self.root, &new_files.iter().map(|file| file.path.as_path()).collect::<Vec<_>>())?;
+            let new_files: BTreeSet<PathBuf> = new_files.iter().map(relative).collect();
             let replaced = current.replaced.iter().cloned().chain(old.iter().map(relative));
-            let replaced = replaced.filter(|path| !made.contains(path)).collect();
+            let replaced = replaced.filter(|path| !new_files.contains(path)).collect();
             let new = Commit { version: VERSION, epoch: current.epoch + 1, next, replaced, ..*current };
             let json = serde_json::to_vec_pretty(&new).expect("names and numbers have a JSON form");
             let path = self.root.join(COMMIT);
@@ -341,8 +338,8 @@ impl Archive {
             Ok(())
         });
         if done.is_err() {
-            current.replaced.extend(made.iter().map(relative));
-            made.iter().for_each(|file| file.doom());
+            current.replaced.extend(new_files.iter().map(relative));
+            new_files.iter().for_each(|file| file.mark_obsolete());
         }
         done
     }
@@ -372,7 +369,6 @@ impl Archive {
         files.chain(open.map(|entry| &entry.tenant)).cloned().collect()
     }
 
-    /// Returns every file.
     pub fn files(&self) -> Vec<Arc<FileEntry>> {
         self.state.read().files.values().flatten().cloned().collect()
     }
@@ -424,12 +420,13 @@ fn read_commit(path: &Path, files: &Files) -> Result<Commit, ArchiveError> {
 }
 
 impl Archive {
-    /// Returns the way to a new file of a tenant. The caller has locked the commit.
+    /// Returns the encryption for a new file of a tenant, and creates the tenant's key if needed. The caller holds the
+    /// commit lock.
     pub(crate) fn files_for(&self, tenant: &str) -> Result<Files, ArchiveError> {
         if self.files.key().is_some() {
             let path = path(self.root(), &self.files, tenant);
             disk::make_folder(self.root(), &folder(self.root()))?;
-            self.files.draw_tenant_key(&path).map_err(failed(&path))?;
+            self.files.generate_tenant_key(&path).map_err(failed(&path))?;
         }
         stored(self.root(), &self.files, tenant)
     }
@@ -439,12 +436,13 @@ impl Archive {
     /// # Errors
     /// A file cannot be written or removed. Trying again is safe.
     pub fn erase(&self, tenant: &str, now_ms: u64) -> Result<Option<String>, ArchiveError> {
+        // Open events go to files first, so that they are removed too. The key is deleted only if no file came since.
         self.roll(now_ms)?;
         let partitions = || -> Vec<Partition> {
             self.state.read().files.keys().filter(|partition| *partition.tenant == *tenant).cloned().collect()
         };
         self.remove(&partitions());
-        let _one_at_a_time = self.commit.lock();
+        let _commit_lock = self.commit.lock();
         let path = path(self.root(), &self.files, tenant);
         if !partitions().is_empty() {
             return Err(failed(&path)(std::io::Error::other("events of the tenant still arrive")));

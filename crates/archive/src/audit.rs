@@ -1,14 +1,14 @@
-//! The audit log entries that a question may read: all of a tenant, or only those that name no record.
+//! The audit log entries that a query may read: all of a tenant, or only those that name no record.
 
 use crate::Tenants;
 use events::Event;
 use events::normalise::class;
 use serde::{Deserialize, Serialize};
 
-/// The part that occurs in every name of a record.
+/// The substring that marks a resource name as that of a record.
 pub const RECORDS: &str = "/records/";
 
-/// The tenants whose audit log entries a question may read.
+/// The tenants whose audit log entries a query may read.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Audit {
     /// Tenants whose entries are all readable.

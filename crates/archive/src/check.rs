@@ -14,10 +14,8 @@ use std::path::Path;
 /// The defect of a file that was changed after it was written.
 pub(crate) const CHANGED: &str = "its bytes are not those its name was made of";
 
-/// The result of a check.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Report {
-    /// The number of files checked.
     pub files: u64,
     /// The number of events in intact files.
     pub rows: u64,
@@ -27,11 +25,10 @@ pub struct Report {
     pub broken: BTreeMap<String, String>,
 }
 
-/// Reads all files of an archive completely. `going_on` receives the number of files read, and ends the check by
-/// returning false.
-pub fn check(root: &Path, files: &Files, going_on: impl Fn(u64) -> bool) -> Report {
+/// Reads all files of an archive completely. `should_continue` gets the number of files read before each further one.
+pub fn check(root: &Path, files: &Files, should_continue: impl Fn(u64) -> bool) -> Report {
     let mut report = Report::default();
-    let archive = match Archive::look(root, files) {
+    let archive = match Archive::list_offline(root, files) {
         Ok(files) => files,
         Err(error) => {
             report.broken.insert(root.display().to_string(), error.to_string());
@@ -39,12 +36,12 @@ pub fn check(root: &Path, files: &Files, going_on: impl Fn(u64) -> bool) -> Repo
         }
     };
     for entry in archive {
-        if !going_on(report.files) {
+        if !should_continue(report.files) {
             break;
         }
         report.files += 1;
         report.size_bytes += entry.size_bytes;
-        match whole(&entry) {
+        match verify(&entry) {
             Ok(()) => report.rows += entry.name.rows,
             Err(error) => {
                 let reason = match error {
@@ -59,7 +56,7 @@ pub fn check(root: &Path, files: &Files, going_on: impl Fn(u64) -> bool) -> Repo
 }
 
 /// Checks that a file has its original bytes and that every event in it can be read.
-fn whole(entry: &FileEntry) -> Result<(), ArchiveError> {
+fn verify(entry: &FileEntry) -> Result<(), ArchiveError> {
     let path = || entry.path.display().to_string();
     let mut bytes = Vec::new();
     let read = entry.content().and_then(|content| content.reader(0).read_to_end(&mut bytes));

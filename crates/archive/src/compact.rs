@@ -30,8 +30,8 @@ struct Size {
 const SIZE: Size = Size { rows_max: 200_000, bytes_max: 256 << 20 };
 
 impl Archive {
-    /// Merges small files of settled partitions, the oldest first, until nothing is left to do or `goes_on` returns
-    /// false. Broken files are reported and left out.
+    /// Merges small files of settled partitions until nothing is left to do or `goes_on` returns false. Broken files
+    /// are reported and left out.
     pub fn compact(&self, now_ms: u64, goes_on: impl FnMut() -> bool) -> Result<Written, ArchiveError> {
         self.compact_to(SIZE, now_ms, goes_on)
     }
@@ -47,7 +47,8 @@ impl Archive {
         Ok(written)
     }
 
-    /// Returns the settled partitions with several small files, separately for strays and other files.
+    /// Returns the partitions (tenant and hour) with several small files, from [`SETTLED_MS`] after their end. The flag
+    /// selects the files of strays, events received over a day late, which are merged only with each other.
     fn settled(&self, size: Size, now_ms: u64) -> Vec<(Partition, bool)> {
         let state = self.state.read();
         let settled = state.files.iter().filter(|(partition, _)| partition.span().to_ms + SETTLED_MS <= now_ms);
@@ -60,35 +61,36 @@ impl Archive {
     fn merge(&self, size: Size, partition: &Partition, stray: bool) -> Result<Option<Written>, ArchiveError> {
         let mut files = Vec::new();
         for file in self.small(size, partition, stray) {
-            if let Some(bytes) = self.noted(&file, decoded_bytes(&file))? {
+            if let Some(bytes) = self.skip_broken(&file, decoded_bytes(&file))? {
                 files.push((bytes, file));
             }
         }
         files.sort_by_key(|(bytes, file)| (*bytes, file.name.epoch));
+        // The sums only grow, so this keeps the longest prefix that fits.
         let (mut rows, mut bytes) = (0_u64, 0_u64);
         files.retain(|(more, file)| {
             rows = rows.saturating_add(file.name.rows);
             bytes = bytes.saturating_add(*more);
             rows <= size.rows_max && bytes <= size.bytes_max
         });
-        let (mut batches, mut taken) = (Vec::new(), Vec::new());
+        let (mut batches, mut inputs) = (Vec::new(), Vec::new());
         // A single file needs no merging, so it is not read.
         for (_, file) in if files.len() > 1 { files } else { Vec::new() } {
-            if let Some(read) = self.noted(&file, all_of(&file))? {
+            if let Some(read) = self.skip_broken(&file, read_all(&file))? {
                 batches.extend(read);
-                taken.push(file);
+                inputs.push(file);
             }
         }
-        if taken.len() < 2 {
+        if inputs.len() < 2 {
             return Ok(None);
         }
         let sorted = sort(&batches).map_err(|error| ArchiveError::Broken {
-            path: taken[0].path.display().to_string(),
+            path: inputs[0].path.display().to_string(),
             reason: format!("it cannot be sorted with its neighbours: {error}"),
         })?;
         let bytes = write::file(&partition.tenant, Effort::Thorough, [sorted])?;
-        let rows = taken.iter().map(|file| file.name.rows).sum();
-        self.replace(&taken, rows, bytes).map(Some)
+        let rows = inputs.iter().map(|file| file.name.rows).sum();
+        self.replace(&inputs, rows, bytes).map(Some)
     }
 
     fn small(&self, size: Size, partition: &Partition, stray: bool) -> Vec<Arc<FileEntry>> {
@@ -98,8 +100,8 @@ impl Archive {
         files.filter(|file| !broken.contains_key(&file.path)).cloned().collect()
     }
 
-    /// Passes on what was read of a file. If the file is broken, reports it and returns `None`.
-    fn noted<T>(&self, file: &FileEntry, read: Result<T, ArchiveError>) -> Result<Option<T>, ArchiveError> {
+    /// Turns the error of a broken file into `None` and reports the file. Other errors are passed on.
+    fn skip_broken<T>(&self, file: &FileEntry, read: Result<T, ArchiveError>) -> Result<Option<T>, ArchiveError> {
         match read {
             Ok(read) => Ok(Some(read)),
             Err(ArchiveError::Broken { reason, .. }) => {
@@ -124,7 +126,7 @@ fn decoded_bytes(file: &FileEntry) -> Result<u64, ArchiveError> {
     Ok(*file.decoded_bytes.get_or_init(|| bytes))
 }
 
-fn all_of(file: &FileEntry) -> Result<Vec<RecordBatch>, ArchiveError> {
+fn read_all(file: &FileEntry) -> Result<Vec<RecordBatch>, ArchiveError> {
     let columns: Vec<usize> = (0..schema().fields().len()).collect();
     let opened = Opened::open(file)?;
     let mut batches = Vec::new();

@@ -1,7 +1,7 @@
 //! Atomic writes: after a crash a file is either complete or absent.
 //!
-//! The bytes are written under a temporary name and synced. Then the file is renamed, and the folder is synced. Files that
-//! count only after a later commit are synced together before it.
+//! The bytes are written under a temporary name and synced. Then the file is renamed, and the folder is synced. Files
+//! that take effect only with a later commit are synced together before it.
 
 use crate::ArchiveError;
 use std::fs::{self, File};
@@ -9,9 +9,9 @@ use std::io::{ErrorKind, Write as _};
 use std::path::Path;
 
 /// The suffix of unfinished files. They are removed at the next start.
-pub(crate) const UNFINISHED: &str = ".tmp";
+pub(crate) const TEMP_SUFFIX: &str = ".tmp";
 
-/// The number of files from which on one sync of the file system replaces theirs, each of which holds up the Raft log's.
+/// From this many files on, one `syncfs` replaces an `fsync` of each, since every sync delays those of the Raft log.
 const MANY_FILES: usize = 16;
 
 /// Adds the path of the file or folder to an error.
@@ -48,17 +48,17 @@ pub(crate) fn sync_all(root: &Path, files: &[&Path]) -> Result<(), ArchiveError>
 }
 
 fn replace(path: &Path, bytes: &[u8], before_rename: fn(&File) -> std::io::Result<()>) -> Result<(), ArchiveError> {
-    let mut unfinished = path.as_os_str().to_owned();
-    unfinished.push(UNFINISHED);
-    let unfinished = Path::new(&unfinished);
-    let mut file = File::create(unfinished).map_err(failed(unfinished))?;
-    let written = file.write_all(bytes).and_then(|()| before_rename(&file)).map_err(failed(unfinished));
-    let named = written.and_then(|()| fs::rename(unfinished, path).map_err(failed(path)));
-    if named.is_err() {
+    let mut temp = path.as_os_str().to_owned();
+    temp.push(TEMP_SUFFIX);
+    let temp = Path::new(&temp);
+    let mut file = File::create(temp).map_err(failed(temp))?;
+    let written = file.write_all(bytes).and_then(|()| before_rename(&file)).map_err(failed(temp));
+    let renamed = written.and_then(|()| fs::rename(temp, path).map_err(failed(path)));
+    if renamed.is_err() {
         // The disk may be full, so a useless file must not take the remaining space.
-        let _ = fs::remove_file(unfinished);
+        let _ = fs::remove_file(temp);
     }
-    named
+    renamed
 }
 
 /// Makes a file durable, or the names in a folder.
@@ -71,12 +71,12 @@ pub(crate) fn make_folder(root: &Path, folder: &Path) -> Result<(), ArchiveError
     if folder.is_dir() {
         return Ok(());
     }
-    if let (Some(above), true) = (folder.parent(), folder != root) {
-        make_folder(root, above)?;
+    if let (Some(parent), true) = (folder.parent(), folder != root) {
+        make_folder(root, parent)?;
         fs::create_dir(folder)
             .or_else(|error| if folder.is_dir() { Ok(()) } else { Err(error) })
             .map_err(failed(folder))?;
-        return sync(above);
+        return sync(parent);
     }
     fs::create_dir_all(folder).map_err(failed(folder))
 }
@@ -85,7 +85,7 @@ pub(crate) fn make_folder(root: &Path, folder: &Path) -> Result<(), ArchiveError
 pub(crate) fn remove_empty(root: &Path, folder: &Path) {
     let mut folder = folder;
     while folder != root && fs::remove_dir(folder).is_ok() {
-        let Some(above) = folder.parent() else { return };
-        folder = above;
+        let Some(parent) = folder.parent() else { return };
+        folder = parent;
     }
 }

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, LazyLock};
 
-/// The column for the raw line. An export fills it only if the line may leave.
+/// The column for the raw line. It is filled only if the caller sets `with_lines`.
 const RAW: &str = "raw";
 /// The column with the event's id.
 const UID: &str = "uid";
@@ -39,7 +39,6 @@ pub struct Row {
 pub struct Object {
     /// The path, with `/` between its parts.
     pub path: String,
-    /// The content.
     pub bytes: Bytes,
 }
 
@@ -68,8 +67,8 @@ pub fn is_name(tenant: &str) -> bool {
 pub fn objects(rows: &[Row], with_lines: bool) -> Result<Vec<Object>, ArchiveError> {
     let mut partitions: BTreeMap<(Partition, bool), Vec<&Row>> = BTreeMap::new();
     for row in rows {
-        let place = Partition::of(&row.entry.tenant, row.entry.time_ms(), row.entry.event.received_ms);
-        partitions.entry(place).or_default().push(row);
+        let key = Partition::of(&row.entry.tenant, row.entry.time_ms(), row.entry.event.received_ms);
+        partitions.entry(key).or_default().push(row);
     }
     let made = partitions.into_iter().map(|((partition, stray), mut rows)| {
         rows.sort_by_key(|row| (row.entry.time_ms(), row.entry.event.id));

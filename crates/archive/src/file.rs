@@ -1,4 +1,4 @@
-//! A file of the archive, with the way to its content.
+//! A file of the archive: its metadata, its decryption keys, and its deletion once the last reader is done.
 
 use crate::layout::{FileName, Partition, Span};
 use encryption::Files;
@@ -9,28 +9,26 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
-/// A file of the archive. After a call of `doom` it is removed once nobody reads it any more.
+/// A file of the archive. Readers keep it on disk by holding an `Arc` of this.
 #[derive(Debug)]
 pub struct FileEntry {
     pub path: PathBuf,
     /// The tenant and hour.
     pub partition: Partition,
-    /// The parts of the name.
     pub name: FileName,
-    /// The size in bytes.
     pub size_bytes: u64,
     /// The size of the rows in memory, once it was needed.
     pub(crate) decoded_bytes: OnceLock<u64>,
     access: Access,
-    doomed: AtomicBool,
+    is_obsolete: AtomicBool,
 }
 
-/// The way to the content of a file.
+/// The keys that decrypt a file.
 #[derive(Clone, Debug)]
 pub(crate) enum Access {
-    /// With the keys of the node and of the tenant.
+    /// The keys of the node and of the tenant.
     Node(Files),
-    /// With the file's own key, or without one. All that a search has.
+    /// Only the file's own key, `None` if it is not encrypted. The search process gets no more than this.
     File(Option<Secret>),
 }
 
@@ -42,18 +40,16 @@ impl FileEntry {
         size_bytes: u64,
         access: Access,
     ) -> Arc<Self> {
-        let (decoded_bytes, doomed) = (OnceLock::new(), AtomicBool::new(false));
-        Arc::new(Self { path, partition, name, size_bytes, decoded_bytes, access, doomed })
+        let (decoded_bytes, is_obsolete) = (OnceLock::new(), AtomicBool::new(false));
+        Arc::new(Self { path, partition, name, size_bytes, decoded_bytes, access, is_obsolete })
     }
-    /// Creates an entry from a path, whose folders and name describe the file, its tenant, and its key if it is encrypted.
-    /// Returns `None` for a file that is not of an archive.
+    /// Creates an entry from a file's path, tenant and key. Returns `None` if the path is not in the archive's layout.
     pub fn at(path: PathBuf, tenant: &str, key: Option<Secret>) -> Option<Arc<Self>> {
         let mut names = path.iter().rev().map(|name| name.to_str());
         let (name, hour, day) = (names.next()??, names.next()??, names.next()??);
         let (partition, name) = (Partition::parse(tenant, day, hour)?, FileName::parse(name)?);
         Some(Self::new(path, partition, name, 0, Access::File(key)))
     }
-    /// Opens the file.
     pub(crate) fn content(&self) -> std::io::Result<Content> {
         match &self.access {
             Access::Node(files) => Content::open(&self.path, files),
@@ -67,9 +63,9 @@ impl FileEntry {
             Access::File(key) => Ok(key.clone()),
         }
     }
-    /// Has the file removed once nobody reads it.
-    pub(crate) fn doom(&self) {
-        self.doomed.store(true, Ordering::Release);
+    /// Marks the file for deletion when the last reference to it is dropped.
+    pub(crate) fn mark_obsolete(&self) {
+        self.is_obsolete.store(true, Ordering::Release);
     }
     /// Whether the file may hold events of a span.
     pub fn may_hold(&self, span: Span) -> bool {
@@ -79,7 +75,7 @@ impl FileEntry {
 
 impl Drop for FileEntry {
     fn drop(&mut self) {
-        if self.doomed.load(Ordering::Acquire) {
+        if self.is_obsolete.load(Ordering::Acquire) {
             // A file that cannot be removed now is removed at the next start, or by the first retention after it.
             let _ = fs::remove_file(&self.path);
         }

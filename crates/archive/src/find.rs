@@ -1,7 +1,7 @@
 //! Finds the files of an archive in its folders.
 
 use crate::ArchiveError;
-use crate::disk::{self, UNFINISHED, failed};
+use crate::disk::{self, TEMP_SUFFIX, failed};
 use crate::file::{Access, FileEntry};
 use crate::keys;
 use crate::layout::{self, FileName, Partition};
@@ -10,7 +10,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Finds the files up to an epoch. If `tidy` is set, removes the leftovers of a crash. Leaves foreign files alone.
+/// Finds the files in the `TENANT/DAY/HOUR` folders, up to the commit numbered `epoch`. With `tidy`, deletes unfinished
+/// files and those of later commits, which a crash has left behind, but no foreign files.
 pub(crate) fn find(root: &Path, files: &Files, epoch: u64, tidy: bool) -> Result<Vec<Arc<FileEntry>>, ArchiveError> {
     let mut found = Vec::new();
     for (tenant, tenant_path) in entries(root)? {
@@ -24,7 +25,7 @@ pub(crate) fn find(root: &Path, files: &Files, epoch: u64, tidy: bool) -> Result
                 for (name, path) in entries(&hour_path)? {
                     let parsed = FileName::parse(&name).filter(|name| name.epoch <= epoch);
                     let Some(parsed) = parsed else {
-                        let is_left_over = name.ends_with(UNFINISHED) || FileName::parse(&name).is_some();
+                        let is_left_over = name.ends_with(TEMP_SUFFIX) || FileName::parse(&name).is_some();
                         if tidy && is_left_over {
                             fs::remove_file(&path).map_err(failed(&path))?;
                         }

@@ -14,7 +14,6 @@ use std::time::Duration;
 pub struct Bounds {
     /// The number of events.
     pub events_max: usize,
-    /// The duration.
     pub time: Duration,
 }
 

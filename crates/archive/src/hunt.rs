@@ -16,8 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// The limit of the time before and after the span in which events are read too. The rules' timespans determine how
-/// much of it is needed.
+/// The cap on how far before and after the span events are read. The rules' timespans determine the actual margin.
 pub const REACH_MS_MAX: u64 = 7 * 24 * 3_600_000;
 /// The number of alerts that are kept. A hunt says if there were more.
 pub const ALERTS_MAX: usize = 5_000;
@@ -25,12 +24,11 @@ pub const ALERTS_MAX: usize = 5_000;
 pub const ALERTS_BYTES_MAX: usize = 64 << 20;
 /// The approximate size of an alert, and of each of its events, without their texts.
 const OVERHEAD_BYTES: usize = 256;
-/// The event time that the detector is given after the last event, longer than it waits for late events.
-const WAITS_MS: u64 = 2 * 3_600_000;
+/// The time by which the detector's clock is advanced after the last event; longer than it waits for late events.
+const FINAL_WAIT_MS: u64 = 2 * 3_600_000;
 /// The interval of event time after which the detector gets a tick.
 const TICK_MS: u64 = 1_000;
 
-/// The parameters of a hunt.
 #[derive(Clone, Debug)]
 pub struct Hunt {
     /// The tenants whose events are read.
@@ -44,12 +42,10 @@ pub struct Hunt {
     pub only: BTreeSet<String>,
     /// The detector's options as in live detection. Their tenant is part of the alerts' ids.
     pub options: Options,
-    /// The time up to which events are complete. Windows that wait for time to pass are evaluated as of this time at
-    /// the latest.
+    /// The time up to which events are complete. The clock is not advanced beyond it to close windows.
     pub known_ms: u64,
 }
 
-/// The result of a hunt.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Found {
     /// The alerts that were not superseded, by the time of their last event.
@@ -70,6 +66,7 @@ pub struct Found {
 /// Runs a hunt. Blocks the thread until it is done, cancelled or out of time.
 pub fn run(archive: &Archive, hunt: Hunt, limits: Limits, progress: &Progress) -> Result<Found, ArchiveError> {
     progress.limit(limits.time);
+    // The reach is the longest time between events that can affect the same alert.
     let reach_ms = hunt.rules.reach_ms().min(REACH_MS_MAX);
     // Events after the span decide about windows that began in it.
     let to_ms = hunt.span.to_ms.saturating_add(reach_ms).min(Span::ALL.to_ms);
@@ -78,20 +75,22 @@ pub fn run(archive: &Archive, hunt: Hunt, limits: Limits, progress: &Progress) -
     progress.files_total.store(snapshot.files.len() as u64, Ordering::Relaxed);
     let mut found = Found::default();
     let mut alerts =
-        Alerts { span: hunt.span, only: hunt.only, standing: BTreeMap::new(), size_bytes: 0, truncated: false };
+        Alerts { span: hunt.span, only: hunt.only, by_id: BTreeMap::new(), size_bytes: 0, truncated: false };
     let options = Options { ahead_max_ms: u64::MAX, ..hunt.options };
     let mut detector = Detector::new(hunt.rules, options);
     let (mut now_ms, mut effects) = (0, Vec::new());
-    for arrived in Merge::new(snapshot, read, &hunt.audit, progress) {
-        let time_ms = arrived.time_ms;
+    // `Merge` yields the events by time. `progress.end` fails once the hunt is cancelled or out of time.
+    for stored in Merge::new(snapshot, read, &hunt.audit, progress) {
+        let time_ms = stored.time_ms;
         progress.end()?;
         // The hunt's clock follows the events, so none of them is late or ahead.
         if time_ms >= now_ms + TICK_MS {
             now_ms = time_ms;
             detector.step(now_ms, Input::Tick, &mut effects);
         }
-        match normalise_for(&arrived.raw, arrived.owner()) {
-            Ok(event) if arrived.raw.source == SourceKind::Audit && !hunt.audit.has(&arrived.tenant, &event) => {}
+        match normalise_for(&stored.raw, stored.owner()) {
+            // An audit log entry that the caller may not read is skipped.
+            Ok(event) if stored.raw.source == SourceKind::Audit && !hunt.audit.has(&stored.tenant, &event) => {}
             Ok(event) => {
                 found.events += 1;
                 detector.step(time_ms, Input::Event(Event { time_ms, ..event }), &mut effects);
@@ -102,22 +101,22 @@ pub fn run(archive: &Archive, hunt: Hunt, limits: Limits, progress: &Progress) -
     }
     progress.end()?;
     // Lets time pass for windows that are still open.
-    let end_ms = hunt.known_ms.min(now_ms + reach_ms + WAITS_MS).max(now_ms);
+    let end_ms = hunt.known_ms.min(now_ms + reach_ms + FINAL_WAIT_MS).max(now_ms);
     detector.step(end_ms, Input::Tick, &mut effects);
     alerts.take(&mut effects);
     progress.report(archive);
     (found.truncated, found.size_bytes) = (alerts.truncated, alerts.size_bytes);
-    found.alerts = alerts.standing.into_values().collect();
+    found.alerts = alerts.by_id.into_values().collect();
     found.alerts.sort_by_key(|alert| (alert.last_ms, alert.id));
     progress.rows_matched.store(found.alerts.len() as u64, Ordering::Relaxed);
     Ok(found)
 }
 
-/// The wanted alerts that were not superseded. Other alerts take no space.
+/// The wanted alerts, without those that the detector superseded by another one. Other alerts take no space.
 struct Alerts {
     span: Span,
     only: BTreeSet<String>,
-    standing: BTreeMap<AlertId, Arc<Alert>>,
+    by_id: BTreeMap<AlertId, Arc<Alert>>,
     size_bytes: usize,
     truncated: bool,
 }
@@ -128,8 +127,8 @@ impl Alerts {
             match effect {
                 Effect::Alert(alert) if self.is_wanted(&alert) => self.add(alert),
                 Effect::Superseded { old, .. } => {
-                    if let Some(gone) = self.standing.remove(&old) {
-                        self.size_bytes -= size_of(&gone);
+                    if let Some(removed) = self.by_id.remove(&old) {
+                        self.size_bytes -= size_of(&removed);
                     }
                 }
                 Effect::Alert(_) | Effect::Extended { .. } => {}
@@ -142,15 +141,15 @@ impl Alerts {
     }
 
     fn add(&mut self, alert: Arc<Alert>) {
-        if self.standing.contains_key(&alert.id) {
+        if self.by_id.contains_key(&alert.id) {
             return;
         }
-        if self.standing.len() >= ALERTS_MAX || self.size_bytes >= ALERTS_BYTES_MAX {
+        if self.by_id.len() >= ALERTS_MAX || self.size_bytes >= ALERTS_BYTES_MAX {
             self.truncated = true;
             return;
         }
         self.size_bytes += size_of(&alert);
-        self.standing.insert(alert.id, alert);
+        self.by_id.insert(alert.id, alert);
     }
 }
 

@@ -28,10 +28,9 @@ pub const KEPT_BYTES_MAX: usize = 256 << 20;
 /// The time for which a finished job is kept.
 pub const KEPT_MS: u64 = 3_600_000;
 
-/// The result of a job.
 #[derive(Clone, Debug)]
 pub enum Outcome {
-    /// The answer of a search.
+    /// The result of a search.
     Rows(Arc<Answer>),
     /// The alerts of a hunt.
     Alerts(Arc<Found>),
@@ -50,17 +49,16 @@ pub struct About {
     pub kind: &'static str,
     /// The tenants whose events are read, in words.
     pub tenant: String,
-    /// The question, in words.
+    /// The query, in words.
     pub question: String,
-    /// The time at which the job began.
     pub began_ms: u64,
 }
 
 #[derive(Debug)]
 pub struct Job {
-    /// The description.
     pub about: About,
     pub progress: Arc<Progress>,
+    /// The end time in milliseconds and the result, once the job has ended.
     done: watch::Sender<Option<(u64, Outcome)>>,
 }
 
@@ -92,12 +90,11 @@ impl Job {
 #[error("other searches are running: wait for one, or cancel it")]
 pub struct Busy;
 
-type Known = BTreeMap<u128, Arc<Job>>;
+type JobMap = BTreeMap<u128, Arc<Job>>;
 
-/// The jobs of a node.
 #[derive(Debug, Default)]
 pub struct Jobs {
-    jobs: Mutex<Known>,
+    jobs: Mutex<JobMap>,
 }
 
 impl Jobs {
@@ -118,21 +115,20 @@ impl Jobs {
             if !has_slot(&jobs, by) {
                 return Err(Busy);
             }
-            forget(&mut jobs, |jobs| jobs.values().filter(|job| job.about.by == by).count() >= KEPT_EACH_MAX, Some(by));
-            let size_bytes = |jobs: &Known| jobs.values().map(|job| job.size_bytes()).sum::<usize>();
-            forget(&mut jobs, |jobs| jobs.len() >= KEPT_MAX || size_bytes(jobs) > KEPT_BYTES_MAX, None);
+            evict(&mut jobs, |jobs| jobs.values().filter(|job| job.about.by == by).count() >= KEPT_EACH_MAX, Some(by));
+            let size_bytes = |jobs: &JobMap| jobs.values().map(|job| job.size_bytes()).sum::<usize>();
+            evict(&mut jobs, |jobs| jobs.len() >= KEPT_MAX || size_bytes(jobs) > KEPT_BYTES_MAX, None);
             jobs.insert(id, Arc::clone(&job));
         }
         let running = Arc::clone(&job);
         tokio::task::spawn_blocking(move || {
-            let guard = Guard { job: &running, now: &now };
+            let guard = EndGuard { job: &running, now: &now };
             let outcome = work(&running.progress);
             guard.end(outcome);
         });
         Ok(job)
     }
 
-    /// Returns a job by its id.
     pub fn get(&self, id: u128) -> Option<Arc<Job>> {
         self.jobs.lock().get(&id).cloned()
     }
@@ -156,7 +152,7 @@ impl Jobs {
 }
 
 /// Whether a tenant may start another job.
-fn has_slot(jobs: &Known, by: TenantId) -> bool {
+fn has_slot(jobs: &JobMap, by: TenantId) -> bool {
     let running = || jobs.values().filter(|job| job.ended_ms().is_none()).map(|job| job.about.by);
     let own = running().filter(|other| *other == by).count();
     if by == TenantId::PLATFORM {
@@ -166,27 +162,27 @@ fn has_slot(jobs: &Known, by: TenantId) -> bool {
 }
 
 /// Drops the oldest finished jobs, of one tenant or of all, while there are too many.
-fn forget(jobs: &mut Known, too_many: impl Fn(&Known) -> bool, of: Option<TenantId>) {
+fn evict(jobs: &mut JobMap, too_many: impl Fn(&JobMap) -> bool, tenant: Option<TenantId>) {
     while too_many(jobs) {
-        let whose = jobs.iter().filter(|(_, job)| of.is_none_or(|of| job.about.by == of));
-        let Some((_, oldest)) = whose.filter_map(|(id, job)| Some((job.ended_ms()?, *id))).min() else { return };
+        let candidates = jobs.iter().filter(|(_, job)| tenant.is_none_or(|tenant| job.about.by == tenant));
+        let Some((_, oldest)) = candidates.filter_map(|(id, job)| Some((job.ended_ms()?, *id))).min() else { return };
         jobs.remove(&oldest);
     }
 }
 
 /// Ends a job even if its work panics, so that its slot becomes free.
-struct Guard<'a> {
+struct EndGuard<'a> {
     job: &'a Job,
     now: &'a dyn Fn() -> u64,
 }
 
-impl Guard<'_> {
+impl EndGuard<'_> {
     fn end(self, outcome: Outcome) {
         self.job.done.send_replace(Some(((self.now)(), outcome)));
     }
 }
 
-impl Drop for Guard<'_> {
+impl Drop for EndGuard<'_> {
     fn drop(&mut self) {
         if self.job.outcome().is_none() {
             let why = ArchiveError::Question("it ended in a defect, which is in the node's log".into());

@@ -102,7 +102,6 @@ pub fn day_of(text: &str) -> Option<u64> {
     (day_text(day) == text).then_some(day)
 }
 
-/// The parts of a file's name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FileName {
     /// The epoch: the number of the commit that wrote the file.
@@ -116,7 +115,6 @@ pub struct FileName {
 }
 
 impl FileName {
-    /// Returns the name as text.
     pub fn text(&self) -> String {
         let stray = if self.stray { "stray-" } else { "" };
         format!("{stray}{:012}-{}-{}.parquet", self.epoch, self.rows, self.hash)

@@ -1,7 +1,7 @@
 //! Stores normalised events as time-partitioned Parquet files, and searches and hunts in them.
 //!
 //! [`Archive`] writes and keeps files, [`hunt`] runs detection rules over them, and [`searcher`] has the program
-//! `holdfast-search` answer questions about them.
+//! `holdfast-search` run queries ([`question::Question`]) over them.
 //!
 //! This crate reads a clock only to end searches in time, and leaves access decisions to its callers. It returns events
 //! of the requested tenants only, and reports every file that it could not read.
@@ -37,7 +37,7 @@ pub use audit::Audit;
 pub use layout::Span;
 pub use row::Entry;
 
-/// The reason why the archive could not carry out a request.
+/// The reason why the archive could not serve a request.
 #[derive(Debug, thiserror::Error)]
 pub enum ArchiveError {
     /// The disk failed, or the system ran out of a resource. A failed write does not count; a failed read says nothing
@@ -46,18 +46,12 @@ pub enum ArchiveError {
     Disk {
         /// The file or folder.
         path: String,
-        /// The error of the system.
         error: std::io::Error,
     },
     /// A file is damaged or was not written by this program. It is skipped and reported.
     #[error("{path}: {reason}")]
-    Broken {
-        /// The file.
-        path: String,
-        /// The defect.
-        reason: String,
-    },
-    /// The question is invalid; the caller can correct it.
+    Broken { path: String, reason: String },
+    /// The query is invalid; the caller can correct it.
     #[error("{0}")]
     Question(String),
     /// The search needs more memory than it may have.

@@ -18,7 +18,7 @@ pub(crate) struct Open {
     pub(crate) next: BTreeMap<String, u64>,
 }
 
-/// The events of future files in order, by partition, with strays apart.
+/// The sorted events of each file to write, by tenant and hour, and by whether they came over a day late (strays).
 pub(crate) type Sorted = BTreeMap<(Partition, bool), Vec<Arc<Row>>>;
 
 impl Open {
@@ -31,19 +31,19 @@ impl Open {
 
     /// Drops the first `count` events, which are in files now.
     pub(crate) fn committed(&mut self, count: usize, now_ms: u64) {
-        let gone = self.entries.drain(..count.min(self.entries.len()));
-        self.size_bytes -= gone.map(|entry| entry.size_bytes()).sum::<usize>().min(self.size_bytes);
+        let removed = self.entries.drain(..count.min(self.entries.len()));
+        self.size_bytes -= removed.map(|entry| entry.size_bytes()).sum::<usize>().min(self.size_bytes);
         self.tenants = self.entries.iter().map(|entry| Arc::clone(&entry.tenant)).collect();
         self.since_ms = (!self.entries.is_empty()).then_some(now_ms);
     }
 }
 
-/// Sorts events by partition and order. An event that was read twice is kept once.
+/// Groups events by file and sorts them by time, stream and sequence. An event that was read twice is kept once.
 pub(crate) fn sorted(entries: &[Arc<Row>]) -> Sorted {
     let mut sorted = Sorted::new();
     for entry in entries {
-        let place = Partition::of(&entry.tenant, entry.time_ms, entry.received_ms);
-        sorted.entry(place).or_default().push(Arc::clone(entry));
+        let key = Partition::of(&entry.tenant, entry.time_ms, entry.received_ms);
+        sorted.entry(key).or_default().push(Arc::clone(entry));
     }
     for entries in sorted.values_mut() {
         entries.sort_by(|one, other| one.order().cmp(&other.order()));

@@ -1,4 +1,4 @@
-//! Questions about stored events: their content, limits, progress and answers.
+//! Search queries ([`Question`]) over stored events: their text, limits, progress and results ([`Answer`]).
 
 use crate::ArchiveError;
 use crate::archive::{Archive, Tenants};
@@ -13,28 +13,28 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The size of a question, in bytes.
+/// The size of a query, in bytes.
 pub const QUESTION_BYTES_MAX: usize = 16 * 1024;
-/// The number of rows in an answer.
+/// The number of rows in a result.
 pub const ROWS_MAX: usize = 10_000;
-/// The size of an answer's rows as JSON, in bytes.
+/// The size of a result's rows as JSON, in bytes.
 pub const ANSWER_BYTES_MAX: usize = 16 << 20;
-/// The number of skipped files that an answer names, for broken and for unreadable ones each. There may be more.
+/// The number of skipped files that a result names, for broken and for unreadable ones each. There may be more.
 const SKIPPED_MAX: usize = 100;
 
-/// The content of a question.
+/// The text of a query, and its language.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Ask {
-    /// Terms such as `user:ann severity_id>=3 "session opened"`. The answer has the newest matching events.
+    /// Terms such as `user:ann severity_id>=3 "session opened"`. The result has the newest matching events.
     Text(String),
     /// One SELECT over the table `events`.
     Sql(String),
-    /// Terms, and a length in milliseconds. The answer has the number of matching events in each such interval.
+    /// Terms, and a length in milliseconds. The result has the number of matching events in each such interval.
     Histogram(String, u64),
 }
 
-/// A search.
+/// A search query and its scope.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Question {
     /// The tenants whose events are searched.
@@ -43,9 +43,8 @@ pub struct Question {
     pub audit: Audit,
     /// The span of event time.
     pub span: Span,
-    /// The content of the question.
     pub ask: Ask,
-    /// The limit of rows in the answer, up to [`ROWS_MAX`].
+    /// The limit of rows in the result, up to [`ROWS_MAX`].
     pub rows_max: usize,
 }
 
@@ -54,7 +53,6 @@ pub struct Question {
 pub struct Limits {
     /// Memory for sorting, grouping and joining, in bytes. Nothing is spilled to the disk.
     pub memory_bytes: usize,
-    /// The duration.
     pub time: Duration,
 }
 
@@ -64,7 +62,7 @@ impl Default for Limits {
     }
 }
 
-/// The answer to a search.
+/// The result of a search.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Answer {
     /// The columns, in order.
@@ -75,7 +73,7 @@ pub struct Answer {
     pub truncated: bool,
     /// The size of the rows as JSON, in bytes: up to [`ANSWER_BYTES_MAX`] plus one row.
     pub size_bytes: usize,
-    /// Hints at likely mistakes in the question.
+    /// Hints at likely mistakes in the query.
     pub notes: Vec<String>,
 }
 
@@ -84,36 +82,34 @@ pub struct Answer {
 pub struct Progress {
     /// The number of files to read.
     pub files_total: AtomicU64,
-    /// The number of files read so far.
     pub files_done: AtomicU64,
     /// The number of rows read, without those that statistics and bloom filters exclude.
     pub rows_read: AtomicU64,
-    /// The number of matching rows.
     pub rows_matched: AtomicU64,
     cancelled: AtomicBool,
-    until: OnceLock<Instant>,
+    deadline: OnceLock<Instant>,
+    /// Damaged files by path, with the reason.
     broken: Mutex<BTreeMap<String, String>>,
+    /// Files that an I/O error kept from being read; they may be intact.
     unread: Mutex<BTreeMap<String, String>>,
 }
 
 impl Progress {
     /// Sets the time after which the work must end. Only the first call counts.
     pub fn limit(&self, time: Duration) {
-        self.until.get_or_init(|| Instant::now() + time);
+        self.deadline.get_or_init(|| Instant::now() + time);
     }
-    /// Returns an error if the work must end. Workers call it between batches, so that work that never waits stops too.
+    /// Fails if the work was cancelled or its deadline has passed. Workers call it between batches.
     pub fn end(&self) -> Result<(), ArchiveError> {
         if self.is_cancelled() {
             return Err(ArchiveError::Cancelled);
         }
-        let is_over = self.until.get().is_some_and(|until| Instant::now() >= *until);
-        if is_over { Err(ArchiveError::Timeout) } else { Ok(()) }
+        let is_expired = self.deadline.get().is_some_and(|deadline| Instant::now() >= *deadline);
+        if is_expired { Err(ArchiveError::Timeout) } else { Ok(()) }
     }
-    /// Cancels the work.
     pub fn cancel(&self) {
         self.cancelled.store(true, Ordering::Relaxed);
     }
-    /// Whether the work was cancelled.
     pub fn is_cancelled(&self) -> bool {
         self.cancelled.load(Ordering::Relaxed)
     }
@@ -129,7 +125,7 @@ impl Progress {
             skipped.insert(path.clone(), reason);
         }
     }
-    /// Returns the skipped files with the reasons. If there are any, the answer may lack events.
+    /// Returns the skipped files with the reasons. If there are any, the result may lack events.
     pub fn skipped(&self) -> BTreeMap<String, String> {
         let mut skipped = self.broken.lock().clone();
         skipped.extend(self.unread.lock().clone());
@@ -139,7 +135,7 @@ impl Progress {
     pub(crate) fn skipped_apart(&self) -> (BTreeMap<String, String>, BTreeMap<String, String>) {
         (self.broken.lock().clone(), self.unread.lock().clone())
     }
-    /// Takes over the skipped files of another process.
+    /// Replaces the skipped files by those that the search process reports.
     pub(crate) fn set_skipped(&self, broken: BTreeMap<String, String>, unread: BTreeMap<String, String>) {
         *self.broken.lock() = broken;
         *self.unread.lock() = unread;
@@ -150,7 +146,6 @@ impl Progress {
             archive.report_broken(path, reason);
         }
     }
-    /// Adds to a counter.
     pub fn count(counter: &AtomicU64, count: usize) {
         counter.fetch_add(count as u64, Ordering::Relaxed);
     }

@@ -1,4 +1,4 @@
-//! Reads files. Statistics and bloom filters exclude row groups without wanted rows. A broken file gives an error,
+//! Reads files. Statistics and bloom filters exclude row groups without matching rows. A broken file gives an error,
 //! whatever its bytes are.
 
 use crate::ArchiveError;
@@ -19,31 +19,30 @@ use parquet::file::metadata::RowGroupMetaData;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-/// The largest number of rows in a batch.
 const BATCH_ROWS_MAX: usize = 8192;
 /// The intended memory of a batch, in bytes.
 const BATCH_BYTES: usize = 16 << 20;
 /// The smallest number of rows in a batch, used when rows are large.
 const BATCH_ROWS_MIN: usize = 16;
 
-/// Selects the wanted rows of files.
-pub trait Wanted: Send + Sync {
+/// A row filter that is pushed down into the reading of files.
+pub trait Predicate: Send + Sync {
     /// Returns the indexes of the columns that the selection needs, in order.
     fn columns(&self) -> &[usize];
-    /// Selects rows of a batch that has just these columns.
-    fn judge(&self, batch: &RecordBatch) -> Result<BooleanArray, ArrowError>;
-    /// Returns for each row group whether it may hold wanted rows.
+    /// Returns which rows match, for a batch that has only these columns.
+    fn evaluate(&self, batch: &RecordBatch) -> Result<BooleanArray, ArrowError>;
+    /// Returns for each row group whether it may hold matching rows.
     fn prune(&self, groups: &Statistics<'_>) -> Result<Vec<bool>, ArrowError>;
 }
 
-/// An open file.
+/// An open file with its verified footer.
 pub struct Opened {
     file: Descriptor,
     metadata: ArrowReaderMetadata,
     name: String,
 }
 
-/// Runs work on a file's bytes. Turns errors and panics into an error with the file's name.
+/// Runs the Parquet decoder. Turns its errors and panics into [`ArchiveError::Broken`] for the file `name`.
 pub(crate) fn guarded<T, E: std::fmt::Display>(
     name: &str,
     work: impl FnOnce() -> Result<T, E>,
@@ -78,15 +77,14 @@ impl Opened {
         Ok(Self { file, metadata, name })
     }
 
-    /// Returns the row groups that may hold wanted rows.
-    pub fn groups(&self, wanted: Option<&dyn Wanted>) -> Result<Vec<usize>, ArchiveError> {
+    /// Returns the row groups that may hold matching rows.
+    pub fn groups(&self, filter: Option<&dyn Predicate>) -> Result<Vec<usize>, ArchiveError> {
         let all = 0..self.metadata.metadata().num_row_groups();
-        let Some(wanted) = wanted else { return Ok(all.collect()) };
-        let kept = guarded(&self.name, || wanted.prune(&Statistics { opened: self }))?;
+        let Some(filter) = filter else { return Ok(all.collect()) };
+        let kept = guarded(&self.name, || filter.prune(&Statistics { opened: self }))?;
         Ok(all.zip(kept).filter_map(|(group, kept)| kept.then_some(group)).collect())
     }
 
-    /// Returns the number of rows in a row group.
     pub fn rows(&self, group: usize) -> u64 {
         u64::try_from(self.metadata.metadata().row_group(group).num_rows()).unwrap_or(0)
     }
@@ -101,12 +99,12 @@ impl Opened {
         ParquetRecordBatchReaderBuilder::new_with_metadata(self.file.clone(), self.metadata.clone())
     }
 
-    /// Reads some columns of the wanted rows of one row group.
+    /// Reads some columns of the matching rows of one row group.
     pub fn read(
         &self,
         group: usize,
         columns: &[usize],
-        wanted: Option<Arc<dyn Wanted>>,
+        filter: Option<Arc<dyn Predicate>>,
     ) -> Result<Batches, ArchiveError> {
         let group_metadata = self.metadata.metadata().row_group(group);
         let size_bytes = usize::try_from(group_metadata.total_byte_size()).unwrap_or(usize::MAX);
@@ -117,9 +115,9 @@ impl Opened {
             .with_row_groups(vec![group])
             .with_batch_size((BATCH_BYTES / row_bytes).clamp(BATCH_ROWS_MIN, BATCH_ROWS_MAX))
             .with_projection(ProjectionMask::roots(parquet, columns.iter().copied()));
-        if let Some(wanted) = wanted {
-            let mask = ProjectionMask::roots(parquet, wanted.columns().iter().copied());
-            let predicate = ArrowPredicateFn::new(mask, move |batch| wanted.judge(&batch));
+        if let Some(filter) = filter {
+            let mask = ProjectionMask::roots(parquet, filter.columns().iter().copied());
+            let predicate = ArrowPredicateFn::new(mask, move |batch| filter.evaluate(&batch));
             builder = builder.with_row_filter(RowFilter::new(vec![Box::new(predicate)]));
         }
         let reader = guarded(&self.name, || builder.build())?;
@@ -150,7 +148,6 @@ impl Statistics<'_> {
     pub fn len(&self) -> usize {
         self.opened.metadata.metadata().num_row_groups()
     }
-    /// Whether the file has no row groups.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -172,15 +169,14 @@ impl Statistics<'_> {
     pub fn rows(&self) -> ArrayRef {
         Arc::new((0..self.len()).map(|group| self.opened.rows(group)).collect::<UInt64Array>())
     }
-    /// Returns for each row group whether a column may hold one of these texts; `None` for a group without a bloom
-    /// filter.
+    /// Returns for each row group whether its bloom filter may hold one of these texts; `None` if it has no filter.
     pub fn may_hold(&self, column: &str, texts: &[&str]) -> Option<Vec<Option<bool>>> {
         let index = schema().index_of(column).ok()?;
-        let judge = |group| {
+        let probe = |group| {
             let filter = self.opened.builder().get_row_group_column_bloom_filter(group, index).ok()??;
             Some(texts.iter().any(|text| filter.check(*text)))
         };
-        Some((0..self.len()).map(judge).collect())
+        Some((0..self.len()).map(probe).collect())
     }
 
     fn of(

@@ -1,7 +1,7 @@
 //! Removal from the archive by retention time and by disk limit.
 //!
-//! Only whole partitions are removed, and never those under legal hold. The caller gets a list of everything to be
-//! removed, so nothing vanishes silently.
+//! Only whole partitions (one tenant and hour) are removed, and never those under legal hold. The caller gets a list of
+//! everything to be removed, so nothing vanishes silently.
 
 use crate::archive::{Archive, FileEntry};
 use crate::layout::{NEAR_MS, Partition, Span, day_text};
@@ -24,7 +24,6 @@ pub struct Policy {
     pub days: u32,
     /// Days by tenant.
     pub tenants: BTreeMap<Arc<str>, u32>,
-    /// The legal holds.
     pub holds: Vec<Hold>,
     /// The limit of all files in bytes. Beyond it, the oldest days of the tenant with the most data are removed.
     pub size_bytes_max: u64,
@@ -45,20 +44,18 @@ pub struct Removed {
     pub tenant: Arc<str>,
     /// The day as `YYYY-MM-DD`.
     pub day: String,
-    /// The reason.
     pub why: Why,
     /// The number of events.
     pub rows: u64,
-    /// The size in bytes.
     pub size_bytes: u64,
 }
 
 impl Policy {
     fn is_held(&self, partition: &Partition, files: &[Arc<FileEntry>]) -> bool {
         let hour = partition.span();
-        // Strays lie in the hour of their receipt, but may have happened at any time long before it.
-        let strays = files.iter().any(|file| file.name.stray);
-        let strays = Span { from_ms: 0, to_ms: if strays { hour.to_ms.saturating_sub(NEAR_MS) } else { 0 } };
+        // Strays lie in the hour of their receipt, but may have happened at any time more than `NEAR_MS` before it.
+        let has_strays = files.iter().any(|file| file.name.stray);
+        let strays = Span { from_ms: 0, to_ms: if has_strays { hour.to_ms.saturating_sub(NEAR_MS) } else { 0 } };
         let held = |hold: &Hold| hold.span.overlaps(hour) || hold.span.overlaps(strays);
         self.holds.iter().any(|hold| hold.tenant == partition.tenant && held(hold))
     }
@@ -71,20 +68,20 @@ impl Policy {
 }
 
 /// The partitions to remove, by day and tenant.
-type Leaving = BTreeMap<(u64, Arc<str>), (Why, Vec<Partition>)>;
+type Plan = BTreeMap<(u64, Arc<str>), (Why, Vec<Partition>)>;
 
-/// The files of one tenant.
+/// The disk usage of one tenant, without expired partitions.
 #[derive(Default)]
-struct Share {
+struct TenantUsage {
     size_bytes: u64,
     /// The removable partitions and their bytes, by day.
     days: BTreeMap<u64, (u64, Vec<Partition>)>,
 }
 
 /// Determines what to remove, without changing the archive.
-fn plan(archive: &Archive, policy: &Policy, now_ms: u64) -> Leaving {
-    let mut leaving = Leaving::new();
-    let mut shares: BTreeMap<Arc<str>, Share> = BTreeMap::new();
+fn plan(archive: &Archive, policy: &Policy, now_ms: u64) -> Plan {
+    let mut leaving = Plan::new();
+    let mut usages: BTreeMap<Arc<str>, TenantUsage> = BTreeMap::new();
     for (partition, files) in &archive.state.read().files {
         let partition_bytes: u64 = files.iter().map(|file| file.size_bytes).sum();
         let (day, tenant) = (partition.hour / 24, Arc::clone(&partition.tenant));
@@ -93,27 +90,26 @@ fn plan(archive: &Archive, policy: &Policy, now_ms: u64) -> Leaving {
             leaving.entry((day, tenant)).or_insert((Why::Expired, Vec::new())).1.push(partition.clone());
             continue;
         }
-        let share = shares.entry(tenant).or_default();
-        share.size_bytes += partition_bytes;
+        let usage = usages.entry(tenant).or_default();
+        usage.size_bytes += partition_bytes;
         if !is_held {
-            let (bytes, partitions) = share.days.entry(day).or_default();
+            let (bytes, partitions) = usage.days.entry(day).or_default();
             *bytes += partition_bytes;
             partitions.push(partition.clone());
         }
     }
-    evict(shares, policy.size_bytes_max, &mut leaving);
+    evict(usages, policy.size_bytes_max, &mut leaving);
     leaving
 }
 
-/// Removes the oldest day of the tenant with the most data until the limit holds. So a flood of events costs no other
-/// tenant its data.
-fn evict(mut shares: BTreeMap<Arc<str>, Share>, size_bytes_max: u64, leaving: &mut Leaving) {
-    let mut size_bytes: u64 = shares.values().map(|share| share.size_bytes).sum();
+/// Plans the removal of the oldest day of the largest tenant until the limit holds, so a flood hits its sender first.
+fn evict(mut usages: BTreeMap<Arc<str>, TenantUsage>, size_bytes_max: u64, leaving: &mut Plan) {
+    let mut size_bytes: u64 = usages.values().map(|usage| usage.size_bytes).sum();
     while size_bytes > size_bytes_max {
-        let with_days = shares.iter_mut().filter(|(_, share)| !share.days.is_empty());
-        let Some((tenant, share)) = with_days.max_by_key(|(_, share)| share.size_bytes) else { return };
-        let Some((day, (bytes, partitions))) = share.days.pop_first() else { return };
-        share.size_bytes -= bytes;
+        let with_days = usages.iter_mut().filter(|(_, usage)| !usage.days.is_empty());
+        let Some((tenant, usage)) = with_days.max_by_key(|(_, usage)| usage.size_bytes) else { return };
+        let Some((day, (bytes, partitions))) = usage.days.pop_first() else { return };
+        usage.size_bytes -= bytes;
         size_bytes -= bytes;
         leaving.insert((day, Arc::clone(tenant)), (Why::Full, partitions));
     }
@@ -132,7 +128,7 @@ impl Archive {
         plan.into_iter().map(removed).collect()
     }
 
-    /// Removes what [`Archive::leaving`] lists. Call it after the removal is on record.
+    /// Removes what [`Archive::leaving`] lists. Call it only after that list has been recorded.
     pub fn retain(&self, policy: &Policy, now_ms: u64) {
         for (_, (_, partitions)) in plan(self, policy, now_ms) {
             self.remove(&partitions);

@@ -8,7 +8,7 @@ use crate::layout::FileName;
 use std::sync::Arc;
 
 impl Archive {
-    /// Returns the files that are not encrypted, if new ones are. Broken files are left out.
+    /// Returns the unencrypted files of an encrypted archive, except broken ones.
     pub fn plain_files(&self) -> Vec<Arc<FileEntry>> {
         let (mut files, broken) = (self.files(), self.broken());
         let is_plain = |file: &FileEntry| matches!(file.key(), Ok(None)) && !broken.contains_key(&file.path);
@@ -16,7 +16,7 @@ impl Archive {
         files
     }
 
-    /// Replaces a file by an encrypted one with the same content, unless it is gone. Reports a broken one and leaves it.
+    /// Replaces a file by an encrypted copy, unless it is gone. A broken file is reported and left as it is.
     ///
     /// # Errors
     /// The file cannot be read, or the new one not written. The old one stays.

@@ -28,8 +28,7 @@ pub struct Entry {
     pub event: Event,
 }
 
-/// The longest time by which an event's clock may be ahead of its receipt. Beyond it the time of receipt counts, as in
-/// the detector.
+/// If an event is further ahead of its receipt than this, the time of receipt is used, as in the detector.
 pub const AHEAD_MAX_MS: u64 = 60_000;
 
 impl Entry {
@@ -68,27 +67,26 @@ const TEXTS: [(&str, for<'a> fn(&Parts<'a>) -> Option<Cow<'a, str>>); 14] = [
     ("tenant", |parts| Some(parts.tenant.into())),
     ("stream", |parts| parts.position.map(|at| Cow::Borrowed(&*at.stream))),
     ("source", |parts| Some(source_name(parts.source).into())),
-    ("status", |parts| first(parts, "status")),
-    ("user_name", |parts| named(parts, EntityKind::User)),
-    ("src_address", |parts| named(parts, EntityKind::Address)),
-    ("host", |parts| named(parts, EntityKind::Host)),
-    ("operation", |parts| first(parts, "api.operation")),
-    ("resource", |parts| first(parts, "resources.name")),
+    ("status", |parts| non_empty(parts, "status")),
+    ("user_name", |parts| entity_name(parts, EntityKind::User)),
+    ("src_address", |parts| entity_name(parts, EntityKind::Address)),
+    ("host", |parts| entity_name(parts, EntityKind::Host)),
+    ("operation", |parts| non_empty(parts, "api.operation")),
+    ("resource", |parts| non_empty(parts, "resources.name")),
     ("product", |parts| parts.product.map(Cow::Borrowed)),
     ("service", |parts| parts.service.map(Cow::Borrowed)),
-    ("message", |parts| first(parts, "message")),
+    ("message", |parts| non_empty(parts, "message")),
     ("fields", |parts| Some(parts.fields.into())),
     // The line is stored as the parsers decode it, so that reading it back gives the same event.
     ("raw", |parts| Some(text::line(parts.raw))),
 ];
-/// Number columns.
 const NUMBERS: [&str; 3] = ["class_uid", "activity_id", "severity_id"];
 /// The usual size of an event's fields as JSON, in bytes.
 const FIELDS_BYTES: usize = 1_024;
 /// The usual size of the other texts, in bytes.
 const TEXT_BYTES: usize = 16;
 
-/// An event that waits for its file. Tens of thousands do, so it has few pieces of memory, and an [`Entry`] dozens.
+/// An event buffered in memory. There are tens of thousands, so it uses few allocations; an [`Entry`] uses dozens.
 #[derive(Debug)]
 pub(crate) struct Row {
     pub(crate) tenant: Arc<str>,
@@ -101,7 +99,8 @@ pub(crate) struct Row {
 #[derive(Debug)]
 enum Content {
     Values(Box<Values>),
-    /// A valid entry of an audit log. Its values are four times as large, and quick to derive.
+    /// The JSON of a valid audit log entry. Its column values are much larger and cheap to derive, so they are not
+    /// kept.
     Audit(Bytes),
 }
 
@@ -109,9 +108,9 @@ enum Content {
 #[derive(Debug)]
 struct Values {
     numbers: [u32; NUMBERS.len()],
-    /// The texts, one after the other.
+    /// The values of all [`TEXTS`] columns, concatenated.
     texts: String,
-    /// The length of each text in bytes, if the column has one.
+    /// The length of each of them in bytes; `None` for null.
     lengths: [Option<usize>; TEXTS.len()],
 }
 
@@ -163,7 +162,7 @@ impl Row {
         order(self.time_ms, self.position.as_ref())
     }
 
-    /// Returns about the memory that it takes as columns, in bytes.
+    /// Estimates the size of the row as columns, in bytes.
     pub(crate) fn size_bytes(&self) -> usize {
         size_of::<Self>()
             + match &self.content {
@@ -177,7 +176,7 @@ impl Row {
 struct Builders {
     numbers: [Int32Builder; NUMBERS.len()],
     texts: [StringBuilder; TEXTS.len()],
-    /// The memory for the fields of one row.
+    /// A reused buffer for the JSON of one row.
     json: Vec<u8>,
 }
 
@@ -196,10 +195,9 @@ impl Builders {
             Content::Values(values) => self.append_texts(values),
             Content::Audit(entry) => self.append_audit(row, entry),
         };
-        self.numbers.iter_mut().zip(numbers).for_each(|(column, value)| column.append_value(number(value)));
+        self.numbers.iter_mut().zip(numbers).for_each(|(column, value)| column.append_value(to_i32(value)));
     }
 
-    /// Appends the texts, and returns the numbers.
     fn append_texts(&mut self, values: &Values) -> [u32; NUMBERS.len()] {
         let mut rest = values.texts.as_str();
         for (column, length) in self.texts.iter_mut().zip(values.lengths) {
@@ -210,7 +208,7 @@ impl Builders {
         values.numbers
     }
 
-    /// Does the same as [`Self::append_texts`] with an entry of an audit log.
+    /// Parses an audit log entry, appends its text columns and returns its number columns.
     fn append_audit(&mut self, row: &Row, entry: &[u8]) -> [u32; NUMBERS.len()] {
         let event = audit::parse(entry).expect("the row was made of a valid entry");
         let fields = AuditFields::of(&event);
@@ -235,7 +233,7 @@ fn order(time_ms: u64, position: Option<&Position>) -> (u64, &str, u64) {
     position.map_or((time_ms, "", 0), |at| (time_ms, &at.stream, at.sequence))
 }
 
-fn number(number: u32) -> i32 {
+fn to_i32(number: u32) -> i32 {
     i32::try_from(number).unwrap_or(i32::MAX)
 }
 
@@ -245,14 +243,14 @@ fn json(fields: &impl serde::Serialize) -> String {
     String::from_utf8(bytes).expect("JSON is text")
 }
 
-fn first<'a>(parts: &Parts<'a>, field: &str) -> Option<Cow<'a, str>> {
+fn non_empty<'a>(parts: &Parts<'a>, field: &str) -> Option<Cow<'a, str>> {
     (parts.text)(field).filter(|text| !text.is_empty()).map(Cow::Borrowed)
 }
 
 /// Returns the user, address or host of an event in lower case, whichever product's field names it.
-fn named<'a>(parts: &Parts<'a>, kind: EntityKind) -> Option<Cow<'a, str>> {
-    let says_who = |field| (parts.text)(field).filter(|name| !matches!(*name, "" | "-"));
-    fields_of(kind).find_map(says_who).map(|name| name.to_lowercase().into())
+fn entity_name<'a>(parts: &Parts<'a>, kind: EntityKind) -> Option<Cow<'a, str>> {
+    let valid_name = |field| (parts.text)(field).filter(|name| !matches!(*name, "" | "-"));
+    fields_of(kind).find_map(valid_name).map(|name| name.to_lowercase().into())
 }
 
 /// The `class_uid` of operations on records.
@@ -301,8 +299,8 @@ pub fn schema() -> SchemaRef {
     Arc::clone(&SCHEMA)
 }
 
-fn milliseconds(time_ms: u64) -> i64 {
-    i64::try_from(time_ms).unwrap_or(i64::MAX)
+fn to_i64(number: u64) -> i64 {
+    i64::try_from(number).unwrap_or(i64::MAX)
 }
 
 /// Converts entries into columns, in their order.
@@ -318,9 +316,9 @@ pub(crate) fn columns(rows: impl Iterator<Item = impl Borrow<Row>>) -> RecordBat
     let (mut sequence, mut rest) = (Int64Builder::with_capacity(count), Builders::new(count));
     for row in rows {
         let row = row.borrow();
-        time.append_value(milliseconds(row.time_ms));
-        received.append_value(milliseconds(row.received_ms));
-        sequence.append_option(row.position.as_ref().map(|at| milliseconds(at.sequence)));
+        time.append_value(to_i64(row.time_ms));
+        received.append_value(to_i64(row.received_ms));
+        sequence.append_option(row.position.as_ref().map(|at| to_i64(at.sequence)));
         rest.append(row);
     }
     let mut columns: Vec<ArrayRef> =
@@ -338,16 +336,15 @@ pub const PLATFORM: &str = "platform";
 
 /// A raw event with its time and owner.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Arrived {
+pub struct ArchivedEvent {
     /// The time, as [`Entry::time_ms`] returns it.
     pub time_ms: u64,
     /// The tenant that owns the event.
     pub tenant: Arc<str>,
-    /// The raw event.
     pub raw: RawEvent,
 }
 
-impl Arrived {
+impl ArchivedEvent {
     /// Returns the owner as live detection saw it.
     pub fn owner(&self) -> Owner<'_> {
         match self.raw.source {
@@ -363,7 +360,7 @@ impl Arrived {
 }
 
 /// Returns the raw events of a batch; `None` if the batch lacks one of [`RAW_COLUMNS`].
-pub fn raw_events(batch: &RecordBatch) -> Option<Vec<Arrived>> {
+pub fn raw_events(batch: &RecordBatch) -> Option<Vec<ArchivedEvent>> {
     let column = |name: &str| batch.column_by_name(name);
     let time = column("time")?.as_primitive_opt::<TimestampMillisecondType>()?;
     let received = column("received")?.as_primitive_opt::<TimestampMillisecondType>()?;
@@ -372,7 +369,7 @@ pub fn raw_events(batch: &RecordBatch) -> Option<Vec<Arrived>> {
     let (raw, tenant) = (column("raw")?.as_string_opt::<i32>()?, column("tenant")?.as_string_opt::<i32>()?);
     let host = column("host")?.as_string_opt::<i32>()?;
     let mut names: Vec<Arc<str>> = Vec::new();
-    let mut known = |name: &str| match names.iter().find(|known| known.as_ref() == name) {
+    let mut intern = |name: &str| match names.iter().find(|known| known.as_ref() == name) {
         Some(known) => Arc::clone(known),
         None => {
             let new: Arc<str> = name.into();
@@ -383,14 +380,14 @@ pub fn raw_events(batch: &RecordBatch) -> Option<Vec<Arrived>> {
     (0..batch.num_rows())
         .map(|row| {
             let position = (stream.is_valid(row) && sequence.is_valid(row))
-                .then(|| Position { stream: known(stream.value(row)), sequence: sequence.value(row).cast_unsigned() });
+                .then(|| Position { stream: intern(stream.value(row)), sequence: sequence.value(row).cast_unsigned() });
             let bytes = Bytes::copy_from_slice(raw.value(row).as_bytes());
             let received_ms = received.value(row).cast_unsigned();
             let mut raw = RawEvent { source: source_of(source.value(row))?, received_ms, position, bytes };
             if raw.source == SourceKind::SyslogFrom {
                 raw = raw.sent_by(host.value(row));
             }
-            Some(Arrived { time_ms: time.value(row).cast_unsigned(), tenant: known(tenant.value(row)), raw })
+            Some(ArchivedEvent { time_ms: time.value(row).cast_unsigned(), tenant: intern(tenant.value(row)), raw })
         })
         .collect()
 }

@@ -1,11 +1,11 @@
 //! Runs searches in a separate program, `holdfast-search`, which contains the query engine.
 //!
-//! No question can stop the node: the program has limited memory, is the first process that the system kills when
+//! No query can stop the node: the program has limited memory, is the first process that the system kills when
 //! memory runs out, and is killed when a search is cancelled or out of time.
 //!
-//! Both sides exchange lines of JSON. The node sends the question, and the program answers whether it is valid. Then
-//! the node sends the scope of the search ([`Work`]) and the events that are not in a file yet, and the program reports
-//! its progress and the answer ([`Told`]).
+//! Both sides exchange lines of JSON. The node sends the query, and the program replies whether it is valid. Then the
+//! node sends the scope of the search ([`Work`]) and, as an Arrow stream, the events that are not in a file yet. The
+//! program reports its progress and the result ([`Message`]).
 
 use crate::ArchiveError;
 use crate::archive::{Archive, FileEntry, Snapshot};
@@ -27,10 +27,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// The program's name.
 const PROGRAM: &str = "holdfast-search";
 /// The interval of the program's progress reports. A cancelled search may go on for this long.
-pub const TELL_EVERY: Duration = Duration::from_millis(100);
+pub const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The scope of a search, as the node sends it to the program.
 #[derive(Debug, Serialize, Deserialize)]
@@ -70,12 +69,12 @@ pub struct Counts {
 /// A line that the program sends.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Told {
-    /// The question is valid.
+pub enum Message {
+    /// The query is valid.
     Ready,
     /// The search is still running.
     Progress(Counts),
-    /// The answer, on the last line.
+    /// The result, on the last line.
     Answer(Counts, Answer),
     /// The error, on the last line.
     Failed(Counts, Failure),
@@ -85,7 +84,7 @@ pub enum Told {
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Failure {
-    /// The question is invalid.
+    /// The query is invalid.
     Question(String),
     /// The search needs more than this many bytes of memory.
     Memory(usize),
@@ -100,7 +99,7 @@ impl From<ArchiveError> for Failure {
         match error {
             ArchiveError::Question(why) => Self::Question(why),
             ArchiveError::Memory(size_bytes) => Self::Memory(size_bytes),
-            // Only the node cancels, and then it no longer reads the answer.
+            // Only the node cancels, and then it no longer reads the result.
             ArchiveError::Timeout | ArchiveError::Cancelled => Self::Timeout,
             ArchiveError::Disk { path, error } => Self::Disk(path, error.to_string()),
             ArchiveError::Broken { path, reason } => Self::Disk(path, reason),
@@ -132,7 +131,7 @@ impl Counts {
         }
     }
 
-    fn show(self, progress: &Progress) {
+    fn copy_to(self, progress: &Progress) {
         progress.files_done.store(self.files_done, Ordering::Relaxed);
         progress.rows_read.store(self.rows_read, Ordering::Relaxed);
         progress.rows_matched.store(self.rows_matched, Ordering::Relaxed);
@@ -147,7 +146,7 @@ pub fn program() -> Option<PathBuf> {
     folders.map(|folder| folder.join(PROGRAM)).find(|path| path.is_file())
 }
 
-/// A running program that has read a question and waits for the scope. Dropping this kills it.
+/// A running program that has read a query and waits for the scope. Dropping this kills it.
 #[derive(Debug)]
 pub struct Searcher {
     child: Child,
@@ -164,10 +163,10 @@ impl Drop for Searcher {
 }
 
 impl Searcher {
-    /// Starts the program and has it check a question. Blocks the thread meanwhile.
+    /// Starts the program and has it check a query. Blocks the thread meanwhile.
     ///
     /// # Errors
-    /// [`ArchiveError::Question`] if the question is invalid.
+    /// [`ArchiveError::Question`] if the query is invalid.
     pub fn start(program: &Path, ask: &Ask, limits: Limits) -> Result<Self, ArchiveError> {
         let mut command = Command::new(program);
         command.env_clear().stdin(Stdio::piped()).stdout(Stdio::piped());
@@ -176,27 +175,27 @@ impl Searcher {
         let (input, output) = pipes.expect("both pipes were asked for");
         let mut searcher = Self { child, input, output: BufReader::new(output), memory_bytes: limits.memory_bytes };
         searcher.send(&(ask, limits)).map_err(failed(program))?;
-        match searcher.hear()? {
-            Told::Ready => Ok(searcher),
-            Told::Failed(_, why) => Err(why.into()),
-            Told::Progress(_) | Told::Answer(..) => Err(strange()),
+        match searcher.receive()? {
+            Message::Ready => Ok(searcher),
+            Message::Failed(_, why) => Err(why.into()),
+            Message::Progress(_) | Message::Answer(..) => Err(protocol_error()),
         }
     }
 
     fn send(&mut self, value: &impl Serialize) -> io::Result<()> {
-        say(&mut self.input, value)
+        write_line(&mut self.input, value)
     }
 
     /// Reads the next line. If the output ends without one, the system killed the program for lack of memory.
-    fn hear(&mut self) -> Result<Told, ArchiveError> {
-        match hear(&mut self.output) {
-            Ok(Some(told)) => Ok(told),
+    fn receive(&mut self) -> Result<Message, ArchiveError> {
+        match read_line(&mut self.output) {
+            Ok(Some(message)) => Ok(message),
             Ok(None) => Err(ArchiveError::Memory(self.memory_bytes)),
-            Err(_) => Err(strange()),
+            Err(_) => Err(protocol_error()),
         }
     }
 
-    /// Answers the question over an archive. Blocks the thread until it is answered, cancelled or out of time.
+    /// Runs the query over an archive. Blocks the thread until it is done, cancelled or out of time.
     pub fn run(
         mut self,
         archive: &Archive,
@@ -216,17 +215,17 @@ impl Searcher {
         // A program that ended early may still have sent the reason.
         let answer = loop {
             progress.end()?;
-            match self.hear()? {
-                Told::Progress(counts) => counts.show(progress),
-                Told::Answer(counts, answer) => {
-                    counts.show(progress);
-                    break sent.map(|()| answer).map_err(|_| strange());
+            match self.receive()? {
+                Message::Progress(counts) => counts.copy_to(progress),
+                Message::Answer(counts, answer) => {
+                    counts.copy_to(progress);
+                    break sent.map(|()| answer).map_err(|_| protocol_error());
                 }
-                Told::Failed(counts, why) => {
-                    counts.show(progress);
+                Message::Failed(counts, why) => {
+                    counts.copy_to(progress);
                     break Err(why.into());
                 }
-                Told::Ready => break Err(strange()),
+                Message::Ready => break Err(protocol_error()),
             }
         };
         progress.report(archive);
@@ -234,14 +233,13 @@ impl Searcher {
     }
 }
 
-fn strange() -> ArchiveError {
+fn protocol_error() -> ArchiveError {
     let error =
         io::Error::new(io::ErrorKind::InvalidData, "it does not speak as this node does: install both of one version");
     ArchiveError::Disk { path: PROGRAM.into(), error }
 }
 
-/// Writes one line.
-pub fn say(output: &mut impl Write, value: &impl Serialize) -> io::Result<()> {
+pub fn write_line(output: &mut impl Write, value: &impl Serialize) -> io::Result<()> {
     let mut line = serde_json::to_vec(value)?;
     line.push(b'\n');
     output.write_all(&line)?;
@@ -249,7 +247,7 @@ pub fn say(output: &mut impl Write, value: &impl Serialize) -> io::Result<()> {
 }
 
 /// Reads one line; `None` at the end.
-pub fn hear<T: DeserializeOwned>(input: &mut impl BufRead) -> io::Result<Option<T>> {
+pub fn read_line<T: DeserializeOwned>(input: &mut impl BufRead) -> io::Result<Option<T>> {
     let mut line = Vec::new();
     if input.read_until(b'\n', &mut line)? == 0 {
         return Ok(None);
@@ -305,12 +303,12 @@ mod tests {
             files: files.iter().map(|file| Readable::of(file).unwrap()).collect(),
         };
         let mut line = Vec::new();
-        say(&mut line, &work).unwrap();
-        let heard: Work = hear(&mut line.as_slice()).unwrap().unwrap();
-        assert_eq!((&heard.question, heard.limits), (&work.question, work.limits));
-        let snapshot = heard.snapshot(bytes.as_slice()).unwrap();
+        write_line(&mut line, &work).unwrap();
+        let received: Work = read_line(&mut line.as_slice()).unwrap().unwrap();
+        assert_eq!((&received.question, received.limits), (&work.question, work.limits));
+        let snapshot = received.snapshot(bytes.as_slice()).unwrap();
         assert_eq!(snapshot.open, batches);
         assert_eq!((&snapshot.files[0].partition, &snapshot.files[0].name), (&files[0].partition, &files[0].name));
-        assert!(hear::<Work>(&mut [].as_slice()).unwrap().is_none());
+        assert!(read_line::<Work>(&mut [].as_slice()).unwrap().is_none());
     }
 }

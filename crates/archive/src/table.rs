@@ -1,6 +1,6 @@
-//! Parquet files with tables, written and read by programs of other people: pandas, DuckDB, Spark, Polars.
+//! Tables of records in Parquet, for exchange with tools such as pandas, DuckDB, Spark and Polars.
 //!
-//! Every value is read as the text that the same table has in a CSV file, so that both give the same records.
+//! Every value is read as the text that it would have in a CSV file, so that both formats import the same records.
 
 mod cell;
 mod read;

@@ -1,6 +1,7 @@
-//! Moves a whole archive to another node, directly or through a backup, as a sequence of pieces.
+//! Moves a whole archive to another node, directly or through a backup, as a sequence of chunks.
 //!
-//! Each file is a piece that describes it and pieces with its bytes, decrypted. Nothing counts before the last piece.
+//! Each file is sent as a `Frame::File` and chunks of its decrypted bytes. Nothing is committed before `Frame::End`,
+//! which has the read position of each stream (`next`). A commit's number is its epoch; an empty archive has epoch 0.
 
 use crate::ArchiveError;
 use crate::archive::{Archive, FileEntry, insert};
@@ -11,14 +12,13 @@ use std::collections::BTreeMap;
 use std::io::{self, Read as _};
 use std::sync::Arc;
 
-/// The size of a piece, in bytes.
-const PIECE_BYTES: usize = 1 << 20;
-/// The first byte of a piece with a file's bytes. The other pieces are JSON.
-const BYTES: u8 = 0;
+const CHUNK_BYTES: usize = 1 << 20;
+/// The first byte of a chunk with a file's bytes. The other chunks are JSON.
+const DATA_TAG: u8 = 0;
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum Piece {
+enum Frame {
     File { tenant: String, hour: u64, stray: bool, rows: u64 },
     End { next: BTreeMap<String, u64>, complete_since_ms: u64 },
 }
@@ -31,44 +31,46 @@ pub struct Export {
 }
 
 impl Export {
-    /// Passes the pieces to `send`. A broken file is left out, and the copy says that it lacks events up to its time.
+    /// Passes the chunks to `send`. A broken file is skipped, and `complete_since_ms` is raised to record the gap.
     pub fn send(mut self, mut send: impl FnMut(&[u8]) -> io::Result<()>) -> io::Result<()> {
         for file in self.files {
             let mut bytes = Vec::new();
             let read = file.content().and_then(|content| content.reader(0).read_to_end(&mut bytes));
+            // An I/O error ends the export. A missing or undecryptable file fails the hash check below instead.
             if let Err(error @ ArchiveError::Disk { .. }) = read.map_err(|error| unopened(&file.path, error)) {
                 return Err(io::Error::other(error));
             }
             if FileName::hash_of(&blake3::hash(&bytes)) != file.name.hash {
+                // Its events were received at most `NEAR_MS` after the end of its hour.
                 self.complete_since_ms = self.complete_since_ms.max(file.partition.span().to_ms + NEAR_MS);
                 continue;
             }
             let (tenant, FileName { stray, rows, .. }) = (file.partition.tenant.to_string(), &file.name);
-            send(&serde_json::to_vec(&Piece::File { tenant, hour: file.partition.hour, stray: *stray, rows: *rows })?)?;
-            bytes.chunks(PIECE_BYTES).try_for_each(|part| send(&[&[BYTES], part].concat()))?;
+            send(&serde_json::to_vec(&Frame::File { tenant, hour: file.partition.hour, stray: *stray, rows: *rows })?)?;
+            bytes.chunks(CHUNK_BYTES).try_for_each(|part| send(&[&[DATA_TAG], part].concat()))?;
         }
-        send(&serde_json::to_vec(&Piece::End { next: self.next, complete_since_ms: self.complete_since_ms })?)
+        send(&serde_json::to_vec(&Frame::End { next: self.next, complete_since_ms: self.complete_since_ms })?)
     }
 }
 
-/// The files that an empty archive has received so far. They are removed again unless the last piece comes.
+/// The files that an empty archive has received so far. They are removed again unless the last chunk comes.
 pub struct Import {
     archive: Arc<Archive>,
     /// The file that is being received: its partition, whether it has strays, and its number of events.
     file: Option<(Partition, bool, u64)>,
     bytes: Vec<u8>,
-    made: Vec<Arc<FileEntry>>,
+    new_files: Vec<Arc<FileEntry>>,
 }
 
 impl Import {
     /// Begins to fill an archive that [is new](Archive::is_new).
     pub const fn new(archive: Arc<Archive>) -> Self {
-        Self { archive, file: None, bytes: Vec::new(), made: Vec::new() }
+        Self { archive, file: None, bytes: Vec::new(), new_files: Vec::new() }
     }
 
-    /// Takes the next piece. Returns whether it was the last one.
-    pub fn take(&mut self, piece: &[u8]) -> io::Result<bool> {
-        if let Some((&BYTES, bytes)) = piece.split_first() {
+    /// Takes the next chunk. Returns whether it was the last one.
+    pub fn take(&mut self, chunk: &[u8]) -> io::Result<bool> {
+        if let Some((&DATA_TAG, bytes)) = chunk.split_first() {
             self.bytes.extend_from_slice(bytes);
             return Ok(false);
         }
@@ -77,23 +79,24 @@ impl Import {
         if commit.epoch > 0 {
             return Err(io::Error::other("the archive has events of its own"));
         }
+        // A frame ends the previous file. All files get epoch 1, that of the empty archive's first commit.
         if let Some((partition, stray, rows)) = self.file.take() {
-            archive.write(partition, 1, stray, rows, bytes, &mut self.made).map_err(io::Error::other)?;
+            archive.write(partition, 1, stray, rows, bytes, &mut self.new_files).map_err(io::Error::other)?;
         }
-        match serde_json::from_slice(piece)? {
-            Piece::File { tenant, hour, stray, rows } if is_tenant(&tenant) => {
+        match serde_json::from_slice(chunk)? {
+            Frame::File { tenant, hour, stray, rows } if is_tenant(&tenant) => {
                 self.file = Some((Partition { tenant: tenant.into(), hour }, stray, rows));
                 Ok(false)
             }
-            Piece::File { .. } => {
+            Frame::File { .. } => {
                 Err(io::Error::new(io::ErrorKind::InvalidData, "a file of the archive has no tenant"))
             }
-            Piece::End { next, complete_since_ms } => {
+            Frame::End { next, complete_since_ms } => {
                 commit.complete_since_ms = complete_since_ms;
-                archive.commit(&mut commit, Ok(()), next.clone(), &self.made, &[]).map_err(io::Error::other)?;
+                archive.commit(&mut commit, Ok(()), next.clone(), &self.new_files, &[]).map_err(io::Error::other)?;
                 let mut state = archive.state.write();
                 state.open.next = next;
-                self.made.drain(..).for_each(|file| insert(&mut state.files, file));
+                self.new_files.drain(..).for_each(|file| insert(&mut state.files, file));
                 Ok(true)
             }
         }
@@ -102,7 +105,7 @@ impl Import {
 
 impl Drop for Import {
     fn drop(&mut self) {
-        self.made.iter().for_each(|file| file.doom());
+        self.new_files.iter().for_each(|file| file.mark_obsolete());
     }
 }
 
@@ -146,17 +149,17 @@ mod tests {
         }
         source.roll(0).unwrap();
         std::fs::write(&source.files()[1].path, b"damaged").unwrap();
-        let mut pieces = Vec::new();
-        let keep = |piece: &[u8]| {
-            pieces.push(piece.to_vec());
+        let mut chunks = Vec::new();
+        let keep = |chunk: &[u8]| {
+            chunks.push(chunk.to_vec());
             Ok(())
         };
         source.export().send(keep).unwrap();
-        for count in [pieces.len() - 1, pieces.len()] {
+        for count in [chunks.len() - 1, chunks.len()] {
             let mut import = Import::new(Arc::new(Archive::open(to.path()).unwrap()));
             assert!(import.archive.is_new() && import.archive.files().is_empty());
-            let ends = pieces[..count].iter().filter(|piece| import.take(piece).unwrap()).count();
-            assert_eq!(ends == 1, count == pieces.len());
+            let ends = chunks[..count].iter().filter(|chunk| import.take(chunk).unwrap()).count();
+            assert_eq!(ends == 1, count == chunks.len());
         }
         let copy = Archive::open(to.path()).unwrap();
         let tenants: Vec<String> = copy.files().iter().map(|file| file.partition.tenant.to_string()).collect();

@@ -21,7 +21,7 @@ const BLOOM_ERROR: f64 = 0.01;
 /// The columns whose values mostly rise by small steps, so that differences are shorter than a dictionary.
 const RISING: [&str; 3] = ["time", "received", "sequence"];
 
-/// How thoroughly a file is compressed.
+/// The compression level of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Effort {
     /// For new events, most of whose files are merged with others soon.

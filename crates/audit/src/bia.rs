@@ -11,9 +11,9 @@ use toml::Spanned;
 
 use serde::{Deserialize, Serialize};
 
-/// The number of assets in an analysis.
+/// Maximum number of assets in an analysis.
 pub const ASSETS_MAX: usize = 1_000;
-/// The size of an analysis, in bytes.
+/// Maximum size of an analysis, in bytes.
 pub const TEXT_SIZE_BYTES_MAX: usize = 1024 * 1024;
 
 /// The urgency of an asset: 0 real time, 1 mission critical, 2 business critical, 3 supporting.
@@ -98,9 +98,7 @@ pub struct Asset {
     pub description: String,
     /// The role that is responsible for the asset.
     pub owner: String,
-    /// The urgency.
     pub class: Class,
-    /// The cost of a loss.
     pub impacts: Impacts,
     /// Maximum tolerable period of disruption, in milliseconds.
     pub mtpd_ms: u64,
@@ -166,7 +164,6 @@ impl Bia {
         parse(text)
     }
 
-    /// Returns the target of a class for a disruption.
     pub fn target(&self, class: Class, disruption: Disruption) -> Target {
         self.targets[&(class, disruption)]
     }
@@ -185,7 +182,6 @@ impl Bia {
         &self.assets
     }
 
-    /// Finds an asset by its name.
     pub fn asset(&self, name: &str) -> Option<&Asset> {
         self.assets.iter().find(|asset| asset.name == name)
     }
@@ -260,7 +256,6 @@ mod tests;
 pub struct BiaError {
     /// The line, from 1.
     pub line: usize,
-    /// The broken rule.
     pub rule: Rule,
 }
 
@@ -317,6 +312,7 @@ pub enum Rule {
     DependencyClass(Box<str>, Box<str>),
 }
 
+/// The file as it is parsed, before the rules are checked. `Spanned` keeps the offsets for error messages.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct RawBia {
@@ -359,13 +355,13 @@ struct RawAsset {
 }
 
 /// A broken rule with the byte offset at which it is broken.
-type Broken = (usize, Rule);
+type Violation = (usize, Rule);
 
 fn parse(text: &str) -> Result<Bia, BiaError> {
     if text.len() > TEXT_SIZE_BYTES_MAX {
         return Err(BiaError { line: 1, rule: Rule::Size });
     }
-    let at = |(offset, rule): Broken| {
+    let at = |(offset, rule): Violation| {
         let before = &text.as_bytes()[..offset.min(text.len())];
         BiaError { line: 1 + before.iter().filter(|byte| **byte == b'\n').count(), rule }
     };
@@ -376,7 +372,7 @@ fn parse(text: &str) -> Result<Bia, BiaError> {
     check(raw).map_err(at)
 }
 
-fn check(raw: RawBia) -> Result<Bia, Broken> {
+fn check(raw: RawBia) -> Result<Bia, Violation> {
     let offset = raw.classes.span().start;
     let (class_names, targets) = classes(offset, raw.classes.into_inner())?;
     let mut bia = Bia { class_names, targets, assets: Vec::new() };
@@ -412,7 +408,7 @@ fn check(raw: RawBia) -> Result<Bia, Broken> {
 
 type Classes = ([String; Class::COUNT], BTreeMap<(Class, Disruption), Target>);
 
-fn classes(offset: usize, raw: Vec<RawClass>) -> Result<Classes, Broken> {
+fn classes(offset: usize, raw: Vec<RawClass>) -> Result<Classes, Violation> {
     let mut names: [String; Class::COUNT] = Default::default();
     let mut targets = BTreeMap::new();
     let mut spans = BTreeMap::new();
@@ -443,7 +439,7 @@ fn classes(offset: usize, raw: Vec<RawClass>) -> Result<Classes, Broken> {
     Ok((names, targets))
 }
 
-fn target(disruption: Disruption, raw: Spanned<RawTarget>) -> Result<Target, Broken> {
+fn target(disruption: Disruption, raw: Spanned<RawTarget>) -> Result<Target, Violation> {
     let at = raw.span().start;
     let raw = raw.into_inner();
     let duration = |text: &str| duration::parse(text).map_err(|error| (at, Rule::Duration(error)));
@@ -455,7 +451,7 @@ fn target(disruption: Disruption, raw: Spanned<RawTarget>) -> Result<Target, Bro
     Ok(Target { rto_ms: duration(&raw.rto)?, rpo_ms, rpo_remote_ms })
 }
 
-fn asset(bia: &Bia, raw: RawAsset) -> Result<Asset, Broken> {
+fn asset(bia: &Bia, raw: RawAsset) -> Result<Asset, Violation> {
     let name = raw.name.get_ref().clone();
     let is_letter = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-_".contains(&byte);
     if !(1..=64).contains(&name.len()) || !name.bytes().all(is_letter) {

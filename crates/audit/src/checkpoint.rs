@@ -8,7 +8,7 @@ pub use note::{NOTE_SIZE_BYTES_MAX, Note, NoteError, NoteKey, NoteSignature, Not
 
 use crate::merkle::Hash;
 
-/// The number of extension lines in a checkpoint.
+/// Maximum number of extension lines in a checkpoint.
 pub const EXTENSIONS_MAX: usize = 16;
 
 /// The size and root of a log at one moment.
@@ -18,13 +18,12 @@ pub struct Checkpoint {
     pub origin: String,
     /// The number of entries.
     pub size: u64,
-    /// The root over the entries.
     pub root: Hash,
-    /// Further signed lines. Those of this program's logs name the first entry that is left, if there is a line.
+    /// Further signed lines. Holdfast writes at most one, `first N`, after entries before index N have been purged.
     pub extensions: Vec<String>,
 }
 
-/// The beginning of the line that names the first entry that a log still has.
+/// The prefix of the extension line with the index of the first retained entry.
 const FIRST: &str = "first ";
 
 /// The reason why a checkpoint is refused.
@@ -47,14 +46,14 @@ impl Checkpoint {
         Self { origin: origin.into(), size, root, extensions: Vec::new() }
     }
 
-    /// Adds the first entry that the log still has.
+    /// Records the index of the first retained entry, unless it is 0.
     #[must_use]
     pub fn beginning_with(mut self, first: u64) -> Self {
         self.extensions.extend((first > 0).then(|| format!("{FIRST}{first}")));
         self
     }
 
-    /// Returns the first entry that the log still has. Those before it were removed in their time.
+    /// Returns the index of the first retained entry. Earlier ones were purged after their retention period.
     pub fn first(&self) -> u64 {
         self.extensions.iter().find_map(|line| line.strip_prefix(FIRST)?.parse().ok()).unwrap_or(0)
     }
@@ -93,11 +92,11 @@ impl Checkpoint {
         let extensions: Vec<_> = lines.map(str::to_owned).collect();
         let checkpoint =
             Self { origin: origin.to_owned(), size: size.parse().ok()?, root: Hash::from_base64(root)?, extensions };
-        let possible = !origin.is_empty()
+        let is_valid = !origin.is_empty()
             && checkpoint.extensions.len() <= EXTENSIONS_MAX
             && checkpoint.extensions.iter().all(|line| !line.is_empty())
             && checkpoint.to_text() == text;
-        possible.then_some(checkpoint)
+        is_valid.then_some(checkpoint)
     }
 }
 

@@ -18,13 +18,13 @@ use serde::{Deserialize, Serialize};
 pub const LEAF_SIZE_BYTES_MAX: usize = 65_534;
 /// The memory reserved for a leaf, in bytes.
 const LEAF_SIZE_BYTES_USUAL: usize = 512;
-/// The size of a resource in a leaf, in bytes. Longer ones are truncated and marked.
+/// Maximum size of a resource in a leaf, in bytes. Longer ones are truncated and marked.
 pub const RESOURCE_SIZE_BYTES_MAX: usize = 2_048;
-/// The size of every other text in a leaf, in bytes. Longer ones are truncated and marked.
+/// Maximum size of every other text in a leaf, in bytes. Longer ones are truncated and marked.
 pub const TEXT_SIZE_BYTES_MAX: usize = 256;
-/// The size of all field names in a leaf, in bytes. A marker counts the names left out.
+/// Maximum size of all field names in a leaf, in bytes. A marker counts the names left out.
 pub const FIELDS_SIZE_BYTES_MAX: usize = 4_096;
-/// The number of field names in a leaf. A marker counts the names left out.
+/// Maximum number of field names in a leaf. A marker counts the names left out.
 pub const FIELDS_MAX: usize = 256;
 /// The mark at the end of a truncated text, and before the number of names left out.
 pub const CUT_MARKER: char = '…';
@@ -50,14 +50,13 @@ pub struct Version(());
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AuditEvent {
-    /// The version of the leaf format.
     #[serde(rename = "v")]
     pub version: Version,
-    /// The time in milliseconds since 1970, by the clock of the node that carried out the action.
+    /// The time in milliseconds since 1970, by the clock of the node that executed the action.
     pub time_ms: u64,
-    /// The name of the region that carried out the action.
+    /// The name of the region that executed the action.
     pub region: String,
-    /// The name of the node that carried out the action.
+    /// The name of the node that executed the action.
     pub node: String,
     /// The Raft group to whose log the entry belongs.
     pub group: u16,
@@ -101,10 +100,7 @@ pub struct AuditEvent {
 pub enum LeafError {
     /// The bytes are longer than a leaf may be.
     #[error("leaf of {size_bytes} bytes")]
-    TooLong {
-        /// The length in bytes.
-        size_bytes: usize,
-    },
+    TooLong { size_bytes: usize },
     /// The bytes are not the JSON of an audit event of a known version.
     #[error("not an audit event")]
     NotAnEvent,

@@ -9,7 +9,6 @@ use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use sha2::{Digest as _, Sha256};
 
-/// The size of a hash, in bytes.
 pub const HASH_SIZE_BYTES: usize = 32;
 
 const LEAF_PREFIX: u8 = 0;
@@ -74,7 +73,6 @@ pub(crate) fn fold(hashes: &[Hash]) -> Hash {
 }
 
 impl Hash {
-    /// Creates a hash from its bytes.
     pub const fn from_bytes(bytes: [u8; HASH_SIZE_BYTES]) -> Self {
         Self(bytes)
     }
@@ -89,7 +87,6 @@ impl Hash {
         Self::from_slice(&STANDARD.decode(text).ok()?)
     }
 
-    /// Returns the hash in standard base64.
     pub fn to_base64(&self) -> String {
         STANDARD.encode(self.0)
     }
@@ -109,7 +106,6 @@ impl Node {
 }
 
 impl Frontier {
-    /// Creates a tree without leaves.
     pub fn new() -> Self {
         Self::default()
     }
@@ -119,8 +115,8 @@ impl Frontier {
         self.size
     }
 
-    /// Appends a leaf and returns its index. Calls `keep` for each hash to store, the leaf's own first. Over the
-    /// lifetime of the log each hash is passed once.
+    /// Appends a leaf and returns its index. As in a binary counter, each trailing one bit of the index merges two
+    /// subtrees. Calls `keep` for each hash to store, the leaf's own first; no hash is passed twice.
     pub fn append(&mut self, leaf: Hash, mut keep: impl FnMut(Node, Hash)) -> u64 {
         let index = self.size;
         let mut hash = leaf;
@@ -153,7 +149,6 @@ impl Frontier {
         bytes
     }
 
-    /// Decodes a stored frontier.
     pub fn decode(bytes: &[u8]) -> Result<Self, NotAFrontier> {
         let (version, rest) = bytes.split_first().ok_or(NotAFrontier)?;
         let (size, rest) = rest.split_first_chunk::<8>().ok_or(NotAFrontier)?;

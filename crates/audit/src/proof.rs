@@ -79,7 +79,7 @@ pub fn consistency<E>(
     }
     let (mut low, mut high) = (0, size);
     // The verifier has the earlier root, so a subtree that equals the whole earlier tree is left out.
-    let mut known = true;
+    let mut is_whole_earlier_tree = true;
     while earlier != high {
         let middle = low + split(high - low);
         if earlier <= middle {
@@ -88,10 +88,10 @@ pub fn consistency<E>(
         } else {
             path.push(subtree(low, middle, &mut read)?);
             low = middle;
-            known = false;
+            is_whole_earlier_tree = false;
         }
     }
-    if !known {
+    if !is_whole_earlier_tree {
         path.push(subtree(low, high, &mut read)?);
     }
     path.reverse();
@@ -103,7 +103,8 @@ pub fn root<E>(size: u64, mut read: impl FnMut(Span) -> Result<Vec<Hash>, E>) ->
     if size == 0 { Ok(empty_root()) } else { subtree(0, size, &mut read) }
 }
 
-/// Checks that the leaf with this hash is at this index in the tree of this size and root.
+/// Checks that the leaf with this hash is at this index in the tree of this size and root (RFC 9162, 2.1.3.2). On each
+/// level, `node` is the index of the current node and `last` that of the last one: the RFC's `fn` and `sn`.
 pub fn verify_inclusion(leaf: &Hash, index: u64, size: u64, proof: &[Hash], root: &Hash) -> Result<(), Unproven> {
     if index >= size || proof.len() > PROOF_HASHES_MAX {
         return Err(Unproven);
@@ -114,6 +115,7 @@ pub fn verify_inclusion(leaf: &Hash, index: u64, size: u64, proof: &[Hash], root
         if last == 0 {
             return Err(Unproven);
         }
+        // The sibling is on the left for a right child, and for a last node, which first rises until it is one.
         if node & 1 == 1 || node == last {
             hash = node_hash(sibling, &hash);
             while node & 1 == 0 && node != 0 {
@@ -129,7 +131,8 @@ pub fn verify_inclusion(leaf: &Hash, index: u64, size: u64, proof: &[Hash], root
     if last == 0 && hash == *root { Ok(()) } else { Err(Unproven) }
 }
 
-/// Checks that the tree of `size` leaves with `root` continues the one of `earlier` leaves with `earlier_root`.
+/// Checks that the tree of `size` leaves with `root` continues the one of `earlier` leaves with `earlier_root`. Climbs
+/// from the earlier tree's last leaf and computes both roots, `before` and `after` (RFC 9162, 2.1.4.2).
 pub fn verify_consistency(
     earlier: u64,
     earlier_root: &Hash,
@@ -147,6 +150,7 @@ pub fn verify_consistency(
         return if proof.is_empty() && *earlier_root == empty_root() { Ok(()) } else { Err(Unproven) };
     }
     let mut rest = proof.iter();
+    // Starts at the largest complete subtree that ends the earlier tree. The proof omits it if it is the whole tree.
     let first = if earlier.is_power_of_two() { earlier_root } else { rest.next().ok_or(Unproven)? };
     let (mut node, mut last) = (earlier - 1, size - 1);
     while node & 1 == 1 {
@@ -174,7 +178,7 @@ pub fn verify_consistency(
     if last == 0 && before == *earlier_root && after == *root { Ok(()) } else { Err(Unproven) }
 }
 
-/// Returns the largest power of two below `count`, which is at least 2.
+/// Returns the largest power of two below `count`: the size of the left subtree. `count` must be at least 2.
 fn split(count: u64) -> u64 {
     1 << (count - 1).ilog2()
 }
@@ -187,6 +191,7 @@ fn subtree<E>(low: u64, high: u64, read: &mut impl FnMut(Span) -> Result<Vec<Has
         let left = subtree(low, middle, read)?;
         return Ok(node_hash(&left, &subtree(middle, high, read)?));
     }
+    // Only every eighth (`HEIGHT`) level is stored, so the root is folded from the nearest stored level at or below it.
     let height = count.trailing_zeros();
     let (level, inside) = ((height / u32::from(HEIGHT)) as u8, height % u32::from(HEIGHT));
     let span = Span { level, first: (low >> height) << inside, count: 1 << inside };

@@ -17,9 +17,9 @@ pub const ENTRY_SIZE_BYTES_MAX: usize = u16::MAX as usize;
 /// The highest tile level of a tree of 2^64 leaves.
 pub const LEVEL_MAX: u8 = 7;
 
-/// The range of one element of an index in a path: three digits.
+/// An index is written in groups of three digits, all but the last prefixed with `x`: 1234067 is `x001/x234/067`.
 const GROUP: u64 = 1000;
-/// The number of elements of the largest index: 2^64 has 20 digits.
+/// The number of groups in the largest index: 2^64 has 20 digits.
 const GROUPS_MAX: usize = 7;
 
 /// The content of a tile.
@@ -55,7 +55,6 @@ pub enum BundleError {
     EntryTooLong {
         /// The position of the entry in the bundle.
         position: usize,
-        /// The length in bytes.
         size_bytes: usize,
     },
     /// The bytes end inside an entry.
@@ -72,8 +71,8 @@ pub enum BundleError {
 impl Tile {
     /// Creates a tile of hashes; `None` if the level is above [`LEVEL_MAX`] or the width is not 1 to 256.
     pub fn hashes(level: u8, index: u64, width: u16) -> Option<Self> {
-        let possible = level <= LEVEL_MAX && (1..=WIDTH).contains(&width);
-        possible.then_some(Self { kind: Kind::Hashes { level }, index, width })
+        let is_valid = level <= LEVEL_MAX && (1..=WIDTH).contains(&width);
+        is_valid.then_some(Self { kind: Kind::Hashes { level }, index, width })
     }
 
     /// Creates a bundle of entries; `None` if the width is not 1 to 256.
@@ -81,7 +80,6 @@ impl Tile {
         (1..=WIDTH).contains(&width).then_some(Self { kind: Kind::Entries, index, width })
     }
 
-    /// Returns the kind of content.
     pub fn kind(&self) -> Kind {
         self.kind
     }
@@ -108,8 +106,8 @@ impl Tile {
             Kind::Hashes { .. } => return None,
             Kind::Entries => 0,
         };
-        let held = size >> (u32::from(level) * u32::from(HEIGHT));
-        let left = held.checked_sub(index.checked_mul(u64::from(WIDTH))?)?;
+        let level_size = size >> (u32::from(level) * u32::from(HEIGHT));
+        let left = level_size.checked_sub(index.checked_mul(u64::from(WIDTH))?)?;
         let width = left.min(u64::from(WIDTH)) as u16;
         (width > 0).then_some(Self { kind, index, width })
     }
@@ -121,7 +119,6 @@ impl Tile {
     }
 }
 
-/// Encodes a tile of hashes.
 pub fn encode_hashes(hashes: &[Hash]) -> Vec<u8> {
     hashes.iter().flat_map(|hash| *hash.as_bytes()).collect()
 }

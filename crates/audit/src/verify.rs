@@ -1,8 +1,13 @@
 //! Verifies a whole log against its signed checkpoint, without trusting its storage.
 //!
+//! Entries are stored in bundles of 256 (`WIDTH`), and hashes in tiles of 256. Level 0 has the leaf hashes; each hash
+//! of a higher level covers one tile of the level below. A detail holds the old and new values of an entry.
+//!
 //! Everything is recomputed from the entries: each leaf hash, each tile, the root, and each detail's digest. Faults do
-//! not stop the verification; they become findings with their position. A tile counts only if the signed root covers
-//! it.
+//! not stop the verification; they become findings with their position.
+//!
+//! The root is computed twice: from the entries, and from the stored leaf hashes. If the entries give the signed root,
+//! a stored hash that differs is forged. Otherwise the stored hashes show which entries are wrong (`fault`).
 
 mod fault;
 mod report;
@@ -16,7 +21,7 @@ use crate::event::{AuditEvent, DetailDigest};
 use crate::merkle::{Frontier, HEIGHT, Hash, leaf_hash};
 use crate::tile::{Kind, LEVEL_MAX, Tile, WIDTH, decode_entries, decode_hashes};
 
-/// The place where a log is stored: a directory, an API or a database.
+/// The storage of a log: a directory, an API or a database.
 pub trait Source {
     /// The error of a failed read. It ends the verification, because it is not a fault of the log.
     type Error;
@@ -58,45 +63,45 @@ pub fn verify_log<S: Source>(
         return Err(VerifyError::OtherLog);
     }
     let size = checkpoint.size;
-    let mut pass = Pass {
+    let mut verifier = Verifier {
         source,
         size,
         earlier: earlier.cloned(),
         report: Report::new(checkpoint),
-        of_entries: Chain::default(),
-        of_tiles: Chain::default(),
+        of_entries: Tree::default(),
+        of_tiles: Tree::default(),
         faults: fault::Faults::default(),
     };
     for index in 0..size.div_ceil(u64::from(WIDTH)) {
-        pass.bundle(index).map_err(VerifyError::Read)?;
+        verifier.bundle(index).map_err(VerifyError::Read)?;
     }
-    pass.close().map_err(VerifyError::Read)
+    verifier.finish().map_err(VerifyError::Read)
 }
 
 /// A computation of the root, either from the entries or from their stored hashes.
 #[derive(Default)]
-struct Chain {
+struct Tree {
     frontier: Frontier,
     is_broken: bool,
     earlier_root: Option<Hash>,
     /// Computed hashes of upper levels that are not compared yet, at most a tile of each.
     pending: BTreeMap<u8, Vec<Hash>>,
-    /// Stored hashes of upper levels that differ from the computed ones. They count only if this computation gives the
-    /// signed root.
+    /// Stored hashes of upper levels that differ from the computed ones. They count only if the root is the signed one.
     findings: Vec<Finding>,
 }
 
-struct Pass<'source, S: Source> {
+struct Verifier<'source, S: Source> {
     source: &'source mut S,
     size: u64,
     earlier: Option<Checkpoint>,
     report: Report,
-    of_entries: Chain,
-    of_tiles: Chain,
+    of_entries: Tree,
+    of_tiles: Tree,
     faults: fault::Faults,
 }
 
-impl Chain {
+impl Tree {
+    /// Appends a leaf hash, and keeps the root when the tree reaches the size of the `earlier` checkpoint.
     fn append(&mut self, hash: Option<Hash>, earlier: Option<u64>) {
         // A missing hash is replaced by zeros, so that later hashes keep their position.
         self.is_broken |= hash.is_none();
@@ -127,7 +132,7 @@ impl Chain {
     }
 }
 
-impl<S: Source> Pass<'_, S> {
+impl<S: Source> Verifier<'_, S> {
     /// Reads one bundle and the tile of its hashes, and compares them.
     fn bundle(&mut self, index: u64) -> Result<(), S::Error> {
         let first = index * u64::from(WIDTH);
@@ -137,11 +142,12 @@ impl<S: Source> Pass<'_, S> {
         let stored = self.hashes(0, index)?;
         let width = (self.size - first).min(u64::from(WIDTH)) as usize;
         let earlier = self.earlier.as_ref().map(|checkpoint| checkpoint.size);
-        for place in 0..width {
-            let stored = stored.as_ref().map(|hashes| hashes[place]);
-            let entry = if is_removed { stored } else { entries.get(place).copied() };
+        for offset in 0..width {
+            let stored = stored.as_ref().map(|hashes| hashes[offset]);
+            let entry = if is_removed { stored } else { entries.get(offset).copied() };
+            // Notes an entry that is missing or differs from its stored hash; `finish` decides which side is wrong.
             if entry.is_none() || stored.is_some_and(|stored| entry != Some(stored)) {
-                self.faults.note(first + place as u64, entry);
+                self.faults.note(first + offset as u64, entry);
             }
             self.of_entries.append(entry, earlier);
             self.of_tiles.append(stored.or(entry), earlier);
@@ -220,12 +226,12 @@ impl<S: Source> Pass<'_, S> {
         Ok(hashes)
     }
 
-    fn close(mut self) -> Result<Report, S::Error> {
+    fn finish(mut self) -> Result<Report, S::Error> {
         self.compare_upper(|hashes| !hashes.is_empty())?;
         let root = self.report.checkpoint.root;
         let (tiles_prove, entries_prove) = (self.of_tiles.proves(&root), self.of_entries.proves(&root));
-        let believed = if entries_prove { &mut self.of_entries } else { &mut self.of_tiles };
-        std::mem::take(&mut believed.findings).into_iter().for_each(|finding| self.report.add(finding));
+        let trusted = if entries_prove { &mut self.of_entries } else { &mut self.of_tiles };
+        std::mem::take(&mut trusted.findings).into_iter().for_each(|finding| self.report.add(finding));
         if !tiles_prove && !entries_prove {
             self.report.add(Finding::RootDiffers);
         }
@@ -234,32 +240,32 @@ impl<S: Source> Pass<'_, S> {
                 self.report.add(Finding::TileForged { level: 0, index, first: index, count: 1 });
             }
         } else if !self.faults.is_empty() {
-            let places = self.places()?;
-            self.faults.explain(&places, &mut self.report);
+            let positions = self.positions()?;
+            self.faults.explain(&positions, &mut self.report);
         }
         self.compare_earlier(entries_prove);
         Ok(self.report)
     }
 
     /// Finds the right positions of misplaced entries by the stored hashes.
-    fn places(&mut self) -> Result<BTreeMap<Hash, u64>, S::Error> {
+    fn positions(&mut self) -> Result<BTreeMap<Hash, u64>, S::Error> {
         let wanted = self.faults.hashes();
-        let mut places = BTreeMap::new();
+        let mut positions = BTreeMap::new();
         for index in 0..self.size.div_ceil(u64::from(WIDTH)) {
             let Some(tile) = Tile::at(Kind::Hashes { level: 0 }, index, self.size) else { continue };
             let bytes = self.source.tile(tile)?.unwrap_or_default();
             let hashes = decode_hashes(&bytes, tile.width()).unwrap_or_default();
-            for (hash, place) in hashes.into_iter().zip(tile.first()..).filter(|(hash, _)| wanted.contains(hash)) {
-                places.entry(hash).or_insert(place);
+            for (hash, position) in hashes.into_iter().zip(tile.first()..).filter(|(hash, _)| wanted.contains(hash)) {
+                positions.entry(hash).or_insert(position);
             }
         }
-        Ok(places)
+        Ok(positions)
     }
 
     fn compare_earlier(&mut self, entries_prove: bool) {
         let Some(earlier) = self.earlier.take() else { return };
-        let chain = if entries_prove { &self.of_entries } else { &self.of_tiles };
-        let root = if earlier.size == 0 { Some(crate::merkle::empty_root()) } else { chain.earlier_root };
+        let tree = if entries_prove { &self.of_entries } else { &self.of_tiles };
+        let root = if earlier.size == 0 { Some(crate::merkle::empty_root()) } else { tree.earlier_root };
         if earlier.size > self.size {
             self.report.add(Finding::Shrunk { earlier: earlier.size });
         } else if root != Some(earlier.root) {

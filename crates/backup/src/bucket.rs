@@ -1,7 +1,6 @@
-//! An S3 bucket as the place of backups.
+//! An S3 bucket as the destination of backups.
 //!
-//! An object lock keeps every version of a file. It does not keep anybody from adding a newer one, so earlier versions can
-//! be read too.
+//! An object lock keeps every version of a file but does not prevent newer ones, so earlier versions are readable too.
 
 mod access;
 mod client;
@@ -26,7 +25,6 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use tokio::runtime::Builder;
 
-/// The number of files that are read at once.
 const READS_AT_ONCE: usize = 32;
 
 pub struct BucketStore(Arc<Shared>);
@@ -35,10 +33,10 @@ impl BucketStore {
     /// Prepares the access to `s3://BUCKET/PREFIX`. Nothing is sent yet.
     ///
     /// # Errors
-    /// The place, the endpoint or the credentials are malformed.
-    pub fn open(place: &str, access: &Access) -> io::Result<Self> {
-        let invalid = |reason: String| io::Error::new(ErrorKind::InvalidInput, format!("{place}: {reason}"));
-        let rest = place.strip_prefix("s3://").unwrap_or_default();
+    /// The location, the endpoint or the credentials are malformed.
+    pub fn open(location: &str, access: &Access) -> io::Result<Self> {
+        let invalid = |reason: String| io::Error::new(ErrorKind::InvalidInput, format!("{location}: {reason}"));
+        let rest = location.strip_prefix("s3://").unwrap_or_default();
         let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
         if bucket.is_empty() {
             return Err(invalid("invalid bucket URL: use s3://BUCKET/PREFIX".into()));
@@ -48,11 +46,11 @@ impl BucketStore {
         let builder = access.builder(bucket).map_err(invalid)?;
         let (checked, options) =
             (builder.clone().with_checksum_algorithm(Checksum::SHA256), access.options().map_err(invalid)?);
-        let named = HeaderMap::from_iter([(HeaderName::from_static(ALGORITHM), HeaderValue::from_static("SHA256"))]);
-        let in_one_piece = checked.clone().with_client_options(options.clone().with_default_headers(named));
+        let headers = HeaderMap::from_iter([(HeaderName::from_static(ALGORITHM), HeaderValue::from_static("SHA256"))]);
+        let single_part = checked.clone().with_client_options(options.clone().with_default_headers(headers));
         Ok(Self(Arc::new(Shared {
             s3: checked.build().map_err(refused)?,
-            in_one_piece: in_one_piece.build().map_err(refused)?,
+            single_part: single_part.build().map_err(refused)?,
             without_checksums: builder.build().map_err(refused)?,
             refuses_checksums: AtomicBool::new(false),
             http: Connector.connect(&options).map_err(refused)?,
@@ -72,7 +70,7 @@ impl Store for BucketStore {
         let offset = (!after.is_empty()).then(|| format!("{}{after}", shared.prefix));
         let mut options = PaginatedListOptions { offset, ..PaginatedListOptions::default() };
         loop {
-            let page = shared.ask(folder, shared.s3.list_paginated(Some(&prefix), options.clone()))?;
+            let page = shared.run(folder, shared.s3.list_paginated(Some(&prefix), options.clone()))?;
             let names =
                 page.result.objects.iter().filter_map(|file| file.location.as_ref().strip_prefix(&shared.prefix));
             let mut names: Vec<String> = names.map(str::to_owned).collect();
@@ -97,15 +95,15 @@ impl Store for BucketStore {
         let Some(first) = names.first() else { return Ok(()) };
         let paths = names.iter().map(|name| self.0.path(name)).collect::<io::Result<Vec<_>>>()?;
         let removed = self.0.s3.delete_stream(stream::iter(paths).map(Ok).boxed());
-        self.0.ask(first, removed.try_for_each(|_| async { Ok(()) }))
+        self.0.run(first, removed.try_for_each(|_| async { Ok(()) }))
     }
 
-    fn place(&self) -> String {
+    fn location(&self) -> String {
         format!("s3://{}/{}", self.0.bucket, self.0.prefix)
     }
 
     fn versions(&self, name: &str) -> Vec<String> {
-        // Without the permission to list versions, the fault of the current one is reported.
+        // If versions cannot be listed, the caller reports the error of the current version.
         self.0.versions(name).unwrap_or_default()
     }
 

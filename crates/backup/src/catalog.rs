@@ -3,7 +3,7 @@
 //! A store can have millions of files. Backups are numbered without gaps, so one is found with a few requests.
 
 use crate::manifest::{ENDING, Manifest, ManifestError};
-use crate::store::{Store, each};
+use crate::store::{Store, parallel_map};
 use keyring::VerifyingKey;
 use std::io;
 use std::ops::RangeInclusive;
@@ -11,17 +11,13 @@ use std::sync::Arc;
 
 /// The number of manifests that are read at once.
 const AT_ONCE: u64 = 256;
-/// The first step in the search for the last backup. A page of names has about this many.
+/// The initial step of the exponential search for the last backup. A page of names has about this many backups.
 const STEP: u64 = 256;
 
-/// The backups of a region.
 #[derive(Clone)]
 pub struct Catalog {
-    /// The place.
     pub store: Arc<dyn Store>,
-    /// The name of the cluster.
     pub cluster: String,
-    /// The name of the region.
     pub region: String,
     /// The key that the region signs with.
     pub signer: VerifyingKey,
@@ -37,7 +33,6 @@ impl Catalog {
         format!("{}/{number:010}", self.folder())
     }
 
-    /// Returns the name of a backup's manifest.
     pub fn name(&self, number: u64) -> String {
         self.prefix(number) + ENDING
     }
@@ -55,11 +50,11 @@ impl Catalog {
         let last = *numbers.end();
         numbers.step_by(AT_ONCE as usize).flat_map(move |first| {
             let numbers: Vec<u64> = (first..=last.min(first + AT_ONCE - 1)).collect();
-            each(&*self.store, &numbers, |number| (*number, self.manifest(*number)))
+            parallel_map(&*self.store, &numbers, |number| (*number, self.manifest(*number)))
         })
     }
 
-    /// Returns the first and the last number in the first page that has backups from `from` on, and whether more follow.
+    /// Lists from the backup `from` on. Returns the first page's lowest and highest number, and whether more follow.
     fn page(&self, from: u64) -> io::Result<Option<(u64, u64, bool)>> {
         let (folder, mut after) = (self.folder(), self.prefix(from));
         let number = |name: &String| {
@@ -77,9 +72,10 @@ impl Catalog {
         }
     }
 
-    /// Returns the numbers of the backups from `from` on, whether they can be read or not; none if there are none.
+    /// Returns the numbers of the backups from `from` on, readable or not, or `None` if there are none.
     pub fn numbers(&self, from: u64) -> io::Result<Option<RangeInclusive<u64>>> {
         let Some((first, mut last, mut has_more)) = self.page(from)? else { return Ok(None) };
+        // Exponential search, then bisection: `last` exists, and no backup from `beyond` on does.
         let (mut step, mut beyond) = (STEP, u64::MAX);
         while has_more && last + 1 < beyond {
             let probe = (last + step).min(last.midpoint(beyond));
@@ -98,7 +94,7 @@ impl Catalog {
         found.find(|found| !found.as_ref().is_err_and(ManifestError::is_damage)).transpose()
     }
 
-    /// Returns the last of these backups whose manifest can be read and whose moment is before a time.
+    /// Returns the last of these backups that is readable and whose moment is before `at_ms`, by binary search.
     pub fn last_before(&self, numbers: &RangeInclusive<u64>, at_ms: u64) -> Result<Option<Manifest>, ManifestError> {
         let (mut from, mut to, mut before) = (*numbers.start(), *numbers.end() + 1, None);
         while from < to {
@@ -111,7 +107,7 @@ impl Catalog {
         Ok(before)
     }
 
-    /// Returns the first backup that the moments since `keep_ms` need.
+    /// Returns the first backup that is needed to restore any time since `keep_ms`.
     pub fn first_needed(&self, numbers: &RangeInclusive<u64>, keep_ms: u64) -> Result<u64, ManifestError> {
         Ok(self.last_before(numbers, keep_ms)?.map_or(0, |before| before.full).max(*numbers.start()))
     }
@@ -188,7 +184,7 @@ pub(crate) mod tests {
         fn remove(&self, _: &[String]) -> io::Result<()> {
             Err(io::ErrorKind::Unsupported.into())
         }
-        fn place(&self) -> String {
+        fn location(&self) -> String {
             String::new()
         }
     }

@@ -1,4 +1,4 @@
-//! The backups that lead to a moment: a full one, and those after it up to the first one that reaches the moment.
+//! The chain that restores a moment (a point in time): a full backup, and later ones up to the first that covers it.
 
 use crate::catalog::Catalog;
 use crate::manifest::{Manifest, ManifestError};
@@ -9,32 +9,29 @@ use std::collections::BTreeMap;
 /// The backups that lead to a moment. A week has over 100,000, so only the last manifest is kept whole.
 #[derive(Debug)]
 pub struct Chain {
-    /// The backups in order. Of the first one the whole state counts, of the others the news.
+    /// The backups in order. A restore reads the whole state from the first one, and the increments from the others.
     pub links: Vec<Link>,
-    /// The manifest of the last one.
     pub last: Manifest,
     /// The archive of events in the first one.
     pub archive: Option<Segment>,
 }
 
-/// A backup in a chain.
 #[derive(Debug)]
 pub struct Link {
     pub number: u64,
-    /// The moment, in milliseconds since 1970.
     pub moment_ms: u64,
     /// The steps, by the name of their part.
     pub steps: BTreeMap<String, Step>,
 }
 
-/// The way from the state of a part in one backup to that in the next.
+/// The transition of one part (a Raft group) from its state in the previous backup to that in this one.
 #[derive(Debug)]
 pub struct Step {
     /// The rows, unless nothing is new.
     pub segment: Option<Segment>,
     /// The [digest](crate::manifest::State::digest) of the state after it.
     pub state: [u8; 32],
-    /// Whether the segment has all objects of the control plane, in the place of those before.
+    /// Whether the segment has all objects of the control plane, which replace the previous ones.
     pub has_objects: bool,
 }
 
@@ -42,11 +39,10 @@ pub struct Step {
 #[derive(Debug, thiserror::Error)]
 #[error("{cause}{advice}")]
 pub struct Broken {
-    /// The fault.
     pub cause: ManifestError,
     /// The number of the backup that is damaged, if one is.
     pub damaged: Option<u64>,
-    /// The end of the message.
+    /// The advice that is appended to the message.
     advice: String,
 }
 
@@ -57,11 +53,11 @@ impl<T: Into<ManifestError>> From<T> for Broken {
 }
 
 impl Chain {
-    /// Returns the segments with the places of their backups, in order.
+    /// Returns the segments in order, each with its index in `links`.
     pub fn segments(&self) -> impl Iterator<Item = (usize, &Segment)> {
         let steps =
-            self.links.iter().enumerate().flat_map(|(place, link)| link.steps.values().map(move |step| (place, step)));
-        let steps = steps.filter_map(|(place, step)| Some((place, step.segment.as_ref()?)));
+            self.links.iter().enumerate().flat_map(|(index, link)| link.steps.values().map(move |step| (index, step)));
+        let steps = steps.filter_map(|(index, step)| Some((index, step.segment.as_ref()?)));
         self.archive.iter().map(|archive| (0, archive)).chain(steps)
     }
 
@@ -72,10 +68,11 @@ impl Chain {
 }
 
 impl Catalog {
-    /// Returns the backups that lead to a moment, or to the last one.
+    /// Returns the backups that lead to a moment, or to the last one. The chain ends with the first backup at or after
+    /// the moment, which is the successor of the last one `before` it.
     pub fn chain(&self, at_ms: Option<u64>) -> Result<Chain, Broken> {
         let nothing = |what: String| {
-            ManifestError::Nothing(format!("{}: region {} has no backup{what}", self.store.place(), self.region))
+            ManifestError::Nothing(format!("{}: region {} has no backup{what}", self.store.location(), self.region))
         };
         let numbers = self.numbers(0)?.ok_or_else(|| nothing(String::new()))?;
         let Some(at_ms) = at_ms else { return self.chain_to(*numbers.end(), u64::MAX) };
@@ -90,6 +87,7 @@ impl Catalog {
                 let exact = self.last_before(&numbers, at_ms + 1)?.filter(|found| found.moment_ms == at_ms);
                 self.chain_to(exact.map_or(before.number + 1, |exact| exact.number), at_ms)
             }
+            // No backup is earlier, so only the exact moment of the first one can be restored.
             None => match self.manifest(*numbers.start())? {
                 first if first.moment_ms == at_ms => self.chain_to(first.number, at_ms),
                 first => {
@@ -100,12 +98,14 @@ impl Catalog {
         }
     }
 
-    /// Returns the backups that lead to a moment which is in the backup `number`, or to its end.
+    /// Returns the chain that ends with the backup `number`. `at_ms` is a moment that it covers, or `u64::MAX`.
     pub fn chain_to(&self, number: u64, at_ms: u64) -> Result<Chain, Broken> {
         let read = |number| self.manifest(number).map_err(|cause| self.broken(number, cause));
         let last = read(number)?;
+        // A full backup has its whole state only as of its own moment. An earlier moment needs the previous chain,
+        // followed by the increment that the full backup also carries.
         let base = match last.is_full() && last.moment_ms > at_ms {
-            true if !last.continues => return Err(self.left_out(&last).into()),
+            true if !last.continues => return Err(self.uncovered_error(&last).into()),
             true => read(number - 1)?.full,
             false => last.full,
         };
@@ -123,7 +123,7 @@ impl Catalog {
         Ok(Chain { links, last, archive })
     }
 
-    fn left_out(&self, after: &Manifest) -> ManifestError {
+    fn uncovered_error(&self, after: &Manifest) -> ManifestError {
         let before = self.manifest(after.number - 1).map(|before| format!("up to {}, or ", time(before.moment_ms)));
         ManifestError::Nothing(format!(
             "what happened between the backups {} and {} is in neither, since the region was restored, began anew or joined \
@@ -135,7 +135,7 @@ impl Catalog {
         ))
     }
 
-    /// Returns the error for a backup that cannot be read. If it is damaged, the last moment that does not need it is named.
+    /// Returns the error for an unreadable backup. After damage, it names the last moment that can still be restored.
     pub fn broken(&self, number: u64, cause: ManifestError) -> Broken {
         let damaged = cause.is_damage().then_some(number);
         Broken { cause, damaged, advice: damaged.map(|number| self.advice(number)).unwrap_or_default() }

@@ -1,7 +1,7 @@
 //! The encryption of segments: age files (c2sp.org/age) for X25519 recipients.
 //!
-//! Each file has a key of its own. So the backup zone can hand over the keys of the files that one restore reads, and keep
-//! the private key that opens all.
+//! Each file has a key of its own. So the backup zone can hand over the keys of the files that one restore reads, and
+//! keep the private key that opens all.
 
 use crate::invalid;
 use crate::store::{Download, Upload};
@@ -16,18 +16,17 @@ use zeroize::Zeroizing;
 
 /// The beginning of a handover, which names its version.
 const HANDOVER: &[u8] = b"holdfast handover 1\n";
-/// The size of a header for hundreds of recipients, in bytes.
+/// The size of the write buffer, which holds a header for hundreds of recipients.
 const HEADER_BYTES_MAX: usize = 32 * 1024;
-/// The size of the hash by which a handover names a file's header, in bytes.
+/// The size of a tag: the truncated hash of a header's stanza, by which a handover identifies a file key.
 const TAG_BYTES: usize = 16;
 
-/// Encrypts files. The simulator has its own, because age draws its randomness from the system.
+/// Encrypts files. The simulator has its own implementation, because age takes its randomness from the system.
 pub trait Encrypt: Send + Sync {
     /// Returns an upload whose content reaches `to` encrypted.
     fn encrypt(&self, to: Box<dyn Upload>) -> io::Result<Box<dyn Upload>>;
 }
 
-/// Decrypts files.
 pub trait Decrypt: Send + Sync {
     /// Returns the content of a file. The error has the kind `PermissionDenied` if the file is for other keys.
     fn decrypt(&self, from: Download) -> io::Result<Download>;
@@ -36,10 +35,8 @@ pub trait Decrypt: Send + Sync {
 /// The text is no key of this kind. It must never be shown, since it may be another secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NoAgeKey {
-    /// The text is not that of an X25519 recipient.
     #[error("not a recipient: `age-keygen -y FILE` prints one, which begins with age1")]
     Recipient,
-    /// The text is not that of an X25519 identity.
     #[error("not an identity: `age-keygen` generates one, which begins with AGE-SECRET-KEY-1")]
     Identity,
 }
@@ -64,7 +61,7 @@ impl Recipients {
 
 impl Encrypt for Recipients {
     fn encrypt(&self, to: Box<dyn Upload>) -> io::Result<Box<dyn Upload>> {
-        // The library turns an error that occurs in the header into a text for developers.
+        // age obscures I/O errors that occur while it writes the header, so the header goes into a buffer.
         Ok(Box::new(self.wrap(BufWriter::with_capacity(HEADER_BYTES_MAX, to))?))
     }
 }
@@ -99,7 +96,7 @@ impl Identities {
         self.signing_key.clone()
     }
 
-    /// Returns the keys of all files that were opened so far and a line of text, encrypted for others.
+    /// Returns a handover: a line of text and the keys of all files that were opened so far, encrypted for `to`.
     pub fn hand_over(&self, line: &str, to: &Recipients) -> io::Result<Vec<u8>> {
         let mut out = to.wrap(Vec::new())?;
         out.write_all(&[HANDOVER, line.as_bytes(), b"\n"].concat())?;
@@ -110,7 +107,7 @@ impl Identities {
         out.finish()
     }
 
-    /// Takes the keys in a handover for one of the identities, and returns its line of text.
+    /// Decrypts a handover and adds its file keys. Returns its line of text.
     pub fn take_over(&self, handover: Vec<u8>) -> io::Result<String> {
         let mut content = Zeroizing::new(Vec::new());
         self.decrypt(Box::new(io::Cursor::new(handover)))?.read_to_end(&mut content)?;

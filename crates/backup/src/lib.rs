@@ -1,8 +1,8 @@
-//! The formats of backups.
+//! Backups of a region: their formats, their [`schedule`] on a running node, and [`restore`]s.
 //!
 //! A backup is a signed [`Manifest`] and the segments that it names. A [`segment`] has rows of one group's state,
-//! compressed and encrypted as an age file for recipients only. A [`Store`] keeps them, and a [`Catalog`] finds those of a
-//! region there. This crate does not know what the rows mean, and has no identity except the one that a reader brings.
+//! compressed and encrypted for the recipients, whose private keys no node has. A [`Store`] keeps the files, a
+//! [`Catalog`] finds a region's backups there, and a [`Chain`] lists those that restore a moment (a point in time).
 
 pub mod bucket;
 pub mod catalog;
@@ -28,13 +28,13 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-/// Opens a place: a folder, or `s3://BUCKET/PREFIX`, which needs an access.
-pub fn open(place: &str, access: Option<&Access>) -> io::Result<Arc<dyn Store>> {
-    match (place.starts_with("s3://"), access) {
-        (false, _) => Ok(Arc::new(Folder::open(Path::new(place))?)),
-        (true, Some(access)) => Ok(Arc::new(BucketStore::open(place, access)?)),
+/// Opens a store: a folder, or `s3://BUCKET/PREFIX`, which needs `access`.
+pub fn open(location: &str, access: Option<&Access>) -> io::Result<Arc<dyn Store>> {
+    match (location.starts_with("s3://"), access) {
+        (false, _) => Ok(Arc::new(Folder::open(Path::new(location))?)),
+        (true, Some(access)) => Ok(Arc::new(BucketStore::open(location, access)?)),
         (true, None) => {
-            let reason = format!("{place}: a bucket needs an endpoint and credentials");
+            let reason = format!("{location}: a bucket needs an endpoint and credentials");
             Err(io::Error::new(io::ErrorKind::InvalidInput, reason))
         }
     }

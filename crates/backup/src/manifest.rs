@@ -1,7 +1,7 @@
 //! Manifests: what a backup consists of, and the hashes of the state that it restores.
 //!
-//! A manifest is a line of JSON and a line with its signature. The backup exists once it is stored. Each names the digest
-//! of the one before it, so that a missing or replaced backup is noticed.
+//! A manifest is a line of JSON and a line with its signature. The backup exists once it is stored. Each names the
+//! digest of the one before it, so that a missing or replaced backup is noticed.
 
 use crate::segment::Segment;
 use crate::signed::{self, Refused};
@@ -21,29 +21,28 @@ const PURPOSE: &[u8] = b"holdfast backup manifest\n";
 /// One backup of a region.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Manifest {
-    /// The version of the format.
     pub version: u32,
     pub cluster: String,
     pub region: String,
-    /// The incarnation of the region. A new one begins its logs anew, or goes on from an earlier state.
+    /// The incarnation of the region. A new one restarts its logs, or continues from an earlier state.
     pub incarnation: u16,
     /// The number, one more than that of the backup before.
     pub number: u64,
     /// The number of the full backup that this one continues; its own if it is a full one.
     pub full: u64,
-    /// The time of that one, in milliseconds since 1970.
+    /// The moment of that full backup, in milliseconds since 1970.
     pub full_ms: u64,
     /// The digest of the manifest before, except for the first.
     pub previous: Option<String>,
-    /// Whether it has all that is new since the backup before. A full one may not.
+    /// Whether it has all changes since the previous backup. Only a full backup can lack them.
     pub continues: bool,
-    /// The time at which the state was as stored, in milliseconds since 1970. Never before that of the backup before.
+    /// The point in time of the stored state, in milliseconds since 1970. Never before that of the previous backup.
     pub moment_ms: u64,
     /// The node that wrote it.
     pub node: String,
     /// The parts by name: `control`, `data-0`, …
     pub parts: BTreeMap<String, Part>,
-    /// The last restore of the cluster; 0 if there was none. Third edition, like the members below.
+    /// The id of the cluster's last restore; 0 if none. Older feature versions lack this member and those below.
     #[serde(default, skip_serializing_if = "is_default")]
     pub timeline: u64,
     /// The number of days that the region keeps restorable.
@@ -63,9 +62,9 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 pub struct Part {
     /// The segment with the whole state, in a full backup.
     pub whole: Option<Segment>,
-    /// The segment with what is new since the backup before; none if nothing is.
+    /// The increment: the changes since the previous backup, if any. A full backup has them too if it `continues`.
     pub news: Option<Segment>,
-    /// The state after it.
+    /// The state at the moment of this backup.
     pub state: State,
 }
 
@@ -95,7 +94,6 @@ impl State {
     }
 }
 
-/// The state of a partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Partition {
     /// The sum of its records' hashes, in hexadecimal, as `holdfast cluster compare` compares it.
@@ -107,16 +105,12 @@ pub struct Partition {
 /// The reason why a manifest is refused.
 #[derive(Debug, thiserror::Error)]
 pub enum ManifestError {
-    /// It cannot be read.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// It is damaged, or of another version.
     #[error("{0}: it is damaged, or was written by another version of the program")]
     Malformed(String),
-    /// It is not signed by the region.
     #[error("{0}: it is not signed by the key of its region, so somebody else may have written it")]
     NotSigned(String),
-    /// A backup is missing or was replaced.
     #[error(
         "{0}: the backup before it is missing or was replaced; restore that one to its folder, or use another backup"
     )]
@@ -127,7 +121,7 @@ pub enum ManifestError {
 }
 
 impl ManifestError {
-    /// Whether the backup itself is at fault, and not the way to it.
+    /// Returns whether the backup itself is missing or damaged, as opposed to a failure to reach the store.
     pub fn is_damage(&self) -> bool {
         !matches!(self, Self::Io(error) if !crate::segment::is_damage(error))
     }
@@ -139,12 +133,10 @@ impl Manifest {
         format!("{}/{}/{:010}", self.cluster, self.region, self.number)
     }
 
-    /// Whether everything is in it.
     pub fn is_full(&self) -> bool {
         self.number == self.full
     }
 
-    /// Returns the size of all segments.
     pub fn size_bytes(&self) -> u64 {
         self.segments().map(|segment| segment.size_bytes).sum()
     }
@@ -173,8 +165,8 @@ impl Manifest {
     /// Reads a manifest and verifies its signature.
     pub(crate) fn read(store: &dyn Store, name: &str, key: &VerifyingKey) -> Result<Self, ManifestError> {
         let parse = |json: &str| {
-            let is_it = |one: &Self| one.version == VERSION && one.prefix() + ENDING == name && one.json() == json;
-            serde_json::from_str(json).ok().filter(is_it)
+            let is_valid = |one: &Self| one.version == VERSION && one.prefix() + ENDING == name && one.json() == json;
+            serde_json::from_str(json).ok().filter(is_valid)
         };
         signed::read(store, name, (PURPOSE, key), parse).map_err(|refused| match refused {
             Refused::Io(error) => error.into(),

@@ -1,7 +1,7 @@
 //! The reports of a backup zone about its test restores.
 //!
-//! They lie beside the backups, where the region finds them, so the zone needs neither a way into the cluster nor an
-//! account there. They are signed, because others can write to that place too.
+//! They are stored beside the backups, where the region finds them, so the zone needs neither a connection to the
+//! cluster nor an account there. They are signed, because others can write to that store too.
 
 use crate::signed::{self, Refused};
 use crate::store::Store;
@@ -21,11 +21,10 @@ pub struct Rehearsal {
     pub outcome: Outcome,
 }
 
-/// The outcome of a test restore.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
-    /// All files are as they were written, and the last backup gave what was backed up.
+    /// All files match their manifests, and the last backup restored the state that was backed up.
     Restored {
         /// The number of that backup.
         number: u64,

@@ -1,10 +1,10 @@
-//! Segments: rows of one group's state in the order in which they are restored, compressed with zstd and encrypted as an
-//! age file. `age -d -i KEY FILE | zstd -d` shows the content: a line with the version, then batches of writes, each after
-//! its length (4 bytes, little-endian).
+//! Segments: rows of one group's state in the order in which they are restored, compressed with zstd and encrypted as
+//! an age file. `age -d -i KEY FILE | zstd -d` shows the content: a line with the version, then batches of writes, each
+//! after its length (4 bytes, little-endian).
 
 use crate::cipher::{Decrypt, Encrypt};
 use crate::invalid;
-use crate::store::{Download, Store, Upload, each};
+use crate::store::{Download, Store, Upload, parallel_map};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::io::{self, Read, Write};
@@ -16,7 +16,7 @@ use storage::batch::Write as Row;
 const VERSION_LINE: &[u8] = b"holdfast backup 1\n";
 /// The size at which a batch is written, in bytes.
 const BATCH_BYTES: usize = 256 * 1024;
-/// Fast, and a third of the size for usual records.
+/// The zstd level: fast, and compresses typical records to a third.
 const LEVEL: i32 = 3;
 /// The size up to which a file is read ahead and checked before it is used, in bytes.
 const SMALL_BYTES: u64 = 1 << 20;
@@ -36,7 +36,7 @@ pub struct Segment {
     pub rows: u64,
 }
 
-/// The hash and the size of a file, as far as it has passed.
+/// The running hash and size of an encrypted file.
 type Hasher = Arc<Mutex<blake3::Hasher>>;
 
 /// Hashes what passes through.
@@ -44,7 +44,7 @@ struct Hashing<T>(T, Hasher);
 
 impl<T: Write> Write for Hashing<T> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.write(bytes).inspect(|taken| _ = self.1.lock().update(&bytes[..*taken]))
+        self.0.write(bytes).inspect(|count| _ = self.1.lock().update(&bytes[..*count]))
     }
     fn flush(&mut self) -> io::Result<()> {
         self.0.flush()
@@ -59,9 +59,9 @@ impl Upload for Hashing<Box<dyn Upload>> {
 
 impl<T: Read> Read for Hashing<T> {
     fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
-        let taken = self.0.read(bytes)?;
-        self.1.lock().update(&bytes[..taken]);
-        Ok(taken)
+        let count = self.0.read(bytes)?;
+        self.1.lock().update(&bytes[..count]);
+        Ok(count)
     }
 }
 
@@ -75,7 +75,6 @@ pub struct SegmentWriter {
 }
 
 impl SegmentWriter {
-    /// Begins a segment.
     pub fn create(store: &dyn Store, file: String, cipher: &dyn Encrypt) -> io::Result<Self> {
         let hasher = Hasher::default();
         let sealed = cipher.encrypt(Box::new(Hashing(store.create(&file)?, Arc::clone(&hasher))))?;
@@ -84,7 +83,6 @@ impl SegmentWriter {
         Ok(Self { file, out, hasher, batch: Batch::default(), rows: 0 })
     }
 
-    /// Appends a row.
     pub fn push(&mut self, row: Row<'_>) -> io::Result<()> {
         self.batch.push(row);
         self.rows += 1;
@@ -110,8 +108,8 @@ impl SegmentWriter {
     }
 }
 
-/// Reads a segment. Its rows must not be trusted before [`SegmentReader::next_batch`] has returned `None`, because anybody can
-/// encrypt for a recipient: only then the whole file was compared with its manifest.
+/// Reads a segment. Anybody can encrypt for a recipient, so its rows must not be trusted until
+/// [`SegmentReader::next_batch`] has returned `None`: only then has the whole file been compared with its manifest.
 pub struct SegmentReader {
     segment: Segment,
     from: zstd::Decoder<'static, io::BufReader<Download>>,
@@ -126,19 +124,19 @@ impl SegmentReader {
     pub fn open(file: Download, segment: &Segment, cipher: &dyn Decrypt) -> io::Result<Self> {
         let hasher = Hasher::default();
         let file = Box::new(Hashing(file.take(segment.size_bytes + 1), Arc::clone(&hasher)));
-        let from = cipher.decrypt(file).and_then(zstd::Decoder::new).map_err(|error| named(segment, error))?;
+        let from = cipher.decrypt(file).and_then(zstd::Decoder::new).map_err(|error| with_file_name(segment, error))?;
         let mut reader = Self { segment: segment.clone(), from, hasher };
         let mut version = [0; VERSION_LINE.len()];
-        reader.from.read_exact(&mut version).map_err(|error| named(segment, error))?;
+        reader.from.read_exact(&mut version).map_err(|error| with_file_name(segment, error))?;
         if version != VERSION_LINE {
-            return Err(named(segment, invalid("it was written by another version of the program")));
+            return Err(with_file_name(segment, invalid("it was written by another version of the program")));
         }
         Ok(reader)
     }
 
     /// Returns the next rows, or `None` after the last ones.
     pub fn next_batch(&mut self) -> io::Result<Option<Batch>> {
-        self.read().map_err(|error| named(&self.segment, error))
+        self.read().map_err(|error| with_file_name(&self.segment, error))
     }
 
     /// Returns the number of bytes of the file that were read so far.
@@ -177,10 +175,10 @@ impl Segment {
     /// Reads the file into `to`, and compares it with its manifest.
     fn copy(&self, store: &dyn Store, version: Option<&str>, to: &mut impl Write) -> io::Result<()> {
         let mut file = Hashing(store.open(&self.file, version)?.take(self.size_bytes + 1), Hasher::default());
-        io::copy(&mut file, to).and_then(|_| self.compare(&file.1.lock())).map_err(|error| named(self, error))
+        io::copy(&mut file, to).and_then(|_| self.compare(&file.1.lock())).map_err(|error| with_file_name(self, error))
     }
 
-    /// Tries something with the file, and then with its earlier versions.
+    /// Calls `attempt` for the current version and, if that is damaged, for the earlier versions.
     fn with_versions<T>(&self, store: &dyn Store, attempt: impl Fn(Option<&str>) -> io::Result<T>) -> io::Result<T> {
         attempt(None).or_else(|error| {
             let versions = if is_damage(&error) { store.versions(&self.file) } else { Vec::new() };
@@ -197,7 +195,7 @@ impl Segment {
 
     fn open(&self, store: &dyn Store) -> io::Result<Download> {
         if self.size_bytes > SMALL_BYTES {
-            // Its rows are used before its end shows that it is the right one.
+            // A large file is streamed and verified only at its end, so first find the right one of its versions.
             let version = if store.versions(&self.file).is_empty() { None } else { self.check(store)? };
             return store.open(&self.file, version.as_deref());
         }
@@ -223,17 +221,17 @@ pub fn fetch<'a>(store: &'a dyn Store, mut segments: &'a [&'a Segment]) -> impl 
             segment.size_bytes <= SMALL_BYTES && size_bytes <= AHEAD_BYTES
         });
         let next = segments.split_off(..small.count().max(1))?;
-        Some(each(store, next, |segment| segment.open(store)))
+        Some(parallel_map(store, next, |segment| segment.open(store)))
     });
     ahead.flatten()
 }
 
 /// Compares files with their manifests, without decrypting them. Returns the result for each.
 pub fn check<'a>(store: &'a dyn Store, segments: &'a [&'a Segment]) -> impl Iterator<Item = io::Result<()>> {
-    segments.chunks(AHEAD_FILES).flat_map(|next| each(store, next, |segment| segment.check(store).map(drop)))
+    segments.chunks(AHEAD_FILES).flat_map(|next| parallel_map(store, next, |segment| segment.check(store).map(drop)))
 }
 
-fn named(segment: &Segment, error: io::Error) -> io::Error {
+fn with_file_name(segment: &Segment, error: io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{}: {error}", segment.file))
 }
 

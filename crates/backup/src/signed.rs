@@ -5,7 +5,6 @@ use keyring::{Signature, SigningKey, VerifyingKey};
 use serde::{Deserialize, Serialize};
 use std::io::{self, Read as _, Write as _};
 
-/// The size limit of a file, in bytes.
 const SIZE_BYTES_MAX: u64 = 64 << 20;
 
 /// The line after the JSON.
@@ -31,8 +30,8 @@ pub(crate) fn write(store: &dyn Store, name: &str, purpose: &[u8], json: &str, k
     upload.commit()
 }
 
-/// Returns what `parse` makes of the JSON in a file that this key has signed for this purpose, also if somebody has
-/// overwritten it since. The name is not signed, so `parse` must refuse the JSON of another file.
+/// Verifies a file's signature and parses its JSON. Falls back to earlier versions if it was overwritten or deleted.
+/// The name is not signed, so `parse` must refuse the JSON of another file.
 pub(crate) fn read<T>(
     store: &dyn Store,
     name: &str,

@@ -1,4 +1,4 @@
-//! Places of backups: the interface, and a folder.
+//! The storage of backups: the [`Store`] trait, and its implementation for a folder.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
@@ -21,8 +21,8 @@ pub trait Store: Send + Sync {
     fn create(&self, name: &str) -> io::Result<Box<dyn Upload>>;
     /// Removes files. It is no error if one is not there.
     fn remove(&self, names: &[String]) -> io::Result<()>;
-    /// Returns the place, for people.
-    fn place(&self) -> String;
+    /// Returns the path or URL, for messages.
+    fn location(&self) -> String;
     /// Returns the versions of a file that somebody has overwritten or deleted, the oldest first.
     fn versions(&self, _name: &str) -> Vec<String> {
         Vec::new()
@@ -37,7 +37,7 @@ pub trait Store: Send + Sync {
     }
 }
 
-/// A part of a folder's names.
+/// One page of a folder's listing.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Page {
     /// The names, with the folder.
@@ -55,15 +55,15 @@ pub struct Lock {
     pub is_compliance: bool,
 }
 
-/// Does something with each item, as many at once as suits the store. The results are in order.
-pub(crate) fn each<T: Sync, R: Send>(store: &dyn Store, items: &[T], work: impl Fn(&T) -> R + Sync) -> Vec<R> {
-    let share = items.len().div_ceil(store.reads_at_once());
+/// Maps items on as many threads as suits the store. The results are in order.
+pub(crate) fn parallel_map<T: Sync, R: Send>(store: &dyn Store, items: &[T], work: impl Fn(&T) -> R + Sync) -> Vec<R> {
+    let per_thread = items.len().div_ceil(store.reads_at_once());
     let run = |items: &[T]| items.iter().map(&work).collect::<Vec<R>>();
-    if share == items.len() {
+    if per_thread == items.len() {
         return run(items);
     }
     std::thread::scope(|scope| {
-        let threads: Vec<_> = items.chunks(share).map(|items| scope.spawn(|| run(items))).collect();
+        let threads: Vec<_> = items.chunks(per_thread).map(|items| scope.spawn(|| run(items))).collect();
         threads
             .into_iter()
             .flat_map(|one| one.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
@@ -88,12 +88,12 @@ impl Folder {
     pub fn open(path: &Path) -> io::Result<Self> {
         match fs::metadata(path) {
             Ok(found) if found.is_dir() => Ok(Self(path.to_owned())),
-            Ok(_) => Err(of(path, io::Error::new(io::ErrorKind::NotADirectory, "it is no folder"))),
+            Ok(_) => Err(annotate(path, io::Error::new(io::ErrorKind::NotADirectory, "it is no folder"))),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 let reason = "the folder for backups is not there: mount its disk, or create it";
-                Err(of(path, io::Error::new(io::ErrorKind::NotFound, reason)))
+                Err(annotate(path, io::Error::new(io::ErrorKind::NotFound, reason)))
             }
-            Err(error) => Err(of(path, error)),
+            Err(error) => Err(annotate(path, error)),
         }
     }
 }
@@ -103,11 +103,11 @@ impl Store for Folder {
         let path = self.0.join(folder);
         let entries = match fs::read_dir(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound && self.0.is_dir() => return Ok(Page::default()),
-            entries => entries.map_err(|error| of(&path, error))?,
+            entries => entries.map_err(|error| annotate(&path, error))?,
         };
         let mut names = Vec::new();
         for entry in entries {
-            let name = entry.map_err(|error| of(&path, error))?.file_name().into_string();
+            let name = entry.map_err(|error| annotate(&path, error))?.file_name().into_string();
             names.extend(name.into_iter().filter(|name| !name.starts_with('.')).map(|name| format!("{folder}/{name}")));
         }
         names.retain(|name| name.as_str() > after);
@@ -117,7 +117,7 @@ impl Store for Folder {
 
     fn open(&self, name: &str, _version: Option<&str>) -> io::Result<Download> {
         let path = self.0.join(name);
-        Ok(Box::new(File::open(&path).map_err(|error| of(&path, error))?))
+        Ok(Box::new(File::open(&path).map_err(|error| annotate(&path, error))?))
     }
 
     fn create(&self, name: &str) -> io::Result<Box<dyn Upload>> {
@@ -125,12 +125,12 @@ impl Store for Folder {
         let path = self.0.join(name);
         let folder = path.parent().unwrap_or(&self.0);
         let file = fs::create_dir_all(folder).and_then(|()| NamedTempFile::new_in(folder));
-        Ok(Box::new(FolderUpload { file: file.map_err(|error| of(&path, error))?, path }))
+        Ok(Box::new(FolderUpload { file: file.map_err(|error| annotate(&path, error))?, path }))
     }
 
     fn remove(&self, names: &[String]) -> io::Result<()> {
         names.iter().map(|name| self.0.join(name)).try_for_each(|path| match fs::remove_file(&path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(of(&path, error)),
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(annotate(&path, error)),
             _ => Ok(()),
         })
     }
@@ -139,12 +139,12 @@ impl Store for Folder {
         FOLDER_READS
     }
 
-    fn place(&self) -> String {
+    fn location(&self) -> String {
         self.0.display().to_string()
     }
 }
 
-/// A file that has no name of its own yet. It is removed on drop.
+/// A temporary file that the commit renames to `path`. It is removed on drop.
 struct FolderUpload {
     file: NamedTempFile,
     path: PathBuf,
@@ -152,10 +152,10 @@ struct FolderUpload {
 
 impl Write for FolderUpload {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.file.write(bytes).map_err(|error| of(&self.path, error))
+        self.file.write(bytes).map_err(|error| annotate(&self.path, error))
     }
     fn flush(&mut self) -> io::Result<()> {
-        self.file.flush().map_err(|error| of(&self.path, error))
+        self.file.flush().map_err(|error| annotate(&self.path, error))
     }
 }
 
@@ -167,12 +167,12 @@ impl Upload for FolderUpload {
             file.persist_noclobber(&path).map_err(|error| error.error)?;
             File::open(folder)?.sync_all()
         });
-        stored.map_err(|error| of(&path, error))
+        stored.map_err(|error| annotate(&path, error))
     }
 }
 
 /// Adds the path to an error, and what to do about it.
-fn of(path: &Path, error: io::Error) -> io::Error {
+fn annotate(path: &Path, error: io::Error) -> io::Error {
     let advice = match error.kind() {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
             ": make room there, or keep backups for fewer days"

@@ -158,6 +158,7 @@ impl Request {
 }
 
 impl Decision {
+    /// Sends a decision about the request with this hash, or about its current version if none was given.
     async fn send(self, client: &Client, act: AccessDecision) -> Result<Response> {
         let path = format!("{REQUESTS}/{}", self.id);
         let hash = match self.hash {
@@ -207,19 +208,23 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
     remote.print(&response?, describe)
 }
 
+/// Prints the grants and the direct roles that are due for review.
 async fn list_reviews(remote: &Remote, client: &Client) -> Result<()> {
     let mut due = client.get(&format!("{REQUESTS}?of=review")).await?;
     let grants = requests(due.read()?);
-    // Users who do not manage others review grants only.
+    // Callers who may not list users get an empty list: they review grants only.
     let all = client.get(USERS).await.unwrap_or_else(|_| Response(json!({"people": []})));
     let quarter_ago_ms = now_ms().saturating_sub(identity::access::REVIEW_MS);
+    // A user who was never reviewed is due too: `None` sorts before any time.
     let is_due = |one: &AccessPerson| one.reviewed_ms <= Some(quarter_ago_ms) && !one.direct_roles.is_empty();
+    // Each user both typed, for the table, and as the node sent it, for `--json`.
     let both = all.read::<AccessPeople>()?.people.into_iter().zip(all.0["people"].as_array().into_iter().flatten());
-    let (direct, whole): (Vec<_>, Vec<&Value>) = both.filter(|(one, _)| is_due(one)).unzip();
-    due.0["people"] = json!(whole);
+    let (direct, raw): (Vec<_>, Vec<&Value>) = both.filter(|(one, _)| is_due(one)).unzip();
+    due.0["people"] = json!(raw);
     remote.print(&due, |_: Value| format!("{grants}\n\nDirect roles:\n{}", users(&direct)))
 }
 
+/// Keeps or revokes a grant if `subject` is a number, and otherwise the direct roles of the user with that login.
 async fn review(remote: &Remote, client: &Client, subject: &str, keep: bool) -> Result<()> {
     let Ok(id) = subject.parse() else {
         let changes = AccessPersonChanges { keep_direct_roles: Some(keep), ..Default::default() };

@@ -5,7 +5,7 @@ use libmimalloc_sys::{mi_option_set, mi_option_t};
 /// The number of mimalloc's option `purge_delay`, which the crate does not name.
 const PURGE_DELAY: mi_option_t = 15;
 /// The time after which unused memory goes back to the system. With the default of a second, a busy node spends a tenth
-/// of its time on getting it again, since the system fills it with zeros first.
+/// of its time on page faults, because the kernel zeroes the memory that it takes back.
 const PURGE_DELAY_MS: i64 = 10_000;
 
 /// Sets the allocator's options. Call it before the first thread starts.

@@ -14,7 +14,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-/// The headings of `--help`, each after the name of the first command below it.
+/// The headings of `--help`: the first command below each, and its text.
 const HEADINGS: [(&str, &str); 8] = [
     ("dev", "Nodes and cluster"),
     ("login", "Accounts"),
@@ -161,41 +161,41 @@ pub fn run(line: Vec<OsString>) -> anyhow::Result<()> {
         Command::Dev(dev) => dev::run(&dev),
         Command::Init(init) => init::run(&init),
         Command::Format(format) => format.run(),
-        Command::Start(start) if zone::is_configured(&start.node.config) => wait(zone::serve(&start.node.config)),
+        Command::Start(start) if zone::is_configured(&start.node.config) => block_on(zone::serve(&start.node.config)),
         Command::Start(start) => start.run(),
         Command::CheckConfig(node) if zone::is_configured(&node.config) => zone::check(&node.config),
         Command::CheckConfig(node) => node.check(),
-        Command::Cluster(on) => wait(cluster::run(&on.remote, on.command)),
+        Command::Cluster(on) => block_on(cluster::run(&on.remote, on.command)),
         Command::Certificates(command) => certificates::run(command),
-        Command::Keys(on) => wait(keys::run(&on.remote, on.command)),
+        Command::Keys(on) => block_on(keys::run(&on.remote, on.command)),
         Command::RootKey(command) => root_key::run(command),
-        Command::Login(login) => wait(login.run()),
-        Command::Logout => wait(login::log_out()),
-        Command::Account(on) => wait(account::run(&on.remote, on.command)),
-        Command::Users(on) => wait(users::run(&on.remote, on.command)),
-        Command::ServiceAccounts(on) => wait(service_accounts::run(&on.remote, on.command)),
+        Command::Login(login) => block_on(login.run()),
+        Command::Logout => block_on(login::log_out()),
+        Command::Account(on) => block_on(account::run(&on.remote, on.command)),
+        Command::Users(on) => block_on(users::run(&on.remote, on.command)),
+        Command::ServiceAccounts(on) => block_on(service_accounts::run(&on.remote, on.command)),
         Command::Totp { secret } => login::totp(&secret).map(|code| println!("{code}")),
-        Command::Access(on) => wait(access::run(&on.remote, on.command)),
-        Command::Tenants(on) => wait(tenants::run(&on.remote, on.command)),
-        Command::Tables(on) => wait(tables::run(&on.remote, on.command)),
-        Command::Records(on) => wait(records::run(&on.remote, on.command)),
-        Command::Retention(on) => wait(retention::run(&on.remote, on.command)),
-        Command::Erasures(on) => wait(erasures::run(&on.remote, on.command)),
-        Command::Backups(command) => wait(backups::run(&command)),
-        Command::Restore(command) => wait(restore::run(&command)),
-        Command::Audit(on) => wait(audit::run(&on.remote, on.command)),
-        Command::Events(command) => wait(events::run(command)),
-        Command::Searches(on) => wait(searches::run(&on.remote, on.command)),
-        Command::Rules(command) => wait(rules::run(&command)),
-        Command::Detection(on) => wait(detection::run(&on.remote, on.command)),
-        Command::Alerts(on) => wait(alerts::run(&on.remote, on.command)),
+        Command::Access(on) => block_on(access::run(&on.remote, on.command)),
+        Command::Tenants(on) => block_on(tenants::run(&on.remote, on.command)),
+        Command::Tables(on) => block_on(tables::run(&on.remote, on.command)),
+        Command::Records(on) => block_on(records::run(&on.remote, on.command)),
+        Command::Retention(on) => block_on(retention::run(&on.remote, on.command)),
+        Command::Erasures(on) => block_on(erasures::run(&on.remote, on.command)),
+        Command::Backups(command) => block_on(backups::run(&command)),
+        Command::Restore(command) => block_on(restore::run(&command)),
+        Command::Audit(on) => block_on(audit::run(&on.remote, on.command)),
+        Command::Events(command) => block_on(events::run(command)),
+        Command::Searches(on) => block_on(searches::run(&on.remote, on.command)),
+        Command::Rules(command) => block_on(rules::run(&command)),
+        Command::Detection(on) => block_on(detection::run(&on.remote, on.command)),
+        Command::Alerts(on) => block_on(alerts::run(&on.remote, on.command)),
         Command::Pipeline(command) => pipeline::run(&command),
-        Command::Incidents(on) => wait(incidents::run(&on.remote, on.command)),
-        Command::Soc(soc) => wait(soc::run(&soc)),
-        Command::Mutes(on) => wait(mutes::run(&on.remote, on.command)),
-        Command::Escalation(command) => wait(escalation::run(command)),
-        Command::Tickets(on) => wait(tickets::run(&on.remote, on.command)),
-        Command::Notifications(on) => wait(notifications::run(&on.remote, on.command)),
+        Command::Incidents(on) => block_on(incidents::run(&on.remote, on.command)),
+        Command::Soc(soc) => block_on(soc::run(&soc)),
+        Command::Mutes(on) => block_on(mutes::run(&on.remote, on.command)),
+        Command::Escalation(command) => block_on(escalation::run(command)),
+        Command::Tickets(on) => block_on(tickets::run(&on.remote, on.command)),
+        Command::Notifications(on) => block_on(notifications::run(&on.remote, on.command)),
         Command::Completions { shell } => {
             clap_complete::generate(shell, &mut Command::command(), "holdfast", &mut std::io::stdout());
             Ok(())
@@ -207,7 +207,7 @@ pub fn run(line: Vec<OsString>) -> anyhow::Result<()> {
     }
 }
 
-fn wait(work: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
+fn block_on(work: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
     // The audit log verifier blocks on requests inside synchronous code, which only a multi-threaded runtime allows.
     tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?.block_on(work)
 }

@@ -6,7 +6,7 @@
 //! - `data::tenants` is a short command to copy from. It sends and reads the types of `api::types`.
 //! - `released` translates the spellings of earlier releases, so that no other module knows them.
 //!
-//! Each folder has the commands under one heading of `holdfast --help`, except `connection` and `terminal`, which all commands use.
+//! Each folder has the commands under one heading of `holdfast --help`; `connection` and `terminal` serve them all.
 
 mod access;
 mod accounts;

@@ -1,4 +1,4 @@
-//! Holds the `holdfast` commands in the repository's Markdown pages against the parser.
+//! A test: the `holdfast` commands in the repository's Markdown pages must parse.
 
 use crate::command::parse;
 use clap::error::ErrorKind;
@@ -34,11 +34,12 @@ fn words(text: &str) -> Vec<String> {
             }
         }
     }
+    // A `2` belongs to the redirection `2>`, if the text has one.
     words.retain(|word| !["", "…", "2"].contains(&word.as_str()) || (word == "2" && !text.contains(" 2>")));
     words
 }
 
-/// Returns the commands of a page that the parser rejects. Those in sentences may leave arguments out.
+/// Returns the commands of a page that the parser rejects. Inline code may omit arguments; fenced blocks may not.
 fn rejected(page: &str) -> Vec<String> {
     let (mut found, mut is_block) = (Vec::new(), false);
     for line in page.replace("\\\n", " ").lines() {

@@ -1,4 +1,4 @@
-//! The spellings of earlier releases, which scripts rely on.
+//! Translates the command lines of earlier releases, which scripts rely on, to the current commands.
 //!
 //! They are translated before parsing, so help, completions and manual pages have only the current ones. A translation
 //! keeps the released defaults, and never leads to a prompt. Flags that only changed their name are aliases instead.
@@ -8,7 +8,8 @@ use std::ffi::OsString;
 /// Released spellings with their translations; the first that matches applies.
 ///
 /// A spelling that ends with a flag matches if the flag is anywhere in the line, and one that ends with `*` if there is
-/// a positional argument. That value then moves to the end of the translation. All other arguments follow it.
+/// a positional argument. That value moves to the end of the translation, and all other arguments follow it: `records
+/// import a.csv --table a/t` becomes `records import a/t a.csv`.
 const SPELLINGS: &[(&str, &str)] = &[
     ("renew", "certificates renew"),
     ("check-config *", "check-config --config"),
@@ -80,6 +81,7 @@ pub fn translate(parser: &clap::Command, mut line: Vec<OsString>) -> Vec<OsStrin
     translated.map_or_else(|| line.clone(), |words| [&line[..1], &words].concat())
 }
 
+/// Returns `words` translated from the spelling `old` to `new`, or `None` if they do not match `old`.
 fn apply(parser: &clap::Command, words: &[OsString], old: &str, new: &str) -> Option<Vec<OsString>> {
     let (name, moved) = match old.rsplit_once(' ') {
         Some((name, last)) if last.starts_with(['-', '*']) => (name, Some(last)),
@@ -88,6 +90,7 @@ fn apply(parser: &clap::Command, words: &[OsString], old: &str, new: &str) -> Op
     let name: Vec<OsString> = name.split(' ').map(OsString::from).collect();
     let mut rest = words.strip_prefix(&name[..])?.to_vec();
     let mut translated: Vec<OsString> = new.split(' ').map(OsString::from).collect();
+    // The flags of the new command and its parents tell which words are values of flags, and which are positional.
     let path = translated.iter().scan(parser, |command, word| {
         *command = command.find_subcommand(word)?;
         Some(*command)

@@ -1,4 +1,4 @@
-//! Responses for tests, which name only the members that they look at.
+//! Sample API responses for tests. A test gives only the members that it needs; the OpenAPI schema supplies the rest.
 
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};

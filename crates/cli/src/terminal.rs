@@ -1,4 +1,4 @@
-//! Output for people, and questions to them.
+//! Output and prompts for people at a terminal.
 
 pub mod prompt;
 pub mod show;

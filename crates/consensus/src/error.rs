@@ -7,25 +7,14 @@ use model::{GroupId, NodeId};
 pub enum StartError {
     /// The timing options or thresholds contradict each other.
     #[error("{group}: the timing is impossible: {reason}")]
-    Options {
-        group: GroupId,
-        /// The contradiction.
-        reason: String,
-    },
+    Options { group: GroupId, reason: String },
     /// The log or the stored position has a gap or does not decode. This node must be rebuilt as a new learner.
     #[error("{group}: the log is damaged at index {index}: {reason}")]
-    Damaged {
-        group: GroupId,
-        /// The index of the damage.
-        index: u64,
-        /// The kind of damage.
-        reason: &'static str,
-    },
+    Damaged { group: GroupId, index: u64, reason: &'static str },
     /// The disk failed.
     #[error("{group}: reading the disk failed")]
     Disk {
         group: GroupId,
-        /// The I/O error.
         #[source]
         source: std::io::Error,
     },
@@ -52,10 +41,7 @@ pub enum ProposeError {
     Unknown,
     /// The command was not applied, because it is longer than [`crate::COMMAND_BYTES_MAX`].
     #[error("a command of {size_bytes} bytes is too large")]
-    TooLarge {
-        /// The size of the command.
-        size_bytes: usize,
-    },
+    TooLarge { size_bytes: usize },
     /// The group has stopped on this node. A command proposed earlier may have been applied.
     #[error("the group has stopped on this node")]
     Stopped,

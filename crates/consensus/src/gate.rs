@@ -1,4 +1,4 @@
-//! Silences a leader that hears no quorum.
+//! Silences a leader that gets no responses from a quorum.
 //!
 //! A leader that can send but not receive would suppress elections forever. Once no quorum has answered for the
 //! duration of a lease, the leader stops sending long enough for the others to elect a new one. Then it sends for
@@ -22,8 +22,7 @@ impl Gate {
     }
 }
 
-/// Returns whether a leader must be silent. It is never silent within its lease; after that, silent and active phases
-/// alternate.
+/// Returns whether a leader must be silent. Never within its lease; after that, silent and active phases alternate.
 ///
 /// A phase lasts two and a half leases: the followers' lease and the longest election timeout must expire.
 pub(crate) fn is_silent(since_quorum: Duration, lease: Duration) -> bool {

@@ -1,19 +1,21 @@
-//! A Raft group on this node: starting it, proposing commands, and reading.
+//! A Raft group on this node: starting it, proposing commands, reading, and changing its members.
+//!
+//! `Defect` conditions are bugs planted for the simulator; they are false in the product.
 
 use crate::error::{ChangeError, ProposeError, StartError};
 use crate::gate::Gate;
 use crate::load::Commits;
 use crate::log::LogStore;
 use crate::machine::Machine;
-use crate::members::{change, refusal};
+use crate::members::{change, change_error};
 use crate::network::Factory;
 use crate::options::{COMMAND_BYTES_MAX, GroupOptions};
 use crate::read_index::{Lease, ReadIndexClient};
-use crate::serve::{self, Lanes};
+use crate::serve::{self, Inbound};
 use crate::state::{Raft, StateMachine};
 use crate::status::{GroupStatus, Pulse, Role, leader, pulse, quorum_age, role};
 use crate::types::{Command, LogId};
-use crate::upkeep::{Watched, watch_over};
+use crate::upkeep::{Upkeep, maintain};
 use crate::voting::Voting;
 use bytes::Bytes;
 use futures::future::OptionFuture;
@@ -35,21 +37,21 @@ use transport::{FrameStream, Link, Peer};
 /// Pause between two proposals to a new leader that no quorum has answered yet.
 const NEW_LEADER_WAIT: Duration = Duration::from_millis(5);
 
-/// Pause between two looks at the log in [`Group::caught_up`].
-const CAUGHT_UP_WAIT: Duration = Duration::from_millis(20);
+/// Interval at which [`Group::caught_up`] checks the log.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Number of steps of a wait in [`awake`]. If the process was suspended, at most one step counts as waited.
-const AWAKE_STEPS: u32 = 10;
+/// Number of steps in [`sleep_while_running`]. If the process was suspended, at most one step counts as waited.
+const SLEEP_STEPS: u32 = 10;
 
 /// A leader counts as gone after this many longest election timeouts without contact.
-const UNHEARD_TIMEOUTS: u32 = 5;
+const LEADER_LOST_TIMEOUTS: u32 = 5;
 
 /// The result of an applied command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Applied {
     /// The index of the command in the log.
     pub index: u64,
-    /// The answer of the state machine.
+    /// The result from the state machine.
     pub result: Bytes,
 }
 
@@ -63,11 +65,14 @@ struct Inner {
     options: GroupOptions,
     raft: Raft,
     machine: Arc<dyn Machine>,
+    /// Shut while this leader hears no quorum and keeps silent, so that the others can elect a new one.
     gate: Arc<Gate>,
-    lanes: Arc<Lanes>,
+    inbound: Arc<Inbound>,
+    /// The time for which a quorum has promised this leader to vote for no other node.
     lease: Arc<Lease>,
+    /// Delays votes and campaigns after a start, until a lease granted before it has expired.
     voting: Arc<Voting>,
-    asker: ReadIndexClient,
+    read_index_client: ReadIndexClient,
     commits: Arc<Commits>,
     applied: watch::Receiver<Option<u64>>,
     /// The last log index at the start of this node.
@@ -79,8 +84,8 @@ struct Inner {
 }
 
 impl Group {
-    /// Opens the log and the applied position, checks that they fit, applies the entries that are known to be committed,
-    /// and joins the group.
+    /// Opens the log and the applied position, checks that they fit, applies the entries that are known to be
+    /// committed, and joins the group. Spawns the tasks for elections, heartbeats, checkpoints and read indices.
     pub async fn start(
         options: GroupOptions,
         log: Arc<dyn Log>,
@@ -113,9 +118,9 @@ impl Group {
                 futures::join!(voting.store_lease(&store), campaigning);
             }
         });
-        let lanes = Arc::new(Lanes::default());
-        let watched = Watched {
-            lanes: Arc::clone(&lanes),
+        let inbound = Arc::new(Inbound::default());
+        let upkeep = Upkeep {
+            inbound: Arc::clone(&inbound),
             options: options.clone(),
             raft: raft.clone(),
             machine: Arc::clone(&machine),
@@ -123,19 +128,19 @@ impl Group {
             gate: Arc::clone(&gate),
             shipping,
         };
-        tasks.spawn(watch_over(watched, applied.clone(), sender));
+        tasks.spawn(maintain(upkeep, applied.clone(), sender));
         let leader = pulse.clone();
-        let (asker, asking) = ReadIndexClient::new(group, link, move || leader.borrow().leader);
-        tasks.spawn(asking);
+        let (read_index_client, read_index_task) = ReadIndexClient::new(group, link, move || leader.borrow().leader);
+        tasks.spawn(read_index_task);
         let inner = Inner {
             options,
             raft,
             machine,
             gate,
-            lanes,
+            inbound,
             lease,
             voting,
-            asker,
+            read_index_client,
             commits,
             applied,
             last_at_start,
@@ -146,13 +151,11 @@ impl Group {
         Ok(Self { inner: Arc::new(inner) })
     }
 
-    /// Returns the id of the group.
     pub fn id(&self) -> GroupId {
         self.inner.options.group
     }
 
-    /// Creates the group with these voters. Every founding voter may call it at every start: it does nothing if the
-    /// group exists.
+    /// Creates the group with these voters. Does nothing if it exists, so founding voters may call it at every start.
     pub async fn initialize(&self, voters: &BTreeSet<NodeId>) -> Result<(), ChangeError> {
         let voters: BTreeMap<u64, EmptyNode> = voters.iter().map(|node| (node.get(), EmptyNode {})).collect();
         match self.inner.raft.initialize(voters).await {
@@ -174,14 +177,14 @@ impl Group {
         }
         let timing = &self.inner.options.timing;
         let proposing = async {
-            let patience = Instant::now() + Duration::from_millis(timing.election_max_ms);
+            let deadline = Instant::now() + Duration::from_millis(timing.election_max_ms);
             loop {
                 let written = self.inner.raft.client_write(Command(command.clone())).await;
                 let Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward))) = written else {
                     return written.map_err(|_| ProposeError::Unknown);
                 };
                 // A new leader refuses proposals, without any effect, until a quorum has answered it.
-                if forward.reason != ForwardReason::LeaseExpired || !self.is_leader() || Instant::now() >= patience {
+                if forward.reason != ForwardReason::LeaseExpired || !self.is_leader() || Instant::now() >= deadline {
                     return Err(ProposeError::NotLeader { leader: leader(&forward) });
                 }
                 tokio::time::sleep(NEW_LEADER_WAIT).await;
@@ -190,7 +193,7 @@ impl Group {
         let response = tokio::select! {
             biased;
             response = proposing => response?,
-            () = awake(Duration::from_millis(timing.propose_ms)) => return Err(ProposeError::Unknown),
+            () = sleep_while_running(Duration::from_millis(timing.propose_ms)) => return Err(ProposeError::Unknown),
         };
         Ok(Applied { index: response.log_id.index(), result: response.data.0 })
     }
@@ -215,45 +218,46 @@ impl Group {
             }
             Err(ProposeError::NotLeader { leader: self.leader() })
         };
-        let patience = Duration::from_millis(self.inner.options.timing.propose_ms);
-        tokio::time::timeout(patience, settling).await.unwrap_or(Err(ProposeError::NotLeader { leader: None }))
+        let deadline = Duration::from_millis(self.inner.options.timing.propose_ms);
+        tokio::time::timeout(deadline, settling).await.unwrap_or(Err(ProposeError::NotLeader { leader: None }))
     }
 
     /// Returns a log index for a linearizable read: a node that has applied it sees every command that was acknowledged
-    /// before this call. Returns `None` if the leader cannot tell now, or does not know the question.
+    /// before this call. Returns `None` if the leader cannot give one now, or runs a version without read indices.
     pub async fn read_index(&self) -> Option<u64> {
-        if self.is_leader() { self.confirmed_index().await } else { self.inner.asker.ask().await }
+        if self.is_leader() { self.confirmed_index().await } else { self.inner.read_index_client.get().await }
     }
 
     /// Returns the read index for a follower, which then learns of that commit without delay.
     pub(crate) async fn read_index_for(&self, follower: NodeId) -> Option<u64> {
-        self.confirmed_index().await.inspect(|index| self.inner.commits.hurry(follower, *index))
+        self.confirmed_index().await.inspect(|index| self.inner.commits.expedite(follower, *index))
     }
 
-    /// Returns the read index if this node leads, by its lease or else by the answers of a quorum.
+    /// Returns the read index if this node's leadership is confirmed: by its lease, or else by a round of heartbeats.
     async fn confirmed_index(&self) -> Option<u64> {
-        let (index, is_leased) = self.led_index()?;
+        let (index, is_leased) = self.leader_read_index()?;
         if is_leased {
             return Some(index);
         }
         // Takes a longest election timeout at most. Boxed, which keeps the future of every read small.
         let _confirmed = Box::pin(self.inner.raft.get_read_linearizer(ReadPolicy::ReadIndex)).await.ok()?;
-        self.led_index().map(|(index, _)| index)
+        self.leader_read_index().map(|(index, _)| index)
     }
 
     /// Returns the read index if this node believes that it leads, and whether its lease proves that.
-    fn led_index(&self) -> Option<(u64, bool)> {
+    fn leader_read_index(&self) -> Option<(u64, bool)> {
         // Read before the lease is checked, so that nothing acknowledged by then is missing.
         let applied = self.applied();
         let metrics = self.inner.raft.metrics();
-        let (own, is_leased) = {
+        let (in_metrics, is_leased) = {
             let metrics = metrics.borrow_watched();
             (self.inner.lease.applied(&metrics)?, self.inner.lease.is_granted(&metrics))
         };
-        let applied = own.max(applied?);
+        let applied = in_metrics.max(applied?);
         let (changed, announced) =
             (self.inner.machine.last_change(), self.inner.commits.announced.load(Ordering::SeqCst));
-        // A follower may have shown an entry already of which this node does not know yet what it changes.
+        // Reads need only the last entry that changed data. But a follower may already serve an announced commit that
+        // this node has not applied, and that `last_change` therefore misses.
         Some((changed.unwrap_or(applied).max(if announced > applied { announced } else { 0 }), is_leased))
     }
 
@@ -261,7 +265,6 @@ impl Group {
         &self.inner.raft
     }
 
-    /// Returns the leader as far as this node knows.
     pub fn leader(&self) -> Option<NodeId> {
         self.inner.pulse.borrow().leader
     }
@@ -274,13 +277,13 @@ impl Group {
     /// Returns whether there was recent contact with a leader that has a quorum. [`Group::leader`] may name a dead
     /// leader, because without a quorum no other node can replace it.
     pub fn is_led(&self) -> bool {
-        let bound = Duration::from_millis(self.inner.options.timing.election_max_ms) * UNHEARD_TIMEOUTS;
+        let bound = Duration::from_millis(self.inner.options.timing.election_max_ms) * LEADER_LOST_TIMEOUTS;
         let metrics = self.inner.raft.metrics();
         let metrics = metrics.borrow_watched();
         let is_alone = metrics.membership_config.membership().voter_ids().all(|id| id == metrics.id);
         match role(&metrics) {
             Role::Leader => is_alone || quorum_age(&metrics).is_some_and(|age| age < bound),
-            Role::Follower | Role::Learner => self.inner.lanes.heard().is_some_and(|heard| heard.elapsed() < bound),
+            Role::Follower | Role::Learner => self.inner.inbound.last_contact().is_some_and(|at| at.elapsed() < bound),
             Role::Candidate | Role::Stopped => false,
         }
     }
@@ -318,13 +321,12 @@ impl Group {
         self.inner.pulse.borrow().role == Role::Stopped
     }
 
-    /// Returns the status of the group on this node.
     pub fn status(&self) -> GroupStatus {
         let metrics = self.inner.raft.metrics().borrow_watched().clone();
         let membership = metrics.membership_config.membership();
         let index = |id: &Option<LogId>| id.as_ref().map(LogId::index);
         let matched = metrics.replication.iter().flatten();
-        let heard = metrics.heartbeat.iter().flatten();
+        let heartbeats = metrics.heartbeat.iter().flatten();
         GroupStatus {
             group: self.id(),
             node: self.inner.options.node,
@@ -339,7 +341,7 @@ impl Group {
             voters: membership.voter_ids().map(NodeId::new).collect(),
             learners: membership.learner_ids().map(NodeId::new).collect(),
             last_quorum_acked_ms: quorum_age(&metrics).map(|age| age.as_millis() as u64),
-            heard_ms: heard
+            heard_ms: heartbeats
                 .filter(|(node, _)| **node != metrics.id)
                 .filter_map(|(node, at)| {
                     let age = openraft::Instant::elapsed(&**at.as_ref()?);
@@ -360,17 +362,17 @@ impl Group {
         }
     }
 
-    /// Ends [`GroupOptions::has_lost_log`], after the group has taken this node in again. Waits until its log has what a
-    /// leader has called committed, because a leader of an earlier version promotes it before that. Has no timeout.
+    /// Enables elections on a node with [`GroupOptions::has_lost_log`] that has rejoined. First waits until its log
+    /// reaches a leader's commit index, because a leader of an earlier version promotes it before that. Has no timeout.
     pub async fn caught_up(&self) {
         let mut wanted = None;
         while !self.has_stopped() {
-            wanted = wanted.or_else(|| self.inner.lanes.committed());
+            wanted = wanted.or_else(|| self.inner.inbound.committed());
             let last = self.inner.raft.metrics().borrow_watched().last_log_index;
             if wanted.is_some() && last >= wanted {
                 return self.inner.voting.begin_campaigns(&self.inner.raft).await;
             }
-            tokio::time::sleep(CAUGHT_UP_WAIT).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -391,7 +393,7 @@ impl Group {
     /// Answers a call of [`transport::Service::Raft`] for this group. Returns `None` to refuse it.
     pub async fn handle_call(&self, peer: &Peer, request: Bytes) -> Option<Bytes> {
         let (inner, read_index) = (&self.inner, self.read_index_for(peer.node));
-        serve::answer(&inner.raft, self.id(), &inner.lanes, &inner.voting, peer, &request, read_index).await
+        serve::respond(&inner.raft, self.id(), &inner.inbound, &inner.voting, peer, &request, read_index).await
     }
 
     /// Serves a stream of [`transport::Service::Snapshot`] whose first frame named this group.
@@ -423,24 +425,22 @@ impl Group {
     }
 }
 
-/// Waits for `time`, but ignores nearly all of the time during which this process was suspended, because the awaited
-/// work was suspended too.
-async fn awake(time: Duration) {
-    for _ in 0..AWAKE_STEPS {
-        tokio::time::sleep(time / AWAKE_STEPS).await;
+/// Sleeps for `time` in steps, so that a suspension of this process hardly counts: the awaited work was suspended too.
+async fn sleep_while_running(time: Duration) {
+    for _ in 0..SLEEP_STEPS {
+        tokio::time::sleep(time / SLEEP_STEPS).await;
     }
 }
 
 impl Group {
-    /// Adds a learner and waits until it has every entry that was committed before this call. Has no timeout. Works on
-    /// the leader only.
+    /// Adds a learner and waits until it has every entry committed before this call. Has no timeout. Leader only.
     pub async fn add_learner(&self, node: NodeId) -> Result<(), ChangeError> {
-        self.teach(node).await.map(|_| ())
+        self.add_and_catch_up(node).await.map(|_| ())
     }
 
-    /// Does the same as [`Group::add_learner`], then makes the node a voter.
+    /// Adds a learner, waits as [`Group::add_learner`] does, then promotes it to a voter.
     pub async fn add_voter(&self, node: NodeId) -> Result<(), ChangeError> {
-        let members = self.teach(node).await?;
+        let members = self.add_and_catch_up(node).await?;
         change(self.raft(), ChangeMembers::AddVoterIds([node.get()].into()), members).await
     }
 
@@ -454,15 +454,16 @@ impl Group {
         change(self.raft(), removal, *members.log_id()).await
     }
 
-    /// Returns the entry with the members at the time at which the learner had caught up.
-    async fn teach(&self, node: NodeId) -> Result<Option<LogId>, ChangeError> {
-        // openraft's own wait ends while thousands of entries are missing, which may be all.
-        let added = self.raft().add_learner(node.get(), EmptyNode {}, false).await.map_err(refusal)?.log_id;
+    /// Adds a learner and waits until it has caught up. Returns the id of the membership entry at that moment.
+    async fn add_and_catch_up(&self, node: NodeId) -> Result<Option<LogId>, ChangeError> {
+        // `false` skips openraft's own wait, which ends while thousands of entries, possibly all, are still missing.
+        let added = self.raft().add_learner(node.get(), EmptyNode {}, false).await.map_err(change_error)?.log_id;
         let mut changes = self.raft().metrics();
         loop {
             {
                 let metrics = changes.borrow_watched();
                 let members = &metrics.membership_config;
+                // Only a leader has replication progress: the last entry that each member is known to have.
                 let Some(matched) = &metrics.replication else {
                     return Err(ChangeError::NotLeader { leader: metrics.current_leader.map(NodeId::new) });
                 };

@@ -17,7 +17,7 @@ use tokio::time::{Instant, timeout_at};
 /// Maximum delay of a commit notification while waiting for entries. Followers apply later by this much at most.
 const COMMIT_LINGER: Duration = Duration::from_millis(4);
 
-/// The commits that followers know of, and those that they wait for.
+/// The leader's record of the commit indices that it has sent, and of those that reads on followers wait for.
 #[derive(Default)]
 pub(crate) struct Commits {
     /// The highest commit that was sent to any follower, which may have applied it before the leader.
@@ -27,8 +27,8 @@ pub(crate) struct Commits {
 }
 
 impl Commits {
-    /// Notes that reads of a follower wait for a commit.
-    pub fn hurry(&self, follower: NodeId, index: u64) {
+    /// Notes that reads on a follower wait for a commit index, so that its notification is sent without delay.
+    pub fn expedite(&self, follower: NodeId, index: u64) {
         if let Some(awaited) = self.awaited.lock().get(&follower) {
             awaited.send_if_modified(|known| std::mem::replace(known, index.max(*known)) < index);
         }
@@ -41,64 +41,66 @@ impl Commits {
 }
 
 /// An append, with the number of earlier appends that were merged into it.
-pub(crate) struct Load {
+pub(crate) struct MergedAppend {
     pub request: AppendEntriesRequest<Types>,
-    pub riders: usize,
+    pub merged: usize,
 }
 
-/// Merges appends without entries into the appends after them, unless the follower awaits their commit.
-pub(crate) fn load<S>(input: S, awaited: watch::Receiver<u64>) -> impl Stream<Item = Load> + use<S>
+/// Holds each append without entries back for up to [`COMMIT_LINGER`], and drops it if the next one subsumes it. Sends
+/// it at once if reads on the follower wait for a commit index (`awaited`) beyond the last one sent.
+pub(crate) fn merge<S>(input: S, awaited: watch::Receiver<u64>) -> impl Stream<Item = MergedAppend> + use<S>
 where
     S: Stream<Item = AppendEntriesRequest<Types>> + Unpin,
 {
     // Fused, because a stream that ended while waiting for entries must not be polled again.
-    stream::unfold((input.fuse(), None, awaited, 0), |(mut input, kept, mut awaited, told)| async move {
-        let mut request: AppendEntriesRequest<Types> = match kept {
-            Some(kept) => kept,
+    // `peeked` is an append that was read ahead and not merged; it is sent next.
+    stream::unfold((input.fuse(), None, awaited, 0), |(mut input, peeked, mut awaited, sent_commit)| async move {
+        let mut request: AppendEntriesRequest<Types> = match peeked {
+            Some(peeked) => peeked,
             None => input.next().await?,
         };
-        let (mut riders, mut kept) = (0, None);
+        let (mut merged, mut peeked) = (0, None);
         let deadline = Instant::now() + COMMIT_LINGER;
         while request.entries.is_empty() {
             let next = tokio::select! {
                 biased;
                 next = timeout_at(deadline, input.next()) => next,
-                Ok(_) = awaited.wait_for(|awaited| *awaited > told) => break,
+                Ok(_) = awaited.wait_for(|awaited| *awaited > sent_commit) => break,
             };
             match next {
-                Ok(Some(next)) if carries(&next, &request) => {
-                    riders += 1;
+                Ok(Some(next)) if subsumes(&next, &request) => {
+                    merged += 1;
                     request = next;
                 }
                 Ok(next) => {
-                    kept = next;
+                    peeked = next;
                     break;
                 }
                 Err(_) => break,
             }
         }
-        let told = request.leader_commit.map_or(0, |commit| commit.index());
-        Some((Load { request, riders }, (input, kept, awaited, told)))
+        let sent_commit = request.leader_commit.map_or(0, |commit| commit.index());
+        Some((MergedAppend { request, merged }, (input, peeked, awaited, sent_commit)))
     })
 }
 
-/// Returns whether an append contains everything that the empty one before it said.
-fn carries(next: &AppendEntriesRequest<Types>, empty: &AppendEntriesRequest<Types>) -> bool {
+/// Returns whether `next` makes the empty append before it redundant.
+fn subsumes(next: &AppendEntriesRequest<Types>, empty: &AppendEntriesRequest<Types>) -> bool {
     next.vote == empty.vote && next.prev_log_id == empty.prev_log_id && next.leader_commit >= empty.leader_commit
 }
 
 /// Returns one result per original append. If the append succeeded, each merged one reports `previous` as matched.
-pub(crate) fn answers<E>(
-    riders: usize,
+pub(crate) fn results<E>(
+    merged: usize,
     previous: Option<LogId>,
     outcome: Result<StreamAppendResult<Types>, E>,
 ) -> Vec<Result<StreamAppendResult<Types>, E>> {
-    let mut answers = Vec::with_capacity(riders + 1);
+    let mut results = Vec::with_capacity(merged + 1);
     if matches!(outcome, Ok(Ok(_))) {
-        answers.extend((0..riders).map(|_| Ok(Ok(previous))));
+        results.extend((0..merged).map(|_| Ok(Ok(previous))));
     }
-    answers.push(outcome);
-    answers
+    results.push(outcome);
+    results
 }
 
 #[cfg(test)]
@@ -123,8 +125,8 @@ mod tests {
     }
 
     async fn loads(requests: Vec<AppendEntriesRequest<Types>>) -> Vec<(usize, usize, Option<LogId>)> {
-        let loads = load(stream::iter(requests), watch::channel(0).1);
-        loads.map(|load| (load.riders, load.request.entries.len(), load.request.leader_commit)).collect().await
+        let loads = merge(stream::iter(requests), watch::channel(0).1);
+        loads.map(|load| (load.merged, load.request.entries.len(), load.request.leader_commit)).collect().await
     }
 
     #[tokio::test(start_paused = true)]
@@ -142,21 +144,21 @@ mod tests {
     async fn a_commit_does_not_wait_for_ever() {
         let (sender, receiver) = mpsc::unbounded();
         sender.unbounded_send(request(7, 0, 7)).expect("the receiver lives");
-        let mut loads = Box::pin(load(receiver, watch::channel(0).1));
+        let mut loads = Box::pin(merge(receiver, watch::channel(0).1));
         let before = Instant::now();
-        assert_eq!(loads.next().await.map(|load| load.riders), Some(0));
+        assert_eq!(loads.next().await.map(|load| load.merged), Some(0));
         assert!(before.elapsed() <= COMMIT_LINGER + Duration::from_millis(1));
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_commit_leaves_at_once_if_reads_of_this_follower_wait_for_it() {
         let (commits, (sender, receiver)) = (Commits::default(), mpsc::unbounded());
-        let mut loads = Box::pin(load(receiver, commits.awaited_by(NodeId::new(2))));
+        let mut loads = Box::pin(merge(receiver, commits.awaited_by(NodeId::new(2))));
         for (commit, (follower, index), delay) in
             [(7, (2, 7), Duration::ZERO), (8, (2, 7), COMMIT_LINGER), (9, (3, 9), COMMIT_LINGER)]
         {
             sender.unbounded_send(request(9, 0, commit)).expect("the receiver lives");
-            commits.hurry(NodeId::new(follower), index);
+            commits.expedite(NodeId::new(follower), index);
             let before = Instant::now();
             loads.next().await;
             assert_eq!(before.elapsed(), delay, "{commit}");
@@ -166,7 +168,7 @@ mod tests {
     #[test]
     fn riders_share_a_success_and_one_failure_ends_the_series() {
         let taken: Result<StreamAppendResult<Types>, &str> = Ok(Ok(Some(id(10))));
-        assert_eq!(answers(1, Some(id(7)), taken).len(), 2);
-        assert_eq!(answers(1, Some(id(7)), Err("lost")), [Err("lost")]);
+        assert_eq!(results(1, Some(id(7)), taken).len(), 2);
+        assert_eq!(results(1, Some(id(7)), Err("lost")), [Err("lost")]);
     }
 }

@@ -1,8 +1,8 @@
 //! Implements openraft's log storage on the log shared by all groups of this node.
 //!
 //! Votes and entries reach the shared log in the order in which openraft submits them. An append counts as flushed only
-//! once the shared log reports it. Recent entries stay in memory, so that entries not yet written are never looked up
-//! on disk.
+//! once the shared log reports it. [`Tail`] keeps the positions and the recent entries in memory, so that entries not
+//! yet written are never looked up on disk: `tail.first..tail.written` is on disk, and `tail.next()` ends the log.
 
 mod tail;
 
@@ -97,11 +97,10 @@ impl LogStore {
     }
 
     /// Returns the last index that can be purged while keeping at least `keep_bytes` of entries.
-    pub fn before_last(&self, keep_bytes: u64) -> Option<u64> {
-        self.shared.tail.lock().before_last(keep_bytes)
+    pub fn purge_limit(&self, keep_bytes: u64) -> Option<u64> {
+        self.shared.tail.lock().purge_limit(keep_bytes)
     }
 
-    /// Returns the last index in the log.
     pub fn last(&self) -> Option<u64> {
         self.shared.tail.lock().last.as_ref().map(LogId::index)
     }
@@ -121,20 +120,20 @@ impl LogStore {
         Ok(meta(self.shared.group, &*self.shared.log, LEASE)?.unwrap_or(0))
     }
 
-    /// Stores that length, and waits until it is durable.
+    /// Stores the length of the leases that this node grants, and waits until it is durable.
     pub async fn save_lease_ms(&self, lease_ms: u64) -> io::Result<()> {
         self.write(vec![self.meta_write(LEASE, &lease_ms)]).await
     }
 
-    /// Writes the committed position if it is still `before`, so that no entries came to take it along. Returns the
-    /// position for the next call.
-    pub fn save_resting_commit(&self, before: Option<LogId>) -> Option<LogId> {
+    /// Writes the committed position if it is unsaved and still equals `before`, the result of the previous call. In a
+    /// busy group the next append writes it instead. Returns the current position.
+    pub fn save_commit_if_idle(&self, before: Option<LogId>) -> Option<LogId> {
         let (committed, is_unsaved) = {
             let tail = self.shared.tail.lock();
             (tail.committed, tail.is_committed_unsaved)
         };
-        if let Some(resting) = committed.filter(|_| is_unsaved && committed == before) {
-            self.write_behind(vec![self.meta_write(COMMITTED, &resting)], true);
+        if let Some(idle) = committed.filter(|_| is_unsaved && committed == before) {
+            self.write_in_background(vec![self.meta_write(COMMITTED, &idle)], true);
             // A later position may have been written first.
             let mut tail = self.shared.tail.lock();
             tail.is_committed_unsaved = tail.committed != committed;
@@ -157,7 +156,7 @@ impl LogStore {
     }
 
     /// Submits writes without waiting. Losing them in a crash does no harm.
-    fn write_behind(&self, writes: Vec<LogWrite>, sync: bool) {
+    fn write_in_background(&self, writes: Vec<LogWrite>, sync: bool) {
         let group = self.shared.group;
         self.shared.log.submit(
             writes,
@@ -176,8 +175,7 @@ impl LogStore {
 
     /// Returns the existing entries with `from <= index < to`, about `bytes_max` bytes at most, but at least one entry.
     ///
-    /// An append may evict entries from memory at any time. Each piece is therefore located anew, so that no entry is
-    /// skipped.
+    /// An append may evict entries from memory at any time. So each batch is located anew, and no entry is skipped.
     fn read(&self, from: u64, to: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
         let (mut next, to) = {
             let tail = self.shared.tail.lock();
@@ -186,16 +184,16 @@ impl LogStore {
         let (mut entries, mut size_bytes) = (Vec::new(), 0);
         while next < to && (entries.is_empty() || size_bytes < bytes_max) {
             let left = bytes_max - size_bytes;
-            let remembered = self.shared.tail.lock().entries(next, to, left);
-            let piece = match remembered {
-                Ok(piece) => piece,
-                Err(memory_from) => self.stored(next, to.min(memory_from), left)?,
+            let cached = self.shared.tail.lock().entries(next, to, left);
+            let batch = match cached {
+                Ok(batch) => batch,
+                Err(memory_from) => self.read_from_disk(next, to.min(memory_from), left)?,
             };
-            if piece.is_empty() {
+            if batch.is_empty() {
                 // Another leader has truncated the entries in the meantime.
                 break;
             }
-            for (entry, entry_bytes) in piece {
+            for (entry, entry_bytes) in batch {
                 if entry.log_id.index() != next {
                     return Err(missing(next));
                 }
@@ -208,7 +206,7 @@ impl LogStore {
     }
 
     /// Reads entries and their sizes from `next` on from disk.
-    fn stored(&self, next: u64, to: u64, bytes_max: usize) -> io::Result<Vec<(Entry, usize)>> {
+    fn read_from_disk(&self, next: u64, to: u64, bytes_max: usize) -> io::Result<Vec<(Entry, usize)>> {
         #[cfg(test)]
         (self.shared.on_disk_read.lock())();
         let read = self.shared.log.entries(self.shared.group, next, to, READ_BYTES.min(bytes_max))?;
@@ -253,7 +251,7 @@ pub(crate) fn meta<T: DeserializeOwned>(
 }
 
 /// Returns the range as its first index and the index after its last.
-fn ends(range: &impl RangeBounds<u64>) -> (u64, u64) {
+fn half_open(range: &impl RangeBounds<u64>) -> (u64, u64) {
     let from = match range.start_bound() {
         Bound::Included(from) => *from,
         Bound::Excluded(before) => before.saturating_add(1),
@@ -272,7 +270,7 @@ impl RaftLogReader<Types> for LogStore {
         &mut self,
         range: RB,
     ) -> io::Result<Vec<Entry>> {
-        let (from, to) = ends(&range);
+        let (from, to) = half_open(&range);
         self.read(from, to, usize::MAX)
     }
 
@@ -280,17 +278,17 @@ impl RaftLogReader<Types> for LogStore {
         &mut self,
         range: RB,
     ) -> impl Stream<Item = io::Result<Entry>> + OptionalSend {
-        // Reads in pieces, because a state far behind its log must not load all missing entries at once.
-        let (from, to) = ends(&range);
+        // Reads in batches, because a state far behind its log must not load all missing entries at once.
+        let (from, to) = half_open(&range);
         let store = self.clone();
-        let pieces = stream::try_unfold(from, move |next| {
-            let piece = store.read(next, to, APPLY_BYTES_MAX);
-            ready(piece.map(|piece| {
-                let last = piece.last()?.log_id.index();
-                Some((stream::iter(piece.into_iter().map(Ok::<_, io::Error>)), last + 1))
+        let batches = stream::try_unfold(from, move |next| {
+            let batch = store.read(next, to, APPLY_BYTES_MAX);
+            ready(batch.map(|batch| {
+                let last = batch.last()?.log_id.index();
+                Some((stream::iter(batch.into_iter().map(Ok::<_, io::Error>)), last + 1))
             }))
         });
-        pieces.try_flatten()
+        batches.try_flatten()
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
@@ -353,6 +351,7 @@ impl RaftLogStorage<Types> for LogStore {
                 tail.push(entry, bytes.len());
                 encoded.push((index, bytes));
             }
+            // An unsaved committed position shares the sync of these entries.
             if !encoded.is_empty() && std::mem::take(&mut tail.is_committed_unsaved) {
                 unsaved = tail.committed;
             }
@@ -398,7 +397,7 @@ impl RaftLogStorage<Types> for LogStore {
         }
         let group = self.shared.group;
         // Writes the position first: if only that survives a crash, the old entries are ignored.
-        self.write_behind(
+        self.write_in_background(
             vec![self.meta_write(PURGED, &upto), LogWrite::PurgeUpto { group, upto: upto.index() }],
             false,
         );

@@ -10,13 +10,12 @@ use storage::StateStore;
 pub struct Committed<'a> {
     /// The index of the command in the log.
     pub index: u64,
-    /// The proposed bytes.
     pub command: &'a [u8],
     /// Whether a client on this node waits for the result. If not, the result is discarded and may be empty.
     pub is_awaited: bool,
 }
 
-/// The state machine of one group. Its methods are called in order and never concurrently.
+/// The state machine of one group. Its methods are called in order and never concurrently, except `last_change`.
 pub trait Machine: Send + Sync + 'static {
     /// Applies committed commands in order and returns one result for each. An error stops the group: it must mean a
     /// disk failure, never a refused command, which is a result.
@@ -29,8 +28,8 @@ pub trait Machine: Send + Sync + 'static {
     /// Returns the position stored by the last apply that survived, or `None` for a new group.
     fn position(&self) -> io::Result<Option<Vec<u8>>>;
 
-    /// Returns an index after which no applied entry has changed what linearizable reads return, so that they need not
-    /// wait for such entries. It must rise before a change can be read. Unlike the other methods, it is called at any time.
+    /// Returns the index of the last applied entry that changed readable data, or a later one; linearizable reads need
+    /// not wait for the entries after it. It must rise before the change is visible. `None` means the applied index.
     fn last_change(&self) -> Option<u64> {
         None
     }

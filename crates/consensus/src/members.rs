@@ -12,8 +12,8 @@ use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 use openraft::{ChangeMembers, EmptyNode, Precondition};
 use std::collections::BTreeSet;
 
-/// Returns the second step of a change of voters whose leader was lost after the first. Until it is taken, the group
-/// needs a majority of both the old and the new voters.
+/// Returns a task that leaves joint consensus, if an earlier leader entered it and was lost. Until then the group needs
+/// a majority of both the old and the new voters. Adding no voters makes openraft commit the final configuration.
 pub(crate) fn abandoned_step(raft: &Raft) -> Option<impl Future<Output = ()> + use<>> {
     let metrics = raft.metrics();
     let metrics = metrics.borrow_watched();
@@ -26,16 +26,17 @@ pub(crate) fn abandoned_step(raft: &Raft) -> Option<impl Future<Output = ()> + u
     })
 }
 
+/// Applies a change if `members` is still the latest membership entry. Removed voters do not stay as learners.
 pub(crate) async fn change(
     raft: &Raft,
     change: ChangeMembers<u64, EmptyNode>,
     members: Option<LogId>,
 ) -> Result<(), ChangeError> {
     let unchanged = Precondition::LastMembershipLogId { last_membership_log_id: members };
-    raft.change_membership_if(change, false, [unchanged]).await.map(|_| ()).map_err(refusal)
+    raft.change_membership_if(change, false, [unchanged]).await.map(|_| ()).map_err(change_error)
 }
 
-pub(crate) fn refusal(error: RaftError<Types, ClientWriteError<Types>>) -> ChangeError {
+pub(crate) fn change_error(error: RaftError<Types, ClientWriteError<Types>>) -> ChangeError {
     match error {
         RaftError::APIError(ClientWriteError::ForwardToLeader(forward)) => {
             ChangeError::NotLeader { leader: leader(&forward) }

@@ -1,16 +1,16 @@
-//! Implements openraft's network on a [`Link`]: requests to one other member.
+//! Implements openraft's network on a [`Link`]: requests to one other member. `serve` is the receiving side.
 //!
-//! Appends are pipelined: several are in flight at once, numbered so that the follower handles them in order. Every
-//! call has a timeout.
+//! Appends are pipelined: several are in flight at once, numbered within a series (a session) so that the follower
+//! handles them in order. A series ends at its first failure. Every call has a timeout.
 
 use crate::gate::Gate;
-use crate::load::{Commits, Load, answers, load};
+use crate::load::{Commits, MergedAppend, merge, results};
 use crate::log::size_of_entry;
-use crate::options::{APPENDS_IN_FLIGHT_MAX, FORGETFUL_PAUSE, GroupOptions, SNAPSHOT_CHUNK_BYTES, SNAPSHOT_IDLE};
+use crate::options::{APPENDS_IN_FLIGHT_MAX, GroupOptions, LOST_LOG_PAUSE, SNAPSHOT_CHUNK_BYTES, SNAPSHOT_IDLE};
 use crate::read_index::Lease;
 use crate::shipment::{Shipment, blocking, files_of};
 use crate::types::{Snapshot, Types, Vote};
-use crate::wire::{Answer, Offer, Order, Piece, Question, Receipt, Request};
+use crate::wire::{Body, FileChunk, Offer, Order, Receipt, Request, Response};
 use bytes::Bytes;
 use futures::{FutureExt, Stream, StreamExt};
 use model::{GroupId, NodeId, codec};
@@ -132,7 +132,7 @@ impl Network {
     async fn call(&self, request: &Request, deadline: Duration) -> Result<Bytes, LinkError> {
         const HEAD_BYTES: usize = 128;
         let size_bytes = match &request.body {
-            Question::Append { request, .. } | Question::AppendForLease { request, .. } => {
+            Body::Append { request, .. } | Body::AppendForLease { request, .. } => {
                 request.entries.iter().map(size_of_entry).sum()
             }
             _ => 0,
@@ -141,37 +141,38 @@ impl Network {
         self.link.call(self.to(), Service::Raft, request, deadline).await
     }
 
-    async fn ask(&self, question: Question, action: RPCTypes, deadline: Duration) -> Result<Answer, Failure> {
-        let answer = self.call(&Request { group: self.group, body: question }, deadline).await;
-        self.decoded(answer, action, deadline)
+    async fn request(&self, body: Body, action: RPCTypes, deadline: Duration) -> Result<Response, Failure> {
+        let reply = self.call(&Request { group: self.group, body }, deadline).await;
+        self.decode_reply(reply, action, deadline)
     }
 
-    fn decoded(
+    fn decode_reply(
         &self,
-        answer: Result<Bytes, LinkError>,
+        reply: Result<Bytes, LinkError>,
         action: RPCTypes,
         deadline: Duration,
-    ) -> Result<Answer, Failure> {
-        let bytes = answer.map_err(|error| self.failure(&error, action, deadline))?;
+    ) -> Result<Response, Failure> {
+        let bytes = reply.map_err(|error| self.failure(&error, action, deadline))?;
         codec::decode(&bytes).map_err(|error| NetworkError::new(&error).into())
     }
 
-    /// Sends an append with the question for the follower's lease, and without it if the follower refuses that.
-    async fn ask_for_lease(
+    /// Sends an append that also requests a lease, the follower's promise to vote for no other node for a time. Falls
+    /// back to a plain append for a follower of an earlier version.
+    async fn append_for_lease(
         &self,
         request: AppendEntriesRequest<Types>,
         order: Option<Order>,
         deadline: Duration,
-    ) -> Result<Answer, Failure> {
-        let asked = Request { group: self.group, body: Question::AppendForLease { order, request } };
-        match (self.call(&asked, deadline).await, asked.body) {
-            (Err(LinkError::Refused(_)), Question::AppendForLease { order, request }) => {
-                // A node that is starting refuses both.
-                let answer = self.ask(Question::Append { order, request }, RPCTypes::AppendEntries, deadline).await?;
+    ) -> Result<Response, Failure> {
+        let outgoing = Request { group: self.group, body: Body::AppendForLease { order, request } };
+        match (self.call(&outgoing, deadline).await, outgoing.body) {
+            (Err(LinkError::Refused(_)), Body::AppendForLease { order, request }) => {
+                // A node that is starting refuses both, so it is marked as old only if the plain append succeeds.
+                let reply = self.request(Body::Append { order, request }, RPCTypes::AppendEntries, deadline).await?;
                 self.lease.refused_by(self.target);
-                Ok(answer)
+                Ok(reply)
             }
-            (answer, _) => self.decoded(answer, RPCTypes::AppendEntries, deadline),
+            (reply, _) => self.decode_reply(reply, RPCTypes::AppendEntries, deadline),
         }
     }
 
@@ -191,16 +192,17 @@ impl Network {
         if self.gate.is_shut() {
             return Err(Unreachable::from_string("this leader hears no quorum and keeps silent").into());
         }
+        // The follower may apply this commit before the leader does, so read indices must cover it from now on.
         self.commits.announced.fetch_max(request.leader_commit.map_or(0, |commit| commit.index()), Ordering::SeqCst);
         let (term, sent) = (request.vote.leader_id().term, Instant::now());
-        let answer = if self.lease.asks(self.target) {
-            self.ask_for_lease(request, order, deadline).await?
+        let reply = if self.lease.is_supported_by(self.target) {
+            self.append_for_lease(request, order, deadline).await?
         } else {
-            self.ask(Question::Append { order, request }, RPCTypes::AppendEntries, deadline).await?
+            self.request(Body::Append { order, request }, RPCTypes::AppendEntries, deadline).await?
         };
-        match answer {
-            Answer::Append(response) => Ok(response),
-            Answer::AppendWithLease { response, lease_ms } => {
+        match reply {
+            Response::Append(response) => Ok(response),
+            Response::AppendWithLease { response, lease_ms } => {
                 if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
                     self.lease.grant(self.target, term, sent, lease_ms);
                 }
@@ -226,10 +228,10 @@ impl Network {
             if order.is_some_and(|order| order.place > 0) || previous.is_none() {
                 return Err(NetworkError::from_string("an append overtook its predecessor").into());
             }
-            // A binary search finds the point where two logs diverge in fewer steps. A follower that needs more has
-            // lost acknowledged entries, and appends to it fail until it rejoins.
+            // A binary search finds the point where two logs diverge in at most 64 steps. A follower that needs more
+            // has lost acknowledged entries, and appends to it fail until it rejoins.
             if self.conflicts.fetch_add(1, Ordering::Relaxed) >= u64::BITS {
-                tokio::time::sleep(FORGETFUL_PAUSE).await;
+                tokio::time::sleep(LOST_LOG_PAUSE).await;
             }
         } else {
             self.conflicts.store(0, Ordering::Relaxed);
@@ -238,12 +240,12 @@ impl Network {
     }
 }
 
-fn mismatch(answer: &Answer) -> Failure {
+fn mismatch(answer: &Response) -> Failure {
     NetworkError::from_string(format!("the answer is of another kind: {answer:?}")).into()
 }
 
 /// Returns whether a series continues after this outcome, which requires that the append fully succeeded.
-fn went_through(outcome: &Result<StreamAppendResult<Types>, Failure>) -> bool {
+fn has_succeeded(outcome: &Result<StreamAppendResult<Types>, Failure>) -> bool {
     matches!(outcome, Ok(Ok(_)))
 }
 
@@ -267,25 +269,28 @@ impl RaftNetworkV2<Types> for Network {
         S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
     {
         let this = &*self;
+        // Replication is a series with several appends in flight; heartbeats have no session and go one at a time.
         let session = this.sessions.as_ref().map(|sessions| sessions.fetch_add(1, Ordering::Relaxed));
         let (in_flight, deadline) = match session {
             Some(_) => (APPENDS_IN_FLIGHT_MAX, this.append_deadline),
             None => (1, option.soft_ttl()),
         };
         let appends = match session {
-            Some(_) => load(input, this.commits.awaited_by(this.to())).left_stream(),
+            // Folds appends that only announce a commit into the next one; `results` still reports each of them.
+            Some(_) => merge(input, this.commits.awaited_by(this.to())).left_stream(),
             // No entries follow a heartbeat.
-            None => input.map(|request| Load { request, riders: 0 }).right_stream(),
+            None => input.map(|request| MergedAppend { request, merged: 0 }).right_stream(),
         };
-        let appends = appends.enumerate().map(move |(place, loaded)| {
+        let appends = appends.enumerate().map(move |(place, append)| {
             let order = session.map(|session| Order { session, place: place as u64 });
-            let Load { request, riders } = loaded;
+            let MergedAppend { request, merged } = append;
             let previous = request.prev_log_id;
-            this.append_in_order(request, order, deadline).map(move |outcome| answers(riders, previous, outcome))
+            this.append_in_order(request, order, deadline).map(move |outcome| results(merged, previous, outcome))
         });
+        // Yields the outcomes in order, up to and including the first failure.
         let outcomes = appends.buffered(in_flight).flat_map(futures::stream::iter).scan(false, |ended, outcome| {
             let item = if *ended { None } else { Some(outcome) };
-            *ended = !item.as_ref().is_some_and(went_through);
+            *ended = !item.as_ref().is_some_and(has_succeeded);
             std::future::ready(item)
         });
         let outcomes: BoxStream<'s, _> = Box::pin(outcomes);
@@ -293,15 +298,15 @@ impl RaftNetworkV2<Types> for Network {
     }
 
     async fn vote(&mut self, rpc: VoteRequest<Types>, option: RPCOption) -> Result<VoteResponse<Types>, Failure> {
-        match self.ask(Question::Vote(rpc), RPCTypes::Vote, option.soft_ttl()).await? {
-            Answer::Vote(response) => Ok(response),
+        match self.request(Body::Vote(rpc), RPCTypes::Vote, option.soft_ttl()).await? {
+            Response::Vote(response) => Ok(response),
             other => Err(mismatch(&other)),
         }
     }
 
     async fn pre_vote(&mut self, rpc: VoteRequest<Types>, option: RPCOption) -> Result<VoteResponse<Types>, Failure> {
-        match self.ask(Question::PreVote(rpc), RPCTypes::Vote, option.soft_ttl()).await? {
-            Answer::PreVote(response) => Ok(response),
+        match self.request(Body::PreVote(rpc), RPCTypes::Vote, option.soft_ttl()).await? {
+            Response::PreVote(response) => Ok(response),
             other => Err(mismatch(&other)),
         }
     }
@@ -311,8 +316,8 @@ impl RaftNetworkV2<Types> for Network {
         req: TransferLeaderRequest<Types>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<Types>, Failure> {
-        match self.ask(Question::Transfer(req), RPCTypes::TransferLeader, option.soft_ttl()).await? {
-            Answer::Transfer(response) => Ok(response),
+        match self.request(Body::Transfer(req), RPCTypes::TransferLeader, option.soft_ttl()).await? {
+            Response::Transfer(response) => Ok(response),
             other => Err(mismatch(&other)),
         }
     }
@@ -349,7 +354,7 @@ impl Network {
         let wanted = match self.receipt(&mut *frames).await? {
             Receipt::Want(wanted) => wanted,
             Receipt::Done(vote) => return Ok(vote),
-            Receipt::Working => return Err(self.idle()),
+            Receipt::Working => return Err(self.idle_timeout()),
         };
         for file in wanted {
             let Some(meta) = offer.files.get(file as usize) else {
@@ -363,7 +368,7 @@ impl Network {
                     return Err(NetworkError::from_string("a file of the checkpoint is too short").into());
                 }
                 offset += bytes.len() as u64;
-                self.send(&mut *frames, codec::encode(&Piece { file, bytes: bytes.into() })).await?;
+                self.send(&mut *frames, codec::encode(&FileChunk { file, bytes: bytes.into() })).await?;
             }
         }
         match self.receipt(&mut *frames).await? {
@@ -375,7 +380,7 @@ impl Network {
     async fn send(&self, frames: &mut dyn FrameStream, frame: Vec<u8>) -> Result<(), StreamingError<Types>> {
         match tokio::time::timeout(SNAPSHOT_IDLE, frames.send(frame.into())).await {
             Ok(sent) => sent.map_err(|error| Unreachable::new(&error).into()),
-            Err(_) => Err(self.idle()),
+            Err(_) => Err(self.idle_timeout()),
         }
     }
 
@@ -384,7 +389,7 @@ impl Network {
         loop {
             let frame = match tokio::time::timeout(SNAPSHOT_IDLE, frames.receive()).await {
                 Ok(frame) => frame.map_err(|error| StreamingError::from(Unreachable::new(&error)))?,
-                Err(_) => return Err(self.idle()),
+                Err(_) => return Err(self.idle_timeout()),
             };
             let refused = || StreamingError::from(Unreachable::from_string("the receiver refused the snapshot"));
             match codec::decode(&frame.ok_or_else(refused)?).map_err(|error| NetworkError::new(&error))? {
@@ -394,7 +399,7 @@ impl Network {
         }
     }
 
-    fn idle(&self) -> StreamingError<Types> {
+    fn idle_timeout(&self) -> StreamingError<Types> {
         let action = RPCTypes::InstallSnapshot;
         Timeout { action, id: self.node, target: self.target, timeout: SNAPSHOT_IDLE }.into()
     }
@@ -403,7 +408,7 @@ impl Network {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::serve::at_work;
+    use crate::serve::with_keep_alive;
     use async_trait::async_trait;
     use storage::{Engine, MemoryEngine};
     use transport::{Handler, MemoryNetwork, Peer};
@@ -419,7 +424,7 @@ mod tests {
         async fn work(&self, stream: &mut dyn FrameStream, time: Duration) {
             match self.is_mute {
                 true => tokio::time::sleep(time).await,
-                false => at_work(stream, tokio::time::sleep(time)).await,
+                false => with_keep_alive(stream, tokio::time::sleep(time)).await,
             }
         }
     }

@@ -29,10 +29,10 @@ pub(crate) const SNAPSHOT_BYTES_MAX: u64 = 1 << 40;
 /// Timeout of sender and receiver for the next frame of a snapshot.
 pub(crate) const SNAPSHOT_IDLE: Duration = Duration::from_secs(60);
 /// Pause before the next append to a member that has lost acknowledged entries.
-pub(crate) const FORGETFUL_PAUSE: Duration = Duration::from_secs(1);
+pub(crate) const LOST_LOG_PAUSE: Duration = Duration::from_secs(1);
 /// Interval at which the receiver of a snapshot reports that it is still working. Just under the 20 s timeout of the
 /// first release, which cannot decode the report but would soon time out anyway.
-pub(crate) const SNAPSHOT_WORD: Duration = Duration::from_secs(15);
+pub(crate) const SNAPSHOT_KEEP_ALIVE: Duration = Duration::from_secs(15);
 /// Size in bytes of the log kept while a snapshot is being sent, because the receiver needs the entries after it.
 pub(crate) const SNAPSHOT_KEEP_BYTES: u64 = 4 << 30;
 
@@ -62,13 +62,10 @@ impl Default for Timing {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupOptions {
-    /// The id of the group.
     pub group: GroupId,
-    /// The id of this node.
     pub node: NodeId,
-    /// Heartbeats and timeouts.
     pub timing: Timing,
-    /// The time from which heartbeats are counted. Groups that beat together wake their node once.
+    /// The time from which heartbeats are counted. Groups with the same value wake their node once for all of them.
     pub first_beat: Instant,
     /// Number of entries applied since the last checkpoint that triggers the next one.
     pub checkpoint_entries: u64,
@@ -84,7 +81,7 @@ pub struct GroupOptions {
     /// Whether this node was a member and has lost its log. It then starts no election before [`crate::Group::caught_up`]:
     /// a part of the log may name it as the only voter. A restart before that must set this again.
     pub has_lost_log: bool,
-    /// **For tests only.** A planted defect.
+    /// A bug planted for the simulator. `defect.has(..)` is always false in the product.
     pub defect: Planted,
 }
 

@@ -1,14 +1,14 @@
 //! Read indices: a node that has applied the log up to a read index sees every command that was acknowledged before the
 //! index was asked for. So it can answer linearizable reads without a log entry.
 //!
-//! The leader knows the index while its lease lasts. A follower that answers an append states for how long it helps no
-//! other node to lead, and keeps its word over a restart ([`crate::voting`]). The lease lasts while a quorum is bound in
-//! this way, so the settings of the nodes need not be equal. A leader that hands over its leadership gives its lease up
-//! first ([`Lease::end`]). If the followers state too short a lease or none, a round of heartbeats confirms the leader.
+//! The leader knows the index while its lease lasts. In its response to an append, a follower grants a lease: a time in
+//! which it votes for no other node, even after a restart ([`crate::voting`]). The leader's lease lasts while those of
+//! a quorum do, so the settings of the nodes need not be equal. A leader that transfers its leadership gives its lease
+//! up first ([`Lease::end`]). If the leases are too short or missing, a round of heartbeats confirms the leader.
 
 use crate::options::GroupOptions;
 use crate::types::{LogId, Types};
-use crate::wire::{Answer, Question, Request};
+use crate::wire::{Body, Request, Response};
 use model::{GroupId, NodeId, codec};
 use openraft::{RaftMetrics, ServerState};
 use parking_lot::Mutex;
@@ -20,25 +20,24 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use transport::{Link, Service};
 
-/// Maximum number of reads that wait for one question. At the bound, further ones wait for a place.
+/// Maximum number of reads queued for the next request. At the bound, further ones wait for room.
 const WAITING_MAX: usize = 4_096;
-/// Timeout of a question to the leader.
-const ANSWER_WAIT: Duration = Duration::from_secs(1);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// The part of a follower's lease that the leader counts on, in case clocks run at different speeds.
 const COUNTED_PERCENT: u64 = 80;
 /// The time after which a follower of an earlier version is asked for its lease again.
-const ASK_AGAIN_AFTER: Duration = Duration::from_secs(5);
+const LEGACY_RETRY_AFTER: Duration = Duration::from_secs(5);
 
 /// The lease of this node as the leader.
 pub(crate) struct Lease {
-    /// The longest time that counts. It is shorter than the time for which the leader itself grants no vote.
+    /// Upper limit of a counted lease. It is shorter than the time for which the leader itself grants no vote.
     longest: Duration,
     /// The last term in which this node has given its lease up.
     ended_in: AtomicU64,
     /// The term and the end of the last lease that each follower has granted.
     granted: Mutex<BTreeMap<u64, (u64, Instant)>>,
-    /// The followers of earlier versions, which state no lease, and the time at which that was found.
-    earlier: Mutex<BTreeMap<u64, Instant>>,
+    /// The followers that run a version without leases, and the time at which each last refused to grant one.
+    legacy: Mutex<BTreeMap<u64, Instant>>,
 }
 
 impl Lease {
@@ -48,35 +47,35 @@ impl Lease {
             longest: Duration::from_millis(options.timing.election_min_ms),
             ended_in: AtomicU64::new(0),
             granted: Mutex::default(),
-            earlier: Mutex::default(),
+            legacy: Mutex::default(),
         }
     }
 
-    /// Notes the lease that a follower stated in its answer to an append that was sent at `sent`.
+    /// Records the lease that a follower granted in its response to an append. It counts from when that was `sent`.
     pub fn grant(&self, follower: u64, term: u64, sent: Instant, lease_ms: u64) {
         let counted = Duration::from_millis(lease_ms.saturating_mul(COUNTED_PERCENT) / 100);
         let grant = (term, sent + counted.min(self.longest));
         self.granted.lock().entry(follower).and_modify(|known| *known = grant.max(*known)).or_insert(grant);
     }
 
-    /// Notes that a follower takes appends only without the question for its lease.
+    /// Records that a follower accepts only appends that request no lease.
     pub fn refused_by(&self, follower: u64) {
-        self.earlier.lock().insert(follower, Instant::now());
+        self.legacy.lock().insert(follower, Instant::now());
     }
 
-    /// Returns whether a follower is to be asked for its lease.
-    pub fn asks(&self, follower: u64) -> bool {
-        self.earlier.lock().get(&follower).is_none_or(|found| found.elapsed() >= ASK_AGAIN_AFTER)
+    /// Returns whether to request a lease from a follower: true unless it has refused recently.
+    pub fn is_supported_by(&self, follower: u64) -> bool {
+        self.legacy.lock().get(&follower).is_none_or(|found| found.elapsed() >= LEGACY_RETRY_AFTER)
     }
 
-    /// Returns whether a majority of the voters is bound now: during a change of members, of both the old and the new.
+    /// Returns whether a majority of the voters (in joint consensus, of both sets) has granted a current lease.
     pub fn is_granted(&self, metrics: &RaftMetrics<Types>) -> bool {
         let (granted, now) = (self.granted.lock(), Instant::now());
-        let lasts = |(term, until): &(u64, Instant)| *term == metrics.current_term && now < *until;
-        let is_bound = |id: &&u64| **id == metrics.id || granted.get(*id).is_some_and(lasts);
-        // A leader that is being removed hands over without notice.
+        let is_current = |(term, until): &(u64, Instant)| *term == metrics.current_term && now < *until;
+        let has_granted = |id: &&u64| **id == metrics.id || granted.get(*id).is_some_and(is_current);
+        // A leader that is being removed has no lease, because it hands over without calling `end`.
         let is_held = |voters: &BTreeSet<u64>| {
-            voters.contains(&metrics.id) && voters.iter().filter(is_bound).count() > voters.len() / 2
+            voters.contains(&metrics.id) && voters.iter().filter(has_granted).count() > voters.len() / 2
         };
         metrics.membership_config.membership().get_joint_config().iter().all(is_held)
     }
@@ -86,14 +85,14 @@ impl Lease {
         self.ended_in.fetch_max(term, Ordering::SeqCst);
     }
 
-    /// Returns the last applied index if this node leads, hears a quorum, has not given its lease up, and has applied
-    /// everything that earlier leaders have acknowledged. Another node may lead too, unless [`Lease::is_granted`].
+    /// Returns the last applied index if this node leads, has recent responses from a quorum, has not given its lease
+    /// up, and has applied an entry of its own term. Another node may lead too, unless [`Lease::is_granted`].
     pub fn applied(&self, metrics: &RaftMetrics<Types>) -> Option<u64> {
         let term = metrics.current_term;
         let last = metrics.last_applied.as_ref().filter(|last| term_of(last) == term)?;
         let leads = metrics.running_state.is_ok() && metrics.state == ServerState::Leader;
-        let is_heard = || crate::status::quorum_age(metrics).is_some_and(|age| age < self.longest);
-        let is_held = leads && self.ended_in.load(Ordering::SeqCst) < term && (is_alone(metrics) || is_heard());
+        let is_acked = || crate::status::quorum_age(metrics).is_some_and(|age| age < self.longest);
+        let is_held = leads && self.ended_in.load(Ordering::SeqCst) < term && (is_alone(metrics) || is_acked());
         is_held.then(|| last.index())
     }
 }
@@ -106,55 +105,55 @@ fn is_alone(metrics: &RaftMetrics<Types>) -> bool {
     metrics.membership_config.membership().voter_ids().all(|id| id == metrics.id)
 }
 
-/// Asks the leader for read indices. Reads that arrive while a question is on its way share the next one.
+/// Requests read indices from the leader. Reads that arrive while a request is in flight share the next one.
 #[derive(Clone)]
 pub(crate) struct ReadIndexClient {
     waiting: mpsc::Sender<oneshot::Sender<Option<u64>>>,
 }
 
 impl ReadIndexClient {
-    /// Creates an asker, and the task that asks.
+    /// Returns the client and its background task, which the caller must spawn.
     pub fn new(
         group: GroupId,
         link: Arc<dyn Link>,
         leader: impl Fn() -> Option<NodeId> + Send + 'static,
     ) -> (Self, impl Future<Output = ()> + Send + 'static) {
-        let (waiting, mut asked) = mpsc::channel::<oneshot::Sender<Option<u64>>>(WAITING_MAX);
-        let asking = async move {
-            while let Some(first) = asked.recv().await {
-                // Reads that have arrived already get as far as the queue, and share the question.
+        let (waiting, mut queue) = mpsc::channel::<oneshot::Sender<Option<u64>>>(WAITING_MAX);
+        let task = async move {
+            while let Some(first) = queue.recv().await {
+                // Yields, so that reads that are ready to run join the queue and share the request.
                 tokio::task::yield_now().await;
-                let mut all = vec![first];
-                while let Ok(next) = asked.try_recv() {
-                    all.push(next);
+                let mut waiters = vec![first];
+                while let Ok(next) = queue.try_recv() {
+                    waiters.push(next);
                 }
                 let index = match leader() {
-                    Some(leader) => ask(&*link, group, leader).await,
+                    Some(leader) => request_index(&*link, group, leader).await,
                     None => None,
                 };
-                for one in all {
+                for waiter in waiters {
                     // Callers that have gone away are ignored.
-                    let _ = one.send(index);
+                    let _ = waiter.send(index);
                 }
             }
         };
-        (Self { waiting }, asking)
+        (Self { waiting }, task)
     }
 
     /// Returns a read index, or `None` if the leader gives none now.
-    pub async fn ask(&self) -> Option<u64> {
-        let (reply, answer) = oneshot::channel();
+    pub async fn get(&self) -> Option<u64> {
+        let (reply, response) = oneshot::channel();
         self.waiting.send(reply).await.ok()?;
-        answer.await.ok()?
+        response.await.ok()?
     }
 }
 
-async fn ask(link: &dyn Link, group: GroupId, leader: NodeId) -> Option<u64> {
-    let request = codec::encode(&Request { group, body: Question::ReadIndex });
-    // A node of an earlier version refuses the question.
-    let answer = link.call(leader, Service::Raft, request.into(), ANSWER_WAIT).await.ok()?;
-    match codec::decode(&answer) {
-        Ok(Answer::ReadIndex(index)) => index,
+async fn request_index(link: &dyn Link, group: GroupId, leader: NodeId) -> Option<u64> {
+    let request = codec::encode(&Request { group, body: Body::ReadIndex });
+    // A node of an earlier version refuses the request.
+    let response = link.call(leader, Service::Raft, request.into(), REQUEST_TIMEOUT).await.ok()?;
+    match codec::decode(&response) {
+        Ok(Response::ReadIndex(index)) => index,
         _ => None,
     }
 }

@@ -1,4 +1,4 @@
-//! Gives a group a beginning other than an empty log: a state that was restored from a backup.
+//! Starts a group from a state that was restored from a backup, as if that state were a snapshot of a purged log.
 
 use crate::log::{PURGED, VOTE};
 use crate::state::Position;
@@ -11,14 +11,12 @@ use std::io;
 use std::sync::mpsc;
 use storage::{Log, LogWrite};
 
-/// The term in which the state counts as committed. The next leader has a later one.
+/// The term and index of the purged entry that the restored state stands for. The next leader has a later term.
 const TERM: u64 = 1;
-/// The index of the entry that the state counts as.
 const INDEX: u64 = 1;
 
-/// Prepares the log of a group whose only member, `node`, has a restored state, and returns the position that belongs into
-/// that state. Other nodes join the group later and get the state from this one, because the log has no entries that
-/// lead to it.
+/// Prepares the log of a group whose only member, `node`, has a restored state, and returns the position to store in
+/// that state. Nodes that join later get a snapshot, because the log has no entries that lead to the state.
 ///
 /// # Errors
 /// The log cannot be written, or already has entries.

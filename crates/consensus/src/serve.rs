@@ -1,13 +1,13 @@
-//! Answers the requests of other members of a group.
+//! Serves the requests and snapshots of other members of a group; `network` is the sending side.
 //!
 //! A request that claims to come from another node than the one in the peer's certificate is refused.
 
-use crate::options::{SNAPSHOT_IDLE, SNAPSHOT_WORD};
+use crate::options::{SNAPSHOT_IDLE, SNAPSHOT_KEEP_ALIVE};
 use crate::shipment::{Shipment, blocking, is_acceptable};
 use crate::state::Raft;
 use crate::types::{Snapshot, Types, Vote};
 use crate::voting::Voting;
-use crate::wire::{Answer, Offer, Order, Piece, Question, Receipt, Request};
+use crate::wire::{Body, FileChunk, Offer, Order, Receipt, Request, Response};
 use bytes::Bytes;
 use futures::poll;
 use model::{GroupId, NodeId, codec};
@@ -25,36 +25,36 @@ use transport::{FrameStream, Peer};
 /// Maximum time that an append waits for its predecessor.
 const ORDER_WAIT: Duration = Duration::from_millis(20);
 /// Maximum number of members whose append order is tracked.
-const LANES_MAX: usize = 64;
+const CURSORS_MAX: usize = 64;
 
-/// The order of each peer's appends, the time of the last append from a leader, and the highest commit named in one.
+/// The state of incoming appends: each peer's cursor, the time of the last one, and the highest commit index in any.
 #[derive(Default)]
-pub(crate) struct Lanes {
-    lanes: Mutex<BTreeMap<NodeId, watch::Sender<Lane>>>,
-    heard: Mutex<Option<Instant>>,
+pub(crate) struct Inbound {
+    cursors: Mutex<BTreeMap<NodeId, watch::Sender<Cursor>>>,
+    last_contact: Mutex<Option<Instant>>,
     committed: AtomicU64,
 }
 
-/// The next expected append of a peer.
+/// The next expected append of a peer. Pipelined appends are separate calls and may arrive out of order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Lane {
+struct Cursor {
     session: u64,
     next: u64,
 }
 
-impl Lanes {
-    fn of(&self, peer: NodeId) -> watch::Sender<Lane> {
-        let mut lanes = self.lanes.lock();
-        if lanes.len() >= LANES_MAX && !lanes.contains_key(&peer) {
+impl Inbound {
+    fn cursor_of(&self, peer: NodeId) -> watch::Sender<Cursor> {
+        let mut cursors = self.cursors.lock();
+        if cursors.len() >= CURSORS_MAX && !cursors.contains_key(&peer) {
             // The order is an optimisation. Losing it costs one repeated append.
-            lanes.clear();
+            cursors.clear();
         }
-        lanes.entry(peer).or_default().clone()
+        cursors.entry(peer).or_default().clone()
     }
 
     /// Returns the time of the last contact with a leader.
-    pub fn heard(&self) -> Option<Instant> {
-        *self.heard.lock()
+    pub fn last_contact(&self) -> Option<Instant> {
+        *self.last_contact.lock()
     }
 
     /// Returns the highest index that a leader has called committed.
@@ -63,53 +63,56 @@ impl Lanes {
     }
 
     /// Waits up to [`ORDER_WAIT`] until the preceding appends have been accepted.
-    async fn wait(lane: &watch::Sender<Lane>, order: Order) {
+    async fn wait(cursor: &watch::Sender<Cursor>, order: Order) {
         if order.place == 0 {
             return;
         }
-        let mut receiver = lane.subscribe();
-        let is_next = |lane: &Lane| lane.session == order.session && lane.next >= order.place;
+        let mut receiver = cursor.subscribe();
+        let is_next = |cursor: &Cursor| cursor.session == order.session && cursor.next >= order.place;
         // After the timeout openraft itself detects what is missing.
         let _ = tokio::time::timeout(ORDER_WAIT, receiver.wait_for(is_next)).await;
     }
 
-    fn taken(lane: &watch::Sender<Lane>, order: Order) {
-        lane.send_replace(Lane { session: order.session, next: order.place + 1 });
+    fn advance(cursor: &watch::Sender<Cursor>, order: Order) {
+        cursor.send_replace(Cursor { session: order.session, next: order.place + 1 });
     }
 }
 
-/// Answers one request. Returns `None` to refuse it.
-pub(crate) async fn answer(
+/// Handles one request. Returns `None` to refuse it. `read_index` is awaited only if the request asks for it.
+pub(crate) async fn respond(
     raft: &Raft,
     group: GroupId,
-    lanes: &Lanes,
+    inbound: &Inbound,
     voting: &Voting,
     peer: &Peer,
     request: &[u8],
     read_index: impl Future<Output = Option<u64>>,
 ) -> Option<Bytes> {
     let request: Request = codec::decode(request).ok()?;
-    if request.group != group || !speaks_for_itself(&request.body, peer) {
+    if request.group != group || !is_valid_from(&request.body, peer) {
         return None;
     }
-    let answer = match request.body {
-        Question::Vote(_) | Question::PreVote(_) if !voting.is_open() => return None,
-        Question::Append { order, request } => Answer::Append(follow(raft, lanes, peer, order, request).await?),
-        Question::AppendForLease { order, request } => {
-            let response = follow(raft, lanes, peer, order, request).await?;
-            Answer::AppendWithLease { response, lease_ms: voting.lease_ms() }
+    let reply = match request.body {
+        // After a start, votes are refused until any lease (a promise not to vote) from before it has expired.
+        Body::Vote(_) | Body::PreVote(_) if !voting.is_open() => return None,
+        Body::Append { order, request } => Response::Append(handle_append(raft, inbound, peer, order, request).await?),
+        Body::AppendForLease { order, request } => {
+            let response = handle_append(raft, inbound, peer, order, request).await?;
+            Response::AppendWithLease { response, lease_ms: voting.lease_ms() }
         }
-        Question::Vote(request) => Answer::Vote(raft.vote(request).await.ok()?),
-        Question::PreVote(request) => Answer::PreVote(raft.pre_vote(request).await.ok()?),
-        Question::Transfer(request) => Answer::Transfer(raft.handle_transfer_leader(request).await.ok()?),
-        Question::ReadIndex => Answer::ReadIndex(read_index.await),
+        Body::Vote(request) => Response::Vote(raft.vote(request).await.ok()?),
+        Body::PreVote(request) => Response::PreVote(raft.pre_vote(request).await.ok()?),
+        Body::Transfer(request) => Response::Transfer(raft.handle_transfer_leader(request).await.ok()?),
+        Body::ReadIndex => Response::ReadIndex(read_index.await),
     };
-    Some(codec::encode(&answer).into())
+    Some(codec::encode(&reply).into())
 }
 
-fn speaks_for_itself(question: &Question, peer: &Peer) -> bool {
-    let vote = match question {
-        Question::Append { request, .. } | Question::AppendForLease { request, .. } => {
+/// Returns whether the request carries the peer's own vote. An append must also have consecutive entries and a
+/// committed vote, which in openraft means that its sender has won the election.
+fn is_valid_from(body: &Body, peer: &Peer) -> bool {
+    let vote = match body {
+        Body::Append { request, .. } | Body::AppendForLease { request, .. } => {
             // openraft relies on consecutive entries without checking them.
             let mut expected = request.prev_log_id.map_or(0, |previous| previous.index() + 1);
             let consecutive = request.entries.iter().all(|entry| {
@@ -122,9 +125,9 @@ fn speaks_for_itself(question: &Question, peer: &Peer) -> bool {
             }
             &request.vote
         }
-        Question::Vote(request) | Question::PreVote(request) => &request.vote,
-        Question::Transfer(request) => request.from_leader(),
-        Question::ReadIndex => return true,
+        Body::Vote(request) | Body::PreVote(request) => &request.vote,
+        Body::Transfer(request) => request.from_leader(),
+        Body::ReadIndex => return true,
     };
     vote_is_of(vote, peer)
 }
@@ -133,44 +136,44 @@ fn vote_is_of(vote: &Vote, peer: &Peer) -> bool {
     vote.leader_id().voted_for == peer.node.get()
 }
 
-async fn follow(
+async fn handle_append(
     raft: &Raft,
-    lanes: &Lanes,
+    inbound: &Inbound,
     peer: &Peer,
     order: Option<Order>,
     request: AppendEntriesRequest<Types>,
 ) -> Option<AppendEntriesResponse<Types>> {
-    lanes.committed.fetch_max(request.leader_commit.map_or(0, |commit| commit.index()), Ordering::SeqCst);
-    let response = append(raft, lanes, peer, order, request).await?;
+    inbound.committed.fetch_max(request.leader_commit.map_or(0, |commit| commit.index()), Ordering::SeqCst);
+    let response = append(raft, inbound, peer, order, request).await?;
     // Counts as contact with the leader even if the entries conflict, unless there is a newer leader.
     if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
-        *lanes.heard.lock() = Some(Instant::now());
+        *inbound.last_contact.lock() = Some(Instant::now());
     }
     Some(response)
 }
 
 async fn append(
     raft: &Raft,
-    lanes: &Lanes,
+    inbound: &Inbound,
     peer: &Peer,
     order: Option<Order>,
     request: AppendEntriesRequest<Types>,
 ) -> Option<AppendEntriesResponse<Types>> {
     let Some(order) = order else { return raft.append_entries(request).await.ok() };
-    let lane = lanes.of(peer.node);
-    Lanes::wait(&lane, order).await;
+    let cursor = inbound.cursor_of(peer.node);
+    Inbound::wait(&cursor, order).await;
     let mut appending = Box::pin(raft.append_entries(request));
     // The first poll passes the append to openraft. Its successor may be handled while this one waits for the disk.
     let polled = poll!(appending.as_mut());
-    Lanes::taken(&lane, order);
+    Inbound::advance(&cursor, order);
     match polled {
         Poll::Ready(response) => response.ok(),
         Poll::Pending => appending.await.ok(),
     }
 }
 
-/// Receives a snapshot after its offer. On any error the stream ends, the received files are dropped, and the leader
-/// retries.
+/// Receives a snapshot after its offer, which must come from an elected leader and list files within the limits. On any
+/// error the stream ends, the received files are dropped, and the leader retries.
 pub(crate) async fn receive_snapshot(
     raft: &Raft,
     space: &dyn StateStore,
@@ -191,7 +194,7 @@ pub(crate) async fn receive_snapshot(
     match receive_files(space, &offer, frames).await {
         Ok(shipment) => {
             let snapshot = Snapshot { meta: offer.meta, snapshot: shipment };
-            match at_work(frames, raft.install_full_snapshot(offer.vote, snapshot)).await {
+            match with_keep_alive(frames, raft.install_full_snapshot(offer.vote, snapshot)).await {
                 Ok(response) => send(frames, &Receipt::Done(response.vote)).await.unwrap_or_default(),
                 Err(error) => tracing::error!(%group, %error, "a snapshot was not installed"),
             }
@@ -207,33 +210,33 @@ async fn receive_files(
 ) -> Result<Shipment, &'static str> {
     let disk = |_: std::io::Error| "the disk failed";
     let mut install = blocking(|| space.install()).map_err(disk)?;
-    let (mut wanted, mut spoke) = (Vec::new(), Instant::now());
-    for (place, file) in offer.files.iter().enumerate() {
+    let (mut wanted, mut last_sent) = (Vec::new(), Instant::now());
+    for (index, file) in offer.files.iter().enumerate() {
         // Hashing files that already exist here may take long.
-        if spoke.elapsed() >= SNAPSHOT_WORD {
+        if last_sent.elapsed() >= SNAPSHOT_KEEP_ALIVE {
             send(frames, &Receipt::Working).await?;
-            spoke = Instant::now();
+            last_sent = Instant::now();
         }
         if !blocking(|| install.has(file)).map_err(disk)? {
-            // Creates empty files too, because no piece will follow for them.
+            // Creates empty files too, because no chunk will follow for them.
             blocking(|| install.append(&file.name, &[])).map_err(disk)?;
-            wanted.push(u32::try_from(place).map_err(|_| "too many files")?);
+            wanted.push(u32::try_from(index).map_err(|_| "too many files")?);
         }
     }
     send(frames, &Receipt::Want(wanted.clone())).await?;
-    for place in wanted {
-        let file = &offer.files[place as usize];
+    for index in wanted {
+        let file = &offer.files[index as usize];
         let mut missing = file.size_bytes;
         while missing > 0 {
             let frame = tokio::time::timeout(SNAPSHOT_IDLE, frames.receive()).await;
             let frame = frame.map_err(|_| "the sender fell silent")?.map_err(|_| "the link failed")?;
-            let piece: Piece =
+            let chunk: FileChunk =
                 codec::decode(&frame.ok_or("the sender stopped")?).map_err(|_| "a piece does not decode")?;
-            let length = piece.bytes.len() as u64;
-            if piece.file != place || length == 0 || length > missing {
+            let length = chunk.bytes.len() as u64;
+            if chunk.file != index || length == 0 || length > missing {
                 return Err("a piece is not the one that was expected");
             }
-            blocking(|| install.append(&file.name, &piece.bytes)).map_err(disk)?;
+            blocking(|| install.append(&file.name, &chunk.bytes)).map_err(disk)?;
             missing -= length;
         }
     }
@@ -241,10 +244,10 @@ async fn receive_files(
 }
 
 /// Runs long work and regularly reports to the sender that it continues.
-pub(crate) async fn at_work<T>(frames: &mut dyn FrameStream, work: impl Future<Output = T>) -> T {
+pub(crate) async fn with_keep_alive<T>(frames: &mut dyn FrameStream, work: impl Future<Output = T>) -> T {
     let mut work = std::pin::pin!(work);
     loop {
-        match tokio::time::timeout(SNAPSHOT_WORD, &mut work).await {
+        match tokio::time::timeout(SNAPSHOT_KEEP_ALIVE, &mut work).await {
             Ok(done) => return done,
             // The work is finished even if the sender no longer listens.
             Err(_) => send(frames, &Receipt::Working).await.unwrap_or_default(),

@@ -76,8 +76,7 @@ fn has_threads() -> bool {
     Handle::try_current().is_ok_and(|handle| handle.runtime_flavor() == RuntimeFlavor::MultiThread)
 }
 
-/// Lists the files of a checkpoint. Hashing reads all of them, so it runs in the background and the caller can be
-/// cancelled.
+/// Lists the files of a checkpoint. Hashing reads all of them, so it runs in the background, and is cancellable.
 pub(crate) async fn files_of(checkpoint: &Arc<dyn Checkpoint>) -> io::Result<Vec<FileMeta>> {
     if !has_threads() {
         return checkpoint.files();

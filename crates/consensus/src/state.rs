@@ -26,14 +26,12 @@ pub(crate) struct Position {
 }
 
 impl Position {
-    /// Returns the position stored by the machine.
     pub fn load(machine: &dyn Machine) -> io::Result<Self> {
         let Some(bytes) = machine.position()? else { return Ok(Self::default()) };
         codec::decode(&bytes).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
     }
 
-    /// Returns the position after the first `commands` commands of `items` and the other entries up to the next
-    /// command.
+    /// Returns the position after the first `commands` commands of `items` and any other entries before the next.
     fn after(&self, items: &[Item], commands: usize) -> Self {
         let (mut position, mut left) = (self.clone(), commands);
         for (entry, _) in items {
@@ -95,7 +93,6 @@ impl StateMachine {
         Ok((state, receiver))
     }
 
-    /// Returns the last applied log id.
     pub fn applied(&self) -> Option<LogId> {
         self.position.applied
     }
@@ -213,7 +210,7 @@ impl RaftStateMachine<Types> for StateMachine {
     }
 }
 
-/// Returns a checkpoint that has already been taken.
+/// openraft's snapshot builder. It only hands out the checkpoint that was taken when it was created.
 pub(crate) struct Builder {
     frozen: Option<io::Result<(SnapshotMeta, Arc<dyn Checkpoint>)>>,
     current: Current,

@@ -27,12 +27,10 @@ pub enum Role {
     Stopped,
 }
 
-/// The leadership of a group. The applied index is left out, so that watchers are not woken by every entry.
+/// This node's view of a group's leadership. The applied index is left out, so that not every entry wakes the watchers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Pulse {
-    /// This node's role.
     pub role: Role,
-    /// The current term.
     pub term: u64,
     /// The leader as far as this node knows.
     pub leader: Option<NodeId>,
@@ -41,13 +39,9 @@ pub struct Pulse {
 /// The status of a group on this node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupStatus {
-    /// The id of the group.
     pub group: GroupId,
-    /// The id of this node.
     pub node: NodeId,
-    /// The role of this node.
     pub role: Role,
-    /// The current term.
     pub term: u64,
     /// The leader as far as this node knows.
     pub leader: Option<NodeId>,
@@ -55,7 +49,6 @@ pub struct GroupStatus {
     pub last_log: Option<u64>,
     /// The last index known to be committed.
     pub committed: Option<u64>,
-    /// The last index applied.
     pub applied: Option<u64>,
     /// The last index covered by the newest checkpoint.
     pub snapshot: Option<u64>,
@@ -73,7 +66,7 @@ pub struct GroupStatus {
     pub matched: BTreeMap<NodeId, Option<u64>>,
     /// Whether there was recent contact with a leader that has a quorum. `leader` may name a dead leader.
     pub is_led: bool,
-    /// On a leader that hears no quorum: whether it is silent so that the others can elect a new one.
+    /// On a leader without responses from a quorum: whether it sends nothing, so that the others can elect a new one.
     pub silent: bool,
     /// The error that stopped the group on this node, if any.
     pub fault: Option<String>,

@@ -1,11 +1,13 @@
-//! Watches a running group: heartbeats, checkpoints, purges of the log, status changes, and a leader that hears no quorum.
+//! The background task of a running group: heartbeats, checkpoints, purges of the log, and status changes.
+//!
+//! `Defect` conditions are bugs planted for the simulator; they are false in the product.
 
 use crate::gate::{Gate, is_silent};
 use crate::log::LogStore;
 use crate::machine::Machine;
 use crate::members::abandoned_step;
 use crate::options::{GroupOptions, SNAPSHOT_KEEP_BYTES};
-use crate::serve::Lanes;
+use crate::serve::Inbound;
 use crate::shipment::blocking;
 use crate::state::Raft;
 use crate::status::{Pulse, Role, pulse, quorum_age};
@@ -19,19 +21,19 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-/// The inputs of [`watch_over`].
-pub(crate) struct Watched {
+/// The inputs of [`maintain`].
+pub(crate) struct Upkeep {
     pub options: GroupOptions,
     pub raft: Raft,
     pub machine: Arc<dyn Machine>,
     pub store: LogStore,
     pub gate: Arc<Gate>,
-    pub lanes: Arc<Lanes>,
+    pub inbound: Arc<Inbound>,
     /// Number of snapshots being sent to other members.
     pub shipping: Arc<AtomicUsize>,
 }
 
-impl Watched {
+impl Upkeep {
     /// Requests a checkpoint. Nothing is applied while a checkpoint is made, so most of the data is flushed beforehand.
     fn checkpoint(&self) -> impl Future<Output = ()> + use<> {
         let (space, raft) = (self.machine.space(), self.raft.clone());
@@ -44,14 +46,14 @@ impl Watched {
         }
     }
 
-    /// Switches openraft's timer off while it has nothing to find, since it wakes the node five times for each heartbeat.
-    /// A leader's heartbeats come from [`watch_over`]. A follower starts no election until a shortest election timeout
-    /// after its leader's lease, and this is called more often.
-    fn switch_timer(&self, role: Role, is_on: &mut bool) {
+    /// Runs openraft's timer only while an election may be due, since it wakes the node five times per heartbeat. A
+    /// leader does not need it: [`maintain`] triggers its heartbeats. A follower needs it once its leader's lease has
+    /// expired; the election is due a shortest election timeout later, and this is called more often than that.
+    fn update_timer(&self, role: Role, is_on: &mut bool) {
         let lease = Duration::from_millis(self.options.timing.election_max_ms);
         let is_needed = match role {
             Role::Leader => false,
-            Role::Follower => self.lanes.heard().is_none_or(|heard| heard.elapsed() >= lease),
+            Role::Follower => self.inbound.last_contact().is_none_or(|at| at.elapsed() >= lease),
             _ => true,
         };
         if std::mem::replace(is_on, is_needed) != is_needed {
@@ -63,26 +65,26 @@ impl Watched {
     async fn purge(&self, snapshot: u64) {
         let is_shipping = self.shipping.load(Ordering::Relaxed) > 0;
         let keep_bytes = if is_shipping { SNAPSHOT_KEEP_BYTES } else { self.options.keep_bytes };
-        if let Some(before_last) = self.store.before_last(keep_bytes) {
+        if let Some(purge_limit) = self.store.purge_limit(keep_bytes) {
             // Fails only if the group has stopped, which is reported elsewhere.
-            let _ = self.raft.trigger().purge_log(before_last.min(snapshot)).await;
+            let _ = self.raft.trigger().purge_log(purge_limit.min(snapshot)).await;
         }
     }
 }
 
-/// Watches one group: forwards status changes, triggers heartbeats, checkpoints and purges, and silences a leader that
-/// hears no quorum.
-pub(crate) async fn watch_over(
-    watched: Watched,
-    mut applied: watch::Receiver<Option<u64>>,
-    sender: watch::Sender<Pulse>,
-) {
-    let Watched { options, raft, store, gate, .. } = &watched;
+/// Runs until the group stops. On each heartbeat it saves an idle commit index and finishes an abandoned membership
+/// change. After every event it publishes role, term and leader ([`Pulse`]), silences a leader without a quorum so that
+/// the others can elect a new one ([`Gate`]), purges the log behind a new checkpoint (a frozen copy of the state,
+/// openraft's snapshot), and requests the next checkpoint once enough entries or bytes have accumulated.
+pub(crate) async fn maintain(upkeep: Upkeep, mut applied: watch::Receiver<Option<u64>>, sender: watch::Sender<Pulse>) {
+    let Upkeep { options, raft, store, gate, .. } = &upkeep;
     let mut metrics = raft.metrics();
     let mut beats = tokio::time::interval_at(options.first_beat, Duration::from_millis(options.timing.heartbeat_ms));
     beats.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
     let lease = Duration::from_millis(options.timing.election_max_ms);
-    let (mut asked_at, mut purged_at, mut checkpoints) = (None, None, JoinSet::new());
+    // The last index of the latest requested checkpoint, and of the latest one (`snapshot`) that was purged behind.
+    let (mut requested_index, mut purged_index, mut checkpoints) = (None, None, JoinSet::new());
+    // The task that ends a membership change which an earlier leader left in joint consensus; one at a time.
     let mut steps = JoinSet::new();
     let mut led_since: Option<(u64, Instant)> = None;
     let (mut has_timer, mut leads, mut committed) = (true, false, None);
@@ -91,7 +93,7 @@ pub(crate) async fn watch_over(
             biased;
             _ = beats.tick() => {
                 if !options.defect.has(Defect::CommitForgotten) {
-                    committed = store.save_resting_commit(committed);
+                    committed = store.save_commit_if_idle(committed);
                 }
                 if let Some(step) = abandoned_step(raft).filter(|_| leads && steps.is_empty()) {
                     steps.spawn(step);
@@ -101,13 +103,13 @@ pub(crate) async fn watch_over(
             changed = applied.changed() => changed.is_ok(),
             changed = metrics.changed() => changed.is_ok(),
         };
-        let (now, last_applied) = (pulse(raft), *applied.borrow());
-        sender.send_if_modified(|pulse| std::mem::replace(pulse, now) != now);
-        if now.role == Role::Stopped || !alive {
+        let (current, last_applied) = (pulse(raft), *applied.borrow());
+        sender.send_if_modified(|pulse| std::mem::replace(pulse, current) != current);
+        if current.role == Role::Stopped || !alive {
             break;
         }
-        watched.switch_timer(now.role, &mut has_timer);
-        leads = now.role == Role::Leader;
+        upkeep.update_timer(current.role, &mut has_timer);
+        leads = current.role == Role::Leader;
         let (snapshot, quorum_age, has_peers) = {
             let metrics = metrics.borrow_watched();
             let voters = metrics.membership_config.membership().voter_ids();
@@ -117,27 +119,29 @@ pub(crate) async fn watch_over(
                 voters.filter(|id| *id != metrics.id).count() > 0,
             )
         };
+        // Measures the time without a quorum's answer from the start of this leadership at the earliest.
         if leads && has_peers {
             let since = match led_since {
-                Some((term, since)) if term == now.term => since,
-                _ => led_since.insert((now.term, Instant::now())).1,
+                Some((term, since)) if term == current.term => since,
+                _ => led_since.insert((current.term, Instant::now())).1,
             };
             gate.set(is_silent(quorum_age.unwrap_or(since.elapsed()).min(since.elapsed()), lease));
         } else {
             led_since = None;
             gate.set(false);
         }
-        if let Some(snapshot) = snapshot.filter(|_| snapshot > purged_at) {
-            purged_at = Some(snapshot);
-            watched.purge(snapshot).await;
+        if let Some(snapshot) = snapshot.filter(|_| snapshot > purged_index) {
+            purged_index = Some(snapshot);
+            upkeep.purge(snapshot).await;
         }
+        // `base..next` is applied, but in no finished or requested checkpoint. Bytes count only if that is not empty.
         let next = last_applied.map_or(0, |applied| applied + 1);
-        let base = snapshot.max(asked_at).map_or(0, |held| held + 1);
+        let base = snapshot.max(requested_index).map_or(0, |covered| covered + 1);
         let is_due = next.saturating_sub(base) > options.checkpoint_entries
             || (next > base && store.appended_bytes() > options.checkpoint_bytes);
         if is_due {
-            checkpoints.spawn(watched.checkpoint());
-            asked_at = last_applied;
+            checkpoints.spawn(upkeep.checkpoint());
+            requested_index = last_applied;
             store.reset_appended_bytes();
         }
         while checkpoints.try_join_next().or_else(|| steps.try_join_next()).is_some() {}

@@ -1,7 +1,8 @@
-//! Decides from when on a node that has started takes part in elections.
+//! Delays a node's votes and campaigns after a start.
 //!
-//! A restarted node has forgotten when it last granted a lease, so it neither votes nor campaigns until that lease is
-//! surely over. Its settings may have changed meanwhile, so the length of a lease is on disk before it is stated.
+//! A restarted node does not know when it last granted a lease (see [`crate::read_index`]), so it neither votes nor
+//! campaigns until any such lease has expired. Its settings may have changed, so a lease length is stored before it is
+//! offered. `Defect::EarlyVotes` skips the wait: a bug planted for the simulator, compiled out of the product.
 
 use crate::log::LogStore;
 use crate::options::GroupOptions;
@@ -12,25 +13,24 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The part of this node in elections.
 pub(crate) struct Voting {
     /// The end of the last lease that an earlier process may have granted.
     from: Instant,
-    /// The length of a lease by the settings, and the one that was on disk at the start.
-    set_ms: u64,
+    /// The configured length of a lease, and the length that was on disk at the start.
+    config_ms: u64,
     stored_ms: u64,
-    /// The length that may be stated now.
-    stated_ms: AtomicU64,
+    /// The length that this node offers its leader now. It never exceeds the length on disk.
+    offered_ms: AtomicU64,
 }
 
 impl Voting {
-    /// Starts now. `has_log` tells whether the node may have granted a lease that is not on disk, as earlier versions do.
+    /// Starts the wait. A node with a log may have granted a lease without storing its length, as earlier versions do.
     pub fn new(options: &GroupOptions, has_log: bool, stored_ms: u64) -> Self {
-        let set_ms = options.timing.election_max_ms;
-        let granted_ms = if has_log { set_ms.max(stored_ms) } else { stored_ms };
+        let config_ms = options.timing.election_max_ms;
+        let granted_ms = if has_log { config_ms.max(stored_ms) } else { stored_ms };
         let wait =
             if options.defect.has(Defect::EarlyVotes) { Duration::ZERO } else { Duration::from_millis(granted_ms) };
-        Self { from: Instant::now() + wait, set_ms, stored_ms, stated_ms: AtomicU64::new(set_ms.min(stored_ms)) }
+        Self { from: Instant::now() + wait, config_ms, stored_ms, offered_ms: AtomicU64::new(config_ms.min(stored_ms)) }
     }
 
     /// Returns whether the node may vote now.
@@ -38,19 +38,19 @@ impl Voting {
         Instant::now() >= self.from
     }
 
-    /// Returns the time after an append in which this node helps no other one to lead.
+    /// Returns the time after an append in which this node votes for no other node.
     pub fn lease_ms(&self) -> u64 {
-        self.stated_ms.load(Ordering::SeqCst)
+        self.offered_ms.load(Ordering::SeqCst)
     }
 
-    /// Stores the lease of the settings: a longer one at once, a shorter one when the earlier one is over.
+    /// Stores the configured lease length: a longer one at once, a shorter one after the old lease has expired.
     pub async fn store_lease(&self, store: &LogStore) {
-        if self.set_ms < self.stored_ms {
+        if self.config_ms < self.stored_ms {
             tokio::time::sleep_until(self.from).await;
         }
         // A disk that fails stops the group at its next write.
-        if self.set_ms != self.stored_ms && store.save_lease_ms(self.set_ms).await.is_ok() {
-            self.stated_ms.store(self.set_ms, Ordering::SeqCst);
+        if self.config_ms != self.stored_ms && store.save_lease_ms(self.config_ms).await.is_ok() {
+            self.offered_ms.store(self.config_ms, Ordering::SeqCst);
         }
     }
 
@@ -62,6 +62,7 @@ impl Voting {
                 let metrics = metrics.borrow_watched();
                 metrics.membership_config.voter_ids().eq([metrics.id])
             };
+            // Waits for the next change of the metrics; the timeout or a stopped group ends the loop.
             if is_alone || !matches!(tokio::time::timeout_at(self.from, metrics.changed()).await, Ok(Ok(()))) {
                 break;
             }

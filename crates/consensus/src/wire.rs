@@ -16,12 +16,12 @@ use storage::FileMeta;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Request {
     pub group: GroupId,
-    pub body: Question,
+    pub body: Body,
 }
 
 /// The content of a request. The order of the variants is part of the wire format.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) enum Question {
+pub(crate) enum Body {
     Append {
         order: Option<Order>,
         request: AppendEntriesRequest<Types>,
@@ -31,7 +31,7 @@ pub(crate) enum Question {
     Transfer(TransferLeaderRequest<Types>),
     /// Asks the leader up to which entry a linearizable read must see the log.
     ReadIndex,
-    /// An append whose answer states the follower's lease. Earlier versions refuse it.
+    /// An append that also requests a lease from the follower. Earlier versions refuse it.
     AppendForLease {
         order: Option<Order>,
         request: AppendEntriesRequest<Types>,
@@ -47,9 +47,9 @@ pub(crate) struct Order {
     pub place: u64,
 }
 
-/// The answer to a request, with the variant that matches the request.
+/// The response to a request, with the variant that matches the request.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) enum Answer {
+pub(crate) enum Response {
     Append(AppendEntriesResponse<Types>),
     Vote(VoteResponse<Types>),
     PreVote(VoteResponse<Types>),
@@ -57,14 +57,14 @@ pub(crate) enum Answer {
     Transfer(TransferLeaderResponse<Types>),
     /// The index, or `None` if the node does not lead or its lease is over.
     ReadIndex(Option<u64>),
-    /// The follower helps no other node to lead for `lease_ms`, unless it knows a higher vote.
+    /// The follower votes for no other node for `lease_ms`, unless `response` reports a higher vote.
     AppendWithLease {
         response: AppendEntriesResponse<Types>,
         lease_ms: u64,
     },
 }
 
-/// The first frame of a snapshot.
+/// The first frame of a snapshot. The receiver replies `Want`, gets those files as [`FileChunk`]s, and replies `Done`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Offer {
     pub group: GroupId,
@@ -84,9 +84,9 @@ pub(crate) enum Receipt {
     Working,
 }
 
-/// A piece of a file. Pieces arrive in order, one file after another.
+/// A part of the file at position `file` in the offer. Chunks arrive in order, one file after another.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Piece {
+pub(crate) struct FileChunk {
     pub file: u32,
     pub bytes: Bytes,
 }
@@ -102,7 +102,7 @@ pub fn group_of(request: &[u8]) -> Option<GroupId> {
 
 /// Returns whether a request asks for a vote. A node that lost its disk must not vote.
 pub fn asks_for_vote(request: &[u8]) -> bool {
-    matches!(codec::decode::<Request>(request), Ok(Request { body: Question::Vote(_) | Question::PreVote(_), .. }))
+    matches!(codec::decode::<Request>(request), Ok(Request { body: Body::Vote(_) | Body::PreVote(_), .. }))
 }
 
 #[cfg(test)]
@@ -112,8 +112,7 @@ mod tests {
 
     #[test]
     fn the_group_of_a_request_is_read_without_its_body() {
-        let request =
-            Request { group: GroupId::new(513), body: Question::Vote(VoteRequest::new(Vote::new(3, 7), None)) };
+        let request = Request { group: GroupId::new(513), body: Body::Vote(VoteRequest::new(Vote::new(3, 7), None)) };
         let bytes = codec::encode(&request);
         assert_eq!(group_of(&bytes), Some(GroupId::new(513)));
         assert_eq!(group_of(&bytes[..2]), None);
@@ -126,10 +125,10 @@ mod tests {
         fn arbitrary_bytes_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..512)) {
             let _ = group_of(&bytes);
             let _ = codec::decode::<Request>(&bytes);
-            let _ = codec::decode::<Answer>(&bytes);
+            let _ = codec::decode::<Response>(&bytes);
             let _ = codec::decode::<Offer>(&bytes);
             let _ = codec::decode::<Receipt>(&bytes);
-            let _ = codec::decode::<Piece>(&bytes);
+            let _ = codec::decode::<FileChunk>(&bytes);
             let _ = codec::decode::<crate::types::Entry>(&bytes);
         }
 
@@ -137,10 +136,10 @@ mod tests {
         fn bytes_after_a_valid_version_never_panic(mut bytes in proptest::collection::vec(any::<u8>(), 1..512)) {
             bytes[0] = codec::VERSION;
             let _ = codec::decode::<Request>(&bytes);
-            let _ = codec::decode::<Answer>(&bytes);
+            let _ = codec::decode::<Response>(&bytes);
             let _ = codec::decode::<Offer>(&bytes);
             let _ = codec::decode::<Receipt>(&bytes);
-            let _ = codec::decode::<Piece>(&bytes);
+            let _ = codec::decode::<FileChunk>(&bytes);
             let _ = codec::decode::<crate::types::Entry>(&bytes);
         }
     }

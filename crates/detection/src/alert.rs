@@ -39,7 +39,6 @@ impl Severity {
             Self::Critical => "critical",
         }
     }
-    /// Returns the severity with this name.
     pub fn from_name(name: &str) -> Option<Self> {
         [Self::Informational, Self::Low, Self::Medium, Self::High, Self::Critical]
             .into_iter()
@@ -67,18 +66,15 @@ pub struct Alert {
     /// The tenant that owns the alert.
     pub tenant: Arc<str>,
     pub rule: RuleReference,
-    /// The severity, taken from the rule's level.
+    /// The rule's level.
     pub severity: Severity,
     /// The fields by which the rule groups, with their values. Empty for a rule on single events.
     pub group_key: BTreeMap<String, String>,
     /// The entities that its events concern.
     pub entities: BTreeSet<Entity>,
-    /// The minimal set of events that satisfies the rule, ordered by time. There may be thousands, shared with other
-    /// alerts.
+    /// The minimal set of events that satisfies the rule, by time. There may be thousands, shared with other alerts.
     pub events: Vec<Arc<EventSummary>>,
-    /// The time of the first event.
     pub first_ms: u64,
-    /// The time of the last event.
     pub last_ms: u64,
     /// Whether an event arrived after the allowed lateness.
     pub late: bool,
@@ -134,26 +130,25 @@ impl Alert {
 
     /// Returns the entities that it concerns, each with the number of its events.
     pub fn whom(&self) -> EntityCounts {
-        let mut whom = EntityCounts::default();
-        self.events.iter().for_each(|event| whom.note(event));
+        let mut counts = EntityCounts::default();
+        self.events.iter().for_each(|event| counts.note(event));
         if self.events_left_out > 0 {
             let listed: BTreeSet<&Entity> = self.events.iter().flat_map(|event| &event.entities).collect();
-            self.entities.iter().filter(|entity| !listed.contains(entity)).for_each(|entity| whom.add(entity, 1));
+            self.entities.iter().filter(|entity| !listed.contains(entity)).for_each(|entity| counts.add(entity, 1));
         }
-        whom.miss(self.entities_left_out);
-        whom
+        counts.miss(self.entities_left_out);
+        counts
     }
 }
 
-/// Returns the entities that events concern.
 fn distinct(events: &[Arc<EventSummary>]) -> BTreeSet<Entity> {
     let mut entities = Vec::new();
-    let mut before: Option<&BTreeSet<Entity>> = None;
+    let mut previous: Option<&BTreeSet<Entity>> = None;
     for event in events {
         // Most events concern the same entities as the previous one.
-        let others = event.entities.iter().filter(|entity| before.is_none_or(|before| !before.contains(entity)));
-        entities.extend(others.cloned());
-        before = Some(&event.entities);
+        let new = event.entities.iter().filter(|entity| previous.is_none_or(|previous| !previous.contains(entity)));
+        entities.extend(new.cloned());
+        previous = Some(&event.entities);
     }
     // Sorting once is faster than keeping the entities sorted.
     BTreeSet::from_iter(entities)

@@ -91,9 +91,9 @@ impl Technique {
     pub fn current(self) -> Self {
         let mut technique = self;
         // Each renaming leads to a later version, so the chain ends.
-        for _ in 0..ROW_MAX {
+        for _ in 0..CHAIN_MAX {
             match ALIASES.binary_search_by_key(&technique, |(old, _, _)| *old) {
-                Ok(place) => technique = ALIASES[place].1,
+                Ok(index) => technique = ALIASES[index].1,
                 Err(_) => return technique,
             }
         }
@@ -101,8 +101,8 @@ impl Technique {
     }
     /// Returns the version in which the technique was renamed, revoked or merged; `None` if it is current.
     pub fn renamed_in(self) -> Option<u16> {
-        let place = ALIASES.binary_search_by_key(&self, |(old, _, _)| *old).ok()?;
-        Some(ALIASES[place].2)
+        let index = ALIASES.binary_search_by_key(&self, |(old, _, _)| *old).ok()?;
+        Some(ALIASES[index].2)
     }
     /// Parses text such as `t1110.003`.
     pub fn parse(text: &str) -> Option<Self> {
@@ -178,14 +178,13 @@ fn tactic(name: &str) -> Option<Tactic> {
 }
 
 /// The longest chain of renamings that is followed.
-const ROW_MAX: usize = 4;
+const CHAIN_MAX: usize = 4;
 
 const fn t(number: u16, sub: u16) -> Technique {
     Technique::new(number, sub)
 }
 
-/// Techniques that were renamed, revoked or merged: old number, present number and version of the change. Sorted by old
-/// number.
+/// Renamed, revoked or merged techniques: old number, present number and version of the change. Sorted by old number.
 const ALIASES: &[(Technique, Technique, u16)] = &[
     (t(1002, 0), t(1560, 0), 7),
     (t(1004, 0), t(1547, 4), 7),

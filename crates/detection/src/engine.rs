@@ -1,6 +1,12 @@
 //! The detector, which turns events into alerts.
 //!
 //! It is pure and deterministic: the time is an argument, and the same inputs give the same effects in the same order.
+//!
+//! An event enters in `intake`, which advances its stream's watermark (`streams`) and runs the rules. `process_matches`
+//! raises the alerts of single rules and queues entries for correlations; `correlate` inserts them and passes satisfied
+//! windows on to further correlations. Ticks `sweep` the state. `rows` stores it, and `late` reprocesses late events.
+//!
+//! A rule "feeds" the correlations that count its matches as entries. A rule in shadow only counts its alerts.
 
 mod blind;
 mod counts;
@@ -24,8 +30,8 @@ pub use shadow::Shadow;
 
 use crate::alert::Alert;
 use crate::correlation::{
-    Amount, Correlator, Entry, EvictionCounts, GroupKey, Growth, Held, Occurrence, OrderKey, Outcome, Source,
-    Watermark, Watermarks, parts,
+    Amount, Correlator, Entry, EvictionCounts, GroupKey, Growth, Occurrence, OrderKey, Outcome, Source, Usage,
+    Watermark, Watermarks, to_fixed,
 };
 use crate::entity::{EntityCache, entity_fields};
 use crate::entity_counts::EntityCounts;
@@ -48,7 +54,7 @@ use streams::Streams;
 #[derive(Clone, Debug, PartialEq)]
 pub enum Input {
     Event(Event),
-    /// An event that may wait for [`Detector::settle`] if it is out of order.
+    /// An event of a batch. If it is out of order, its effects may be deferred until [`Detector::settle`].
     Gathered(Event),
     /// Time passed. The caller sends it about once a second.
     ///
@@ -61,8 +67,7 @@ pub enum Input {
 /// An output of the detector.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// A rule is satisfied. The caller must store the alert under its id, because a replay may raise the same alert
-    /// again.
+    /// A rule is satisfied. The caller must store the alert under its id, because a replay may raise it again.
     Alert(Arc<Alert>),
     /// A late event changed the events with which a burst begins: the alert `old` no longer holds and `by` replaces it.
     Superseded {
@@ -71,8 +76,7 @@ pub enum Effect {
         /// The alert that covers its events, which was always raised before. Equal to `old` if there is none.
         by: AlertId,
     },
-    /// The burst of an alert continues. This is reported at once, then less often the longer the burst lasts, and at
-    /// its end.
+    /// An alert's burst continues. This is reported at once, then less often the longer it lasts, and at its end.
     Extended {
         alert: AlertId,
         /// The number of events of the burst so far.
@@ -86,7 +90,7 @@ pub enum Effect {
 
 /// The circumstances of an event's arrival.
 #[derive(Clone, Copy, Debug)]
-struct Arrived {
+struct Arrival {
     received_ms: u64,
     stream: u32,
     is_late: bool,
@@ -104,7 +108,6 @@ const SWEEP_EVERY_MS: u64 = 5_000;
 pub struct Detector {
     options: Options,
     rules: Arc<RuleSet>,
-    /// The state of each correlation.
     correlators: Vec<Correlator>,
     /// For each rule or correlation, the correlations that it feeds, each with the position in their feeds.
     feeds: BTreeMap<Origin, Vec<(usize, usize)>>,
@@ -114,26 +117,26 @@ pub struct Detector {
     entity_cache: EntityCache,
     shadows: BTreeMap<Arc<str>, Shadow>,
     counts: Counts,
+    /// The reader's progress at the last sweep.
     swept_ms: u64,
-    /// The time of the first event that waits for [`Detector::settle`]; the highest number if none does.
+    /// The earliest time of the events that wait for [`Detector::settle`]; `u64::MAX` if none does.
     unsettled_ms: u64,
     /// For each rule, the state that was lost and the time of the last alert about it.
-    blind: BTreeMap<Arc<str>, Blind>,
+    losses: BTreeMap<Arc<str>, Loss>,
     /// The approximate size of all correlations' state.
-    held: Held,
+    usage: Usage,
     /// For each rule, by id and title, the stored rows that could not be read and are not reported yet.
-    unread: BTreeMap<(Arc<str>, Arc<str>), EvictionCounts>,
+    damaged_rows: BTreeMap<(Arc<str>, Arc<str>), EvictionCounts>,
     /// For each correlation, the maximum time between entries that affect each other, in milliseconds.
     reaches: Vec<u64>,
     /// Spans of stored events that must be read again.
-    lanes: BTreeMap<LaneKey, ReprocessSpans>,
-    /// Match records for correlations across regions. `None` in a detector that runs beside another one, which sends
-    /// them.
-    tuples: Option<Vec<MatchRecord>>,
+    spans: BTreeMap<SpanKey, ReprocessSpans>,
+    /// Match records for correlations across regions. `None` in a detector from [`Self::beside`], which sends none.
+    match_records: Option<Vec<MatchRecord>>,
     /// The last stored row of the state that belongs to no stream and no correlation.
     stored_clock: Vec<u8>,
     /// Stored rows that are no longer needed and must be deleted.
-    foreign_rows: Vec<Vec<u8>>,
+    obsolete_rows: Vec<Vec<u8>>,
 }
 
 /// An insertion into a correlation or a removal from it.
@@ -143,7 +146,6 @@ enum Work {
 }
 
 impl Detector {
-    /// Returns a detector without state.
     pub fn new(rules: impl Into<Arc<RuleSet>>, options: Options) -> Self {
         let rules: Arc<RuleSet> = rules.into();
         let feeds = rules.feeds();
@@ -168,14 +170,14 @@ impl Detector {
             counts: Counts::default(),
             swept_ms: 0,
             unsettled_ms: u64::MAX,
-            blind: BTreeMap::new(),
-            held: Held::default(),
-            unread: BTreeMap::new(),
+            losses: BTreeMap::new(),
+            usage: Usage::default(),
+            damaged_rows: BTreeMap::new(),
             reaches,
-            lanes: BTreeMap::new(),
-            tuples: Some(Vec::new()),
+            spans: BTreeMap::new(),
+            match_records: Some(Vec::new()),
             stored_clock: Vec::new(),
-            foreign_rows: Vec::new(),
+            obsolete_rows: Vec::new(),
         }
     }
 
@@ -191,7 +193,6 @@ impl Detector {
         }
     }
 
-    /// Returns the counters.
     pub fn counts(&self) -> Counts {
         let keys = self.correlators.iter().map(|correlator| correlator.key_count() as u64).sum();
         Counts { keys, remembered: self.streams.remembered() as u64, ..self.counts }
@@ -201,8 +202,7 @@ impl Detector {
         &self.rules
     }
 
-    /// Judges everything that waits for the watermark, because there is no more input. For inputs that are read only
-    /// once.
+    /// Evaluates everything that waits for the watermark, at the end of a finite input.
     pub fn finish(&mut self, now_ms: u64, effects: &mut Vec<Effect>) {
         self.sweep(now_ms, u64::MAX, Some(Watermark::END), effects);
     }
@@ -210,13 +210,13 @@ impl Detector {
     /// Returns the match records for correlations across regions since the last call. The caller must take them
     /// together with the rows, and store both together.
     pub fn take_tuples(&mut self) -> Vec<MatchRecord> {
-        self.tuples.as_mut().map(std::mem::take).unwrap_or_default()
+        self.match_records.as_mut().map(std::mem::take).unwrap_or_default()
     }
 
     fn tick(&mut self, read_ms: u64, effects: &mut Vec<Effect>) {
         self.settle(read_ms, effects);
-        for (rule, lost) in std::mem::take(&mut self.unread) {
-            self.lose(read_ms, rule, lost, effects);
+        for (rule, lost) in std::mem::take(&mut self.damaged_rows) {
+            self.record_loss(read_ms, rule, lost, effects);
         }
         if read_ms < self.swept_ms.saturating_add(SWEEP_EVERY_MS) {
             return;
@@ -224,10 +224,11 @@ impl Detector {
         self.swept_ms = read_ms;
         self.streams.tick(read_ms);
         self.sweep(read_ms, read_ms, None, effects);
-        self.tell_lost(read_ms, effects);
-        self.tell_rest(read_ms, effects);
+        self.report_stream_loss(read_ms, effects);
+        self.report_due_losses(read_ms, effects);
     }
 
+    /// Finalises all correlations up to their watermarks. `end` replaces every watermark once the input has ended.
     fn sweep(&mut self, now_ms: u64, read_ms: u64, end: Option<Watermark>, effects: &mut Vec<Effect>) {
         let grace_ms = self.options.idle_after_ms.saturating_add(self.options.allowed_lateness_ms);
         let slowest_ms = end.map_or_else(|| self.streams.slowest_ms(), |end| end.time_ms);
@@ -243,14 +244,14 @@ impl Detector {
             }
             for (group, streams, outcome) in swept.outcomes {
                 let source = Source { received_ms: now_ms, streams: &streams, is_late: false };
-                self.pass_on(now_ms, correlation, &group, source, outcome, effects);
+                self.propagate(now_ms, correlation, &group, source, outcome, effects);
             }
         }
-        self.held = self.correlators.iter().map(Correlator::held).sum();
+        self.usage = self.correlators.iter().map(Correlator::usage).sum();
     }
 
     /// Emits the effects of an outcome and does the work that results from it.
-    fn pass_on(
+    fn propagate(
         &mut self,
         now_ms: u64,
         correlation: usize,
@@ -260,14 +261,14 @@ impl Detector {
         effects: &mut Vec<Effect>,
     ) {
         let mut work = Vec::new();
-        self.follow(now_ms, correlation, group, outcome, &mut work, effects);
+        self.apply_outcome(now_ms, correlation, group, outcome, &mut work, effects);
         self.correlate(now_ms, source, work, effects);
     }
 
-    /// Processes an event that rules matched.
-    fn matched(&mut self, now_ms: u64, arrived: Arrived, event: &Event, effects: &mut Vec<Effect>) {
-        let Arrived { received_ms, stream, is_late, is_clamped } = arrived;
-        if self.streams.is_again(stream, event) {
+    /// Processes the rules that matched an event (`worker.hits()`): their match records, alerts and entries.
+    fn process_matches(&mut self, now_ms: u64, arrival: Arrival, event: &Event, effects: &mut Vec<Effect>) {
+        let Arrival { received_ms, stream, is_late, is_clamped } = arrival;
+        if self.streams.is_duplicate(stream, event) {
             self.counts.duplicates += 1;
             return;
         }
@@ -275,18 +276,21 @@ impl Detector {
         let hits: Vec<usize> = self.worker.hits().collect();
         let tenant = event.text(TENANT_FIELD);
         let shows_text = rules.shows_text(tenant.filter(|tenant| **tenant != *self.options.tenant));
-        let summary = if shows_text { EventSummary::of } else { EventSummary::tuple };
+        let summary = if shows_text { EventSummary::of } else { EventSummary::without_text };
         let summary = Arc::new(summary(event, &mut self.entity_cache));
-        for place in hits {
-            let Some(owner) = rules.owner(place, &self.options.tenant, tenant) else { continue };
-            let rule = &rules.rules[place];
+        for index in hits {
+            // `owner` is the tenant that gets the alert; `None` if the event's tenant does not have the rule.
+            let Some(owner) = rules.owner(index, &self.options.tenant, tenant) else { continue };
+            let rule = &rules.rules[index];
             self.counts.matches += 1;
-            if let (Some(carries), Some(tuples)) = (&rule.carries, &mut self.tuples)
+            // A rule `carries` fields if it feeds a correlation across regions. The audit event about a sent match
+            // record (`SENT`) must not cause another one.
+            if let (Some(carries), Some(match_records)) = (&rule.carries, &mut self.match_records)
                 && event.text("api.operation") != Some(SENT)
             {
-                tuples.push(match_record(&rule.header.reference.id, event, carries, &summary.text));
+                match_records.push(match_record(&rule.header.reference.id, event, carries, &summary.text));
             }
-            if rules.rule_alerts[place] {
+            if rules.rule_alerts[index] {
                 let mut alert = Alert::new(
                     owner,
                     rule.header.reference.clone(),
@@ -307,28 +311,29 @@ impl Detector {
             let events: Arc<[Arc<EventSummary>]> = Arc::new([Arc::clone(&summary)]);
             let text = |field: &str| text_of(&event.fields, field);
             let mut work = Vec::new();
-            self.fed(Origin::Rule(place), Occurrence { key, is_clamped, events }, &text, &mut work);
+            self.enqueue(Origin::Rule(index), Occurrence { key, is_clamped, events }, &text, &mut work);
             let source = Source { received_ms, streams: &[stream], is_late };
             self.correlate(now_ms, source, work, effects);
         }
     }
 
     /// Adds the entries that an event or a satisfied window contributes to the correlations that it feeds.
-    fn fed(&mut self, origin: Origin, of: Occurrence, text: &dyn Fn(&str) -> Option<String>, work: &mut Vec<Work>) {
-        for &(correlation, place) in self.feeds.get(&origin).map_or(&[][..], Vec::as_slice) {
+    fn enqueue(&mut self, origin: Origin, of: Occurrence, text: &dyn Fn(&str) -> Option<String>, work: &mut Vec<Work>) {
+        for &(correlation, index) in self.feeds.get(&origin).map_or(&[][..], Vec::as_slice) {
             let plan = &self.rules.correlations[correlation];
-            let feed: &Feed = &plan.feeds[place];
+            let feed: &Feed = &plan.feeds[index];
             // An event without one of the group fields belongs to no group, and one without a counted value is ignored.
             let first = |names: &Vec<String>| names.iter().find_map(|name| text(name));
             let all = |fields: &[Vec<String>]| fields.iter().map(first).collect::<Option<Vec<_>>>();
             let (Some(group), Some(values)) = (all(&feed.group_fields), all(&feed.value_fields)) else { continue };
+            // The group key of a correlation for tenants begins with the tenant. Skip those that it is not for.
             if plan.header.audience.owner(&self.options.tenant, &group).is_none() {
                 continue;
             }
             let value = if plan.shape.wants_numbers() {
                 let number: Option<f64> = values.first().and_then(|value| value.trim().parse().ok());
                 match number.filter(|number| number.is_finite()) {
-                    Some(number) => Some(Amount::Number(parts(number))),
+                    Some(number) => Some(Amount::Number(to_fixed(number))),
                     None => {
                         self.counts.not_numbers += 1;
                         continue;
@@ -345,8 +350,7 @@ impl Detector {
         }
     }
 
-    /// Does the work and all work that results from it. This ends because correlations do not refer to each other in
-    /// circles.
+    /// Executes the work and all work that results from it. This ends because correlations form no cycles.
     fn correlate(&mut self, now_ms: u64, source: Source<'_>, mut work: Vec<Work>, effects: &mut Vec<Effect>) {
         let floor_ms = if work.is_empty() { 0 } else { self.streams.floor_ms() };
         while let Some(next) = work.pop() {
@@ -355,56 +359,57 @@ impl Detector {
                 Work::Insert { correlation, group, entry } => {
                     let event = (entry.key.time_ms, entry.key.id);
                     let correlator = &mut self.correlators[correlation];
-                    let before = correlator.held();
+                    let before = correlator.usage();
                     let watermarks = Watermarks { of: &of, floor_ms, slowest_ms: floor_ms };
                     let outcome = correlator.insert(&group, source, watermarks, entry);
                     if correlator.is_unsettled() {
                         self.unsettled_ms = self.unsettled_ms.min(event.0);
                     }
-                    self.held.change(before, correlator.held());
+                    self.usage.change(before, correlator.usage());
+                    // Too late for the group's state. Intake has counted it if it was late for its stream too.
                     if outcome.late {
                         self.counts.late += u64::from(!source.is_late);
-                        self.too_late(now_ms, correlation, &group, (event, outcome.isolated), effects);
+                        self.request_reprocess(now_ms, correlation, &group, (event, outcome.isolated), effects);
                     }
                     (correlation, group, outcome)
                 }
                 Work::Remove { correlation, group, key } => {
                     let correlator = &mut self.correlators[correlation];
-                    let before = correlator.held();
+                    let before = correlator.usage();
                     let outcome = correlator.remove(&group, source.streams, &key);
-                    self.held.change(before, correlator.held());
+                    self.usage.change(before, correlator.usage());
                     (correlation, group, outcome)
                 }
             };
             if source.is_late {
                 outcome.raised.iter_mut().for_each(|alert| Arc::make_mut(alert).late = true);
             }
-            self.follow(now_ms, correlation, &group, outcome, &mut work, effects);
+            self.apply_outcome(now_ms, correlation, &group, outcome, &mut work, effects);
         }
-        self.make_room(now_ms, effects);
+        self.enforce_limits(now_ms, effects);
     }
 
     /// Enforces the limits on entries and bytes: the correlation that uses the most drops keys.
-    fn make_room(&mut self, now_ms: u64, effects: &mut Vec<Effect>) {
+    fn enforce_limits(&mut self, now_ms: u64, effects: &mut Vec<Effect>) {
         loop {
-            let weight: fn(Held) -> usize = if self.held.entries > self.options.entries_max {
-                |held| held.entries
-            } else if self.held.bytes > self.options.bytes_max {
-                |held| held.bytes
+            let weight: fn(Usage) -> usize = if self.usage.entries > self.options.entries_max {
+                |usage| usage.entries
+            } else if self.usage.bytes > self.options.bytes_max {
+                |usage| usage.bytes
             } else {
                 return;
             };
-            let largest = self.correlators.iter_mut().max_by_key(|correlator| weight(correlator.held()));
+            let largest = self.correlators.iter_mut().max_by_key(|correlator| weight(correlator.usage()));
             let Some(correlator) = largest.filter(|correlator| correlator.key_count() > 0) else { return };
             let reference = correlator.plan.header.reference.clone();
             let lost = EvictionCounts { keys: correlator.evict_oldest(), ..EvictionCounts::default() };
-            self.held = self.correlators.iter().map(Correlator::held).sum();
-            self.lose(now_ms, (reference.id, reference.title), lost, effects);
+            self.usage = self.correlators.iter().map(Correlator::usage).sum();
+            self.record_loss(now_ms, (reference.id, reference.title), lost, effects);
         }
     }
 
     /// Emits the effects of an outcome and adds the resulting work for the correlations that this one feeds.
-    fn follow(
+    fn apply_outcome(
         &mut self,
         now_ms: u64,
         correlation: usize,
@@ -413,24 +418,24 @@ impl Detector {
         work: &mut Vec<Work>,
         effects: &mut Vec<Effect>,
     ) {
-        self.tell(now_ms, correlation, &outcome, effects);
+        self.emit_effects(now_ms, correlation, &outcome, effects);
         let origin = Origin::Correlation(correlation);
         if !self.feeds.contains_key(&origin) {
             return;
         }
         let plan = self.rules.correlations[correlation].clone();
         let text = |field: &str| {
-            let place = plan.group_by.iter().position(|name| name == field)?;
-            group.get(place).cloned()
+            let index = plan.group_by.iter().position(|name| name == field)?;
+            group.get(index).cloned()
         };
         // Removals must be done before insertions, and the work that was pushed last is done first.
         for occurrence in outcome.appeared {
-            self.fed(origin, occurrence, &text, work);
+            self.enqueue(origin, occurrence, &text, work);
         }
         let mut removals = Vec::new();
         for key in outcome.vanished {
             let gone = Occurrence { key, is_clamped: false, events: Arc::new([]) };
-            self.fed(origin, gone, &text, &mut removals);
+            self.enqueue(origin, gone, &text, &mut removals);
         }
         work.extend(removals.into_iter().map(|work| match work {
             Work::Insert { correlation, group, entry } => Work::Remove { correlation, group, key: entry.key },
@@ -438,19 +443,20 @@ impl Detector {
         }));
     }
 
-    fn tell(&mut self, now_ms: u64, correlation: usize, outcome: &Outcome, effects: &mut Vec<Effect>) {
+    /// Emits the alerts of an outcome, their replacements and growth, and reports lost state.
+    fn emit_effects(&mut self, now_ms: u64, correlation: usize, outcome: &Outcome, effects: &mut Vec<Effect>) {
         if !outcome.lost.is_none() {
             let reference = self.rules.correlations[correlation].header.reference.clone();
-            self.lose(now_ms, (reference.id, reference.title), outcome.lost, effects);
+            self.record_loss(now_ms, (reference.id, reference.title), outcome.lost, effects);
         }
         if !self.correlators[correlation].plan.alerts {
             return;
         }
         let is_shadow = self.correlators[correlation].plan.header.shadow;
-        let mut held = BTreeSet::new();
+        let mut held_back = BTreeSet::new();
         for alert in &outcome.raised {
             if !self.raise(is_shadow, Arc::clone(alert), effects) {
-                held.insert(alert.id);
+                held_back.insert(alert.id);
             }
         }
         if is_shadow {
@@ -458,7 +464,7 @@ impl Detector {
         }
         for (old, by) in &outcome.superseded {
             // The old alert still holds if a quota holds back the one that replaces it.
-            if by.is_some_and(|by| held.contains(&by)) {
+            if by.is_some_and(|by| held_back.contains(&by)) {
                 continue;
             }
             self.counts.superseded += 1;
@@ -471,8 +477,7 @@ impl Detector {
     }
 }
 
-/// Returns the text of a field that is counted or grouped by. A long text is cut, and its hash is appended to keep it
-/// distinct.
+/// Returns the text of a field that is counted or grouped by. A long text is cut and gets its hash, to stay distinct.
 pub(crate) fn text_of(fields: &Fields, name: &str) -> Option<String> {
     let text = match fields.get(name)? {
         Value::Null => return None,
@@ -511,7 +516,7 @@ fn match_record(rule: &Arc<str>, event: &Event, carries: &BTreeSet<String>, text
 
 /// The lost state of one rule.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Blind {
+struct Loss {
     title: Arc<str>,
     /// The time of the last alert about it.
     told_ms: u64,
@@ -520,11 +525,11 @@ struct Blind {
 }
 
 #[cfg(test)]
-impl Blind {
+impl Loss {
     fn example(lost: EvictionCounts) -> Self {
         Self { title: "X".into(), told_ms: 1, lost }
     }
 }
 
 /// The key of a span: correlation, group and beginning.
-type LaneKey = (usize, GroupKey, u64);
+type SpanKey = (usize, GroupKey, u64);

@@ -11,7 +11,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 /// Placeholders that logs contain instead of a name.
-const NOBODY: [&str; 12] =
+const PLACEHOLDERS: [&str; 12] =
     ["-", "--", "?", "*", "(none)", "n/a", "nil", "none", "null", "undefined", "unknown", "(unknown)"];
 
 /// Returns the entity of a kind and a name as logged; `None` if the name is empty or a placeholder.
@@ -32,7 +32,7 @@ pub fn normalise(kind: EntityKind, name: &str) -> Option<Entity> {
         EntityKind::Host | EntityKind::Address => short.trim_end_matches(|c: char| c == '.' || c.is_whitespace()),
         _ => short.trim_end(),
     };
-    let is_name = !short.is_empty() && !NOBODY.contains(&short.to_lowercase().as_str());
+    let is_name = !short.is_empty() && !PLACEHOLDERS.contains(&short.to_lowercase().as_str());
     is_name.then(|| Entity { kind, name: short.into() })
 }
 
@@ -106,8 +106,8 @@ pub fn joins_nothing(entity: &Entity) -> bool {
 /// The maximum number of characters of a field's text in a summary.
 pub const SUMMARY_TEXT_CHARACTERS_MAX: usize = 256;
 
-/// The number of places in the cache of recent entities.
-const LATELY_MAX: usize = 1_024;
+/// The number of slots in the direct-mapped cache of recent entities.
+const CACHE_SLOTS: usize = 1_024;
 
 /// The kind of an entity. New variants go last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -137,8 +137,7 @@ pub struct Entity {
     pub name: Arc<str>,
 }
 
-/// The fields that name entities, with the kinds of these entities. OCSF's fields come first, then those of products
-/// with other names.
+/// The fields that name entities, with their kinds. OCSF's fields come first, then those of products with other names.
 const ENTITY_FIELDS: [(&str, EntityKind); 31] = [
     ("user.name", EntityKind::User),
     ("actor.user.name", EntityKind::User),
@@ -177,7 +176,6 @@ const ENTITY_FIELDS: [(&str, EntityKind); 31] = [
     ("host", EntityKind::Host),
 ];
 
-/// Returns the fields that name entities.
 pub(crate) fn entity_fields() -> impl Iterator<Item = &'static str> {
     ENTITY_FIELDS.iter().map(|(field, _)| *field)
 }
@@ -201,21 +199,21 @@ impl EntityCache {
         named.collect()
     }
 
-    /// Returns the entity of this kind with this name.
     pub(crate) fn entity(&mut self, kind: EntityKind, text: &str) -> Entity {
         if text.len() > SUMMARY_TEXT_CHARACTERS_MAX {
             return entity(kind, text);
         }
-        self.0.resize(LATELY_MAX, None);
+        self.0.resize(CACHE_SLOTS, None);
         let hash = FxBuildHasher.hash_one((kind, text));
-        let place = &mut self.0[hash as usize % LATELY_MAX];
-        match place {
+        let slot = &mut self.0[hash as usize % CACHE_SLOTS];
+        match slot {
             Some((known, entity)) if entity.kind == kind && **known == *text => entity.clone(),
-            _ => place.insert((text.into(), entity(kind, text))).1.clone(),
+            _ => slot.insert((text.into(), entity(kind, text))).1.clone(),
         }
     }
 }
 
+/// Returns an entity as alerts list it: only shortened and in lower case. [`normalise`] gives its canonical name.
 pub(crate) fn entity(kind: EntityKind, text: &str) -> Entity {
     let text: String = text.chars().take(SUMMARY_TEXT_CHARACTERS_MAX).collect();
     let name = match kind {

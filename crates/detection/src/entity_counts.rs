@@ -58,13 +58,13 @@ impl EntityCounts {
     }
 
     /// Adds a number of events that concern an entity, under its normalised name.
-    pub fn add(&mut self, one: &Entity, events: u64) {
-        if let Some(known) = self.events.get_mut(one) {
+    pub fn add(&mut self, logged: &Entity, events: u64) {
+        if let Some(known) = self.events.get_mut(logged) {
             *known = known.saturating_add(events);
             return;
         }
-        let Some(normal) = entity::normalised(one) else { return };
-        if normal != *one && self.events.contains_key(&normal) {
+        let Some(normal) = entity::normalised(logged) else { return };
+        if normal != *logged && self.events.contains_key(&normal) {
             return self.add(&normal, events);
         }
         if self.has_room_for(normal.kind, normal.name.len()) {
@@ -90,16 +90,16 @@ impl EntityCounts {
         self.beyond = self.beyond.saturating_add(times);
     }
 
-    /// Adds the counts of another.
+    /// Adds the counts of other events.
     pub fn absorb(&mut self, other: &Self) {
         other.events.iter().for_each(|(entity, events)| self.add(entity, *events));
         self.miss(other.beyond);
     }
 
-    /// Adopts a later count of the same events. Returns whether anything changed.
+    /// Merges a later count of the same events: each entity keeps the higher number. Returns whether anything changed.
     pub fn learn(&mut self, later: &Self) -> bool {
         let before = self.clone();
-        // Those without room here are counted once, however often they are learned.
+        // Starts from `later`, so that entities without room are not counted again by every call.
         self.beyond = later.beyond;
         for (entity, events) in &later.events {
             self.add(entity, events.saturating_sub(self.events.get(entity).copied().unwrap_or(0)));
@@ -108,7 +108,7 @@ impl EntityCounts {
         *self != before
     }
 
-    /// Returns the entities that `other` lacks or lists with fewer events.
+    /// Returns the difference to `other`: the entities that it lacks or lists with fewer events.
     #[must_use]
     pub fn news_to(&self, other: &Self) -> Self {
         let is_news = |(entity, events): &(&Entity, &u64)| other.events.get(entity).is_none_or(|known| known < events);
@@ -121,7 +121,6 @@ impl EntityCounts {
         self.events.iter().map(|(entity, events)| (entity, *events))
     }
 
-    /// Returns the number of named entities.
     pub fn len(&self) -> usize {
         self.events.len()
     }

@@ -1,12 +1,11 @@
-//! Identifiers of alerts, incidents and the meaning of rules. They are hashes of content, so a replay computes the same.
+//! Ids of alerts, incidents and the meaning of rules. They are hashes of content, so a replay computes the same ids.
 
 pub use events::id::{Digest, EventId, NotAnId};
 
 use events::hashed_id;
 
 hashed_id!(
-    /// The id of an alert: a hash of tenant, rule, the rule's meaning, group key and the minimal satisfying set of
-    /// events.
+    /// The id of an alert: a hash of tenant, rule, the rule's meaning, group key and the alert's events.
     AlertId, 32
 );
 hashed_id!(

@@ -89,22 +89,22 @@ struct Loader<'a> {
 }
 
 /// A pack and the rules that were read from it.
-struct Read<'a> {
+struct Loaded<'a> {
     pack: &'a Pack,
     group: Group,
 }
 
-impl Read<'_> {
+impl Loaded<'_> {
     /// Returns whether a tenant has the pack. `None` stands for tenants that are not named.
-    fn is_seen_by(&self, tenant: Option<&str>) -> bool {
+    fn is_assigned_to(&self, tenant: Option<&str>) -> bool {
         let names = self.pack.tenants.as_deref().unwrap_or_default();
         names.iter().any(|name| name == "*" || Some(name.as_str()) == tenant)
     }
 }
 
 impl Loader<'_> {
-    fn error(&self, place: &std::ops::Range<usize>, why: impl Into<String>) -> RuleError {
-        let line = document::line_of(self.text, place.start);
+    fn error(&self, span: &std::ops::Range<usize>, why: impl Into<String>) -> RuleError {
+        let line = document::line_of(self.text, span.start);
         RuleError { file: self.name.clone(), line, reason: Reason::Configuration { why: why.into() } }
     }
 
@@ -140,7 +140,7 @@ impl Loader<'_> {
         Ok(self.builder.finish(tenancy))
     }
 
-    fn pack<'a>(&mut self, spanned: &'a Spanned<Pack>) -> Result<Read<'a>, RuleError> {
+    fn pack<'a>(&mut self, spanned: &'a Spanned<Pack>) -> Result<Loaded<'a>, RuleError> {
         let pack = spanned.get_ref();
         let mut files = Vec::new();
         for folder in &pack.folders {
@@ -153,12 +153,12 @@ impl Loader<'_> {
         let pipeline = self.pipelines(&pack.pipelines, &spanned.span())?;
         let group = self.builder.add(files, &pipeline, RULES_MAX);
         if pack.tenants.is_some() {
-            self.builder.give(&group, &Audience::Tenants, &pack.name);
+            self.builder.assign(&group, &Audience::Tenants, &pack.name);
         }
         if pack.shadow {
             self.builder.shadow(&group);
         }
-        Ok(Read { pack, group })
+        Ok(Loaded { pack, group })
     }
 
     fn read(&mut self, path: &Path, nested: bool) -> Vec<(String, String)> {
@@ -168,53 +168,54 @@ impl Loader<'_> {
         files.into_iter().map(|(file, text)| (name(file), text)).collect()
     }
 
-    fn text(&self, path: &Path, place: &std::ops::Range<usize>) -> Result<String, RuleError> {
+    fn text(&self, path: &Path, span: &std::ops::Range<usize>) -> Result<String, RuleError> {
         let text = read_file(path, FILE_SIZE_BYTES_MAX);
-        text.map_err(|reason| self.error(place, format!("{}: {reason}", path.display())))
+        text.map_err(|reason| self.error(span, format!("{}: {reason}", path.display())))
     }
 
-    fn pipelines(&self, names: &[String], place: &std::ops::Range<usize>) -> Result<Arc<Pipeline>, RuleError> {
+    fn pipelines(&self, names: &[String], span: &std::ops::Range<usize>) -> Result<Arc<Pipeline>, RuleError> {
         let mut pipeline = Pipeline::default();
         for name in names {
-            pipeline = pipeline.then(self.pipeline(name, place)?);
+            pipeline = pipeline.then(self.pipeline(name, span)?);
         }
         Ok(Arc::new(pipeline))
     }
 
-    fn pipeline(&self, name: &str, place: &std::ops::Range<usize>) -> Result<Pipeline, RuleError> {
+    fn pipeline(&self, name: &str, span: &std::ops::Range<usize>) -> Result<Pipeline, RuleError> {
         if name == "ocsf" {
             return Ok(Pipeline::ocsf());
         }
         let path = self.folder.join(name);
-        let text = self.text(&path, place)?;
+        let text = self.text(&path, span)?;
         Pipeline::read(&path.display().to_string().into(), &text)
     }
 
-    /// Returns a tenant's view of the packs.
-    fn view(&self, packs: &[Read<'_>], tenant: Option<&str>, defaults: &Tenants) -> View {
+    /// Returns a tenant's view before its own settings: the default quotas and the rules of its packs.
+    fn view(&self, packs: &[Loaded<'_>], tenant: Option<&str>, defaults: &Tenants) -> View {
         let (alerts_max, shows_text) = (defaults.alerts_per_rule_hour, defaults.alerts_show_text);
         let mut view = View { alerts_max, shows_text, rules_max: defaults.rules_max, ..View::default() };
-        for read in packs.iter().filter(|read| read.is_seen_by(tenant)) {
+        for read in packs.iter().filter(|read| read.is_assigned_to(tenant)) {
             read.group.rules.clone().for_each(|rule| view.rules.set(rule, true));
         }
         view
     }
 
-    fn tenant(&mut self, spanned: &Spanned<Tenant>, packs: &[Read<'_>], view: &mut View) -> Result<(), RuleError> {
+    /// Applies a `[[tenant]]` section to the tenant's view: its quotas, disabled rules and own rules.
+    fn tenant(&mut self, spanned: &Spanned<Tenant>, packs: &[Loaded<'_>], view: &mut View) -> Result<(), RuleError> {
         let tenant = spanned.get_ref();
         view.alerts_max = tenant.alerts_per_rule_hour.unwrap_or(view.alerts_max);
         view.shows_text = tenant.alerts_show_text.unwrap_or(view.shows_text);
         view.rules_max = tenant.rules_max.unwrap_or(view.rules_max);
-        let sees: Vec<&Group> =
-            packs.iter().filter(|read| read.is_seen_by(Some(&tenant.name))).map(|read| &read.group).collect();
+        let visible: Vec<&Group> =
+            packs.iter().filter(|read| read.is_assigned_to(Some(&tenant.name))).map(|read| &read.group).collect();
         for id in &tenant.disable {
-            let found = self.builder.disable(id, &sees, &mut view.rules);
+            let found = self.builder.disable(id, &visible, &mut view.rules);
             if !found {
                 return Err(self.error(&spanned.span(), format!("tenant {} sees no rule {id}", tenant.name)));
             }
             view.silent.insert(id.as_str().into());
         }
-        let (own, is_told) = match &tenant.rules {
+        let (own, is_configured) = match &tenant.rules {
             Some(path) => (self.folder.join(path), true),
             None => (self.folder.join("tenants").join(&tenant.name), false),
         };
@@ -223,13 +224,13 @@ impl Loader<'_> {
         } else if own.is_file() {
             let text = self.text(&own, &spanned.span())?;
             vec![(own.display().to_string(), text)]
-        } else if is_told {
+        } else if is_configured {
             return Err(self.error(&spanned.span(), format!("{}: there is nothing", own.display())));
         } else {
             Vec::new()
         };
         let pipeline = self.pipelines(&tenant.pipelines, &spanned.span())?;
-        self.builder.add_for_tenant((files, &pipeline), &tenant.name, &sees, &mut view.rules, view.rules_max);
+        self.builder.add_for_tenant((files, &pipeline), &tenant.name, &visible, &mut view.rules, view.rules_max);
         Ok(())
     }
 }

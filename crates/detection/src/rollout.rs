@@ -1,8 +1,10 @@
-//! Staged rollout of rule sets: a new set first runs in shadow beside the active one, then becomes active and is
-//! watched, and is rolled back if it misbehaves.
+//! Staged rollout of rule sets, as a pure state machine. The caller runs the detectors, reports what they saw as
+//! [`Input`]s, and executes the [`Effect`]s. The state can be stored.
+//! - Steady to Shadow: a new set is proposed. It runs beside the active set and raises no alerts.
+//! - Shadow to Watched: it has a forecast and has run long enough, or an operator promotes it. It is now active.
+//! - Watched to Steady: it has a forecast and the watch period has passed. The previous set is dropped.
 //!
-//! Pure: decides what to do with which set. The caller runs the detectors and reports what they saw. The state can be
-//! stored.
+//! A [`Fault`] also leads to Steady: a set in shadow is discarded, and a watched set is rolled back.
 
 use crate::report::Forecast;
 use model::duration::HOUR_MS;
@@ -38,7 +40,6 @@ impl Default for RolloutLimits {
     }
 }
 
-/// An input of the rollout.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Input {
     /// A new set was compiled.
@@ -64,14 +65,12 @@ pub enum Input {
     Failed {
         /// The rule's id.
         rule: Arc<str>,
-        /// The reason.
         why: String,
     },
     /// An operator cancels the rollout.
     Abandon,
-    /// An operator activates the set in shadow immediately. It is still watched.
+    /// An operator promotes the set in shadow immediately. It is still watched.
     Charge,
-    /// Time passed.
     Tick,
 }
 
@@ -88,15 +87,10 @@ pub enum Effect {
         from: SetId,
         /// The set that was active before.
         to: SetId,
-        /// The reason.
         why: Fault,
     },
     /// Drop a set that never was active.
-    Discard {
-        set: SetId,
-        /// The reason.
-        why: Fault,
-    },
+    Discard { set: SetId, why: Fault },
     /// The active set stays; the one before it can be dropped.
     Settled(SetId),
 }
@@ -105,15 +99,11 @@ pub enum Effect {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Fault {
     /// Some of its documents were refused.
-    Refused {
-        /// The number of refused documents.
-        documents: usize,
-    },
+    Refused { documents: usize },
     /// A rule failed.
     Failed {
         /// The rule's id.
         rule: Arc<str>,
-        /// The reason.
         why: String,
     },
     /// A rule raised more alerts than allowed.
@@ -140,7 +130,6 @@ impl Fault {
     }
 }
 
-/// The phase of the rollout.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Phase {
     /// One set is active and no other is on trial.
@@ -167,24 +156,23 @@ pub struct Trial {
     forecast: Option<BTreeMap<Arc<str>, Forecast>>,
 }
 
-/// The state of the rollout.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Rollout {
     #[serde(rename = "care")]
     limits: RolloutLimits,
-    in_charge: SetId,
+    #[serde(rename = "in_charge")]
+    active: SetId,
     phase: Phase,
 }
 
 impl Rollout {
     /// Starts with the set that is active at process start, without a trial.
-    pub fn new(in_charge: SetId, limits: RolloutLimits) -> Self {
-        Self { limits, in_charge, phase: Phase::Steady }
+    pub fn new(active: SetId, limits: RolloutLimits) -> Self {
+        Self { limits, active, phase: Phase::Steady }
     }
 
-    /// Returns the active set.
-    pub fn in_charge(&self) -> SetId {
-        self.in_charge
+    pub fn active(&self) -> SetId {
+        self.active
     }
 
     pub fn phase(&self) -> &Phase {
@@ -209,7 +197,7 @@ impl Rollout {
                     // Keep the first forecast: a later backtest would include the alerts that the forecast is to judge.
                     trial.forecast.get_or_insert(forecast);
                 }
-                self.judge(now_ms, effects);
+                self.advance(now_ms, effects);
             }
             Input::Seen { events, alerts } => {
                 if let Some(trial) = self.trial() {
@@ -221,7 +209,7 @@ impl Rollout {
                         }
                     }
                 }
-                self.judge(now_ms, effects);
+                self.advance(now_ms, effects);
             }
             Input::Failed { rule, why } => self.end(Fault::Failed { rule, why }, effects),
             Input::Abandon => self.end(Fault::Abandoned, effects),
@@ -229,7 +217,7 @@ impl Rollout {
                 Phase::Shadow(trial) => self.promote(now_ms, trial, effects),
                 phase => self.phase = phase,
             },
-            Input::Tick => self.judge(now_ms, effects),
+            Input::Tick => self.advance(now_ms, effects),
         }
     }
 
@@ -241,9 +229,8 @@ impl Rollout {
     }
 
     fn propose(&mut self, now_ms: u64, set: SetId, refused: usize, effects: &mut Vec<Effect>) {
-        if set == self.in_charge {
-            // Drop a set in shadow, because the active one is wanted again. If the active set is itself watched, it
-            // stays so.
+        if set == self.active {
+            // Drop a set in shadow, because the active one is wanted again. A watched active set stays watched.
             if matches!(self.phase, Phase::Shadow(_)) {
                 self.end(Fault::TakenBack, effects);
             }
@@ -268,25 +255,26 @@ impl Rollout {
         self.phase = Phase::Shadow(Trial { set, since_ms: now_ms, events: 0, alerts, forecast });
     }
 
-    fn judge(&mut self, now_ms: u64, effects: &mut Vec<Effect>) {
+    /// Ends the trial if a rule raised too many alerts, and otherwise enters the next phase if it is due.
+    fn advance(&mut self, now_ms: u64, effects: &mut Vec<Effect>) {
         let limits = self.limits.clone();
         // Without a forecast a set is neither rolled back for its volume nor promoted or settled.
         let Some(trial) = self.trial().filter(|trial| trial.is_foretold()) else { return };
         if let Some(fault) = trial.excess(now_ms, &limits) {
             return self.end(fault, effects);
         }
-        let past_ms = now_ms.saturating_sub(trial.since_ms);
-        let seen_enough = past_ms >= limits.shadow_ms || trial.events >= limits.shadow_events;
+        let elapsed_ms = now_ms.saturating_sub(trial.since_ms);
+        let is_shadow_done = elapsed_ms >= limits.shadow_ms || trial.events >= limits.shadow_events;
         match std::mem::replace(&mut self.phase, Phase::Steady) {
-            Phase::Shadow(trial) if seen_enough => self.promote(now_ms, trial, effects),
-            Phase::Watched { trial, .. } if past_ms >= limits.watch_ms => effects.push(Effect::Settled(trial.set)),
+            Phase::Shadow(trial) if is_shadow_done => self.promote(now_ms, trial, effects),
+            Phase::Watched { trial, .. } if elapsed_ms >= limits.watch_ms => effects.push(Effect::Settled(trial.set)),
             phase => self.phase = phase,
         }
     }
 
     fn promote(&mut self, now_ms: u64, trial: Trial, effects: &mut Vec<Effect>) {
         effects.push(Effect::Promote(trial.set));
-        let before = std::mem::replace(&mut self.in_charge, trial.set);
+        let before = std::mem::replace(&mut self.active, trial.set);
         let trial = Trial { since_ms: now_ms, events: 0, alerts: BTreeMap::new(), ..trial };
         self.phase = Phase::Watched { trial, before };
     }
@@ -296,7 +284,7 @@ impl Rollout {
             Phase::Steady => {}
             Phase::Shadow(trial) => effects.push(Effect::Discard { set: trial.set, why }),
             Phase::Watched { trial, before } => {
-                self.in_charge = before;
+                self.active = before;
                 effects.push(Effect::RollBack { from: trial.set, to: before, why });
             }
         }
@@ -304,7 +292,6 @@ impl Rollout {
 }
 
 impl Trial {
-    /// Returns the set's id.
     pub fn set(&self) -> SetId {
         self.set
     }
@@ -329,8 +316,7 @@ impl Trial {
         self.forecast.is_some()
     }
 
-    /// Returns the number of alerts that a rule may have raised in this phase until `now_ms`; `None` without a
-    /// forecast.
+    /// Returns how many alerts a rule may have raised in this phase until `now_ms`; `None` without a forecast.
     pub fn allowed(&self, rule: &str, now_ms: u64, limits: &RolloutLimits) -> Option<u64> {
         // Count at least one hour: a shorter time is too little to extrapolate from.
         let days = now_ms.saturating_sub(self.since_ms).max(HOUR_MS) as f64 / DAY_MS;

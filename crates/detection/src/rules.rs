@@ -1,6 +1,9 @@
 //! Rule sets: rules read from files, with correlations linked to the rules that they name.
 //!
 //! An invalid rule is left out and reported with file, line and reason. The others are loaded.
+//!
+//! Start at [`RuleSet`]. `build` creates one from files, and `resolve` here links its correlations. A rule "feeds" a
+//! correlation that counts its matches. `shard`, `parts`, `regions` and `tenancy` derive sets from sets.
 
 mod bitmap;
 mod build;
@@ -37,7 +40,7 @@ pub const FILTERS_OF_RULE_MAX: usize = 256;
 /// The maximum memory for all rules of a set, in approximate bytes.
 const COST_BYTES_MAX: usize = 1024 * 1024 * 1024;
 
-/// The origin of a correlation's entries.
+/// A rule or a correlation, by its index in the [`RuleSet`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Origin {
     Rule(usize),
@@ -48,11 +51,9 @@ pub(crate) enum Origin {
 #[derive(Clone, Debug)]
 pub(crate) struct Feed {
     pub(crate) origin: Origin,
-    /// The number of the rule within the correlation. Rules that are counted together share a number; correlations
-    /// never do.
+    /// The rule's number within the correlation. Rules that are counted together share one; correlations never do.
     pub(crate) slot: u32,
-    /// For each field of the group key, the fields of this rule's events that may hold it. The first existing one is
-    /// used.
+    /// For each field of the group key, the fields of this rule's events that may hold it. The first present is used.
     pub(crate) group_fields: Vec<Vec<String>>,
     /// The fields whose values are counted, compared or summed, in the same form.
     pub(crate) value_fields: Vec<Vec<String>>,
@@ -67,14 +68,12 @@ pub struct CorrelationPlan {
     pub(crate) timespan_ms: u64,
     pub(crate) group_by: Vec<String>,
     pub(crate) feeds: Vec<Feed>,
-    /// The number of each rule in the correlation's list.
+    /// The slot of each rule in the correlation's list (see [`Feed::slot`]).
     pub(crate) slots: Vec<u32>,
     /// Whether it raises alerts itself or only feeds other correlations.
     pub(crate) alerts: bool,
-    /// Whether it feeds other correlations.
     pub(crate) feeds_others: bool,
-    /// The maximum delay of its entries behind the watermark. Entries are delayed if they are windows that are judged
-    /// at their end.
+    /// The maximum delay of its entries behind the watermark; not 0 if closed windows of other correlations feed it.
     pub(crate) delay_ms: u64,
     /// Problems with its aliases.
     pub(crate) odd_aliases: Vec<String>,
@@ -85,7 +84,7 @@ impl CorrelationPlan {
     pub fn raises_alerts(&self) -> bool {
         self.alerts
     }
-    /// Returns whether it reports results only after the watermark has passed.
+    /// Returns whether it reports only after the watermark has passed: it, or one that feeds it, is a closed shape.
     pub(crate) fn closes(&self) -> bool {
         self.shape.is_closed() || self.delay_ms > 0
     }
@@ -121,8 +120,8 @@ impl RuleSet {
     pub(crate) fn feeds(&self) -> BTreeMap<Origin, Vec<(usize, usize)>> {
         let mut feeds: BTreeMap<Origin, Vec<(usize, usize)>> = BTreeMap::new();
         for (correlation, plan) in self.correlations.iter().enumerate() {
-            for (place, feed) in plan.feeds.iter().enumerate() {
-                feeds.entry(feed.origin).or_default().push((correlation, place));
+            for (index, feed) in plan.feeds.iter().enumerate() {
+                feeds.entry(feed.origin).or_default().push((correlation, index));
             }
         }
         feeds
@@ -148,34 +147,32 @@ impl RuleSet {
         let by_name = || self.headers().find(|header| header.name.as_deref() == Some(name));
         self.headers().find(|header| &*header.reference.id == name).or_else(by_name)
     }
-    /// Returns the rules on single events that make up a rule or correlation, directly or through others. `id` is its
-    /// id.
+    /// Returns the rules on single events that make up the rule or correlation `id`, directly or through others.
     pub fn made_of(&self, id: &str) -> Vec<&Rule> {
         let mut origins: Vec<Origin> = (0..self.rules.len()).map(Origin::Rule).collect();
         origins.extend((0..self.correlations.len()).map(Origin::Correlation));
-        let is_it = |origin: &Origin| match origin {
-            Origin::Rule(place) => *self.rules[*place].header.reference.id == *id,
-            Origin::Correlation(place) => *self.correlations[*place].header.reference.id == *id,
+        let has_id = |origin: &Origin| match origin {
+            Origin::Rule(index) => *self.rules[*index].header.reference.id == *id,
+            Origin::Correlation(index) => *self.correlations[*index].header.reference.id == *id,
         };
-        let mut left: Vec<Origin> = origins.into_iter().filter(is_it).collect();
+        let mut stack: Vec<Origin> = origins.into_iter().filter(has_id).collect();
         let mut found = BTreeSet::new();
-        while let Some(origin) = left.pop() {
+        while let Some(origin) = stack.pop() {
             match origin {
-                Origin::Rule(place) => drop(found.insert(place)),
-                Origin::Correlation(place) => {
-                    left.extend(self.correlations[place].feeds.iter().map(|feed| feed.origin))
+                Origin::Rule(index) => drop(found.insert(index)),
+                Origin::Correlation(index) => {
+                    stack.extend(self.correlations[index].feeds.iter().map(|feed| feed.origin))
                 }
             }
         }
-        found.into_iter().map(|place| &self.rules[place]).collect()
+        found.into_iter().map(|index| &self.rules[index]).collect()
     }
-    /// Returns the ids of all rules and correlations that raise alerts. Those in shadow, and those that only feed
-    /// others, do not.
+    /// Returns the ids of all rules and correlations that raise alerts: not those in shadow or that only feed others.
     pub fn detecting(&self) -> BTreeSet<Arc<str>> {
         let rules = self.rules.iter().zip(&self.rule_alerts).map(|(rule, alerts)| (&rule.header, *alerts));
         let all = rules.chain(self.correlations.iter().map(|plan| (&plan.header, plan.alerts)));
-        let of = all.filter(|(header, alerts)| *alerts && !header.shadow);
-        of.map(|(header, _)| Arc::clone(&header.reference.id)).collect()
+        let alerting = all.filter(|(header, alerts)| *alerts && !header.shadow);
+        alerting.map(|(header, _)| Arc::clone(&header.reference.id)).collect()
     }
     /// Returns the same rules, all in shadow.
     #[must_use]
@@ -209,7 +206,8 @@ fn error_at(header: &Header, reason: Reason) -> RuleError {
     RuleError { file: header.file.clone(), line: header.line, reason }
 }
 
-/// Links correlations to their rules. A correlation is linked after those that feed it.
+/// Links correlations to their rules, each after those that feed it. `taken` maps every id and name to its rule, or to
+/// `None` for a correlation that is not linked yet.
 fn resolve(
     set: &mut RuleSet,
     waiting: Vec<Correlation>,
@@ -220,12 +218,13 @@ fn resolve(
     // For each missing name, the correlations that wait for it.
     let mut wanted: BTreeMap<String, Vec<usize>> = BTreeMap::new();
     let mut ready: VecDeque<usize> = (0..waiting.len()).collect();
-    while let Some(place) = ready.pop_front() {
-        let Some(correlation) = waiting[place].take() else { continue };
+    while let Some(index) = ready.pop_front() {
+        let Some(correlation) = waiting[index].take() else { continue };
         let origin_of = |name: &String| taken.get(name.as_str()).copied().flatten();
+        // Park the correlation under the first name that is not linked yet; linking that name queues it again.
         if let Some(name) = correlation.rules.iter().find(|name| origin_of(name).is_none()) {
-            wanted.entry(name.clone()).or_default().push(place);
-            waiting[place] = Some(correlation);
+            wanted.entry(name.clone()).or_default().push(index);
+            waiting[index] = Some(correlation);
             continue;
         }
         let origins: Vec<Origin> = correlation.rules.iter().filter_map(origin_of).collect();
@@ -246,7 +245,7 @@ fn resolve(
 }
 
 /// Reports why the remaining correlations cannot be linked: a rule that they need is missing or refused, or they refer
-/// to each other in a circle.
+/// to each other in a cycle.
 fn refuse(
     left: &[Option<Correlation>],
     mut wanted: BTreeMap<String, Vec<usize>>,
@@ -254,25 +253,25 @@ fn refuse(
     errors: &mut Vec<RuleError>,
 ) {
     let waits: BTreeSet<Arc<str>> = left.iter().flatten().flat_map(|waiting| keys_of(&waiting.header)).collect();
-    let mut absent: VecDeque<String> = wanted.keys().filter(|name| !waits.contains(name.as_str())).cloned().collect();
-    let mut told = BTreeSet::new();
-    while let Some(name) = absent.pop_front() {
+    // Start from the names that no remaining correlation has, and follow those that wait. The rest are in cycles.
+    let mut missing: VecDeque<String> = wanted.keys().filter(|name| !waits.contains(name.as_str())).cloned().collect();
+    let mut reported = BTreeSet::new();
+    while let Some(name) = missing.pop_front() {
         let is_refused = taken.contains_key(name.as_str());
-        for place in wanted.remove(&name).unwrap_or_default() {
-            let Some(correlation) = &left[place] else { continue };
+        for index in wanted.remove(&name).unwrap_or_default() {
+            let Some(correlation) = &left[index] else { continue };
             let name = name.clone();
             let reason = if is_refused { Reason::RefusedRule { name } } else { Reason::UnknownRule { name } };
             errors.push(error_at(&correlation.header, reason));
-            absent.extend(keys_of(&correlation.header).iter().map(ToString::to_string));
-            told.insert(place);
+            missing.extend(keys_of(&correlation.header).iter().map(ToString::to_string));
+            reported.insert(index);
         }
     }
-    let in_circles = left.iter().enumerate().filter(|(place, _)| !told.contains(place));
-    errors.extend(in_circles.filter_map(|(_, one)| Some(error_at(&one.as_ref()?.header, Reason::Circular))));
+    let in_cycles = left.iter().enumerate().filter(|(index, _)| !reported.contains(index));
+    errors.extend(in_cycles.filter_map(|(_, one)| Some(error_at(&one.as_ref()?.header, Reason::Circular))));
 }
 
-/// Returns the problems with a correlation's aliases: an alias is not used, lacks one of its rules, or names another
-/// rule.
+/// Returns the problems with a correlation's aliases: an alias is unused, lacks one of its rules, or names another.
 fn odd_aliases(set: &RuleSet, correlation: &Correlation, origins: &[Origin]) -> Vec<String> {
     let mut odd = Vec::new();
     let used: Vec<String> = correlation.group_by.iter().cloned().chain(correlation.kind.fields()).collect();
@@ -303,13 +302,15 @@ fn odd_aliases(set: &RuleSet, correlation: &Correlation, origins: &[Origin]) -> 
     odd
 }
 
+/// Links one correlation. Its rules stop raising alerts of their own, unless `generate` or their `alerts` is set.
 fn plan(set: &mut RuleSet, correlation: Correlation, origins: &[Origin]) -> Result<CorrelationPlan, RuleError> {
     let odd_aliases = odd_aliases(set, &correlation, origins);
     let Correlation { mut header, kind, rules, group_by, aliases, timespan_ms, generate } = correlation;
-    let slot_of = |place: usize| {
-        let first = origins.iter().position(|origin| *origin == origins[place]).unwrap_or(place);
+    // Temporal types (`is_about_rules`) tell rules apart, so the slot is the rule's first position in the list.
+    let slot_of = |index: usize| {
+        let first = origins.iter().position(|origin| *origin == origins[index]).unwrap_or(index);
         let first = u32::try_from(first).unwrap_or(u32::MAX);
-        match origins[place] {
+        match origins[index] {
             _ if kind.is_about_rules() => first,
             // An event that several rules match counts once. Windows of several correlations count separately.
             Origin::Rule(_) => 0,
@@ -319,28 +320,29 @@ fn plan(set: &mut RuleSet, correlation: Correlation, origins: &[Origin]) -> Resu
     let slots: Vec<u32> = (0..origins.len()).map(slot_of).collect();
     let shape = Shape::of(&kind, &slots).map_err(|reason| error_at(&header, reason))?;
     let values = kind.fields();
+    // A closed correlation is judged at its window's end, so it delays those that it feeds by its timespan.
     let delay = |origin: &Origin| match origin {
         Origin::Rule(_) => 0,
-        Origin::Correlation(place) => {
-            let other = &set.correlations[*place];
+        Origin::Correlation(index) => {
+            let other = &set.correlations[*index];
             other.delay_ms.saturating_add(if other.shape.is_closed() { other.timespan_ms } else { 0 })
         }
     };
     let delay_ms = origins.iter().map(delay).max().unwrap_or(0);
     for origin in origins {
         match origin {
-            Origin::Rule(place) => {
-                set.rule_alerts[*place] &= generate || set.rules[*place].header.always_alerts;
+            Origin::Rule(index) => {
+                set.rule_alerts[*index] &= generate || set.rules[*index].header.always_alerts;
             }
-            Origin::Correlation(place) => {
-                let other = Arc::make_mut(&mut set.correlations[*place]);
+            Origin::Correlation(index) => {
+                let other = Arc::make_mut(&mut set.correlations[*index]);
                 other.alerts &= generate || other.header.always_alerts;
                 other.feeds_others = true;
             }
         }
     }
     let mut feeds: Vec<Feed> = Vec::with_capacity(origins.len());
-    for (place, origin) in origins.iter().enumerate() {
+    for (index, origin) in origins.iter().enumerate() {
         if feeds.iter().any(|feed| feed.origin == *origin) {
             continue;
         }
@@ -351,19 +353,18 @@ fn plan(set: &mut RuleSet, correlation: Correlation, origins: &[Origin]) -> Resu
         let field = |name: &String| {
             let fields = aliases.get(name);
             let named = fields.and_then(|fields| {
-                fields.get(&rules[place]).or_else(|| own_keys.iter().find_map(|key| fields.get(key.as_ref())))
+                fields.get(&rules[index]).or_else(|| own_keys.iter().find_map(|key| fields.get(key.as_ref())))
             });
             let name = named.unwrap_or(name);
-            // Rules use the field names of their author, which the pipeline translates. A correlation's group key keeps
-            // its names.
+            // The pipeline translates the field names of a rule's author. A correlation's group key keeps its names.
             match origin {
-                Origin::Rule(rule) => set.rules[*rule].taxonomy.forth(name),
+                Origin::Rule(rule) => set.rules[*rule].taxonomy.event_names(name),
                 Origin::Correlation(_) => vec![name.clone()],
             }
         };
         feeds.push(Feed {
             origin: *origin,
-            slot: slots[place],
+            slot: slots[index],
             group_fields: group_by.iter().map(field).collect(),
             value_fields: values.iter().map(field).collect(),
         });
@@ -372,8 +373,8 @@ fn plan(set: &mut RuleSet, correlation: Correlation, origins: &[Origin]) -> Resu
     hash.part(header.reference.semantic_hash.as_bytes());
     for origin in origins {
         let part = match origin {
-            Origin::Rule(place) => set.rules[*place].header.reference.semantic_hash,
-            Origin::Correlation(place) => set.correlations[*place].header.reference.semantic_hash,
+            Origin::Rule(index) => set.rules[*index].header.reference.semantic_hash,
+            Origin::Correlation(index) => set.correlations[*index].header.reference.semantic_hash,
         };
         hash.part(part.as_bytes());
     }
@@ -413,21 +414,22 @@ impl RuleSet {
 /// those that it feeds.
 pub(crate) fn reaches(rules: &RuleSet) -> Vec<u64> {
     let mut reaches: Vec<u64> = Vec::with_capacity(rules.correlations.len());
-    for (place, plan) in rules.correlations.iter().enumerate() {
-        let below = below(rules, place).map(|other| reaches[other]).max().unwrap_or(0);
+    for (index, plan) in rules.correlations.iter().enumerate() {
+        let below = feeders(rules, index).map(|other| reaches[other]).max().unwrap_or(0);
         reaches.push(plan.timespan_ms.saturating_add(below));
     }
-    for place in (0..reaches.len()).rev() {
-        for other in below(rules, place) {
-            reaches[other] = reaches[other].max(reaches[place]);
+    // The first pass adds up timespans along each chain; this one passes the totals back to the feeders.
+    for index in (0..reaches.len()).rev() {
+        for other in feeders(rules, index) {
+            reaches[other] = reaches[other].max(reaches[index]);
         }
     }
     reaches
 }
 
 /// Returns the correlations that feed another one. They precede it in the list.
-pub(crate) fn below(rules: &RuleSet, place: usize) -> impl Iterator<Item = usize> {
-    rules.correlations[place].feeds.iter().filter_map(|feed| match feed.origin {
+pub(crate) fn feeders(rules: &RuleSet, index: usize) -> impl Iterator<Item = usize> {
+    rules.correlations[index].feeds.iter().filter_map(|feed| match feed.origin {
         Origin::Rule(_) => None,
         Origin::Correlation(other) => Some(other),
     })

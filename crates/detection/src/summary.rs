@@ -10,12 +10,10 @@ use std::collections::BTreeSet;
 /// A short form of an event, as listed in alerts and incidents.
 ///
 /// It is the only part of an event that is replicated with its alert. If the tenant's events must stay in their region,
-/// `text` is left out ([`EventSummary::tuple`]), so that no text of a raw event leaves it.
+/// `text` is left out ([`EventSummary::without_text`]), so that no text of a raw event leaves it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EventSummary {
-    /// The event's id.
     pub id: EventId,
-    /// The time of the event in milliseconds since 1970.
     pub time_ms: u64,
     /// Its OCSF class.
     pub class_uid: u32,
@@ -29,7 +27,7 @@ pub struct EventSummary {
 
 impl EventSummary {
     /// Returns the summary of an event whose text must not leave its region.
-    pub fn tuple(event: &Event, entity_cache: &mut EntityCache) -> Self {
+    pub fn without_text(event: &Event, entity_cache: &mut EntityCache) -> Self {
         Self {
             id: event.id,
             time_ms: event.time_ms,
@@ -40,42 +38,42 @@ impl EventSummary {
         }
     }
 
-    /// Returns the summary of an event.
+    /// Returns the summary of an event. Its text is the message, else the action in words, else the raw event.
     pub fn of(event: &Event, entity_cache: &mut EntityCache) -> Self {
-        let said = event.text("message").map(str::to_owned).or_else(|| action(event));
-        let mut text = said.unwrap_or_else(|| String::from_utf8_lossy(&event.raw).trim().to_owned());
+        let message = event.text("message").map(str::to_owned).or_else(|| action(event));
+        let mut text = message.unwrap_or_else(|| String::from_utf8_lossy(&event.raw).trim().to_owned());
         if text.len() > SUMMARY_TEXT_CHARACTERS_MAX {
             text = text.chars().take(SUMMARY_TEXT_CHARACTERS_MAX).collect();
         }
-        Self { text, ..Self::tuple(event, entity_cache) }
+        Self { text, ..Self::without_text(event, entity_cache) }
     }
 }
 
 /// Describes an audit event in words: `role.grant auditor, soc to sam by root from 192.0.2.7`.
 fn action(event: &Event) -> Option<String> {
-    let mut said = event.text("api.operation")?.to_owned();
-    let mut say = |word: &str, what: Option<&str>| {
-        said.extend(what.into_iter().flat_map(|what| [word, what]));
+    let mut line = event.text("api.operation")?.to_owned();
+    let mut append = |prefix: &str, text: Option<&str>| {
+        line.extend(text.into_iter().flat_map(|text| [prefix, text]));
     };
     let (user, actor) = (event.text("user.name"), event.text("actor.user.name"));
     let privileges = event.fields.get("privileges").and_then(Value::as_array).map(|all| {
         let names: Vec<&str> = all.iter().filter_map(Value::as_str).collect();
         names.join(", ")
     });
-    say(" ", privileges.as_deref());
+    append(" ", privileges.as_deref());
     match user {
         // The name of the account is more useful than the path of its record.
-        Some(user) => say(if privileges.is_some() { " to " } else { " " }, Some(user)),
-        None => say(" ", event.text("resources.name")),
+        Some(user) => append(if privileges.is_some() { " to " } else { " " }, Some(user)),
+        None => append(" ", event.text("resources.name")),
     }
-    say(" by ", actor.filter(|actor| Some(*actor) != user));
-    say(" from ", event.text("src_endpoint.ip"));
+    append(" by ", actor.filter(|actor| Some(*actor) != user));
+    append(" from ", event.text("src_endpoint.ip"));
     // The names of some actions already say that they failed.
     let has_failed = event.text("status") == Some("Failure");
-    say(
+    append(
         " ",
         Some("failed").filter(|word| has_failed && !event.text("api.operation").is_some_and(|of| of.contains(word))),
     );
-    say(": ", event.text("status_detail"));
-    Some(said)
+    append(": ", event.text("status_detail"));
+    Some(line)
 }

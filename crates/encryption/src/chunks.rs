@@ -1,4 +1,5 @@
-//! Encrypts and decrypts the chunks of a file that is written once.
+//! Encrypts and decrypts the chunks of a file that is written once. Each chunk's tag also covers its number and whether
+//! it is the last, so that reordering and truncation are detected.
 
 use crate::head::{HEAD_BYTES, Head};
 use keyring::chunk::TAG_SIZE_BYTES;
@@ -6,11 +7,11 @@ use keyring::seal::DoesNotOpen;
 use keyring::{ChunkKey, Secret};
 use std::io;
 
-/// The content of a chunk. Only the last one may be shorter.
+/// The plaintext size of a chunk. Only the last one may be shorter.
 pub(crate) const CHUNK_BYTES: usize = 64 << 10;
 pub(crate) const SEALED_BYTES: usize = CHUNK_BYTES + TAG_SIZE_BYTES;
 
-/// Returns the bytes of a file with this content.
+/// Returns the head followed by the encrypted chunks. Empty content has one empty chunk.
 pub(crate) fn seal(secret: &Secret, head: &Head, content: &[u8]) -> Vec<u8> {
     let key = ChunkKey::new(secret);
     let count = content.len().div_ceil(CHUNK_BYTES).max(1);
@@ -26,7 +27,7 @@ pub(crate) fn seal(secret: &Secret, head: &Head, content: &[u8]) -> Vec<u8> {
     sealed
 }
 
-/// Returns the content of a file from its bytes after the head.
+/// Decrypts the bytes that follow the head.
 pub(crate) fn unseal(secret: &Secret, sealed: &[u8]) -> io::Result<Vec<u8>> {
     let key = ChunkKey::new(secret);
     let count = sealed.len().div_ceil(SEALED_BYTES);

@@ -1,6 +1,6 @@
 //! Files that are written once and read in any order: chunks of 64 KiB, each sealed under the file's key.
 //!
-//! A changed, swapped or missing chunk does not open, so that every byte read is one that was written there.
+//! A changed, swapped or missing chunk fails to decrypt, so every byte read is one that was written at that offset.
 
 use crate::chunks::{CHUNK_BYTES, SEALED_BYTES, damaged};
 use crate::files::Files;
@@ -31,7 +31,7 @@ impl Content {
         Self::with(path, secret.as_ref())
     }
 
-    /// Opens a file whose key is known, or that is not encrypted.
+    /// Opens a file with its own key, or with `None` if it is not encrypted.
     ///
     /// # Errors
     /// The file cannot be read.
@@ -41,7 +41,7 @@ impl Content {
         Ok(Self { file: Arc::new(file), key: secret.map(|secret| Arc::new(ChunkKey::new(secret))), stored_bytes })
     }
 
-    /// Returns the size of the content in bytes.
+    /// Returns the size of the plaintext.
     pub fn size_bytes(&self) -> u64 {
         if self.key.is_none() {
             return self.stored_bytes;
@@ -50,7 +50,7 @@ impl Content {
         sealed.saturating_sub(sealed.div_ceil(SEALED_BYTES as u64) * TAG_SIZE_BYTES as u64)
     }
 
-    /// Reads all bytes from a position on.
+    /// Fills `bytes` with the content from offset `at` on.
     ///
     /// # Errors
     /// The file has fewer bytes, is damaged, or cannot be read.
@@ -59,12 +59,11 @@ impl Content {
         reader.read_exact(bytes)
     }
 
-    /// Returns a reader that begins at a position.
     pub fn reader(&self, at: u64) -> Reader {
         Reader { content: self.clone(), at, chunk: Vec::new(), number: None }
     }
 
-    /// Reads a chunk into `chunk`, which then has its content.
+    /// Reads the chunk with this number, and decrypts it in `chunk`.
     fn chunk(&self, key: &ChunkKey, number: u64, chunk: &mut Vec<u8>) -> io::Result<()> {
         let start = HEAD_BYTES as u64 + number * SEALED_BYTES as u64;
         let end = self.stored_bytes.min(start + SEALED_BYTES as u64);
@@ -86,11 +85,11 @@ pub fn secret_of(path: &Path, files: &Files) -> io::Result<Option<Secret>> {
     files.open(Layout::Chunks, &head)
 }
 
-/// Reads on from a position.
+/// Reads a file sequentially from an offset.
 pub struct Reader {
     content: Content,
     at: u64,
-    /// The content of the chunk that was opened last.
+    /// The plaintext of the last chunk read. It is valid only while `number` is set.
     chunk: Vec<u8>,
     number: Option<u64>,
 }

@@ -6,45 +6,41 @@ use crate::records::Records;
 use keyring::Secret;
 use std::io;
 
-/// The way to a node's files. Without a store key they are written as they are.
+/// Encrypts and decrypts a node's files. Without a store key they are written as plaintext.
 #[derive(Clone, Debug, Default)]
 pub struct Files(Option<StoreKey>);
 
 impl Files {
-    /// Encrypts everything under a store key.
     pub fn encrypted(key: StoreKey) -> Self {
         Self(Some(key))
     }
 
-    /// Writes everything as it is.
     pub fn plain() -> Self {
         Self(None)
     }
 
-    /// Returns the store key, if there is one.
     pub fn key(&self) -> Option<&StoreKey> {
         self.0.as_ref()
     }
 
-    /// Keeps rotations waiting; see [`StoreKey::hold`].
+    /// Blocks key rotation; see [`StoreKey::hold`].
     pub fn hold(&self) -> Option<Hold<'_>> {
         self.0.as_ref().map(StoreKey::hold)
     }
 
-    /// Draws the key of a new file. Returns `None` if files are written as they are.
+    /// Generates the key and the head of a new file. Returns `None` without a store key.
     pub fn begin(&self, layout: Layout) -> Option<(Secret, Head)> {
         self.0.as_ref().map(|key| key.begin(layout))
     }
 
-    /// Returns the key of a file that begins with these bytes, or `None` if it is not encrypted. [`HEAD_BYTES`] are
-    /// enough.
+    /// Returns a file's key from its first bytes ([`HEAD_BYTES`] are enough), or `None` if it is not encrypted.
     ///
     /// # Errors
     /// The file is encrypted, and does not open with this node's key.
-    pub fn open(&self, layout: Layout, begins: &[u8]) -> io::Result<Option<Secret>> {
+    pub fn open(&self, layout: Layout, prefix: &[u8]) -> io::Result<Option<Secret>> {
         match &self.0 {
-            Some(key) => key.open(layout, begins),
-            None if is_marked(begins) => {
+            Some(key) => key.open(layout, prefix),
+            None if is_marked(prefix) => {
                 let refused = "it is encrypted, and no root key was given";
                 Err(io::Error::new(io::ErrorKind::PermissionDenied, refused))
             }
@@ -52,7 +48,7 @@ impl Files {
         }
     }
 
-    /// Returns the bytes to write for a whole file with this content.
+    /// Encrypts the content of a whole file.
     pub fn seal(&self, content: Vec<u8>) -> Vec<u8> {
         match self.begin(Layout::Chunks) {
             Some((secret, head)) => seal(&secret, &head, &content),
@@ -60,7 +56,7 @@ impl Files {
         }
     }
 
-    /// Returns the content of a file from all its bytes.
+    /// Decrypts a whole file. A plaintext file is returned unchanged.
     ///
     /// # Errors
     /// The file is encrypted, and is damaged or does not open with this node's key.
@@ -71,8 +67,8 @@ impl Files {
         }
     }
 
-    /// Returns the key for the records of a file that is appended to, or `None` if they are written as they are. The
-    /// name must be the file's own for ever.
+    /// Returns the key for the records of an append-only file, or `None` without a store key. The key is derived from
+    /// `name`, which must never change or be used for another file.
     pub fn records(&self, name: &str) -> Option<Records> {
         self.0.as_ref().map(|key| key.records(name))
     }

@@ -10,20 +10,18 @@ use parking_lot::{RwLock, RwLockReadGuard};
 use std::io;
 use std::sync::Arc;
 
-/// The first bytes of an encrypted file. No text begins with the first one, and no record of RocksDB's log is as long as
-/// the fifth and sixth would say, so that a damaged marker is not taken for an unfinished record.
+/// The first bytes of an encrypted file. No UTF-8 text begins with 0xF5. Read as a record of RocksDB's log, bytes five
+/// and six are an impossible length, so that a damaged marker is not mistaken for an unfinished record.
 pub const MARKER: [u8; 8] = *b"\xF5HFK\xFF\xFF\xFF\n";
-/// The size of a head.
 pub const HEAD_BYTES: usize = MARKER.len() + 1 + SECRET_SIZE_BYTES + OVERHEAD_BYTES;
 
-/// The head of an encrypted file.
 pub type Head = [u8; HEAD_BYTES];
 
 /// The layout of an encrypted file after its head. A changed layout gets a new number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Layout {
-    /// The files of RocksDB: a page with the head, and then a stream that can be written on ([`keyring::StreamKey`]).
+    /// The files of RocksDB: a page with the head, then content under a stream cipher ([`keyring::StreamKey`]).
     Stream = 1,
     /// Files that are written once: sealed chunks ([`crate::content`]).
     Chunks = 2,
@@ -31,90 +29,91 @@ pub enum Layout {
     TenantKey = 3,
 }
 
-/// The key that wraps the keys of a node's files. Clones follow its rotations.
+/// The key that wraps the keys of a node's files: a permanent part, and versions that rotate. Clones see rotations.
 #[derive(Clone)]
 pub struct StoreKey {
     pub(crate) shared: Arc<Shared>,
-    /// The key of the tenant whose files these are.
-    pub(crate) tenant: Option<Arc<Wrapping>>,
+    /// The tenant's key, in a handle from `Files::of_tenant`.
+    pub(crate) tenant: Option<Arc<WrappingKey>>,
 }
 
 pub(crate) struct Shared {
-    /// The part that is never replaced, for names, buffers and positions.
+    /// The permanent secret, from which `permanent`, `names` and the keys of append-only files are derived.
     secret: Secret,
-    lasting: Wrapping,
+    permanent: WrappingKey,
     names: SealKey,
     /// The versions for databases and keys of tenants, the newest last. There are several during a rotation.
-    pub(crate) versions: RwLock<Vec<Wrapping>>,
-    /// Taken for writing by a rotation, while it changes a head or looks for the last old one.
-    pub(crate) heads: RwLock<()>,
+    pub(crate) versions: RwLock<Vec<WrappingKey>>,
+    /// Held for reading by [`StoreKey::hold`], and for writing while a rotation rewrites heads.
+    pub(crate) rotation_lock: RwLock<()>,
     pub(crate) entropy: Arc<dyn Entropy>,
 }
 
-/// A key that wraps others.
-pub(crate) struct Wrapping {
+pub(crate) struct WrappingKey {
     pub(crate) id: String,
     key: SealKey,
 }
 
-/// Keeps rotations waiting until it is dropped.
+/// Blocks key rotation until it is dropped.
 pub type Hold<'a> = RwLockReadGuard<'a, ()>;
 
-impl Wrapping {
+impl WrappingKey {
     pub(crate) fn new(secret: &Secret) -> Self {
         Self { id: id_of(secret), key: SealKey::new(&secret.derive("files")) }
     }
 
-    pub(crate) fn open(&self, layout: Layout, begins: &[u8]) -> Option<Secret> {
-        self.key.unwrap(begins.get(..HEAD_BYTES)?.strip_prefix(&name(layout))?, &name(layout)).ok()
+    pub(crate) fn open(&self, layout: Layout, prefix: &[u8]) -> Option<Secret> {
+        self.key.unwrap(prefix.get(..HEAD_BYTES)?.strip_prefix(&label(layout))?, &label(layout)).ok()
     }
 }
 
 impl StoreKey {
-    /// Creates the key from its lasting secret and its versions, the newest last.
+    /// Creates the key from its permanent secret and its versions, the newest last.
     pub fn new(secret: Secret, versions: &[Secret], entropy: Arc<dyn Entropy>) -> Self {
         let shared = Shared {
-            lasting: Wrapping::new(&secret),
+            permanent: WrappingKey::new(&secret),
             names: SealKey::new(&secret.derive("names")),
-            versions: RwLock::new(versions.iter().map(Wrapping::new).collect()),
-            heads: RwLock::new(()),
+            versions: RwLock::new(versions.iter().map(WrappingKey::new).collect()),
+            rotation_lock: RwLock::new(()),
             secret,
             entropy,
         };
         Self { shared: Arc::new(shared), tenant: None }
     }
 
-    /// Returns a name for the key, which says nothing about it, and stays the same in all versions.
+    /// Returns the key's fingerprint, which rotations do not change.
     pub fn id(&self) -> String {
-        self.shared.lasting.id.clone()
+        self.shared.permanent.id.clone()
     }
 
-    /// Returns the names of the versions, the newest last.
+    /// Returns the fingerprints of the versions, the newest last.
     pub fn versions(&self) -> Vec<String> {
         self.shared.versions.read().iter().map(|version| version.id.clone()).collect()
     }
 
-    /// Keeps rotations waiting. Needed from drawing a head until it is written, from reading one until it is opened, and
-    /// for renaming or linking a file: a rotation that misses a file destroys its key.
+    /// Blocks key rotation. Hold it from creating a head until it is written, from reading one until it is unwrapped,
+    /// and while renaming or linking a file: a rotation that misses a file destroys its key.
     pub fn hold(&self) -> Hold<'_> {
-        self.shared.heads.read_recursive()
+        self.shared.rotation_lock.read_recursive()
     }
 
-    /// Draws the key of a new file, and returns it with the head to write.
+    /// Generates the key of a new file, and returns it with the head to write.
     pub fn begin(&self, layout: Layout) -> (Secret, Head) {
         let secret = Secret::generate(&*self.shared.entropy);
         let head = self.head(layout, &secret);
         (secret, head)
     }
 
+    /// Wraps a file's key: for `Chunks` under the tenant's key, otherwise under the newest version. If that key does
+    /// not exist, the permanent one is used.
     pub(crate) fn head(&self, layout: Layout, secret: &Secret) -> Head {
         let versions = self.shared.versions.read();
         let wrapping = if layout == Layout::Chunks { self.tenant.as_deref() } else { versions.last() };
-        let key = &wrapping.unwrap_or(&self.shared.lasting).key;
+        let key = &wrapping.unwrap_or(&self.shared.permanent).key;
         let mut head = [0; HEAD_BYTES];
-        let (named, wrapped) = head.split_at_mut(MARKER.len() + 1);
-        named.copy_from_slice(&name(layout));
-        wrapped.copy_from_slice(&key.wrap(&*self.shared.entropy, secret, &name(layout)));
+        let (label_bytes, wrapped) = head.split_at_mut(MARKER.len() + 1);
+        label_bytes.copy_from_slice(&label(layout));
+        wrapped.copy_from_slice(&key.wrap(&*self.shared.entropy, secret, &label(layout)));
         head
     }
 
@@ -122,15 +121,15 @@ impl StoreKey {
     ///
     /// # Errors
     /// The head is damaged, or belongs to another key or to another layout.
-    pub fn open(&self, layout: Layout, begins: &[u8]) -> io::Result<Option<Secret>> {
-        if !is_marked(begins) {
+    pub fn open(&self, layout: Layout, prefix: &[u8]) -> io::Result<Option<Secret>> {
+        if !is_marked(prefix) {
             return Ok(None);
         }
         let versions = self.shared.versions.read();
-        let mut keys = self.tenant.as_deref().into_iter().chain(versions.iter()).chain([&self.shared.lasting]);
+        let mut keys = self.tenant.as_deref().into_iter().chain(versions.iter()).chain([&self.shared.permanent]);
         let refused = "it is encrypted under another store key or a destroyed key, or its first bytes are damaged";
         let refused = || io::Error::new(io::ErrorKind::InvalidData, refused);
-        keys.find_map(|key| key.open(layout, begins)).map(Some).ok_or_else(refused)
+        keys.find_map(|key| key.open(layout, prefix)).map(Some).ok_or_else(refused)
     }
 
     /// Returns the key for names on the disk.
@@ -152,19 +151,20 @@ impl std::fmt::Debug for StoreKey {
 }
 
 /// Returns whether a file that begins with these bytes is encrypted.
-pub fn is_marked(begins: &[u8]) -> bool {
-    begins.starts_with(&MARKER)
+pub fn is_marked(prefix: &[u8]) -> bool {
+    prefix.starts_with(&MARKER)
 }
 
-/// Returns a name for a key, which says nothing about it.
+/// Returns a key's fingerprint, which reveals nothing about the key.
 pub(crate) fn id_of(secret: &Secret) -> String {
     hex::encode(&secret.derive("id").as_bytes()[..8])
 }
 
-fn name(layout: Layout) -> [u8; MARKER.len() + 1] {
-    let mut name = [layout as u8; MARKER.len() + 1];
-    name[..MARKER.len()].copy_from_slice(&MARKER);
-    name
+/// Returns the marker and the layout byte. They begin the head, and are the associated data of the wrapped key.
+fn label(layout: Layout) -> [u8; MARKER.len() + 1] {
+    let mut label = [layout as u8; MARKER.len() + 1];
+    label[..MARKER.len()].copy_from_slice(&MARKER);
+    label
 }
 
 #[cfg(test)]

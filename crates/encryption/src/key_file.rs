@@ -1,7 +1,7 @@
 //! The file beside a node's data that has its store key, wrapped by the root key.
 //!
-//! It may hold the key wrapped by two root keys, so that a root key can be replaced step by step, and the node starts
-//! after a crash between any two of them.
+//! While the root key is being replaced, the file holds the store key twice: [`KeyFile::add`] wraps it under the new
+//! root key too, and [`KeyFile::keep_only`] drops the old copy. So the node starts after a crash at any step.
 
 use crate::head::StoreKey;
 use crate::root::RootKey;
@@ -22,16 +22,15 @@ const VERSION: u32 = 2;
 /// Binds a wrapped key to its use.
 const PURPOSE: &[u8] = b"holdfast store key";
 
-/// The reason why the store key cannot be had. Each message says what to do.
+/// An error of reading or changing the key file. Each message says what to do.
 #[derive(Debug, thiserror::Error)]
 pub enum KeyError {
-    /// The root key is another one.
+    /// The store key is not wrapped under the given root key.
     #[error(
         "{path}: the data opens with the root key {wanted}, and the one given is {given}: put the right one back; \
          `holdfast keys status` shows the name of a key"
     )]
     OtherRoot {
-        /// The key file.
         path: String,
         /// The names of the root keys that open it.
         wanted: String,
@@ -44,23 +43,13 @@ pub enum KeyError {
          rotation; without one, move the data folder away and start this node with --rejoin, so that it gets \
          everything from the others"
     )]
-    Damaged {
-        /// The key file.
-        path: String,
-        /// The defect.
-        reason: String,
-    },
-    /// Two root keys open the file, and a node knows one of them.
+    Damaged { path: String, reason: String },
+    /// The store key cannot be rotated while it is wrapped under two root keys, because a node knows only one.
     #[error("the root key is being replaced: complete that with `holdfast keys rotate --config`")]
     TwoRoots,
     /// An I/O error.
     #[error("{path}: {error}")]
-    Io {
-        /// The key file.
-        path: String,
-        /// The error of the system.
-        error: io::Error,
-    },
+    Io { path: String, error: io::Error },
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -75,8 +64,9 @@ struct Stored {
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Wrapped {
-    /// The name of the root key.
+    /// The fingerprint of the root key.
     root: String,
+    /// The wrapped permanent secret of the store key, in base64.
     store_key: String,
     /// The versions of the store key, the newest last.
     #[serde(default)]
@@ -110,8 +100,8 @@ impl KeyFile {
         Ok(Some(Self { path, stored: Stored { version: VERSION, ..stored } }))
     }
 
-    /// Draws the store key of a new data folder and writes its key file, durably. Call it only if nothing in the folder
-    /// is encrypted yet.
+    /// Generates the store key of a new data folder and writes its key file, durably. Call it only if nothing in the
+    /// folder is encrypted yet.
     ///
     /// # Errors
     /// The file cannot be written.
@@ -127,7 +117,7 @@ impl KeyFile {
     /// Unwraps the store key.
     ///
     /// # Errors
-    /// The root key is another one, or the file is damaged.
+    /// The root key is the wrong one, or the file is damaged.
     pub fn open(&self, root: &RootKey, entropy: &Arc<dyn Entropy>) -> Result<StoreKey, KeyError> {
         let (secret, versions) = self.unwrap(root)?;
         Ok(StoreKey::new(secret, &versions, Arc::clone(entropy)))
@@ -165,7 +155,7 @@ impl KeyFile {
         self.write()
     }
 
-    /// Lets a second root key open the store key too. The first one still does.
+    /// Wraps the store key under `new` as well as under `root`.
     ///
     /// # Errors
     /// `root` does not open the store key, or the file cannot be written.
@@ -176,7 +166,7 @@ impl KeyFile {
         self.write()
     }
 
-    /// Lets only this root key open the store key.
+    /// Removes the copies of the store key that are wrapped under other root keys.
     ///
     /// # Errors
     /// It does not open the store key, or the file cannot be written.
@@ -222,6 +212,7 @@ pub fn lock(data: &Path) -> Result<File, KeyError> {
 /// Overwrites a replaced file, so that its keys do not stay in free blocks.
 fn wipe(mut old: File) -> io::Result<()> {
     let found = old.metadata()?;
+    // A file that still has a name, such as a hard link, is somebody's copy and stays intact.
     if found.nlink() == 0 {
         io::copy(&mut io::repeat(0).take(found.len()), &mut old)?;
     }
@@ -243,20 +234,20 @@ fn failed(path: &Path) -> impl Fn(io::Error) -> KeyError + '_ {
 /// # Errors
 /// An I/O error.
 pub fn replace_secret(path: &Path, content: impl AsRef<[u8]>) -> io::Result<()> {
-    let mut fresh = path.as_os_str().to_owned();
-    fresh.push(".tmp");
-    let fresh = Path::new(&fresh);
-    let mut file = OpenOptions::new().create(true).write(true).truncate(true).mode(0o600).open(fresh)?;
+    let mut temporary = path.as_os_str().to_owned();
+    temporary.push(".tmp");
+    let temporary = Path::new(&temporary);
+    let mut file = OpenOptions::new().create(true).write(true).truncate(true).mode(0o600).open(temporary)?;
     if let Ok(old) = fs::metadata(path) {
         file.set_permissions(old.permissions())?;
         let (owner, group) = (old.uid(), old.gid());
         if file.metadata().is_ok_and(|new| (new.uid(), new.gid()) != (owner, group)) {
-            chown(fresh, Some(owner), Some(group))?;
+            chown(temporary, Some(owner), Some(group))?;
         }
     }
     file.write_all(content.as_ref())?;
     file.sync_all()?;
-    fs::rename(fresh, path)?;
+    fs::rename(temporary, path)?;
     let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
     File::open(folder)?.sync_all()
 }

@@ -1,11 +1,11 @@
 //! Encryption at rest: the keys of a node's disk, and the formats of encrypted files.
 //!
 //! The operator's [`RootKey`] wraps the node's [`StoreKey`], which [`key_file`] keeps beside the data. The store key
-//! wraps the keys of tenants, and each file has its own key in its [`head`], wrapped by its tenant's key or by the store
-//! key. So replacing a key writes no data again ([`rotation`]).
+//! wraps the keys of tenants, and each file has its own key in its [`head`], wrapped by its tenant's key or by the
+//! store key. So replacing a key rewrites no data ([`rotation`]).
 //!
-//! [`Files`] is the one way to these formats. Without a store key it writes everything as it is, and it reads what was
-//! written that way with a key too. This crate never creates a store key where there may have been one.
+//! Start at [`Files`], the entry point to all formats. Without a store key it writes plaintext; with one it still reads
+//! plaintext files. This crate never creates a store key where there may have been one.
 
 mod chunks;
 pub mod content;

@@ -1,22 +1,22 @@
-//! Names of files and folders that would say something about the data.
+//! Encrypts names of files and folders that would reveal something about the data.
 
 use crate::files::Files;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
-/// The first character of an encrypted name. No name that is written as it is begins with it.
+/// The first character of an encrypted name. No plaintext name begins with it.
 const MARK: char = '~';
 const PURPOSE: &[u8] = b"name";
 
 impl Files {
-    /// Returns the name to use on the disk. It is the same each time.
+    /// Returns the name to use on disk. The encryption is deterministic, so a file can be found by its plaintext name.
     pub fn hide(&self, name: &str) -> String {
         let Some(key) = self.key() else { return name.to_owned() };
         let sealed = key.names().seal_derived(name.as_bytes(), PURPOSE);
         format!("{MARK}{}", URL_SAFE_NO_PAD.encode(sealed))
     }
 
-    /// Returns the name behind one on the disk, or `None` if it is encrypted and does not open with this node's key.
+    /// Reverses [`Files::hide`]. Returns `None` if the name is encrypted and does not decrypt with this node's key.
     pub fn reveal(&self, name: &str) -> Option<String> {
         let Some(hidden) = name.strip_prefix(MARK) else { return Some(name.to_owned()) };
         let sealed = URL_SAFE_NO_PAD.decode(hidden).ok()?;

@@ -25,17 +25,17 @@ impl Records {
         Self { key, entropy }
     }
 
-    /// Seals the record at a place in the file.
-    pub fn seal(&self, place: u64, record: &[u8]) -> Vec<u8> {
-        self.key.seal(&*self.entropy, record, &place.to_be_bytes())
+    /// Encrypts a record. Its position in the file is authenticated with it.
+    pub fn seal(&self, position: u64, record: &[u8]) -> Vec<u8> {
+        self.key.seal(&*self.entropy, record, &position.to_be_bytes())
     }
 
-    /// Opens the record at a place in the file.
+    /// Decrypts the record that was read at this position.
     ///
     /// # Errors
-    /// It is damaged, from another place, or sealed under another key.
-    pub fn open(&self, place: u64, sealed: &[u8]) -> Result<Vec<u8>, DoesNotOpen> {
-        self.key.open(sealed, &place.to_be_bytes())
+    /// It is damaged, from another position, or sealed under another key.
+    pub fn open(&self, position: u64, sealed: &[u8]) -> Result<Vec<u8>, DoesNotOpen> {
+        self.key.open(sealed, &position.to_be_bytes())
     }
 }
 

@@ -11,11 +11,11 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 /// The time that a command has to print the key.
-const PRINTED_WITHIN: Duration = Duration::from_secs(30);
-/// The size of a key's text. More is not read.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum number of bytes read from the file or the command.
 const TEXT_BYTES_MAX: u64 = 4096;
 /// The permission of users who neither own a file nor are in its group.
-const OTHERS: u32 = 0o007;
+const OTHERS_MODE_BITS: u32 = 0o007;
 
 /// The key that wraps the store keys of nodes.
 pub struct RootKey {
@@ -24,12 +24,11 @@ pub struct RootKey {
 }
 
 impl RootKey {
-    /// Creates the key from its secret.
     pub fn new(secret: Secret) -> Self {
         Self { wraps: SealKey::new(&secret.derive("store keys")), secret }
     }
 
-    /// Returns a name for the key, which says nothing about it.
+    /// Returns the key's fingerprint, which reveals nothing about the key.
     pub fn id(&self) -> String {
         id_of(&self.secret)
     }
@@ -46,7 +45,7 @@ impl std::fmt::Debug for RootKey {
     }
 }
 
-/// The place of a root key.
+/// The source from which a root key is read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RootSource {
     File(PathBuf),
@@ -62,18 +61,10 @@ pub enum NoRootKey {
         "{path}: the root key cannot be read: {error}; put it back from its copy, for this node's data opens with no \
          other"
     )]
-    Unreadable {
-        /// The file.
-        path: String,
-        /// The error of the system.
-        error: io::Error,
-    },
+    Unreadable { path: String, error: io::Error },
     /// Other users may read the file.
     #[error("{path}: every user of this machine may read the root key: run `chmod o= {path}`, and rotate the key")]
-    Exposed {
-        /// The file.
-        path: String,
-    },
+    Exposed { path: String },
     /// The text is no key.
     #[error("{place}: no root key: it must be 32 random bytes as base64, as `openssl rand -base64 32` prints them")]
     NotAKey {
@@ -95,7 +86,7 @@ impl RootSource {
             Self::File(path) => read_file(path)?,
             Self::Command(command) => {
                 let failed = |reason| NoRootKey::Command { command: self.to_string(), reason };
-                print(command).map_err(failed)?
+                run_command(command).map_err(failed)?
             }
         };
         let secret = Secret::from_base64(&text).map_err(|_| NoRootKey::NotAKey { place: self.to_string() })?;
@@ -116,10 +107,11 @@ impl std::fmt::Display for RootSource {
 fn read_file(path: &Path) -> Result<String, NoRootKey> {
     let unreadable = |error| NoRootKey::Unreadable { path: path.display().to_string(), error };
     let file = File::open(path).map_err(unreadable)?;
-    if file.metadata().map_err(unreadable)?.permissions().mode() & OTHERS != 0 {
+    if file.metadata().map_err(unreadable)?.permissions().mode() & OTHERS_MODE_BITS != 0 {
         return Err(NoRootKey::Exposed { path: path.display().to_string() });
     }
     let mut text = String::new();
+    // `InvalidData` means that the file is not UTF-8: the text stays empty, and the caller reports `NotAKey`.
     match file.take(TEXT_BYTES_MAX).read_to_string(&mut text) {
         Err(error) if error.kind() != io::ErrorKind::InvalidData => Err(unreadable(error)),
         _ => Ok(text),
@@ -128,21 +120,21 @@ fn read_file(path: &Path) -> Result<String, NoRootKey> {
 
 /// Runs a command and returns its output.
 #[expect(clippy::disallowed_methods, reason = "a second thread reads, so that a command that hangs is ended")]
-fn print(command: &[String]) -> Result<String, String> {
+fn run_command(command: &[String]) -> Result<String, String> {
     let (program, arguments) = command.split_first().ok_or("it is empty")?;
     let mut child = Command::new(program);
     let child = child.args(arguments).stdin(Stdio::null()).stdout(Stdio::piped()).spawn();
     let mut child = child.map_err(|error| error.to_string())?;
     let output = child.stdout.take().expect("the output was asked for");
-    let (tell, told) = mpsc::channel();
+    let (sender, receiver) = mpsc::channel();
     std::thread::spawn(move || {
         let mut text = String::new();
         let read = output.take(TEXT_BYTES_MAX).read_to_string(&mut text);
-        let _ = tell.send(read.map(|_| text));
+        let _ = sender.send(read.map(|_| text));
     });
-    let Ok(read) = told.recv_timeout(PRINTED_WITHIN) else {
+    let Ok(read) = receiver.recv_timeout(COMMAND_TIMEOUT) else {
         let _ = child.kill().and_then(|()| child.wait());
-        return Err(format!("it printed nothing within {} seconds", PRINTED_WITHIN.as_secs()));
+        return Err(format!("it printed nothing within {} seconds", COMMAND_TIMEOUT.as_secs()));
     };
     let status = child.wait().map_err(|error| error.to_string())?;
     if !status.success() {

@@ -1,9 +1,10 @@
 //! Replaces the version of a store key while its files are in use, and destroys the old one.
 //!
-//! Each file keeps its own key, which is wrapped anew. Deleted files are not, so whatever a disk still has of them cannot
-//! be opened afterwards. The old version must never go before every file that exists is durable under the new one.
+//! Each file keeps its own key; only its head, the first bytes with that key wrapped, is rewritten under the new
+//! version. Heads of deleted files are not, so their remains on the disk become undecryptable. The old version is
+//! destroyed only after all new heads are durable.
 
-use crate::head::{HEAD_BYTES, Head, Layout, StoreKey, Wrapping};
+use crate::head::{HEAD_BYTES, Head, Layout, StoreKey, WrappingKey};
 use crate::key_file::KeyFile;
 use crate::root::RootKey;
 use keyring::Secret;
@@ -15,9 +16,9 @@ use std::path::{Path, PathBuf};
 /// A completed rotation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rotated {
-    /// The name of the new version.
+    /// The fingerprint of the new version.
     pub key: String,
-    /// The names of the destroyed versions.
+    /// The fingerprints of the destroyed versions.
     pub destroyed: Vec<String>,
 }
 
@@ -25,36 +26,38 @@ impl StoreKey {
     /// Rotates the key. `folders` must have all databases and all keys of tenants below them.
     ///
     /// # Errors
-    /// A file cannot be read or written. Everything opens as before then, also after a crash.
+    /// A file cannot be read or written. All files remain readable after an error or a crash.
     pub fn rotate(&self, file: &mut KeyFile, root: &RootKey, folders: &[PathBuf]) -> io::Result<Rotated> {
         let entropy = &*self.shared.entropy;
         let (destroyed, new) = (self.versions(), Secret::generate(entropy));
         file.add_version(root, &new, entropy).map_err(io::Error::other)?;
-        self.shared.versions.write().push(Wrapping::new(&new));
-        // The first pass lets others go on between two files. The second one finds those that have moved meanwhile.
-        for path in below(folders)? {
-            let _alone = self.shared.heads.write();
-            present(&path, self.rewrap(&path))?;
+        self.shared.versions.write().push(WrappingKey::new(&new));
+        // The first pass locks per file, so that writers continue. The second finds files that were moved meanwhile.
+        for path in walk(folders)? {
+            let _exclusive = self.shared.rotation_lock.write();
+            ignore_missing(&path, self.rewrap(&path))?;
         }
-        let alone = self.shared.heads.write();
-        for path in below(folders)? {
-            present(&path, self.rewrap(&path))?;
+        let exclusive = self.shared.rotation_lock.write();
+        for path in walk(folders)? {
+            ignore_missing(&path, self.rewrap(&path))?;
         }
-        drop(alone);
+        drop(exclusive);
         sync(folders)?;
         file.keep_newest_version().map_err(io::Error::other)?;
-        let new = Wrapping::new(&new);
+        let new = WrappingKey::new(&new);
         let key = new.id.clone();
         *self.shared.versions.write() = vec![new];
         Ok(Rotated { key, destroyed })
     }
 
+    /// Rewrites the head of a database file or of a tenant's key. Versions wrap no other files, so those are skipped.
     fn rewrap(&self, path: &Path) -> io::Result<()> {
         let mut head = [0; HEAD_BYTES];
         if path.is_dir() || File::open(path)?.read_at(&mut head, 0)? < HEAD_BYTES {
             return Ok(());
         }
-        let Some(new) = [Layout::Stream, Layout::TenantKey].into_iter().find_map(|layout| self.renewed(layout, &head))
+        let Some(new) =
+            [Layout::Stream, Layout::TenantKey].into_iter().find_map(|layout| self.rewrapped(layout, &head))
         else {
             return Ok(());
         };
@@ -62,8 +65,8 @@ impl StoreKey {
         File::options().write(true).open(path)?.write_all_at(&new, 0)
     }
 
-    /// Returns a head under the newest version, unless it is there already or does not open.
-    fn renewed(&self, layout: Layout, head: &Head) -> Option<Head> {
+    /// Returns the head under the newest version, or `None` if it already is, or does not unwrap as this layout.
+    fn rewrapped(&self, layout: Layout, head: &Head) -> Option<Head> {
         if self.shared.versions.read().last()?.open(layout, head).is_some() {
             return None;
         }
@@ -75,27 +78,27 @@ impl StoreKey {
 fn sync(folders: &[PathBuf]) -> io::Result<()> {
     for folder in folders {
         // Syncing file by file would miss one that is renamed meanwhile.
-        present(folder, File::open(folder).and_then(|folder| Ok(rustix::fs::syncfs(folder)?)))?;
+        ignore_missing(folder, File::open(folder).and_then(|folder| Ok(rustix::fs::syncfs(folder)?)))?;
     }
     Ok(())
 }
 
 /// Returns these folders and everything below them.
-fn below(folders: &[PathBuf]) -> io::Result<Vec<PathBuf>> {
+fn walk(folders: &[PathBuf]) -> io::Result<Vec<PathBuf>> {
     let (mut found, mut next) = (folders.to_vec(), 0);
     while let Some(path) = found.get(next) {
         next += 1;
         if path.is_dir() {
             let entries: io::Result<Vec<_>> =
                 fs::read_dir(path).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
-            found.extend(present(path, entries)?);
+            found.extend(ignore_missing(path, entries)?);
         }
     }
     Ok(found)
 }
 
 /// Ignores that a file was removed meanwhile, and names the file in other errors.
-fn present<T: Default>(path: &Path, result: io::Result<T>) -> io::Result<T> {
+fn ignore_missing<T: Default>(path: &Path, result: io::Result<T>) -> io::Result<T> {
     result.or_else(|error| match error.kind() {
         io::ErrorKind::NotFound => Ok(T::default()),
         kind => Err(io::Error::new(kind, format!("{}: {error}", path.display()))),
@@ -160,11 +163,11 @@ mod tests {
         let files = Files::encrypted(node.start());
         let of = |tenant: &str| files.of_tenant(&node.path(tenant));
         let [acme, other] = ["acme", "other"].map(|tenant| {
-            files.draw_tenant_key(&node.path(tenant)).unwrap();
+            files.generate_tenant_key(&node.path(tenant)).unwrap();
             of(tenant).unwrap().seal(tenant.into())
         });
         assert!(files.unseal(acme.clone()).is_err() && of("other").unwrap().unseal(acme.clone()).is_err());
-        files.draw_tenant_key(&node.path("acme")).unwrap();
+        files.generate_tenant_key(&node.path("acme")).unwrap();
         assert_eq!(of("acme").unwrap().unseal(acme).unwrap(), b"acme");
         let undeleted = fs::read(node.path("acme")).unwrap();
         fs::remove_file(node.path("acme")).unwrap();

@@ -6,7 +6,7 @@ use model::entropy::Entropy;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Different bytes each time, and the same in each run.
+/// Deterministic entropy: different bytes in each call, and the same sequence in each run.
 #[derive(Default)]
 pub struct Counting(AtomicU64);
 
@@ -22,7 +22,7 @@ pub fn store_key(seed: u8) -> StoreKey {
     StoreKey::new(Secret::from_bytes([seed; 32]), &[Secret::from_bytes([!seed; 32])], Arc::new(Counting::default()))
 }
 
-/// Returns the way to files that are encrypted under a known store key.
+/// Returns [`Files`] that encrypt under a known store key.
 pub fn encrypted(seed: u8) -> Files {
     Files::encrypted(store_key(seed))
 }

@@ -59,7 +59,6 @@ pub struct Position {
 /// An event as received, before it is parsed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RawEvent {
-    /// The kind of source.
     pub source: SourceKind,
     /// The time of receipt in milliseconds since 1970.
     pub received_ms: u64,
@@ -108,13 +107,11 @@ pub enum Owner<'a> {
 /// A dead letter: a raw event that could not be parsed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reject {
-    /// The kind of source.
     pub source: SourceKind,
     /// The time of receipt in milliseconds since 1970.
     pub received_ms: u64,
     /// The position in its source, if known.
     pub position: Option<Position>,
-    /// The reason for the rejection.
     pub reason: RejectReason,
     /// The beginning of its bytes, at most [`REJECT_SAMPLE_BYTES_MAX`].
     pub sample: Bytes,
@@ -160,12 +157,8 @@ pub enum RejectReason {
     NotAnObject,
     /// A required field is missing or has the wrong type.
     #[error("field {field} is missing or has the wrong type")]
-    BadField {
-        /// The name of the field.
-        field: String,
-    },
-    /// The event has more fields than [`FIELDS_MAX`], is nested too deeply, or has names longer than
-    /// [`NAME_BYTES_MAX`].
+    BadField { field: String },
+    /// The event exceeds [`FIELDS_MAX`], the nesting limit or [`NAME_BYTES_MAX`].
     #[error("too many fields, too deeply nested, or with too long names")]
     TooManyFields,
     /// The syslog priority is missing or out of range.
@@ -185,7 +178,7 @@ pub enum RejectReason {
     BadRow {
         /// The first line of the row, from 1.
         line: u64,
-        /// The meaning of the column.
+        /// The name of the column.
         column: String,
     },
     /// The connection ended in the middle of a frame.
@@ -229,7 +222,6 @@ pub struct LogSource {
 }
 
 impl LogSource {
-    /// Returns all its categories.
     pub fn categories(&self) -> impl Iterator<Item = &str> {
         self.category.iter().chain(&self.further_categories).map(AsRef::as_ref)
     }
@@ -245,7 +237,6 @@ pub struct Event {
     pub id: EventId,
     /// The position in its source, if known.
     pub position: Option<Position>,
-    /// The time of the event in milliseconds since 1970.
     pub time_ms: u64,
     /// The time of receipt in milliseconds since 1970.
     pub received_ms: u64,
@@ -253,7 +244,6 @@ pub struct Event {
     pub class_uid: u32,
     /// The OCSF activity within the class.
     pub activity_id: u32,
-    /// The OCSF category of the class.
     pub category_uid: u32,
     /// The OCSF severity: 1 informational to 6 fatal; 0 unknown.
     pub severity_id: u32,
@@ -265,7 +255,6 @@ pub struct Event {
     /// an object if other names begin with its name and a dot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub containers: Option<BTreeSet<String>>,
-    /// The raw bytes of the event.
     pub raw: Bytes,
 }
 

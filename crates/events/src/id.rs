@@ -16,7 +16,6 @@ macro_rules! hashed_id {
         pub struct $name([u8; $size]);
 
         impl $name {
-            /// Returns the identifier with these bytes.
             pub const fn from_bytes(bytes: [u8; $size]) -> Self {
                 Self(bytes)
             }
@@ -94,7 +93,6 @@ impl Digest {
         hash.part(domain.as_bytes());
         hash
     }
-    /// Adds one part.
     pub fn part(&mut self, bytes: &[u8]) -> &mut Self {
         self.0.update(&(bytes.len() as u64).to_le_bytes());
         self.0.update(bytes);

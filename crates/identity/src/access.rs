@@ -1,7 +1,8 @@
-//! Access as a request: who asks for which group and why, who approves it, and when it ends.
+//! The access workflow: a person requests membership of a group, approvers grant it, and it expires.
 //!
-//! People hold no roles themselves: an [`Access`] puts a person into a [`Group`] of the tenant's [`AccessPolicy`] until a
-//! given time. [`Access::act`] and [`Access::end`] alone change one, and know no clock and no storage.
+//! An [`Access`] is one request and the grant that follows from it: it puts a person into a [`Group`] of the tenant's
+//! [`AccessPolicy`] until a given time. Read [`Stage`] first, its state machine. Only [`Access::act`] and
+//! [`Access::end`] change an access; they use no clock and no storage.
 
 mod decide;
 mod logs;

@@ -73,18 +73,13 @@ const RESERVED: &[&str] = &[
 #[serde(try_from = "String", into = "String")]
 pub struct Login(String);
 
-/// The reason why a login is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LoginError {
     /// The login is not a valid name.
     #[error(transparent)]
     Name(#[from] model::schema::SchemaError),
-    /// The login names a function, but an account belongs to one person.
     #[error("'{login}' names a function; an account belongs to one person")]
-    Reserved {
-        /// The refused login.
-        login: String,
-    },
+    Reserved { login: String },
 }
 
 impl Login {
@@ -97,7 +92,6 @@ impl Login {
         }
         Ok(Self(login.to_owned()))
     }
-    /// The text.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -138,7 +132,6 @@ pub struct Account {
     pub tenant: TenantId,
     /// The roles that the account has of its own. An account without any asks for access, see [`crate::access`].
     pub grants: Vec<Grant>,
-    /// The hash of the password.
     pub password: PasswordHash,
     /// The secret of the second factor, if one is enrolled.
     pub totp: Option<TotpSecret>,
@@ -153,18 +146,12 @@ pub struct Account {
     pub epoch: u32,
 }
 
-/// The reason why an account is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AccountError {
-    /// The person's name is empty, too long or contains control characters.
     #[error("a person's name has 1 to {PERSON_BYTES_MAX} bytes and no control characters")]
     Person,
-    /// There are more than [`GRANTS_MAX`] grants.
     #[error("an account has at most {GRANTS_MAX} grants, not {count}")]
-    GrantCount {
-        /// The number of grants.
-        count: usize,
-    },
+    GrantCount { count: usize },
     /// The role exists only in the platform's own tenant, so that operators of the platform cannot access customers'
     /// data.
     #[error("role '{role}' exists only in the platform's tenant")]
@@ -172,7 +159,6 @@ pub enum AccountError {
 }
 
 impl Account {
-    /// The roles of the account.
     pub fn roles(&self) -> BTreeSet<Role> {
         self.grants.iter().map(|grant| grant.role).collect()
     }

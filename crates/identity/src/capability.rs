@@ -1,10 +1,9 @@
 //! Capabilities: cached decisions of Cedar about a subject, so that authorising a request costs one lookup.
 //!
 //! Cedar decides, and the capability only caches. Policies can distinguish tables only by how much of them a grant
-//! covers, and tenants only as own, platform or other. Therefore a few questions cover all cases. Each is asked when it
-//! first arises: all of them at once would hold up the thread of a request for milliseconds.
-//! A capability belongs to one combination of account, epoch and second factor and must never be used for another:
-//! create it again when the account changes.
+//! covers, and tenants only as own, platform or other. Therefore a few decisions cover all cases. Each is computed on
+//! first use: all of them at once would hold up the thread of a request for milliseconds. A capability is valid for one
+//! combination of account, epoch and second factor only: create it again when the account changes.
 
 use crate::policy::{Denied, Policy, Principal, Resource, Subject, Verdict};
 use crate::role::{Action, Cover, Grant};
@@ -13,8 +12,9 @@ use model::{TableId, TenantId};
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 
-/// Cedar's answers by action, kind of tenant and coverage: one verdict for each grant.
-type Answers = [[[OnceLock<Vec<Verdict>>; Cover::ALL.len()]; PLACES]; Action::ALL.len()];
+/// Cedar's decisions by action, kind of tenant and coverage (no, some or all fields of a table). Each slot has one
+/// verdict for each grant, in order: permitted, or the names of the deny policies (`fences`) that forbid it.
+type VerdictCache = [[[OnceLock<Vec<Verdict>>; Cover::ALL.len()]; TENANT_KINDS]; Action::ALL.len()];
 
 /// The permissions of a subject, in its own tenant and in others.
 #[derive(Clone, Debug)]
@@ -22,20 +22,20 @@ pub struct Capability {
     policy: Arc<Policy>,
     principal: Principal,
     grants: Vec<Grant>,
-    answers: Arc<Answers>,
+    cache: Arc<VerdictCache>,
 }
 
-const PLACES: usize = 3;
+const TENANT_KINDS: usize = 3;
 
 /// The kinds of tenant that policies can distinguish.
 #[derive(Clone, Copy, Debug)]
-enum Place {
+enum TenantKind {
     Own,
     Platform,
     Customer,
 }
 
-impl Place {
+impl TenantKind {
     fn of(own: TenantId, tenant: TenantId) -> Self {
         match tenant {
             tenant if tenant == own => Self::Own,
@@ -46,20 +46,20 @@ impl Place {
 }
 
 impl Capability {
-    /// Creates the capability of a subject. Asks Cedar nothing yet.
+    /// Creates the capability of a subject, with an empty cache.
     pub fn new(policy: &Arc<Policy>, subject: Subject<'_>) -> Self {
         let grants = subject.account.grants.clone();
-        Self { policy: Arc::clone(policy), principal: subject.principal(), grants, answers: Arc::default() }
+        Self { policy: Arc::clone(policy), principal: subject.principal(), grants, cache: Arc::default() }
     }
 
-    /// Returns a capability of another subject that shares this one's answers, if no policy can tell the two apart.
+    /// Returns a capability of another subject that shares this one's cache, if no policy can tell the two apart.
     pub fn for_alike(&self, subject: Subject<'_>) -> Option<Self> {
         let (own, account) = (&self.principal, subject.account);
         let roles = self.grants.iter().map(|grant| (grant.role, &grant.actions));
         let is_alike = (own.second_factor, own.must_change) == (subject.second_factor, account.must_change)
             && (own.tenant == TenantId::PLATFORM) == (account.tenant == TenantId::PLATFORM)
             && roles.eq(account.grants.iter().map(|grant| (grant.role, &grant.actions)));
-        is_alike.then(|| Self { answers: Arc::clone(&self.answers), ..Self::new(&self.policy, subject) })
+        is_alike.then(|| Self { cache: Arc::clone(&self.cache), ..Self::new(&self.policy, subject) })
     }
 
     /// Returns whether this is the capability of an account with these grants.
@@ -88,8 +88,8 @@ impl Capability {
             Resource::Tenant(tenant) => (tenant, None),
             Resource::Table(tenant, table) => (tenant, Some(table)),
         };
-        let place = Place::of(self.tenant(), tenant);
-        let mut shown: Option<FieldMask> = None;
+        let kind = TenantKind::of(self.tenant(), tenant);
+        let mut allowed: Option<FieldMask> = None;
         let mut denied = Denied { action, fences: BTreeSet::new() };
         if action.is_of_table() != table.is_some() {
             return Err(denied);
@@ -99,20 +99,21 @@ impl Capability {
                 None => (Cover::Whole, FieldMask::whole()),
                 Some(table) => (grant.cover(table), grant.mask(table)),
             };
-            let answer = &self.answers[action as usize][place as usize][cover as usize];
-            match answer.get_or_init(|| self.ask(action, resource, cover)).get(index) {
-                Some(Ok(())) => shown = Some(shown.map_or(mask.clone(), |shown| shown.union(mask))),
+            // A slot has every grant's verdict for one coverage; only this grant's is used. One permit is enough.
+            let cached = &self.cache[action as usize][kind as usize][cover as usize];
+            match cached.get_or_init(|| self.evaluate_grants(action, resource, cover)).get(index) {
+                Some(Ok(())) => allowed = Some(allowed.map_or(mask.clone(), |allowed| allowed.union(mask))),
                 Some(Err(fences)) => denied.fences.extend(fences.iter().cloned()),
                 None => {}
             }
         }
-        shown.ok_or(denied)
+        allowed.ok_or(denied)
     }
 
-    /// Asks Cedar about each grant. Without a scene there is no verdict, and a missing verdict denies.
-    fn ask(&self, action: Action, resource: Resource, cover: Cover) -> Vec<Verdict> {
-        let Some(scene) = self.policy.scene(&self.principal, resource) else { return Vec::new() };
-        self.grants.iter().map(|grant| self.policy.judge(&scene, grant, cover, action)).collect()
+    /// Evaluates each grant. Returns no verdicts if the request does not fit the schema; a missing verdict denies.
+    fn evaluate_grants(&self, action: Action, resource: Resource, cover: Cover) -> Vec<Verdict> {
+        let Some(base) = self.policy.request_base(&self.principal, resource) else { return Vec::new() };
+        self.grants.iter().map(|grant| self.policy.evaluate(&base, grant, cover, action)).collect()
     }
 }
 
@@ -128,11 +129,11 @@ mod tests {
         let principal =
             Principal { id: UserId::new(1), tenant, roles: roles.into(), second_factor: false, must_change: false };
         let grants = roles.map(Grant::whole).into();
-        let capability = Capability { policy: Arc::default(), principal, grants, answers: Arc::default() };
+        let capability = Capability { policy: Arc::default(), principal, grants, cache: Arc::default() };
         for table in 0..3 {
             assert_eq!(capability.allows(Action::RecordRead, TableId::new(table)), Ok(FieldMask::whole()));
         }
-        let answers = capability.answers.as_flattened().as_flattened();
-        assert_eq!(answers.iter().filter_map(OnceLock::get).count(), 1);
+        let cache = capability.cache.as_flattened().as_flattened();
+        assert_eq!(cache.iter().filter_map(OnceLock::get).count(), 1);
     }
 }

@@ -11,7 +11,7 @@ use std::net::IpAddr;
 /// The time for which a challenge can be answered.
 pub const LIFETIME_MS: u64 = 5 * 60 * 1000;
 
-/// The only use of a challenge. New variants go last.
+/// The one purpose for which a challenge is valid. New variants go last.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Purpose {
     /// A login with a passkey.
@@ -20,28 +20,24 @@ pub enum Purpose {
     Enrolment(SessionId),
     /// A login at an identity provider.
     Oidc {
-        /// The provider's name.
         provider: String,
         /// The page to which the browser comes back.
         redirect_uri: String,
     },
 }
 
-/// The place and time of a request.
+/// The region, client address and time of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Occasion {
     /// The region. Only there is it known at once that a challenge was used.
     pub region: RegionId,
-    /// The client's address.
     pub address: IpAddr,
     /// The time, in Unix milliseconds.
     pub at_ms: u64,
 }
 
-/// The content of a challenge.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Challenge {
-    /// The use.
     pub purpose: Purpose,
     /// The request that asked for it.
     pub issued: Occasion,
@@ -60,7 +56,7 @@ impl SessionKeys {
     ///
     /// # Errors
     /// The reason why it is refused.
-    pub fn answered(&self, text: &str, now: Occasion) -> Result<Challenge, &'static str> {
+    pub fn verify_challenge(&self, text: &str, now: Occasion) -> Result<Challenge, &'static str> {
         let challenge: Challenge =
             self.open(Kind::Challenge, text).map_err(|_| "the challenge is not one of this cluster's")?;
         if now.at_ms >= challenge.issued.at_ms.saturating_add(LIFETIME_MS) {

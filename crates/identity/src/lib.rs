@@ -4,7 +4,7 @@
 //! what a session may do. [`access`] has the workflow by which people request and are granted roles.
 //!
 //! The crate has no side effects: time is passed as `now_ms` (Unix milliseconds) and randomness as
-//! [`model::entropy::Entropy`]; nothing here reads a clock, draws randomness, waits or stores.
+//! [`model::entropy::Entropy`]; nothing here reads a clock, generates randomness, waits or stores.
 //! It must never create a [`Session`] or a [`TenantScope`] from anything but a verified token, or derive a permission
 //! from anything but a role.
 

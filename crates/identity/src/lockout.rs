@@ -67,8 +67,7 @@ impl Count {
         Self { cleared: self.failed, ..self }
     }
 
-    /// The number of failures that are not cleared.
-    pub fn standing(&self) -> u64 {
+    pub fn uncleared(&self) -> u64 {
         self.failed.saturating_sub(self.cleared)
     }
 
@@ -104,9 +103,9 @@ impl Failures {
         // Failures that counted at the time of the last failure count until the lockout ends, even if their window ends
         // earlier.
         let counted = self.0.values().filter(|count| last_ms.saturating_sub(count.since_ms) <= policy.window_ms);
-        let standing = counted.fold(0u64, |sum, count| sum.saturating_add(count.standing()));
+        let uncleared = counted.fold(0u64, |sum, count| sum.saturating_add(count.uncleared()));
         let until_ms = last_ms.saturating_add(policy.lock_ms);
-        if standing >= policy.failures && now_ms < until_ms {
+        if uncleared >= policy.failures && now_ms < until_ms {
             // A clock that was set back must not prolong a lockout.
             Err(Locked { retry_after_ms: (until_ms - now_ms).min(policy.lock_ms) })
         } else {
@@ -209,7 +208,7 @@ mod tests {
         let hour = 3_600_000;
         let failures = failed(&[(EU, hour), (EU, hour), (EU, hour), (EU, 10_000)]);
         assert_eq!(failures.check(10_000, &POLICY), Ok(()));
-        assert_eq!(failures.of(EU).standing(), 1);
+        assert_eq!(failures.of(EU).uncleared(), 1);
     }
 
     proptest! {

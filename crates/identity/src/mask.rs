@@ -16,7 +16,6 @@ impl FieldMask {
     pub const fn whole() -> Self {
         Self(None)
     }
-    /// Allows only these fields.
     pub const fn only(fields: BTreeSet<FieldId>) -> Self {
         Self(Some(fields))
     }
@@ -24,7 +23,6 @@ impl FieldMask {
     pub const fn is_whole(&self) -> bool {
         self.0.is_none()
     }
-    /// Whether this field is granted.
     pub fn allows(&self, field: FieldId) -> bool {
         self.0.as_ref().is_none_or(|fields| fields.contains(&field))
     }

@@ -24,7 +24,6 @@ pub struct Flow {
 /// The conditions on an ID token.
 #[derive(Clone, Copy, Debug)]
 pub struct Expected<'a> {
-    /// The provider's issuer.
     pub issuer: &'a str,
     /// The cluster's id at the provider.
     pub client_id: &'a str,
@@ -64,7 +63,7 @@ impl Flow {
 }
 
 impl Identified {
-    /// Returns whether this is the person with a name at the provider.
+    /// Returns whether `name` is this person's name at the provider. Case is ignored for `email` and similar claims.
     pub fn is(&self, name: &str) -> bool {
         if self.ignores_case { self.name.eq_ignore_ascii_case(name) } else { self.name == name }
     }
@@ -78,6 +77,7 @@ pub fn verify(token: &str, keys: &Value, expected: Expected<'_>) -> Result<Ident
     let claims = signed_claims(token, keys)?;
     let now = expected.now_ms as f64 / 1000.0;
     let audiences = claims["aud"].as_array().map_or(std::slice::from_ref(&claims["aud"]), Vec::as_slice);
+    // We must be an audience, and the authorised party (`azp`) if there is one; without it, the only audience.
     let is_for_us = audiences.iter().any(|one| one == expected.client_id)
         && claims.get("azp").map_or(audiences.len() == 1, |party| party == expected.client_id);
     let is_current = claims["exp"].as_f64().is_some_and(|end| now < end + SKEW_SECONDS)
@@ -111,6 +111,7 @@ fn signed_claims(token: &str, keys: &Value) -> Result<Value, &'static str> {
     if header.get("crit").is_some() {
         return Err("the ID token needs an extension");
     }
+    // Try the keys with the token's key id, or all if it has none, unless they are for another use than signing.
     let is_named = |key: &&Value| {
         header.get("kid").is_none_or(|id| *id == key["kid"]) && key.get("use").is_none_or(|purpose| purpose == "sig")
     };

@@ -1,7 +1,7 @@
 //! Passkeys: the relying party of WebAuthn Level 3, in the JSON forms that browsers read and write.
 //!
-//! Every passkey must verify its user, so it is two factors. No attestation is asked for: the public key is taken as the
-//! browser reports it, and no CBOR is parsed. The caller checks the challenge, and that it is used once.
+//! Every passkey must verify its user, so it is two factors. No attestation is requested: the public key is taken as
+//! the browser reports it, and no CBOR is parsed. The caller checks the challenge, and that it is used once.
 
 use crate::challenge::LIFETIME_MS;
 use crate::{Account, base64url};
@@ -11,7 +11,6 @@ use model::UserId;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-/// The highest number of passkeys of an account.
 pub const PASSKEYS_MAX: usize = 10;
 /// The size limit of a credential's id, from the standard.
 const ID_BYTES_MAX: usize = 1023;
@@ -42,13 +41,12 @@ pub struct Passkey {
 /// The site for which passkeys are made.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RelyingParty {
-    /// The domain.
     pub id: String,
     /// The origins of the pages that may use passkeys.
     pub origins: Vec<String>,
 }
 
-/// The answer of a browser: `PublicKeyCredential.toJSON()`.
+/// The response of a browser: `PublicKeyCredential.toJSON()`.
 #[derive(Clone, Debug, Deserialize)]
 pub struct Credential<Response> {
     #[serde(with = "base64url")]
@@ -83,7 +81,7 @@ pub struct Assertion {
     user_handle: Vec<u8>,
 }
 
-/// A credential that is right, if its challenge is.
+/// A credential that has passed all checks except that of its challenge, which is left to the caller.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Verified {
     pub passkey: Passkey,
@@ -194,6 +192,7 @@ impl RelyingParty {
 
     /// Checks domain and flags. Returns the counter, and the id of the credential if one was created.
     fn authenticator_data<'a>(&self, bytes: &'a [u8]) -> Result<(u32, Option<&'a [u8]>), &'static str> {
+        // Layout: SHA-256 of the domain, flags, counter (4 bytes); after a creation also AAGUID, id size (2 bytes), id.
         let Some((domain, [flags, a, b, c, d, rest @ ..])) = bytes.split_first_chunk::<32>() else {
             return Err("the authenticator data are too short");
         };

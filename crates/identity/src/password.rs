@@ -1,4 +1,4 @@
-//! Passwords: the rules of profile `tom`, and hashing with Argon2id (RFC 9106).
+//! Passwords: the rules for new ones, and hashing with Argon2id (RFC 9106).
 //!
 //! A password is never stored, logged or included in an error; only its PHC string is kept.
 
@@ -12,7 +12,6 @@ use std::fmt;
 pub const CHARACTERS_MIN: usize = 12;
 /// The size limit of a password in bytes, so that hashing cannot be used to waste processor time.
 pub const BYTES_MAX: usize = 256;
-/// The size of the salt in bytes.
 const SALT_BYTES: usize = 16;
 /// The number of characters that must remain after all common words are removed.
 const UNCOMMON_CHARACTERS_MIN: usize = 6;
@@ -20,8 +19,8 @@ const UNCOMMON_CHARACTERS_MIN: usize = 6;
 const UNLEAKED_LETTERS_MIN: usize = 4;
 /// Leaked passwords, as [`fold`] writes them.
 const LEAKED: &str = include_str!("../data/leaked.txt");
-/// The part of the characters, as its divisor, that must differ between a password and the one before.
-const CHANGED_PART: usize = 3;
+/// At least one in this many characters must differ between a password and the one before.
+const CHANGED_DIVISOR: usize = 3;
 /// The length from which a login is searched for in the password. Shorter ones occur by chance.
 const LOGIN_CHARACTERS_MIN: usize = 3;
 
@@ -74,19 +73,14 @@ const COMMON: &[&str] = &[
 /// A violated password rule. A refusal lists all of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub enum Violation {
-    /// The password has fewer than [`CHARACTERS_MIN`] characters.
     #[error("at least {CHARACTERS_MIN} characters are needed")]
     TooShort,
-    /// The password has more than [`BYTES_MAX`] bytes.
     #[error("at most {BYTES_MAX} bytes are allowed")]
     TooLong,
-    /// There is no upper-case letter.
     #[error("an upper-case letter is needed")]
     NoUpperCase,
-    /// There is no lower-case letter.
     #[error("a lower-case letter is needed")]
     NoLowerCase,
-    /// There is no digit.
     #[error("a digit is needed")]
     NoDigit,
     /// There are only letters and digits.
@@ -104,12 +98,11 @@ pub enum Violation {
     /// The password is, but for a few characters, one that others chose and that was leaked.
     #[error("it is known from leaks")]
     Leaked,
-    /// The password is the current one, or one before it.
     #[error("it must not be the current one or an earlier one")]
     Reused,
 }
 
-/// Checks a new password against profile `tom`. The error lists every violated rule, in order.
+/// Checks a new password against the rules. The error lists every violated rule, in order.
 pub fn check_policy(password: &str, login: &str) -> Result<(), Vec<Violation>> {
     let folded = fold(password);
     let login = fold(login);
@@ -132,10 +125,10 @@ pub fn check_policy(password: &str, login: &str) -> Result<(), Vec<Violation>> {
 /// Returns whether a new password is so similar to the one before that whoever knows that one can guess it.
 ///
 /// This is no [`Violation`]: the first release accepted such passwords, and scripts set them.
-pub fn is_like(new: &str, current: &str) -> bool {
+pub fn is_similar(new: &str, current: &str) -> bool {
     let plain = |text: &str| text.chars().take(BYTES_MAX).flat_map(char::to_lowercase).collect::<Vec<_>>();
     let (new, current) = (plain(new), plain(current));
-    distance(&new, &current) * CHANGED_PART < new.len().max(current.len())
+    distance(&new, &current) * CHANGED_DIVISOR < new.len().max(current.len())
 }
 
 /// Returns the smallest number of characters to insert, remove or replace (Levenshtein).
@@ -153,7 +146,7 @@ fn distance(one: &[char], other: &[char]) -> usize {
 }
 
 /// Reverses a common substitution.
-fn undo(character: char) -> char {
+fn undo_substitution(character: char) -> char {
     match character {
         '@' | '4' => 'a',
         '0' => 'o',
@@ -167,10 +160,10 @@ fn undo(character: char) -> char {
 
 /// Converts text to lower case, reverses common substitutions, and drops everything but letters and digits.
 fn fold(text: &str) -> String {
-    text.chars().flat_map(char::to_lowercase).map(undo).filter(|c| c.is_alphanumeric()).collect()
+    text.chars().flat_map(char::to_lowercase).map(undo_substitution).filter(|c| c.is_alphanumeric()).collect()
 }
 
-/// Returns whether a leaked password is in it and leaves too few letters beside it.
+/// Returns whether the password contains a leaked one and too few other letters.
 fn is_leaked(password: &str) -> bool {
     let letters = |text: &str| text.chars().filter(|c| c.is_alphabetic()).count();
     let (folded, all) = (fold(password), letters(password));
@@ -179,9 +172,10 @@ fn is_leaked(password: &str) -> bool {
     leaked.filter(|leaked| folded.contains(leaked)).any(|leaked| all < letters(leaked) + UNLEAKED_LETTERS_MIN)
 }
 
+/// Returns whether too few characters are distinct, or remain without the common words, as typed or folded.
 fn is_common(password: &str) -> bool {
     let plain: String = password.chars().flat_map(char::to_lowercase).filter(|c| c.is_alphanumeric()).collect();
-    let struck = |mut text: String| {
+    let remaining = |mut text: String| {
         for word in COMMON {
             text = text.replace(word, "");
         }
@@ -189,8 +183,8 @@ fn is_common(password: &str) -> bool {
     };
     let distinct: std::collections::BTreeSet<char> = plain.chars().collect();
     distinct.len() < UNCOMMON_CHARACTERS_MIN
-        || struck(plain) < UNCOMMON_CHARACTERS_MIN
-        || struck(fold(password)) < UNCOMMON_CHARACTERS_MIN
+        || remaining(plain) < UNCOMMON_CHARACTERS_MIN
+        || remaining(fold(password)) < UNCOMMON_CHARACTERS_MIN
 }
 
 /// The computational cost of hashing a password.
@@ -238,7 +232,7 @@ impl PasswordHash {
         Self(hash.to_string())
     }
 
-    /// Returns a hash that no password has, for programs, single sign-on, and accounts that were erased.
+    /// Returns a hash that no password has, for service accounts, single sign-on, and accounts that were erased.
     pub const fn none() -> Self {
         Self(String::new())
     }
@@ -330,9 +324,9 @@ mod tests {
     #[test]
     fn a_new_password_is_not_the_old_one_with_another_number() {
         for like in ["Tr4velling-Lamp", "tR4VELLING-lAMP", "Tr4velling-Lamp-2", "Tr5velling-Lump", "7r4velling_Lamp!"] {
-            assert!(is_like(like, "Tr4velling-Lamp"), "{like}");
+            assert!(is_similar(like, "Tr4velling-Lamp"), "{like}");
         }
-        assert!(!is_like("Quiet-Harbour-71", "Tr4velling-Lamp"));
+        assert!(!is_similar("Quiet-Harbour-71", "Tr4velling-Lamp"));
         assert_eq!(distance(&['a', 'b', 'c'], &['b', 'c', 'd', 'e']), 3);
     }
 

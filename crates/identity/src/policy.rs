@@ -1,4 +1,5 @@
-//! Policy decisions by Cedar: deny by default, permit only by role, and forbid by fences that no role can override.
+//! Policy decisions by Cedar: deny by default, permit only by role, and forbid by deny policies, which no role can
+//! override. Deny policies are called fences here; they are unrelated to the fences of replication.
 //!
 //! The policies are in `policy/`. They may name only roles and actions: a policy that names a person, a tenant or a
 //! table is refused. An error during evaluation denies.
@@ -20,7 +21,6 @@ pub const ROLES: &str = include_str!("../policy/roles.cedar");
 /// The policies that forbid actions whatever the role.
 pub const FENCES: &str = include_str!("../policy/fences.cedar");
 
-/// The name of the fence that requires a second factor.
 pub const FENCE_SECOND_FACTOR: &str = "fence-second-factor";
 /// The name of the fence that requires a password change.
 pub const FENCE_MUST_CHANGE: &str = "fence-must-change";
@@ -33,10 +33,8 @@ pub const NESTING_MAX: usize = 64;
 /// The reason why a policy text is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PolicyError {
-    /// The text is longer than [`POLICY_BYTES_MAX`].
     #[error("a policy has at most {POLICY_BYTES_MAX} bytes")]
     TooLarge,
-    /// The text is nested deeper than [`NESTING_MAX`].
     #[error("a policy nests at most {NESTING_MAX} brackets")]
     TooDeep,
     /// The text is not valid Cedar.
@@ -44,7 +42,6 @@ pub enum PolicyError {
     Syntax {
         /// The line, counted from 1.
         line: usize,
-        /// The description of the error.
         reason: String,
     },
     /// The policy is a template, or has no name or one that is already used.
@@ -56,17 +53,13 @@ pub enum PolicyError {
     /// The policy names a person, a tenant or a table.
     #[error("policy '{policy}' names {literal}: permissions belong to roles")]
     Literal {
-        /// The name of the policy.
         policy: String,
         /// The entity that it names.
         literal: String,
     },
     /// The policy does not fit the schema.
     #[error("{reason}")]
-    Invalid {
-        /// The description of the error.
-        reason: String,
-    },
+    Invalid { reason: String },
 }
 
 /// The object of an action.
@@ -74,7 +67,6 @@ pub enum PolicyError {
 pub enum Resource {
     /// A tenant, or the platform.
     Tenant(TenantId),
-    /// A table of a tenant.
     Table(TenantId, TableId),
 }
 
@@ -98,7 +90,7 @@ impl<'a> Subject<'a> {
     }
 }
 
-/// All that Cedar is told about a subject. It holds no secrets, so it may be kept.
+/// All that Cedar gets of a subject. It holds no secrets, so it may be cached.
 #[derive(Clone, Debug)]
 pub(crate) struct Principal {
     pub(crate) id: UserId,
@@ -108,7 +100,6 @@ pub(crate) struct Principal {
     pub(crate) must_change: bool,
 }
 
-/// A denied action.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("'{action}' is not allowed")]
 pub struct Denied {
@@ -135,10 +126,10 @@ pub type Decision = Result<FieldMask, Denied>;
 pub(crate) type Verdict = Result<(), BTreeSet<String>>;
 
 /// The parts of a Cedar request that are the same for all actions and grants. Building them costs more than a decision.
-pub(crate) struct Scene<'a> {
+pub(crate) struct RequestBase<'a> {
     principal: &'a Principal,
     user: EntityUid,
-    asked: EntityUid,
+    target: EntityUid,
     is_table: bool,
     entities: Entities,
 }
@@ -190,7 +181,6 @@ pub fn check_policy_text(text: &str) -> Result<(), PolicyError> {
 }
 
 impl Policy {
-    /// Returns the platform's built-in policies.
     pub fn builtin() -> Self {
         Self::parse(&[ROLES, FENCES].concat()).expect("the built-in policies are checked by tests")
     }
@@ -232,10 +222,10 @@ impl Policy {
     /// Decides a request by asking Cedar about each of the subject's grants. This takes tens of microseconds per grant;
     /// data access uses [`crate::Capability`] instead, which caches the decisions.
     pub fn decide(&self, subject: Subject<'_>, action: Action, resource: Resource) -> Decision {
-        let mut shown: Option<FieldMask> = None;
+        let mut allowed: Option<FieldMask> = None;
         let mut fences = BTreeSet::new();
         let principal = subject.principal();
-        let Some(scene) = self.scene(&principal, resource) else {
+        let Some(base) = self.request_base(&principal, resource) else {
             return Err(Denied { action, fences });
         };
         for grant in &subject.account.grants {
@@ -243,35 +233,36 @@ impl Policy {
                 Resource::Tenant(_) => (Cover::Whole, FieldMask::whole()),
                 Resource::Table(_, table) => (grant.cover(table), grant.mask(table)),
             };
-            match self.judge(&scene, grant, cover, action) {
-                Ok(()) => shown = Some(shown.map_or(mask.clone(), |shown| shown.union(mask))),
+            match self.evaluate(&base, grant, cover, action) {
+                Ok(()) => allowed = Some(allowed.map_or(mask.clone(), |allowed| allowed.union(mask))),
                 Err(by) => fences.extend(by),
             }
         }
-        shown.ok_or(Denied { action, fences })
+        allowed.ok_or(Denied { action, fences })
     }
 
-    /// Asks Cedar about one grant.
-    pub(crate) fn judge(&self, scene: &Scene<'_>, grant: &Grant, cover: Cover, action: Action) -> Verdict {
-        if action.is_of_table() != scene.is_table || grant.omits(action) {
+    /// Evaluates one grant. An empty error means that no fence applies, but nothing permits the action either.
+    pub(crate) fn evaluate(&self, base: &RequestBase<'_>, grant: &Grant, cover: Cover, action: Action) -> Verdict {
+        // Deny an action on the wrong kind of resource, or one that the grant's custom role leaves out.
+        if action.is_of_table() != base.is_table || grant.omits(action) {
             return Err(BTreeSet::new());
         }
-        let Some(request) = self.request(scene, grant.role, cover, action) else {
+        let Some(request) = self.request(base, grant.role, cover, action) else {
             return Err(BTreeSet::new());
         };
-        let answer = self.authorizer.is_authorized(&request, &self.set, &scene.entities);
-        let is_clean = answer.diagnostics().errors().next().is_none();
-        if answer.decision() == CedarDecision::Allow && is_clean {
+        let response = self.authorizer.is_authorized(&request, &self.set, &base.entities);
+        let is_clean = response.diagnostics().errors().next().is_none();
+        if response.decision() == CedarDecision::Allow && is_clean {
             return Ok(());
         }
         let forbids = |id: &&PolicyId| self.set.policy(id).is_some_and(|policy| policy.effect() == Effect::Forbid);
-        Err(answer.diagnostics().reason().filter(forbids).map(ToString::to_string).collect())
+        Err(response.diagnostics().reason().filter(forbids).map(ToString::to_string).collect())
     }
 
     /// Builds the parts of a request that depend on subject and resource. Returns `None`, which denies, if they do not
     /// fit the schema.
-    pub(crate) fn scene<'a>(&self, principal: &'a Principal, resource: Resource) -> Option<Scene<'a>> {
-        let (tenant, asked, is_table) = match resource {
+    pub(crate) fn request_base<'a>(&self, principal: &'a Principal, resource: Resource) -> Option<RequestBase<'a>> {
+        let (tenant, target, is_table) = match resource {
             Resource::Tenant(tenant) => (tenant, tenant_uid(tenant), false),
             Resource::Table(tenant, table) => (tenant, uid("Table", &format!("{tenant}/{table}")), true),
         };
@@ -287,34 +278,34 @@ impl Policy {
             entities.push(tenant_entity(tenant)?);
         }
         if is_table {
-            entities.push(Entity::new_no_attrs(asked.clone(), HashSet::from([tenant_uid(tenant)])));
+            entities.push(Entity::new_no_attrs(target.clone(), HashSet::from([tenant_uid(tenant)])));
         }
         entities.extend(roles.map(|role| Entity::new_no_attrs(role_uid(role), HashSet::new())));
         let entities = Entities::from_entities(entities, Some(&self.schema)).ok()?;
-        Some(Scene { principal, user, asked, is_table, entities })
+        Some(RequestBase { principal, user, target, is_table, entities })
     }
 
     /// Builds a Cedar request. Returns `None`, which denies, if it does not fit the schema.
-    fn request(&self, scene: &Scene<'_>, role: Role, cover: Cover, action: Action) -> Option<Request> {
+    fn request(&self, base: &RequestBase<'_>, role: Role, cover: Cover, action: Action) -> Option<Request> {
         let cover = match cover {
             Cover::None => "none",
             Cover::Masked => "masked",
             Cover::Whole => "whole",
         };
         let context = Context::from_pairs([
-            ("second_factor".to_owned(), RestrictedExpression::new_bool(scene.principal.second_factor)),
-            ("must_change".to_owned(), RestrictedExpression::new_bool(scene.principal.must_change)),
+            ("second_factor".to_owned(), RestrictedExpression::new_bool(base.principal.second_factor)),
+            ("must_change".to_owned(), RestrictedExpression::new_bool(base.principal.must_change)),
             ("role".to_owned(), RestrictedExpression::new_entity_uid(role_uid(role))),
             ("cover".to_owned(), RestrictedExpression::new_string(cover.to_owned())),
         ])
         .ok()?;
         let action = uid("Action", action.name());
-        Request::new(scene.user.clone(), action, scene.asked.clone(), context, Some(&self.schema)).ok()
+        Request::new(base.user.clone(), action, base.target.clone(), context, Some(&self.schema)).ok()
     }
 }
 
 fn uid(kind: &str, id: &str) -> EntityUid {
-    // Parsed once, because each question names several.
+    // Parsed once, because each request names several.
     static KINDS: LazyLock<[EntityTypeName; 5]> = LazyLock::new(|| {
         ["Action", "Role", "Table", "Tenant", "User"].map(|kind| kind.parse().expect("these are names"))
     });

@@ -1,5 +1,5 @@
-//! Profiles: what the first release does not know of an account. They have a row of their own, so that the rows of
-//! accounts are as before.
+//! Profiles: the details of an account beside its login and roles. They are stored in a row of their own, so that the
+//! row of an account keeps the format of the first release.
 
 use crate::access::Attestation;
 use crate::passkey::Passkey;
@@ -14,16 +14,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The time for which a password is valid: 180 days.
 pub const PASSWORD_MS_MAX: u64 = 180 * DAY_MS;
-/// The same for accounts with a critical role: 90 days.
+/// The time for which the password of an account with a critical role is valid: 90 days.
 pub const CRITICAL_PASSWORD_MS_MAX: u64 = 90 * DAY_MS;
-/// The time before its end from which on a password's user is warned.
+/// The time before a password expires in which its user is warned.
 pub const PASSWORD_WARNING_MS: u64 = 14 * DAY_MS;
 /// The number of earlier passwords that are not accepted again.
 pub const EARLIER_MAX: usize = 4;
 /// The size limit of a name at an identity provider, and of an e-mail address.
 pub const NAME_BYTES_MAX: usize = 256;
 
-/// The newer fields of an account.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Profile {
     /// Increased by every change, so that of two changes at once only the first takes effect.
@@ -34,7 +33,7 @@ pub struct Profile {
     pub earlier: Vec<PasswordHash>,
     /// The recovery codes that were not used.
     pub recovery: Vec<RecoveryCode>,
-    /// The program whose account it is, if it is not a person's.
+    /// The settings and secrets of a service account; `None` for a person.
     pub program: Option<ServiceAccount>,
     /// The person's superior, who signs requests for access.
     pub superior: Option<UserId>,
@@ -48,7 +47,7 @@ pub struct Profile {
     pub sso_name: Option<String>,
     /// The address for notifications about access.
     pub email: Option<String>,
-    /// Whether the person has left, so that the account has ended for good.
+    /// Whether the person has left, so that the account is closed permanently.
     pub has_left: bool,
     /// The attributes that the tenant's directory wrote last, in JSON.
     pub scim: Option<String>,
@@ -67,7 +66,7 @@ impl Profile {
         account.totp.is_some() || !self.passkeys.is_empty()
     }
 
-    /// Returns the names of what is on record of the person and has not expired.
+    /// Returns the names of the attestations that have not expired.
     pub fn attested_at(&self, now_ms: u64) -> BTreeSet<&str> {
         let is_valid = |attestation: &Attestation| attestation.until_ms.is_none_or(|until_ms| now_ms < until_ms);
         self.attested.iter().filter(|(_, one)| is_valid(one)).map(|(name, _)| name.as_str()).collect()
@@ -79,7 +78,7 @@ impl Profile {
         self.password_ms.saturating_add(if is_critical { CRITICAL_PASSWORD_MS_MAX } else { PASSWORD_MS_MAX })
     }
 
-    /// Returns the account and the next profile of a person who has left: the name stays, and nothing that opens anything.
+    /// Returns the account and the next profile of a person who has left: the name stays, credentials and roles do not.
     pub fn left(&self, account: &Account) -> (Account, Self) {
         let profile = Self { version: self.version + 1, superior: self.superior, has_left: true, ..Self::default() };
         (Account { person: account.person.clone(), ..account.erased() }, profile)

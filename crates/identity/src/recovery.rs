@@ -14,7 +14,7 @@ const GROUP: usize = 4;
 /// Digits and letters that nobody confuses, 32 of them.
 const ALPHABET: &[u8; 32] = b"abcdefghjkmnpqrstuvwxyz023456789";
 
-/// The stored form of a code, which does not tell the code.
+/// The stored form of a code: its SHA-256 hash.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecoveryCode([u8; 32]);
 
@@ -25,9 +25,9 @@ impl fmt::Debug for RecoveryCode {
 }
 
 impl RecoveryCode {
-    /// Draws new codes. Returns them as they are shown, once, and as they are stored.
+    /// Generates new codes. Returns them as they are shown, once, and as they are stored.
     pub fn draw(entropy: &dyn Entropy) -> (Vec<String>, Vec<Self>) {
-        let shown: Vec<String> = (0..CODES).map(|_| draw_one(entropy)).collect();
+        let shown: Vec<String> = (0..CODES).map(|_| generate_code(entropy)).collect();
         let stored = shown.iter().map(|code| Self::of(code)).collect();
         (shown, stored)
     }
@@ -46,12 +46,12 @@ impl RecoveryCode {
     }
 
     /// Whether a text can be a recovery code, and not a code of an authenticator.
-    pub fn is_one(code: &str) -> bool {
+    pub fn is_well_formed(code: &str) -> bool {
         code.bytes().filter(u8::is_ascii_alphanumeric).count() == CHARACTERS
     }
 }
 
-fn draw_one(entropy: &dyn Entropy) -> String {
+fn generate_code(entropy: &dyn Entropy) -> String {
     let mut bytes = [0; CHARACTERS];
     entropy.fill(&mut bytes);
     let characters: Vec<char> = bytes.iter().map(|byte| char::from(ALPHABET[usize::from(byte % 32)])).collect();
@@ -74,10 +74,10 @@ mod tests {
         let (shown, stored) = RecoveryCode::draw(&Fixed);
         assert_eq!((shown.len(), &*shown[0]), (CODES, "abcd-efgh-jkmn"));
         for typed in ["abcd-efgh-jkmn", "ABCDEFGHJKMN", "abcd efgh jkmn "] {
-            assert!(RecoveryCode::is_one(typed) && stored[0].is(typed), "{typed}");
+            assert!(RecoveryCode::is_well_formed(typed) && stored[0].is(typed), "{typed}");
         }
         assert!(!stored[0].is("abcd-efgh-jkmm"));
-        assert!(!RecoveryCode::is_one("123456"));
+        assert!(!RecoveryCode::is_well_formed("123456"));
         assert_eq!(format!("{:?}", stored[0]), "RecoveryCode(..)");
     }
 }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-// The order of the words is part of the stored format: add new ones at the end.
+// Defines an enum whose variants have names. Their order is part of the stored format: add new ones at the end.
 macro_rules! words {
     ($(#[$doc:meta])* $name:ident { $($(#[$variant_doc:meta])* $variant:ident = $word:literal,)* }) => {
         $(#[$doc])*
@@ -46,11 +46,9 @@ words! {
         TenantAdmin = "tenant-admin",
         /// Reads, writes and deletes records.
         Agent = "agent",
-        /// Reads records.
         Reader = "reader",
         /// Handles alerts and incidents, and sends events.
         Soc = "soc",
-        /// Reads the audit log.
         Auditor = "auditor",
         /// Reports joiners and leavers with SCIM: the role of a tenant's directory.
         Provisioner = "provisioner",
@@ -86,7 +84,6 @@ words! {
         IncidentManage = "incident.manage",
         /// Sends events to the detection pipeline.
         EventIngest = "event.ingest",
-        /// Reads the audit log.
         AuditRead = "audit.read",
         /// Reads and changes one's own account: password, second factor, logout.
         SelfManage = "self.manage",
@@ -145,7 +142,6 @@ pub enum Cover {
 }
 
 impl Cover {
-    /// All values.
     pub const ALL: [Self; 3] = [Self::None, Self::Masked, Self::Whole];
 }
 

@@ -26,7 +26,6 @@ const OPERATIONS_MAX: usize = 100;
 pub struct User(Value);
 
 impl User {
-    /// Reads a user.
     pub fn parse(document: &Value) -> Result<Self, ScimError> {
         let user = Self(USER.read(document)?);
         if user.user_name().trim().is_empty() {

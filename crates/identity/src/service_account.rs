@@ -1,5 +1,5 @@
-//! Service accounts, for application services and other software. They have secrets instead of a password: each is a long
-//! random token that is sent with every request.
+//! Service accounts, for applications. They have secrets instead of a password: each is a long random token that is
+//! sent with every request, of the form `hfp_NAME_RANDOM`.
 //!
 //! Secrets overlap, so that a service gets the next one while the current one still works.
 
@@ -25,24 +25,25 @@ const SECRET_CHARACTERS: usize = 43;
 
 impl Role {
     /// Whether service accounts can have the role. Administrators are people.
-    pub const fn is_for_programs(self) -> bool {
+    pub const fn is_for_service_accounts(self) -> bool {
         !self.needs_second_factor()
     }
 }
 
 /// Verifies the token of a service account that was received from `peer`, and returns a session for one request.
 ///
-/// `peer` is the address of the connection itself. `service account` returns the current account of this name with its profile.
-/// `revoked` tells whether the service account has ended this secret.
+/// `peer` is the address of the connection itself. `lookup` returns the current account of a name, with its profile.
+/// `revoked` returns whether the secret was logged out; its session id is derived from its hash.
 pub fn verify(
     token: &str,
     peer: IpAddr,
     now_ms: u64,
     revoked: impl FnOnce(SessionId) -> bool,
-    program: impl FnOnce(&str) -> Option<(Arc<Account>, Arc<Profile>)>,
+    lookup: impl FnOnce(&str) -> Option<(Arc<Account>, Arc<Profile>)>,
 ) -> Result<Session, SessionError> {
     let name = token.strip_prefix(PREFIX).and_then(|rest| rest.get(..rest.len().checked_sub(SECRET_CHARACTERS + 1)?));
-    let (account, profile) = name.and_then(program).ok_or(SessionError::Malformed)?;
+    let (account, profile) = name.and_then(lookup).ok_or(SessionError::Malformed)?;
+    // Only a service account has `program`: its secrets, networks and expiry.
     let program = profile.program.as_ref().ok_or(SessionError::Malformed)?;
     let hash = sha256(token.as_bytes());
     // Comparing MACs takes the same time for every wrong token.
@@ -78,5 +79,5 @@ pub fn verify(
         expires_ms,
         second_factor: false,
     };
-    Ok(Session::proven(claims, account))
+    Ok(Session::from_verified(claims, account))
 }

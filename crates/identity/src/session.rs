@@ -1,7 +1,7 @@
 //! Sessions prove that a token was verified; scopes prove that a session belongs to a tenant.
 //!
-//! They can only be created by [`SessionKeys::verify`], [`crate::service_account::verify`] and [`Session::scope`]: their fields are private, and they
-//! cannot be deserialised.
+//! They can only be created by [`SessionKeys::verify`], [`crate::service_account::verify`] and [`Session::scope`]:
+//! their fields are private, and they cannot be deserialised.
 
 use crate::token::{Kind, OpenError};
 use crate::{Account, SessionKeys, Subject};
@@ -49,7 +49,6 @@ impl std::fmt::Debug for Issued {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Holder {
     pub session: SessionId,
-    /// The account.
     pub user: UserId,
     /// The account's tenant at the time the token was issued.
     pub tenant: TenantId,
@@ -61,10 +60,8 @@ pub enum SessionError {
     /// The text is not a token, or its signature is wrong.
     #[error("the session token is malformed")]
     Malformed,
-    /// The token was signed by a key that this cluster does not have (any more).
     #[error("the session token was signed by an unknown key")]
     UnknownKey,
-    /// The session has expired.
     #[error("the session has expired")]
     Expired(Holder),
     /// The request came from another address than the login.
@@ -126,13 +123,12 @@ pub enum ScopeError {
     /// A role of the account needs a second factor, but the session began without one.
     #[error("this account needs a second factor")]
     SecondFactorNeeded,
-    /// The password must be changed first.
     #[error("the password must be changed first")]
     MustChange,
 }
 
-/// Draws the id of a session. It begins with the region, for which the tokens of the first release have no other place.
-pub fn draw_id(region: RegionId, entropy: &dyn Entropy) -> SessionId {
+/// Generates a session id. Its first two bytes are the region, because the token format has no field for that.
+pub fn generate_id(region: RegionId, entropy: &dyn Entropy) -> SessionId {
     let mut id = [0; 16];
     entropy.fill(&mut id);
     id[..2].copy_from_slice(&region.get().to_be_bytes());
@@ -193,6 +189,7 @@ impl SessionKeys {
         let account = account(claims.user)
             .filter(|account| account.id == claims.user && !account.disabled)
             .ok_or(SessionError::AccountDisabled(holder))?;
+        // The epoch rises when the account's credentials or grants change, which ends its older sessions.
         if account.epoch != claims.epoch || account.tenant != claims.tenant {
             return Err(SessionError::Revoked(holder));
         }
@@ -201,23 +198,20 @@ impl SessionKeys {
 }
 
 impl Session {
-    /// Creates a session from what a verified token says. Only [`crate::program`] needs it beside this module.
-    pub(crate) const fn proven(claims: Claims, account: Arc<Account>) -> Self {
+    /// Creates a session from the claims of a verified token. Only for [`crate::service_account::verify`].
+    pub(crate) const fn from_verified(claims: Claims, account: Arc<Account>) -> Self {
         Self { claims, account }
     }
-    /// The session's id.
     pub const fn id(&self) -> SessionId {
         self.claims.session
     }
-    /// Whether a person's session began in a region, according to [`draw_id`].
+    /// Whether a person's session began in a region, according to [`generate_id`].
     pub fn began_in(&self, region: RegionId) -> bool {
         self.claims.session.bytes().starts_with(&region.get().to_be_bytes())
     }
-    /// The user's id.
     pub const fn user(&self) -> UserId {
         self.claims.user
     }
-    /// The account's tenant.
     pub const fn tenant(&self) -> TenantId {
         self.claims.tenant
     }
@@ -241,7 +235,6 @@ impl Session {
     pub const fn expires_ms(&self) -> u64 {
         self.claims.expires_ms
     }
-    /// The subject for policy decisions.
     pub fn subject(&self) -> Subject<'_> {
         Subject::new(&self.account, self.claims.second_factor)
     }
@@ -266,11 +259,9 @@ impl TenantScope {
     pub const fn tenant(&self) -> TenantId {
         self.tenant
     }
-    /// The user who acts.
     pub const fn user(&self) -> UserId {
         self.user
     }
-    /// The session in which the user acts.
     pub const fn session(&self) -> SessionId {
         self.session
     }

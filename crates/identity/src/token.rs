@@ -27,11 +27,9 @@ pub struct KeyId(u32);
 impl KeyId {
     /// The first key of a cluster.
     pub const FIRST: Self = Self(1);
-    /// Creates an id from its number.
     pub const fn new(number: u32) -> Self {
         Self(number)
     }
-    /// The number.
     pub const fn get(self) -> u32 {
         self.0
     }
@@ -51,12 +49,10 @@ impl fmt::Display for KeyId {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionKey {
     pub id: KeyId,
-    /// The secret key material.
     pub secret: Secret,
 }
 
 impl SessionKey {
-    /// Generates a new key.
     pub fn generate(id: KeyId, entropy: &dyn Entropy) -> Self {
         Self { id, secret: Secret::generate(entropy) }
     }
@@ -98,7 +94,6 @@ pub struct SessionKeys {
 #[error("session keys must be 1 to {KEYS_MAX}, each with its own id")]
 pub struct SessionKeysError;
 
-/// The reason why a token is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OpenError {
     Malformed,

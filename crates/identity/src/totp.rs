@@ -9,7 +9,6 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use totp_rs::{Algorithm, Builder, Totp};
 
-/// The length of a time step in seconds.
 pub const STEP_SECONDS: u64 = 30;
 /// The number of steps accepted before and after the current one.
 pub const SKEW_STEPS: u16 = 1;
@@ -44,10 +43,8 @@ impl TotpStep {
     }
 }
 
-/// The reason why a code is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TotpError {
-    /// The code is wrong.
     #[error("the code is wrong")]
     Wrong,
     /// The code was valid a while ago. Codes of the future are not reported: an attacker who guessed one would only
@@ -63,7 +60,6 @@ pub enum TotpError {
 }
 
 impl TotpSecret {
-    /// Generates a new secret.
     pub fn generate(entropy: &dyn Entropy) -> Self {
         let mut bytes = [0; SECRET_BYTES];
         entropy.fill(&mut bytes);

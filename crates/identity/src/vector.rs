@@ -1,4 +1,4 @@
-//! Causal session tokens: the client itself keeps a record of the changes that it has seen.
+//! Consistency tokens: a version vector by which the client keeps track of the changes that it has seen.
 //!
 //! They are signed, so that nobody can make a replica wait for changes that do not exist.
 
@@ -13,14 +13,13 @@ pub const ORIGINS_MAX: usize = 128;
 /// The changes of one tenant's data that a client has seen.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VectorToken {
-    /// The cluster's name.
     pub cluster: String,
     pub tenant: TenantId,
     /// The last seen change of each origin.
     pub vector: VersionVector,
 }
 
-/// The reason why a causal token is refused.
+/// The reason why a consistency token is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum VectorTokenError {
     /// The text is not a token, or its signature is wrong.
@@ -29,13 +28,10 @@ pub enum VectorTokenError {
     /// The token was signed by a key that this cluster does not have (any more).
     #[error("the consistency token was signed by an unknown key: use one from a recent response")]
     UnknownKey,
-    /// The token belongs to another cluster.
     #[error("the consistency token belongs to another cluster")]
     OtherCluster,
-    /// The token belongs to another tenant.
     #[error("the consistency token belongs to another tenant")]
     OtherTenant,
-    /// The token has more than [`ORIGINS_MAX`] origins.
     #[error("a consistency token has at most {ORIGINS_MAX} origins")]
     TooLarge,
 }

@@ -20,9 +20,7 @@ const TAG_CHARACTERS_MAX: usize = 128;
 pub struct AlertLine {
     /// The rule's id.
     pub rule: Arc<str>,
-    /// The rule's title.
     pub title: Arc<str>,
-    /// The rule's severity.
     pub severity: Severity,
     /// The rule's tags, as written in the rule.
     pub tags: Vec<Arc<str>>,
@@ -31,7 +29,7 @@ pub struct AlertLine {
     /// The number of events for each entity, in the order of `entities`; empty if they were not counted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub events_of: Vec<u64>,
-    /// The number of times that an entity outside `entities` was concerned.
+    /// The number of occurrences of entities that did not fit into `entities`.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub beyond: u64,
     /// The number of events so far, including those that only extend the burst.
@@ -45,19 +43,18 @@ pub struct AlertLine {
 }
 
 impl AlertLine {
-    /// Summarises an alert.
     pub fn of(alert: &Alert) -> Self {
         let (count, half) = (alert.events.len(), EVENTS_OF_ALERT_MAX / 2);
-        let ends = alert.events.iter().enumerate().filter(|(place, _)| *place < half || *place + half >= count);
-        let whom = alert.whom();
+        let ends = alert.events.iter().enumerate().filter(|(index, _)| *index < half || *index + half >= count);
+        let counts = alert.whom();
         Self {
-            rule: cut(&alert.rule.id, NAME_CHARACTERS_MAX),
-            title: cut(&alert.rule.title, NAME_CHARACTERS_MAX),
+            rule: truncate(&alert.rule.id, NAME_CHARACTERS_MAX),
+            title: truncate(&alert.rule.title, NAME_CHARACTERS_MAX),
             severity: alert.severity,
-            tags: alert.rule.tags.iter().take(TAGS_MAX).map(|tag| cut(tag, TAG_CHARACTERS_MAX)).collect(),
-            entities: whom.iter().map(|(entity, _)| entity.clone()).collect(),
-            events_of: whom.iter().map(|(_, events)| events).collect(),
-            beyond: whom.beyond(),
+            tags: alert.rule.tags.iter().take(TAGS_MAX).map(|tag| truncate(tag, TAG_CHARACTERS_MAX)).collect(),
+            entities: counts.iter().map(|(entity, _)| entity.clone()).collect(),
+            events_of: counts.iter().map(|(_, events)| events).collect(),
+            beyond: counts.beyond(),
             count: count as u64 + alert.events_left_out,
             first_ms: alert.first_ms,
             last_ms: alert.last_ms,
@@ -73,13 +70,13 @@ impl AlertLine {
 
     /// Adds later counts of the same burst. Returns whether they changed anything.
     pub(super) fn learn(&mut self, later: &EntityCounts) -> bool {
-        let mut whom = self.whom();
-        if later.is_empty() || !whom.learn(later) {
+        let mut counts = self.whom();
+        if later.is_empty() || !counts.learn(later) {
             return false;
         }
-        self.entities = whom.iter().map(|(entity, _)| entity.clone()).collect();
-        self.events_of = whom.iter().map(|(_, events)| events).collect();
-        self.beyond = whom.beyond();
+        self.entities = counts.iter().map(|(entity, _)| entity.clone()).collect();
+        self.events_of = counts.iter().map(|(_, events)| events).collect();
+        self.beyond = counts.beyond();
         true
     }
 }
@@ -89,7 +86,7 @@ const fn is_zero(number: &u64) -> bool {
     *number == 0
 }
 
-fn cut(text: &Arc<str>, characters_max: usize) -> Arc<str> {
+fn truncate(text: &Arc<str>, characters_max: usize) -> Arc<str> {
     let end = text.char_indices().nth(characters_max).map(|(end, _)| end);
     end.map_or_else(|| text.clone(), |end| text[..end].into())
 }

@@ -1,4 +1,4 @@
-//! Breach clocks: reporting obligations that run from the moment a breach becomes known.
+//! Reporting deadlines ([`Clock`]): obligations that run from the moment a breach becomes known.
 //!
 //! GDPR art. 33(1): 72 hours to the authority; art. 33(2): the processor notifies the controller without undue delay;
 //! NIS2 art. 23(4): early warning within 24 hours, notification within 72. Pure: computes deadlines and sends nothing.
@@ -40,7 +40,6 @@ impl ClockKind {
 /// A reporting obligation of an incident.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Clock {
-    /// The kind of obligation.
     pub kind: ClockKind,
     /// The tenant, controller or authority concerned.
     pub subject: String,
@@ -79,7 +78,6 @@ pub enum ClockState {
 }
 
 impl Clock {
-    /// Returns the state at `now_ms`.
     pub fn state(&self, now_ms: u64) -> ClockState {
         match &self.met {
             Some((at_ms, _)) if *at_ms <= self.due_ms => ClockState::Met,

@@ -21,7 +21,6 @@ pub(super) const DETECTOR: &str = "detector";
 /// The most milliseconds that a change's time may be ahead of the log that committed it.
 pub const AHEAD_MS_MAX: u64 = 60_000;
 
-/// A kind of change to an incident.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "kind")]
 pub enum ChangeKind {
@@ -57,29 +56,20 @@ pub enum ChangeKind {
         count: u64,
         /// The time of the last event.
         last_ms: u64,
-        /// The entities concerned, as far as they were not recorded before.
+        /// The event counts by entity, as far as they are new or higher than those recorded.
         #[serde(default, skip_serializing_if = "EntityCounts::is_empty")]
         whom: EntityCounts,
     },
     /// A person acknowledged the incident.
     Acknowledged,
     /// The incident was assigned.
-    Assigned {
-        /// The new assignee.
-        to: String,
-    },
+    Assigned { to: String },
     /// The assignee was removed.
     Unassigned,
     /// A person added a comment.
-    Commented {
-        /// The comment.
-        text: String,
-    },
+    Commented { text: String },
     /// The status changed.
-    StatusSet {
-        /// The new status.
-        to: Status,
-    },
+    StatusSet { to: Status },
     /// A person set the severity, or returned it to the alerts' severity.
     SeveritySet {
         /// The severity; `None` takes it from the alerts.
@@ -94,7 +84,7 @@ pub enum ChangeKind {
     PostMortemWritten { text: String },
     /// The incident was closed.
     Closed {
-        /// As [`ChangeKind::PostMortemWritten`].
+        /// A text that is appended to the post-mortem; may be empty if there is one.
         post_mortem: String,
     },
     /// Another incident was merged into this one.
@@ -123,7 +113,6 @@ pub enum ChangeKind {
     Unsuppressed,
     /// A reporting obligation began.
     ClockStarted {
-        /// The kind of obligation.
         clock: ClockKind,
         /// The tenant, controller or authority concerned.
         subject: String,
@@ -134,7 +123,6 @@ pub enum ChangeKind {
     },
     /// A reporting obligation was met.
     ClockMet {
-        /// The kind of obligation.
         clock: ClockKind,
         /// The tenant, controller or authority concerned.
         subject: String,
@@ -145,7 +133,6 @@ pub enum ChangeKind {
     },
     /// A reporting obligation turned out not to exist; the change's reason says why.
     ClockStopped {
-        /// The kind of obligation.
         clock: ClockKind,
         /// The tenant, controller or authority concerned.
         subject: String,
@@ -179,7 +166,6 @@ pub struct Order {
 /// One entry of an incident's history: immutable.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Change {
-    /// The changed incident.
     pub incident: IncidentId,
     /// The time of the change.
     pub hlc: Hlc,
@@ -189,7 +175,6 @@ pub struct Change {
     pub by: String,
     /// The reason, if the author gave one.
     pub why: Option<String>,
-    /// The kind of change.
     #[serde(rename = "deed")]
     pub kind: ChangeKind,
     /// The previous value, if the change replaced one.
@@ -201,7 +186,7 @@ pub struct Change {
 }
 
 #[derive(Serialize)]
-struct Out<'a> {
+struct Versioned<'a> {
     version: u32,
     #[serde(flatten)]
     change: &'a Change,
@@ -212,7 +197,6 @@ struct Version {
     version: u32,
 }
 
-/// An error in a stored change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeError {
     /// Larger than [`CHANGE_SIZE_BYTES_MAX`].
@@ -220,10 +204,7 @@ pub enum ChangeError {
     TooLarge,
     /// Written in a version that this program does not support.
     #[error("written by version {found}; this program reads up to {VERSION}")]
-    Version {
-        /// The version found.
-        found: u32,
-    },
+    Version { found: u32 },
     /// Not a change.
     #[error("not a change of an incident")]
     Malformed,
@@ -266,7 +247,7 @@ impl Change {
     /// Returns the stored form.
     pub fn encode(&self) -> Result<String, ChangeError> {
         let json =
-            serde_json::to_string(&Out { version: VERSION, change: self }).map_err(|_| ChangeError::Malformed)?;
+            serde_json::to_string(&Versioned { version: VERSION, change: self }).map_err(|_| ChangeError::Malformed)?;
         if json.len() > CHANGE_SIZE_BYTES_MAX {
             return Err(ChangeError::TooLarge);
         }
@@ -288,7 +269,7 @@ impl Change {
 
     /// Returns whether a person made the change. Only those changes count towards the limit on people's changes.
     pub fn is_by_a_person(&self) -> bool {
-        let is_machines = matches!(
+        let is_automatic = matches!(
             self.kind,
             ChangeKind::Opened { .. }
                 | ChangeKind::AlertJoined { .. }
@@ -297,7 +278,7 @@ impl Change {
                 | ChangeKind::Notified { .. }
                 | ChangeKind::NotNotified { .. }
         );
-        !is_machines && self.by != DETECTOR
+        !is_automatic && self.by != DETECTOR
     }
 
     /// Returns the texts that people wrote, each with its size limit in bytes.

@@ -31,7 +31,7 @@ pub enum Input {
         count: u64,
         /// The time of the last event.
         last_ms: u64,
-        /// The entities concerned.
+        /// The event counts by entity.
         whom: EntityCounts,
     },
     /// A command on an incident.
@@ -49,27 +49,22 @@ pub enum Input {
     Changes(Vec<Change>),
 }
 
-/// A command on an incident.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "kind")]
 pub enum IncidentCommand {
     /// Acknowledges the incident.
     Acknowledge,
-    /// Assigns the incident.
     Assign {
-        /// The new assignee.
         to: String,
     },
     /// Removes the assignee.
     Unassign,
     /// Adds a comment.
     Comment {
-        /// The comment.
         text: String,
     },
     /// Sets the status. [`IncidentCommand::Close`] closes; reopening needs a reason.
     SetStatus {
-        /// The new status.
         to: Status,
     },
     SetSeverity {
@@ -81,7 +76,9 @@ pub enum IncidentCommand {
         to: Option<Priority>,
     },
     /// Writes the post-mortem: events, cause and prevention.
-    PostMortem { text: String },
+    PostMortem {
+        text: String,
+    },
     /// Closes the incident. Needs a post-mortem and no open reporting obligation.
     Close {
         /// The post-mortem; empty if one was written before.
@@ -111,7 +108,6 @@ pub enum IncidentCommand {
     Unsuppress,
     /// Starts a reporting obligation.
     StartClock {
-        /// The kind of obligation.
         clock: ClockKind,
         /// The tenant, controller or authority concerned.
         subject: String,
@@ -122,7 +118,6 @@ pub enum IncidentCommand {
     },
     /// Records that a report was made.
     MeetClock {
-        /// The kind of obligation.
         clock: ClockKind,
         /// The tenant, controller or authority concerned.
         subject: String,
@@ -133,14 +128,12 @@ pub enum IncidentCommand {
     },
     /// Records that no report is needed; needs a reason.
     StopClock {
-        /// The kind of obligation.
         clock: ClockKind,
         /// The tenant, controller or authority concerned.
         subject: String,
     },
     /// Records a sent notification.
     Notified {
-        /// The notification's id.
         notification: NotificationId,
         /// The person or receiver notified.
         target: String,
@@ -164,9 +157,5 @@ pub enum Effect {
         change: Entry,
     },
     /// A command was refused, or an alert is too large for any incident.
-    Refused {
-        /// The incident concerned.
-        incident: IncidentId,
-        reason: Refusal,
-    },
+    Refused { incident: IncidentId, reason: Refusal },
 }

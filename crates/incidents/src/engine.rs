@@ -1,7 +1,8 @@
 //! The incident engine: groups alerts into incidents, turns commands into changes and refuses invalid ones.
 //!
 //! Deterministic: the same inputs in the same order make the same changes. Changes contain the engine's decisions, so
-//! an engine with other options folds them to the same incidents.
+//! an engine with other options folds them to the same incidents. An alert's `line` is its summary, its `home` its
+//! incident. An incident's `survivor` is itself, or the one it was merged into. A void change has no effect.
 
 use crate::alert_line::AlertLine;
 use crate::change::{Change, ChangeKind, DETECTOR};
@@ -18,7 +19,6 @@ use detection::id::{AlertId, ChangeId, Digest, IncidentId};
 use model::{Hlc, RegionId};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The options of the incident engine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Options {
     /// The region that makes the changes.
@@ -33,8 +33,8 @@ pub struct Options {
     pub merge_score_min: u32,
     /// The entities that never join alerts, such as a monitor's address.
     pub stop_list: BTreeSet<Entity>,
-    /// The number of incidents in memory above which settled ones are dropped, until at most half as many are left. The
-    /// store keeps them.
+    /// The number of incidents in memory above which closed and merged ones are evicted, until at most half as many are
+    /// left. The store keeps them.
     pub closed_max: usize,
 }
 
@@ -59,13 +59,15 @@ impl Default for Options {
 pub struct IncidentEngine {
     options: Options,
     incidents: IncidentIndex,
+    /// The hours in which alerts had each entity. The fewer they are, the more the entity weighs.
     presence: Presence,
     clock: Hlc,
     by_entity: BTreeMap<Entity, BTreeSet<IncidentId>>,
+    /// The inverse of `by_entity`, for removing outdated entries.
     indexed: BTreeMap<IncidentId, BTreeSet<Entity>>,
 }
 
-/// An incident that an alert may join, with the reason.
+/// An incident that an alert may join, with the total weight of their shared entities and the heaviest of them.
 struct Link {
     score: u32,
     incident: IncidentId,
@@ -73,7 +75,6 @@ struct Link {
 }
 
 impl IncidentEngine {
-    /// Creates an engine without incidents.
     pub fn new(options: Options) -> Self {
         Self {
             options,
@@ -90,8 +91,7 @@ impl IncidentEngine {
         (self.options.stop_list, self.options.join_window_ms) = (stop_list, join_window_ms);
     }
 
-    /// Adds stored changes after a restart or a change of leader, or changes from elsewhere. Returns the incidents that
-    /// changed.
+    /// Adds stored changes, after a restart or failover or from another region. Returns the incidents that changed.
     pub fn restore(&mut self, changes: impl IntoIterator<Item = Change>) -> BTreeSet<IncidentId> {
         let mut last = self.clock;
         let changed = self.incidents.extend(changes.into_iter().inspect(|change| {
@@ -107,11 +107,10 @@ impl IncidentEngine {
             }
         }));
         self.clock = last;
-        self.index(&changed);
+        self.reindex(&changed);
         changed
     }
 
-    /// Returns an incident.
     pub fn get(&self, id: IncidentId) -> Option<&Incident> {
         self.incidents.get(id)
     }
@@ -123,7 +122,6 @@ impl IncidentEngine {
     pub const fn clock(&self) -> Hlc {
         self.clock
     }
-    /// Returns the cache of folded incidents.
     pub fn incidents(&self) -> &IncidentIndex {
         &self.incidents
     }
@@ -131,20 +129,22 @@ impl IncidentEngine {
     /// Processes one input and appends its effects. Deterministic in `now_ms` and the order of inputs.
     pub fn step(&mut self, now_ms: u64, input: Input, effects: &mut Vec<Effect>) {
         match input {
-            Input::Alert(alert) => self.alert(now_ms, &alert, effects),
+            Input::Alert(alert) => self.group_alert(now_ms, &alert, effects),
             Input::Superseded { old, by } => {
-                self.of_alert(now_ms, old, ChangeKind::AlertSuperseded { old, by }, effects);
+                self.update_alert(now_ms, old, ChangeKind::AlertSuperseded { old, by }, effects);
             }
+            // More events of an alert's burst. Of the counts by entity (`whom`), only new or higher ones are recorded.
             Input::Extended { alert, count, last_ms, whom } => {
                 let line = self.incidents.home(alert).and_then(|id| self.incidents.get(id)?.alerts.get(&alert));
                 let whom = line.map_or_else(EntityCounts::default, |line| whom.news_to(&line.whom()));
                 whom.iter().for_each(|(entity, _)| self.presence.note(entity, last_ms));
-                self.of_alert(now_ms, alert, ChangeKind::AlertExtended { alert, count, last_ms, whom }, effects);
+                self.update_alert(now_ms, alert, ChangeKind::AlertExtended { alert, count, last_ms, whom }, effects);
             }
             Input::Command { incident, by, why, seen, command } => {
-                let is_as_seen =
+                // `seen` works like `If-Match`. For a missing incident, `command` reports `Unknown` instead.
+                let is_current =
                     seen.is_none_or(|seen| self.incidents.version(incident).is_some_and(|now| seen.contains(&now)));
-                let done = match is_as_seen || self.incidents.get(incident).is_none() {
+                let done = match is_current || self.incidents.get(incident).is_none() {
                     true => self.command(now_ms, incident, by, why, command, effects).map(|_| ()),
                     false => Err(Refusal::Changed),
                 };
@@ -158,12 +158,14 @@ impl IncidentEngine {
         }
         if self.incidents.len() > self.options.closed_max {
             // Drop half at once, so that this pass over all incidents is rare.
-            let forgotten = self.incidents.forget_settled(self.options.closed_max / 2);
-            self.index(&forgotten);
+            let evicted = self.incidents.evict_settled(self.options.closed_max / 2);
+            self.reindex(&evicted);
         }
     }
 
-    fn alert(&mut self, now_ms: u64, alert: &Alert, effects: &mut Vec<Effect>) {
+    /// Joins an alert to the best matching open incident, or opens a new one. If the alert also matches another
+    /// incident strongly enough, merges that one in.
+    fn group_alert(&mut self, now_ms: u64, alert: &Alert, effects: &mut Vec<Effect>) {
         if self.incidents.home(alert.id).is_some() {
             return;
         }
@@ -177,11 +179,11 @@ impl IncidentEngine {
                 (*incident, ChangeKind::AlertJoined { alert: alert.id, shared, score_millibits, line })
             }
             None => {
-                let id = first_of(alert.id);
+                let id = incident_id_for(alert.id);
                 (id, ChangeKind::Opened { alert: alert.id, tenant: alert.tenant.to_string(), line })
             }
         };
-        match self.detected(now_ms, id, kind, effects) {
+        match self.auto_change(now_ms, id, kind, effects) {
             Ok(_) => {}
             // The alert is in no incident; without this effect nobody would notice.
             Err(reason @ Refusal::TextTooLong) => return effects.push(Effect::Refused { incident: id, reason }),
@@ -189,7 +191,7 @@ impl IncidentEngine {
         }
         let other = links.find(|link| self.may_merge(id, link));
         if let Some(Link { incident: from, .. }) = other {
-            let _ = self.detected(now_ms, id, ChangeKind::Merged { from }, effects);
+            let _ = self.auto_change(now_ms, id, ChangeKind::Merged { from }, effects);
         }
     }
 
@@ -205,6 +207,7 @@ impl IncidentEngine {
         let mut links: Vec<(u32, u64, Link)> = Vec::new();
         for (id, entities) in shared {
             let Some(incident) = self.incidents.get(id) else { continue };
+            // The time between the events of the alert and those of the incident; 0 if they overlap.
             let gap_ms = alert.first_ms.saturating_sub(incident.last_ms);
             let gap_ms = gap_ms.max(incident.first_ms.saturating_sub(alert.last_ms));
             let (from_ms, to_ms) = (incident.first_ms.min(alert.first_ms), incident.last_ms.max(alert.last_ms));
@@ -238,14 +241,15 @@ impl IncidentEngine {
             && !other.was_parted_from(one.id)
     }
 
-    fn of_alert(&mut self, now_ms: u64, alert: AlertId, kind: ChangeKind, effects: &mut Vec<Effect>) {
+    fn update_alert(&mut self, now_ms: u64, alert: AlertId, kind: ChangeKind, effects: &mut Vec<Effect>) {
         // Keep room in the log for people's changes, however long a burst continues.
         if let Some(id) = self.incidents.home(alert).filter(|id| self.incidents.log_len(*id) < LOG_MAX / 2) {
-            let _ = self.detected(now_ms, id, kind, effects);
+            let _ = self.auto_change(now_ms, id, kind, effects);
         }
     }
 
-    fn detected(
+    /// Makes a change whose author is the detector.
+    fn auto_change(
         &mut self,
         now_ms: u64,
         id: IncidentId,
@@ -264,15 +268,16 @@ impl IncidentEngine {
         command: IncidentCommand,
         effects: &mut Vec<Effect>,
     ) -> Result<ChangeId, Refusal> {
-        let own = self.incidents.get(id).ok_or(Refusal::Unknown)?;
+        let addressed = self.incidents.get(id).ok_or(Refusal::Unknown)?;
         let status = self.incidents.survivor(id).ok_or(Refusal::Unknown)?.status;
         // Acknowledging and closing stay possible when the history is full. Otherwise an alarm could not be stopped.
-        let is_always = matches!(command, IncidentCommand::Acknowledge | IncidentCommand::Close { .. });
-        let is_machines = matches!(command, IncidentCommand::Notified { .. } | IncidentCommand::NotNotified { .. });
-        if !is_always && !is_machines && own.changes_by_people() >= HISTORY_MAX {
+        let is_exempt = matches!(command, IncidentCommand::Acknowledge | IncidentCommand::Close { .. });
+        let is_delivery = matches!(command, IncidentCommand::Notified { .. } | IncidentCommand::NotNotified { .. });
+        if !is_exempt && !is_delivery && addressed.changes_by_people() >= HISTORY_MAX {
             return Err(Refusal::HistoryFull);
         }
-        if is_machines && self.incidents.log_len(id) >= LOG_MAX / 2 {
+        // Records of notifications have their own limit, which leaves half of the log to other changes.
+        if is_delivery && self.incidents.log_len(id) >= LOG_MAX / 2 {
             return Err(Refusal::HistoryFull);
         }
         if let IncidentCommand::Merge { from } = &command {
@@ -283,6 +288,7 @@ impl IncidentEngine {
         self.change(now_ms, id, by, why, kind, effects)
     }
 
+    /// Timestamps and applies a change, and emits it. A change that would be void is refused and not kept.
     fn change(
         &mut self,
         now_ms: u64,
@@ -307,7 +313,7 @@ impl IncidentEngine {
         }
         let (entry, changed) = self.incidents.attempt(change)?;
         self.clock = hlc;
-        self.index(&changed);
+        self.reindex(&changed);
         let change = entry.id;
         if let Some(incident) = self.incidents.get(id) {
             effects.push(Effect::Changed { incident: Box::new(incident.clone()), change: entry });
@@ -316,7 +322,7 @@ impl IncidentEngine {
     }
 
     /// Updates the index by entity. Only open incidents are in it.
-    fn index(&mut self, changed: &BTreeSet<IncidentId>) {
+    fn reindex(&mut self, changed: &BTreeSet<IncidentId>) {
         for id in changed {
             for entity in self.indexed.remove(id).unwrap_or_default() {
                 if let Some(ids) = self.by_entity.get_mut(&entity) {
@@ -348,7 +354,7 @@ fn replaced(incident: &Incident, kind: &ChangeKind) -> Option<String> {
 }
 
 /// Returns the id of the incident that an alert opens.
-fn first_of(alert: AlertId) -> IncidentId {
+fn incident_id_for(alert: AlertId) -> IncidentId {
     let mut hash = Digest::new("holdfast incident 1");
     hash.part(alert.as_bytes());
     IncidentId::of(hash)

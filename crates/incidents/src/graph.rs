@@ -1,6 +1,6 @@
 //! The entity graph of an incident: entities, with edges between those that occur in the same alerts.
 //!
-//! Pure. Entities and edges beyond the limits are counted. Broad entities, which are in nearly every event, come last.
+//! Pure. Items beyond the limits are only counted. Broad entities, which are in nearly every event, come last.
 
 use crate::state::Incident;
 use detection::alert::Entity;
@@ -22,7 +22,6 @@ pub struct Graph {
     pub left_out: u64,
 }
 
-/// Returns the graph of an incident.
 pub fn graph(incident: &Incident) -> Graph {
     let mut counts: BTreeMap<&Entity, u64> = BTreeMap::new();
     for entity in incident.alerts.values().flat_map(|line| &line.entities) {
@@ -36,8 +35,8 @@ pub fn graph(incident: &Incident) -> Graph {
     let mut pairs: BTreeMap<(&Entity, &Entity), u64> = BTreeMap::new();
     for line in incident.alerts.values() {
         let known: Vec<&Entity> = line.entities.iter().filter(|entity| shown.contains(entity)).collect();
-        for (place, one) in known.iter().enumerate() {
-            for other in &known[place + 1..] {
+        for (index, one) in known.iter().enumerate() {
+            for other in &known[index + 1..] {
                 *pairs.entry((one, other)).or_default() += 1;
             }
         }

@@ -2,7 +2,7 @@
 //!
 //! Two caches with the same changes are equal, in whatever order and batches the changes came. Incidents that are
 //! related by a merge, a split or a common alert are folded together, and a new change refolds only those.
-//! [`IncidentIndex::extend`] never refuses a change: impossible ones are void.
+//! [`IncidentIndex::extend`] never refuses a change: an impossible one is void, that is, recorded without effect.
 
 use crate::LOG_MAX;
 use crate::change::{Change, ChangeKind, Order};
@@ -13,26 +13,25 @@ use detection::id::{AlertId, Digest, IncidentId, VersionId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The incident cache.
 #[derive(Debug, Default)]
 pub struct IncidentIndex {
+    /// The changes addressed to each incident. `folded` has the incidents that are computed from them.
     logs: BTreeMap<IncidentId, BTreeMap<Order, Arc<Change>>>,
     folded: Folded,
-    kin: Kin,
+    groups: Groups,
 }
 
-/// Groups of related incidents. Groups only grow: folding too many incidents together is slower, never wrong.
+/// A union-find of related incidents. Groups only grow: folding too many incidents together is slower, never wrong.
 #[derive(Debug, Default)]
-struct Kin {
+struct Groups {
     /// The incident that identifies the group of each incident.
     root: BTreeMap<IncidentId, IncidentId>,
     members: BTreeMap<IncidentId, BTreeSet<IncidentId>>,
     /// The incident whose change first named an alert.
-    named: BTreeMap<AlertId, IncidentId>,
+    by_alert: BTreeMap<AlertId, IncidentId>,
 }
 
 impl IncidentIndex {
-    /// Creates an empty cache.
     pub fn new() -> Self {
         Self::default()
     }
@@ -46,7 +45,7 @@ impl IncidentIndex {
             if log.contains_key(&order) {
                 continue;
             }
-            self.kin.note(&change);
+            self.groups.add(&change);
             log.insert(order, Arc::new(change));
             if log.len() > LOG_MAX {
                 // Keep the first in order, so that the result does not depend on the order of arrival.
@@ -70,6 +69,7 @@ impl IncidentIndex {
             Some(entry) => entry.void.unwrap_or(Refusal::Unknown),
             None => Refusal::Unknown,
         };
+        // The change is void, or is in no history: take it out again, and recompute the incidents without it.
         if let Some(log) = self.logs.get_mut(&id) {
             log.remove(&order);
             if log.is_empty() {
@@ -80,7 +80,6 @@ impl IncidentIndex {
         Err(refusal)
     }
 
-    /// Returns an incident.
     pub fn get(&self, id: IncidentId) -> Option<&Incident> {
         self.folded.incidents.get(&id)
     }
@@ -88,8 +87,7 @@ impl IncidentIndex {
     pub fn iter(&self) -> impl Iterator<Item = &Incident> {
         self.folded.incidents.values()
     }
-    /// Returns the incident that now stands for `id`: itself, the one it was merged into, or the one it was never split
-    /// from.
+    /// Resolves `id` to the incident that now has its alerts, following merges and void splits.
     pub fn survivor(&self, id: IncidentId) -> Option<&Incident> {
         self.get(self.folded.survivor(id)?)
     }
@@ -105,11 +103,9 @@ impl IncidentIndex {
     pub fn home(&self, alert: AlertId) -> Option<IncidentId> {
         self.folded.home.get(&alert).copied()
     }
-    /// Returns the number of incidents.
     pub fn len(&self) -> usize {
         self.folded.incidents.len()
     }
-    /// Returns whether there are no incidents.
     pub fn is_empty(&self) -> bool {
         self.folded.incidents.is_empty()
     }
@@ -122,12 +118,13 @@ impl IncidentIndex {
         self.logs.get(&id).map_or(0, BTreeMap::len)
     }
 
-    /// Drops groups of related incidents that are all settled, those with the oldest last event first, until at most
-    /// `keep` settled incidents are left. Returns the dropped incidents; the store keeps them.
-    pub fn forget_settled(&mut self, keep: usize) -> BTreeSet<IncidentId> {
+    /// Evicts groups whose incidents are all closed or merged, the oldest last event first, until at most `keep`
+    /// incidents of such groups are left. Returns the evicted incidents; the store keeps them.
+    pub fn evict_settled(&mut self, keep: usize) -> BTreeSet<IncidentId> {
+        // The groups that may go, as (time of the last event, root); `count` is the number of their incidents.
         let mut settled: Vec<(u64, IncidentId)> = Vec::new();
         let mut count = 0;
-        for (root, members) in &self.kin.members {
+        for (root, members) in &self.groups.members {
             let incidents = || members.iter().filter_map(|id| self.get(*id));
             if incidents().all(Incident::is_settled) {
                 settled.push((incidents().map(|incident| incident.last_ms).max().unwrap_or(0), *root));
@@ -135,36 +132,38 @@ impl IncidentIndex {
             }
         }
         settled.sort_unstable();
-        let mut forgotten = BTreeSet::new();
+        let mut evicted = BTreeSet::new();
         for (_, root) in settled {
             if count <= keep {
                 break;
             }
-            let Some(members) = self.kin.forget(root) else { continue };
+            let Some(members) = self.groups.remove(root) else { continue };
             count -= members.len().min(count);
             for id in &members {
                 self.logs.remove(id);
                 self.folded.incidents.remove(id);
-                self.folded.unmade.remove(id);
+                self.folded.void_splits.remove(id);
             }
-            forgotten.extend(members);
+            evicted.extend(members);
         }
-        self.folded.home.retain(|_, id| !forgotten.contains(id));
-        forgotten
+        self.folded.home.retain(|_, id| !evicted.contains(id));
+        evicted
     }
 
+    /// Recomputes the groups of the touched incidents from their logs. Returns the incidents that changed.
     fn refold(&mut self, touched: &BTreeSet<IncidentId>) -> BTreeSet<IncidentId> {
-        let roots: BTreeSet<IncidentId> = touched.iter().map(|id| self.kin.root_of(*id)).collect();
+        let roots: BTreeSet<IncidentId> = touched.iter().map(|id| self.groups.root_of(*id)).collect();
         let mut changed = BTreeSet::new();
         for root in roots {
-            let members = self.kin.members.get(&root).cloned().unwrap_or_else(|| BTreeSet::from([root]));
+            let members = self.groups.members.get(&root).cloned().unwrap_or_else(|| BTreeSet::from([root]));
             let logs = members.iter().filter_map(|id| self.logs.get(id)).flatten();
             let mut sorted: Vec<(Order, Arc<Change>)> = logs.map(|(at, change)| (*at, Arc::clone(change))).collect();
             sorted.sort_unstable_by_key(|(order, _)| *order);
             let folded = fold(&sorted);
+            // Removes the group's old results, and notes which incidents differ, before the new ones are added.
             for id in &members {
                 let before = self.folded.incidents.remove(id);
-                self.folded.unmade.remove(id);
+                self.folded.void_splits.remove(id);
                 for alert in before.iter().flat_map(|incident| incident.alerts.keys().chain(incident.superseded.keys()))
                 {
                     self.folded.home.remove(alert);
@@ -175,19 +174,19 @@ impl IncidentIndex {
             }
             self.folded.incidents.extend(folded.incidents);
             self.folded.home.extend(folded.home);
-            self.folded.unmade.extend(folded.unmade);
+            self.folded.void_splits.extend(folded.void_splits);
         }
         changed
     }
 }
 
-impl Kin {
+impl Groups {
     fn root_of(&self, id: IncidentId) -> IncidentId {
         self.root.get(&id).copied().unwrap_or(id)
     }
 
     /// Puts an incident into one group with those that its change names, directly or by an alert.
-    fn note(&mut self, change: &Change) {
+    fn add(&mut self, change: &Change) {
         let id = change.incident;
         self.root.entry(id).or_insert(id);
         self.members.entry(self.root_of(id)).or_default().insert(id);
@@ -201,7 +200,7 @@ impl Kin {
             _ => return,
         };
         for alert in alerts {
-            let other = *self.named.entry(alert).or_insert(id);
+            let other = *self.by_alert.entry(alert).or_insert(id);
             self.unite(id, other);
         }
         if let Some(other) = others {
@@ -222,12 +221,12 @@ impl Kin {
         self.members.entry(one).or_default().append(&mut joined);
     }
 
-    fn forget(&mut self, root: IncidentId) -> Option<BTreeSet<IncidentId>> {
+    fn remove(&mut self, root: IncidentId) -> Option<BTreeSet<IncidentId>> {
         let members = self.members.remove(&root)?;
         for id in &members {
             self.root.remove(id);
         }
-        self.named.retain(|_, id| !members.contains(id));
+        self.by_alert.retain(|_, id| !members.contains(id));
         Some(members)
     }
 }

@@ -1,12 +1,12 @@
 //! Incidents: alerts about the same entities, handled by people until they are closed.
 //!
-//! Read [`Incident`] first, then [`IncidentEngine`], which turns each [`Input`] into [`Effect`]s. [`escalation`] computes
-//! which pages are due.
+//! Read [`Incident`] first, then [`IncidentEngine`], which turns each [`Input`] into [`Effect`]s. [`escalation`]
+//! computes which pages are due.
 //!
 //! Event-sourced: each [`Change`] records author, time, reason and kind, and is never edited. An incident is a fold
 //! over its changes in the order of clock, region and id. Nodes with the same changes therefore compute the same
 //! incidents, in whatever order and batches the changes arrived. Pure: no clock and no store; the caller stores the
-//! changes and carries out the effects.
+//! changes and executes the effects.
 
 mod alert_line;
 pub mod breach;
@@ -56,7 +56,7 @@ pub const REASON_SIZE_BYTES_MAX: usize = 2 * 1024;
 pub const EVENTS_MAX: usize = 512;
 /// The most event summaries of one alert that an incident lists: half from its start, half from its end.
 pub const EVENTS_OF_ALERT_MAX: usize = 4;
-/// The most breach clocks of one incident.
+/// The most reporting deadlines of one incident.
 pub const CLOCKS_MAX: usize = 64;
 /// The most sent notifications that one incident records.
 pub const NOTIFIED_MAX: usize = 4_096;

@@ -33,6 +33,7 @@ impl Presence {
     pub fn note(&mut self, entity: &Entity, time_ms: u64) {
         let hour = time_ms / HOUR_MS;
         if let Some(hours) = self.seen.get_mut(entity) {
+            // A later hour shifts the bits, and old ones fall out. An earlier one only sets its bit, if it has one.
             if hour > hours.newest {
                 hours.bits =
                     u32::try_from(hour - hours.newest).ok().and_then(|by| hours.bits.checked_shl(by)).unwrap_or(0);
@@ -44,7 +45,7 @@ impl Presence {
             return;
         }
         if self.seen.len() >= TRACKED_MAX {
-            self.forget();
+            self.evict_oldest_half();
         }
         self.seen.insert(entity.clone(), Hours { newest: hour, bits: 1 });
     }
@@ -55,21 +56,19 @@ impl Presence {
         millibits(WINDOW_HOURS).saturating_sub(millibits(hours))
     }
 
-    /// Returns the number of recorded entities.
     pub fn len(&self) -> usize {
         self.seen.len()
     }
-    /// Returns whether no entity is recorded.
     pub fn is_empty(&self) -> bool {
         self.seen.is_empty()
     }
 
     /// Drops half of the entities at once, so that this pass over all of them is rare.
-    fn forget(&mut self) {
+    fn evict_oldest_half(&mut self) {
         let mut by_age: Vec<(u64, &Entity)> = self.seen.iter().map(|(entity, hours)| (hours.newest, entity)).collect();
         by_age.sort_unstable();
-        let gone: Vec<Entity> = by_age.iter().take(TRACKED_MAX / 2).map(|(_, entity)| (*entity).clone()).collect();
-        for entity in gone {
+        let evicted: Vec<Entity> = by_age.iter().take(TRACKED_MAX / 2).map(|(_, entity)| (*entity).clone()).collect();
+        for entity in evicted {
             self.seen.remove(&entity);
         }
     }
@@ -84,8 +83,8 @@ const fn weight_percent(kind: EntityKind) -> u32 {
     }
 }
 
-/// Returns the entities of an alert that may join it to others: the precise ones, or the broad ones if there are no
-/// precise ones.
+/// Returns the entities of an alert that may join it to others. Broad ones (host, node, tenant, region), which are in
+/// nearly every event, are used only if there are no others; those that every host has, such as `localhost`, never.
 pub fn joining<'a>(
     entities: &'a BTreeSet<Entity>,
     stop_list: &'a BTreeSet<Entity>,
@@ -112,8 +111,8 @@ pub fn score<'a>(
             heaviest = Some((weight, entity));
         }
     }
-    let faded = decayed(sum, gap_ms, half_life_ms);
-    (u32::try_from(faded).unwrap_or(u32::MAX), heaviest.map(|(_, entity)| entity))
+    let total = decayed(sum, gap_ms, half_life_ms);
+    (u32::try_from(total).unwrap_or(u32::MAX), heaviest.map(|(_, entity)| entity))
 }
 
 /// Returns a value after decay: it halves with each half-life and is linear in between.

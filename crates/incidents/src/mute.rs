@@ -17,7 +17,6 @@ pub const VERSION: u32 = 1;
 /// The most mutes at a time.
 pub const MUTES_MAX: usize = 1_024;
 
-/// The subject of a mute.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Subject {
@@ -35,11 +34,9 @@ pub struct Mute {
     pub subject: Subject,
     /// The tenant whose incidents are muted; `None` for all tenants.
     pub tenant: Option<Arc<str>>,
-    /// The end of the mute.
     pub until_ms: u64,
     /// The person who set the mute.
     pub by: Arc<str>,
-    /// The reason.
     pub why: Arc<str>,
 }
 
@@ -100,6 +97,7 @@ pub fn quiet_until_ms(incident: &Incident, mutes: &[Mute], now_ms: u64) -> Optio
         let covering = mutes.iter().filter(|mute| now_ms < mute.until_ms && mute.covers(&incident.tenant, line));
         covering.map(|mute| mute.until_ms).max()
     };
+    // The earliest time at which the mutes of an alert end; `None` if some alert is not muted.
     let all =
         incident.alerts.values().map(muted).try_fold(u64::MAX, |first, until| until.map(|until| first.min(until)));
     let by_mutes = all.filter(|_| !incident.alerts.is_empty());

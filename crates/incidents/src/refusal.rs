@@ -54,7 +54,6 @@ pub enum Refusal {
     /// The change has been undone.
     #[error("undone")]
     Undone,
-    /// A time is out of range.
     #[error("the time is out of range")]
     TimeOutOfRange,
 }

@@ -11,14 +11,14 @@ impl IncidentCommand {
     /// Checks that required texts and reasons are present and that reported times are not in the future.
     pub(super) fn check(&self, now_ms: u64, status: Status, why: Option<&str>) -> Result<(), Refusal> {
         let has_text = |text: &str| !text.trim().is_empty();
-        let must_say_why = match self {
+        let needs_reason = match self {
             Self::SetStatus { .. } => status == Status::Closed,
             Self::Suppress { .. } | Self::StopClock { .. } | Self::Undo { .. } => true,
             _ => false,
         };
         match why {
             Some(why) if !has_text(why) => return Err(Refusal::TextRequired),
-            None if must_say_why => return Err(Refusal::ReasonRequired),
+            None if needs_reason => return Err(Refusal::ReasonRequired),
             _ => {}
         }
         let is_complete = match self {

@@ -18,7 +18,6 @@ use std::sync::Arc;
 /// The most assets whose criticality is considered.
 pub const ASSETS_MAX: usize = 100_000;
 
-/// The criticality of an entity.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Criticality {
@@ -87,17 +86,15 @@ pub enum Level {
 pub struct Risk {
     /// The score in points.
     pub score: u64,
-    /// The level of the score.
     pub level: Level,
     /// The saturated points of each rule before the factors, in thousandths.
     pub rules: BTreeMap<Arc<str>, u64>,
-    /// The highest criticality of the entities concerned.
+    /// The highest criticality among the concerned entities that are listed as assets; normal if none is.
     pub criticality: Criticality,
     /// The longest chain of tactics that the attack followed in order.
     pub tactics: Vec<Tactic>,
 }
 
-/// Returns the risk of an incident at `now_ms`.
 pub fn of_incident(incident: &Incident, weights: &Weights, now_ms: u64) -> Risk {
     of(incident.alerts.values(), weights, now_ms)
 }
@@ -142,9 +139,10 @@ fn of<'a>(lines: impl IntoIterator<Item = &'a AlertLine>, weights: &Weights, now
     let rules: BTreeMap<Arc<str>, u64> = by_rule.into_iter().map(|(rule, points)| (rule, saturated(points))).collect();
     let criticality = criticality.unwrap_or_default();
     let tactics = chain(&lines);
-    let further = (tactics.len() as u64).saturating_sub(1);
+    let extra_tactics = (tactics.len() as u64).saturating_sub(1);
     let sum: u64 = rules.values().sum();
-    let score = sum * criticality.percent() * (100 + weights.tactic_percent * further) / 10_000 / 1_000;
+    // The divisors remove the two percentages, then the thousandths.
+    let score = sum * criticality.percent() * (100 + weights.tactic_percent * extra_tactics) / 10_000 / 1_000;
     Risk { score, level: level(score), rules, criticality, tactics }
 }
 
@@ -164,7 +162,7 @@ fn millipoints(line: &AlertLine) -> u64 {
 /// highest.
 fn saturated(mut points: Vec<u64>) -> u64 {
     points.sort_unstable_by(|one, other| other.cmp(one));
-    points.iter().zip(0..u64::BITS).map(|(points, halves)| points >> halves).sum()
+    points.iter().zip(0..u64::BITS).map(|(points, rank)| points >> rank).sum()
 }
 
 const fn level(score: u64) -> Level {
@@ -177,18 +175,19 @@ const fn level(score: u64) -> Level {
     }
 }
 
-/// Returns the longest chain of tactics in which each comes later in an attack than the one before and was not seen
-/// earlier.
+/// Returns the longest chain of ATT&CK tactics that advances both in the order of attack stages and through `lines`,
+/// which are sorted by time. Each alert adds at most one tactic.
 fn chain(lines: &[&AlertLine]) -> Vec<Tactic> {
+    // The longest chain so far that ends in each tactic.
     let mut best: BTreeMap<Tactic, Vec<Tactic>> = BTreeMap::new();
     for line in lines {
         let before = best.clone();
         for tactic in Mapping::of(line.tags.iter().map(AsRef::as_ref)).tactics {
-            let mut row =
-                before.range(..tactic).map(|(_, row)| row).max_by_key(|row| row.len()).cloned().unwrap_or_default();
-            row.push(tactic);
-            if best.get(&tactic).is_none_or(|known| known.len() < row.len()) {
-                best.insert(tactic, row);
+            let mut sequence =
+                before.range(..tactic).map(|(_, chain)| chain).max_by_key(|it| it.len()).cloned().unwrap_or_default();
+            sequence.push(tactic);
+            if best.get(&tactic).is_none_or(|known| known.len() < sequence.len()) {
+                best.insert(tactic, sequence);
             }
         }
     }

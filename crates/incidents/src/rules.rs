@@ -1,4 +1,7 @@
-//! The effect of each kind of change on incidents, and its preconditions.
+//! The effect of each kind of change, and its preconditions. [`Folded::apply`] handles the changes that involve alerts
+//! or several incidents, `Incident::apply` the others. An error makes the change void: recorded, but without effect.
+//! `home` maps each alert to its incident, and `survivor` follows merges. An alarm is one round of paging, until it is
+//! acknowledged; a clock is a deadline to report a breach.
 
 use crate::alert_line::AlertLine;
 use crate::breach::{Clock, ClockKind};
@@ -26,25 +29,25 @@ impl Folded {
                     return Err(Refusal::NoEffect);
                 }
                 self.home.insert(*alert, id);
-                self.at(id)?.take_in(order, *alert, line);
+                self.get_mut(id)?.add_alert(order, *alert, line);
                 Ok(())
             }
             ChangeKind::AlertSuperseded { old, by } => {
                 let id = self.home.get(old).copied().ok_or(Refusal::Unknown)?;
-                self.at(id)?.superseded.insert(*old, *by);
+                self.get_mut(id)?.superseded.insert(*old, *by);
                 Ok(())
             }
             ChangeKind::AlertExtended { alert, count, last_ms, whom } => {
                 let id = self.home.get(alert).copied().ok_or(Refusal::Unknown)?;
-                self.at(id)?.extend(order, *alert, (*count, *last_ms), whom)
+                self.get_mut(id)?.extend(order, *alert, (*count, *last_ms), whom)
             }
             ChangeKind::Merged { from } => self.merge(order, id, *from),
             ChangeKind::Split { alerts, into } => self.split(order, id, alerts, *into),
-            _ => self.at(id)?.apply(order, change),
+            _ => self.get_mut(id)?.apply(order, change),
         }
     }
 
-    fn at(&mut self, id: IncidentId) -> Result<&mut Incident, Refusal> {
+    fn get_mut(&mut self, id: IncidentId) -> Result<&mut Incident, Refusal> {
         self.incidents.get_mut(&id).ok_or(Refusal::Unknown)
     }
 
@@ -60,8 +63,7 @@ impl Folded {
             return Err(Refusal::NoEffect);
         }
         let mut incident = Incident::new(id, tenant, order, line);
-        // Another region joined the alert to another incident at the same time, so this incident is merged into that
-        // one.
+        // If another region concurrently joined the alert to another incident, this one is merged into that one.
         incident.merged_into = self.home.get(&alert).copied();
         if incident.merged_into.is_none() {
             self.home.insert(alert, id);
@@ -87,10 +89,10 @@ impl Folded {
         if one.alerts.len() + other.alerts.len() > ALERTS_MERGED_MAX || clocks > CLOCKS_MAX {
             return Err(Refusal::TooLarge);
         }
-        let gone = self.at(from)?;
-        gone.merged_into = Some(id);
-        let (alerts, superseded) = (std::mem::take(&mut gone.alerts), std::mem::take(&mut gone.superseded));
-        let clocks = std::mem::take(&mut gone.clocks);
+        let source = self.get_mut(from)?;
+        source.merged_into = Some(id);
+        let (alerts, superseded) = (std::mem::take(&mut source.alerts), std::mem::take(&mut source.superseded));
+        let clocks = std::mem::take(&mut source.clocks);
         for alert in alerts.keys() {
             self.home.insert(*alert, id);
         }
@@ -98,15 +100,15 @@ impl Folded {
         for alert in superseded.keys() {
             self.home.insert(*alert, id);
         }
-        let incident = self.at(id)?;
+        let incident = self.get_mut(id)?;
         incident.absorbed.insert(from);
         incident.superseded.extend(superseded);
         for clock in clocks {
             // The limit was checked above. If the same clock exists here, it takes the earlier times.
-            let _ = incident.start(clock);
+            let _ = incident.add_clock(clock);
         }
         for (alert, line) in alerts {
-            incident.take_in(order, alert, &line);
+            incident.add_alert(order, alert, &line);
         }
         Ok(())
     }
@@ -121,7 +123,7 @@ impl Folded {
         if self.incidents.contains_key(&into) {
             return Err(Refusal::NoEffect);
         }
-        let incident = self.at(id)?;
+        let incident = self.get_mut(id)?;
         if incident.status == Status::Closed {
             return Err(Refusal::Closed);
         }
@@ -129,24 +131,24 @@ impl Folded {
         if !is_part || alerts.len() == incident.alerts.len() {
             return Err(Refusal::NotAPart);
         }
-        let (parted, kept): (BTreeMap<_, _>, BTreeMap<_, _>) =
+        let (moved, kept): (BTreeMap<_, _>, BTreeMap<_, _>) =
             std::mem::take(&mut incident.alerts).into_iter().partition(|(alert, _)| alerts.contains(alert));
         incident.alerts = kept;
         let (superseded, others): (BTreeMap<_, _>, BTreeMap<_, _>) =
             std::mem::take(&mut incident.superseded).into_iter().partition(|(alert, _)| alerts.contains(alert));
         incident.superseded = others;
-        let gravest = parted.values().max_by_key(|line| line.severity).ok_or(Refusal::NotAPart)?;
-        let mut made = Incident::new(into, &incident.tenant, order, gravest);
+        let most_severe = moved.values().max_by_key(|line| line.severity).ok_or(Refusal::NotAPart)?;
+        let mut created = Incident::new(into, &incident.tenant, order, most_severe);
         // The person who split the incident has seen it, so the new part keeps the alarm and notifies nobody again.
-        made.alarm = incident.alarm.clone();
-        (made.status, made.ended_ms) = (incident.status, incident.ended_ms);
-        made.assignee.clone_from(&incident.assignee);
-        made.alerts = parted;
-        made.superseded = superseded;
+        created.alarm = incident.alarm.clone();
+        (created.status, created.ended_ms) = (incident.status, incident.ended_ms);
+        created.assignee.clone_from(&incident.assignee);
+        created.alerts = moved;
+        created.superseded = superseded;
         for alert in alerts {
             self.home.insert(*alert, into);
         }
-        self.incidents.insert(into, made);
+        self.incidents.insert(into, created);
         Ok(())
     }
 }
@@ -184,24 +186,25 @@ impl Incident {
     }
 
     /// Adds an alert. Starts a new alarm if the incident had ended or the alert's severity is higher than the alarm's.
-    fn take_in(&mut self, order: &Order, alert: AlertId, line: &AlertLine) {
+    fn add_alert(&mut self, order: &Order, alert: AlertId, line: &AlertLine) {
         self.alerts.insert(alert, line.clone());
         if matches!(self.status, Status::Resolved | Status::Closed) {
             self.reopen(order);
         } else if line.severity > self.alarm.severity {
             let cause = Cause::Graver { severity: line.severity };
-            self.call(order, cause);
+            self.raise_alarm(order, cause);
         }
     }
 
     fn reopen(&mut self, order: &Order) {
         self.status = Status::New;
         (self.closed_ms, self.ended_ms) = (None, None);
-        self.call(order, Cause::Reopened { change: order.id });
+        self.raise_alarm(order, Cause::Reopened { change: order.id });
     }
 
-    fn call(&mut self, order: &Order, cause: Cause) {
-        let severity = self.gravity();
+    /// Starts a new, unacknowledged alarm, which restarts the escalation.
+    fn raise_alarm(&mut self, order: &Order, cause: Cause) {
+        let severity = self.peak_severity();
         self.alarm = Alarm { cause, begun_ms: order.hlc.wall_ms(), severity, acknowledged: None };
     }
 
@@ -211,10 +214,11 @@ impl Incident {
         order: &Order,
         alert: AlertId,
         (count, last_ms): (u64, u64),
-        whom: &EntityCounts,
+        counts: &EntityCounts,
     ) -> Result<(), Refusal> {
         let line = self.alerts.get_mut(&alert).ok_or(Refusal::Unknown)?;
-        if !line.learn(whom) && count <= line.count {
+        // `learn` stores the higher counts by entity. If neither they nor the total rose, the change is a repetition.
+        if !line.learn(counts) && count <= line.count {
             return Err(Refusal::NoEffect);
         }
         line.count = line.count.max(count);
@@ -232,8 +236,8 @@ impl Incident {
             ChangeKind::Commented { .. } | ChangeKind::NotNotified { .. } => {}
             ChangeKind::PostMortemWritten { text } => self.post_mortem = Some(text.clone()),
             ChangeKind::Notified { notification, .. } if self.notified.len() < NOTIFIED_MAX => {
-                let fresh = self.notified.insert(*notification);
-                return fresh.then_some(()).ok_or(Refusal::NoEffect);
+                let is_new = self.notified.insert(*notification);
+                return is_new.then_some(()).ok_or(Refusal::NoEffect);
             }
             ChangeKind::Notified { .. } => return Err(Refusal::TooLarge),
             ChangeKind::ClockStarted { clock, subject, aware_ms, limit_ms } => {
@@ -244,9 +248,10 @@ impl Incident {
             }
             ChangeKind::ClockStopped { clock, subject } => self.open_clock(*clock, subject)?.stopped = true,
             ChangeKind::StatusSet { to } => return self.set_status(*to, &change.by, at_ms),
+            // Only the changes above are allowed on a closed incident.
             _ if is_closed => return Err(Refusal::Closed),
             ChangeKind::Acknowledged if self.alarm.acknowledged.is_some() => return Err(Refusal::AlreadyAcknowledged),
-            ChangeKind::Acknowledged => self.see(&change.by, at_ms),
+            ChangeKind::Acknowledged => self.acknowledge(&change.by, at_ms),
             ChangeKind::Assigned { to } if self.assignee.as_ref() == Some(to) => return Err(Refusal::NoEffect),
             ChangeKind::Assigned { to } => self.assignee = Some(to.clone()),
             ChangeKind::Unassigned => {
@@ -259,7 +264,7 @@ impl Incident {
                 if *until_ms <= at_ms || *until_ms - at_ms > SUPPRESSION_MAX_MS {
                     return Err(Refusal::TimeOutOfRange);
                 }
-                let (severity, by) = (self.gravity(), change.by.clone());
+                let (severity, by) = (self.peak_severity(), change.by.clone());
                 self.suppression = Some(Suppression { until_ms: *until_ms, severity, by });
             }
             ChangeKind::Unsuppressed => {
@@ -276,7 +281,7 @@ impl Incident {
         Ok(())
     }
 
-    fn see(&mut self, by: &str, at_ms: u64) {
+    fn acknowledge(&mut self, by: &str, at_ms: u64) {
         self.alarm.acknowledged.get_or_insert_with(|| Acknowledgement { by: by.to_owned(), at_ms });
         if self.status == Status::New {
             self.status = Status::InProgress;
@@ -290,7 +295,7 @@ impl Incident {
         if !self.status.may_become(to) {
             return Err(if self.status == Status::Closed { Refusal::Closed } else { Refusal::Transition });
         }
-        self.see(by, at_ms);
+        self.acknowledge(by, at_ms);
         self.status = to;
         (self.closed_ms, self.ended_ms) = (None, (to == Status::Resolved).then_some(at_ms));
         Ok(())
@@ -300,7 +305,7 @@ impl Incident {
     fn set_severity(&mut self, order: &Order, to: Option<Severity>) {
         self.severity_set = to;
         if let Some(severity) = to.filter(|to| *to > self.alarm.severity) {
-            self.call(order, Cause::Graver { severity });
+            self.raise_alarm(order, Cause::Graver { severity });
         }
     }
 
@@ -315,7 +320,7 @@ impl Incident {
             let before = self.post_mortem.take().map(|before| format!("{before}\n\n")).unwrap_or_default();
             self.post_mortem = Some(before + post_mortem);
         }
-        self.see(by, at_ms);
+        self.acknowledge(by, at_ms);
         self.status = Status::Closed;
         (self.closed_ms, self.ended_ms) = (Some(at_ms), Some(at_ms));
         Ok(())
@@ -326,19 +331,20 @@ impl Incident {
             return Err(Refusal::TimeOutOfRange);
         }
         let due_ms = aware_ms.checked_add(limit_ms).ok_or(Refusal::TimeOutOfRange)?;
-        self.start(Clock { kind, subject: subject.to_owned(), aware_ms, due_ms, met: None, stopped: false })
+        self.add_clock(Clock { kind, subject: subject.to_owned(), aware_ms, due_ms, met: None, stopped: false })
     }
 
-    /// Starts a clock. If the same one exists, it takes the earlier start and the earlier deadline.
-    fn start(&mut self, clock: Clock) -> Result<(), Refusal> {
+    /// Adds a reporting deadline. If one of the same kind and subject exists, it takes the earlier start and deadline,
+    /// and stays stopped only if both are.
+    fn add_clock(&mut self, clock: Clock) -> Result<(), Refusal> {
         let is_same = |known: &&mut Clock| known.kind == clock.kind && known.subject == clock.subject;
         if let Some(known) = self.clocks.iter_mut().find(is_same) {
-            let is_news = clock.aware_ms < known.aware_ms || clock.due_ms < known.due_ms || known.stopped;
+            let is_changed = clock.aware_ms < known.aware_ms || clock.due_ms < known.due_ms || known.stopped;
             known.aware_ms = known.aware_ms.min(clock.aware_ms);
             known.due_ms = known.due_ms.min(clock.due_ms);
             known.stopped &= clock.stopped;
             known.met = known.met.take().or(clock.met);
-            return is_news.then_some(()).ok_or(Refusal::NoEffect);
+            return is_changed.then_some(()).ok_or(Refusal::NoEffect);
         }
         if self.clocks.len() >= CLOCKS_MAX {
             return Err(Refusal::TooLarge);
@@ -348,7 +354,7 @@ impl Incident {
     }
 
     fn open_clock(&mut self, kind: ClockKind, subject: &str) -> Result<&mut Clock, Refusal> {
-        let is_it = |clock: &&mut Clock| clock.kind == kind && clock.subject == subject && clock.is_open();
-        self.clocks.iter_mut().find(is_it).ok_or(Refusal::Unknown)
+        let is_match = |clock: &&mut Clock| clock.kind == kind && clock.subject == subject && clock.is_open();
+        self.clocks.iter_mut().find(is_match).ok_or(Refusal::Unknown)
     }
 }

@@ -32,32 +32,26 @@ pub enum Cause {
     },
 }
 
-/// The acknowledgement of an alarm.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Acknowledgement {
-    /// The person who acknowledged.
     pub by: String,
-    /// The time of the acknowledgement.
     pub at_ms: u64,
 }
 
 /// The alarm of an incident, which makes escalation notify people.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Alarm {
-    /// The reason for the alarm.
     pub cause: Cause,
     /// The start of the alarm.
     pub begun_ms: u64,
     /// The severity of the incident at that time.
     pub severity: Severity,
-    /// The acknowledgement, if there is one.
     pub acknowledged: Option<Acknowledgement>,
 }
 
 /// A suppression of notifications. Risk still counts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Suppression {
-    /// The end of the suppression.
     pub until_ms: u64,
     /// The severity of the incident when it was suppressed; a higher one breaks through.
     pub severity: Severity,
@@ -68,7 +62,6 @@ pub struct Suppression {
 /// A change at its position in the history.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Entry {
-    /// The change's id.
     pub id: ChangeId,
     /// The position in the incident's history as recorded so far, from 1.
     pub revision: u64,
@@ -105,7 +98,6 @@ pub struct Incident {
     pub first_ms: u64,
     /// The time of the last event.
     pub last_ms: u64,
-    /// The time at which the incident was opened.
     pub opened_ms: u64,
     /// The time of the last closing; `None` while the incident is not closed.
     pub closed_ms: Option<u64>,
@@ -117,9 +109,8 @@ pub struct Incident {
     pub merged_into: Option<IncidentId>,
     /// The incidents that were merged into this one.
     pub absorbed: BTreeSet<IncidentId>,
-    /// The reporting obligations.
+    /// The reporting deadlines.
     pub clocks: Vec<Clock>,
-    /// The suppression of notifications, if there is one.
     pub suppression: Option<Suppression>,
     pub alarm: Alarm,
     /// The ids of sent notifications.
@@ -137,8 +128,8 @@ impl Incident {
     }
     /// Returns the end of the suppression; `None` if notifications are not suppressed at `now_ms`.
     pub fn quiet_until_ms(&self, now_ms: u64) -> Option<u64> {
-        let held = self.suppression.as_ref().filter(|held| now_ms < held.until_ms && self.gravity() <= held.severity);
-        held.map(|held| held.until_ms)
+        let active = self.suppression.as_ref().filter(|it| now_ms < it.until_ms && self.peak_severity() <= it.severity);
+        active.map(|active| active.until_ms)
     }
     /// Returns whether the incident is closed or merged into another one.
     pub fn is_settled(&self) -> bool {
@@ -149,21 +140,22 @@ impl Incident {
         self.alerts.values().map(|line| line.severity).max().unwrap_or_default()
     }
     /// Returns the highest severity of the alerts, or the one that a person set if that is higher.
-    pub fn gravity(&self) -> Severity {
+    pub fn peak_severity(&self) -> Severity {
         self.gravest().max(self.severity_set.unwrap_or_default())
     }
     /// Returns the entities concerned with their numbers of events. The numbers are lower bounds, because several rules
     /// may have counted the same events.
     pub fn whom(&self) -> EntityCounts {
+        // Alerts of one rule have different events, so they add up (`absorb`). Across rules the highest wins (`learn`).
         let mut by_rule: BTreeMap<&str, EntityCounts> = BTreeMap::new();
         for line in self.alerts.values() {
             by_rule.entry(&line.rule).or_default().absorb(&line.whom());
         }
-        let mut whom = EntityCounts::default();
+        let mut counts = EntityCounts::default();
         for of_rule in by_rule.values() {
-            whom.learn(of_rule);
+            counts.learn(of_rule);
         }
-        whom
+        counts
     }
     /// Returns the number of changes that people made.
     pub(super) fn changes_by_people(&self) -> usize {
@@ -180,7 +172,7 @@ impl Incident {
 
     /// Adds everything that people can see of the incident to a hash.
     pub(super) fn add_to(&self, hash: &mut Digest) {
-        // Changes to an incident that was merged into this one are in both histories.
+        // The history alone is not enough: a change addressed to an absorbed incident is recorded only in that one.
         let set = (self.status, self.severity_set, self.priority_set, &self.assignee, &self.post_mortem);
         let rest = (&self.merged_into, &self.absorbed, &self.clocks, &self.suppression, &self.alarm);
         let json = serde_json::to_vec(&(set, rest)).expect("names and numbers, and no map whose keys are not text");
@@ -188,20 +180,21 @@ impl Incident {
         for alert in self.alerts.keys() {
             hash.part(alert.as_bytes());
         }
-        let is_seen = |entry: &&Entry| {
+        let is_visible = |entry: &&Entry| {
             let kind = &entry.change.kind;
             !matches!(
                 kind,
                 ChangeKind::Notified { .. } | ChangeKind::NotNotified { .. } | ChangeKind::AlertExtended { .. }
             )
         };
-        for entry in self.history.iter().filter(is_seen) {
+        for entry in self.history.iter().filter(is_visible) {
             hash.part(entry.id.as_bytes());
         }
     }
 
     /// Recomputes the fields that derive from the alerts.
     pub(super) fn refresh(&mut self) {
+        // A superseded alert is dropped only once its replacement is in this incident.
         for (old, by) in &self.superseded {
             if old != by && self.alerts.contains_key(by) {
                 self.alerts.remove(old);
@@ -211,9 +204,9 @@ impl Incident {
             // The alerts moved to the incident that this one was merged into.
             return;
         }
-        let gravest =
+        let most_severe =
             self.alerts.iter().min_by_key(|(id, line)| (std::cmp::Reverse(line.severity), line.first_ms, **id));
-        if let Some((_, line)) = gravest {
+        if let Some((_, line)) = most_severe {
             self.title = line.title.clone();
         }
         self.severity = self.severity_set.unwrap_or_else(|| self.gravest());

@@ -2,7 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The status of an incident, as in an OCSF Incident Finding.
+/// The status of an incident, as in an OCSF Incident Finding. Acknowledging moves `New` to `InProgress`, people make
+/// the moves that `may_become` allows, and closing is possible from any status. A new alert or a continued burst
+/// returns a resolved or closed incident to `New`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Status {
@@ -47,7 +49,7 @@ impl Status {
 pub enum Priority {
     /// Handled when there is time.
     Low,
-    /// Handled in turn.
+    /// Handled in the normal order.
     Medium,
     /// Handled before others.
     High,

@@ -29,7 +29,6 @@ pub enum What {
     },
     /// An alert, at the time of its last event.
     Alert {
-        /// Its id.
         alert: AlertId,
         /// The alert's summary.
         line: AlertLine,
@@ -44,16 +43,14 @@ pub enum What {
 /// An entry of a timeline.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Moment {
-    /// The time, in milliseconds since 1970.
     pub time_ms: u64,
-    /// The content.
     pub what: What,
 }
 
 /// The timeline of an incident, oldest entry first.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Timeline {
-    /// At most [`MOMENTS_MAX`] entries: changes first, then alerts, then as many events as fit.
+    /// The entries by time. Beyond [`MOMENTS_MAX`], changes are kept in preference to alerts, and alerts to events.
     pub moments: Vec<Moment>,
     /// The number of events that did not fit.
     pub left_out: u64,
@@ -71,6 +68,7 @@ pub fn timeline<'a>(
     for (alert, line) in incident.alerts.iter().take(MOMENTS_MAX - moments.len()) {
         moments.push(Moment { time_ms: line.last_ms, what: What::Alert { alert: *alert, line: line.clone() } });
     }
+    // Changes and alerts have their places; events fill the rest. Each is listed once, with all alerts that have it.
     let mut events: BTreeMap<(u64, EventId), (Arc<EventSummary>, BTreeSet<AlertId>)> = BTreeMap::new();
     let room = MOMENTS_MAX - moments.len();
     let mut left_out: BTreeSet<EventId> = BTreeSet::new();
@@ -98,14 +96,14 @@ fn changes(incidents: &IncidentIndex, incident: &Incident) -> Vec<Moment> {
     let others = incident.absorbed.iter().filter_map(|id| incidents.get(*id));
     let mut seen = BTreeSet::new();
     let mut moments = Vec::new();
-    let mut waiting: Vec<&Incident> = others.collect();
-    waiting.push(incident);
+    let mut stack: Vec<&Incident> = others.collect();
+    stack.push(incident);
     let mut visited = BTreeSet::new();
-    while let Some(one) = waiting.pop() {
+    while let Some(one) = stack.pop() {
         if !visited.insert(one.id) {
             continue;
         }
-        waiting.extend(one.absorbed.iter().filter_map(|id| incidents.get(*id)));
+        stack.extend(one.absorbed.iter().filter_map(|id| incidents.get(*id)));
         for entry in &one.history {
             let is_noise =
                 entry.void == Some(Refusal::NoEffect) && !matches!(entry.change.kind, ChangeKind::Commented { .. });
@@ -123,14 +121,14 @@ fn changes(incidents: &IncidentIndex, incident: &Incident) -> Vec<Moment> {
 
 /// Returns the order of entries with the same time: events, then alerts, then changes.
 fn rank(what: &What) -> (u8, u64, [u8; 32]) {
-    let wide = |bytes: &[u8]| {
+    let padded = |bytes: &[u8]| {
         let mut key = [0; 32];
         key[..bytes.len()].copy_from_slice(bytes);
         key
     };
     match what {
-        What::Event { event, .. } => (0, 0, wide(event.id.as_bytes())),
-        What::Alert { alert, .. } => (1, 0, wide(alert.as_bytes())),
-        What::Act { entry } => (2, entry.change.counts_at().bits(), wide(entry.id.as_bytes())),
+        What::Event { event, .. } => (0, 0, padded(event.id.as_bytes())),
+        What::Alert { alert, .. } => (1, 0, padded(alert.as_bytes())),
+        What::Act { entry } => (2, entry.change.counts_at().bits(), padded(entry.id.as_bytes())),
     }
 }

@@ -32,12 +32,7 @@ pub enum KeyError {
     NotBase64,
     /// The number of bytes does not match this kind of key.
     #[error("wrong length: {found} bytes instead of {expected}")]
-    WrongLength {
-        /// The expected length in bytes.
-        expected: usize,
-        /// The actual length in bytes.
-        found: usize,
-    },
+    WrongLength { expected: usize, found: usize },
     /// The PKCS#8 document is not an Ed25519 private key.
     #[error("not an Ed25519 PKCS#8 document")]
     NotEd25519,

@@ -16,7 +16,7 @@ pub fn sha256(bytes: &[u8]) -> [u8; TAG_SIZE_BYTES] {
     hash
 }
 
-/// Returns the SHA-1 hash of bytes, for looking things up in lists that have it. It is no protection for anything.
+/// Returns the SHA-1 hash of bytes, for lookups in lists that are keyed by it. Never use it for integrity.
 pub fn sha1(bytes: &[u8]) -> [u8; 20] {
     let mut hash = [0; 20];
     hash.copy_from_slice(digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, bytes).as_ref());
@@ -37,7 +37,6 @@ pub struct Tag([u8; TAG_SIZE_BYTES]);
 pub struct Unauthentic;
 
 impl MacKey {
-    /// Creates a key from a secret.
     pub fn new(secret: &Secret) -> Self {
         Self(hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes()))
     }
@@ -52,7 +51,6 @@ impl MacKey {
         Self::new(&Secret::generate(entropy))
     }
 
-    /// Returns the tag of a message.
     pub fn sign(&self, message: &[u8]) -> Tag {
         self.sign_parts(&[message])
     }

@@ -8,9 +8,8 @@ use serde::{Deserialize, Serialize};
 pub enum Algorithm {
     /// ECDSA with P-256 and SHA-256; signatures are in DER, as in WebAuthn.
     Es256Der,
-    /// The same with signatures of 64 bytes, as in JSON Web Signatures.
+    /// ECDSA with P-256 and SHA-256; signatures have 64 bytes, as in JSON Web Signatures.
     Es256Fixed,
-    /// Ed25519.
     Ed25519,
     /// RSA of 2048 to 8192 bits with PKCS #1 v1.5 and SHA-256.
     Rs256,
@@ -39,7 +38,6 @@ impl PublicKey {
         components.to_parsed_public_key(&signature::RSA_PKCS1_2048_8192_SHA256).ok().map(Self)
     }
 
-    /// Returns whether the key has signed a message.
     pub fn has_signed(&self, message: &[u8], signature: &[u8]) -> bool {
         self.0.verify_sig(message, signature).is_ok()
     }

@@ -23,6 +23,7 @@ pub const VERSION: u8 = 1;
 #[derive(Clone)]
 pub struct SealKey {
     cipher: std::sync::Arc<LessSafeKey>,
+    /// The key from which [`SealKey::seal_derived`] derives nonces.
     nonces: MacKey,
 }
 
@@ -32,7 +33,6 @@ pub struct SealKey {
 pub struct DoesNotOpen;
 
 impl SealKey {
-    /// Creates a key from a secret.
     pub fn new(secret: &Secret) -> Self {
         let cipher = UnboundKey::new(&AES_256_GCM, secret.derive("seal: cipher").as_bytes());
         Self::from_parts(cipher.expect("a secret has the length of an AES-256 key"), secret)

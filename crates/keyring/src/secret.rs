@@ -8,7 +8,6 @@ use zeroize::{Zeroize, ZeroizeOnDrop, Zeroizing};
 
 use crate::{KeyError, encoding};
 
-/// Length of a secret in bytes.
 pub const SECRET_SIZE_BYTES: usize = 32;
 
 /// A secret of 32 bytes.
@@ -19,7 +18,6 @@ pub const SECRET_SIZE_BYTES: usize = 32;
 pub struct Secret([u8; SECRET_SIZE_BYTES]);
 
 impl Secret {
-    /// Generates a new secret.
     pub fn generate(entropy: &dyn Entropy) -> Self {
         let mut secret = Self([0; SECRET_SIZE_BYTES]);
         entropy.fill(&mut secret.0);

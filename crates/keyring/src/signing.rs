@@ -10,9 +10,7 @@ use zeroize::Zeroizing;
 
 use crate::{KeyError, Secret, encoding};
 
-/// Length of a public key in bytes.
 pub const PUBLIC_SIZE_BYTES: usize = 32;
-/// Length of a signature in bytes.
 pub const SIGNATURE_SIZE_BYTES: usize = 64;
 
 /// A private key for signing. Clones share it.
@@ -29,7 +27,6 @@ struct Inner {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct VerifyingKey([u8; PUBLIC_SIZE_BYTES]);
 
-/// The signature of a message.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Signature([u8; SIGNATURE_SIZE_BYTES]);
 
@@ -39,12 +36,10 @@ pub struct Signature([u8; SIGNATURE_SIZE_BYTES]);
 pub struct DoesNotVerify;
 
 impl SigningKey {
-    /// Generates a new key.
     pub fn generate(entropy: &dyn Entropy) -> Self {
         Self::from_seed(Secret::generate(entropy))
     }
 
-    /// Creates the key from its seed.
     pub fn from_seed(seed: Secret) -> Self {
         let pair = Ed25519KeyPair::from_seed_unchecked(seed.as_bytes()).expect("32 bytes are an Ed25519 seed");
         Self(Arc::new(Inner { seed, pair }))
@@ -78,7 +73,6 @@ impl SigningKey {
         &self.0.seed
     }
 
-    /// Returns the public key.
     pub fn verifying_key(&self) -> VerifyingKey {
         let bytes = self.0.pair.public_key().as_ref();
         VerifyingKey(encoding::from_slice(bytes).expect("an Ed25519 public key has 32 bytes"))
@@ -98,7 +92,6 @@ impl std::fmt::Debug for SigningKey {
 }
 
 impl VerifyingKey {
-    /// Creates a public key from its bytes.
     pub const fn from_bytes(bytes: [u8; PUBLIC_SIZE_BYTES]) -> Self {
         Self(bytes)
     }
@@ -108,12 +101,10 @@ impl VerifyingKey {
         encoding::from_slice(bytes).map(Self)
     }
 
-    /// Decodes a key from base64.
     pub fn from_base64(text: &str) -> Result<Self, KeyError> {
         encoding::from_base64(text).map(Self)
     }
 
-    /// Encodes the key in base64.
     pub fn to_base64(&self) -> String {
         encoding::to_base64(&self.0)
     }
@@ -122,7 +113,6 @@ impl VerifyingKey {
         &self.0
     }
 
-    /// Verifies a signature of a message.
     pub fn verify(&self, message: &[u8], signature: &Signature) -> Result<(), DoesNotVerify> {
         UnparsedPublicKey::new(&ED25519, &self.0).verify(message, &signature.0).map_err(|_| DoesNotVerify)
     }

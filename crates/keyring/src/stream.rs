@@ -26,12 +26,13 @@ impl StreamKey {
         if skipped == 0 {
             return self.apply_blocks(block, bytes);
         }
-        let (begun, rest) = bytes.split_at_mut(bytes.len().min(BLOCK_SIZE_BYTES - skipped));
-        let mut whole = [0; BLOCK_SIZE_BYTES];
-        let place = skipped..skipped + begun.len();
-        whole[place.clone()].copy_from_slice(begun);
-        self.apply_blocks(block, &mut whole);
-        begun.copy_from_slice(&whole[place]);
+        // The offset is inside a block: process the bytes up to the next boundary in a padded buffer.
+        let (head, rest) = bytes.split_at_mut(bytes.len().min(BLOCK_SIZE_BYTES - skipped));
+        let mut buffer = [0; BLOCK_SIZE_BYTES];
+        let range = skipped..skipped + head.len();
+        buffer[range.clone()].copy_from_slice(head);
+        self.apply_blocks(block, &mut buffer);
+        head.copy_from_slice(&buffer[range]);
         self.apply_blocks(block + 1, rest);
     }
 

@@ -4,6 +4,8 @@
 //! for an entry. Small commands can rewrite large records. Therefore pending writes are stored as soon as they are
 //! large, even in the middle of an entry, together with the number of commands already applied. After a crash, the
 //! remaining commands follow.
+//!
+//! Branches on a `Defect` are bugs planted for tests; they are compiled out of the product.
 
 use crate::command::Outcome;
 use crate::data::{Basis, Begun, DataMachine, State, Step};
@@ -23,7 +25,7 @@ use storage::{Batch, StateStore};
 const POSITION_BYTES: usize = 256;
 
 impl State {
-    /// Adds the values that share rows to the writes.
+    /// Adds the scalars and the state of the audit log writer to the pending writes.
     pub(super) fn save(&self, view: &mut View) {
         view.put(keys::META, keys::META_SCALARS, encode(&self.values.scalars));
         self.log_writer.save(view);
@@ -33,7 +35,7 @@ impl State {
 impl Step<'_> {
     /// Writes the pending batch if it is large. The current command must be repeatable: after a crash it is executed
     /// again. During an evaluation, returns an error of the kind `FileTooLarge` instead.
-    pub(super) fn relieve(&mut self) -> io::Result<()> {
+    pub(super) fn flush_if_large(&mut self) -> io::Result<()> {
         let Some(position) = self.position else {
             let is_large = self.view.size_bytes() > EFFECTS_BYTES_MAX;
             return if is_large { Err(io::ErrorKind::FileTooLarge.into()) } else { Ok(()) };
@@ -50,8 +52,9 @@ impl Step<'_> {
 }
 
 impl DataMachine {
-    /// Adds the effects of an entry to a batch, unless another entry came between.
-    fn take_effects(
+    /// Adds the effects of an entry to a batch. Returns [`WRITTEN`], or [`OUTDATED`] if another entry was applied after
+    /// the one on which they were evaluated.
+    fn append_effects(
         &self,
         effects: &Effects<'_>,
         index: u64,
@@ -62,6 +65,7 @@ impl DataMachine {
             return Ok(OUTDATED);
         }
         self.observer.entry(self.group, effects.wall_ms);
+        // Only the leader that evaluated this entry has its effects in `state` already; others must reload.
         state.basis = if state.basis == Basis::Proposed(effects.nonce) { Basis::Applied } else { Basis::Unknown };
         if self.has(Defect::EffectLost) {
             *batch = Batch::default();
@@ -71,9 +75,9 @@ impl DataMachine {
         Ok(WRITTEN)
     }
 
-    /// Executes the commands of an entry and adds the writes to a batch. Returns the encoded outcomes, or nothing if no
-    /// caller on this node waits for them.
-    fn carry_out(
+    /// Executes the commands of an entry and replaces `batch`, which must be empty, by their writes. Returns the
+    /// encoded outcomes, or nothing if no caller on this node waits for them.
+    fn execute_entry(
         &self,
         committed: &Committed<'_>,
         position: &dyn Fn() -> Vec<u8>,
@@ -83,10 +87,11 @@ impl DataMachine {
         let Committed { index, is_awaited, .. } = *committed;
         let entry = Entry::decode(committed.command).map_err(invalid)?;
         self.refresh(state)?;
-        // After an error the state is ahead of the written one.
+        // If execution fails, `state` is ahead of the store and must be reloaded.
         state.basis = Basis::Unknown;
         state.log_writer.begin(entry.nonce);
         self.observer.entry(self.group, entry.wall_ms);
+        // `begun` counts the commands of this entry that an early flush stored before a crash; they are skipped.
         let done = if state.begun.index == index { state.begun.commands } else { 0 };
         let mut view = View::new(Arc::clone(&self.space));
         let mut step = Step {
@@ -98,7 +103,7 @@ impl DataMachine {
             begun: Begun { index, commands: done },
             position: Some(position),
             is_awaited,
-            answered_bytes: 0,
+            read_bytes: 0,
         };
         let mut outcomes: Vec<Bytes> = Vec::new();
         for command in entry.commands.iter().skip(usize::try_from(done).unwrap_or(usize::MAX)) {
@@ -108,7 +113,7 @@ impl DataMachine {
                 outcomes.push(encode(&outcome).into());
             }
             step.begun.commands += 1;
-            step.relieve()?;
+            step.flush_if_large()?;
         }
         if step.state.begun != Begun::default() {
             step.state.begun = Begun::default();
@@ -122,6 +127,7 @@ impl DataMachine {
 }
 
 impl Machine for DataMachine {
+    /// `position(n)` encodes the Raft position after the first `n` entries; every batch stores one.
     fn apply(&self, commands: &[Committed<'_>], position: &dyn Fn(usize) -> Vec<u8>) -> io::Result<Vec<Bytes>> {
         let mut state = self.state.lock();
         self.applying.store(commands.last().map_or(0, |last| last.index), SeqCst);
@@ -129,16 +135,17 @@ impl Machine for DataMachine {
         let mut results = Vec::with_capacity(commands.len());
         for (committed, done) in commands.iter().zip(0..) {
             let effects = Effects::decode(committed.command)?;
-            // Commands read what the entries before them have written. Compressed effects may be far larger than entries.
+            // Flush before executing commands, which read from the store. Flush large batches too: effects may be far
+            // larger than their compressed entries.
             if (effects.is_none() && !batch.is_empty()) || batch.as_bytes().len() >= BATCH_BYTES {
                 batch.put(keys::META, keys::META_POSITION, position(done));
                 self.write(std::mem::take(&mut batch))?;
             }
             results.push(match effects {
                 Some(effects) => {
-                    Bytes::from_static(self.take_effects(&effects, committed.index, &mut state, &mut batch)?)
+                    Bytes::from_static(self.append_effects(&effects, committed.index, &mut state, &mut batch)?)
                 }
-                None => self.carry_out(committed, &|| position(done), &mut state, &mut batch)?,
+                None => self.execute_entry(committed, &|| position(done), &mut state, &mut batch)?,
             });
         }
         batch.put(keys::META, keys::META_POSITION, position(commands.len()));

@@ -17,21 +17,23 @@ pub use write::{
 use crate::draft::AuditDraft;
 use crate::snapshot::SnapshotCommand;
 use model::{EvolvedFields, FieldId, Index, Merge, NodeId, PartitionId, RegionId, TableId, TenantId, VersionVector};
-use remove::{Fence, ForgetCommand};
+use remove::{Fence, PurgeCommand};
 use replication::Change;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use write::Handover;
 
-/// A command to a data group. New variants go last.
+/// A command to a data group. New variants go last, and old ones stay because logs and older nodes have them.
+///
+/// A transaction has three forms: `Write` today, `Exact` and `Transact` for earlier editions ([`crate::compat`]).
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Command {
-    /// A transaction of one tenant.
+    /// A transaction of one tenant, in the form of edition 1.
     Transact(Transact),
-    /// A linearizable read, executed and audited at its position in the log.
+    /// A linearizable read at a position in the log: the fallback when the leader gives no read index.
     Read(Read),
-    /// An entry for the audit log: a view, a login, a refusal.
-    Note(AuditDraft),
+    /// Only appends an entry to the audit log: a read, a login, a refusal.
+    Audit(AuditDraft),
     /// Changes of other regions, in order.
     Foreign {
         /// The region that they were pulled from.
@@ -41,7 +43,6 @@ pub enum Command {
     },
     /// The changes that another region has made durable.
     Progress {
-        /// The other region.
         region: RegionId,
         /// The last durable change of each origin, by partition.
         vectors: BTreeMap<PartitionId, VersionVector>,
@@ -49,40 +50,36 @@ pub enum Command {
     /// Events of other systems, for the detector.
     Ingest(Ingest),
     /// Assigns a leased task to a node of the region. The previous lease ends.
-    Assign {
-        task: String,
-        /// The node that gets the task.
-        to: NodeId,
-    },
+    Assign { task: String, to: NodeId },
     /// Claims a task for one boot of the node that it was assigned to. A lease is bound to a boot because reports that
     /// the process sent before a crash may still be on their way.
     Claim {
         task: String,
         /// The epoch of the lease as assigned.
         epoch: u64,
-        /// A random number drawn at the start of the process.
+        /// A random number generated at the start of the process.
         boot_id: u64,
     },
     /// The results of a node's work under a lease.
     Report(Report),
     /// Work on secondary indexes.
     Index(IndexCommand),
-    /// A transaction of one tenant with what the first release does not know.
+    /// A transaction of one tenant, in the form of edition 2.
     Exact(Exact),
     /// The audit log entries of reads that a node has answered.
-    Views(Views),
+    ReadAudits(ReadAudits),
     /// Work on the copy of a table.
     Copy(CopyCommand),
     /// A part of another region's state, for a region that was away too long.
     Snapshot(SnapshotCommand),
-    /// Removes what is not needed any more.
-    Forget(ForgetCommand),
-    /// A transaction of one tenant, with the constraints of its tables. Third edition.
+    /// Purges expired or erased data.
+    Purge(PurgeCommand),
+    /// A transaction of one tenant, with the constraints of its tables. The current form, since edition 3.
     Write(Write),
-    /// Refuses writes from now on that do not know of a decision. Third edition.
+    /// Raises a fence: writes built without knowing of a control plane decision are deferred. Since edition 3.
     Fence(TenantId, Fence),
-    /// Hands stock to another region. Third edition.
-    Hand(Handover),
+    /// Hands stock (units of a bounded counter) to another region. Since edition 3.
+    Handover(Handover),
 }
 
 impl Command {
@@ -92,7 +89,7 @@ impl Command {
             Self::Transact(transact) => transact.tenant,
             Self::Read(read) => read.tenant,
             Self::Exact(Exact { transact, .. }) | Self::Write(Write { transact, .. }) => transact.tenant,
-            Self::Fence(tenant, _) | Self::Hand(Handover { tenant, .. }) => *tenant,
+            Self::Fence(tenant, _) | Self::Handover(Handover { tenant, .. }) => *tenant,
             _ => TenantId::PLATFORM,
         }
     }
@@ -100,9 +97,9 @@ impl Command {
 
 /// The audit log entries of reads that a node has answered. Each is written once, however often it arrives.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Views {
+pub struct ReadAudits {
     pub node: NodeId,
-    /// A random number drawn at the start of the process.
+    /// A random number generated at the start of the process.
     pub boot_id: u64,
     /// The number of the first read, counted from the start of the process.
     pub first: u64,
@@ -123,19 +120,19 @@ pub enum IndexCommand {
         /// The fields whose type or merge rule was changed.
         evolved: EvolvedFields,
     },
-    /// Indexes some more of the existing records, or removes some more entries of a dropped index.
+    /// Indexes the next batch of existing records, or removes the next batch of entries of a dropped index.
     Build { tenant: TenantId, table: TableId },
-    /// A `Define` of this version of the table. It changes nothing after one of a later version. Third edition.
+    /// A `Define` for this version of the table; ignored after one for a later version. Since edition 3.
     Versioned(u32, Box<IndexCommand>),
 }
 
-/// Work on the copy of a table: begins it, or copies some more records.
+/// A step of copying a table: begins the copy, or copies the next batch of records.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct CopyCommand {
     pub tenant: TenantId,
     /// The table that is copied.
     pub from: TableId,
-    /// The new table. Earlier editions send `None` once it is there.
+    /// The new table. Earlier editions send `None` once the copy is complete.
     pub to: Option<TableId>,
     /// The fields to copy, with their merge rules and names.
     pub fields: BTreeMap<FieldId, (Merge, String)>,
@@ -152,8 +149,7 @@ pub struct CopyCommand {
 pub struct Ingest {
     /// The encoded raw events.
     pub events: Vec<Vec<u8>>,
-    /// The method of deduplication.
-    pub door: DedupKey,
+    pub dedup: DedupKey,
     /// The audit draft of the request that brought them.
     pub draft: AuditDraft,
 }
@@ -164,10 +160,9 @@ pub struct Ingest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DedupKey {
     /// No deduplication.
-    Open,
-    /// By position, for sources that are read again in order after a crash: the stream, and the sequence number of each
-    /// event.
-    Places(String, Vec<u64>),
+    Off,
+    /// By position, for sources that are read again in order after a crash: the stream, and each event's sequence.
+    Positions(String, Vec<u64>),
     /// By an identity for each event. Events without one are always stored.
     Identities(Vec<Option<Identity>>),
     /// By the client's idempotency key: all of the events are stored or none.
@@ -191,10 +186,8 @@ impl Identity {
     }
 }
 
-/// The lease of a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lease {
-    /// The node that holds the lease.
     pub holder: NodeId,
     /// The fencing token, which increases with each assignment and each claim.
     pub epoch: u64,
@@ -209,9 +202,7 @@ pub struct Lease {
 pub struct Read {
     pub tenant: TenantId,
     pub table: TableId,
-    /// The records to read.
     pub select: Select,
-    /// The audit draft.
     pub draft: AuditDraft,
 }
 
@@ -222,7 +213,6 @@ pub enum Select {
     Key(String),
     /// Records with `from <= key < to`, after `after` if given.
     Range {
-        /// The first key.
         from: String,
         /// The end of the range, exclusive.
         to: Option<String>,
@@ -235,13 +225,11 @@ pub enum Select {
     Index(IndexRange),
 }
 
-/// A range of an index, and conditions that its records have to fulfil. Keys are those of entries, without what all
-/// entries of the index begin with.
+/// A range of an index, and conditions that its records have to fulfil. Keys are those of index entries, without the
+/// prefix that all entries of the index share.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct IndexRange {
-    /// The id of the index.
     pub index: u16,
-    /// The first key.
     pub from: Vec<u8>,
     /// The end of the range, exclusive; none for the end of the index.
     pub to: Option<Vec<u8>>,

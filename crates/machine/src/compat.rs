@@ -1,29 +1,59 @@
-//! Compatibility with earlier releases: the editions of the rules by which entries are applied, and older stored formats.
+//! Compatibility with earlier releases: feature versions ([`Edition`]) and older stored formats.
 //!
 //! A group keeps its edition in its state, and raises it once all its members support the next one. Code that behaves
-//! differently in an earlier edition compares with [`Edition`].
+//! differently in an earlier edition names the behaviour, from [`since`].
 
-use crate::command::{Row, Transact};
+use crate::command::{Command, Exact, Row, Transact, Write};
 use crate::keys;
 use crate::view::stored;
 use serde::{Deserialize, Serialize};
 use std::io;
 use storage::StateStore;
 
-/// The edition of the rules by which an entry is applied. The order of the variants is part of the wire format.
+/// The feature version, 1 to 3, by whose rules an entry is applied. The variants' order is part of the wire format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Edition {
-    /// The rules of the first release: counters wrap, fields that a replaced record omits become null, reads have no
-    /// size limit, and after a leader's clock was ahead, time stands still until the real time has caught up.
+    /// The first release.
     #[default]
     First,
-    /// The leader evaluates commands, and the log has their effects. Counters are limited to their range, omitted fields
-    /// are removed, reads and rewritten records are limited in size, and a clock that was far ahead has no effect once
-    /// the leader's clock is right.
+    /// The second release.
     Second,
-    /// Data is destroyed only after a decision of the control plane, regions hand stock to each other, and a write checks
-    /// the constraints of its table from the moment at which they were added.
+    /// This version.
     Third,
+}
+
+/// The first edition with each behaviour. Other code compares with these names, never with an edition itself.
+pub mod since {
+    use super::Edition::{self, Second, Third};
+
+    /// Entries name their edition, the leader evaluates them, and the log has their effects.
+    pub const EFFECTS: Edition = Second;
+    /// Commands for tables with rules and indexes, retention, quotas, profiles, the access workflow and key rotation.
+    pub const MANAGEMENT: Edition = Second;
+    /// Leaders serve a read index. Before, a linearizable read is a command.
+    pub const READ_INDEX: Edition = Second;
+    /// Counters, pages and rewritten records have limits. Before, counters wrap.
+    pub const LIMITS: Edition = Second;
+    /// A replaced record loses the fields that it omits. Before, they become null.
+    pub const ABSENT_FIELDS: Edition = Second;
+    /// A clock that was far ahead has no effect once it is right. Before, time stands still until it has caught up.
+    pub const CLOCK_RECOVERY: Edition = Second;
+    /// The audit log entry of a whole transaction names its first action and record.
+    pub const NAMED_TRANSACTIONS: Edition = Second;
+    /// The state of a detector is stored in segments.
+    pub const SEGMENTS: Edition = Second;
+    /// A write checks the constraints of its table from the moment at which they were added, and stock moves between regions.
+    pub const FENCES: Edition = Third;
+    /// A retry gets the result of the first attempt, also after the table has changed.
+    pub const REPLAYS: Edition = Third;
+    /// Data is destroyed only after a decision of the control plane, which orders it against legal holds.
+    pub const DECIDED_DESTRUCTION: Edition = Third;
+    /// Backups include the archive and earlier states of the control plane; restored tables name their source, and swap.
+    pub const FULL_RESTORES: Edition = Third;
+    /// Consistency tokens name a table, and its history records only what readers see.
+    pub const POSITIONS: Edition = Third;
+    /// A region that starts over verifies what it fetches, and learns where its earlier incarnation ended.
+    pub const INHERITANCE: Edition = Third;
 }
 
 impl Edition {
@@ -38,10 +68,27 @@ impl Edition {
             _ => Self::NEWEST,
         }
     }
+
+    /// Returns the command for a transaction that nodes of this edition know.
+    pub fn write(self, mut write: Write) -> Command {
+        match self {
+            Self::Third => return Command::Write(write),
+            // The first release has no floors, and no responses with records.
+            Self::First => write.view = None,
+            Self::Second => {}
+        }
+        if !write.is_exact() {
+            return Command::Transact(write.transact);
+        }
+        let Write { transact, tables, view, .. } = write;
+        let floors = tables.iter().flat_map(|(id, table)| table.floors.iter().map(|field| (*id, *field))).collect();
+        let evolved = tables.into_iter().map(|(id, table)| (id, table.evolved)).collect();
+        Command::Exact(Exact { transact, floors, evolved, view })
+    }
 }
 
-/// Returns the edition for an entry, given the newest one that all nodes are known to support. A group never goes back to
-/// an earlier edition: an older node cannot follow any more, and one that is silent is none.
+/// Returns the edition for an entry, given the newest one that all nodes are known to support. A group never goes back,
+/// even if a node has not reported its edition: an older node could not follow the log any more.
 pub(super) fn edition(known: Edition, space: &dyn StateStore) -> io::Result<Edition> {
     if known == Edition::NEWEST { Ok(known) } else { Ok(known.max(stored_edition(space)?)) }
 }
@@ -52,6 +99,12 @@ pub(super) fn stored_edition(space: &dyn StateStore) -> io::Result<Edition> {
 }
 
 /// Decodes a stored part of a report. Earlier versions stored only rows.
-pub(super) fn set_aside(part: &[u8]) -> io::Result<(Vec<Row>, Vec<Transact>)> {
+pub(super) fn decode_report_part(part: &[u8]) -> io::Result<(Vec<Row>, Vec<Transact>)> {
     stored(part).or_else(|_| stored(part).map(|rows| (rows, Vec::new())))
+}
+
+/// Returns whether a control group that takes an edition has to store a row that stops older nodes. The second release
+/// would follow any effects and lead by its own rules, but it stops at a row that it does not know.
+pub(super) fn needs_marker(before: Edition, now: Edition) -> bool {
+    now > before.max(Edition::Second)
 }

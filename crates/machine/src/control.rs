@@ -1,7 +1,8 @@
 //! The state machine of the control plane: tenants, tables, users and session keys, the same in all regions.
 //!
 //! Access to data never waits for it: every node keeps the latest version it has and continues to serve with it while
-//! the control group is unavailable.
+//! the control group is unavailable. Start at [`ControlCommand`] and `ControlMachine::execute`, which dispatches to the
+//! submodules; each changes [`Control`] in memory and writes the same change as a row, which `load` reads back.
 
 pub mod access;
 mod begin;
@@ -23,7 +24,7 @@ mod user;
 #[cfg(test)]
 mod user_tests;
 
-use crate::compat::{Edition, edition, stored_edition};
+use crate::compat::{Edition, edition, needs_marker, since, stored_edition};
 use crate::entry::{EFFECTS_BYTES_MAX, Effects, Entry, OUTDATED, WRITTEN};
 use crate::evaluate::{Prepare, Prepared};
 use crate::log_writer::AuditLogWriter;
@@ -55,7 +56,6 @@ pub struct ControlMachine {
 }
 
 impl ControlMachine {
-    /// Loads the state from its store.
     pub fn open(space: Arc<dyn StateStore>, cluster: Arc<Cluster>, log_writer: AuditLogWriter) -> io::Result<Self> {
         let machine = Self {
             space,
@@ -73,10 +73,9 @@ impl ControlMachine {
         self.control.load_full()
     }
 
-    /// Returns whether no node of the first release is in the cluster any more, for good. Commands that it does not know
-    /// may be proposed only then.
-    pub fn is_past_first(&self) -> io::Result<bool> {
-        Ok(stored_edition(&*self.space)? > Edition::First)
+    /// Returns the edition that the group has reached, permanently.
+    pub fn edition(&self) -> io::Result<Edition> {
+        stored_edition(&*self.space)
     }
 
     /// The state store, for reading the audit log.
@@ -109,8 +108,10 @@ impl ControlMachine {
         (edition, hlc): (Edition, Hlc),
         command: ControlCommand,
     ) -> ControlOutcome {
-        let since = (edition != Edition::First).then(|| hlc.wall_ms());
+        // The time for profiles of users; `None` while nodes of the first release, which has none, may be left.
+        let since = (edition >= since::MANAGEMENT).then(|| hlc.wall_ms());
         user::begin_profiles(control, view, since);
+        // Extra audit drafts for roles granted or revoked. They are recorded only if the command succeeds.
         let mut grants = Vec::new();
         let (outcome, mut draft) = match command {
             // The first administrator's roles are not audited as grants, because nobody granted them.
@@ -150,7 +151,7 @@ impl ControlMachine {
             }
             ControlCommand::KeepUser { account, profile, draft } => {
                 grants = grant::drafts(control.users.get(&account.id).map(Arc::as_ref), &account, &draft);
-                let outcome = user::keep(control, view, account, profile, since);
+                let outcome = user::upsert(control, view, account, profile, since);
                 if let ControlOutcome::User(user) = outcome
                     && control.profile(user).has_left
                 {
@@ -169,7 +170,7 @@ impl ControlMachine {
                 (outcome, grants) = access::order(control, view, &order, hlc.wall_ms(), &mut draft);
                 (outcome, draft)
             }
-            ControlCommand::Note(draft) => (ControlOutcome::Noted, draft),
+            ControlCommand::Audit(draft) => (ControlOutcome::Noted, draft),
             ControlCommand::Retain { changes, draft } if destroy::is_late(control, &changes, hlc.wall_ms()) => {
                 let why = "the tenant is deleted and can no longer be restored, so the hold comes too late";
                 (ControlOutcome::Invalid(why.into()), draft)
@@ -224,6 +225,7 @@ impl ControlMachine {
         if allowed.is_empty() || allowed.iter().any(|region| self.cluster.region(*region).is_none()) || class > 3 {
             return ControlOutcome::Invalid("a tenant needs existing regions and a continuity class of 0 to 3".into());
         }
+        // `ids_from` skips the ids that may have been used before a restore.
         let next =
             control.tenants.last_key_value().map_or(1, |(id, _)| id.get() + 1).max(control.timeline.ids_from.into());
         let tenant = Tenant {
@@ -267,18 +269,19 @@ impl ControlMachine {
         outcomes
     }
 
-    /// Applies one entry, and returns the answer to it.
+    /// Applies one entry. Returns [`WRITTEN`] or [`OUTDATED`] for effects, and the encoded outcomes for commands.
     fn apply_one(&self, committed: &Committed<'_>, control: &mut Control, position: Vec<u8>) -> io::Result<Bytes> {
         let mut log_writer = self.log_writer.lock();
         let mut has_deleted = false;
-        let (mut batch, answer) = match Effects::decode(committed.command)? {
+        let (mut batch, result) = match Effects::decode(committed.command)? {
+            // Effects are valid only directly after the entry on whose state they were evaluated.
             Some(effects) if !effects.follow(committed.index) => return Ok(Bytes::from_static(OUTDATED)),
             Some(effects) => {
                 let mut batch = Batch::default();
                 batch.append(&effects.writes)?;
                 for (_, key, update) in batch.writes().filter(|(keyspace, ..)| *keyspace == keys::DATA) {
                     match update.value() {
-                        Some(value) => control.take(key, value)?,
+                        Some(value) => control.load_row(key, value)?,
                         None => has_deleted = true,
                     }
                 }
@@ -293,18 +296,21 @@ impl ControlMachine {
         };
         batch.put(keys::META, keys::META_POSITION, position);
         self.space.write(batch)?;
+        // `load_row` cannot remove an object, so a deletion reloads the whole state.
         if has_deleted {
             *control = Control { version: control.version, ..Control::load(&*self.space, &self.cluster)? };
         }
         log_writer.reload(&*self.space)?;
-        Ok(answer)
+        Ok(result)
     }
 }
 
 impl Prepare for ControlMachine {
+    /// Executes the commands on a copy of the state, and proposes their writes (effects). Proposes the commands
+    /// themselves if the feature version has no effects, or if they are too large.
     fn prepare(&self, base: u64, mut entry: Entry) -> io::Result<Prepared> {
         entry.edition = edition(entry.edition, &*self.space)?;
-        if entry.edition == Edition::First {
+        if entry.edition < since::EFFECTS {
             return Ok(Prepared::commands(&entry));
         }
         let mut log_writer = self.log_writer.lock().clone();
@@ -312,21 +318,21 @@ impl Prepare for ControlMachine {
         let mut view = View::new(Arc::clone(&self.space));
         let outcomes = self.execute_all(&entry, &mut control, &mut view, &mut log_writer);
         view.put(keys::META, keys::META_EDITION, encode(&entry.edition));
-        // The second release would follow any effects and lead by its own rules, but it stops at a row that it does not
-        // know.
-        if entry.edition > control.edition.max(Edition::Second) {
+        // Nodes of older releases stop at this unknown row, instead of following rules that they lack.
+        if needs_marker(control.edition, entry.edition) {
             view.put(keys::DATA, b"E", encode(&entry.edition));
         }
         if view.size_bytes() > EFFECTS_BYTES_MAX {
             return Ok(Prepared::commands(&entry));
         }
         let mut batch = view.take_batch();
-        if entry.edition >= Edition::Third {
+        if entry.edition >= since::FULL_RESTORES {
+            // Log the old rows for point-in-time restores, unless the entry ends a tenant's erasure.
             let is_erasure = control.erased_tenants().count() > self.control.load().erased_tenants().count();
-            undo::keep(&*self.space, &mut batch, (self.audit_head().0, entry.wall_ms), is_erasure)?;
+            undo::log(&*self.space, &mut batch, (self.audit_head().0, entry.wall_ms), is_erasure)?;
         }
         let effects = Effects { base, wall_ms: entry.wall_ms, nonce: entry.nonce, writes: batch.as_bytes().into() };
-        // Not compressed: the size would tell something about the secrets of accounts.
+        // Not compressed: the size would leak information about the secrets of accounts.
         Ok(Prepared::effects(effects.encode(), outcomes))
     }
 }

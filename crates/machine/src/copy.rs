@@ -1,14 +1,18 @@
 //! Copying a table while others write to it.
 //!
-//! A copy has the records of one moment: the one at which it began. Records are copied piece by piece, as ordinary
-//! transactions. If one changes before its turn comes, what it was is set aside for the copy.
+//! A copy has the records of the moment at which it began. Records are copied in key order, a batch per command, as
+//! ordinary transactions. If a record changes before it is copied, its old state is saved as a pre-image
+//! (copy-on-write), which takes precedence over the current record. Records are in the keyspace `DATA`, pre-images in
+//! `DUTY`; the progress is in the `derived` row of the source table.
+//!
+//! Branches on a `Defect` are bugs planted for tests; they are compiled out of the product.
 
 pub use crate::derived::Copying;
 
 use crate::command::{
     Condition, CopyCommand, Deferral, OperationChange, Outcome, PAGE_BYTES, RecordOperation, Transact,
 };
-use crate::compat::Edition;
+use crate::compat::since;
 use crate::data::{DataMachine, Step};
 use crate::derived::derived;
 use crate::keys;
@@ -27,15 +31,15 @@ const COPIED_AT_ONCE: usize = 100;
 /// The size in bytes at which a transaction of copied values ends, after the current value.
 const TRANSACTION_BYTES: usize = limit::TRANSACTION_BYTES_MAX / 4;
 
-/// The next records of a table, or of those that were set aside. These are `None` if they did not exist.
+/// The next records of a table, or the next pre-images. A pre-image is `None` if the record did not exist.
 #[derive(Default)]
-struct Piece {
+struct Chunk {
     records: BTreeMap<String, Option<Record>>,
     /// Whether there may be more.
-    is_cut: bool,
+    has_more: bool,
 }
 
-impl Piece {
+impl Chunk {
     fn last(&self) -> Option<&String> {
         self.records.last_key_value().map(|(key, _)| key)
     }
@@ -49,8 +53,8 @@ impl DataMachine {
 }
 
 impl Step<'_> {
-    /// Sets a record aside before it changes, if a copy still needs it.
-    pub(super) fn set_aside(
+    /// Saves the pre-image of a record that is about to change, if a running copy has not reached it and has none yet.
+    pub(super) fn save_preimage(
         &mut self,
         tenant: TenantId,
         table: TableId,
@@ -59,65 +63,67 @@ impl Step<'_> {
     ) -> io::Result<()> {
         let derived = self.derived(tenant, table)?;
         let Some(copying) = derived.copying.as_ref().filter(|copying| !copying.is_whole) else { return Ok(()) };
-        let row = keys::aside(tenant, table, key);
-        let is_due = key > copying.after.as_str() && self.view.get(keys::DUTY, &row)?.is_none();
-        if is_due && !self.machine.has(Defect::CopyTorn) {
+        let row = keys::preimage(tenant, table, key);
+        let is_needed = key > copying.after.as_str() && self.view.get(keys::DUTY, &row)?.is_none();
+        if is_needed && !self.machine.has(Defect::CopyTorn) {
             self.view.put(keys::DUTY, row, encode(&old));
         }
         Ok(())
     }
 
-    /// Begins a copy, or goes on with it. A whole copy is remembered, so that a leader who does not know yet that it is
-    /// finished does not make it again.
+    /// Begins a copy, or copies the next batch. A finished copy is remembered, so that a leader that does not know of
+    /// the end yet does not start it again.
     pub(super) fn copy(&mut self, command: CopyCommand) -> io::Result<Outcome> {
         let (tenant, from) = (command.tenant, command.from);
         let mut derived = crate::derived::Derived::clone(&*self.derived(tenant, from)?);
-        let is_past = derived.copying.as_ref().zip(command.to).is_some_and(|(copying, to)| to < copying.to);
-        if self.is_closed(tenant)? || is_past && self.edition >= Edition::Third {
+        // Table ids grow, so a lower target belongs to an earlier copy. A tenant `is_closed` once it is deleted.
+        let is_stale = derived.copying.as_ref().zip(command.to).is_some_and(|(copying, to)| to < copying.to);
+        if self.is_closed(tenant)? || is_stale && self.edition >= since::FENCES {
             return Ok(Outcome::Deferred(Deferral::Outdated));
         }
-        // A whole copy leaves nothing aside.
+        // A finished copy has no pre-images left, so its state can be replaced without cleaning up.
         derived.copying = match (derived.copying.take().filter(|copying| Some(copying.to) == command.to), command.to) {
             (_, None) => None,
             (None, Some(to)) => Some(Copying { to, after: String::new(), is_whole: false, count: 0 }),
             (Some(copying), _) if copying.is_whole => Some(copying),
             (Some(copying), _) => Some(self.copy_more(copying, &command)?),
         };
-        self.keep_derived(tenant, from, derived);
+        self.put_derived(tenant, from, derived);
         Ok(Outcome::Noted)
     }
 
-    /// Reads the next records after a key, or the next ones that were set aside.
-    fn some_of(&self, keyspace: Keyspace, after: &[u8], end: &[u8]) -> io::Result<Piece> {
-        let (mut piece, mut size_bytes) = (Piece::default(), 0);
-        let place = if keyspace == keys::DUTY { 1 } else { 0 };
+    /// Reads the next records (`DATA`) or pre-images (`DUTY`) after a key.
+    fn scan(&self, keyspace: Keyspace, after: &[u8], end: &[u8]) -> io::Result<Chunk> {
+        let (mut chunk, mut size_bytes) = (Chunk::default(), 0);
+        let offset = if keyspace == keys::DUTY { 1 } else { 0 };
         for row in self.view.rows(keyspace, Bound::Excluded(after), Bound::Excluded(end), COPIED_AT_ONCE) {
             let (key, row) = row?;
             size_bytes += row.len();
-            // A record that was set aside may be nothing.
-            let record = if place == 1 { stored(&row)? } else { Some(stored(&row)?) };
-            piece.records.insert(keys::record_key(&key[place..]).to_owned(), record);
-            piece.is_cut = piece.records.len() == COPIED_AT_ONCE || size_bytes >= PAGE_BYTES;
-            if piece.is_cut {
+            // A pre-image is an `Option<Record>`, and its key has a prefix of one byte.
+            let record = if offset == 1 { stored(&row)? } else { Some(stored(&row)?) };
+            chunk.records.insert(keys::record_key(&key[offset..]).to_owned(), record);
+            chunk.has_more = chunk.records.len() == COPIED_AT_ONCE || size_bytes >= PAGE_BYTES;
+            if chunk.has_more {
                 break;
             }
         }
-        Ok(piece)
+        Ok(chunk)
     }
 
+    /// Copies the next batch, each record from its pre-image if it has one, and returns the new progress.
     fn copy_more(&mut self, copying: Copying, command: &CopyCommand) -> io::Result<Copying> {
         let (tenant, from, after) = (command.tenant, command.from, copying.after.as_str());
-        let aside = self.some_of(keys::DUTY, &keys::aside(tenant, from, after), &keys::aside_end(tenant, from))?;
-        let present = self.some_of(keys::DATA, &keys::record(tenant, from, after), &keys::table_end(tenant, from))?;
-        // Behind the end of one list, the other one is not complete.
-        let last = [&aside, &present].into_iter().filter(|piece| piece.is_cut).filter_map(Piece::last).min().cloned();
-        let is_here = |key: &String| last.as_ref().is_none_or(|last| key <= last);
-        for key in aside.records.keys().filter(|key| is_here(key)) {
-            self.view.delete(keys::DUTY, keys::aside(tenant, from, key));
+        let saved = self.scan(keys::DUTY, &keys::preimage(tenant, from, after), &keys::preimage_end(tenant, from))?;
+        let present = self.scan(keys::DATA, &keys::record(tenant, from, after), &keys::table_end(tenant, from))?;
+        // Both lists are complete only up to the lowest key at which one of them was cut off.
+        let last = [&saved, &present].into_iter().filter(|chunk| chunk.has_more).filter_map(Chunk::last).min().cloned();
+        let is_covered = |key: &String| last.as_ref().is_none_or(|last| key <= last);
+        for key in saved.records.keys().filter(|key| is_covered(key)) {
+            self.view.delete(keys::DUTY, keys::preimage(tenant, from, key));
         }
         let mut records = present.records;
-        records.extend(aside.records);
-        records.retain(|key, _| is_here(key));
+        records.extend(saved.records);
+        records.retain(|key, _| is_covered(key));
         let (mut operations, mut size_bytes, mut count) = (Vec::new(), 0, copying.count);
         for (key, record) in &records {
             let Some(record) = record.as_ref().filter(|record| record.exists()) else { continue };
@@ -126,7 +132,7 @@ impl Step<'_> {
                 let Some((merge, name)) = command.fields.get(&field) else { continue };
                 let value = state.value();
                 size_bytes += value.size_bytes();
-                add(&mut operations, command, copying.to, key, (field, *merge, value), name);
+                add_value(&mut operations, command, copying.to, key, (field, *merge, value), name);
                 if size_bytes >= TRANSACTION_BYTES {
                     self.write_copies(command, std::mem::take(&mut operations))?;
                     size_bytes = 0;
@@ -157,7 +163,7 @@ impl Step<'_> {
 }
 
 /// Adds a value to the operation on its record, which is the last one if there is one.
-fn add(
+fn add_value(
     operations: &mut Vec<RecordOperation>,
     command: &CopyCommand,
     table: TableId,

@@ -1,4 +1,4 @@
-//! Counting records without reading them, where an index allows it.
+//! Counting records. With an index range and no further conditions, only the index is read.
 
 use crate::command::{IndexRange, PAGE_BYTES};
 use crate::index::record_of;
@@ -25,14 +25,13 @@ impl IndexRange {
 }
 
 impl Reader {
-    /// Counts the existing records of a table, or those that a range of an index describes. Returns `None` if `goes_on`
-    /// ended it.
+    /// Counts the existing records of a table or of an index range. Returns `None` if `may_continue` ended the count.
     pub fn count(
         &self,
         tenant: TenantId,
         table: TableId,
         range: Option<&IndexRange>,
-        goes_on: impl Fn() -> bool,
+        may_continue: impl Fn() -> bool,
     ) -> io::Result<Option<u64>> {
         let view = self.view();
         let (keyspace, first, end) = match range {
@@ -49,7 +48,7 @@ impl Reader {
         let (mut count, mut rows, mut size_bytes) = (0, 0, 0);
         for row in view.rows(keyspace, Bound::Included(&first), Bound::Excluded(&end), ROWS_AT_ONCE) {
             let (row, value) = row?;
-            let counts = match range {
+            let is_match = match range {
                 None => stored::<Record>(&value)?.exists(),
                 Some(range) if range.conditions.is_empty() => true,
                 Some(range) => {
@@ -59,10 +58,10 @@ impl Reader {
                     record.is_some_and(|record| range.holds(&record))
                 }
             };
-            count += u64::from(counts);
+            count += u64::from(is_match);
             (rows, size_bytes) = (rows + 1, size_bytes + value.len());
             if rows >= ROWS_AT_ONCE || size_bytes >= BYTES_AT_ONCE {
-                if !goes_on() {
+                if !may_continue() {
                     return Ok(None);
                 }
                 (rows, size_bytes) = (0, 0);

@@ -1,7 +1,10 @@
-//! Writes of counters: their range, their floor, and what setting one means.
+//! Translates a client's increment, assignment or deletion of a counter into a write, and checks its range and floor.
+//!
+//! A counter is a sum of accounts, and `parts` are their balances. A counter with a floor never falls below zero; its
+//! units are stock, held by regions ([`crate::stock`]). `since::LIMITS` is feature version 2; before, counters wrap.
 
-use crate::compat::Edition;
-use crate::stock::Keeper;
+use crate::compat::{Edition, since};
+use crate::stock::Holder;
 use model::counter::{Account, Tallies};
 use model::{FieldId, FieldState, Origin, Record};
 use replication::FieldWrite;
@@ -9,11 +12,11 @@ use std::collections::BTreeSet;
 
 /// The limit that a change of a counter would exceed.
 pub(super) enum Limit {
-    /// The range of numbers.
+    /// The range of `i64`.
     Range(FieldId),
-    /// Zero, for counters that never fall below.
+    /// Zero, before feature version 3: this origin's own account would become negative.
     Floor(FieldId),
-    /// The stock of this region, by an amount. The flag tells whether the other regions are known to have that much.
+    /// This region lacks this amount of stock. The flag tells whether the other regions are known to have that much.
     Stock(FieldId, i128, bool),
 }
 
@@ -23,9 +26,10 @@ pub(super) struct Counters<'a> {
     pub(super) origin: Origin,
     pub(super) edition: Edition,
     pub(super) floors: &'a BTreeSet<FieldId>,
-    /// `None` for commands of earlier editions, in which stock does not move.
-    pub(super) keeper: Option<Keeper>,
-    /// Whether deletions and new values go by the totals that this region sees, as in earlier editions.
+    /// `None` before feature version 3, in which stock does not move.
+    pub(super) holder: Option<Holder>,
+    /// Whether the rules before feature version 3 apply: an assignment is an increment by the difference to the local
+    /// value, and a deletion ignores the stock of other regions.
     pub(super) is_blind: bool,
 }
 
@@ -42,18 +46,18 @@ impl Counters<'_> {
         self.old.is_some_and(|record| record.visible().any(|(field, _)| field == id))
     }
 
-    /// Returns whether a deletion hides the counter without having seen all its increments.
+    /// Returns whether the counter is deleted, but still has increments that the deletion had not seen.
     fn has_remains(&self, id: FieldId) -> bool {
         !self.is_blind && !self.is_visible(id) && self.parts(id).any(|(_, left)| left != 0)
     }
 
-    /// Adds to the value that readers see.
+    /// Adds to the value that readers see. A deleted counter restarts from zero, whatever increments it still has.
     pub(super) fn increment(&self, id: FieldId, by: i64) -> Result<FieldWrite, Limit> {
         if self.has_remains(id) { self.set(id, by) } else { self.add(id, by.into()) }
     }
 
-    /// Gives a counter a value that reads back. Stock gets the difference, because only its holders may take from it. So
-    /// does a new counter: regions that create one at the same time both count.
+    /// Sets a counter to `to`. Stock is incremented by the difference instead, because only its holders may take from
+    /// it. So is a new counter: if two regions create one concurrently, both values count.
     pub(super) fn set(&self, id: FieldId, to: i64) -> Result<FieldWrite, Limit> {
         let has_value = self.is_visible(id) || self.has_remains(id);
         if has_value && !self.is_blind && !self.floors.contains(&id) {
@@ -63,10 +67,10 @@ impl Counters<'_> {
         self.add(id, i128::from(to) - current)
     }
 
-    /// Checks that this region holds all stock of a record that is deleted. Another one might take from what is gone.
+    /// Checks that this region holds all stock of a record to be deleted, so that no other region can still spend it.
     pub(super) fn delete(&self) -> Result<(), Limit> {
-        let Some(keeper) = self.keeper.filter(|_| !self.is_blind) else { return Ok(()) };
-        let mut elsewhere = self.floors.iter().map(|id| (*id, keeper.stock(self.state(*id)).elsewhere));
+        let Some(holder) = self.holder.filter(|_| !self.is_blind) else { return Ok(()) };
+        let mut elsewhere = self.floors.iter().map(|id| (*id, holder.stock(self.state(*id)).elsewhere));
         elsewhere.find(|(_, amount)| *amount > 0).map_or(Ok(()), |(id, amount)| Err(Limit::Stock(id, amount, true)))
     }
 
@@ -74,19 +78,19 @@ impl Counters<'_> {
     /// towards zero are allowed.
     fn add(&self, id: FieldId, by: i128) -> Result<FieldWrite, Limit> {
         let sum: i128 = self.parts(id).map(|(_, left)| left).sum();
-        let ours =
-            self.parts(id).find(|(account, _)| *account == Account::Own(self.origin)).map_or(0, |(_, left)| left);
+        let own = self.parts(id).find(|(account, _)| *account == Account::Own(self.origin)).map_or(0, |(_, left)| left);
         let fits = |total: i128| i64::try_from(total).is_ok();
-        let is_better = (sum + by).abs() < sum.abs();
-        if self.edition >= Edition::Second && !(fits(ours + by) && (fits(sum + by) || is_better)) {
+        let is_toward_zero = (sum + by).abs() < sum.abs();
+        if self.edition >= since::LIMITS && !(fits(own + by) && (fits(sum + by) || is_toward_zero)) {
             return Err(Limit::Range(id));
         }
         if by < 0 && self.floors.contains(&id) {
-            match self.keeper.map(|keeper| keeper.stock(self.state(id))) {
+            match self.holder.map(|holder| holder.stock(self.state(id))) {
+                // This region may spend what it holds, less the amount by which other regions are overdrawn (`debts`).
                 Some(stock) if stock.held - stock.debts + by < 0 => {
                     return Err(Limit::Stock(id, stock.debts - stock.held - by, sum + by >= 0));
                 }
-                None if ours + by < 0 => return Err(Limit::Floor(id)),
+                None if own + by < 0 => return Err(Limit::Floor(id)),
                 _ => {}
             }
         }

@@ -3,10 +3,12 @@
 //! All effects of a command are in one atomic batch: records, change log entry, position, idempotency row, convergence
 //! hashes, audit log entry and applied log index. Nothing here reads a clock or the control plane, because all replicas
 //! must reach the same result from the same entry.
+//!
+//! Start at `Step::execute`, which dispatches each command; other modules add their methods to `Step`.
 
 use crate::command::write::Rules;
 use crate::command::{Command, Outcome, Refusal};
-use crate::compat::Edition;
+use crate::compat::{Edition, since};
 use crate::dedup::Recent;
 use crate::derived::{Derived, Fences};
 use crate::draft::AuditDraft;
@@ -43,7 +45,7 @@ pub trait Observer: Send + Sync + 'static {
     fn entry(&self, _group: GroupId, _wall_ms: u64) {}
 }
 
-/// The number of commands of a partially applied entry that are in the stored state.
+/// The progress of a partially applied entry: its index, and the number of its commands that are in the stored state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Begun {
     pub(super) index: u64,
@@ -52,7 +54,6 @@ pub(super) struct Begun {
 
 /// The state on which commands are evaluated. On a leader, it includes effects that are not applied yet.
 pub(super) struct State {
-    /// The relation to the applied state.
     pub(super) basis: Basis,
     pub(super) values: Values,
     pub(super) begun: Begun,
@@ -64,11 +65,11 @@ pub(super) struct State {
     pub(super) fences: BTreeMap<(TenantId, TableId), Fences>,
     /// The identities of recent events, for deduplication; `None` until events arrive.
     pub(super) recent: Option<Recent>,
-    /// The audit log writer.
     pub(super) log_writer: AuditLogWriter,
 }
 
-/// The relation of a [`State`] to the applied state.
+/// The relation of a [`State`] to the applied state. Evaluating an entry makes it `Proposed`, and applying that entry
+/// `Applied`. Other effects, errors and snapshots make it `Unknown`, until [`DataMachine::refresh`] reloads it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Basis {
     /// They are equal.
@@ -102,7 +103,7 @@ pub struct DataMachine {
     pub(super) sizes: Sizes,
 }
 
-/// The context for applying one entry.
+/// The context for executing the commands of one entry.
 pub(super) struct Step<'a> {
     pub(super) machine: &'a DataMachine,
     pub(super) state: &'a mut State,
@@ -111,16 +112,15 @@ pub(super) struct Step<'a> {
     pub(super) edition: Edition,
     /// The index of the entry and of the current command.
     pub(super) begun: Begun,
-    /// Returns the position before this entry; `None` if the effects are not written yet.
+    /// Encodes the Raft position before this entry, for early flushes; `None` during an evaluation, which cannot flush.
     pub(super) position: Option<&'a dyn Fn() -> Vec<u8>>,
     /// Whether a caller on this node waits for the results.
     pub(super) is_awaited: bool,
     /// The total stored size of the records read by this entry, in bytes.
-    pub(super) answered_bytes: usize,
+    pub(super) read_bytes: usize,
 }
 
 impl DataMachine {
-    /// Loads the state from its store.
     pub fn open(
         group: GroupId,
         origin: Origin,
@@ -164,25 +164,25 @@ impl DataMachine {
         })
     }
 
-    /// Sets an artificial defect. **For tests only.**
+    /// Plants a bug. **For tests only.**
     #[must_use]
     pub fn planted(self, defect: Planted) -> Self {
         Self { defect, ..self }
     }
 
-    /// Sets other sizes than the default ones.
+    /// Overrides the default sizes, for tests.
     #[must_use]
     pub fn sized(self, sizes: Sizes) -> Self {
         Self { sizes, ..self }
     }
 
-    /// Whether this artificial defect is set.
+    /// Whether a test has planted this bug. Always false in the product.
     #[inline]
     pub fn has(&self, defect: Defect) -> bool {
         self.defect.has(defect)
     }
 
-    /// Makes the state equal to the applied one, unless it is.
+    /// Reloads the state from the applied one and drops its caches, unless they are equal already.
     pub(super) fn refresh(&self, state: &mut State) -> io::Result<()> {
         if state.basis == Basis::Applied {
             return Ok(());
@@ -249,20 +249,20 @@ impl DataMachine {
     pub(super) fn write(&self, batch: Batch) -> io::Result<()> {
         // Held while both change, so that readers of the store and of the values can see them agree.
         let mut applied = self.applied.lock();
-        let taken = applied.take_all(&batch)?;
-        if taken.has_records || !taken.partitions.is_empty() || self.last_change.load(SeqCst) == 0 {
+        let dirty = applied.update_all(&batch)?;
+        if dirty.has_records || !dirty.partitions.is_empty() || self.last_change.load(SeqCst) == 0 {
             self.last_change.store(self.applying.load(SeqCst), SeqCst);
         }
         self.space.write(batch)?;
-        if !taken.partitions.is_empty() {
-            let changed = taken.partitions.iter().map(|partition| (*partition, applied.values.vector(*partition)));
+        if !dirty.partitions.is_empty() {
+            let changed = dirty.partitions.iter().map(|partition| (*partition, applied.values.vector(*partition)));
             Arc::make_mut(&mut self.vectors.lock()).extend(changed);
         }
         drop(applied);
-        if taken.has_platform_records {
+        if dirty.has_platform_records {
             self.platform_changed.send_replace(());
         }
-        if taken.is_assignment {
+        if dirty.is_assignment {
             self.assigned.send_modify(|count| *count += 1);
         }
         Ok(())
@@ -289,7 +289,7 @@ impl Step<'_> {
             Command::Write(write) if write.is_exact() => "exact",
             Command::Transact(_) | Command::Write(_) => "transact",
             Command::Read(_) => "read",
-            Command::Note(_) => "note",
+            Command::Audit(_) => "note",
             Command::Foreign { .. } => "foreign",
             Command::Progress { .. } => "progress",
             Command::Ingest(_) => "ingest",
@@ -298,19 +298,19 @@ impl Step<'_> {
             Command::Report(_) => "report",
             Command::Index(_) => "index",
             Command::Exact(_) => "exact",
-            Command::Views(_) => "views",
+            Command::ReadAudits(_) => "views",
             Command::Copy(_) => "copy",
             Command::Snapshot(_) => "snapshot",
-            Command::Forget(_) => "forget",
+            Command::Purge(_) => "forget",
             Command::Fence(..) => "fence",
-            Command::Hand(_) => "hand",
+            Command::Handover(_) => "hand",
         };
         self.machine.observer.command(self.machine.group, kind);
         match command {
             Command::Transact(transact) => self.transact(transact, &Rules::default()),
             Command::Read(read) => self.read(read),
-            Command::Note(draft) => {
-                self.record(&draft);
+            Command::Audit(draft) => {
+                self.audit(&draft);
                 Ok(Outcome::Noted)
             }
             Command::Foreign { changes, .. } => self.foreign(changes),
@@ -320,39 +320,38 @@ impl Step<'_> {
             Command::Claim { task, epoch, boot_id } => self.claim(&task, epoch, boot_id),
             Command::Report(report) => self.report(report),
             Command::Index(command) => self.index(command),
-            Command::Exact(exact) => self.exact(exact),
-            Command::Views(views) => self.views(&views),
+            Command::Exact(exact) => self.execute_exact(exact),
+            Command::ReadAudits(views) => self.audit_reads(&views),
             Command::Copy(copy) => self.copy(copy),
             Command::Snapshot(command) => self.snapshot(command),
-            Command::Forget(command) => self.forget(command),
-            Command::Write(write) => self.constrained(write),
+            Command::Purge(command) => self.forget(command),
+            Command::Write(write) => self.execute_write(write),
             Command::Fence(tenant, fence) => self.fence(tenant, fence),
-            Command::Hand(handover) => self.hand(handover),
+            Command::Handover(handover) => self.hand(handover),
         }
     }
 
-    /// The number of the next event.
     pub(super) fn next_event(&self) -> u64 {
         self.state.values.scalars.event_next
     }
 
-    pub(super) fn keep_event(&mut self, event: Vec<u8>) {
+    pub(super) fn append_event(&mut self, event: Vec<u8>) {
         self.view.put(keys::EVENT, keys::number(self.state.values.scalars.event_next), event);
         self.state.values.scalars.event_next += 1;
     }
 
-    /// Returns the time stamp of a transaction that changes records whose latest change was `seen`.
+    /// Advances the group's clock and returns the stamp for a change of records that were last changed at `seen`.
     pub(super) fn tick(&mut self, seen: Hlc) -> Hlc {
         let last = self.state.values.scalars.hlc;
-        self.state.values.scalars.hlc = match self.edition {
-            Edition::First => stamp::next(last, self.wall_ms),
-            Edition::Second | Edition::Third => stamp::after(last, seen, self.wall_ms),
+        self.state.values.scalars.hlc = if self.edition >= since::CLOCK_RECOVERY {
+            stamp::after(last, seen, self.wall_ms)
+        } else {
+            stamp::next(last, self.wall_ms)
         };
         self.state.values.scalars.hlc
     }
 
-    /// Appends an entry to the audit log.
-    pub(super) fn record(&mut self, draft: &AuditDraft) {
+    pub(super) fn audit(&mut self, draft: &AuditDraft) {
         let hlc = self.audit_time();
         self.state.log_writer.record(self.view, draft, hlc);
     }
@@ -360,9 +359,10 @@ impl Step<'_> {
     /// Returns the time of an audit log entry that is written now.
     pub(super) fn audit_time(&self) -> Hlc {
         let last = self.state.values.scalars.hlc;
-        match self.edition {
-            Edition::First => last.max(Hlc::new(self.wall_ms, 0)),
-            Edition::Second | Edition::Third => stamp::believed(last, self.wall_ms),
+        if self.edition >= since::CLOCK_RECOVERY {
+            stamp::believed(last, self.wall_ms)
+        } else {
+            last.max(Hlc::new(self.wall_ms, 0))
         }
     }
 
@@ -385,7 +385,7 @@ impl Step<'_> {
     ) -> io::Result<replication::Merged> {
         let merged = merge(old, writer, op);
         self.replace(writer.tenant, op.table, &op.key, old, Some(&merged.record))?;
-        self.keep_conflicts(writer.tenant, &merged.conflicts);
+        self.put_conflicts(writer.tenant, &merged.conflicts);
         Ok(merged)
     }
 
@@ -398,14 +398,14 @@ impl Step<'_> {
         old: Option<&Record>,
         new: Option<&Record>,
     ) -> io::Result<()> {
-        self.set_aside(tenant, table, key, old)?;
+        self.save_preimage(tenant, table, key, old)?;
         let nothing = Record::default();
         let record = new.unwrap_or(&nothing);
         self.index_record(tenant, table, key, old, record)?;
         match new {
             Some(new) => {
                 self.view.put(keys::DATA, keys::record(tenant, table, key), encode(new));
-                self.keep_version(tenant, table, key, old, new)?;
+                self.put_version(tenant, table, key, old, new)?;
             }
             None => self.view.delete(keys::DATA, keys::record(tenant, table, key)),
         }
@@ -413,7 +413,7 @@ impl Step<'_> {
         self.add_to_bucket(tenant.partition(self.machine.partitions), convergence::bucket(tenant, table, key), delta)
     }
 
-    pub(super) fn keep_conflicts(&mut self, tenant: TenantId, conflicts: &[Conflict]) {
+    pub(super) fn put_conflicts(&mut self, tenant: TenantId, conflicts: &[Conflict]) {
         for conflict in conflicts {
             // The key orders conflicts newest first, as they are listed.
             let newest_first = u64::MAX - self.state.values.scalars.hlc.bits();
@@ -438,7 +438,7 @@ impl Step<'_> {
     }
 
     /// Appends a change to the change log and advances its origin's position.
-    pub(super) fn keep(&mut self, change: &Change) {
+    pub(super) fn append_change(&mut self, change: &Change) {
         let header = &change.header;
         let position = Position { sequence: header.sequence, chain: change.chain };
         self.view.put(keys::CHANGE, keys::change(header.partition, header.origin, header.sequence), change.encode());

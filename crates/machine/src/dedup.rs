@@ -2,7 +2,9 @@
 //!
 //! A client that does not know whether its events were stored sends them again. Sources that can be read again are
 //! deduplicated by position. Other events are deduplicated by identity; a limited number of identities is kept for a
-//! limited time. The time is taken from the log entry, so that all replicas forget the same identities.
+//! limited time. The time is taken from the log entry, so that all replicas expire the same identities.
+//!
+//! Branches on a `Defect` are bugs planted for tests; they are compiled out of the product.
 
 mod recent;
 
@@ -21,36 +23,36 @@ use std::io;
 impl Step<'_> {
     /// Stores events received from other systems, except those that were delivered before.
     pub(super) fn ingest(&mut self, ingest: Ingest) -> io::Result<Outcome> {
-        let Ingest { events, door, draft } = ingest;
+        let Ingest { events, dedup: dedup_key, draft } = ingest;
         let first = self.next_event();
-        match door {
-            DedupKey::Open => events.into_iter().for_each(|event| self.keep_event(event)),
-            DedupKey::Places(stream, sequences) => self.by_place(&stream, sequences, events)?,
+        match dedup_key {
+            DedupKey::Off => events.into_iter().for_each(|event| self.append_event(event)),
+            DedupKey::Positions(stream, sequences) => self.by_position(&stream, sequences, events)?,
             DedupKey::Identities(identities) => self.by_identity(identities, events)?,
             DedupKey::Request(request) => {
                 if !self.by_request(&request, events)? {
-                    self.record(&AuditDraft { refused: Some(Refusal::IdempotencyReuse.reason().into()), ..draft });
+                    self.audit(&AuditDraft { refused: Some(Refusal::IdempotencyReuse.reason().into()), ..draft });
                     return Ok(Outcome::Refused(Refusal::IdempotencyReuse));
                 }
             }
         }
-        self.record(&draft);
+        self.audit(&draft);
         let applied = u32::try_from(self.next_event() - first).unwrap_or(u32::MAX);
         Ok(Outcome::Taken { applied, refused: None })
     }
 
-    fn knows(&mut self, identity: &Identity) -> io::Result<bool> {
-        Ok(!self.machine.has(Defect::DeliveryForgotten) && recent(self.state, self.machine)?.knows(identity))
+    fn has_seen(&mut self, identity: &Identity) -> io::Result<bool> {
+        Ok(!self.machine.has(Defect::DeliveryForgotten) && recent(self.state, self.machine)?.contains(identity))
     }
 
     /// Stores the events of a stream that are after its last stored one. Streams are delivered in order.
-    fn by_place(&mut self, stream: &str, sequences: Vec<u64>, events: Vec<Vec<u8>>) -> io::Result<()> {
+    fn by_position(&mut self, stream: &str, sequences: Vec<u64>, events: Vec<Vec<u8>>) -> io::Result<()> {
         let known = self.view.get(keys::DUTY, &keys::next_sequence(stream))?;
         let mut next: Option<u64> = known.as_deref().map(stored).transpose()?;
         for (event, sequence) in events.into_iter().zip(sequences) {
             if next.is_none_or(|next| sequence >= next) {
                 next = Some(sequence.saturating_add(1));
-                self.keep_event(event);
+                self.append_event(event);
             }
         }
         if let Some(next) = next {
@@ -64,11 +66,11 @@ impl Step<'_> {
         let mut new = BTreeSet::new();
         for (event, identity) in events.into_iter().zip(identities) {
             let is_new = match identity {
-                Some(identity) => !self.knows(&identity)? && new.insert(identity),
+                Some(identity) => !self.has_seen(&identity)? && new.insert(identity),
                 None => true,
             };
             if is_new {
-                self.keep_event(event);
+                self.append_event(event);
             }
         }
         if !new.is_empty() {
@@ -78,19 +80,18 @@ impl Step<'_> {
         Ok(())
     }
 
-    /// Stores the events of a request with an idempotency key, once. Returns false if the key was used for another
-    /// request.
+    /// Stores the events of a request with an idempotency key, once. Returns false if another request used the key.
     fn by_request(&mut self, request: &Idempotency, events: Vec<Vec<u8>>) -> io::Result<bool> {
         let key = Identity::of("holdfast idempotency key of events 1", &[request.key.as_bytes()]);
-        let whole = Identity::of("holdfast request of events 1", &[request.key.as_bytes(), &request.digest]);
-        if self.knows(&key)? {
-            return self.knows(&whole);
+        let key_and_body = Identity::of("holdfast request of events 1", &[request.key.as_bytes(), &request.digest]);
+        if self.has_seen(&key)? {
+            return self.has_seen(&key_and_body);
         }
         let number = self.next_event();
-        events.into_iter().for_each(|event| self.keep_event(event));
-        // Rows are numbered by event, so that a request without events cannot be stored.
+        events.into_iter().for_each(|event| self.append_event(event));
+        // A row of identities is keyed by its first event's number, so a request without events gets none.
         if self.next_event() > number {
-            recent(self.state, self.machine)?.remember(self.view, number, self.wall_ms, vec![key, whole]);
+            recent(self.state, self.machine)?.remember(self.view, number, self.wall_ms, vec![key, key_and_body]);
         }
         Ok(true)
     }

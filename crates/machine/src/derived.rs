@@ -14,7 +14,7 @@ pub struct Copying {
     pub to: TableId,
     /// The last record that was copied; empty at the beginning.
     pub after: String,
-    /// Whether all are copied.
+    /// Whether the copy is finished.
     pub is_whole: bool,
     /// The number of records that were copied.
     pub count: u64,
@@ -24,11 +24,10 @@ pub struct Copying {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IndexState {
     pub index: Index,
-    /// The progress.
     pub phase: Phase,
 }
 
-/// Everything that a region derives from the records of a table, beside the records.
+/// The state that a region keeps for a table beside its records, in one row.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Derived {
     pub indexes: Vec<IndexState>,
@@ -40,10 +39,10 @@ pub struct Derived {
     pub copying: Option<Copying>,
 }
 
-/// The progress of an index. New variants go last.
+/// The progress of an index: `Building`, then `Ready`; `Dropped` from either. New variants go last.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Phase {
-    /// Records that existed before it are being indexed; those up to this key are. New ones are indexed at once.
+    /// Existing records are being indexed, and are done up to this key. New writes are indexed at once.
     Building(String),
     /// All records are indexed.
     Ready,
@@ -51,20 +50,20 @@ pub enum Phase {
     Dropped,
 }
 
-/// Returns what is derived from a table.
+/// Reads the derived state of a table.
 pub(super) fn derived(view: &View, tenant: TenantId, table: TableId) -> io::Result<Derived> {
     let row = view.get(keys::DUTY, &keys::indexes(tenant, table))?;
     Ok(row.as_deref().map(stored).transpose()?.unwrap_or_default())
 }
 
-/// The fences of a table in this region.
+/// The fences of a table in this region: thresholds below which writes are deferred (see [`crate::fence`]).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Fences {
-    /// The version of the table that its indexes follow.
+    /// The version of the table from which its indexes were last defined.
     pub(super) defined: u32,
-    /// See [`Fence::Constraints`].
+    /// Writes that were built from an older version of the table are deferred.
     pub(super) constraints: u32,
-    /// See [`Fence::Expiry`].
+    /// Writes of records that were last changed before this time are deferred.
     pub(super) expiry: Hlc,
 }
 
@@ -74,7 +73,7 @@ impl Fences {
         if known.version < self.constraints {
             return Some(Deferral::Outdated);
         }
-        // A hold or a longer time may have ended the expiry without lifting its fence.
+        // A legal hold or a longer retention period may have ended the expiry without lifting its fence.
         let before = self.expiry.min(known.expires_before);
         old.filter(|old| before > Hlc::ZERO && old.exists() && old.version().hlc < before).map(|_| Deferral::Expiring)
     }

@@ -1,5 +1,4 @@
-//! Audit drafts. A request handler fills in the draft, and the state machine appends it to the audit log when the
-//! operation commits.
+//! Audit drafts: a request handler fills one in, and the state machine appends it to the audit log at commit.
 
 use model::{NodeId, SessionId};
 use serde::{Deserialize, Serialize};
@@ -11,9 +10,7 @@ pub struct AuditDraft {
     pub action: audit::Action,
     /// The reason for a refusal; `None` if the operation succeeded.
     pub refused: Option<String>,
-    /// The tenant's name.
     pub tenant: Option<String>,
-    /// The user's login.
     pub user: Option<String>,
     pub session: Option<SessionId>,
     /// The address of the client's connection.

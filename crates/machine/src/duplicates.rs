@@ -1,11 +1,14 @@
-//! Finding records that have the same values, in the order of an index.
+//! Finding records with equal values in the fields of an index, which a unique index would refuse.
+//!
+//! Equal values are adjacent in the index. Entries contain only a prefix of long texts, so each run of equal entries is
+//! checked against the records.
 
 use crate::command::PAGE_BYTES;
 use crate::derived::derived;
 use crate::index::record_of;
 use crate::keys;
 use crate::reader::Reader;
-use crate::unique::long;
+use crate::unique::raw;
 use crate::view::{View, stored};
 use model::index::{after_all, value_of};
 use model::{EvolvedFields, Index, Record, TableId, TenantId, Value};
@@ -30,16 +33,16 @@ pub struct Same {
     pub more: bool,
 }
 
-/// The next entries that begin alike, if some do, and the place at which to go on.
-struct Alike {
+/// The record keys of a run of index entries with equal values (empty if none was found), and the key to continue at.
+struct Run {
     keys: Vec<String>,
     next: Vec<u8>,
 }
 
 impl Reader {
-    /// Returns records that have the same values in the fields of an index, unless one is null. Begins at the place
-    /// `after` of an earlier answer, and ends after `limit` groups, at the size limit of a page, or once `goes_on` says so.
-    /// Also returns the place at which there may be more.
+    /// Returns groups of records with equal, non-null values in the fields of an index. Begins at the cursor `after`,
+    /// and ends after `limit` groups, at the size limit of a page, or once `may_continue` is false. Also returns the
+    /// next cursor, if there may be more.
     pub fn duplicates(
         &self,
         tenant: TenantId,
@@ -47,20 +50,20 @@ impl Reader {
         index: &Index,
         after: &[u8],
         limit: usize,
-        goes_on: impl Fn() -> bool,
+        may_continue: impl Fn() -> bool,
     ) -> io::Result<(Vec<Same>, Option<Vec<u8>>)> {
         let view = self.view();
         let evolved = derived(&view, tenant, table)?.evolved;
-        let all = keys::index_entries(tenant, table, index.id);
-        let end = after_all(all.clone()).unwrap_or_default();
-        let (mut from, mut found, mut size_bytes) = ([&all, after].concat(), Vec::new(), 0);
+        let prefix = keys::index_entries(tenant, table, index.id);
+        let end = after_all(prefix.clone()).unwrap_or_default();
+        let (mut from, mut found, mut size_bytes) = ([&prefix, after].concat(), Vec::new(), 0);
         while from < end {
-            if found.len() >= limit || size_bytes >= PAGE_BYTES || !goes_on() {
-                return Ok((found, Some(from.split_off(all.len()))));
+            if found.len() >= limit || size_bytes >= PAGE_BYTES || !may_continue() {
+                return Ok((found, Some(from.split_off(prefix.len()))));
             }
-            let Alike { keys, next } = alike(&view, &from, &end)?;
+            let Run { keys, next } = next_run(&view, &from, &end)?;
             let more = keys.len() > KEYS_MAX;
-            for (values, mut keys) in same(&view, (tenant, table), index, &evolved, keys)? {
+            for (values, mut keys) in group_by_values(&view, (tenant, table), index, &evolved, keys)? {
                 keys.truncate(KEYS_MAX);
                 size_bytes += values.iter().map(Value::size_bytes).chain(keys.iter().map(String::len)).sum::<usize>();
                 found.push(Same { values, keys, more });
@@ -71,36 +74,38 @@ impl Reader {
     }
 }
 
-fn alike(view: &View, from: &[u8], end: &[u8]) -> io::Result<Alike> {
-    let (mut before, mut keys): (Option<(Vec<u8>, String)>, Vec<String>) = (None, Vec::new());
+/// Scans for the first run of two or more equal entries. `previous` has the last values seen and their first key.
+fn next_run(view: &View, from: &[u8], end: &[u8]) -> io::Result<Run> {
+    let (mut previous, mut keys): (Option<(Vec<u8>, String)>, Vec<String>) = (None, Vec::new());
     let rows = view.rows(keys::DUTY, Bound::Included(from), Bound::Excluded(end), ENTRIES_AT_ONCE);
     for (row, count) in rows.zip(1..) {
-        let (row, place) = row?;
-        let Some(key) = record_of(&row, &place) else { continue };
+        let (row, offset) = row?;
+        let Some(key) = record_of(&row, &offset) else { continue };
         let values = &row[..row.len() - key.len()];
-        match &mut before {
+        match &mut previous {
             Some((known, first)) if known == values => {
                 if keys.is_empty() {
                     keys.push(std::mem::take(first));
                 }
                 keys.push(key.to_owned());
                 if keys.len() > KEYS_MAX {
-                    // There may be millions. The rest is found once these have changed.
-                    return Ok(Alike { keys, next: after_all(values.to_vec()).unwrap_or_default() });
+                    // Skip the rest of the run, which may be huge. A later search finds it once these have changed.
+                    return Ok(Run { keys, next: after_all(values.to_vec()).unwrap_or_default() });
                 }
                 continue;
             }
-            _ if !keys.is_empty() || count > ENTRIES_AT_ONCE => return Ok(Alike { keys, next: values.to_vec() }),
-            _ => before = Some((values.to_vec(), key.to_owned())),
+            // Other values: stop if they end a run, or if enough entries were read without finding one.
+            _ if !keys.is_empty() || count > ENTRIES_AT_ONCE => return Ok(Run { keys, next: values.to_vec() }),
+            _ => previous = Some((values.to_vec(), key.to_owned())),
         }
     }
-    Ok(Alike { keys, next: end.to_vec() })
+    Ok(Run { keys, next: end.to_vec() })
 }
 
 type Group = (Vec<Value>, Vec<String>);
 
-/// Returns those of some records that have the same values. Entries have the beginnings of long texts only.
-fn same(
+/// Groups the records of a run by their full values, and returns the groups with more than one record.
+fn group_by_values(
     view: &View,
     (tenant, table): (TenantId, TableId),
     index: &Index,
@@ -116,8 +121,7 @@ fn same(
         if values.contains(&Value::Null) {
             continue;
         }
-        let texts =
-            values.iter().flat_map(|value| [&(long(value).len() as u64).to_be_bytes()[..], long(value)].concat());
+        let texts = values.iter().flat_map(|value| [&(raw(value).len() as u64).to_be_bytes()[..], raw(value)].concat());
         groups.entry(texts.collect()).or_insert_with(|| (values.clone(), Vec::new())).1.push(key);
     }
     Ok(groups.into_values().filter(|(_, keys)| keys.len() > 1).collect())

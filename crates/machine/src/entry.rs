@@ -2,11 +2,10 @@
 //! that the leader has evaluated, which the replicas write.
 //!
 //! All replicas must reach the same state from the same entries, whatever program version they run, and also when they
-//! replay entries after a restart. Therefore the effect of an entry never changes. New behaviour gets a new edition,
+//! replay entries after a restart. Therefore the effect of an entry never changes. New behaviour gets a new `Edition`,
 //! which a leader uses once every node of the group has reported that it supports it.
 
-pub use crate::compat::Edition;
-
+use crate::compat::Edition;
 use bytes::Bytes;
 use consensus::COMMAND_BYTES_MAX;
 use model::codec::{self, CodecError};
@@ -19,10 +18,10 @@ use std::ops::RangeInclusive;
 const EFFECTS: u8 = 2;
 /// The first byte of encoded effects whose writes are compressed: their size, then a block of LZ4.
 const COMPRESSED: u8 = 3;
-/// The sizes in bytes of writes that are compressed. Fewer fit into a packet as they are. More would stop every replica,
-/// whereas an entry that is too large is refused before it is in any log.
+/// The range of sizes in bytes at which writes are compressed. Smaller ones fit into a packet anyway. Larger ones would
+/// stop every replica at decompression; uncompressed, the entry is refused before it is in any log.
 const COMPRESSED_BYTES: RangeInclusive<usize> = 1_024..=consensus::COMMAND_BYTES_MAX;
-/// The size of the fields before the writes of encoded effects, in bytes.
+/// The size of the header of encoded effects in bytes: kind (1), `base` (8), `wall_ms` (8), `nonce` (16).
 const HEAD_BYTES: usize = 33;
 
 /// A log entry with the effects of commands that the leader has evaluated.
@@ -67,8 +66,8 @@ impl<'a> Effects<'a> {
             COMPRESSED => Cow::Owned(decompress(rest)?),
             _ => return Ok(None),
         };
-        let number = |from: usize| u64::from_le_bytes(std::array::from_fn(|place| head[from + place]));
-        let nonce = std::array::from_fn(|place| head[17 + place]);
+        let number = |from: usize| u64::from_le_bytes(std::array::from_fn(|at| head[from + at]));
+        let nonce = std::array::from_fn(|at| head[17 + at]);
         Ok(Some(Self { base: number(1), wall_ms: number(9), nonce, writes }))
     }
 
@@ -92,12 +91,10 @@ fn decompress(compressed: &[u8]) -> io::Result<Vec<u8>> {
 pub struct Entry {
     /// The leader's wall clock at the time of the proposal.
     pub wall_ms: u64,
-    /// Random bytes drawn by the leader. Values that must be unpredictable but equal in every replica are derived from
-    /// them.
+    /// Random bytes from the leader: the seed of values that must be unpredictable but equal in every replica.
     pub nonce: [u8; 16],
     /// The encoded commands, in the order in which they take effect.
     pub commands: Vec<Bytes>,
-    /// The edition of the apply rules.
     pub edition: Edition,
 }
 
@@ -110,7 +107,6 @@ impl Entry {
         }
     }
 
-    /// Decodes an entry from the log.
     pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
         if let Ok((wall_ms, nonce, commands, edition)) = codec::decode(bytes) {
             return Ok(Self { wall_ms, nonce, commands, edition });
@@ -123,9 +119,9 @@ impl Entry {
 /// The size in bytes at which a batch is written, after the current command. Smaller in tests.
 pub(super) const BATCH_BYTES: usize = if cfg!(test) { 1 << 20 } else { 16 << 20 };
 
-/// The answer to an entry with effects that were written.
+/// The result of applying effects that were written.
 pub const WRITTEN: &[u8] = &[1];
-/// The answer to an entry with effects that came too late: others were written after their base.
+/// The result of applying effects that were ignored, because another entry was applied after their base.
 pub const OUTDATED: &[u8] = &[0];
 
 /// The size in bytes at which an entry takes no more effects, after the current command.

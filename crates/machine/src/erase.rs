@@ -11,7 +11,7 @@ use std::io;
 use std::ops::Bound;
 use storage::Keyspace;
 
-/// The keyspaces in which single rows can be removed. The others have what regions compare or replicas count on.
+/// The keyspaces in which single rows may be removed. Convergence or replication depends on the rows of the others.
 const REMOVABLE: [Keyspace; 4] = [keys::CONFLICT, keys::IDEMPOTENCY, keys::HISTORY, keys::AUDIT_DETAIL];
 
 /// A range of keys: the first one, and the one after the last.
@@ -49,7 +49,7 @@ impl Step<'_> {
 }
 
 impl DataMachine {
-    /// Returns whether a tenant has records, or what is left of some.
+    /// Returns whether a tenant has records or tombstones.
     pub fn has_records(&self, tenant: TenantId) -> io::Result<bool> {
         let (from, to) = (tenant.get().to_be_bytes(), (tenant.get() + 1).to_be_bytes());
         let first = self.space.scan(keys::DATA, Bound::Included(&from), Bound::Excluded(&to), false, 1)?;
@@ -67,7 +67,7 @@ impl DataMachine {
         Ok(false)
     }
 
-    /// Returns whether the change log still has some of these changes.
+    /// Returns whether the change log still has any change that `last` covers.
     pub fn has_changes_upto(&self, partition: PartitionId, last: &VersionVector) -> io::Result<bool> {
         for (origin, last) in last.iter() {
             let first = self.changes_after(partition, origin, 0, 1)?;

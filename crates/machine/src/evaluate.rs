@@ -3,13 +3,13 @@
 //! The leader executes commands on its applied state and proposes what they write. The other replicas write it without
 //! looking at records, so that a command which fails does so alone and before it is in any log.
 //!
-//! The effects are valid only directly after the entry on whose state they were evaluated, and this entry is committed.
-//! So a leader that has lost its group, or has not applied all of its log yet, cannot do harm: its entry changes nothing,
-//! and the commands are evaluated again. The same holds for reads: the answer is given away only once the entry with its
-//! audit log entry has taken effect, and thus nothing was written between.
+//! The effects are valid only directly after the committed entry on whose state they were evaluated. So a deposed
+//! leader, or one that has not applied all of its log yet, does no harm: its entry changes nothing, and the commands
+//! are evaluated again. Reads are safe too: a result is returned only once the entry that audits it has taken effect,
+//! which proves that nothing was written in between.
 
 use crate::command::Outcome;
-use crate::compat::{Edition, edition};
+use crate::compat::{edition, since};
 use crate::data::{Basis, Begun, DataMachine, Step};
 use crate::entry::{EFFECTS_BYTES, EFFECTS_BYTES_MAX, Effects, Entry, WRITTEN};
 use crate::keys;
@@ -21,8 +21,7 @@ use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-/// The number of rows of the audit log from which they are stored as a chunk. Fewer take less room if the engine compresses
-/// them together with their neighbours.
+/// The least number of audit log rows that are stored as a chunk. Fewer compress better with their neighbours.
 const CHUNK_ROWS_MIN: usize = 16;
 
 /// A log entry that is ready to be proposed.
@@ -52,13 +51,13 @@ impl Prepared {
         self.outcomes.as_ref().map_or_else(logged, Vec::len)
     }
 
-    /// Returns the encoded outcomes, given the state machine's answer to the entry. Returns `None` if the commands have to
-    /// be evaluated again, since the entry changed nothing.
-    pub fn outcomes(self, answer: &[u8]) -> Option<Vec<Bytes>> {
+    /// Returns the encoded outcomes, given the result of applying the entry. Returns `None` if the entry changed
+    /// nothing, so that the commands have to be evaluated again.
+    pub fn outcomes(self, result: &[u8]) -> Option<Vec<Bytes>> {
         match self.outcomes {
-            Some(outcomes) => (answer == WRITTEN).then_some(outcomes),
-            // An answer that cannot be decoded has no outcomes; its callers learn that the outcome is unknown.
-            None => Some(decode(answer).unwrap_or_default()),
+            Some(outcomes) => (result == WRITTEN).then_some(outcomes),
+            // A result that cannot be decoded has no outcomes; its callers learn that the outcome is unknown.
+            None => Some(decode(result).unwrap_or_default()),
         }
     }
 }
@@ -69,8 +68,8 @@ pub trait Prepare: Send + Sync + 'static {
     fn prepare(&self, base: u64, entry: Entry) -> io::Result<Prepared>;
 }
 
-/// The reason why an evaluation has to be repeated. Contains the place of the command.
-enum Again {
+/// The reason why an evaluation has to be repeated. Contains the index of the command.
+enum Retry {
     /// The effects do not fit into one entry from this command on.
     TooLarge(usize),
     /// The command ended in a panic.
@@ -80,20 +79,20 @@ enum Again {
 impl Prepare for DataMachine {
     fn prepare(&self, base: u64, mut entry: Entry) -> io::Result<Prepared> {
         entry.edition = edition(entry.edition, &*self.space)?;
-        if entry.edition == Edition::First {
+        if entry.edition < since::EFFECTS {
             return Ok(Prepared::commands(&entry));
         }
         let mut panicked = BTreeSet::new();
         loop {
             match self.evaluate(base, &entry, &panicked)? {
                 Ok(prepared) => return Ok(prepared),
-                // One record may be larger than an entry, so that each replica has to change it for itself.
-                Err(Again::TooLarge(0)) => {
+                // The effects of one command exceed an entry, so the command is logged, and each replica executes it.
+                Err(Retry::TooLarge(0)) => {
                     entry.commands.truncate(1);
                     return Ok(Prepared::commands(&entry));
                 }
-                Err(Again::TooLarge(at)) => entry.commands.truncate(at),
-                Err(Again::Panicked(at)) => {
+                Err(Retry::TooLarge(at)) => entry.commands.truncate(at),
+                Err(Retry::Panicked(at)) => {
                     tracing::error!(group = %self.group, "a command ended in a panic and has changed nothing");
                     panicked.insert(at);
                 }
@@ -103,8 +102,8 @@ impl Prepare for DataMachine {
 }
 
 impl DataMachine {
-    /// Evaluates commands on the applied state.
-    fn evaluate(&self, base: u64, entry: &Entry, panicked: &BTreeSet<usize>) -> io::Result<Result<Prepared, Again>> {
+    /// Evaluates commands on the applied state. Those that `panicked` in an earlier attempt are skipped as malformed.
+    fn evaluate(&self, base: u64, entry: &Entry, panicked: &BTreeSet<usize>) -> io::Result<Result<Prepared, Retry>> {
         let Entry { wall_ms, nonce, edition, .. } = *entry;
         let mut state = self.state.lock();
         self.refresh(&mut state)?;
@@ -121,7 +120,7 @@ impl DataMachine {
             begun: Begun::default(),
             position: None,
             is_awaited: true,
-            answered_bytes: 0,
+            read_bytes: 0,
         };
         let mut outcomes: Vec<Bytes> = Vec::with_capacity(entry.commands.len());
         for (at, command) in entry.commands.iter().enumerate() {
@@ -129,16 +128,16 @@ impl DataMachine {
                 Ok(command) if !panicked.contains(&at) => {
                     match catch_unwind(AssertUnwindSafe(|| step.execute(command))) {
                         Ok(Err(error)) if error.kind() == io::ErrorKind::FileTooLarge => {
-                            return Ok(Err(Again::TooLarge(at)));
+                            return Ok(Err(Retry::TooLarge(at)));
                         }
                         Ok(outcome) => outcome?,
-                        Err(_) => return Ok(Err(Again::Panicked(at))),
+                        Err(_) => return Ok(Err(Retry::Panicked(at))),
                     }
                 }
                 _ => Outcome::Malformed,
             };
             if step.view.size_bytes() > EFFECTS_BYTES_MAX {
-                return Ok(Err(Again::TooLarge(at)));
+                return Ok(Err(Retry::TooLarge(at)));
             }
             outcomes.push(encode(&outcome).into());
             if step.view.size_bytes() >= EFFECTS_BYTES {

@@ -1,8 +1,10 @@
 //! Fences: decisions of the control plane that a region enforces in the order of its own log.
 //!
-//! Any node builds transactions, from a copy of the control plane that may be behind. Once a fence stands, a transaction
-//! that was built without knowing of the decision is deferred. The answer to a fence names all writes that passed before
-//! it, so that whoever has the answers of all regions knows which changes to wait for.
+//! Any node builds transactions, from a copy of the control plane that may be stale. Once a fence is raised, a
+//! transaction that was built without knowing of the decision is deferred. The outcome of raising a fence covers all
+//! writes accepted before it, so a caller with the outcomes of all regions knows which changes to wait for.
+//!
+//! Branches on a `Defect` are bugs planted for tests; they are compiled out of the product.
 
 pub use crate::command::remove::{ErasedRecords, Fence};
 
@@ -15,7 +17,7 @@ use model::codec::encode;
 use model::{Hlc, TableId, TenantId, VersionVector};
 use std::io;
 
-/// The place of a whole tenant's fences. No table has this id.
+/// The table id under which the fences of a whole tenant are stored. No table has this id.
 const TENANT: TableId = TableId::new(0);
 
 impl Step<'_> {
@@ -28,20 +30,21 @@ impl Step<'_> {
         };
         let old = self.fences(tenant, table)?;
         let new = Fences { constraints: old.constraints.max(constraints), expiry: old.expiry.max(expiry), ..old };
-        self.keep_fences(tenant, table, new);
+        self.put_fences(tenant, table, new);
         Ok(Outcome::Reached(self.own_changes(tenant)))
     }
 
-    /// Erases records, unless this region has done so. A record that has such a key by now is another one.
+    /// Erases records once per erasure: on a repetition, a record with the same key is a new one, and must stay.
     fn erase_once(&mut self, tenant: TenantId, records: &ErasedRecords) -> io::Result<VersionVector> {
         let row = keys::erasure(records.erasure);
         if let Some(done) = self.view.get(keys::DUTY, &row)? {
             return stored(&done);
         }
-        let own: Option<Vec<VersionVector>> =
+        // After a restore: if the state covers an earlier fence of this erasure, later local writes are of new records.
+        let restored: Option<Vec<VersionVector>> =
             self.view.get(keys::DUTY, &keys::earlier_erasure(records.erasure))?.as_deref().map(stored).transpose()?;
         let changes = self.state.values.vector(tenant.partition(self.machine.partitions));
-        let has_fenced = own.iter().flatten().chain(&records.earlier).any(|earlier| changes.covers(earlier));
+        let has_fenced = restored.iter().flatten().chain(&records.earlier).any(|earlier| changes.covers(earlier));
         self.erase_records(tenant, records, has_fenced && !self.machine.has(model::Defect::CutForgotten))?;
         let done = self.own_changes(tenant);
         self.view.put(keys::DUTY, row, encode(&done));
@@ -69,7 +72,7 @@ impl Step<'_> {
         Ok(found)
     }
 
-    pub(super) fn keep_fences(&mut self, tenant: TenantId, table: TableId, fences: Fences) {
+    pub(super) fn put_fences(&mut self, tenant: TenantId, table: TableId, fences: Fences) {
         self.view.put(keys::DUTY, keys::fences(tenant, table), encode(&fences));
         self.state.fences.insert((tenant, table), fences);
     }

@@ -1,4 +1,4 @@
-//! Changes of other regions, and their acknowledgements of this region's changes.
+//! Applying the changes of other regions, and storing their acknowledgements of this region's changes.
 
 use crate::command::Outcome;
 use crate::data::Step;
@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::io;
 
 impl Step<'_> {
+    /// Applies changes in order, up to the first that is refused. The flag says whether its data may be stored here.
     pub(super) fn foreign(&mut self, changes: Vec<(Change, bool)>) -> io::Result<Outcome> {
         let (mut applied, mut refused) = (0, None);
         for (change, allowed_here) in changes {
@@ -30,7 +31,7 @@ impl Step<'_> {
                     self.apply_foreign(&change)?;
                     applied += 1;
                     // Repeating this command is safe: applied changes are recognised by their sequence numbers.
-                    self.relieve()?;
+                    self.flush_if_large()?;
                 }
                 Admission::Duplicate => {}
                 other => {
@@ -57,8 +58,8 @@ impl Step<'_> {
                 self.store(header.writer(), op, old.as_ref())?;
             }
         }
-        self.keep(change);
-        self.keep_foreign_idempotency(change, existed);
+        self.append_change(change);
+        self.put_foreign_idempotency(change, existed);
         self.machine.observer.foreign(self.machine.group, header.origin, header.hlc);
         Ok(())
     }

@@ -1,9 +1,9 @@
-//! Removing what nothing needs any more.
+//! Purging expired data: changes, events, results of requests, conflicts, versions, tombstones and audit log entries.
 //!
-//! The leader of a group finds out what that is, and removes it through the log, so that all replicas stay equal. What
-//! other regions have to know about is not removed here: records are deleted by changes like any other.
+//! A task on the group's leader finds such rows and removes them through the log, so that all replicas stay equal.
+//! Purging is local to a region, except for records: they are deleted by changes, which replicate like any other.
 
-pub use crate::command::remove::{Expired, ForgetCommand};
+pub use crate::command::remove::{Expired, PurgeCommand};
 
 use crate::command::{IDEMPOTENCY_KEPT_MS, IdempotencyRow, Outcome};
 use crate::data::{DataMachine, Step};
@@ -18,31 +18,31 @@ use std::io;
 use std::ops::Bound;
 
 impl Step<'_> {
-    pub(super) fn forget(&mut self, command: ForgetCommand) -> io::Result<Outcome> {
+    pub(super) fn forget(&mut self, command: PurgeCommand) -> io::Result<Outcome> {
         match command {
-            ForgetCommand::Changes(upto) => {
+            PurgeCommand::Changes(upto) => {
                 for (partition, origin, last) in upto {
-                    // Later events are never removed.
+                    // Never truncate beyond the last applied change.
                     let last = last.min(self.position(partition, origin).sequence);
                     let key = |sequence| keys::change(partition, origin, sequence);
                     self.view.delete_range(keys::CHANGE, key(0), key(last + 1));
                 }
             }
-            ForgetCommand::Needs { node, event } => self.view.put(keys::META, keys::needs(node), encode(&event)),
-            ForgetCommand::Events(before) => {
+            PurgeCommand::Needs { node, event } => self.view.put(keys::META, keys::needs(node), encode(&event)),
+            PurgeCommand::Events(before) => {
                 let before = before.min(self.next_event());
                 self.view.delete_range(keys::EVENT, keys::number(0).into(), keys::number(before).into());
             }
-            ForgetCommand::Requests(requests) => self.forget_requests(requests)?,
-            ForgetCommand::Conflicts(tenant, before) => {
+            PurgeCommand::Requests(requests) => self.purge_requests(requests)?,
+            PurgeCommand::Conflicts(tenant, before) => {
                 let newest_first = (u64::MAX - before.bits()).to_be_bytes();
                 let end = (tenant.get() + 1).to_be_bytes();
                 self.view.delete_range(keys::CONFLICT, keys::conflict(tenant, &newest_first), end.into());
             }
-            ForgetCommand::Versions(versions) => {
+            PurgeCommand::Versions(versions) => {
                 versions.into_iter().for_each(|version| self.view.delete(keys::HISTORY, version));
             }
-            ForgetCommand::Deletions { partition, stable, before, records } => {
+            PurgeCommand::Deletions { partition, stable, before, records } => {
                 for row in records {
                     let (tenant, table, key) = keys::parse_record(&row);
                     let Some(old) = self.load(tenant, table, key)? else { continue };
@@ -52,24 +52,24 @@ impl Step<'_> {
                     }
                 }
             }
-            ForgetCommand::Records(expired) => self.expire(expired)?,
-            ForgetCommand::Expire(expired) => self.purge_expired(expired)?,
-            ForgetCommand::Erase(command) => return self.erase(command),
-            ForgetCommand::Entries(before, draft) => {
+            PurgeCommand::Records(expired) => self.delete_records(expired)?,
+            PurgeCommand::Expire(expired) => self.purge_expired(expired)?,
+            PurgeCommand::Erase(command) => return self.erase(command),
+            PurgeCommand::Entries(before, draft) => {
                 let first = self.state.log_writer.truncate(self.view, before);
-                self.record(&draft.with_first(first));
+                self.audit(&draft.with_first(first));
             }
         }
         Ok(Outcome::Noted)
     }
 
-    fn forget_requests(&mut self, requests: Vec<Vec<u8>>) -> io::Result<()> {
+    fn purge_requests(&mut self, requests: Vec<Vec<u8>>) -> io::Result<()> {
         for key in requests {
             // The request may have been made again meanwhile.
             let Some(at_ms) = self.view.get(keys::IDEMPOTENCY, &key)?.and_then(|row| request_ms(&key, &row)) else {
                 continue;
             };
-            if is_over(at_ms, self.wall_ms) {
+            if is_expired(at_ms, self.wall_ms) {
                 self.view.delete(keys::IDEMPOTENCY, [key.as_slice(), RECORDS].concat());
                 self.view.delete(keys::IDEMPOTENCY, key);
             }
@@ -79,7 +79,8 @@ impl Step<'_> {
 }
 
 impl Step<'_> {
-    fn expire(&mut self, expired: Expired) -> io::Result<()> {
+    /// Deletes the records that were last changed before `before`, in one ordinary change.
+    fn delete_records(&mut self, expired: Expired) -> io::Result<()> {
         let Expired { tenant, table, schema_version, keys, before, draft } = expired;
         let mut records = Vec::new();
         for key in keys.into_iter().take(limit::TRANSACTION_OPERATIONS_MAX) {
@@ -93,37 +94,38 @@ impl Step<'_> {
         }
         let count = serde_json::json!({ "records": records.len() }).to_string();
         let ops = records.into_iter().map(|(op, _)| op).collect();
-        self.keep(&Change::new(header, Body { request_id: None, trace: None, ops }, previous));
-        self.record(&AuditDraft { values: Some((Some(count), None)), ..draft });
+        self.append_change(&Change::new(header, Body { request_id: None, trace: None, ops }, previous));
+        self.audit(&AuditDraft { values: Some((Some(count), None)), ..draft });
         Ok(())
     }
 }
 
-/// The end of the key of a row that has the records in an answer.
+/// The key suffix of the row that has the records of a response.
 pub const RECORDS: &[u8] = b"/records";
 
-/// Returns the time of the request that a row is about; none for rows that are removed with another one.
+/// Returns the time of the request in an idempotency row; `None` for a [`RECORDS`] row, which goes with its result.
 fn request_ms(key: &[u8], row: &[u8]) -> Option<u64> {
     if key.ends_with(RECORDS) {
         return None;
     }
-    let whole = || stored::<IdempotencyRow>(row).map(|row| row.hlc.wall_ms());
+    let written = || stored::<IdempotencyRow>(row).map(|row| row.hlc.wall_ms());
     let refused = || stored::<(u64, u32, model::FieldId)>(row).map(|(at_ms, ..)| at_ms);
-    if key.get(8..).unwrap_or_default().contains(&b'/') { refused().ok() } else { whole().ok() }
+    // After the tenant id (8 bytes), a slash marks a stored refusal (`key/below-zero`).
+    if key.get(8..).unwrap_or_default().contains(&b'/') { refused().ok() } else { written().ok() }
 }
 
-const fn is_over(at_ms: u64, now_ms: u64) -> bool {
+const fn is_expired(at_ms: u64, now_ms: u64) -> bool {
     at_ms.saturating_add(IDEMPOTENCY_KEPT_MS) < now_ms
 }
 
-/// Returns whether nothing but a deletion is left of a record, and no region can have a write that it hides.
+/// Returns whether only a tombstone is left of a record, and no region can still have a write that it hides.
 pub fn is_forgettable(record: &Record, stable: &VersionVector, before: Hlc) -> bool {
-    let is_over = |deletion: model::Stamp| deletion.hlc < before && deletion.sequence <= stable.get(deletion.origin);
-    record.fields.is_empty() && record.tombstone.is_some_and(is_over)
+    let is_stable = |deletion: model::Stamp| deletion.hlc < before && deletion.sequence <= stable.get(deletion.origin);
+    record.fields.is_empty() && record.tombstone.is_some_and(is_stable)
 }
 
 impl DataMachine {
-    /// Returns the first event that each node of the region still needs, as far as it has told.
+    /// Returns the first event that each node of the region still needs, as last reported.
     pub fn needs(&self) -> io::Result<BTreeMap<NodeId, u64>> {
         let (from, to) = (keys::needs(NodeId::new(0)), keys::needs(NodeId::new(u64::MAX)));
         let rows = self.space.scan(keys::META, Bound::Included(&from), Bound::Included(&to), false, usize::MAX)?;
@@ -155,7 +157,7 @@ impl DataMachine {
         Ok(Some(low))
     }
 
-    /// Returns the results of requests whose time is over, beginning with a key, and where to continue.
+    /// Scans `limit` idempotency rows after `from`. Returns the keys of expired ones, and the key to continue after.
     pub fn outdated_requests(
         &self,
         from: &[u8],
@@ -165,7 +167,7 @@ impl DataMachine {
         let rows = self.space.scan(keys::IDEMPOTENCY, Bound::Excluded(from), Bound::Unbounded, false, limit)?;
         let next = rows.last().filter(|_| rows.len() >= limit).map(|(key, _)| key.clone());
         let outdated =
-            rows.into_iter().filter(|(key, row)| request_ms(key, row).is_some_and(|at_ms| is_over(at_ms, now_ms)));
+            rows.into_iter().filter(|(key, row)| request_ms(key, row).is_some_and(|at_ms| is_expired(at_ms, now_ms)));
         Ok((outdated.map(|(key, _)| key).collect(), next))
     }
 }

@@ -1,13 +1,16 @@
 //! Earlier versions of records, for tables that keep them.
 //!
-//! Each region keeps what its own records were, in the order in which changes took effect there.
+//! Each region keeps its own history, in the order in which changes took effect there. The keys of a record's versions
+//! sort newest first. `since::POSITIONS` is feature version 3.
+//!
+//! Branches on a `Defect` are bugs planted for tests; they are compiled out of the product.
 
 use crate::command::PAGE_BYTES;
-use crate::compat::Edition;
+use crate::compat::since;
 use crate::data::Step;
 use crate::keys;
 use crate::reader::Reader;
-use crate::reads::is_cut;
+use crate::reads::has_more;
 use crate::view::stored;
 use model::codec::encode;
 use model::duration::DAY_MS;
@@ -21,14 +24,14 @@ const REMOVED_AT_ONCE: usize = 8;
 /// A version of a record, and the time at which it began in this region.
 pub type Version = (Hlc, Record);
 
-fn shown(record: &Record) -> impl Iterator<Item = impl PartialEq> {
+fn visible_state(record: &Record) -> impl Iterator<Item = impl PartialEq> {
     record.visible().map(|(field, state)| (field, state.stamp(), state.value()))
 }
 
 impl Step<'_> {
-    /// Keeps the new version of a record. `old` is kept too if it is not there yet, because
-    /// the table did not keep versions when it was written.
-    pub(super) fn keep_version(
+    /// Stores the new version of a record. `old` is stored too if the record has no versions yet, because the table did
+    /// not keep versions when it was written.
+    pub(super) fn put_version(
         &mut self,
         tenant: TenantId,
         table: TableId,
@@ -37,9 +40,9 @@ impl Step<'_> {
         new: &Record,
     ) -> io::Result<()> {
         let days = self.derived(tenant, table)?.history_days;
-        let is_third = self.edition >= Edition::Third;
-        // Stock that moves between regions, for one, changes nothing that readers see.
-        if days == 0 || is_third && old.is_some_and(|old| shown(old).eq(shown(new))) {
+        let has_positions = self.edition >= since::POSITIONS;
+        // Skip changes that readers cannot see, such as stock moving between regions.
+        if days == 0 || has_positions && old.is_some_and(|old| visible_state(old).eq(visible_state(new))) {
             return Ok(());
         }
         let now = self.state.values.scalars.hlc;
@@ -53,18 +56,18 @@ impl Step<'_> {
         if let Some(old) = old.filter(|_| last.is_none()) {
             self.view.put(keys::HISTORY, keys::version(&prefix, *last.insert(old.version().hlc)), encode(old));
         }
-        // A change of another region need not advance the clock, and would take the row of the version before it.
-        let began = last.filter(|_| is_third).map_or(now, |last| now.max(Hlc::from_bits(last.bits() + 1)));
+        // A change of another region need not advance the clock, and must not overwrite the previous version's row.
+        let began = last.filter(|_| has_positions).map_or(now, |last| now.max(Hlc::from_bits(last.bits() + 1)));
         self.view.put(keys::HISTORY, keys::version(&prefix, began), encode(new));
-        // Only the sweep knows of legal holds.
-        if is_third {
+        // Since `POSITIONS`, only the retention task purges versions, because only it knows of legal holds.
+        if has_positions {
             return Ok(());
         }
         let oldest = Hlc::new(self.wall_ms.saturating_sub(u64::from(days) * DAY_MS), 0);
         let from = keys::version(&prefix, oldest);
         let (from, end) = (Bound::Included(from.as_slice()), Bound::Included(end.as_slice()));
         let outdated = self.view.scan(keys::HISTORY, from, end, REMOVED_AT_ONCE + 1)?;
-        // The first of them was valid at the beginning of the time that is kept.
+        // Keep the newest of them: it was current at the start of the retention period.
         outdated.into_iter().skip(1).for_each(|(row, _)| self.view.delete(keys::HISTORY, row));
         Ok(())
     }
@@ -86,6 +89,6 @@ impl Reader {
         let (from, to) = (Bound::Included(from.as_slice()), Bound::Included(to.as_slice()));
         let rows = self.space.scan_within(keys::HISTORY, from, to, false, limit, PAGE_BYTES)?;
         let versions = rows.iter().map(|(row, value)| Ok((keys::began(row), stored(value)?)));
-        Ok((versions.collect::<io::Result<_>>()?, is_cut(&rows, limit, PAGE_BYTES)))
+        Ok((versions.collect::<io::Result<_>>()?, has_more(&rows, limit, PAGE_BYTES)))
     }
 }

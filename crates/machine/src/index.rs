@@ -1,8 +1,10 @@
 //! Secondary indexes of tables, in the same batch as the records.
 //!
-//! Each region derives them from its own records, so they are not part of what regions exchange. The control plane says
-//! which indexes a table has; a driver brings that here, and has existing records indexed piece by piece while others are
-//! written.
+//! Each region derives them from its own records, so they are not replicated. The control plane says which indexes a
+//! table has; a background task proposes that definition here, and then has the existing records indexed in batches
+//! while writes continue.
+//!
+//! Branches on a `Defect` are bugs planted for tests; they are compiled out of the product.
 
 pub use crate::derived::{Derived, IndexState, Phase};
 
@@ -23,7 +25,8 @@ use std::sync::Arc;
 /// The number of records that one command indexes, and of entries of a dropped index that it removes.
 const BUILT_AT_ONCE: usize = 500;
 
-/// An entry: its key, and the place in it at which the key of its record begins.
+/// An index entry. Its key is the index's prefix, the field values and the record's key; its value is the offset at
+/// which the record's key begins.
 type Row = (Vec<u8>, [u8; 2]);
 
 /// Returns the entry of a record as readers see it; none if the record does not exist.
@@ -33,15 +36,15 @@ pub fn entry(tenant: TenantId, table: TableId, index: &Index, key: &str, record:
     }
     let mut row = keys::index_entries(tenant, table, index.id);
     index.fields.iter().for_each(|field| append(&mut row, &value_of(record, *field)));
-    let place = u16::try_from(row.len()).expect("the limits on indexes bound their entries").to_be_bytes();
+    let offset = u16::try_from(row.len()).expect("the limits on indexes bound their entries").to_be_bytes();
     row.extend_from_slice(key.as_bytes());
-    Some((row, place))
+    Some((row, offset))
 }
 
-/// Returns the key of the record that an entry is about.
-pub(super) fn record_of<'a>(row: &'a [u8], place: &[u8]) -> Option<&'a str> {
-    let place = usize::from(u16::from_be_bytes(place.try_into().ok()?));
-    std::str::from_utf8(row.get(place..)?).ok()
+/// Returns the record's key from an index entry.
+pub(super) fn record_of<'a>(row: &'a [u8], offset: &[u8]) -> Option<&'a str> {
+    let offset = usize::from(u16::from_be_bytes(offset.try_into().ok()?));
+    std::str::from_utf8(row.get(offset..)?).ok()
 }
 
 impl DataMachine {
@@ -50,20 +53,19 @@ impl DataMachine {
         Ok(self.derived(tenant, table)?.indexes)
     }
 
-    /// Returns what is derived from a table, as of the last applied entry.
+    /// Returns the derived state of a table, as of the last applied entry.
     pub fn derived(&self, tenant: TenantId, table: TableId) -> io::Result<Derived> {
         derived(&View::new(Arc::clone(&self.space)), tenant, table)
     }
 
-    /// Returns whether no node of the first release is in the group any more, for good. Commands that it does not know
-    /// may be proposed only then.
-    pub fn is_past_first(&self) -> io::Result<bool> {
-        Ok(stored_edition(&*self.space)? > Edition::First)
+    /// Returns the edition that the group has reached, permanently.
+    pub fn edition(&self) -> io::Result<Edition> {
+        stored_edition(&*self.space)
     }
 }
 
 impl Step<'_> {
-    /// Returns what is derived from a table.
+    /// Returns the derived state of a table, from the cache if possible.
     pub(super) fn derived(&mut self, tenant: TenantId, table: TableId) -> io::Result<Arc<Derived>> {
         if let Some(known) = self.state.derived.get(&(tenant, table)) {
             return Ok(Arc::clone(known));
@@ -73,7 +75,7 @@ impl Step<'_> {
         Ok(found)
     }
 
-    pub(super) fn keep_derived(&mut self, tenant: TenantId, table: TableId, derived: Derived) {
+    pub(super) fn put_derived(&mut self, tenant: TenantId, table: TableId, derived: Derived) {
         let row = keys::indexes(tenant, table);
         if derived == Derived::default() {
             self.view.delete(keys::DUTY, row);
@@ -106,14 +108,14 @@ impl Step<'_> {
             if let Some((row, _)) = before.filter(|_| !self.machine.has(Defect::IndexStale)) {
                 self.view.delete(keys::DUTY, row);
             }
-            if let Some((row, place)) = after {
-                self.view.put(keys::DUTY, row, place);
+            if let Some((row, offset)) = after {
+                self.view.put(keys::DUTY, row, offset);
             }
         }
         Ok(())
     }
 
-    /// Changes which indexes a table has, or goes on with building and removing them.
+    /// Changes which indexes a table has, or builds or removes the next batch of entries.
     pub(super) fn index(&mut self, command: IndexCommand) -> io::Result<Outcome> {
         match command {
             IndexCommand::Define { tenant, table, indexes, history_days, evolved } => {
@@ -128,7 +130,7 @@ impl Step<'_> {
                 let new: Vec<_> =
                     new.map(|index| IndexState { index, phase: Phase::Building(String::new()) }).collect();
                 states.extend(new);
-                self.keep_derived(tenant, table, Derived { indexes: states, history_days, evolved, copying });
+                self.put_derived(tenant, table, Derived { indexes: states, history_days, evolved, copying });
             }
             IndexCommand::Build { tenant, table } => self.build(tenant, table)?,
             IndexCommand::Versioned(version, command) => {
@@ -137,7 +139,7 @@ impl Step<'_> {
                 if version < fences.defined || self.is_closed(tenant)? {
                     return Ok(Outcome::Deferred(Deferral::Outdated));
                 }
-                self.keep_fences(tenant, table, Fences { defined: version, ..fences });
+                self.put_fences(tenant, table, Fences { defined: version, ..fences });
                 return self.index(*command);
             }
         }
@@ -165,7 +167,7 @@ impl Step<'_> {
             }
             Phase::Ready => {}
         }
-        self.keep_derived(tenant, table, derived);
+        self.put_derived(tenant, table, derived);
         Ok(())
     }
 
@@ -192,7 +194,7 @@ impl Step<'_> {
                 break;
             }
         }
-        rows.into_iter().for_each(|(row, place)| self.view.put(keys::DUTY, row, place));
+        rows.into_iter().for_each(|(row, offset)| self.view.put(keys::DUTY, row, offset));
         Ok(last)
     }
 }

@@ -1,6 +1,6 @@
 //! Keyspaces and key layouts of a group's state store (`docs/data-on-disk.md`).
 //!
-//! Numbers are big-endian, so that keys are ordered by number.
+//! Numbers are big-endian, so that keys sort by number. The comment on a key function gives the layout, then the value.
 
 use model::{Hlc, NodeId, Origin, PartitionId, RegionId, TableId, TenantId};
 use storage::Keyspace;
@@ -61,7 +61,7 @@ pub const META_FRONTIER: &[u8] = b"frontier";
 pub const META_FIRST: &[u8] = b"first";
 /// The description of the cluster, in a backup of the control group.
 pub const META_DESCRIPTION: &[u8] = b"description";
-/// The place in the backups at which a restore goes on, while the state is being rebuilt.
+/// The position in the backups at which an interrupted restore resumes.
 pub const META_MARK: &[u8] = b"restoring";
 
 /// `c` partition origin: the last applied position with the head of the hash chain.
@@ -87,8 +87,8 @@ pub fn progress(region: RegionId) -> Vec<u8> {
     [b"p".as_slice(), &region.get().to_be_bytes()].concat()
 }
 
-/// `v` node: the boot whose reads are in the audit log, and the number of its next one.
-pub fn viewer(node: NodeId) -> Vec<u8> {
+/// `v` node: the boot id of the node, and the number of its next read that is not in the audit log yet.
+pub fn audited_reads(node: NodeId) -> Vec<u8> {
     [b"v".as_slice(), &node.get().to_be_bytes()].concat()
 }
 
@@ -107,7 +107,7 @@ pub fn needs(node: NodeId) -> Vec<u8> {
     [b"n".as_slice(), &node.get().to_be_bytes()].concat()
 }
 
-/// `j` partition: the changes whose effects may be in records that were joined.
+/// `j` partition: the changes whose effects may be in records merged from another region's snapshot.
 pub fn joined(partition: PartitionId) -> Vec<u8> {
     [b"j".as_slice(), &partition.get().to_be_bytes()].concat()
 }
@@ -118,10 +118,9 @@ pub fn parse_joined(key: &[u8]) -> Option<PartitionId> {
     Some(PartitionId::new(u16::from_be_bytes([p0, p1])))
 }
 
-/// The place of the record's own key in a [`record`] key.
+/// The offset of the record's own key in a [`record`] key, after tenant (8) and table (4).
 pub const RECORD_KEY_AT: usize = 12;
 
-/// tenant table key: a record.
 pub fn record(tenant: TenantId, table: TableId, key: &str) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(12 + key.len());
     bytes.extend_from_slice(&tenant.get().to_be_bytes());
@@ -164,7 +163,6 @@ pub fn idempotency(tenant: TenantId, key: &str) -> Vec<u8> {
     [&tenant.get().to_be_bytes(), key.as_bytes()].concat()
 }
 
-/// tenant id: a conflict.
 pub fn conflict(tenant: TenantId, id: &[u8]) -> Vec<u8> {
     [&tenant.get().to_be_bytes(), id].concat()
 }
@@ -196,12 +194,12 @@ pub fn duty_row(task: &str, key: &[u8]) -> Vec<u8> {
 }
 
 /// `p` task 0 number: a part of a report whose last part has not arrived yet.
-pub fn duty_part(task: &str, number: u64) -> Vec<u8> {
+pub fn report_part(task: &str, number: u64) -> Vec<u8> {
     [b"p", task.as_bytes(), b"\0", &number.to_be_bytes()].concat()
 }
 
 /// `a` task: the outcome of its last report, if some of its transactions were refused.
-pub fn duty_answer(task: &str) -> Vec<u8> {
+pub fn report_outcome(task: &str) -> Vec<u8> {
     [b"a", task.as_bytes()].concat()
 }
 
@@ -220,7 +218,7 @@ pub fn indexes(tenant: TenantId, table: TableId) -> Vec<u8> {
     [b"x".as_slice(), &tenant.get().to_be_bytes(), &table.get().to_be_bytes()].concat()
 }
 
-/// `y` tenant table index: the beginning of the keys of an index's entries. Values and the record's key follow.
+/// `y` tenant table index: the key prefix of an index's entries. Values and the record's key follow.
 pub fn index_entries(tenant: TenantId, table: TableId, index: u16) -> Vec<u8> {
     [b"y".as_slice(), &tenant.get().to_be_bytes(), &table.get().to_be_bytes(), &index.to_be_bytes()].concat()
 }
@@ -235,31 +233,31 @@ pub fn erasure(id: u64) -> Vec<u8> {
     [b"z".as_slice(), &id.to_be_bytes()].concat()
 }
 
-/// `Z` number: a list of the same, from before each restore of the region. They may name changes that are lost.
+/// `Z` number: the [`erasure`] values from before each restore of the region. They may name changes that are lost.
 pub fn earlier_erasure(id: u64) -> Vec<u8> {
     [b"Z".as_slice(), &id.to_be_bytes()].concat()
 }
 
 /// `s` tenant table key: a record as it was when a copy of its table began.
-pub fn aside(tenant: TenantId, table: TableId, key: &str) -> Vec<u8> {
+pub fn preimage(tenant: TenantId, table: TableId, key: &str) -> Vec<u8> {
     [b"s", &record(tenant, table, key)[..]].concat()
 }
 
-/// Returns the end of the range of [`aside`] keys of a table.
-pub fn aside_end(tenant: TenantId, table: TableId) -> Vec<u8> {
+/// Returns the end of the range of [`preimage`] keys of a table.
+pub fn preimage_end(tenant: TenantId, table: TableId) -> Vec<u8> {
     [b"s", &table_end(tenant, table)[..]].concat()
 }
 
 /// Earlier versions of records share a keyspace with the tasks' state, for the same reason as indexes.
 pub const HISTORY: Keyspace = DUTY;
 
-/// `v` tenant table length key: the beginning of the keys of a record's versions.
+/// `v` tenant table length key: the key prefix of a record's versions.
 pub fn versions(tenant: TenantId, table: TableId, key: &str) -> Vec<u8> {
     let length = u16::try_from(key.len()).expect("the limit on keys is lower").to_be_bytes();
     [b"v".as_slice(), &tenant.get().to_be_bytes(), &table.get().to_be_bytes(), &length, key.as_bytes()].concat()
 }
 
-/// The key of the version that began at a time, given the beginning of its key. Newer ones come first.
+/// The key of the version that began at a time, given the [`versions`] prefix. Newer ones come first.
 pub fn version(versions: &[u8], began: Hlc) -> Vec<u8> {
     [versions, &(u64::MAX - began.bits()).to_be_bytes()].concat()
 }

@@ -7,7 +7,7 @@ use crate::keys::{
 };
 use storage::Keyspace;
 
-/// The way of a row through a backup.
+/// The treatment of a row in backups and restores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Backup {
     /// Full backups have it, and increments the new rows.
@@ -18,7 +18,7 @@ pub enum Backup {
     Full,
     /// A restore computes it from other rows.
     Computed,
-    /// It is about nodes, tasks or other regions as they run, and would be wrong after a restore.
+    /// Not backed up: it is runtime state of nodes, tasks or other regions, and would be wrong after a restore.
     Never,
     /// An object of the control plane. It is restored as it was at the moment.
     Object,
@@ -26,20 +26,20 @@ pub enum Backup {
     Latest,
 }
 
-/// The way in which a row leaves with erased data.
+/// The treatment of a row when a tenant or records are erased.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Erasure {
-    /// It has nothing of records or persons that the audit log does not keep anyway.
+    /// It stays: it has no data of records or persons that the audit log does not keep anyway.
     Nothing,
-    /// Its key goes on with the tenant, and all such rows go with it. Those of single records are looked for.
+    /// The tenant id follows the prefix, so a tenant's rows are deleted as a range. Those of records are searched for.
     Range,
     /// The erasure looks for it and removes it.
     Found,
-    /// The erasure waits until its time is over.
+    /// The erasure waits until the row expires.
     Awaited,
 }
 
-/// A kind of row: its keyspace, the beginning of its keys, and the decisions.
+/// A kind of row: its keyspace, its key prefix (explained in `docs/data-on-disk.md`), and its treatment.
 pub type Kind = (Keyspace, &'static [u8], Backup, Erasure);
 
 /// The rows that all groups have.
@@ -117,7 +117,7 @@ pub fn of(is_control: bool, keyspace: Keyspace, key: &[u8]) -> Option<&'static K
     kinds.find(|kind| kind.0 == keyspace && key.starts_with(kind.1))
 }
 
-/// Returns whether a restore takes an object of the control plane back to its moment.
+/// Returns whether a restore rolls this object of the control plane back to the restored point in time.
 pub(crate) fn is_undone(key: &[u8]) -> bool {
     of(true, DATA, key).is_some_and(|kind| kind.2 == Backup::Object)
 }

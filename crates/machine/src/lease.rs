@@ -4,12 +4,14 @@
 //! results of its work as a report, which is checked when it is applied: under an older epoch it has no effect.
 //! Therefore two nodes that both believe to hold a lease do no harm, and no clock is needed. A report that is too large
 //! for one command is split into parts, which are stored until the last one arrives and then take effect together.
+//!
+//! Branches on a `Defect` are bugs planted for tests; they are compiled out of the product.
 
 use crate::command::{Condition, Lease, OperationChange, Outcome, Refused, Report, Row, Transact};
-use crate::compat::set_aside;
+use crate::compat::decode_report_part;
 use crate::data::Step;
 use crate::keys;
-use crate::reads::DUTIES_MAX;
+use crate::reads::LEASES_MAX;
 use crate::view::stored;
 use model::codec::encode;
 use model::{Defect, NodeId};
@@ -28,28 +30,29 @@ impl Step<'_> {
             return Ok(Outcome::Malformed);
         }
         let before = self.lease(task)?;
-        if before.is_none() && self.count_leases()? >= DUTIES_MAX {
+        if before.is_none() && self.count_leases()? >= LEASES_MAX {
             return Ok(Outcome::Malformed);
         }
         let epoch = before.map_or(0, |lease| lease.epoch) + 1;
-        self.give(task, Lease { holder: to, epoch, boot_id: None, number: 0 })
+        self.put_new_lease(task, Lease { holder: to, epoch, boot_id: None, number: 0 })
     }
 
     /// Binds a lease to one boot of its holder. Later reports of earlier boots are refused.
     pub(super) fn claim(&mut self, task: &str, epoch: u64, boot_id: u64) -> io::Result<Outcome> {
         match self.lease(task)? {
             Some(lease) if lease.epoch == epoch => {
-                self.give(task, Lease { epoch: epoch + 1, boot_id: Some(boot_id), number: 0, ..lease })
+                self.put_new_lease(task, Lease { epoch: epoch + 1, boot_id: Some(boot_id), number: 0, ..lease })
             }
             _ => Ok(Outcome::Fenced),
         }
     }
 
-    fn give(&mut self, task: &str, lease: Lease) -> io::Result<Outcome> {
+    /// Stores a new lease, and discards the unfinished report and the last outcome of the previous one.
+    fn put_new_lease(&mut self, task: &str, lease: Lease) -> io::Result<Outcome> {
         for (key, _) in self.parts(task)? {
             self.view.delete(keys::DUTY, key);
         }
-        self.view.delete(keys::DUTY, keys::duty_answer(task));
+        self.view.delete(keys::DUTY, keys::report_outcome(task));
         self.view.put(keys::DUTY, keys::lease(task), encode(&lease));
         Ok(Outcome::Noted)
     }
@@ -63,32 +66,33 @@ impl Step<'_> {
         };
         if report.number <= lease.number {
             // The report was applied before, and its outcome may have been lost: return it again.
-            let answer = self.view.get(keys::DUTY, &keys::duty_answer(&report.task))?;
-            return answer.filter(|_| report.number == lease.number).map_or(Ok(Outcome::Noted), |row| stored(&row));
+            let previous = self.view.get(keys::DUTY, &keys::report_outcome(&report.task))?;
+            return previous.filter(|_| report.number == lease.number).map_or(Ok(Outcome::Noted), |row| stored(&row));
         }
         let Report { task, number, is_whole, rows, writes, .. } = report;
         self.view.put(keys::DUTY, keys::lease(&task), encode(&Lease { number, ..lease }));
+        // An earlier part is only stored. The last one applies all stored parts, then itself.
         if !is_whole {
-            self.view.put(keys::DUTY, keys::duty_part(&task, number), encode(&(rows, writes)));
+            self.view.put(keys::DUTY, keys::report_part(&task, number), encode(&(rows, writes)));
             return Ok(Outcome::Noted);
         }
         let mut refused = Refused::default();
         for (key, part) in self.parts(&task)? {
-            let (rows, writes) = set_aside(&part)?;
-            self.take_effect(&task, rows, writes, &mut refused)?;
+            let (rows, writes) = decode_report_part(&part)?;
+            self.apply_part(&task, rows, writes, &mut refused)?;
             self.view.delete(keys::DUTY, key);
         }
-        self.take_effect(&task, rows, writes, &mut refused)?;
+        self.apply_part(&task, rows, writes, &mut refused)?;
         if refused.count == 0 {
-            self.view.delete(keys::DUTY, keys::duty_answer(&task));
+            self.view.delete(keys::DUTY, keys::report_outcome(&task));
             return Ok(Outcome::Noted);
         }
         let outcome = Outcome::Partly(refused);
-        self.view.put(keys::DUTY, keys::duty_answer(&task), encode(&outcome));
+        self.view.put(keys::DUTY, keys::report_outcome(&task), encode(&outcome));
         Ok(outcome)
     }
 
-    fn take_effect(
+    fn apply_part(
         &mut self,
         task: &str,
         rows: Vec<Row>,
@@ -113,13 +117,12 @@ impl Step<'_> {
     fn write_once(&mut self, mut transact: Transact) -> io::Result<Option<Outcome>> {
         let mut operations = Vec::with_capacity(transact.operations.len());
         for operation in transact.operations {
-            let is_there =
+            let exists =
                 self.load(transact.tenant, operation.table, &operation.key)?.is_some_and(|record| record.exists());
             let is_done = match (&operation.condition, &operation.change) {
-                (Condition::BeAbsent, _) => is_there,
-                // The record may never have been stored, for example an alert above a quota. Updates of it are not
-                // needed.
-                (Condition::Exist, _) | (_, OperationChange::Delete) => !is_there,
+                (Condition::BeAbsent, _) => exists,
+                // A record that was never stored, such as an alert above a quota, needs no updates.
+                (Condition::Exist, _) | (_, OperationChange::Delete) => !exists,
                 _ => false,
             };
             if !is_done {
@@ -154,11 +157,11 @@ impl Step<'_> {
     }
 
     fn count_leases(&self) -> io::Result<usize> {
-        Ok(self.view.scan(keys::DUTY, Bound::Included(b"l"), Bound::Excluded(b"m"), DUTIES_MAX)?.len())
+        Ok(self.view.scan(keys::DUTY, Bound::Included(b"l"), Bound::Excluded(b"m"), LEASES_MAX)?.len())
     }
 
     fn parts(&self, task: &str) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
-        let (from, to) = (keys::duty_part(task, 0), keys::duty_part(task, u64::MAX));
+        let (from, to) = (keys::report_part(task, 0), keys::report_part(task, u64::MAX));
         self.view.scan(keys::DUTY, Bound::Included(&from), Bound::Included(&to), usize::MAX)
     }
 }

@@ -1,15 +1,16 @@
 //! The state machines behind the Raft groups, which define the effects of commands.
 //!
-//! Read [`command::Command`] first, then [`data::DataMachine`], which executes commands on the records of a data group.
-//! [`control::ControlMachine`] does the same for [`control::Control`], the tenants, tables and accounts of the cluster.
-//! The leader runs a command once ([`evaluate`]), and all replicas write its effects ([`entry::Effects`]). [`keys`] has the
-//! layout of the stored rows.
+//! Read [`command::Command`] first, then [`data::DataMachine`], which executes commands on the records of a data group;
+//! each kind of command has a module that adds methods to `data::Step`. [`control::ControlMachine`] executes commands
+//! on [`control::Control`], the tenants, tables and accounts of the cluster. The leader runs a command once
+//! ([`evaluate`]), and all replicas write its effects ([`entry::Effects`]). [`keys`] has the layout of the stored rows.
 //!
 //! They are deterministic: no clock, no randomness, nothing outside the log entry and the group's own state store.
+//! Throughout the crate, `space` is that state store, and `edition` the group's feature version ([`compat`]).
 
 mod apply;
 pub mod command;
-mod compat;
+pub mod compat;
 pub mod control;
 pub mod copy;
 mod count;
@@ -51,38 +52,4 @@ pub use model::Defect;
 pub use snapshot::Sizes;
 
 #[cfg(test)]
-mod bound_tests;
-#[cfg(test)]
-mod copy_tests;
-#[cfg(test)]
-mod dedup_tests;
-#[cfg(test)]
-mod erase_tests;
-#[cfg(test)]
-mod evaluate_tests;
-#[cfg(test)]
-mod exact_tests;
-#[cfg(test)]
-mod fence_tests;
-#[cfg(test)]
-mod follow_tests;
-#[cfg(test)]
-mod forget_tests;
-#[cfg(test)]
-mod index_tests;
-#[cfg(test)]
-mod lease_tests;
-#[cfg(test)]
-mod read_audit_tests;
-#[cfg(test)]
-mod reader_tests;
-#[cfg(test)]
-mod rebuild_tests;
-#[cfg(test)]
-mod snapshot_tests;
-#[cfg(test)]
-mod stock_tests;
-#[cfg(test)]
 mod tests;
-#[cfg(test)]
-mod variant_tests;

@@ -1,6 +1,6 @@
 //! The audit log writer of a group. An entry is stored in the same batch as the operation that it describes.
 
-use crate::compat::Edition;
+use crate::compat::{Edition, since};
 use crate::draft::AuditDraft;
 use crate::keys;
 use crate::values::frontier;
@@ -22,6 +22,7 @@ pub struct AuditLogWriter {
     cluster: Arc<Cluster>,
     region: String,
     group: GroupId,
+    /// The right edge of the Merkle tree, which is enough to append and to compute the root.
     frontier: Frontier,
     hlc: Hlc,
     nonce: [u8; 16],
@@ -38,7 +39,6 @@ impl AuditLogWriter {
         self.cluster.groups
     }
 
-    /// Loads the stored state.
     pub fn reload(&mut self, space: &dyn StateStore) -> io::Result<()> {
         (self.frontier, self.hlc) = match space.get(keys::META, keys::META_FRONTIER)? {
             Some(bytes) => frontier(&bytes)?,
@@ -59,9 +59,10 @@ impl AuditLogWriter {
 
     /// Advances the log clock of a group that has no other clock, and returns the new time.
     pub fn advance(&mut self, edition: Edition, leader_wall_ms: u64) -> Hlc {
-        self.hlc = match edition {
-            Edition::First => stamp::next(self.hlc, leader_wall_ms),
-            Edition::Second | Edition::Third => stamp::after(self.hlc, Hlc::ZERO, leader_wall_ms),
+        self.hlc = if edition >= since::CLOCK_RECOVERY {
+            stamp::after(self.hlc, Hlc::ZERO, leader_wall_ms)
+        } else {
+            stamp::next(self.hlc, leader_wall_ms)
         };
         self.hlc
     }
@@ -71,8 +72,8 @@ impl AuditLogWriter {
         (self.frontier.size(), *self.frontier.root().as_bytes())
     }
 
-    /// Removes the entries before this one, with their values: whole bundles, and never all. Their hashes stay, so that
-    /// every proof still holds. Returns the first entry that is left.
+    /// Removes the entries before `before` with their values: only whole tiles, and never the last entry. Their hashes
+    /// stay, so that every proof still holds. Returns the first entry that is left.
     pub fn truncate(&self, view: &mut View, before: u64) -> u64 {
         let before = before.min(self.frontier.size().saturating_sub(1));
         let first = before - before % u64::from(audit::tile::WIDTH);
@@ -105,7 +106,7 @@ impl AuditLogWriter {
             fields: draft.fields.clone(),
             request_id: draft.request_id.clone(),
             detail_digest: encoded.as_deref().map(DetailDigest::of),
-            count: detail.as_ref().filter(|_| action == Action::RecordQuery).and_then(seen),
+            count: detail.as_ref().filter(|_| action == Action::RecordQuery).and_then(records_read),
             ..AuditEvent::new(hlc.wall_ms(), self.region.as_str(), node, self.group.get(), action, outcome)
         };
         let leaf = event.encode();
@@ -122,8 +123,8 @@ impl AuditLogWriter {
     /// short values from being guessed from their digest.
     fn detail(&self, index: u64, old: Option<&str>, new: Option<&str>) -> Detail {
         let json = |text: Option<&str>| text.and_then(|text| serde_json::from_str(text).ok());
-        let place = [self.nonce.as_slice(), &index.to_be_bytes()].concat();
-        let salt = blake3::derive_key("holdfast audit detail salt 1", &place);
+        let seed = [self.nonce.as_slice(), &index.to_be_bytes()].concat();
+        let salt = blake3::derive_key("holdfast audit detail salt 1", &seed);
         let salt = Salt::from_bytes(*salt.first_chunk().expect("a key has 32 bytes"));
         Detail { old: json(old), new: json(new), salt }
     }
@@ -135,7 +136,7 @@ pub fn first_entry(space: &dyn StateStore) -> io::Result<u64> {
 }
 
 /// Returns the number of records that the reader saw.
-fn seen(detail: &Detail) -> Option<u64> {
+fn records_read(detail: &Detail) -> Option<u64> {
     detail.new.as_ref()?.as_array().map(|records| records.len() as u64)
 }
 

@@ -1,7 +1,7 @@
-//! The state of a group at one moment, and the rows that lead to it, for backups.
+//! Reading a group's state for backups: all rows for a full backup ([`whole`]), or those written between two
+//! [`Moment`]s for an increment ([`news`]).
 //!
-//! The changes, the audit log and the received events are numbered without gaps. So what is new since an earlier moment
-//! is found without looking at the rest.
+//! Changes, audit log entries and received events are numbered without gaps, so an increment needs no full scan.
 
 use crate::data::DataMachine;
 use crate::keys;
@@ -19,20 +19,18 @@ use storage::batch::{Update, Write};
 use storage::{Keyspace, StateStore};
 
 /// The size of the rows that are read at once, in bytes.
-const PIECE_BYTES: usize = 1 << 20;
-const PIECE_ROWS: usize = 4_096;
+const SCAN_BYTES: usize = 1 << 20;
+const SCAN_ROWS: usize = 4_096;
 
 /// A partition: its last changes, and the sum of its records' hashes.
 pub type PartitionState = (VersionVector, [u8; 32]);
 
-/// The state of a group at one moment.
+/// A summary of a group's state at one point in time: its log positions and hashes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Moment {
     /// The partitions that have changes.
     pub partitions: BTreeMap<PartitionId, PartitionState>,
-    /// The number of entries in the audit log.
     pub audit_size: u64,
-    /// The root hash of the audit log.
     pub audit_root: [u8; 32],
     /// The number of the next received event.
     pub event_next: u64,
@@ -42,8 +40,7 @@ pub struct Moment {
 }
 
 impl Moment {
-    /// Reads the moment of a state that does not change meanwhile. Sums of partitions without new changes are those of
-    /// `before`.
+    /// Reads the moment of a state that does not change meanwhile. Reuses the sums of `before` where nothing is new.
     fn read(applied: &Applied, space: &dyn StateStore, before: &Self) -> io::Result<Self> {
         let mut partitions = BTreeMap::new();
         for partition in applied.values.positions.keys() {
@@ -73,7 +70,6 @@ impl Moment {
             && self.event_next >= before.event_next
     }
 
-    /// Returns the moment of a frozen state.
     pub fn of(frozen: &dyn StateStore) -> io::Result<Self> {
         Self::read(&Applied::load(frozen)?, frozen, &Self::default())
     }
@@ -87,7 +83,7 @@ impl DataMachine {
     }
 }
 
-/// Whether a row of `meta` is about a snapshot of another region.
+/// Whether a row of `meta` is about another region's snapshot: `keys::joined` or `keys::transfer`, which are short.
 fn is_of_join(key: &[u8]) -> bool {
     matches!(key.first(), Some(b'j' | b'm')) && key.len() < keys::META_SCALARS.len()
 }
@@ -111,30 +107,29 @@ fn sum_of(space: &dyn StateStore, partition: PartitionId) -> io::Result<[u8; 32]
     Ok(sums.fold(convergence::Sum::ZERO, convergence::Sum::plus).to_bytes())
 }
 
-/// Passes all rows of a frozen state to `keep`. A row of an unknown kind is kept.
+/// Passes all rows of a frozen state to `emit`. A row of an unknown kind is kept.
 pub fn whole(
     frozen: &dyn StateStore,
     is_control: bool,
-    mut keep: impl FnMut(Write<'_>) -> io::Result<()>,
+    mut emit: impl FnMut(Write<'_>) -> io::Result<()>,
 ) -> io::Result<()> {
     let is_kept = |keyspace, key: &[u8]| {
         kinds::of(is_control, keyspace, key).is_none_or(|kind| !matches!(kind.2, Backup::Never | Backup::Computed))
     };
-    // Of entries that were removed, the hashes are needed to compute the root.
+    // The leaf hashes of truncated audit log entries are needed to compute the root.
     let first = audit::Node { level: 0, index: first_entry(frozen)? }.to_key();
     rows(frozen, keys::AUDIT_NODE, Bound::Unbounded, Bound::Excluded(&first), |key, value| {
-        keep((keys::AUDIT_NODE, key, Update::Put(value)))
+        emit((keys::AUDIT_NODE, key, Update::Put(value)))
     })?;
     for keyspace in (0..keys::KEYSPACES.len() as u8).map(Keyspace).filter(|keyspace| *keyspace != keys::AUDIT_NODE) {
         rows(frozen, keyspace, Bound::Unbounded, Bound::Unbounded, |key, value| {
-            if is_kept(keyspace, key) { keep((keyspace, key, Update::Put(value))) } else { Ok(()) }
+            if is_kept(keyspace, key) { emit((keyspace, key, Update::Put(value))) } else { Ok(()) }
         })?;
     }
     Ok(())
 }
 
-/// Passes the rows that were written between two moments to `keep`, changes in the order in which the region
-/// `here` has applied them.
+/// Passes the rows written between two moments to `emit`, changes in the order in which the region `here` applied them.
 ///
 /// # Errors
 /// Has the kind `NotFound` if some of them are not there any more.
@@ -142,11 +137,13 @@ pub fn news(
     space: &dyn StateStore,
     (from, to): (&Moment, &Moment),
     here: Origin,
-    mut keep: impl FnMut(Write<'_>) -> io::Result<()>,
+    mut emit: impl FnMut(Write<'_>) -> io::Result<()>,
 ) -> io::Result<()> {
+    // A snapshot has changed records without changes in the log, so no increment can describe them.
     if from.joins != to.joins {
         return Err(missing("change"));
     }
+    // Each with its range, and whether every number in the range must have a row.
     let numbered = [
         (keys::AUDIT_LEAF, from.audit_size, to.audit_size, true),
         (keys::AUDIT_DETAIL, from.audit_size, to.audit_size, false),
@@ -157,7 +154,7 @@ pub fn news(
         let mut count = 0;
         rows(space, keyspace, Bound::Included(&first_key), Bound::Excluded(&end_key), |key, value| {
             count += 1;
-            keep((keyspace, key, Update::Put(value)))
+            emit((keyspace, key, Update::Put(value)))
         })?;
         if is_dense && count != end.saturating_sub(first) {
             return Err(missing(keys::KEYSPACES[usize::from(keyspace.0)]));
@@ -166,19 +163,20 @@ pub fn news(
     for (partition, (vector, _)) in &to.partitions {
         let nothing = VersionVector::new();
         let seen = from.partitions.get(partition).map_or(&nothing, |(vector, _)| vector);
-        changes(space, (*partition, here), seen.clone(), vector, &mut keep)?;
+        changes(space, (*partition, here), seen.clone(), vector, &mut emit)?;
     }
     Ok(())
 }
 
-/// Passes the changes of a partition after those that are `applied` to `keep`.
+/// Passes the changes of a partition after those that are `applied` to `emit`.
 fn changes(
     space: &dyn StateStore,
     (partition, here): (PartitionId, Origin),
     mut applied: VersionVector,
     to: &VersionVector,
-    keep: &mut impl FnMut(Write<'_>) -> io::Result<()>,
+    emit: &mut impl FnMut(Write<'_>) -> io::Result<()>,
 ) -> io::Result<()> {
+    // The next change of each origin that is behind `to`. Each pass refills it and emits one change.
     let mut waiting = BTreeMap::new();
     while !applied.covers(to) {
         for (origin, _) in to.iter().filter(|(origin, last)| applied.get(*origin) < *last) {
@@ -190,14 +188,14 @@ fn changes(
         }
         let next = next_of(waiting.values().map(|(header, ..)| header), &applied, here);
         let (header, key, value) = next.and_then(|origin| waiting.remove(&origin)).ok_or_else(|| missing("change"))?;
-        keep((keys::CHANGE, &key, Update::Put(&value)))?;
+        emit((keys::CHANGE, &key, Update::Put(&value)))?;
         applied.raise(header.origin, header.sequence);
     }
     Ok(())
 }
 
-/// Returns the origin whose next change comes first. A change of the region `here` names those that it has followed there,
-/// so this order brings back the region's versions and conflicts.
+/// Returns the origin whose next change comes first: one whose dependencies are applied. A change of `here` precedes
+/// those that it had not seen, which reproduces that region's order, and so its versions and conflicts.
 pub(super) fn next_of<'a>(
     heads: impl Iterator<Item = &'a Header> + Clone,
     applied: &VersionVector,
@@ -211,6 +209,7 @@ pub(super) fn next_of<'a>(
     ready.min_by_key(|header| (is_later(header), header.stamp())).map(|header| header.origin)
 }
 
+/// Calls `each` for every row of a range, reading in batches.
 pub(super) fn rows(
     space: &dyn StateStore,
     keyspace: Keyspace,
@@ -221,10 +220,10 @@ pub(super) fn rows(
     let mut last: Option<Vec<u8>> = None;
     loop {
         let start = last.as_deref().map_or(from, Bound::Excluded);
-        let piece = space.scan_within(keyspace, start, to, false, PIECE_ROWS, PIECE_BYTES)?;
-        let Some((key, _)) = piece.last() else { return Ok(()) };
+        let batch = space.scan_within(keyspace, start, to, false, SCAN_ROWS, SCAN_BYTES)?;
+        let Some((key, _)) = batch.last() else { return Ok(()) };
         last = Some(key.clone());
-        piece.iter().try_for_each(|(key, value)| each(key, value))?;
+        batch.iter().try_for_each(|(key, value)| each(key, value))?;
     }
 }
 

@@ -1,9 +1,12 @@
-//! Reads of records, limited in size so that one request cannot fill the memory of every replica.
+//! Reads of records by key, key range or index, limited in size so that one request cannot fill a replica's memory.
+//!
+//! `Step::read` executes a read as a command of the log; [`DataMachine::read_local`] and [`Reader`] bypass the log.
+//! Index entries are in the keyspace `DUTY`. `since::LIMITS` is feature version 2.
 
 pub use crate::command::PAGE_BYTES;
 
 use crate::command::{Found, IndexRange, Outcome, Read, Refusal, Select};
-use crate::compat::Edition;
+use crate::compat::{Edition, since};
 use crate::data::{DataMachine, Step};
 use crate::derived::Phase;
 use crate::reader::Reader;
@@ -34,39 +37,40 @@ struct Page {
     size_bytes: usize,
 }
 
-/// A read. It keeps the records only if a caller waits for them.
-struct Question<'a> {
+/// A read. It collects the records only if `keeps_records`, that is, if a caller waits for them.
+struct Query<'a> {
     tenant: TenantId,
     table: TableId,
     select: &'a Select,
     edition: Edition,
-    is_wanted: bool,
-    /// Whether the page lists what it has seen. Other callers do that themselves.
-    is_listed: bool,
+    keeps_records: bool,
+    /// Whether to fill [`Page::seen`] for the audit log. Reads without the log are audited by their callers.
+    lists_keys: bool,
 }
 
-impl Question<'_> {
-    fn take(&self, page: &mut Page, key: &str, row: &[u8], holds: impl Fn(&Record) -> bool) -> io::Result<bool> {
+impl Query<'_> {
+    /// Adds a stored record to the page if it exists and satisfies `holds`. Returns the result of `holds`.
+    fn add(&self, page: &mut Page, key: &str, row: &[u8], holds: impl Fn(&Record) -> bool) -> io::Result<bool> {
         let record: Record = stored(row)?;
         page.size_bytes += row.len();
         let holds = holds(&record);
         if holds && record.exists() {
-            if self.is_listed {
+            if self.lists_keys {
                 page.seen.push(format!("{key}@{}", record.version().hlc));
             }
-            if self.is_wanted && page.more.is_none() {
+            if self.keeps_records && page.more.is_none() {
                 page.records.push((key.to_owned(), record));
             }
         }
         Ok(holds)
     }
 
-    fn answer(&self, view: &View) -> io::Result<Page> {
+    fn run(&self, view: &View) -> io::Result<Page> {
         let mut page = Page::default();
         let (from, to, after, limit) = match self.select {
             Select::Key(key) => {
                 if let Some(row) = view.get(keys::DATA, &keys::record(self.tenant, self.table, key))? {
-                    self.take(&mut page, key, &row, |_| true)?;
+                    self.add(&mut page, key, &row, |_| true)?;
                 }
                 return Ok(page);
             }
@@ -86,12 +90,12 @@ impl Question<'_> {
         for (row, count) in view.rows(keys::DATA, start, Bound::Excluded(&end), limit).take(limit).zip(1..) {
             let (key, row) = row?;
             let key = keys::record_key(&key);
-            // In the first edition, a page has `limit` records whatever their size, and the audit log names all of
-            // them. The reader gets the remaining ones with the next page.
-            self.take(&mut page, key, &row, |_| true)?;
+            // In feature version 1, the audit log names `limit` records whatever their size, so the loop continues
+            // after the page is full. The reader gets the remaining ones with the next page.
+            self.add(&mut page, key, &row, |_| true)?;
             if page.more.is_none() && (count == limit || page.size_bytes >= PAGE_BYTES) {
                 page.more = Some(key.to_owned());
-                if self.edition >= Edition::Second {
+                if self.edition >= since::LIMITS {
                     break;
                 }
             }
@@ -117,30 +121,31 @@ impl Question<'_> {
             (Some(after), true) => to = Bound::Excluded(after),
             (None, _) => {}
         }
-        let place = |bound: Bound<&[u8]>| match bound {
+        let key_of = |bound: Bound<&[u8]>| match bound {
             Bound::Included(key) | Bound::Excluded(key) => key.to_vec(),
             Bound::Unbounded => Vec::new(),
         };
-        if place(from) >= place(to) {
+        if key_of(from) >= key_of(to) {
             return Ok(page);
         }
         let limit = (range.limit as usize).clamp(1, model::limit::PAGE_RECORDS_MAX);
         let mut entries = view.rows_in(keys::DUTY, from, to, range.descending, limit);
+        // `found` counts the records that meet the conditions, and `count` all entries looked at.
         let (mut found, mut count) = (0, 0);
         loop {
-            // As many as the page may need, so that their records can be read together.
+            // Take as many entries as the page may need, so that their records can be read together.
             let next =
                 entries.by_ref().take((limit - found).min(ENTRIES_MAX - count)).collect::<io::Result<Vec<_>>>()?;
             if next.is_empty() {
                 return Ok(page);
             }
             let names: Vec<&str> =
-                next.iter().map(|(row, place)| index::record_of(row, place).unwrap_or_default()).collect();
+                next.iter().map(|(row, offset)| index::record_of(row, offset).unwrap_or_default()).collect();
             let keys: Vec<_> = names.iter().map(|name| keys::record(self.tenant, self.table, name)).collect();
             let records = view.get_many(keys::DATA, &keys, PAGE_BYTES - page.size_bytes)?;
             for (((row, _), name), record) in next.iter().zip(names).zip(records) {
                 if let Some(record) = record {
-                    found += usize::from(self.take(&mut page, name, &record, |record| range.holds(record))?);
+                    found += usize::from(self.add(&mut page, name, &record, |record| range.holds(record))?);
                 }
                 count += 1;
                 if found == limit || count == ENTRIES_MAX || page.size_bytes >= PAGE_BYTES {
@@ -153,25 +158,26 @@ impl Question<'_> {
 }
 
 impl Step<'_> {
-    /// Reads records at this position in the log, and audits the read.
+    /// Reads records at this position in the log, and audits the read. Once the entry has read too much, returns
+    /// `Crowded`, so that the caller reads locally; feature version 1 still runs the read, for the audit log.
     pub(super) fn read(&mut self, read: Read) -> io::Result<Outcome> {
-        let is_full = self.answered_bytes >= ENTRY_BYTES;
-        if is_full && self.edition >= Edition::Second {
+        let is_full = self.read_bytes >= ENTRY_BYTES;
+        if is_full && self.edition >= since::LIMITS {
             return Ok(Outcome::Crowded);
         }
         let Read { tenant, table, select, mut draft } = read;
-        let is_wanted = self.is_awaited && !is_full;
-        let question = Question { tenant, table, select: &select, edition: self.edition, is_wanted, is_listed: true };
-        let page = match question.answer(self.view) {
+        let keeps_records = self.is_awaited && !is_full;
+        let query = Query { tenant, table, select: &select, edition: self.edition, keeps_records, lists_keys: true };
+        let page = match query.run(self.view) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Outcome::Refused(Refusal::NotFound(0))),
             page => page?,
         };
-        self.answered_bytes += page.size_bytes;
+        self.read_bytes += page.size_bytes;
         draft.values = Some((None, serde_json::to_string(&page.seen).ok()));
         if page.seen.is_empty() && matches!(select, Select::Key(_)) {
             draft.refused = Some("not found".into());
         }
-        self.record(&draft);
+        self.audit(&draft);
         if is_full {
             return Ok(Outcome::Crowded);
         }
@@ -202,8 +208,8 @@ impl DataMachine {
 impl Reader {
     /// Reads records, like [`DataMachine::read_local`].
     pub fn read(&self, tenant: TenantId, table: TableId, select: &Select) -> io::Result<Found> {
-        let question = Question { tenant, table, select, edition: Edition::NEWEST, is_wanted: true, is_listed: false };
-        let page = question.answer(&self.view())?;
+        let query = Query { tenant, table, select, edition: Edition::NEWEST, keeps_records: true, lists_keys: false };
+        let page = query.run(&self.view())?;
         Ok(Found { records: page.records, more: page.more, vector: self.vector() })
     }
 
@@ -214,7 +220,7 @@ impl Reader {
     }
 }
 
-/// Returns whether a record is known to have the effects of these changes only.
+/// Returns whether `vector` certainly covers every change that has affected the record.
 fn is_within(record: &Record, vector: &VersionVector) -> bool {
     let has = |stamp: &Stamp| stamp.sequence <= vector.get(stamp.origin);
     let is_field_within = |state: &FieldState| match state {

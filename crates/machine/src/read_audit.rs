@@ -1,6 +1,6 @@
-//! Audit log entries of reads that were answered before. A node sends them in batches, and each is written once.
+//! Audit log entries of reads that a node has already served. It sends them in batches, and each is written once.
 
-use crate::command::{Outcome, Views};
+use crate::command::{Outcome, ReadAudits};
 use crate::data::Step;
 use crate::keys;
 use crate::view::stored;
@@ -8,14 +8,14 @@ use model::Hlc;
 use model::codec::encode;
 use std::io;
 
-/// The delay from which on an entry has the time of its read. Before, it has that of the log, whose order matters to
-/// detection.
+/// An entry that is delayed by more than this gets the time of its read. Others get the time of the log, whose order
+/// matters to detection.
 const LATE_MS: u64 = 1_000;
 
 impl Step<'_> {
-    /// Writes the entries that the node has not sent before. A batch whose outcome the node did not learn comes again.
-    pub(super) fn views(&mut self, views: &Views) -> io::Result<Outcome> {
-        let key = keys::viewer(views.node);
+    /// Writes the entries that are not in the log yet. A node resends a batch if it did not learn the outcome.
+    pub(super) fn audit_reads(&mut self, views: &ReadAudits) -> io::Result<Outcome> {
+        let key = keys::audited_reads(views.node);
         let known: Option<(u64, u64)> = self.view.get(keys::META, &key)?.as_deref().map(stored).transpose()?;
         let next = known.filter(|(boot_id, _)| *boot_id == views.boot_id).map_or(0, |(_, next)| next);
         let now = self.audit_time();

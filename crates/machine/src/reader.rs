@@ -1,6 +1,8 @@
 //! Reads of one request, all from one snapshot of storage.
 //!
-//! A reader never sees a later write, and never asks the values in memory: they belong to another moment.
+//! A reader never sees a later write, and never uses the machine's values in memory, which may be newer.
+//!
+//! Branches on a `Defect` are bugs planted for tests; they are compiled out of the product.
 
 use crate::data::DataMachine;
 use crate::derived::{IndexState, derived};
@@ -19,6 +21,7 @@ pub struct Reader {
     pub(super) partition: PartitionId,
     /// The last applied change of each origin.
     pub(super) positions: Positions,
+    /// Set only by [`Defect::GapIgnored`].
     pub(super) ignores_gaps: bool,
 }
 
@@ -26,6 +29,7 @@ impl DataMachine {
     /// Returns a partition as it is now.
     pub fn reader(&self, partition: PartitionId) -> io::Result<Reader> {
         let space = if self.has(Defect::PageTorn) { Arc::clone(&self.space) } else { self.space.snapshot()? };
+        // With 0 and `u16::MAX`, these are the keys of the lowest and the highest origin.
         let key = |number| keys::chain(partition, Origin::new(RegionId::new(number), number));
         let (from, to) = (key(0), key(u16::MAX));
         let rows = space.scan(keys::META, Bound::Included(&from), Bound::Included(&to), false, usize::MAX)?;
@@ -41,7 +45,6 @@ impl Reader {
         self.positions.iter().map(|(origin, position)| (*origin, position.sequence)).collect()
     }
 
-    /// Returns the indexes of a table.
     pub fn indexes(&self, tenant: TenantId, table: TableId) -> io::Result<Vec<IndexState>> {
         Ok(derived(&self.view(), tenant, table)?.indexes)
     }

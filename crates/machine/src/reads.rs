@@ -13,9 +13,9 @@ use std::ops::Bound;
 use storage::StateStore;
 
 /// The highest number of leased tasks of a region.
-pub const DUTIES_MAX: usize = 1_024;
+pub const LEASES_MAX: usize = 1_024;
 /// The number of rows of a task's state that are read at once.
-const DUTY_ROWS_AT_ONCE: usize = 4_096;
+const TASK_ROWS_AT_ONCE: usize = 4_096;
 /// The size in bytes at which a read of changes ends, after the current one. The result may include changes that the
 /// caller skips, such as those of other tenants.
 const CHANGES_BYTES: usize = 4 * PAGE_BYTES;
@@ -88,7 +88,7 @@ impl DataMachine {
         let end = (tenant.get() + 1).to_be_bytes();
         let from = if after.is_some() { Bound::Excluded(start.as_slice()) } else { Bound::Included(start.as_slice()) };
         let rows = self.space.scan_within(keys::CONFLICT, from, Bound::Excluded(&end), false, limit, PAGE_BYTES)?;
-        let more = is_cut(&rows, limit, PAGE_BYTES);
+        let more = has_more(&rows, limit, PAGE_BYTES);
         let conflicts = rows.into_iter().map(|(key, value)| Ok((key[8..].to_vec(), stored(&value)?)));
         Ok((conflicts.collect::<io::Result<_>>()?, more))
     }
@@ -111,9 +111,8 @@ impl DataMachine {
             .collect())
     }
 
-    /// Returns the leases, by task.
     pub fn leases(&self) -> io::Result<BTreeMap<String, Lease>> {
-        let rows = self.space.scan(keys::DUTY, Bound::Included(b"l"), Bound::Excluded(b"m"), false, DUTIES_MAX)?;
+        let rows = self.space.scan(keys::DUTY, Bound::Included(b"l"), Bound::Excluded(b"m"), false, LEASES_MAX)?;
         rows.into_iter()
             .filter_map(|(key, value)| Some((keys::lease_task(&key)?.to_owned(), value)))
             .map(|(task, value)| Ok((task, stored(&value)?)))
@@ -128,8 +127,8 @@ impl DataMachine {
         let (mut rows, mut after) = (Vec::new(), None::<Vec<u8>>);
         loop {
             let start = after.as_deref().map_or(Bound::Included(from.as_slice()), Bound::Excluded);
-            let part = self.space.scan(keys::DUTY, start, to, false, DUTY_ROWS_AT_ONCE)?;
-            let is_last = part.len() < DUTY_ROWS_AT_ONCE;
+            let part = self.space.scan(keys::DUTY, start, to, false, TASK_ROWS_AT_ONCE)?;
+            let is_last = part.len() < TASK_ROWS_AT_ONCE;
             after = part.last().map(|(key, _)| key.clone());
             rows.extend(part.into_iter().map(|(key, value)| (key[skip..].to_vec(), value)));
             if is_last {
@@ -140,13 +139,14 @@ impl DataMachine {
 }
 
 impl Reader {
-    /// Returns the changes that a follower has not seen, in causal order, and what it has seen after them: at most `limit`
-    /// changes. There may be more, unless there are none. Returns `None` if some are not in the log any more.
+    /// Returns at most `limit` changes that a consumer of a change feed has not `seen`, in causal order, and its vector
+    /// after them. Only an empty list means that there are no more. Returns `None` if some have been purged.
     pub fn changes_beyond(
         &self,
         seen: &VersionVector,
         limit: usize,
     ) -> io::Result<Option<(Vec<Change>, VersionVector)>> {
+        // The changes read of each origin, and whether it has more. `ignores_gaps` is a bug planted for tests.
         let mut origins: Vec<(VecDeque<Change>, bool)> = Vec::new();
         for (origin, _) in self.vector().iter().filter(|(origin, last)| seen.get(*origin) < *last) {
             let from = seen.get(origin);
@@ -158,7 +158,7 @@ impl Reader {
             origins.push((changes.into(), more));
         }
         let (mut found, mut seen) = (Vec::new(), seen.clone());
-        // Changes of other origins may depend on those that were not read.
+        // Stop when an origin with unread changes runs out: those of other origins may depend on them.
         while found.len() < limit && !origins.iter().any(|(changes, more)| changes.is_empty() && *more) {
             // Time stamps alone are not in causal order after a clock that was ahead.
             let rank = |change: &Change| (!seen.covers(&change.header.deps), change.header.stamp());
@@ -185,11 +185,11 @@ fn changes_from(
     let at = at.as_ref().map(|key| &key[..]);
     let (from, to) = if backwards { (Bound::Included(&first[..]), at) } else { (at, Bound::Included(&last[..])) };
     let rows = space.scan_within(keys::CHANGE, from, to, backwards, limit, CHANGES_BYTES)?;
-    let more = is_cut(&rows, limit, CHANGES_BYTES);
+    let more = has_more(&rows, limit, CHANGES_BYTES);
     Ok((rows.iter().map(|(_, value)| stored(value)).collect::<io::Result<_>>()?, more))
 }
 
 /// Whether a scan may have ended because of its limits.
-pub(super) fn is_cut(rows: &[(Vec<u8>, Vec<u8>)], limit: usize, bytes_max: usize) -> bool {
+pub(super) fn has_more(rows: &[(Vec<u8>, Vec<u8>)], limit: usize, bytes_max: usize) -> bool {
     rows.len() >= limit || rows.iter().map(|(_, value)| value.len()).sum::<usize>() >= bytes_max
 }

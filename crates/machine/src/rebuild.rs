@@ -1,11 +1,11 @@
 //! Rebuilds the state of a group from backups.
 //!
-//! The rows of a full backup are stored as they are; sums and the tree of the audit log are computed anew, so that they
-//! can be compared with those that were noted. Later changes are merged like those of another region. Nothing is
-//! proposed: the state is of no group yet.
+//! The rows of a full backup ([`Rebuild::whole`]) are stored as they are; convergence hashes and the audit log's tree
+//! are recomputed, so that they can be compared with the manifest. The changes of increments ([`Rebuild::news`]) are
+//! merged like those of another region. Nothing is proposed: the state belongs to no group yet.
 //!
-//! Sums and the tree's end are stored only together with a mark, and taking a row twice changes nothing else. So after any
-//! interruption the rows since the last mark lead to the same state.
+//! A mark is a checkpoint: the position in the backups. Hashes and the tree's frontier are stored only together with a
+//! mark, and all other writes are idempotent. So an interrupted rebuild resumes from its last mark.
 
 use crate::command::Outcome;
 use crate::compat::Edition;
@@ -42,6 +42,7 @@ pub struct Rebuild {
     changes_bytes: usize,
     /// The region that wrote the increment.
     here: Origin,
+    /// The point in time to restore; later changes are left out.
     until: Option<Hlc>,
     /// The group's clock before the increment, and in each partition since. It dates versions and conflicts.
     began: Hlc,
@@ -49,7 +50,7 @@ pub struct Rebuild {
     reached: Moment,
 }
 
-/// Rows that are stored as they are, and what is computed from them.
+/// Stores the rows of a backup, and recomputes convergence hashes and the audit log's tree from them.
 pub struct Rows {
     space: Arc<dyn StateStore>,
     partitions: Option<u16>,
@@ -61,7 +62,7 @@ pub struct Rows {
 }
 
 impl Rows {
-    /// Continues with what a state store has. `partitions` is `None` for the control group, whose data are no records.
+    /// Resumes from the content of a state store. `partitions` is `None` for the control group, which has no records.
     pub fn new(space: Arc<dyn StateStore>, partitions: Option<u16>) -> io::Result<Self> {
         let known = space.get(keys::META, keys::META_FRONTIER)?.as_deref().map(frontier).transpose()?;
         let (frontier, hlc) = known.unwrap_or((Frontier::new(), Hlc::ZERO));
@@ -74,13 +75,13 @@ impl Rows {
         let Some(value) = value.value() else { return Err(invalid("a backup deletes no rows")) };
         match keyspace {
             keys::META if key == keys::META_FRONTIER => {
-                // Computed from the entries instead.
+                // Only the time is taken; the frontier is recomputed from the entries.
                 (_, self.hlc) = frontier(value)?;
                 return Ok(());
             }
             keys::META if key == keys::META_SCALARS => self.event_next = stored::<Scalars>(value)?.event_next,
             keys::AUDIT_LEAF => self.append(key, leaf_hash(value))?,
-            // An entry that was removed in its time.
+            // The leaf hash of a truncated entry. Its key is the level (one byte) and the index.
             keys::AUDIT_NODE => {
                 let hash = Hash::from_slice(value).ok_or_else(|| invalid("a hash of the audit log is damaged"))?;
                 self.append(key.get(1..).unwrap_or_default(), hash)?;
@@ -90,7 +91,7 @@ impl Rows {
                 self.event_next = self.event_next.max(number + 1);
             }
             keys::DATA => self.add(key, value)?,
-            // A restore gives up copies of tables.
+            // The derived state of a table. A restore abandons unfinished copies.
             keys::DUTY if key.starts_with(b"x") => {
                 self.batch.put(keyspace, key, encode(&Derived { copying: None, ..stored(value)? }));
                 return Ok(());
@@ -159,18 +160,17 @@ fn scalars(space: &dyn StateStore) -> io::Result<Scalars> {
     Ok(space.get(keys::META, keys::META_SCALARS)?.as_deref().map(stored).transpose()?.unwrap_or_default())
 }
 
-/// Nobody watches while a state is rebuilt.
-struct Nobody;
+/// A rebuild records no metrics.
+struct Silent;
 
-impl Observer for Nobody {
+impl Observer for Silent {
     fn command(&self, _: GroupId, _: &'static str) {}
     fn foreign(&self, _: GroupId, _: Origin, _: Hlc) {}
     fn conflict(&self, _: GroupId) {}
 }
 
 impl Rebuild {
-    /// Begins with an empty state store, or goes on with one that has a [mark](Self::marked). `origin` must be one that has
-    /// written nothing yet.
+    /// Begins with an empty state store, or resumes one with a [mark](Self::marked). `origin` must have no changes yet.
     pub fn new(
         group: GroupId,
         origin: Origin,
@@ -178,7 +178,7 @@ impl Rebuild {
         space: Arc<dyn StateStore>,
         log_writer: AuditLogWriter,
     ) -> io::Result<Self> {
-        let machine = DataMachine::open(group, origin, partitions, Arc::clone(&space), log_writer, Arc::new(Nobody))?;
+        let machine = DataMachine::open(group, origin, partitions, Arc::clone(&space), log_writer, Arc::new(Silent))?;
         let rows = Rows::new(space, Some(partitions))?;
         let (changes, clocks, reached) = Default::default();
         Ok(Self {
@@ -204,7 +204,7 @@ impl Rebuild {
     pub fn keep_versions(&mut self, tenant: TenantId, table: TableId, history_days: u16) -> io::Result<()> {
         Self::step(&self.machine, |step| {
             let derived = Derived { history_days, ..Derived::clone(&*step.derived(tenant, table)?) };
-            step.keep_derived(tenant, table, derived);
+            step.put_derived(tenant, table, derived);
             Ok(())
         })
     }
@@ -225,18 +225,18 @@ impl Rebuild {
             begun,
             position,
             is_awaited: false,
-            answered_bytes: 0,
+            read_bytes: 0,
         })?;
         state.save(view);
         machine.write(view.take_batch())
     }
 
-    /// Takes a row of a full backup.
+    /// Stores a row of a full backup.
     pub fn whole(&mut self, row: Write<'_>) -> io::Result<()> {
         self.rows.put(row)
     }
 
-    /// Takes a row that is new since the backup before.
+    /// Stores a row of an increment. Changes are queued, and merged in batches.
     pub fn news(&mut self, (keyspace, key, value): Write<'_>) -> io::Result<()> {
         let (keys::CHANGE, Update::Put(value)) = (keyspace, value) else {
             return self.rows.put((keyspace, key, value));
@@ -255,7 +255,8 @@ impl Rebuild {
         if self.changes_bytes >= BATCH_BYTES { self.merge() } else { Ok(()) }
     }
 
-    /// Merges the changes whose predecessors are there.
+    /// Merges queued changes in the order of the region that wrote the backup (`next_of`), until none has its
+    /// dependencies applied. Each partition is replayed with its own clock; the group keeps the latest.
     fn merge(&mut self) -> io::Result<()> {
         if std::mem::take(&mut self.changes_bytes) == 0 {
             return Ok(());
@@ -266,7 +267,7 @@ impl Rebuild {
                 let clock = self.clocks.entry(*partition).or_insert(self.began);
                 step.state.values.scalars.hlc = *clock;
                 let mut applied = step.state.values.vector(*partition);
-                // An attempt that was cut off may have merged some.
+                // An interrupted attempt may have merged some already.
                 origins
                     .values_mut()
                     .for_each(|all| all.retain(|one| one.header.sequence > applied.get(one.header.origin)));
@@ -288,7 +289,7 @@ impl Rebuild {
         })
     }
 
-    /// Takes in everything so far, and stores a mark that says how far that is.
+    /// Merges and stores everything so far, together with a mark from which a rebuild can resume.
     pub fn mark(&mut self, mark: &[u8]) -> io::Result<()> {
         self.merge()?;
         // After a clock that was ahead, a change can be stamped earlier than one that it follows and that is left out.
@@ -300,7 +301,6 @@ impl Rebuild {
         self.machine.reloaded()
     }
 
-    /// Returns the last mark.
     pub fn marked(&self) -> io::Result<Option<Vec<u8>>> {
         self.rows.space.get(keys::META, keys::META_MARK)
     }
@@ -311,7 +311,6 @@ impl Rebuild {
         Ok(&self.reached)
     }
 
-    /// Returns the state, for reading.
     pub fn machine(&self) -> &DataMachine {
         &self.machine
     }
@@ -322,8 +321,9 @@ pub fn finish(space: &dyn StateStore) -> io::Result<()> {
     let mut batch = Batch::default();
     batch.delete(keys::META, keys::META_MARK);
     batch.delete(keys::META, keys::META_BEGUN);
-    // The sources of snapshots may not have any more what they had begun to send.
+    // Drop the progress of snapshots from other regions: their sources may no longer have that data.
     batch.delete_range(keys::META, b"m", b"n");
+    // Append each `keys::erasure` row (prefix `z`) to its `keys::earlier_erasure` list, so that erasures can run again.
     moment::rows(space, keys::DUTY, Bound::Included(b"z"), Bound::Excluded(b"{"), |key, value| {
         let earlier = keys::earlier_erasure(key.last_chunk().map_or(0, |id| u64::from_be_bytes(*id)));
         let known = space.get(keys::DUTY, &earlier)?.as_deref().map(stored).transpose()?;
@@ -335,14 +335,14 @@ pub fn finish(space: &dyn StateStore) -> io::Result<()> {
     space.write(batch)
 }
 
-/// Returns the digest of the control plane's objects, and passes them to `keep`.
-pub fn objects(space: &dyn StateStore, mut keep: impl FnMut(Write<'_>) -> io::Result<()>) -> io::Result<[u8; 32]> {
+/// Returns the digest of the control plane's objects, and passes them to `emit`.
+pub fn objects(space: &dyn StateStore, mut emit: impl FnMut(Write<'_>) -> io::Result<()>) -> io::Result<[u8; 32]> {
     let mut hasher = blake3::Hasher::new();
     moment::rows(space, keys::DATA, Bound::Unbounded, Bound::Unbounded, |key, value| {
         for part in [key, value] {
             hasher.update(&(part.len() as u64).to_le_bytes()).update(part);
         }
-        keep((keys::DATA, key, Update::Put(value)))
+        emit((keys::DATA, key, Update::Put(value)))
     })?;
     Ok(*hasher.finalize().as_bytes())
 }

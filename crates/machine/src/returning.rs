@@ -1,4 +1,5 @@
-//! Transactions whose answer has the records that they leave, so that a caller knows the number that its increment led to.
+//! The entry points of `Write` and `Exact` transactions, whose response may contain the written records, as with SQL's
+//! `RETURNING`: a caller learns the value that its increment led to.
 
 use crate::command::write::Rules;
 use crate::command::{Exact, IDEMPOTENCY_KEPT_MS, Outcome, PAGE_BYTES, Refusal, Transact, Write};
@@ -10,33 +11,34 @@ use model::codec::encode;
 use model::{FieldId, Record, TableId, TenantId};
 use std::io;
 
-/// Returns the key of a row that belongs to the result of a request with an idempotency key.
+/// Returns the key of an extra row (`key/part`) beside the result of a request; `None` without an idempotency key.
 fn row_of(transact: &Transact, part: &str) -> Option<Vec<u8>> {
     transact.idempotency.as_ref().map(|known| keys::idempotency(transact.tenant, &format!("{}/{part}", known.key)))
 }
 
 impl Step<'_> {
-    /// Executes a transaction of the third edition.
-    pub(super) fn constrained(&mut self, write: Write) -> io::Result<Outcome> {
+    /// Executes a transaction of feature version 3.
+    pub(super) fn execute_write(&mut self, write: Write) -> io::Result<Outcome> {
         let Write { transact, tables, home, has_asked, view } = write;
         self.returning(transact, &Rules { tables, home: Some(home), has_asked }, view)
     }
 
-    /// Executes a transaction of the second edition.
-    pub(super) fn exact(&mut self, exact: Exact) -> io::Result<Outcome> {
+    /// Executes a transaction of feature version 2.
+    pub(super) fn execute_exact(&mut self, exact: Exact) -> io::Result<Outcome> {
         let Exact { transact, floors, evolved, view } = exact;
         let mut rules = Rules::default();
         floors.into_iter().for_each(|(table, field)| rules.tables.entry(table).or_default().floors.extend([field]));
         evolved.into_iter().for_each(|(table, fields)| rules.tables.entry(table).or_default().evolved = fields);
         let below = row_of(&transact, "below-zero");
-        // Another region may have taken from the counter instead. It recognises the request only if it is asked again.
+        // A refusal for lack of stock is stored and repeated: the request may since have succeeded in another region,
+        // and a retry must not take effect here as well.
         if let Some(below) = &below
             && let Some(bytes) = self.view.get(keys::IDEMPOTENCY, below)?
         {
             let (refused_ms, operation, field): (u64, u32, FieldId) = stored(&bytes)?;
             if self.wall_ms <= refused_ms.saturating_add(IDEMPOTENCY_KEPT_MS) {
                 let refusal = Refusal::BelowZero(operation, field);
-                self.record(&AuditDraft { refused: Some(refusal.reason().into()), ..self.draft_of_all(&transact) });
+                self.audit(&AuditDraft { refused: Some(refusal.reason().into()), ..self.draft_of_first(&transact) });
                 return Ok(Outcome::Refused(refusal));
             }
         }
@@ -47,12 +49,13 @@ impl Step<'_> {
         Ok(outcome)
     }
 
-    /// Executes a transaction. The records are left out if they are large, or if another region executed it.
+    /// Executes a transaction, and returns its records if `view`, the audit draft of that read, is set. They are left
+    /// out if they are large, or if another region executed the transaction.
     fn returning(&mut self, transact: Transact, rules: &Rules, view: Option<AuditDraft>) -> io::Result<Outcome> {
         let Some(mut draft) = view else { return self.transact(transact, rules) };
         // A repeated request gets the same records, whatever they are by now.
         let (tenant, row) = (transact.tenant, row_of(&transact, "records"));
-        let places: Vec<(TableId, String)> =
+        let targets: Vec<(TableId, String)> =
             transact.operations.iter().map(|operation| (operation.table, operation.key.clone())).collect();
         let outcome = self.transact(transact, rules)?;
         let Outcome::Written(written) = &outcome else { return Ok(outcome) };
@@ -62,25 +65,25 @@ impl Step<'_> {
             };
             stored(&bytes)?
         } else {
-            let Some(records) = self.small(tenant, &places)? else { return Ok(outcome) };
+            let Some(records) = self.load_small(tenant, &targets)? else { return Ok(outcome) };
             if let Some(row) = row {
                 self.view.put(keys::IDEMPOTENCY, row, encode(&records));
             }
             records
         };
-        let seen = places
+        let seen = targets
             .iter()
             .zip(&records)
             .filter_map(|((_, key), record)| Some(format!("{key}@{}", record.as_ref()?.version().hlc)));
         draft.values = Some((None, serde_json::to_string(&seen.collect::<Vec<_>>()).ok()));
-        self.record(&draft);
+        self.audit(&draft);
         Ok(Outcome::WrittenAs(written.clone(), records))
     }
 
-    /// Returns existing records, unless they are too large for an answer.
-    fn small(&self, tenant: TenantId, places: &[(TableId, String)]) -> io::Result<Option<Vec<Option<Record>>>> {
-        let (mut records, mut size_bytes) = (Vec::with_capacity(places.len()), 0);
-        for (table, key) in places {
+    /// Returns the records that exist, or `None` if together they are too large for a response.
+    fn load_small(&self, tenant: TenantId, targets: &[(TableId, String)]) -> io::Result<Option<Vec<Option<Record>>>> {
+        let (mut records, mut size_bytes) = (Vec::with_capacity(targets.len()), 0);
+        for (table, key) in targets {
             let row = self.view.get(keys::DATA, &keys::record(tenant, *table, key))?;
             size_bytes += row.as_ref().map_or(0, Vec::len);
             if size_bytes > PAGE_BYTES {

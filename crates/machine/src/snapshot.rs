@@ -1,10 +1,12 @@
 //! Snapshots of a partition, for another region that lacks changes which are not in the change log any more.
 //!
-//! A snapshot is sent in pieces while both regions take writes, and can be resumed at any of them. Each piece is joined
-//! with the records that are here, so that newer writes of this region stay. Once all pieces are joined, the region
-//! counts as having the changes that the other one had when the first piece was read, and pulls those after them.
+//! A snapshot is sent in chunks ([`Piece`]) while both regions take writes, and can be resumed at any of them. Each
+//! piece is joined (merged) with the local records, so that newer local writes stay. Once all pieces are joined, this
+//! region adopts the positions that the source had when it read the first piece, and pulls the changes after them.
 //!
 //! A record that a piece lacks counts as deleted if the source had seen it. So no piece is joined before it is verified.
+//!
+//! Branches on a `Defect` are bugs planted for tests; they are compiled out of the product.
 
 mod piece;
 mod source;
@@ -43,17 +45,17 @@ impl DataMachine {
         }
     }
 
-    /// Takes from a piece what a command can join at once: a part of its keys, if this region has many records between
-    /// them. Returns the rest.
+    /// Shortens a piece if this region has too many records in its key range to join in one command. Returns the rest.
     pub fn split(&self, piece: &mut Piece) -> io::Result<Option<Piece>> {
         let Content::Records(records) = &mut piece.content else { return Ok(None) };
         let (from, to) = (Bound::Included(piece.keys.0.as_slice()), Bound::Excluded(piece.keys.1.as_slice()));
-        let ours = self.space.scan_within(keys::DATA, from, to, false, PIECE_ROWS + 1, self.sizes.piece_bytes)?;
-        let Some((cut, _)) = ours.last().filter(|(key, _)| ours.len() > 1 && *key > piece.keys.0) else {
+        let local = self.space.scan_within(keys::DATA, from, to, false, PIECE_ROWS + 1, self.sizes.piece_bytes)?;
+        // If the scan reached a limit, its last row (`cut`) begins the rest. The piece must keep a range before it.
+        let Some((cut, _)) = local.last().filter(|(key, _)| local.len() > 1 && *key > piece.keys.0) else {
             return Ok(None);
         };
-        let size_bytes: usize = ours.iter().map(|(_, row)| row.len()).sum();
-        if ours.len() <= PIECE_ROWS && size_bytes < self.sizes.piece_bytes {
+        let size_bytes: usize = local.iter().map(|(_, row)| row.len()).sum();
+        if local.len() <= PIECE_ROWS && size_bytes < self.sizes.piece_bytes {
             return Ok(None);
         }
         let rest = records.split_off(cut);
@@ -71,18 +73,21 @@ impl DataMachine {
     }
 }
 
-/// Returns the last change of an earlier incarnation of this region that the other regions of a tenant have, if it has
-/// any and all of them have said so. No later change of the tenant has left this region with its content.
+/// For `origin`, an earlier incarnation of this region: returns its last sequence that any other region of the tenant
+/// has. No later change of the tenant has left this region with its content. `None` until all those regions have
+/// reported, and if there are none.
 pub fn end_for(tenant: &Tenant, origin: Origin, here: RegionId, ends: &Ends) -> Option<u64> {
     let others = tenant.allowed_regions.iter().filter(|region| **region != here);
     let each: Option<Vec<u64>> = others.map(|region| Some(ends.get(region)?.get(origin))).collect();
     each.filter(|_| origin.region == here && tenant.allows(here))?.into_iter().max()
 }
 
-/// Returns the changes whose effects were joined completely. `tenants` are those of the partition, `here` is this region.
+/// Returns the positions beyond `known` that this region (`here`) may adopt, because all effects up to them were
+/// joined. `tenants` are those of the partition.
 ///
-/// The changes of a region concern only tenants that it may have, so its own snapshot is enough for that. For anything else,
-/// each tenant has to be in the snapshot of some region, or be here up to its [end](end_for).
+/// A snapshot has only the tenants that both regions may store. For a region's own changes its snapshot is enough,
+/// since they concern only tenants that it may store. For other origins, each tenant must be in the snapshot of some
+/// region, or be here up to its [end](end_for); the tenant that is furthest behind decides.
 pub fn adoptable(
     transfers: &BTreeMap<RegionId, Transfer>,
     tenants: &[&Tenant],
@@ -90,23 +95,26 @@ pub fn adoptable(
     known: &VersionVector,
     ends: &Ends,
 ) -> Positions {
-    let whole = || transfers.iter().filter(|(_, transfer)| transfer.next.is_none());
+    // Only finished transfers count, and only tenants that this region shares with another one.
+    let complete = || transfers.iter().filter(|(_, transfer)| transfer.next.is_none());
     let needed = || tenants.iter().filter(|tenant| tenant.allows(here) && tenant.allowed_regions.len() > 1);
-    let origins: BTreeSet<Origin> = whole().flat_map(|(_, transfer)| transfer.positions.keys().copied()).collect();
+    let origins: BTreeSet<Origin> = complete().flat_map(|(_, transfer)| transfer.positions.keys().copied()).collect();
     let position = |origin: Origin| {
         let at = |transfer: &Transfer| transfer.positions.get(&origin).copied().unwrap_or_default();
+        // The furthest position of `origin` among the snapshots of the regions that `counts` accepts.
         let last = |counts: &dyn Fn(RegionId) -> bool| {
-            let from = whole().filter(|(region, _)| counts(**region)).map(|(_, transfer)| at(transfer));
+            let from = complete().filter(|(region, _)| counts(**region)).map(|(_, transfer)| at(transfer));
             from.max_by_key(|position| position.sequence).unwrap_or_default()
         };
         let own = last(&|region| region == origin.region);
-        let of_each = needed().filter_map(|tenant| {
+        // Each tenant is complete up to its best snapshot. One that has reached its end sets no limit.
+        let per_tenant = needed().filter_map(|tenant| {
             let joined = last(&|region| tenant.allows(region));
             let has = joined.sequence.max(known.get(origin));
             end_for(tenant, origin, here, ends).is_none_or(|end| has < end).then_some(joined)
         });
-        let of_all = of_each.min_by_key(|position| position.sequence).unwrap_or_else(|| last(&|_| true));
-        if own.sequence > of_all.sequence { own } else { of_all }
+        let for_all_tenants = per_tenant.min_by_key(|position| position.sequence).unwrap_or_else(|| last(&|_| true));
+        if own.sequence > for_all_tenants.sequence { own } else { for_all_tenants }
     };
     let found = origins.into_iter().map(|origin| (origin, position(origin)));
     found.filter(|(origin, position)| position.sequence > known.get(*origin)).collect()
@@ -125,12 +133,14 @@ impl Step<'_> {
         Ok(Outcome::Noted)
     }
 
+    /// Merges a piece into the local state. `before` is this region's vector at the start of the transfer.
     fn join(&mut self, piece: Piece, before: &VersionVector) -> io::Result<()> {
         let Piece { partition, positions, keys: (from, to), fields, content, minima } = piece;
-        let ours = self.state.values.vector(partition);
-        let theirs: VersionVector = positions.iter().map(|(origin, position)| (*origin, position.sequence)).collect();
+        let local = self.state.values.vector(partition);
+        let remote: VersionVector = positions.iter().map(|(origin, position)| (*origin, position.sequence)).collect();
+        // Records may now be ahead of the local vector; `joined` stores how far.
         let joined = self.state.values.joined.entry(partition).or_default();
-        joined.join(&theirs);
+        joined.join(&remote);
         self.view.put(keys::META, keys::joined(partition), encode(joined));
         let records = match content {
             Content::Records(records) => records,
@@ -153,29 +163,30 @@ impl Step<'_> {
                 return Ok(());
             }
         };
+        // Join each record that either side has in the range, but only the fields that the piece covers (`part`).
         let known = self.keys_between(keys::DATA, &from, &to)?;
         let all: BTreeSet<&Vec<u8>> =
             records.keys().chain(&known).filter(|key| key.len() > keys::RECORD_KEY_AT).collect();
         for row in all {
             let (tenant, table, key) = keys::parse_record(row);
             let old = self.load(tenant, table, key)?;
-            let (mut part, rest) = old.clone().map(|old| split(old, fields)).unzip();
+            let (mut part, rest) = old.clone().map(|old| split_fields(old, fields)).unzip();
             if part.as_ref() == Some(&Record::default()) {
                 part = None;
             }
             let copies =
-                (Copy { record: part.as_ref(), seen: &ours }, Copy { record: records.get(row), seen: &theirs });
+                (Copy { record: part.as_ref(), seen: &local }, Copy { record: records.get(row), seen: &remote });
             let (new, conflicts) = join(Place { tenant, table, key }, copies.0, copies.1, &minima);
             let new = if self.machine.has(Defect::JoinBlind) { records.get(row).cloned() } else { new };
-            let new = with(new, rest.unwrap_or_default());
+            let new = with_fields(new, rest.unwrap_or_default());
             let last = new.as_ref().map(|record| record.version().hlc).unwrap_or_default();
             self.state.values.scalars.hlc = stamp::observe(self.state.values.scalars.hlc, last);
             if new != old {
                 self.replace(tenant, table, key, old.as_ref(), new.as_ref())?;
             }
-            self.keep_conflicts(tenant, &conflicts);
-            // Joining again changes nothing more.
-            self.relieve()?;
+            self.put_conflicts(tenant, &conflicts);
+            // Repeating this command after a crash is safe: joining is idempotent.
+            self.flush_if_large()?;
         }
         Ok(())
     }
@@ -188,6 +199,7 @@ impl Step<'_> {
 
     fn adopt(&mut self, partition: PartitionId, positions: &Positions) {
         for (origin, position) in positions {
+            // This incarnation's own position is never adopted, and no position goes back.
             if *origin == self.machine.origin || position.sequence <= self.position(partition, *origin).sequence {
                 continue;
             }
@@ -200,14 +212,14 @@ impl Step<'_> {
     }
 }
 
-/// Splits a record into the fields that a piece covers, with the deletion, and the others.
-fn split(record: Record, (first, last): (FieldId, FieldId)) -> (Record, Record) {
+/// Splits a record into the fields that a piece covers, with the tombstone, and the others.
+fn split_fields(record: Record, (first, last): (FieldId, FieldId)) -> (Record, Record) {
     let (covered, rest) = record.fields.into_iter().partition(|(id, _)| (first..=last).contains(id));
     (Record { fields: covered, tombstone: record.tombstone }, Record { fields: rest, tombstone: None })
 }
 
-/// Adds fields that a piece did not cover. Those that a joined deletion hides go with the piece that covers them.
-fn with(record: Option<Record>, rest: Record) -> Option<Record> {
+/// Adds back the fields outside a piece. If a joined tombstone hides them, the piece that covers them drops them.
+fn with_fields(record: Option<Record>, rest: Record) -> Option<Record> {
     if rest.fields.is_empty() {
         return record;
     }

@@ -1,7 +1,10 @@
 //! Stock: counters that never fall below zero.
 //!
-//! A region takes only from the accounts that it holds, so the sum stays at zero or above without any agreement. A region
-//! that holds too little asks the others, and each hands some over with a change of its own.
+//! A counter is split into accounts, each held by one region (escrow). A region takes only from its own accounts, so
+//! the sum stays at zero or above without coordination. A region that holds too little asks the others, and each hands
+//! some over with a change of its own.
+//!
+//! Branches on a `Defect` are bugs planted for tests; they are compiled out of the product.
 
 pub use crate::command::write::{Handover, Want};
 
@@ -29,14 +32,16 @@ pub(super) struct Stock {
 
 /// A region that takes and hands over stock.
 #[derive(Clone, Copy)]
-pub(super) struct Keeper {
+pub(super) struct Holder {
     origin: Origin,
     home: RegionId,
+    /// Whether the accounts of this region's earlier incarnations count. False only with [`Defect::StockOrphaned`].
     inherits: bool,
 }
 
-impl Keeper {
+impl Holder {
     pub(super) fn stock(self, state: Option<&FieldState>) -> Stock {
+        // Never true in the product.
         let is_orphan = |account: &Account| matches!(account, Account::Own(of) if !self.inherits && of.region == self.origin.region && *of != self.origin);
         let mut held: BTreeMap<RegionId, i128> = BTreeMap::new();
         for (account, left) in state.into_iter().flat_map(FieldState::parts).filter(|(of, _)| !is_orphan(of)) {
@@ -51,21 +56,22 @@ impl Keeper {
 }
 
 impl Step<'_> {
-    pub(super) fn keeper(&self, home: RegionId) -> Keeper {
-        Keeper { origin: self.machine.origin, home, inherits: !self.machine.has(Defect::StockOrphaned) }
+    pub(super) fn holder(&self, home: RegionId) -> Holder {
+        Holder { origin: self.machine.origin, home, inherits: !self.machine.has(Defect::StockOrphaned) }
     }
 
+    /// Moves stock to the requesting region: the wanted amount or an equal share if that is more, and at most all.
     pub(super) fn hand(&mut self, handover: Handover) -> io::Result<Outcome> {
         let Handover { tenant, to, home, regions, wants, evolved, draft } = handover;
-        let (keeper, unchanged) = (self.keeper(home), BTreeMap::new());
+        let (holder, unchanged) = (self.holder(home), BTreeMap::new());
         let may_hand = to != self.machine.origin.region && !self.is_closed(tenant)?;
-        let (mut ops, mut is_all) = (Vec::new(), true);
+        let (mut ops, mut is_met_in_full) = (Vec::new(), true);
         for Want { table, key, field, amount: wanted } in wants {
             let (old, evolved) = (self.load(tenant, table, &key)?, evolved.get(&table).unwrap_or(&unchanged));
-            let held = old.as_ref().map_or(0, |old| keeper.stock(seen(old, evolved).fields.get(&field)).held);
+            let held = old.as_ref().map_or(0, |old| holder.stock(seen(old, evolved).fields.get(&field)).held);
             let held = if may_hand { i64::try_from(held.max(0)).unwrap_or(i64::MAX) } else { 0 };
             let amount = held.min(wanted.max(held / i64::from(regions.max(1))));
-            is_all &= amount >= wanted;
+            is_met_in_full &= amount >= wanted;
             if amount > 0 {
                 let mut writes = vec![(field, FieldWrite::Hand { to, amount })];
                 route_writes(&mut writes, None, evolved);
@@ -77,9 +83,9 @@ impl Step<'_> {
         }
         if !ops.is_empty() {
             let count = serde_json::json!({ "records": ops.len() }).to_string();
-            self.change(tenant, 1, ops)?;
-            self.record(&AuditDraft { values: Some((None, Some(count))), ..draft });
+            self.write_change(tenant, 1, ops)?;
+            self.audit(&AuditDraft { values: Some((None, Some(count))), ..draft });
         }
-        Ok(Outcome::Handed(self.state.values.vector(tenant.partition(self.machine.partitions)), is_all))
+        Ok(Outcome::Handed(self.state.values.vector(tenant.partition(self.machine.partitions)), is_met_in_full))
     }
 }

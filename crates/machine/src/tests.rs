@@ -1,5 +1,23 @@
 //! Tests of the state machine: the effects of single entries on records, change log, audit log and hashes.
 
+mod bound;
+mod copy;
+mod dedup;
+mod erase;
+mod evaluate;
+mod exact;
+mod fence;
+mod follow;
+mod forget;
+mod index;
+mod lease;
+mod read_audit;
+mod reader;
+mod rebuild;
+mod snapshot;
+mod stock;
+mod variant;
+
 use crate::command::{
     Command, Condition, Found, Idempotency, OperationChange, Outcome, Read, RecordOperation, Refusal, Select, Transact,
 };
@@ -225,7 +243,7 @@ fn foreign(from: &Fixture) -> Command {
 #[test]
 fn reads_wait_for_entries_that_change_records_and_for_all_before_a_snapshot() {
     let mut fixture = Fixture::new(1);
-    let note = || Command::Note(AuditDraft::new(audit::Action::RecordView));
+    let note = || Command::Audit(AuditDraft::new(audit::Action::RecordView));
     let after = |fixture: &mut Fixture, command| {
         fixture.one(command);
         consensus::Machine::last_change(&fixture.machine).unwrap()

@@ -1,5 +1,11 @@
 //! Transactions: checks preconditions and applies operations. Writes one change log entry for the transaction and one
 //! audit log entry for each operation.
+//!
+//! Start at `Step::transact`: `replay` answers a retry, `plan` checks all operations and writes nothing, and `write`
+//! applies them. So a transaction that is refused or deferred changes no record. `Rules` has the constraints of the
+//! tables as the requesting node knows them, and `since::X` is the first feature version with the behaviour X.
+//!
+//! Branches on a `Defect` are bugs planted for tests; they are compiled out of the product.
 
 use crate::command::write::Want;
 use crate::command::write::{PLAIN, Rules};
@@ -7,7 +13,7 @@ use crate::command::{
     Condition, Deferral, IDEMPOTENCY_KEPT_MS, Idempotency, IdempotencyRow, KnownTable, OperationChange, Outcome,
     RecordOperation, Refusal, Transact, Written,
 };
-use crate::compat::Edition;
+use crate::compat::since;
 use crate::counter::{Counters, Limit};
 use crate::data::Step;
 use crate::draft::AuditDraft;
@@ -32,9 +38,9 @@ enum Stop {
 /// A checked transaction, based on the records before it.
 #[derive(Default)]
 struct Plan {
-    /// The changes, in order.
+    /// The operations that change a record, in order.
     ops: Vec<Op>,
-    /// The previous state for each operation.
+    /// The previous state for each operation of the transaction, including mere checks.
     olds: Vec<Old>,
     /// The latest change of the records to be changed.
     latest: Hlc,
@@ -58,10 +64,10 @@ impl Step<'_> {
         {
             let refused = matches!(outcome, Outcome::Refused(_)).then(|| Refusal::IdempotencyReuse.reason().into());
             let resource = transact.operations.first().map(|operation| operation.resource.clone());
-            self.record(&AuditDraft { action: audit::Action::RequestReplay, refused, resource, ..transact.draft });
+            self.audit(&AuditDraft { action: audit::Action::RequestReplay, refused, resource, ..transact.draft });
             return Ok(outcome);
         }
-        // Such a transaction only asks for the result of an earlier request.
+        // An empty `Write` (only that form names a home region) just looks up an earlier result, and there is none.
         if transact.operations.is_empty() && rules.home.is_some() {
             return Ok(Outcome::Noted);
         }
@@ -69,7 +75,7 @@ impl Step<'_> {
             Ok(plan) => plan,
             Err(Stop::Deferred(deferral)) => return Ok(Outcome::Deferred(deferral)),
             Err(Stop::Refused(refusal, draft)) => {
-                self.record(&AuditDraft { refused: Some(refusal.reason().into()), ..draft });
+                self.audit(&AuditDraft { refused: Some(refusal.reason().into()), ..draft });
                 return Ok(Outcome::Refused(refusal));
             }
         };
@@ -81,25 +87,29 @@ impl Step<'_> {
         Ok(Outcome::Written(written))
     }
 
-    fn replay(&self, tenant: TenantId, asked: &Idempotency) -> io::Result<Option<Outcome>> {
-        let Some(bytes) = self.view.get(keys::IDEMPOTENCY, &keys::idempotency(tenant, &asked.key))? else {
+    /// Returns the outcome of a retry; `None` if the key is new or has expired. Rows of other regions have no digest.
+    fn replay(&self, tenant: TenantId, request: &Idempotency) -> io::Result<Option<Outcome>> {
+        let Some(bytes) = self.view.get(keys::IDEMPOTENCY, &keys::idempotency(tenant, &request.key))? else {
             return Ok(None);
         };
         let row: IdempotencyRow = stored(&bytes)?;
         if self.wall_ms > row.hlc.wall_ms().saturating_add(IDEMPOTENCY_KEPT_MS) {
             return Ok(None);
         }
-        if row.digest.is_some_and(|digest| digest != asked.digest) {
+        if row.digest.is_some_and(|digest| digest != request.digest) {
             return Ok(Some(Outcome::Refused(Refusal::IdempotencyReuse)));
         }
         Ok(Some(Outcome::Written(Written { replayed: true, ..row.written })))
     }
 
-    /// Checks all operations against the records before the transaction.
+    /// Checks all operations against the records before the transaction: first the fences, precondition and counters of
+    /// each one, then stock, unique indexes and size for all together.
     fn plan(&mut self, transact: &Transact, rules: &Rules) -> io::Result<Result<Plan, Stop>> {
+        // The tenant is fenced off because it is deleted.
         if self.is_closed(transact.tenant)? {
             return Ok(Err(Stop::Deferred(Deferral::Outdated)));
         }
+        // `claims` collects the values for unique indexes, and `wants` the stock to request from other regions.
         let (mut plan, mut claims, mut wants) = (Plan::default(), Vec::new(), Vec::new());
         let mut rewritten_bytes = 0;
         for (index, operation) in (0u32..).zip(&transact.operations) {
@@ -111,15 +121,17 @@ impl Step<'_> {
             {
                 return Ok(Err(Stop::Deferred(deferral)));
             }
+            // The record as readers see it: a field whose type or rule was changed (`evolved`) has several slots.
             let known = old.as_ref().map(|old| seen(old, &table.evolved));
             let refused = |refusal| Ok(Err(Stop::Refused(refusal, draft_of(&transact.draft, operation, &[]))));
-            if let Some(refusal) = refuse(index, operation, known.as_deref()) {
+            if let Some(refusal) = check_precondition(index, operation, known.as_deref()) {
                 return refused(refusal);
             }
-            let op = match replicated(operation, &self.counters(known.as_deref(), table, rules)) {
+            let op = match to_op(operation, &self.counters(known.as_deref(), table, rules)) {
                 Ok(op) => op,
                 Err(Limit::Range(field)) => return refused(Refusal::OutOfRange(index, field)),
-                Err(Limit::Stock(field, amount, is_there)) if is_there || !rules.has_asked => {
+                // A lack of stock is final only if the other regions were just asked, and are not known to have enough.
+                Err(Limit::Stock(field, amount, is_available)) if is_available || !rules.has_asked => {
                     let amount = i64::try_from(amount).unwrap_or(i64::MAX);
                     wants.push(Want { table: operation.table, key: operation.key.clone(), field, amount });
                     continue;
@@ -133,6 +145,7 @@ impl Step<'_> {
             };
             match self.claims(transact.tenant, index, known.as_deref(), &op, rules)? {
                 Some(more) => claims.extend(more),
+                // A unique index is not complete yet.
                 None => return Ok(Err(Stop::Deferred(Deferral::Index))),
             }
             if let OpKind::Upsert { fields: writes } = &mut op.kind
@@ -152,7 +165,7 @@ impl Step<'_> {
         let changed = plan.ops.iter().map(|op| (op.table, op.key.as_str())).collect();
         let refusal = self.clash(transact.tenant, &claims, &changed)?.or_else(|| self.excess(&plan, rewritten_bytes));
         Ok(match refusal {
-            Some(refusal) => Err(Stop::Refused(refusal, self.draft_of_all(transact))),
+            Some(refusal) => Err(Stop::Refused(refusal, self.draft_of_first(transact))),
             None => Ok(plan),
         })
     }
@@ -163,7 +176,7 @@ impl Step<'_> {
             origin: self.machine.origin,
             edition: self.edition,
             floors: if self.machine.has(Defect::FloorIgnored) { &PLAIN.floors } else { &table.floors },
-            keeper: rules.home.map(|home| self.keeper(home)),
+            holder: rules.home.map(|home| self.holder(home)),
             is_blind: rules.home.is_none() || self.machine.has(Defect::CounterBlind),
         }
     }
@@ -175,19 +188,19 @@ impl Step<'_> {
             // Other regions would refuse this transaction, so that it must not be written here.
             return Some(Refusal::TooLarge);
         }
-        let is_large = self.edition >= Edition::Second && rewritten_bytes > limit::TRANSACTION_RECORDS_BYTES_MAX;
+        let is_large = self.edition >= since::LIMITS && rewritten_bytes > limit::TRANSACTION_RECORDS_BYTES_MAX;
         is_large.then_some(Refusal::RecordsTooLarge)
     }
 
-    /// Returns the audit draft of a transaction that is refused as a whole: that of its first operation. In the first
-    /// edition it names neither an action nor a record.
-    pub(super) fn draft_of_all(&self, transact: &Transact) -> AuditDraft {
+    /// Returns the audit draft of a transaction that is refused as a whole: that of its first operation.
+    pub(super) fn draft_of_first(&self, transact: &Transact) -> AuditDraft {
         match transact.operations.first() {
-            Some(operation) if self.edition >= Edition::Second => draft_of(&transact.draft, operation, &[]),
+            Some(operation) if self.edition >= since::NAMED_TRANSACTIONS => draft_of(&transact.draft, operation, &[]),
             _ => transact.draft.clone(),
         }
     }
 
+    /// Merges and audits each operation, then appends them as one change. `observe` adds the counter totals they saw.
     fn write(&mut self, transact: &Transact, plan: Plan, rules: &Rules) -> io::Result<Written> {
         let (header, previous) = self.header(transact.tenant, transact.schema_version, plan.latest);
         let (stamp, partition) = (header.stamp(), header.partition);
@@ -205,7 +218,7 @@ impl Step<'_> {
             };
             let op = observe(old.as_ref(), planned.next().expect("each operation that changes something was planned"));
             let merged = self.store(header.writer(), &op, old.as_ref())?;
-            self.record(&draft_of(&transact.draft, operation, &merged.touched));
+            self.audit(&draft_of(&transact.draft, operation, &merged.touched));
             let known = seen(&merged.record, &rules.of(operation.table).evolved);
             let version = known.exists().then(|| seen_version(operation, &known));
             results.push((old.as_ref().is_some_and(Record::exists), version));
@@ -213,13 +226,12 @@ impl Step<'_> {
         }
         if !ops.is_empty() {
             let request_id = transact.idempotency.as_ref().map(|idempotency| idempotency.key.clone());
-            self.keep(&Change::new(header, Body { request_id, trace: transact.trace, ops }, previous));
+            self.append_change(&Change::new(header, Body { request_id, trace: transact.trace, ops }, previous));
         }
         Ok(Written { stamp, vector: self.state.values.vector(partition), operations: results, replayed: false })
     }
 
-    /// Returns the header of the next change, which changes records whose latest change was `latest`, and the digest that
-    /// its chain continues.
+    /// Advances the clock beyond `latest`. Returns the header of the next local change, and the previous chain value.
     pub(super) fn header(&mut self, tenant: TenantId, schema_version: u32, latest: Hlc) -> (Header, Digest) {
         let (partition, origin) = (tenant.partition(self.machine.partitions), self.machine.origin);
         let Position { sequence, chain } = self.position(partition, origin);
@@ -232,12 +244,12 @@ impl Step<'_> {
 
     /// Stores the result of a request that another region executed, so that a retry here does not repeat it. `existed`
     /// says for each operation whether its record was here before.
-    pub(super) fn keep_foreign_idempotency(&mut self, change: &Change, existed: Vec<bool>) {
+    pub(super) fn put_foreign_idempotency(&mut self, change: &Change, existed: Vec<bool>) {
         let Some(body) = change.body() else { return };
         let Some(key) = &body.request_id else { return };
         let stamp = change.header.stamp();
         let versions = body.ops.iter().map(|op| matches!(op.kind, OpKind::Upsert { .. }).then_some(stamp));
-        let operations = existed.into_iter().map(|existed| existed && self.edition >= Edition::Third).zip(versions);
+        let operations = existed.into_iter().map(|existed| existed && self.edition >= since::REPLAYS).zip(versions);
         let written = Written {
             stamp,
             vector: self.state.values.vector(change.header.partition),
@@ -274,7 +286,7 @@ fn seen_version(operation: &RecordOperation, record: &Record) -> Stamp {
     version_seen(operation.seen.as_ref(), record)
 }
 
-fn refuse(index: u32, operation: &RecordOperation, old: Option<&Record>) -> Option<Refusal> {
+fn check_precondition(index: u32, operation: &RecordOperation, old: Option<&Record>) -> Option<Refusal> {
     let existing = old.filter(|record| record.exists());
     let version = existing.map(|record| seen_version(operation, record));
     let is_at = |stamps: &[Stamp]| version.is_some_and(|version| stamps.contains(&version));
@@ -295,8 +307,8 @@ fn refuse(index: u32, operation: &RecordOperation, old: Option<&Record>) -> Opti
     (!holds).then_some(Refusal::PreconditionFailed(index))
 }
 
-/// Returns the change that an operation makes, or `None` if it changes nothing.
-fn replicated(operation: &RecordOperation, counters: &Counters<'_>) -> Result<Option<Op>, Limit> {
+/// Converts a client's operation to its replicated form; `None` if it only checks a precondition.
+fn to_op(operation: &RecordOperation, counters: &Counters<'_>) -> Result<Option<Op>, Limit> {
     let assign = |(id, merge, value): &(FieldId, Merge, Value)| {
         let write = match (merge, value) {
             (Merge::Counter, Value::Int(number)) => counters.set(*id, *number),
@@ -311,7 +323,7 @@ fn replicated(operation: &RecordOperation, counters: &Counters<'_>) -> Result<Op
             return counters.delete().map(|()| Some(Op::delete(operation.table, &operation.key)));
         }
         OperationChange::Put(fields) => {
-            let nothing = if counters.edition >= Edition::Second { Value::ABSENT } else { Value::Null };
+            let nothing = if counters.edition >= since::ABSENT_FIELDS { Value::ABSENT } else { Value::Null };
             let mut writes: BTreeMap<FieldId, FieldWrite> = fields.iter().map(assign).collect::<Result<_, _>>()?;
             // A put replaces the record: visible fields that it omits are removed.
             for (id, state) in counters.old.into_iter().flat_map(Record::visible) {
@@ -334,8 +346,7 @@ fn replicated(operation: &RecordOperation, counters: &Counters<'_>) -> Result<Op
 fn clear(id: FieldId, state: &FieldState, nothing: &Value, counters: &Counters<'_>) -> Result<FieldWrite, Limit> {
     Ok(match state {
         FieldState::Register { .. } => FieldWrite::Set { value: nothing.clone(), merge: Merge::Lww },
-        // A `max` or `min` field can only be reset by deleting the record. Null never wins, so that the merge ignores
-        // this write.
+        // Only deleting the record resets a `max` or `min` field. Null never wins, so the merge ignores this write.
         FieldState::Extreme { .. } => FieldWrite::Set { value: Value::Null, merge: Merge::Max },
         FieldState::Counter { .. } => counters.set(id, 0)?,
     })
@@ -358,7 +369,7 @@ fn draft_of(base: &AuditDraft, operation: &RecordOperation, touched: &[FieldChan
             .collect();
         (!values.is_empty()).then(|| serde_json::Value::Object(values).to_string())
     };
-    // A changed field can have several places in a record.
+    // A changed field can have several slots in a record.
     let mut fields: Vec<String> = Vec::with_capacity(touched.len());
     for name in touched.iter().map(|change| name(change.field)) {
         if !fields.contains(&name) {
@@ -366,6 +377,7 @@ fn draft_of(base: &AuditDraft, operation: &RecordOperation, touched: &[FieldChan
         }
     }
     AuditDraft {
+        // `OF_EACH_RECORD` is a placeholder for the action of each operation.
         action: if base.action == audit::Action::OF_EACH_RECORD { action } else { base.action.clone() },
         resource: Some(operation.resource.clone()),
         fields,

@@ -1,6 +1,8 @@
 //! Unique indexes: a transaction is refused if another record has the same values.
 //!
 //! All writes of such a table take effect in the tenant's home region, whose leader checks them one after the other.
+//!
+//! Branches on a `Defect` are bugs planted for tests; they are compiled out of the product.
 
 use crate::command::Refusal;
 use crate::command::write::Rules;
@@ -30,20 +32,20 @@ pub(super) struct Claim {
     index: Index,
     values: Vec<Value>,
     derived: Arc<Derived>,
-    /// Whether the record had the values before. A duplicate that is older than the index can still be changed otherwise.
-    is_kept: bool,
+    /// Whether the record had the values before. A duplicate older than the index may still change its other fields.
+    is_unchanged: bool,
 }
 
 impl Claim {
     fn is_same(&self, table: TableId, index: u16, values: &[Value]) -> bool {
-        let is_equal = |(one, other): (&Value, &Value)| encoded([one]) == encoded([other]) && long(one) == long(other);
+        let is_equal = |(one, other): (&Value, &Value)| encoded([one]) == encoded([other]) && raw(one) == raw(other);
         self.table == table && self.index.id == index && self.values.iter().zip(values).all(is_equal)
     }
 }
 
 impl Step<'_> {
-    /// Returns the values that an operation gives a record in unique indexes, or `None` if an index cannot tell yet whether
-    /// they are taken. Null is never unique.
+    /// Returns the values that an operation gives a record in unique indexes, or `None` if an index is missing or still
+    /// being built. Values that include a null claim nothing.
     pub(super) fn claims(
         &mut self,
         tenant: TenantId,
@@ -54,7 +56,7 @@ impl Step<'_> {
     ) -> io::Result<Option<Vec<Claim>>> {
         let (derived, mut claims) = (self.derived(tenant, op.table)?, Vec::new());
         let OpKind::Upsert { fields } = &op.kind else { return Ok(Some(claims)) };
-        // Commands of earlier editions do not name the indexes.
+        // Since feature version 3 (`home` is set) the command names the unique indexes; before, stored flags decide.
         let named = rules.home.filter(|_| !self.machine.has(Defect::UniqueEarly)).map(|_| &rules.of(op.table).unique);
         let is_unique = |state: &&IndexState| {
             state.phase != Phase::Dropped && named.map_or(state.index.unique, |named| named.contains(&state.index.id))
@@ -69,46 +71,48 @@ impl Step<'_> {
             if values.contains(&Value::Null) {
                 continue;
             }
-            let is_kept = named.is_some() && before == values;
-            if named.is_some() && !is_kept && state.phase != Phase::Ready {
+            let is_unchanged = named.is_some() && before == values;
+            if named.is_some() && !is_unchanged && state.phase != Phase::Ready {
                 return Ok(None);
             }
             let (table, key, index) = (op.table, op.key.clone(), state.index.clone());
-            claims.push(Claim { operation, table, key, index, values, derived: Arc::clone(&derived), is_kept });
+            claims.push(Claim { operation, table, key, index, values, derived: Arc::clone(&derived), is_unchanged });
         }
         Ok(Some(claims))
     }
 
     /// Returns the refusal of the first operation that would give a record the values of another one. `changed` are the
-    /// records that the transaction changes, which may hand on their values.
+    /// records that the transaction changes, whose stored values do not count.
     pub(super) fn clash(
         &self,
         tenant: TenantId,
         claims: &[Claim],
         changed: &BTreeSet<(TableId, &str)>,
     ) -> io::Result<Option<Refusal>> {
-        for (place, claim) in claims.iter().enumerate() {
-            let mut rivals = claims[..place].iter().filter(|other| !(other.is_kept && claim.is_kept));
-            let is_twice = rivals.any(|other| other.is_same(claim.table, claim.index.id, &claim.values));
-            if is_twice || !claim.is_kept && self.is_taken(tenant, claim, changed)? {
+        for (at, claim) in claims.iter().enumerate() {
+            // An unchanged claim clashes only with a changed one of this transaction; a changed one also with storage.
+            let mut earlier = claims[..at].iter().filter(|other| !(other.is_unchanged && claim.is_unchanged));
+            let is_duplicate = earlier.any(|other| other.is_same(claim.table, claim.index.id, &claim.values));
+            if is_duplicate || !claim.is_unchanged && self.is_taken(tenant, claim, changed)? {
                 return Ok(Some(Refusal::NotUnique(claim.operation, claim.index.id)));
             }
         }
         Ok(None)
     }
 
+    /// Returns whether a stored record that the transaction does not change has the claimed values.
     fn is_taken(&self, tenant: TenantId, claim: &Claim, changed: &BTreeSet<(TableId, &str)>) -> io::Result<bool> {
         let mut from = keys::index_entries(tenant, claim.table, claim.index.id);
         from.extend(encoded(&claim.values));
         let to = after_all(from.clone()).unwrap_or_default();
         let (from, to) = (Bound::Included(from.as_slice()), Bound::Excluded(to.as_slice()));
         for row in self.view.rows(keys::DUTY, from, to, ENTRIES_AT_ONCE) {
-            let (row, place) = row?;
-            let Some(key) = record_of(&row, &place) else { continue };
+            let (row, offset) = row?;
+            let Some(key) = record_of(&row, &offset) else { continue };
             if key == claim.key || changed.contains(&(claim.table, key)) {
                 continue;
             }
-            // Entries have the beginnings of long texts only.
+            // Index entries have only a prefix of long texts, so compare the record itself.
             let Some(bytes) = self.view.get(keys::DATA, &keys::record(tenant, claim.table, key))? else { continue };
             let record: Record = stored(&bytes)?;
             let record = seen(&record, &claim.derived.evolved);
@@ -127,8 +131,8 @@ fn encoded<'a>(values: impl IntoIterator<Item = &'a Value>) -> Vec<u8> {
     bytes
 }
 
-/// Returns a text or bytes, of which indexes have only the beginning.
-pub(super) fn long(value: &Value) -> &[u8] {
+/// Returns the full bytes of a text or byte string, of which an index has only a prefix; empty for other types.
+pub(super) fn raw(value: &Value) -> &[u8] {
     match value {
         Value::Text(text) => text.as_bytes(),
         Value::Bytes(bytes) => bytes,

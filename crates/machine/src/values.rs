@@ -18,7 +18,6 @@ use storage::{Batch, StateStore};
 /// The changes that each region has made durable, by partition.
 pub type ProgressOfRegions = BTreeMap<RegionId, BTreeMap<PartitionId, VersionVector>>;
 
-/// The version vectors of partitions.
 pub type Vectors = Arc<BTreeMap<PartitionId, VersionVector>>;
 
 /// Values of a group that share one row.
@@ -35,7 +34,7 @@ pub(super) struct Values {
     /// The last applied change of each origin, with the head of the hash chain.
     pub(super) positions: BTreeMap<PartitionId, BTreeMap<Origin, Position>>,
     pub(super) progress: ProgressOfRegions,
-    /// The changes whose effects may be in joined records, by partition.
+    /// The changes whose effects may be in records merged from another region's snapshot, by partition.
     pub(super) joined: BTreeMap<PartitionId, VersionVector>,
 }
 
@@ -70,30 +69,30 @@ impl Applied {
     pub(super) fn load(space: &dyn StateStore) -> io::Result<Self> {
         let mut applied = Self::default();
         for (key, value) in space.scan(keys::META, Bound::Unbounded, Bound::Unbounded, false, usize::MAX)? {
-            applied.take((keys::META, &key, Update::Put(&value)))?;
+            applied.apply((keys::META, &key, Update::Put(&value)))?;
         }
         Ok(applied)
     }
 
-    /// Takes the values from a written batch.
-    pub(super) fn take_all(&mut self, batch: &Batch) -> io::Result<Taken> {
-        let mut taken = Taken::default();
+    /// Updates the values from the rows of a batch, and returns which kinds of state have changed.
+    pub(super) fn update_all(&mut self, batch: &Batch) -> io::Result<Dirty> {
+        let mut dirty = Dirty::default();
         for write in batch.writes() {
-            self.take(write)?;
-            taken.is_assignment |= assigns(write);
+            self.apply(write)?;
+            dirty.is_assignment |= assigns(write);
             match write {
-                (keys::META, key, _) => taken.partitions.extend(keys::parse_chain(key).map(|(partition, _)| partition)),
+                (keys::META, key, _) => dirty.partitions.extend(keys::parse_chain(key).map(|(partition, _)| partition)),
                 (keys::DATA, key, _) => {
-                    taken.has_records = true;
-                    taken.has_platform_records |= key.starts_with(&TenantId::PLATFORM.get().to_be_bytes());
+                    dirty.has_records = true;
+                    dirty.has_platform_records |= key.starts_with(&TenantId::PLATFORM.get().to_be_bytes());
                 }
                 _ => {}
             }
         }
-        Ok(taken)
+        Ok(dirty)
     }
 
-    fn take(&mut self, (keyspace, key, update): Write<'_>) -> io::Result<()> {
+    fn apply(&mut self, (keyspace, key, update): Write<'_>) -> io::Result<()> {
         let (keys::META, Some(value)) = (keyspace, update.value()) else { return Ok(()) };
         if key == keys::META_SCALARS {
             self.values.scalars = stored(value)?;
@@ -110,9 +109,9 @@ impl Applied {
     }
 }
 
-/// The parts of a batch that others wait for.
+/// The kinds of state that a batch has changed, for notifying waiting tasks.
 #[derive(Default)]
-pub(super) struct Taken {
+pub(super) struct Dirty {
     /// A leased task is given to a node.
     pub(super) is_assignment: bool,
     /// The partitions that have new changes.

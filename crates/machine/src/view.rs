@@ -16,11 +16,10 @@ use storage::{Batch, Keyspace, StateStore};
 type Pending = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
 /// A range of keys that is deleted, except for later writes: its first key, and the one after it.
 type Range = (Keyspace, Vec<u8>, Vec<u8>);
-/// A key and its value.
 type Row = (Vec<u8>, Vec<u8>);
 
-/// The size in bytes at which a piece read from the store ends, after the current row.
-const PIECE_BYTES: usize = 256 * 1024;
+/// The size in bytes at which one scan of the store ends, after the current row.
+const SCAN_BYTES: usize = 256 * 1024;
 
 /// The usual size of what the encoding of a write adds to its key and value, in bytes.
 const WRITE_BYTES: usize = 4;
@@ -34,7 +33,6 @@ pub struct View {
 }
 
 impl View {
-    /// Creates a view without pending writes.
     pub fn new(space: Arc<dyn StateStore>) -> Self {
         Self { space, pending: BTreeMap::new(), ranges: Vec::new(), size_bytes: 0 }
     }
@@ -43,25 +41,23 @@ impl View {
     pub fn get(&self, keyspace: Keyspace, key: &[u8]) -> io::Result<Option<Vec<u8>>> {
         match self.pending.get(&keyspace).and_then(|pending| pending.get(key)) {
             Some(pending) => Ok(pending.clone()),
-            None if is_in(&self.ranges, keyspace, key) => Ok(None),
+            None if is_range_deleted(&self.ranges, keyspace, key) => Ok(None),
             None => self.space.get(keyspace, key),
         }
     }
 
-    /// Does the same as [`StateStore::get_many`], including pending writes.
+    /// Returns the values of several keys like [`StateStore::get_many`], including pending writes.
     pub fn get_many(&self, keyspace: Keyspace, keys: &[Vec<u8>], bytes_max: usize) -> io::Result<Vec<Option<Vec<u8>>>> {
         if self.pending.is_empty() && self.ranges.is_empty() {
             return self.space.get_many(keyspace, keys, bytes_max);
         }
-        storage::many::in_turn(keys, bytes_max, &|key| self.get(keyspace, key))
+        storage::many::sequentially(keys, bytes_max, &|key| self.get(keyspace, key))
     }
 
-    /// Adds a write to the batch.
     pub fn put(&mut self, keyspace: Keyspace, key: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>) {
         self.set(keyspace, key.into(), Some(value.into()));
     }
 
-    /// Adds a deletion to the batch.
     pub fn delete(&mut self, keyspace: Keyspace, key: impl Into<Vec<u8>>) {
         self.set(keyspace, key.into(), None);
     }
@@ -105,7 +101,7 @@ impl View {
         self.rows_in(keyspace, from, to, false, at_once)
     }
 
-    /// Does the same as [`View::rows`], from the last row to the first if `backwards`.
+    /// Iterates like [`View::rows`], but from the last row to the first if `backwards`.
     pub fn rows_in<'a>(
         &'a self,
         keyspace: Keyspace,
@@ -137,7 +133,7 @@ impl View {
     pub fn take_batch(&mut self) -> Batch {
         let count: usize = self.pending.values().map(BTreeMap::len).sum::<usize>() + self.ranges.len();
         let mut batch = Batch::with_capacity(std::mem::take(&mut self.size_bytes) + count * WRITE_BYTES);
-        // Writes before the deletion of their range are not pending any more.
+        // Range deletions go first: `delete_range` has dropped the writes before it, so all pending ones are later.
         for (keyspace, from, to) in std::mem::take(&mut self.ranges) {
             batch.delete_range(keyspace, from, to);
         }
@@ -150,11 +146,11 @@ impl View {
     }
 }
 
-fn is_in(ranges: &[Range], keyspace: Keyspace, key: &[u8]) -> bool {
+fn is_range_deleted(ranges: &[Range], keyspace: Keyspace, key: &[u8]) -> bool {
     ranges.iter().any(|(of, from, to)| *of == keyspace && from.as_slice() <= key && key < to.as_slice())
 }
 
-/// An iterator over rows that keeps only one piece of them in memory.
+/// An iterator that merges stored rows with pending writes. It keeps only one scan of stored rows in memory.
 pub struct Rows<'a> {
     space: &'a dyn StateStore,
     ranges: &'a [Range],
@@ -183,17 +179,17 @@ impl<'a> Iterator for PendingRows<'a> {
 }
 
 impl Rows<'_> {
-    fn read_on(&mut self) -> io::Result<()> {
+    fn refill(&mut self) -> io::Result<()> {
         let Some(from) = self.next.take() else { return Ok(()) };
         let start = from.as_ref().map(Vec::as_slice);
         let (from, to) = if self.backwards { (self.end, start) } else { (start, self.end) };
-        let mut piece = self.space.scan_within(self.keyspace, from, to, self.backwards, self.at_once, PIECE_BYTES)?;
-        let size_bytes: usize = piece.iter().map(|(_, value)| value.len()).sum();
-        if piece.len() >= self.at_once || size_bytes >= PIECE_BYTES {
-            self.next = piece.last().map(|(key, _)| Bound::Excluded(key.clone()));
+        let mut rows = self.space.scan_within(self.keyspace, from, to, self.backwards, self.at_once, SCAN_BYTES)?;
+        let size_bytes: usize = rows.iter().map(|(_, value)| value.len()).sum();
+        if rows.len() >= self.at_once || size_bytes >= SCAN_BYTES {
+            self.next = rows.last().map(|(key, _)| Bound::Excluded(key.clone()));
         }
-        piece.retain(|(key, _)| !is_in(self.ranges, self.keyspace, key));
-        self.stored = piece.into_iter().peekable();
+        rows.retain(|(key, _)| !is_range_deleted(self.ranges, self.keyspace, key));
+        self.stored = rows.into_iter().peekable();
         Ok(())
     }
 }
@@ -204,7 +200,7 @@ impl Iterator for Rows<'_> {
     fn next(&mut self) -> Option<Self::Item> {
         loop {
             while self.stored.peek().is_none() && self.next.is_some() {
-                if let Err(error) = self.read_on() {
+                if let Err(error) = self.refill() {
                     return Some(Err(error));
                 }
             }
@@ -229,6 +225,7 @@ impl Iterator for Rows<'_> {
     }
 }
 
+/// Decodes a stored value. Damage is an I/O error.
 pub(super) fn stored<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
     decode(bytes).map_err(invalid)
 }
@@ -260,7 +257,7 @@ mod tests {
             prop_assume!(from < to);
             let space = MemoryEngine::new().space("rows", &["rows"]).unwrap();
             // The largest values fill a piece by themselves.
-            let value = |size: usize| vec![7; size * PIECE_BYTES / 2 + 1];
+            let value = |size: usize| vec![7; size * SCAN_BYTES / 2 + 1];
             let mut batch = Batch::default();
             stored.iter().for_each(|(key, size)| batch.put(ROWS, [*key], value(*size)));
             space.write(batch).unwrap();

@@ -13,7 +13,6 @@ const LABEL_BYTES_MAX: usize = 63;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub enum Host {
-    /// An IP address.
     Ip(IpAddr),
     /// A DNS name, in lower case.
     Name(String),
@@ -27,7 +26,6 @@ pub struct Address {
     pub port: u16,
 }
 
-/// An error of parsing an address.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AddressError {
     /// The host is neither an IP address nor a DNS name.

@@ -11,7 +11,6 @@ use std::collections::BTreeSet;
 pub enum Environment {
     /// A developer's machine or a demonstration.
     Development,
-    /// Quality assurance.
     Qa,
     /// Drills and rehearsals.
     Staging,
@@ -25,7 +24,6 @@ pub enum Environment {
 pub struct Cluster {
     /// The unique name. Nodes reject certificates of other clusters.
     pub name: String,
-    /// The environment of the cluster.
     pub environment: Environment,
     /// Number of partitions of the tenants' data. Never changes after creation.
     #[serde(default = "default_partitions")]
@@ -75,15 +73,12 @@ pub struct Node {
     pub metrics: Address,
 }
 
-/// The expected latency between two regions.
+/// The expected latency between two regions, which are given by name.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "a table: [[links]] with from, to and round_trip_ms")]
 pub struct ExpectedLink {
-    /// The name of one region.
     pub from: String,
-    /// The name of the other region.
     pub to: String,
-    /// The round-trip time in milliseconds.
     pub round_trip_ms: u32,
 }
 
@@ -100,7 +95,6 @@ fn default_zone() -> String {
     "protected".to_owned()
 }
 
-/// An error of a cluster's description.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ClusterError {
     /// The text is not valid TOML or has unexpected fields or types. The message names line and column.
@@ -119,7 +113,6 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Returns the description in TOML.
     pub fn to_toml(&self) -> String {
         toml::to_string_pretty(self).expect("the description has only types that TOML has")
     }
@@ -179,32 +172,25 @@ impl Cluster {
         Ok(())
     }
 
-    /// Returns the region with this id.
     pub fn region(&self, id: RegionId) -> Option<&Region> {
         self.regions.iter().find(|region| region.id == id)
     }
-    /// Returns the region with this name.
     pub fn region_named(&self, name: &str) -> Option<&Region> {
         self.regions.iter().find(|region| region.name == name)
     }
-    /// Returns the node with this id, and its region.
     pub fn node(&self, id: NodeId) -> Option<(&Region, &Node)> {
         self.nodes().find(|(_, node)| node.id == id)
     }
-    /// Returns the node with this name, and its region.
     pub fn node_named(&self, name: &str) -> Option<(&Region, &Node)> {
         self.nodes().find(|(_, node)| node.name == name)
     }
-    /// Returns every node with its region.
     pub fn nodes(&self) -> impl Iterator<Item = (&Region, &Node)> {
         self.regions.iter().flat_map(|region| region.nodes.iter().map(move |node| (region, node)))
     }
-    /// Returns the partition that holds a tenant.
     pub fn partition(&self, tenant: TenantId) -> PartitionId {
         tenant.partition(self.partitions)
     }
-    /// Returns the data group of the platform's own tenant, which holds alerts, incidents and the leased tasks of a
-    /// region's nodes.
+    /// Returns the data group of the platform's own tenant, which holds a region's alerts, incidents and leased tasks.
     pub fn home(&self) -> GroupId {
         self.group(TenantId::PLATFORM)
     }

@@ -7,7 +7,6 @@ use serde::{Serialize, de::DeserializeOwned};
 /// The encoding version written today, and the only one.
 pub const VERSION: u8 = 1;
 
-/// An error of decoding.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CodecError {
     /// The input is empty.
@@ -15,25 +14,18 @@ pub enum CodecError {
     Empty,
     /// The data was written by a version that this program does not know.
     #[error("encoded by version {found}; this program reads up to {VERSION}")]
-    Version {
-        /// The version byte.
-        found: u8,
-    },
+    Version { found: u8 },
     /// The bytes are not a value of the expected type.
     #[error("the bytes are damaged or of another kind")]
     Malformed,
     /// The input continues after the value.
     #[error("{count} bytes too many")]
-    Trailing {
-        /// The number of remaining bytes.
-        count: usize,
-    },
+    Trailing { count: usize },
 }
 
 /// The memory reserved for an encoded value of unknown size, in bytes.
 const USUAL_BYTES: usize = 128;
 
-/// Encodes a value.
 pub fn encode<T: Serialize + ?Sized>(value: &T) -> Vec<u8> {
     encode_sized(value, USUAL_BYTES)
 }

@@ -1,6 +1,9 @@
-//! The accounts of a counter. Its value is the sum of what is left in them.
+//! The state of a counter that several regions change concurrently (a CRDT).
 //!
-//! Each account but [`Account::Base`] has one writer, so that the newest tally of each is the merged one.
+//! A counter is split into accounts. [`crate::FieldState::Counter`] has two tallies for each: `added`, its running
+//! total, and `removed`, the total that a deletion or a new value had seen. The value is the sum of the differences.
+//!
+//! Each account except [`Account::Base`] has one writer, so merging takes the tally with the highest sequence.
 
 use crate::{Origin, RegionId};
 use serde::{Deserialize, Serialize};
@@ -9,15 +12,15 @@ use std::collections::BTreeMap;
 /// The tallies of a counter, by account.
 pub type Tallies = BTreeMap<Account, Tally>;
 
-/// A part of a counter. [`Account::Own`] is stored as its origin alone, as the first two editions stored it.
+/// A share of a counter. [`Account::Own`] is encoded like a bare `Origin`, which feature versions 1 and 2 store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(into = "Stored", try_from = "Stored")]
 pub enum Account {
     /// The increments of an origin, less the stock that it has handed to other regions.
     Own(Origin),
-    /// The stock that an origin has handed to a region.
+    /// The stock (units of a counter that never falls below zero) that an origin has handed to a region.
     Handed(Origin, RegionId),
-    /// The value that the counter was last set to. Its sequence is the time of that write, so that the later one wins.
+    /// The value that the counter was last set to. Its `sequence` is the HLC of that write, so that the later one wins.
     Base,
 }
 
@@ -31,7 +34,7 @@ pub struct Tally {
 }
 
 impl Tally {
-    /// Takes the other tally if it is newer. The total decides between two regions that set a counter at the same time.
+    /// Keeps the newer tally. The total breaks the tie between two regions that set a counter at the same time.
     pub fn raise(&mut self, other: Self) {
         if (other.sequence, other.total) > (self.sequence, self.total) {
             *self = other;
@@ -40,7 +43,7 @@ impl Tally {
 }
 
 impl Account {
-    /// Returns what is left in the account after a deletion or a new value has taken `removed` out.
+    /// Returns the account's balance, after a deletion or a new value has subtracted `removed`.
     pub fn left(self, added: Tally, removed: Tally) -> i64 {
         match self {
             Self::Base if added.sequence > removed.sequence => added.total,
@@ -52,7 +55,8 @@ impl Account {
         }
     }
 
-    /// Returns the region that may take from the account. A region inherits the accounts of its earlier incarnations.
+    /// Returns the region that may spend the balance. A region inherits the accounts of its earlier incarnations; the
+    /// base value belongs to the tenant's `home` region.
     pub const fn holder(self, home: RegionId) -> RegionId {
         match self {
             Self::Own(origin) => origin.region,
@@ -70,8 +74,8 @@ impl Account {
     }
 }
 
-/// The writer's region in the lowest 16 bits, the kind in the next two and the receiver above; then the incarnation.
-/// postcard writes a number in the same way whatever its width.
+/// The stored form of an [`Account`]. The first number has the writer's region in bits 0 to 15, the variant in bits 16
+/// and 17, and the receiving region above; the second is the incarnation. postcard encodes all widths alike.
 #[derive(Serialize, Deserialize)]
 struct Stored(u64, u16);
 

@@ -10,7 +10,7 @@ pub const SCALE_MAX: u8 = 18;
 /// Maximum number of digits before the point.
 pub const WHOLE_DIGITS_MAX: usize = 20;
 
-/// A decimal number. `1.50` and `1.5` are two values of the same size: only their order is equal.
+/// A decimal number. `1.50` and `1.5` differ under `==`, but are equal under [`Decimal::cmp_value`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Decimal {
     /// All digits as a whole number.
@@ -24,15 +24,14 @@ pub struct Decimal {
 pub struct NotDecimal;
 
 impl Decimal {
-    /// Returns a whole number that sorts like the value.
+    /// Returns the value scaled to [`SCALE_MAX`] decimal places, as an integer that sorts like it.
     pub fn sortable(self) -> i128 {
-        // Stored values are within the limits; any others sort somewhere.
+        // Parsed values never saturate. Damaged stored ones may, and must not panic.
         let missing = u32::from(SCALE_MAX.saturating_sub(self.scale));
         self.digits.saturating_mul(10_i128.pow(missing))
     }
 
-    /// Orders by size.
-    pub fn by_size(self, other: Self) -> Ordering {
+    pub fn cmp_value(self, other: Self) -> Ordering {
         self.sortable().cmp(&other.sortable())
     }
 }
@@ -46,7 +45,7 @@ impl From<i64> for Decimal {
 impl FromStr for Decimal {
     type Err = NotDecimal;
 
-    /// Reads digits with a sign, a point and an exponent, each of which may be absent.
+    /// Parses `[sign]digits[.digits][e[sign]digits]`.
     fn from_str(text: &str) -> Result<Self, NotDecimal> {
         let (number, exponent) = match text.split_once(['e', 'E']) {
             Some((number, exponent)) => (number, exponent.parse::<i16>().map_err(|_| NotDecimal)?),
@@ -62,10 +61,11 @@ impl FromStr for Decimal {
         if !is_number || whole.is_empty() || (fraction.is_empty() && number.contains('.')) {
             return Err(NotDecimal);
         }
+        // The value is `digits / 10^scale`. A negative scale becomes trailing zeros.
         let mut scale = i32::try_from(fraction.len()).map_err(|_| NotDecimal)? - i32::from(exponent);
         let significant = digits.trim_start_matches('0').len();
         if scale < 0 && significant > 0 {
-            // More zeros than the limit are too many however they are written.
+            // The cap bounds the allocation; a capped number still fails the check below.
             let zeros = usize::try_from(-scale).map_err(|_| NotDecimal)?;
             digits.extend(std::iter::repeat_n('0', zeros.min(WHOLE_DIGITS_MAX + 1)));
         }
@@ -74,9 +74,9 @@ impl FromStr for Decimal {
         if scale > i32::from(SCALE_MAX) || significant - scale > WHOLE_DIGITS_MAX as i32 {
             return Err(NotDecimal);
         }
-        let size: i128 = digits.parse().map_err(|_| NotDecimal)?;
+        let magnitude: i128 = digits.parse().map_err(|_| NotDecimal)?;
         let scale = u8::try_from(scale).map_err(|_| NotDecimal)?;
-        Ok(Self { digits: if is_negative { -size } else { size }, scale })
+        Ok(Self { digits: if is_negative { -magnitude } else { magnitude }, scale })
     }
 }
 
@@ -132,7 +132,7 @@ mod tests {
         fn numbers_sort_by_size(one in -100_000_i64..100_000, other in -100_000_i64..100_000, zeros in 0..4_usize) {
             let text = |number: i64, zeros| format!("{number}.{}", "0".repeat(zeros + 1));
             let (left, right): (Decimal, Decimal) = (text(one, zeros).parse().unwrap(), text(other, 0).parse().unwrap());
-            prop_assert_eq!(left.by_size(right), one.cmp(&other));
+            prop_assert_eq!(left.cmp_value(right), one.cmp(&other));
         }
 
         #[test]

@@ -23,7 +23,6 @@ impl Planted {
     /// No defect.
     pub const NONE: Self = Self(None);
 
-    /// Returns whether this defect is planted.
     pub fn has(self, defect: Defect) -> bool {
         self.0 == Some(defect)
     }
@@ -55,23 +54,23 @@ pub enum Defect {
     TupleLost,
     /// Indexes keep the entries that records had before they changed.
     IndexStale,
-    /// Tables are written in the region that was asked, and not in the home region.
+    /// Strong tables are written in the region that received the request, and not in the home region.
     HomeIgnored,
     /// Counters fall below zero.
     FloorIgnored,
     /// Versions of records are kept for half of all changes.
     VersionLost,
-    /// Fields are written by their new merge rule over the values of before.
+    /// Writes of a field with a new merge rule go to its original slot instead of the new one.
     PlaceIgnored,
     /// Copies of tables have the records of several moments.
     CopyTorn,
-    /// Followers are not told that changes are gone which they have not seen.
+    /// A change feed does not report that changes were purged before its consumer read them.
     GapIgnored,
     /// Snapshots from other regions replace the records that are here.
     JoinBlind,
-    /// Deletions are forgotten before all regions have them.
+    /// Tombstones are purged before all regions have them.
     DeletionForgotten,
-    /// Tenants and tables are destroyed when a node's own copy of the control plane says that their time is over.
+    /// Tenants and tables are destroyed by a node's own copy of the control plane, without a committed decision.
     Undecided,
     /// A crashed node applies the last entry of the control plane only once a leader has confirmed it.
     CommitForgotten,
@@ -83,7 +82,7 @@ pub enum Defect {
     SnapshotSkips,
     /// A page is read from the live state in several steps.
     PageTorn,
-    /// A follower that waits keeps the description of the table from before it began to wait.
+    /// A change feed that waits for changes keeps an outdated definition of its table.
     FeedOutdated,
     /// Each page of a query chooses its index anew.
     IndexRechosen,

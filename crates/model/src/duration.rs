@@ -2,16 +2,12 @@
 
 use jiff::fmt::friendly::SpanParser;
 
-/// A second in milliseconds.
 pub const SECOND_MS: u64 = 1_000;
-/// A minute in milliseconds.
 pub const MINUTE_MS: u64 = 60 * SECOND_MS;
-/// An hour in milliseconds.
 pub const HOUR_MS: u64 = 60 * MINUTE_MS;
 /// A day of 24 hours in milliseconds.
 pub const DAY_MS: u64 = 24 * HOUR_MS;
 
-/// A text that is not a duration.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("'{0}' is not a duration: use a whole number and a unit, such as 500ms, 90s, 15m, 2h or 3d")]
 pub struct NotADuration(String);

@@ -22,7 +22,6 @@ pub struct Evolved {
 pub struct Slot {
     /// The id in the records.
     pub id: FieldId,
-    /// The merge rule.
     pub merge: Merge,
     /// The latest type of its values.
     pub kind: FieldKind,
@@ -38,10 +37,10 @@ impl Evolved {
         Self { kinds: vec![field.kind], slots: vec![slot] }
     }
 
-    /// Converts a value to one of the types that the field has had, unless it is of a later one.
+    /// Converts a value to `kind` through each type in between. A value of `kind` or a later type is returned as it is.
     pub fn convert(&self, value: Value, kind: FieldKind) -> Value {
-        let at = |kind| self.kinds.iter().position(|known| *known == kind);
-        match value.kind().and_then(at).zip(at(kind)) {
+        let index_of = |kind| self.kinds.iter().position(|known| *known == kind);
+        match value.kind().and_then(index_of).zip(index_of(kind)) {
             Some((from, to)) if from < to => self.kinds[from + 1..=to].iter().fold(value, Value::converted),
             _ => value,
         }
@@ -53,7 +52,7 @@ impl Evolved {
             self.kinds.push(kind);
         }
         match self.slots.last_mut() {
-            // The later write wins, whatever its type.
+            // The slot can be reused: under `lww` the later write wins, whatever its type.
             Some(present) if (present.merge, merge) == (Merge::Lww, Merge::Lww) => present.kind = kind,
             _ => self.slots.push(Slot { id: next, merge, kind }),
         }
@@ -77,7 +76,6 @@ impl FieldKind {
     }
 }
 
-/// The length of a day in milliseconds.
 const DAY_MS: i64 = crate::duration::DAY_MS.cast_signed();
 
 impl Value {
@@ -99,7 +97,7 @@ impl Value {
         })
     }
 
-    /// Returns the counterpart in a type that [`FieldKind::can_become`] allows; otherwise the value itself.
+    /// Converts the value to a type that [`FieldKind::can_become`] allows; otherwise returns it unchanged.
     fn converted(self, kind: &FieldKind) -> Self {
         match (self, kind) {
             (Self::Int(number), FieldKind::Decimal) => Self::Decimal(number.into()),

@@ -12,11 +12,9 @@ macro_rules! number_id {
         pub struct $name($inner);
 
         impl $name {
-            /// Creates an id from an assigned number.
             pub const fn new(number: $inner) -> Self {
                 Self(number)
             }
-            /// Returns the number.
             pub const fn get(self) -> $inner {
                 self.0
             }
@@ -83,14 +81,14 @@ impl TenantId {
 
     /// Returns the partition that holds this tenant.
     pub fn partition(self, partitions: u16) -> PartitionId {
-        /// The hashes of the first tenants, since each request asks several times.
+        /// A cache of the hashes of the lowest tenant ids, since each request needs its partition several times.
         static HASHES: [OnceLock<u64>; 4_096] = [const { OnceLock::new() }; _];
         let hash = || {
             let hash = blake3::hash(&self.get().to_be_bytes());
             u64::from_be_bytes(*hash.as_bytes().first_chunk().expect("a hash has 32 bytes"))
         };
-        let known = usize::try_from(self.get()).ok().and_then(|at| HASHES.get(at));
-        let hash = known.map_or_else(hash, |known| *known.get_or_init(hash));
+        let cached = usize::try_from(self.get()).ok().and_then(|at| HASHES.get(at));
+        let hash = cached.map_or_else(hash, |cached| *cached.get_or_init(hash));
         PartitionId::new((hash % u64::from(partitions.max(1))) as u16)
     }
 }
@@ -109,12 +107,10 @@ impl PartitionId {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct Origin {
     pub region: RegionId,
-    /// The incarnation of the region.
     pub incarnation: u16,
 }
 
 impl Origin {
-    /// Creates an origin from a region and its incarnation.
     pub const fn new(region: RegionId, incarnation: u16) -> Self {
         Self { region, incarnation }
     }
@@ -131,7 +127,7 @@ impl fmt::Debug for Origin {
     }
 }
 
-/// A random id as 32 hexadecimal digits. Each request needs several, and this spares the formatter and its padding.
+/// A 128-bit id as 32 hexadecimal digits. Faster than `format!`, which matters because each request needs several.
 pub struct Hex([u8; 32]);
 
 impl Hex {
@@ -141,7 +137,6 @@ impl Hex {
         hex::encode_to_slice(id.to_be_bytes(), &mut digits).expect("there are two digits for each byte");
         Self(digits)
     }
-    /// Returns the digits as text.
     pub fn as_str(&self) -> &str {
         str::from_utf8(&self.0).expect("digits are ASCII")
     }

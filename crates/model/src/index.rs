@@ -7,15 +7,13 @@ use crate::{FieldId, Record, Value};
 use serde::{Deserialize, Serialize};
 use std::cmp::Ordering;
 
-/// The number of bytes of a text or of bytes by which entries are sorted. Values that differ only after them count as
-/// equal.
+/// The length of the prefix by which texts and byte strings are sorted. Values with equal prefixes sort as equal.
 pub const TEXT_BYTES_MAX: usize = 256;
 /// Maximum number of indexes of a table.
 pub const INDEXES_MAX: usize = 16;
 /// Maximum number of fields of an index.
 pub const INDEX_FIELDS_MAX: usize = 8;
 
-/// An index of a table.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Index {
     /// The id, never reused in the table.
@@ -29,17 +27,12 @@ pub struct Index {
 /// A comparison with a value. New variants go last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Compare {
-    /// The value is equal.
     Equal,
     /// The value is another one, or there is none.
     NotEqual,
-    /// The value is less.
     Less,
-    /// The value is less or equal.
     LessOrEqual,
-    /// The value is greater.
     Greater,
-    /// The value is greater or equal.
     GreaterOrEqual,
     /// The value is a text that begins with this one.
     Prefix,
@@ -49,15 +42,12 @@ pub enum Compare {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Condition {
     pub field: FieldId,
-    /// The comparison.
     pub compare: Compare,
-    /// The value to compare with.
     pub value: Value,
 }
 
 impl Condition {
-    /// Returns whether a record fulfils the condition. Null is only equal to null, and neither less nor greater than any
-    /// value.
+    /// Returns whether a record fulfils the condition. Null equals only null, and is neither less nor greater.
     pub fn holds(&self, record: &Record) -> bool {
         let found = value_of(record, self.field);
         if self.compare == Compare::Prefix {
@@ -86,7 +76,7 @@ pub(crate) fn order(one: &Value, other: &Value) -> Option<Ordering> {
         (Value::Text(one), Value::Text(other)) => Some(one.cmp(other)),
         (Value::Bytes(one), Value::Bytes(other)) => Some(one.cmp(other)),
         (Value::Date(one), Value::Date(other)) => Some(one.cmp(other)),
-        (Value::Decimal(one), Value::Decimal(other)) => Some(one.by_size(*other)),
+        (Value::Decimal(one), Value::Decimal(other)) => Some(one.cmp_value(*other)),
         (Value::List(one), Value::List(other)) | (Value::Map(one), Value::Map(other)) => Some(one.cmp(other)),
         _ => None,
     }
@@ -98,9 +88,10 @@ pub fn value_of(record: &Record, field: FieldId) -> Value {
     found.filter(|value| !value.is_absent()).unwrap_or(Value::Null)
 }
 
-/// Appends the encoding of a value. Another value may follow.
+/// Appends a type tag and the order-preserving encoding of a value. It is self-delimiting, so another value may follow.
+/// Numbers are big-endian with the sign bit flipped (negative floats: all bits), so that their bytes sort by value.
 pub fn append(bytes: &mut Vec<u8>, value: &Value) {
-    bytes.push(kind_of(value));
+    bytes.push(type_tag(value));
     match value {
         Value::Null => {}
         Value::Bool(value) => bytes.push(u8::from(*value)),
@@ -120,18 +111,18 @@ pub fn append(bytes: &mut Vec<u8>, value: &Value) {
     }
 }
 
-/// Appends the beginning that all encoded values of the same type have.
+/// Appends the type tag, which is the common prefix of all encoded values of this type.
 pub fn append_kind(bytes: &mut Vec<u8>, value: &Value) {
-    bytes.push(kind_of(value));
+    bytes.push(type_tag(value));
 }
 
-/// Appends the beginning that all encoded texts with this prefix have.
+/// Appends the common prefix of all encoded texts that start with `prefix`.
 pub fn append_prefix(bytes: &mut Vec<u8>, prefix: &str) {
-    bytes.push(TEXT);
+    bytes.push(TEXT_TAG);
     escape(bytes, prefix.as_bytes());
 }
 
-/// Returns the end of the range of keys that begin with these bytes, or `None` if it has no end.
+/// Returns the exclusive upper bound of the keys with this prefix, or `None` if the prefix is all `0xff`.
 pub fn after_all(mut bytes: Vec<u8>) -> Option<Vec<u8>> {
     while let Some(last) = bytes.pop() {
         if let Some(next) = last.checked_add(1) {
@@ -142,15 +133,15 @@ pub fn after_all(mut bytes: Vec<u8>) -> Option<Vec<u8>> {
     None
 }
 
-const TEXT: u8 = 4;
+const TEXT_TAG: u8 = 4;
 
-const fn kind_of(value: &Value) -> u8 {
+const fn type_tag(value: &Value) -> u8 {
     match value {
         Value::Null => 0,
         Value::Bool(_) => 1,
         Value::Int(_) | Value::Time(_) => 2,
         Value::Float(_) => 3,
-        Value::Text(_) => TEXT,
+        Value::Text(_) => TEXT_TAG,
         Value::Bytes(_) => 5,
         Value::Date(_) => 6,
         Value::Decimal(_) => 7,
@@ -159,7 +150,7 @@ const fn kind_of(value: &Value) -> u8 {
     }
 }
 
-/// Appends a text that ends with two zeros. A zero inside it is followed by another byte, so that it sorts after the end.
+/// Appends a text and the terminator `00 00`. A zero inside it is escaped as `00 ff`, which sorts after the terminator.
 fn append_text(bytes: &mut Vec<u8>, text: &[u8]) {
     escape(bytes, text);
     bytes.extend([0, 0]);

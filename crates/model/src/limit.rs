@@ -6,9 +6,7 @@ pub const VALUE_BYTES_MAX: usize = 64 * 1024;
 pub const KEY_BYTES_MAX: usize = 512;
 /// Maximum length of the name of a tenant, table, field or login in bytes.
 pub const NAME_BYTES_MAX: usize = 64;
-/// Maximum number of fields in a table.
 pub const FIELDS_MAX: usize = 256;
-/// Maximum number of operations in a transaction.
 pub const TRANSACTION_OPERATIONS_MAX: usize = 128;
 /// Maximum size of an encoded transaction in bytes.
 pub const TRANSACTION_BYTES_MAX: usize = 1024 * 1024;

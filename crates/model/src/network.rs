@@ -13,7 +13,6 @@ pub struct Network {
     prefix: u8,
 }
 
-/// A text that is not a network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("must be an IP address such as 10.1.2.3, or a network such as 10.1.0.0/16")]
 pub struct NotANetwork;

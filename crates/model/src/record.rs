@@ -10,7 +10,6 @@ use std::collections::BTreeMap;
 pub struct Stamp {
     /// The time of the change, from a hybrid logical clock.
     pub hlc: Hlc,
-    /// The origin of the change.
     pub origin: Origin,
     /// The sequence number of the change for its partition and origin.
     pub sequence: u64,
@@ -31,9 +30,8 @@ pub enum FieldState {
         /// The candidates, never empty.
         candidates: BTreeMap<Stamp, Value>,
     },
-    /// Increments by account, minus those that a deletion or a new value had seen.
+    /// A counter: the running totals by account, minus those that a deletion or a new value had seen.
     Counter {
-        /// The totals.
         added: Tallies,
         /// The totals that deletions and new values had seen and therefore subtract.
         removed: Tallies,

@@ -1,4 +1,4 @@
-//! Rules for the values of a field, beyond its type.
+//! Validation rules for the values of a field, beyond its type.
 //!
 //! They apply to what clients write, in the region that takes the write. Values that are stored already, or that arrive
 //! from other regions, are never refused.
@@ -17,26 +17,24 @@ pub const PATTERN_BYTES_MAX: usize = 1024;
 pub struct FieldRule {
     /// Whether a record needs a value.
     pub required: bool,
-    /// The smallest value. For a counter zero: it never falls below.
+    /// The smallest value. A counter allows only 0, which makes it stock: it never falls below zero.
     pub minimum: Option<Value>,
-    /// The largest value.
     pub maximum: Option<Value>,
     /// The least length: characters of a text, bytes, items of a list, members of a map.
     pub min_length: Option<u32>,
-    /// The greatest length.
     pub max_length: Option<u32>,
     /// A regular expression that the whole text matches.
     pub pattern: Option<String>,
-    /// The only values; any if empty.
+    /// The permitted values; any value is permitted if this is empty.
     pub allowed: Vec<Value>,
     /// The value of new records that do not name the field.
     pub default: Option<Value>,
-    /// The table whose records the field names by their keys.
+    /// The table that the field is a foreign key of.
     pub references: Option<TableId>,
 }
 
 impl FieldRule {
-    /// Returns whether the rule is about a counter that never falls below zero.
+    /// Returns whether the field is a counter that never falls below zero.
     pub fn is_floor(&self, merge: Merge) -> bool {
         merge == Merge::Counter && self.minimum.is_some()
     }
@@ -73,10 +71,10 @@ impl FieldRule {
         if let Some((_, fault)) = faults.iter().find(|(is_fault, _)| *is_fault) {
             return Err((*fault).to_owned());
         }
-        // Patterns are not compared here, since they need an engine.
-        let own = Self { pattern: None, ..self.clone() };
+        // The default is not checked against the pattern, because this crate has no regex engine.
+        let rest = Self { pattern: None, ..self.clone() };
         match &self.default {
-            Some(default) => own.check(default).map_err(|why| format!("its own 'default' is refused: {why}")),
+            Some(default) => rest.check(default).map_err(|why| format!("its own 'default' is refused: {why}")),
             None => Ok(()),
         }
     }
@@ -86,12 +84,12 @@ impl FieldRule {
         if *value == Value::Null {
             return if self.required { Err("a value is required".into()) } else { Ok(()) };
         }
-        let than = |limit: &Option<Value>| limit.as_ref().and_then(|limit| crate::index::order(value, limit));
-        let text = |value: &Option<Value>| value.as_ref().map(shown).unwrap_or_default();
-        if than(&self.minimum) == Some(Ordering::Less) {
+        let compare_to = |limit: &Option<Value>| limit.as_ref().and_then(|limit| crate::index::order(value, limit));
+        let text = |value: &Option<Value>| value.as_ref().map(display).unwrap_or_default();
+        if compare_to(&self.minimum) == Some(Ordering::Less) {
             return Err(format!("at least {}", text(&self.minimum)));
         }
-        if than(&self.maximum) == Some(Ordering::Greater) {
+        if compare_to(&self.maximum) == Some(Ordering::Greater) {
             return Err(format!("at most {}", text(&self.maximum)));
         }
         if self.min_length.is_some() || self.max_length.is_some() {
@@ -105,7 +103,7 @@ impl FieldRule {
         }
         let is_same = |one: &Value| crate::index::order(one, value) == Some(Ordering::Equal);
         if !self.allowed.is_empty() && !self.allowed.iter().any(is_same) {
-            return Err(format!("one of {}", self.allowed.iter().map(shown).collect::<Vec<_>>().join(", ")));
+            return Err(format!("one of {}", self.allowed.iter().map(display).collect::<Vec<_>>().join(", ")));
         }
         Ok(())
     }
@@ -123,8 +121,8 @@ fn length(value: &Value) -> usize {
     }
 }
 
-/// Returns a value as people write it.
-fn shown(value: &Value) -> String {
+/// Formats a value for an error message.
+fn display(value: &Value) -> String {
     match value.to_text_json() {
         serde_json::Value::String(text) => text,
         other => other.to_string(),

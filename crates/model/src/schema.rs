@@ -7,11 +7,8 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FieldKind {
-    /// True or false.
     Bool,
-    /// A 64-bit integer.
     Int,
-    /// A 64-bit floating-point number.
     Float,
     /// UTF-8 text.
     #[default]
@@ -31,7 +28,6 @@ pub enum FieldKind {
 }
 
 impl FieldKind {
-    /// All kinds.
     pub const ALL: [Self; 10] = [
         Self::Bool,
         Self::Int,
@@ -61,7 +57,7 @@ impl FieldKind {
         }
     }
 
-    /// Returns whether values have an order that is worth a `max` or `min`.
+    /// Returns whether the merge rules `max` and `min` support this type.
     pub const fn is_ordered(self) -> bool {
         matches!(self, Self::Int | Self::Float | Self::Time | Self::Date | Self::Decimal)
     }
@@ -93,7 +89,6 @@ pub enum Merge {
 }
 
 impl Merge {
-    /// All merge rules.
     pub const ALL: [Self; 4] = [Self::Lww, Self::Counter, Self::Max, Self::Min];
 
     /// Returns the name used in the API and in errors.
@@ -107,23 +102,19 @@ impl Merge {
     }
 }
 
-/// A field of a table.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Field {
     /// The id, never reused.
     pub id: FieldId,
     /// The name, unique in the table.
     pub name: String,
-    /// The type of the values.
     pub kind: FieldKind,
-    /// The merge rule.
     pub merge: Merge,
 }
 
-/// The kinds that [`FieldKind::is_ordered`] accepts, for people.
+/// The kinds that [`FieldKind::is_ordered`] accepts, for error messages.
 const ORDERED: &str = "int, float, decimal, time or date";
 
-/// A table of a tenant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Table {
     /// The id, never reused.
@@ -139,8 +130,7 @@ pub struct Table {
 /// An error in a table or a name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SchemaError {
-    /// The name contains other characters than lower-case letters, digits, `_` and `-`, does not start with a letter,
-    /// or is too long.
+    /// The name has other characters than `a-z`, `0-9`, `_` and `-`, does not start with a letter, or is too long.
     #[error("'{name}' is not a name: 1 to {max} of a-z, 0-9, '_' or '-', starting with a letter", max = limit::NAME_BYTES_MAX)]
     Name {
         /// The rejected name, truncated.
@@ -148,22 +138,14 @@ pub enum SchemaError {
     },
     /// Two fields have the same name.
     #[error("field '{name}' is given twice")]
-    Duplicate {
-        /// The repeated name.
-        name: String,
-    },
+    Duplicate { name: String },
     /// The number of fields is not between one and [`limit::FIELDS_MAX`].
     #[error("a table has 1 to {max} fields, not {count}", max = limit::FIELDS_MAX)]
-    FieldCount {
-        /// The number of fields.
-        count: usize,
-    },
+    FieldCount { count: usize },
     /// The merge rule does not support the field's kind.
     #[error("field '{name}': merge '{merge}' needs kind {needs}")]
     Merge {
-        /// The name of the field.
         name: String,
-        /// The name of the merge rule.
         merge: &'static str,
         /// The supported kinds.
         needs: &'static str,
@@ -173,9 +155,9 @@ pub enum SchemaError {
 /// Checks the name of a tenant, table, field or login.
 pub fn check_name(name: &str) -> Result<(), SchemaError> {
     let mut bytes = name.bytes();
-    let starts_well = bytes.next().is_some_and(|b| b.is_ascii_lowercase());
-    let rest_well = bytes.all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'_' || b == b'-');
-    if starts_well && rest_well && name.len() <= limit::NAME_BYTES_MAX {
+    let is_first_valid = bytes.next().is_some_and(|b| b.is_ascii_lowercase());
+    let is_rest_valid = bytes.all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'_' || b == b'-');
+    if is_first_valid && is_rest_valid && name.len() <= limit::NAME_BYTES_MAX {
         Ok(())
     } else {
         Err(SchemaError::Name { name: name.chars().take(limit::NAME_BYTES_MAX).collect() })
@@ -183,11 +165,9 @@ pub fn check_name(name: &str) -> Result<(), SchemaError> {
 }
 
 impl Table {
-    /// Returns the field with this name.
     pub fn field(&self, name: &str) -> Option<&Field> {
         self.fields.iter().find(|field| field.name == name)
     }
-    /// Returns the field with this id.
     pub fn field_by_id(&self, id: FieldId) -> Option<&Field> {
         self.fields.iter().find(|field| field.id == id)
     }

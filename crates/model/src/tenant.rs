@@ -23,12 +23,11 @@ pub struct Tenant {
 pub struct Quota {
     /// The number of requests in a second.
     pub requests_per_second: Option<u32>,
-    /// The size of requests and answers in a second, in bytes.
+    /// The size of requests and responses in a second, in bytes.
     pub bytes_per_second: Option<u64>,
 }
 
 impl Tenant {
-    /// Returns the table with this name.
     pub fn table(&self, name: &str) -> Option<&Table> {
         self.tables.iter().find(|table| table.name == name)
     }

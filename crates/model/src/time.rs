@@ -18,7 +18,6 @@ pub trait Clock: Send + Sync + 'static {
 pub struct Hlc(u64);
 
 impl Hlc {
-    /// The earliest reading.
     pub const ZERO: Self = Self(0);
 
     /// Creates a reading from its two parts. Milliseconds beyond 48 bits are capped.
@@ -37,7 +36,6 @@ impl Hlc {
     pub const fn wall_ms(self) -> u64 {
         self.0 >> 16
     }
-    /// Returns the logical counter.
     pub const fn logic(self) -> u16 {
         self.0 as u16
     }

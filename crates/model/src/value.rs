@@ -11,7 +11,6 @@ use serde_json::Value as Json;
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Value {
     Null,
-    /// True or false.
     Bool(bool),
     /// A 64-bit integer.
     Int(i64),
@@ -37,30 +36,16 @@ pub enum Value {
 pub enum ValueError {
     /// The field needs another JSON type.
     #[error("expected {expected}, found {found}")]
-    Kind {
-        /// The expected type.
-        expected: &'static str,
-        /// The received type.
-        found: &'static str,
-    },
+    Kind { expected: &'static str, found: &'static str },
     /// The number has a fractional part.
     #[error("{found} is not a whole number")]
-    NotWhole {
-        /// The received number.
-        found: String,
-    },
+    NotWhole { found: String },
     /// The number may have been rounded, because many JSON parsers use floating-point numbers.
     #[error("{found} may have been rounded: beyond 9007199254740991 write whole numbers in digits only, or as text")]
-    Rounded {
-        /// The received number.
-        found: String,
-    },
+    Rounded { found: String },
     /// The number does not fit into 64 bits.
     #[error("{found} is out of range: {} to {}", i64::MIN, i64::MAX)]
-    OutOfRange {
-        /// The received number.
-        found: String,
-    },
+    OutOfRange { found: String },
     /// The text is not a time.
     #[error(
         "'{found}' is not a time: RFC 3339 with its zone, such as 2026-12-18T01:00:00Z, or milliseconds since 1970 UTC"
@@ -87,16 +72,13 @@ pub enum ValueError {
     },
     /// The value is longer than [`limit::VALUE_BYTES_MAX`].
     #[error("the value has {size_bytes} bytes; {max} are allowed", max = limit::VALUE_BYTES_MAX)]
-    TooLarge {
-        /// The received size.
-        size_bytes: usize,
-    },
+    TooLarge { size_bytes: usize },
     /// The text is not valid base64 (RFC 4648, section 4).
     #[error("bytes must be base64 (RFC 4648, section 4)")]
     NotBase64,
 }
 
-/// The largest integer whose floating-point number no other integer is rounded to.
+/// 2^53 - 1: up to here, every integer has an `f64` of its own.
 const EXACT_MAX: f64 = 9_007_199_254_740_991.0;
 /// The number of significant digits that floating-point numbers keep.
 const EXACT_DIGITS: usize = 15;
@@ -111,7 +93,7 @@ pub fn whole(json: &Json) -> Result<i128, ValueError> {
         Json::Number(number) => whole_number(number),
         Json::String(text) => match serde_json::from_str::<serde_json::Number>(text) {
             Ok(number) => whole_number(&number),
-            Err(_) => Err(ValueError::NotWhole { found: format!("'{}'", beginning(text)) }),
+            Err(_) => Err(ValueError::NotWhole { found: format!("'{}'", truncated(text)) }),
         },
         other => Err(ValueError::Kind { expected: "a whole number", found: json_name(other) }),
     }
@@ -139,38 +121,38 @@ pub fn moment(json: &Json) -> Result<i128, ValueError> {
     if let Some(moment) = rfc_3339(text) {
         return Ok(moment);
     }
-    whole(json).map_err(|_| ValueError::NotTime { found: beginning(text) })
+    whole(json).map_err(|_| ValueError::NotTime { found: truncated(text) })
 }
 
-/// Accepts times up to the end of the year 9999, which many clients use for "never". `jiff::Timestamp` ends a day
-/// earlier.
+/// Accepts all of the year 9999, whose end many clients use for "never". `jiff::Timestamp` ends a day earlier.
 fn rfc_3339(text: &str) -> Option<i128> {
     let pieces = Pieces::parse(text).ok()?;
     let local = pieces.date().to_datetime(pieces.time()?).duration_since(EPOCH);
-    let ahead = SignedDuration::from_secs(pieces.to_numeric_offset()?.seconds().into());
-    Some((local - ahead).as_nanos().div_euclid(1_000_000))
+    let utc_offset = SignedDuration::from_secs(pieces.to_numeric_offset()?.seconds().into());
+    Some((local - utc_offset).as_nanos().div_euclid(1_000_000))
 }
 
-/// The first day of the calendar that has a text of four digits for its year.
+/// The first day whose year can be written with four digits.
 const FIRST_DAY: Date = Date::constant(0, 1, 1);
 
+/// Parses `YYYY-MM-DD` into days since 1970-01-01.
 fn date(text: &str) -> Result<i32, ValueError> {
     let has_length = text.len() == "2026-12-18".len();
     let date = has_length.then(|| text.parse::<Date>().ok()).flatten().filter(|date| *date >= FIRST_DAY);
     let days = date.map(|date| date.duration_since(EPOCH.date()).as_hours() / 24);
-    days.and_then(|days| i32::try_from(days).ok()).ok_or_else(|| ValueError::NotDate { found: beginning(text) })
+    days.and_then(|days| i32::try_from(days).ok()).ok_or_else(|| ValueError::NotDate { found: truncated(text) })
 }
 
-fn day(days: i32) -> Option<Date> {
+fn date_of(days: i32) -> Option<Date> {
     EPOCH.date().checked_add(SignedDuration::from_hours(i64::from(days) * 24)).ok().filter(|date| *date >= FIRST_DAY)
 }
 
 fn decimal(text: &str) -> Result<Decimal, ValueError> {
-    text.trim().parse().map_err(|_| ValueError::NotDecimal { found: beginning(text) })
+    text.trim().parse().map_err(|_| ValueError::NotDecimal { found: truncated(text) })
 }
 
-/// Returns a number as it was written, unless it has so many digits that the JSON parser has rounded it.
-fn exact(number: &serde_json::Number) -> Result<Decimal, ValueError> {
+/// Converts a JSON number to a decimal, unless it has so many digits that the JSON parser may have rounded it.
+fn exact_decimal(number: &serde_json::Number) -> Result<Decimal, ValueError> {
     let text = number.to_string();
     let digits = text.split(['e', 'E']).next().unwrap_or_default().bytes().filter(u8::is_ascii_digit).count();
     if number.is_f64() && digits > EXACT_DIGITS {
@@ -180,10 +162,10 @@ fn exact(number: &serde_json::Number) -> Result<Decimal, ValueError> {
 }
 
 /// Checks that no number inside a JSON value may have been rounded.
-fn unrounded(json: &Json) -> Result<(), ValueError> {
+fn check_unrounded(json: &Json) -> Result<(), ValueError> {
     match json {
-        Json::Array(items) => items.iter().try_for_each(unrounded),
-        Json::Object(members) => members.values().try_for_each(unrounded),
+        Json::Array(items) => items.iter().try_for_each(check_unrounded),
+        Json::Object(members) => members.values().try_for_each(check_unrounded),
         Json::Number(number) if number.is_f64() && number.as_f64().is_some_and(|float| float.abs() > EXACT_MAX) => {
             Err(ValueError::Rounded { found: number.to_string() })
         }
@@ -191,7 +173,7 @@ fn unrounded(json: &Json) -> Result<(), ValueError> {
     }
 }
 
-fn beginning(text: &str) -> String {
+fn truncated(text: &str) -> String {
     text.chars().take(FOUND_CHARACTERS_MAX).collect()
 }
 
@@ -223,7 +205,6 @@ impl Value {
         }
     }
 
-    /// Returns the JSON form.
     pub fn to_json(&self) -> Json {
         use base64::Engine as _;
         match self {
@@ -233,7 +214,7 @@ impl Value {
             Self::Float(value) => (*value).into(),
             Self::Text(value) => value.as_str().into(),
             Self::Bytes(value) => base64::engine::general_purpose::STANDARD.encode(value).into(),
-            Self::Date(days) => match day(*days) {
+            Self::Date(days) => match date_of(*days) {
                 Some(date) => date.to_string().into(),
                 None => (*days).into(),
             },
@@ -271,14 +252,14 @@ impl Value {
                 Self::Bytes(base64::engine::general_purpose::STANDARD.decode(text).map_err(|_| ValueError::NotBase64)?)
             }
             (Kind::Date, Json::String(text)) => Self::Date(date(text)?),
-            (Kind::Decimal, Json::Number(number)) => Self::Decimal(exact(number)?),
+            (Kind::Decimal, Json::Number(number)) => Self::Decimal(exact_decimal(number)?),
             (Kind::Decimal, Json::String(text)) => Self::Decimal(decimal(text)?),
             (Kind::List, Json::Array(items)) => {
-                items.iter().try_for_each(unrounded)?;
+                items.iter().try_for_each(check_unrounded)?;
                 Self::List(json.to_string())
             }
             (Kind::Map, Json::Object(members)) => {
-                members.values().try_for_each(unrounded)?;
+                members.values().try_for_each(check_unrounded)?;
                 Self::Map(json.to_string())
             }
             (

@@ -10,7 +10,6 @@ use std::collections::BTreeMap;
 pub struct VersionVector(BTreeMap<Origin, u64>);
 
 impl VersionVector {
-    /// Creates an empty vector.
     pub const fn new() -> Self {
         Self(BTreeMap::new())
     }
@@ -44,7 +43,6 @@ impl VersionVector {
     pub fn iter(&self) -> impl Iterator<Item = (Origin, u64)> + '_ {
         self.0.iter().map(|(origin, sequence)| (*origin, *sequence))
     }
-    /// Returns whether no origin is known.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

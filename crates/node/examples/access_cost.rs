@@ -1,7 +1,7 @@
 //! Measures the processor time of access control: of all threads of a node on RocksDB, without HTTP.
 
 use anyhow::{Context as _, Result};
-use api::types::{Caller, Login, Traffic};
+use api::types::{Caller, Login};
 use futures::future::try_join_all;
 use identity::password::{self, Cost, PasswordHash};
 use identity::token::KeyId;
@@ -41,15 +41,14 @@ async fn main() -> Result<()> {
     let running = start(folder.path()).await?;
     let node = &running.node;
     node.control.machine.changes().wait_for(|_| node.session_keys().is_some()).await?;
-    let address = Ipv4Addr::LOCALHOST.into();
-    let anybody = Caller { address, request: 7, trace: None, bearer: None, traffic: Traffic::default() };
+    let anybody = Caller::new(Ipv4Addr::LOCALHOST.into(), None);
     let log_in = || {
         running.topics.accounts.login(&anybody, Login { login: "carol".into(), password: PASSWORD.into(), totp: None })
     };
     let caller = Caller { bearer: Some(log_in().await?.token), ..anybody.clone() };
-    let (session, policy) = (node.authenticate(&caller).await?, Arc::new(Policy::builtin()));
+    let (session, policy) = (node.verified(&caller).await?, Arc::new(Policy::builtin()));
 
-    let check = cost_us(1_000, async || Ok(node.authenticate(&caller).await?)).await?;
+    let check = cost_us(1_000, async || Ok(node.authenticate(caller.clone()).await?)).await?;
     println!("session check: {check:.1} µs");
     let decide = async || Ok(node.capability(&session).permits(Action::IncidentRead, TenantId::PLATFORM)?);
     println!("decision: {:.1} µs", cost_us(1_000, decide).await?);
@@ -58,7 +57,7 @@ async fn main() -> Result<()> {
     println!("first decision about an action and a pair of roles: {first:.0} µs");
     let hash = Some(&session.account().password);
     let hashing = cost_us(1_000, async || Ok(password::verify(PASSWORD, hash, Cost::Cheap))).await?;
-    let note = Command::Note(AuditDraft::new(audit::Action::Login));
+    let note = Command::Audit(AuditDraft::new(audit::Action::Login));
     let commit = || node.propose(node.cluster.home(), &note);
     for count in [1, 4, 16] {
         let all = cost_us(500, async || Ok(try_join_all((0..count).map(|_| log_in())).await?)).await?;
@@ -87,14 +86,14 @@ async fn cost_us<T>(rounds: usize, work: impl AsyncFn() -> Result<T>) -> Result<
 
 async fn start(folder: &Path) -> Result<Running> {
     let cluster = Arc::new(Cluster::parse(CLUSTER)?);
-    let (region, place) = cluster.nodes().next().context("there is a node")?;
+    let (region, member) = cluster.nodes().next().context("there is a node")?;
     let options = Options { files: encryption::suite::encrypted(1), ..Options::default() };
     let world = World {
         background: tokio::runtime::Handle::current(),
         clock: Arc::new(SystemClock::new()),
         entropy: Arc::new(SystemEntropy),
         engine: Arc::new(RocksEngine::open(folder, options)?),
-        link: MemoryNetwork::new(7).join(Peer { node: place.id, region: region.id, zone: place.zone.clone() }),
+        link: MemoryNetwork::new(7).join(Peer { node: member.id, region: region.id, zone: member.zone.clone() }),
     };
     let account = Account {
         id: UserId::new(0),
@@ -110,7 +109,7 @@ async fn start(folder: &Path) -> Result<Running> {
         epoch: 1,
     };
     let start = Start {
-        name: place.name.clone(),
+        name: member.name.clone(),
         cluster,
         world,
         timing: consensus::Timing::default(),

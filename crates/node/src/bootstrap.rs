@@ -1,4 +1,4 @@
-//! The initial secrets of a new cluster, its first administrator and session key: their file, and bringing them in.
+//! Sets up a new cluster: reads its first administrator and session key from a file, and commits them.
 
 use anyhow::Context;
 use identity::password::{Cost, PasswordHash};
@@ -20,9 +20,7 @@ use std::time::Duration;
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Bootstrap {
-    /// The administrator's login.
     pub login: String,
-    /// The password of the administrator.
     pub password: String,
     /// The secret for one-time codes, in base32.
     pub totp: String,
@@ -61,6 +59,7 @@ pub fn read(path: &Path) -> anyhow::Result<(SessionKey, Account)> {
 /// Creates the first session key and administrator of a new cluster, unless another node has done so.
 pub(crate) async fn set_up(node: Arc<Node>, key: SessionKey, account: Account) {
     let mut changes = node.control.machine.changes();
+    // The cluster is set up once this node's copy of the control group's state has a session key.
     while node.control().keys.is_empty() {
         let draft = AuditDraft {
             user: Some(account.login.as_str().to_owned()),

@@ -31,9 +31,7 @@ pub struct Config {
     /// The addresses that this node listens on, if they differ from those in the cluster's description.
     #[serde(default)]
     pub listen: Listen,
-    /// Certificates and keys.
     pub tls: Tls,
-    /// Keys other than those of TLS.
     pub keys: Keys,
     /// Raft timing inside a region.
     #[serde(default)]
@@ -45,7 +43,6 @@ pub struct Config {
     pub archive: ArchiveConfig,
     /// Backups of the region. Without this section there are none.
     pub backup: Option<BackupConfig>,
-    /// Logs and traces.
     #[serde(default)]
     pub telemetry: Telemetry,
     /// Sessions and logins.
@@ -54,7 +51,6 @@ pub struct Config {
     /// Access to the API from web pages.
     #[serde(default)]
     pub api: Api,
-    /// The behaviour when the node stops.
     #[serde(default)]
     pub stop: Stop,
 }
@@ -84,16 +80,16 @@ pub struct Sockets {
 }
 
 impl Listen {
-    /// Returns the addresses to listen on for a node that the cluster's description places at `place`.
-    pub fn sockets(&self, place: &Node) -> Sockets {
+    /// Returns the addresses to listen on. `member` is the node's entry in the cluster's description.
+    pub fn sockets(&self, member: &Node) -> Sockets {
         let or_described = |given: Option<SocketAddr>, described: &Address| {
             let any = || SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), described.port);
             given.or_else(|| described.socket()).unwrap_or_else(any)
         };
         Sockets {
-            link: or_described(self.link, &place.link),
-            api: or_described(self.api, &place.api),
-            metrics: or_described(self.metrics, &place.metrics),
+            link: or_described(self.link, &member.link),
+            api: or_described(self.api, &member.api),
+            metrics: or_described(self.metrics, &member.metrics),
         }
     }
 }
@@ -102,7 +98,7 @@ impl Listen {
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "a section: [tls]")]
 pub struct Tls {
-    /// The certificate of the cluster's authority.
+    /// The certificate of the cluster's CA.
     pub authority: PathBuf,
     /// This node's certificate for connections between nodes.
     pub certificate: PathBuf,
@@ -119,8 +115,8 @@ pub struct Tls {
 pub struct Keys {
     /// The file with the key that signs this region's audit checkpoints.
     pub audit: PathBuf,
-    /// The root key that encrypts this node's data. Without it the data is written as it is.
-    pub root: Option<RootPlace>,
+    /// The root key that encrypts this node's data. Without it the data is not encrypted.
+    pub root: Option<RootKeyLocation>,
 }
 
 /// Raft timing inside a region. The control group, which spans regions, uses four times these values.
@@ -152,15 +148,15 @@ struct GivenTiming {
 
 impl From<GivenTiming> for RaftTiming {
     fn from(given: GivenTiming) -> Self {
-        let usual = match given.election_min_ms {
-            // The value was chosen to fit these two, which the first release had as its defaults.
+        let defaults = match given.election_min_ms {
+            // A file that sets only this value chose it to fit the other two defaults of the first release.
             Some(election_min_ms) => Self { heartbeat_ms: 150, election_min_ms, election_max_ms: 550 },
             None => Self::default(),
         };
         Self {
-            heartbeat_ms: given.heartbeat_ms.unwrap_or(usual.heartbeat_ms),
-            election_max_ms: given.election_max_ms.unwrap_or(usual.election_max_ms),
-            ..usual
+            heartbeat_ms: given.heartbeat_ms.unwrap_or(defaults.heartbeat_ms),
+            election_max_ms: given.election_max_ms.unwrap_or(defaults.election_max_ms),
+            ..defaults
         }
     }
 }
@@ -213,7 +209,6 @@ pub enum ConfigError {
     /// A file that the configuration names cannot be read.
     #[error("{path}: {error}", path = .path.display())]
     Unreadable {
-        /// The file.
         path: PathBuf,
         /// The error of the operating system.
         error: std::io::Error,
@@ -221,7 +216,6 @@ pub enum ConfigError {
     /// The content of a file is invalid.
     #[error("{path}: {reason}", path = .path.display())]
     Invalid {
-        /// The file.
         path: PathBuf,
         /// The line and the reason.
         reason: String,
@@ -328,21 +322,20 @@ pub fn read(path: &Path) -> Result<String, ConfigError> {
     std::fs::read_to_string(path).map_err(|error| ConfigError::Unreadable { path: path.to_owned(), error })
 }
 
-/// Returns the error that a file is invalid, with the reason.
 pub fn invalid(path: &Path, reason: &impl ToString) -> ConfigError {
     ConfigError::Invalid { path: path.to_owned(), reason: reason.to_string() }
 }
 
-/// The place of the root key in the configuration.
+/// The source of the root key, as configured.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(untagged, expecting = "the path of a file, or a command that prints the key, as a list")]
-pub enum RootPlace {
+pub enum RootKeyLocation {
     File(PathBuf),
     /// A program with its arguments.
     Command(Vec<String>),
 }
 
-impl RootPlace {
+impl RootKeyLocation {
     /// Makes a relative path absolute, based on the folder of the configuration.
     pub(crate) fn resolve(&mut self, folder: &Path) {
         if let Self::File(path) = self {
@@ -350,7 +343,6 @@ impl RootPlace {
         }
     }
 
-    /// Returns the source of the key.
     pub fn source(&self) -> RootSource {
         match self {
             Self::File(path) => RootSource::File(path.clone()),

@@ -11,7 +11,7 @@ use store::replication::links::{LinkView, Links};
 pub struct Report {
     /// The reason why the node takes no requests, if it does not.
     pub not_ready: Option<String>,
-    /// The groups that the node leads. Only a leader hears all members.
+    /// The groups that the node leads. Only a leader knows the state of all members.
     pub leads: Vec<GroupStatus>,
     /// The links to other regions, for the groups that the node leads.
     pub links: Vec<(GroupId, RegionId, LinkView)>,
@@ -23,7 +23,6 @@ impl Report {
         Self { not_ready: Some("it is starting, or copying its data from the other nodes".into()), ..Self::default() }
     }
 
-    /// Returns the report of this node.
     pub fn own(node: &Node, links: &Links) -> Self {
         let groups = node.data.values().map(|data| &data.group).chain([&node.control.group]);
         Self {

@@ -2,9 +2,8 @@
 
 use crate::topics::Topics;
 use crate::{cluster, keys};
-use api::types::Caller;
+use api::types::{Caller, Who};
 use api::{ApiResult, Origins, Router, Routes};
-use identity::Session;
 use model::TenantId;
 use parking_lot::Mutex;
 use replica::Node;
@@ -13,9 +12,8 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 /// The number of request ids that are generated with one system call.
-const IDS_AT_ONCE: usize = 32;
+const ID_BATCH: usize = 32;
 
-/// The routes of all topics.
 pub static ROUTES: LazyLock<Routes<Topics>> = LazyLock::new(|| {
     Routes::<Topics>::default()
         .topic(store::records::routes::router(), |topics| &topics.records)
@@ -41,13 +39,12 @@ pub fn router(topics: &Topics, origins: Origins) -> (Router, Arc<dyn api::Gatewa
 
 struct Gateway {
     node: Arc<Node>,
-    /// The ids of the next requests.
     request_ids: Mutex<Vec<u128>>,
 }
 
 #[async_trait::async_trait]
 impl api::Gateway for Gateway {
-    async fn authenticate(&self, caller: &Caller) -> ApiResult<Session> {
+    async fn authenticate(&self, caller: Caller) -> ApiResult<Who> {
         self.node.authenticate(caller).await
     }
 
@@ -58,9 +55,9 @@ impl api::Gateway for Gateway {
     fn request_id(&self) -> u128 {
         let mut ids = self.request_ids.lock();
         if ids.is_empty() {
-            let mut drawn = [[0; 16]; IDS_AT_ONCE];
-            self.node.world.entropy.fill(drawn.as_flattened_mut());
-            ids.extend(drawn.map(u128::from_be_bytes));
+            let mut random = [[0; 16]; ID_BATCH];
+            self.node.world.entropy.fill(random.as_flattened_mut());
+            ids.extend(random.map(u128::from_be_bytes));
         }
         ids.pop().expect("some were just drawn")
     }

@@ -1,4 +1,6 @@
-//! Answers requests from other nodes. The peer's region decides which groups it may access.
+//! Routes requests from other nodes. The peer's region decides which groups it may access: the control group, and the
+//! data groups of its own region. After this node has lost its disk, [`Gates`] also holds back Raft messages until it
+//! has rejoined. Returning `None` refuses a call; `running()` is `None` until the node has started.
 
 use crate::cluster::sampler;
 use crate::health::Report;
@@ -31,8 +33,8 @@ impl Router {
     /// Returns the health of this node. Until it has rejoined all groups, it counts as starting.
     fn report(&self) -> Report {
         let has_lost = |node: &Node| node.data.keys().chain([&GroupId::CONTROL]).any(|id| self.gates.has_lost(*id));
-        let whole = self.running().filter(|topics| !has_lost(&topics.node));
-        whole.map_or_else(Report::starting, |topics| Report::own(&topics.node, &topics.links))
+        let rejoined = self.running().filter(|topics| !has_lost(&topics.node));
+        rejoined.map_or_else(Report::starting, |topics| Report::own(&topics.node, &topics.links))
     }
 }
 
@@ -42,32 +44,35 @@ impl Handler for Router {
         match service {
             Service::Raft => {
                 let id = consensus::group_of(&request)
-                    .filter(|id| self.gates.may(peer, *id) && self.gates.passes(*id, &request))?;
+                    .filter(|id| self.gates.may_access(peer, *id) && self.gates.accepts(*id, &request))?;
                 self.gates.group(id)?.handle_call(peer, request).await
             }
             Service::Propose => {
                 let forwarded =
-                    Forwarded::decode(&request).filter(|forwarded| self.gates.may(peer, forwarded.group))?;
+                    Forwarded::decode(&request).filter(|forwarded| self.gates.may_access(peer, forwarded.group))?;
                 let (topics, id) = (self.running()?, forwarded.group);
-                Some(topics.node.proposer(id)?.answer_forwarded(&self.gates.group(id)?, forwarded).await)
+                Some(topics.node.proposer(id)?.serve_forwarded(&self.gates.group(id)?, forwarded).await)
             }
             Service::Status => {
+                // Each `answer` returns `None` unless the request is its own: clocks, metrics, backups, then rejoining.
                 let of_node = |topics: Arc<Topics>| {
-                    let answer =
+                    let response =
                         topics.node.clocks.answer(&request).or_else(|| sampler::answer(&topics.overview, &request));
-                    answer.or_else(|| status::answer(&topics.backups, &request))
+                    response.or_else(|| status::answer(&topics.backups, &request))
                 };
                 match self.running().and_then(of_node) {
-                    Some(answer) => Some(answer),
+                    Some(response) => Some(response),
                     None => rejoin::answer(&self.gates, peer, &request, || self.report()).await,
                 }
             }
+            // Commands that another region sends here to be executed.
             Service::Home => {
                 let topics = self.running().filter(|topics| topics.node.region.id != peer.region)?;
-                // A region that starts over would judge by a part of its data.
+                // A region that is still catching up would evaluate commands on incomplete data.
                 topics.node.data.keys().all(|group| !self.gates.has_lost(*group)).then_some(())?;
                 home::answer(&topics.node, peer, &request).await.map(Bytes::from)
             }
+            // A snapshot of partitions, for another region that lacks purged changes.
             Service::Pull => {
                 let topics = self.running().filter(|topics| topics.node.region.id != peer.region)?;
                 snapshot::answer(&topics.node, &topics.links, peer, &request).await
@@ -81,7 +86,7 @@ impl Handler for Router {
             Service::Snapshot => {
                 let Ok(Some(first)) = stream.receive().await else { return };
                 let id = consensus::group_of(&first)
-                    .filter(|id| self.gates.may(peer, *id) && self.gates.passes(*id, &first));
+                    .filter(|id| self.gates.may_access(peer, *id) && self.gates.accepts(*id, &first));
                 if let Some(group) = id.and_then(|id| self.gates.group(id)) {
                     group.handle_stream(peer, first, stream).await;
                 }
@@ -91,6 +96,7 @@ impl Handler for Router {
                     serve::serve(Arc::clone(&topics.node), peer.clone(), stream).await;
                 }
             }
+            // A copy of the archive of events, for a node of this region.
             Service::Status => {
                 if let Some(topics) = self.running().filter(|topics| topics.node.region.id == peer.region) {
                     copy::serve(&topics.search, stream).await;

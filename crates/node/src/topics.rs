@@ -31,11 +31,9 @@ use tokio::sync::watch;
 pub struct Settings {
     /// The lifetime of sessions in milliseconds.
     pub session_ms: u64,
-    /// The cost of hashing a password.
     pub password_cost: identity::password::Cost,
     /// The detection rules, updated when they change.
     pub rules: watch::Receiver<RuleSnapshot>,
-    /// The rollout limits for new rules.
     pub limits: RolloutLimits,
     /// The list that locates addresses, if one is configured.
     pub addresses: Option<Arc<Addresses>>,
@@ -43,7 +41,6 @@ pub struct Settings {
     pub sinks: Vec<Arc<dyn Sink>>,
     /// The destination of the region's backups, if there is one.
     pub backup: Option<Arc<Destination>>,
-    /// The leased tasks of the pipeline.
     pub pipeline_tasks: Vec<Arc<dyn LeasedTask>>,
 }
 

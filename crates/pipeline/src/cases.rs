@@ -4,7 +4,7 @@
 
 pub use crate::topology::parts::{CASES_MAX, Case};
 
-use crate::plan::{Entry, Made, Plan};
+use crate::plan::{Entry, Plan, Processed};
 use crate::record::{Record, nested};
 use crate::source::Last;
 use crate::topology::Finding;
@@ -22,18 +22,13 @@ use std::sync::Arc;
 /// The results of a test run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Report {
-    /// The number of tests that passed.
     pub passed: usize,
-    /// The number of tests that failed.
     pub failed: usize,
-    /// The tests that failed.
     pub failures: Vec<Failure>,
 }
 
-/// A failed test.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Failure {
-    /// The claim of the test.
     pub name: String,
     /// The line of the test in its file.
     pub line: u32,
@@ -49,33 +44,36 @@ impl Case {
             .chain(self.dead_letters.keys().map(AsRef::as_ref))
     }
 
+    /// Runs the test. Returns the differences from the expected results; none if it passes.
     fn differences(&self, topology: &Topology, plan: &Plan) -> Vec<String> {
         let source = topology.sources.iter().find(|source| source.name == self.input);
+        // Built-in sources (audit, alerts, incidents) have no entry in `sources`.
         let kind = source.map_or(SourceKind::Ndjson, |source| source_kind(&source.config));
         let kind = if &*self.input == AUDIT { SourceKind::Audit } else { kind };
         // Conditions can read the fields of alerts and incidents, which are JSON objects, as they do in notifications.
-        let is_told = [ALERTS, INCIDENTS].contains(&&*self.input);
+        let is_notification = [ALERTS, INCIDENTS].contains(&&*self.input);
         let (mut records, mut last) = (Vec::new(), Last::default());
         for line in &self.lines {
+            // As in a real source, a line may give several events: a JSON list, or a repeated syslog message.
             last.events(kind, line.clone().into(), |raw| {
                 records.push(Record {
                     source: kind,
                     received_ms: self.received_ms,
                     position: None,
                     tenant: source.and_then(|source| source.tenant.clone()),
-                    fields: if is_told { told(line) } else { None },
+                    fields: if is_notification { json_fields(line) } else { None },
                     raw,
                 });
             });
         }
-        let Some(mut made) = plan.run(&Entry::From(Arc::clone(&self.input)), records) else {
+        let Some(mut processed) = plan.run(&Entry::From(Arc::clone(&self.input)), records) else {
             return vec![format!("there is no source '{}'", self.input)];
         };
-        bury_unfit(&mut made);
+        refuse_invalid(&mut processed);
         let mut differences = Vec::new();
         let nothing = Vec::new();
         for sink in plan.sinks() {
-            let arrived = made.arrived.get(sink).unwrap_or(&nothing);
+            let arrived = processed.arrived.get(sink).unwrap_or(&nothing);
             match self.expect.get(sink) {
                 Some(expected) => compare(sink, expected, arrived, &mut differences),
                 None if arrived.is_empty() => {}
@@ -83,7 +81,7 @@ impl Case {
             }
         }
         let mut dead: BTreeMap<Arc<str>, Vec<String>> = BTreeMap::new();
-        for (component, _, refusal) in &made.refused {
+        for (component, _, refusal) in &processed.refused {
             dead.entry(Arc::clone(component)).or_default().push(refusal.label().to_owned());
         }
         if dead != self.dead_letters {
@@ -93,24 +91,24 @@ impl Case {
     }
 }
 
-/// Turns events that detection would reject into dead letters.
-fn bury_unfit(made: &mut Made) {
-    let Some(arrived) = made.arrived.get_mut(DETECTOR) else { return };
+/// Turns events that detection would reject into dead letters. `DETECTOR` is the built-in sink that detection reads.
+fn refuse_invalid(processed: &mut Processed) {
+    let Some(arrived) = processed.arrived.get_mut(DETECTOR) else { return };
     for record in std::mem::take(arrived) {
         match validate(&record) {
-            Ok(_) => arrived.push(seen(record)),
-            Err(refusal) => made.refused.push((DETECTOR.into(), record, refusal)),
+            Ok(_) => arrived.push(with_detector_fields(record)),
+            Err(refusal) => processed.refused.push((DETECTOR.into(), record, refusal)),
         }
     }
 }
 
 /// Adds the fields that detection would parse, if no transform has set any.
-fn seen(record: Record) -> Record {
+fn with_detector_fields(record: Record) -> Record {
     let fields = record.fields.clone().or_else(|| record.event().ok().map(|(_, event, _)| event.fields));
     Record { fields, ..record }
 }
 
-fn told(line: &str) -> Option<Fields> {
+fn json_fields(line: &str) -> Option<Fields> {
     let mut fields = Fields::new();
     events::normalise::flatten(&serde_json::from_str(line).ok()?, &mut fields);
     Some(fields)
@@ -122,14 +120,14 @@ fn compare(sink: &str, expected: &[Map<String, Value>], arrived: &[Record], diff
     }
     for (number, (expected, record)) in (1..).zip(expected.iter().zip(arrived)) {
         for (field, value) in expected {
-            let is = match (field.as_str(), &record.fields) {
+            let actual = match (field.as_str(), &record.fields) {
                 ("raw", _) => Some(text::line(&record.raw).into()),
                 (field, Some(fields)) => fields.get(field).cloned().or_else(|| nested(fields).remove(field)),
                 (_, None) => None,
             };
-            if is.as_ref() != Some(value) {
-                let is = is.map_or_else(|| "missing".to_owned(), |is| is.to_string());
-                differences.push(format!("{sink}, event {number}: {field} is {is}, expected {value}"));
+            if actual.as_ref() != Some(value) {
+                let actual = actual.map_or_else(|| "missing".to_owned(), |actual| actual.to_string());
+                differences.push(format!("{sink}, event {number}: {field} is {actual}, expected {value}"));
             }
         }
     }
@@ -139,7 +137,7 @@ fn compare(sink: &str, expected: &[Map<String, Value>], arrived: &[Record], diff
 ///
 /// # Errors
 /// A transform cannot be opened.
-pub fn run(topology: &Topology, cases: &[Case]) -> Result<Report, crate::plan::NoPlan> {
+pub fn run(topology: &Topology, cases: &[Case]) -> Result<Report, crate::plan::PlanError> {
     let plan = Plan::new(topology)?;
     let mut report = Report::default();
     for case in cases {

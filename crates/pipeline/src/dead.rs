@@ -1,9 +1,12 @@
 //! Dead letters: events that could not be processed, kept with the reason so that operators can inspect, replay or drop
 //! them.
 //!
-//! They are stored in a folder of NDJSON files of limited total size. At the limit the oldest file is deleted and
-//! counted. Only the node appends letters. Concurrent commands only add to `gone`, `acts/` and `replay/`, so that
-//! neither blocks the other.
+//! Only the node appends letters. Commands that run beside it only add to the last three entries of the folder, so that
+//! neither blocks the other:
+//! - `NUMBER.ndjson`: the letters, one a line. At the size limit the oldest file is deleted and counted.
+//! - `gone`: the ids of dropped and replayed letters, whose lines stay in their files.
+//! - `acts/`: a file for each operation that the node has not yet written to the audit log.
+//! - `replay/`: copies of letters that the node has not yet processed again.
 
 use crate::record::{Record, Stored};
 use crate::transform::Refusal;
@@ -23,10 +26,10 @@ use std::sync::Arc;
 pub const BYTES_MAX: u64 = 256 * 1024 * 1024;
 /// The number of files that share the size limit. The oldest is deleted as a whole.
 const FILES: u64 = 16;
-/// The maximum length of a dead letter's line, in bytes. Encryption makes it a third longer. Longer lines cannot be read back.
+/// The maximum length of a stored line, in bytes; encryption adds a third. Longer lines cannot be read back.
 const LINE_BYTES_MAX: u64 = 6 * 1024 * 1024;
 /// The maximum number of letter ids in an operation's record. The record also has the total count.
-const NAMED_MAX: usize = 100;
+const ACT_IDS_MAX: usize = 100;
 const GONE: &str = "gone";
 const ACTS: &str = "acts";
 const REPLAY: &str = "replay";
@@ -39,7 +42,6 @@ pub struct DeadLetter {
     pub component: Arc<str>,
     /// A short stable code for the reason.
     pub code: String,
-    /// The reason in words.
     pub reason: String,
     pub event: Stored,
     /// Only the beginning of the event was kept, so it cannot be replayed.
@@ -93,7 +95,6 @@ impl std::fmt::Display for LetterId {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Doing {
-    /// The letters were dropped.
     Drop,
     /// The letters are processed again.
     Replay,
@@ -114,17 +115,14 @@ impl Doing {
 /// The record of an operation on dead letters; kept until the node has written it to the audit log.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Act {
-    /// The operation.
     pub doing: Doing,
     /// The user: a login name, or the uid of the process that ran the command.
     pub by: String,
-    /// The number of letters.
     pub count: usize,
     /// The ids of the first letters.
     pub letters: Vec<String>,
 }
 
-/// The error for an invalid letter id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a dead letter's name is two numbers, such as 3-17")]
 pub struct NotALetter;
@@ -168,23 +166,21 @@ pub struct DeadLetters {
     folder: PathBuf,
     keys: Files,
     max_bytes: u64,
+    /// The number and size in bytes of each file, oldest first. `tail` is the last one.
     files: Vec<(u64, u64)>,
     tail: File,
     lost_files: u64,
 }
 
 impl DeadLetters {
-    /// Opens or creates the folder. Truncates an incomplete last line, and encrypts letters from before.
-    ///
-    /// # Errors
-    /// An I/O error.
+    /// Opens or creates the folder. Truncates an incomplete last line, and encrypts plaintext letters.
     pub fn open(folder: &Path, keys: &Files, max_bytes: u64) -> io::Result<Self> {
         std::fs::create_dir_all(folder.join(REPLAY))?;
         std::fs::create_dir_all(folder.join(ACTS))?;
         let mut files = list_files(folder)?;
         for (number, size_bytes) in &mut files {
             let path = file_path(folder, *number);
-            if let Some(encrypted) = Lines::of(keys, *number).encrypt(&std::fs::read(&path)?) {
+            if let Some(encrypted) = LineCodec::of(keys, *number).encrypt(&std::fs::read(&path)?) {
                 replace(&path, &encrypted)?;
                 *size_bytes = encrypted.len() as u64;
             }
@@ -196,21 +192,18 @@ impl DeadLetters {
         let path = file_path(folder, *number);
         let tail = OpenOptions::new().create(true).append(true).open(&path)?;
         let bytes = std::fs::read(&path)?;
-        let whole = bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |place| place + 1) as u64;
-        if whole < bytes.len() as u64 {
-            tail.set_len(whole)?;
+        let complete_bytes = bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |newline| newline + 1) as u64;
+        if complete_bytes < bytes.len() as u64 {
+            tail.set_len(complete_bytes)?;
         }
-        *size_bytes = whole;
+        *size_bytes = complete_bytes;
         let mut letters = Self { folder: folder.to_owned(), keys: keys.clone(), max_bytes, files, tail, lost_files: 0 };
         letters.prune()?;
-        letters.forget()?;
+        letters.compact_gone()?;
         Ok(letters)
     }
 
     /// Appends letters. They are synced to disk when this returns.
-    ///
-    /// # Errors
-    /// An I/O error.
     pub fn append(&mut self, letters: &[DeadLetter]) -> io::Result<()> {
         let file_bytes_max = (self.max_bytes / FILES).max(1);
         let (number, size_bytes) = *self.files.last().expect("one is always written to");
@@ -231,9 +224,9 @@ impl DeadLetters {
         self.prune()
     }
 
-    /// Returns the lines for some letters in a file.
+    /// Encodes letters as lines of the file `number`, which determines the key.
     fn lines(&self, number: u64, letters: &[DeadLetter]) -> io::Result<Vec<u8>> {
-        let (format, mut lines) = (Lines::of(&self.keys, number), Vec::new());
+        let (format, mut lines) = (LineCodec::of(&self.keys, number), Vec::new());
         letters.iter().try_for_each(|letter| format.write(&mut lines, letter))?;
         Ok(lines)
     }
@@ -248,19 +241,20 @@ impl DeadLetters {
         self.files.iter().map(|(_, size_bytes)| size_bytes).sum()
     }
 
-    /// Removes ids from the list of dropped letters if their files are deleted.
-    fn forget(&self) -> io::Result<()> {
+    /// Removes the ids of letters in deleted files from `gone`.
+    fn compact_gone(&self) -> io::Result<()> {
         let oldest = self.files.first().map_or(0, |(number, _)| *number);
         let gone = read_gone(&self.folder)?;
         let kept: String = gone.iter().filter(|id| id.file >= oldest).map(|id| format!("{id}\n")).collect();
         if gone.iter().any(|id| id.file < oldest) {
-            let fresh = self.folder.join("gone.new");
-            std::fs::write(&fresh, kept)?;
-            std::fs::rename(fresh, self.folder.join(GONE))?;
+            let temporary = self.folder.join("gone.new");
+            std::fs::write(&temporary, kept)?;
+            std::fs::rename(temporary, self.folder.join(GONE))?;
         }
         Ok(())
     }
 
+    /// Deletes the oldest files until the size limit is met or only one file is left.
     fn prune(&mut self) -> io::Result<()> {
         while self.size_bytes() > self.max_bytes && self.files.len() > 1 {
             let (number, _) = self.files.remove(0);
@@ -280,7 +274,7 @@ pub fn list(folder: &Path, keys: &Files) -> io::Result<(Vec<(LetterId, DeadLette
     let (mut letters, mut unreadable) = (Vec::new(), 0);
     for (number, _) in list_files(folder)? {
         let mut reader = BufReader::new(File::open(file_path(folder, number))?);
-        let format = Lines::of(keys, number);
+        let format = LineCodec::of(keys, number);
         for line in 1.. {
             let Some(text) = next_line(&mut reader)? else { break };
             let id = LetterId { file: number, line };
@@ -302,43 +296,41 @@ fn next_line(reader: &mut impl io::BufRead) -> io::Result<Option<Vec<u8>>> {
     if text.pop_if(|last| *last == b'\n').is_some() {
         return Ok(Some(text));
     }
+    // No newline: the file has ended or, at the limit, the line is too long and its rest is skipped.
     if (text.len() as u64) < LINE_BYTES_MAX {
         return Ok(None);
     }
     Ok((reader.skip_until(b'\n')? > 0).then(Vec::new))
 }
 
-/// Records an operation on letters before it is carried out.
-fn put_down(folder: &Path, keys: &Files, doing: Doing, by: &str, ids: &[LetterId]) -> io::Result<()> {
+/// Writes an operation to `acts/`. Callers do this before they execute it.
+fn record_act(folder: &Path, keys: &Files, doing: Doing, by: &str, ids: &[LetterId]) -> io::Result<()> {
     let Some(first) = ids.first() else { return Ok(()) };
-    let letters = ids.iter().take(NAMED_MAX).map(ToString::to_string).collect();
+    let letters = ids.iter().take(ACT_IDS_MAX).map(ToString::to_string).collect();
     let act = Act { doing, by: by.to_owned(), count: ids.len(), letters };
     let acts = folder.join(ACTS);
     std::fs::create_dir_all(&acts)?;
     // Letters are dropped or replayed once, but shown to several people, whose records must not replace each other.
-    let whose = if doing == Doing::View { format!("-{}", std::process::id()) } else { String::new() };
-    let name = format!("{}-{first}{whose}", doing.name());
+    let suffix = if doing == Doing::View { format!("-{}", std::process::id()) } else { String::new() };
+    let name = format!("{}-{first}{suffix}", doing.name());
     replace(&acts.join(format!("{name}.json")), &keys.seal(serde_json::to_vec(&act)?))
 }
 
-/// Writes a whole file, or replaces it.
+/// Creates or replaces a file atomically.
 fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let fresh = path.with_extension("new");
-    let mut file = File::create(&fresh)?;
+    let temporary = path.with_extension("new");
+    let mut file = File::create(&temporary)?;
     file.write_all(bytes)?;
     file.sync_all()?;
-    std::fs::rename(&fresh, path)
+    std::fs::rename(&temporary, path)
 }
 
 /// Returns the operations that are not in the audit log yet, with their files.
-///
-/// # Errors
-/// An I/O error.
 pub fn acts(folder: &Path, keys: &Files) -> io::Result<Vec<(PathBuf, Act)>> {
     let mut acts = Vec::new();
     for entry in std::fs::read_dir(folder.join(ACTS))? {
         let path = entry?.path();
-        if path.extension().is_some_and(|ending| ending == "json")
+        if path.extension().is_some_and(|extension| extension == "json")
             && let Ok(act) = serde_json::from_slice(&keys.unseal(std::fs::read(&path)?)?)
         {
             acts.push((path, act));
@@ -348,25 +340,19 @@ pub fn acts(folder: &Path, keys: &Files) -> io::Result<Vec<(PathBuf, Act)>> {
 }
 
 /// Records that letters are shown. The caller must not show them if this fails.
-///
-/// # Errors
-/// An I/O error.
 pub fn show(folder: &Path, keys: &Files, letters: &[(LetterId, DeadLetter)], by: &str) -> io::Result<()> {
     let ids: Vec<LetterId> = letters.iter().map(|(id, _)| *id).collect();
-    put_down(folder, keys, Doing::View, by, &ids)
+    record_act(folder, keys, Doing::View, by, &ids)
 }
 
 /// Drops letters.
-///
-/// # Errors
-/// An I/O error.
 pub fn drop_letters(folder: &Path, keys: &Files, ids: &[LetterId], by: &str) -> io::Result<()> {
-    put_down(folder, keys, Doing::Drop, by, ids)?;
-    forget(folder, ids)
+    record_act(folder, keys, Doing::Drop, by, ids)?;
+    mark_gone(folder, ids)
 }
 
-/// Adds letters to the list of dropped ones.
-fn forget(folder: &Path, ids: &[LetterId]) -> io::Result<()> {
+/// Appends ids to `gone`, which hides their letters from [`list`].
+fn mark_gone(folder: &Path, ids: &[LetterId]) -> io::Result<()> {
     let lines: String = ids.iter().map(|id| format!("{id}\n")).collect();
     let mut file = OpenOptions::new().create(true).append(true).open(folder.join(GONE))?;
     file.write_all(lines.as_bytes())?;
@@ -375,24 +361,21 @@ fn forget(folder: &Path, ids: &[LetterId]) -> io::Result<()> {
 
 /// Hands letters to the node, so that the component that failed processes them again, and drops them here. Samples
 /// stay. Returns the number of letters handed over.
-///
-/// # Errors
-/// An I/O error.
 pub fn replay(folder: &Path, keys: &Files, letters: &[(LetterId, DeadLetter)], by: &str) -> io::Result<usize> {
-    let whole: Vec<_> = letters.iter().filter(|(_, letter)| !letter.is_sample).collect();
-    let Some((first, _)) = whole.first() else { return Ok(0) };
-    let ids: Vec<LetterId> = whole.iter().map(|(id, _)| *id).collect();
-    put_down(folder, keys, Doing::Replay, by, &ids)?;
+    let replayable: Vec<_> = letters.iter().filter(|(_, letter)| !letter.is_sample).collect();
+    let Some((first, _)) = replayable.first() else { return Ok(0) };
+    let ids: Vec<LetterId> = replayable.iter().map(|(id, _)| *id).collect();
+    record_act(folder, keys, Doing::Replay, by, &ids)?;
     let mut lines = Vec::new();
-    for (_, letter) in &whole {
+    for (_, letter) in &replayable {
         serde_json::to_writer(&mut lines, letter).map_err(io::Error::other)?;
         lines.push(b'\n');
     }
-    let folder_of_replays = folder.join(REPLAY);
-    std::fs::create_dir_all(&folder_of_replays)?;
-    replace(&folder_of_replays.join(format!("{first}.ndjson")), &keys.seal(lines))?;
+    let replay_folder = folder.join(REPLAY);
+    std::fs::create_dir_all(&replay_folder)?;
+    replace(&replay_folder.join(format!("{first}.ndjson")), &keys.seal(lines))?;
     // Last, so that a crash in between duplicates letters instead of losing them.
-    forget(folder, &ids)?;
+    mark_gone(folder, &ids)?;
     Ok(ids.len())
 }
 
@@ -405,14 +388,11 @@ pub struct Replay {
 }
 
 /// Returns the files that wait for replay with their letters, sorted by name.
-///
-/// # Errors
-/// An I/O error.
 pub fn replays(folder: &Path, keys: &Files) -> io::Result<Vec<(PathBuf, Replay)>> {
     let mut paths: Vec<PathBuf> = Vec::new();
     for entry in std::fs::read_dir(folder.join(REPLAY))? {
         let path = entry?.path();
-        if path.extension().is_some_and(|ending| ending == "ndjson") {
+        if path.extension().is_some_and(|extension| extension == "ndjson") {
             paths.push(path);
         }
     }
@@ -447,7 +427,7 @@ fn list_files(folder: &Path) -> io::Result<Vec<(u64, u64)>> {
         let entry = entry?;
         let path = entry.path();
         let number = path.file_stem().and_then(|name| name.to_str()).and_then(|name| name.parse().ok());
-        if let Some(number) = number.filter(|_| path.extension().is_some_and(|ending| ending == "ndjson")) {
+        if let Some(number) = number.filter(|_| path.extension().is_some_and(|extension| extension == "ndjson")) {
             files.push((number, entry.metadata()?.len()));
         }
     }
@@ -462,10 +442,10 @@ fn file_path(folder: &Path, number: u64) -> PathBuf {
 #[cfg(test)]
 mod tests;
 
-/// Reads and writes the lines of one file.
-struct Lines(Option<Records>);
+/// Encodes and decodes the lines of one file: JSON or, with a key, sealed JSON in base64.
+struct LineCodec(Option<Records>);
 
-impl Lines {
+impl LineCodec {
     fn of(files: &Files, number: u64) -> Self {
         Self(files.records(&format!("dead letters {number}")))
     }
@@ -494,11 +474,11 @@ impl Lines {
             return Ok(Some(letter));
         }
         let Some(sealed) = STANDARD.decode(line).ok().filter(|sealed| Records::may_be(sealed)) else { return Ok(None) };
-        let records = self.0.as_ref().ok_or_else(locked)?;
+        let records = self.0.as_ref().ok_or_else(no_key)?;
         Ok(records.open(0, &sealed).ok().and_then(|text| serde_json::from_slice(&text).ok()))
     }
 
-    /// Returns a file with all lines encrypted, or `None` if they are, or need not be.
+    /// Returns a plaintext file with all lines encrypted; `None` if it is encrypted already or there is no key.
     fn encrypt(&self, file: &[u8]) -> Option<Vec<u8>> {
         self.0.as_ref().filter(|_| file.starts_with(b"{"))?;
         let mut encrypted = Vec::with_capacity(file.len() * 3 / 2);
@@ -512,6 +492,6 @@ impl Lines {
     }
 }
 
-fn locked() -> io::Error {
+fn no_key() -> io::Error {
     io::Error::new(io::ErrorKind::PermissionDenied, "they are encrypted, and no root key was given")
 }

@@ -1,6 +1,6 @@
 //! The event pipeline: from external sources to detection, and from detection to external sinks.
 //!
-//! Read [`topology::Topology`] first, the configured graph, then [`record::Record`], which flows through it. Its components
+//! Read [`topology::Topology`] first, the configured graph, then [`record::Record`], which flows through it. Components
 //! implement [`source::Source`], [`transform::Transform`] and [`sink::Sink`], and [`runtime::Pipeline`] runs them.
 //!
 //! Only sources and sinks use sockets and files, and only those that the caller names; everything else is computation.

@@ -1,6 +1,6 @@
 //! Timestamps in a configured format or time zone. For all others [`events::source::time`] is enough.
 
-use events::source::time::{self, Around};
+use events::source::time::{self, TimeContext};
 use jiff::Timestamp;
 use jiff::fmt::strtime::{self, BrokenDownTime};
 use jiff::tz::TimeZone;
@@ -8,12 +8,12 @@ use serde_json::Value;
 
 /// The format and time zone of a sender's timestamps.
 #[derive(Clone, Debug)]
-pub(crate) struct Times {
+pub(crate) struct TimeParser {
     format: Option<String>,
     zone: TimeZone,
 }
 
-impl Times {
+impl TimeParser {
     /// Takes an optional strftime format, and the zone of timestamps that name none.
     ///
     /// # Errors
@@ -28,12 +28,12 @@ impl Times {
     /// Parses a value into milliseconds since 1970.
     pub(crate) fn read(&self, value: &Value, received_ms: u64) -> Option<u64> {
         match (&self.format, value) {
-            (Some(format), Value::String(text)) => self.formatted(format, text),
-            _ => time::of_value(value, Around { received_ms, zone: Some(&self.zone) }),
+            (Some(format), Value::String(text)) => self.parse_formatted(format, text),
+            _ => time::of_value(value, TimeContext { received_ms, zone: Some(&self.zone) }),
         }
     }
 
-    fn formatted(&self, format: &str, text: &str) -> Option<u64> {
+    fn parse_formatted(&self, format: &str, text: &str) -> Option<u64> {
         let parsed = BrokenDownTime::parse(format, text.trim()).ok()?;
         let time = match parsed.offset() {
             Some(_) => parsed.to_timestamp().ok()?,

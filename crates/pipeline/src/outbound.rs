@@ -1,13 +1,13 @@
 //! Delivery of alerts and incidents to the sinks of a topology.
 //!
-//! The outbox asks for each notification whether a sink wants it, and delivers notifications in order. The transforms
-//! between `alerts` or `incidents` and the sink are applied on delivery.
+//! The outbox (`siem::incidents::outbox`) calls these sinks directly, without the queues of [`crate::runtime`]. The
+//! transforms between `alerts` or `incidents` and a sink run both in `wants` and in `deliver`.
 
-use crate::plan::{Entry, NoPlan, Plan};
+use crate::plan::{Entry, Plan, PlanError};
 use crate::record::{Record, nested};
 use crate::resource::OpenError;
 use crate::runtime::Sinks;
-use crate::sink::{Notice, Refused, Sink, Topic};
+use crate::sink::{Notification, Refused, Sink, Topic};
 use crate::topology::parts::{ALERTS, INCIDENTS, Topology};
 use async_trait::async_trait;
 use events::SourceKind;
@@ -16,103 +16,103 @@ use model::time::Clock;
 use serde_json::Value;
 use std::sync::Arc;
 
-/// Opens all sinks that a topology describes.
+/// Opens all sinks of a topology, except for the built-in ones.
 ///
 /// # Errors
 /// The name and error of the first sink that cannot be opened.
 pub fn open_sinks(topology: &Topology, clock: &Arc<dyn Clock>) -> Result<Sinks, (Arc<str>, OpenError)> {
-    let described = topology.sinks.iter().filter_map(|sink| Some((&sink.name, sink.config.as_ref()?)));
+    let configured = topology.sinks.iter().filter_map(|sink| Some((&sink.name, sink.config.as_ref()?)));
     let open = |(name, config): (&Arc<str>, &crate::sink::SinkConfig)| match config.open(name, clock) {
         Ok(sink) => Ok((Arc::clone(name), Arc::from(sink))),
         Err(error) => Err((Arc::clone(name), error)),
     };
-    described.map(open).collect()
+    configured.map(open).collect()
 }
 
 /// Returns the sinks that alerts or incidents can reach, wrapped so that they apply the transforms in front of them.
 ///
 /// # Errors
 /// A transform cannot be opened.
-pub fn outbound(topology: &Topology, sinks: &Sinks) -> Result<Vec<Arc<dyn Sink>>, NoPlan> {
+pub fn outbound(topology: &Topology, sinks: &Sinks) -> Result<Vec<Arc<dyn Sink>>, PlanError> {
     let plan = Arc::new(Plan::new(topology)?);
     let reached = |source| plan.reached_from(source);
     let (alerts, incidents) = (reached(ALERTS), reached(INCIDENTS));
-    let told = sinks.iter().filter(|(name, _)| alerts.contains(name) || incidents.contains(name));
-    Ok(told
+    let reachable = sinks.iter().filter(|(name, _)| alerts.contains(name) || incidents.contains(name));
+    Ok(reachable
         .map(|(name, sink)| {
-            let way = Way { name: Arc::clone(name), sink: Arc::clone(sink), plan: Arc::clone(&plan) };
-            Arc::new(way) as Arc<dyn Sink>
+            let wrapped = TransformedSink { name: Arc::clone(name), sink: Arc::clone(sink), plan: Arc::clone(&plan) };
+            Arc::new(wrapped) as Arc<dyn Sink>
         })
         .collect())
 }
 
 /// A sink with the transforms in front of it.
-struct Way {
+struct TransformedSink {
     name: Arc<str>,
     sink: Arc<dyn Sink>,
     plan: Arc<Plan>,
 }
 
-impl Way {
+impl TransformedSink {
     /// Applies the transforms. Returns `None` if they leave the notification out.
-    fn arrives(&self, notice: &Notice) -> Option<Notice> {
-        let source = match notice.topic {
+    fn transform(&self, notification: &Notification) -> Option<Notification> {
+        let source = match notification.topic {
             Topic::Alert => ALERTS,
             // Pages and tickets result from incidents; notifications about access are work for people too.
             Topic::Incident | Topic::Page | Topic::Ticket | Topic::Access => INCIDENTS,
             Topic::Event => return None,
         };
-        let before = record(notice);
-        let made = self.plan.run(&Entry::From(source.into()), vec![before.clone()])?;
+        let before = record(notification);
+        let processed = self.plan.run(&Entry::From(source.into()), vec![before.clone()])?;
         // Even if several paths lead to the sink, it receives the notification once.
-        let after = made.arrived.into_iter().find(|(name, _)| *name == self.name)?.1.into_iter().next()?;
+        let after = processed.arrived.into_iter().find(|(name, _)| *name == self.name)?.1.into_iter().next()?;
         if after == before {
-            return Some(notice.clone());
+            return Some(notification.clone());
         }
         let mut body = nested(after.fields());
         body.remove("topic");
         let subject = after.text("subject").map_or_else(String::new, str::to_owned);
-        Some(Notice { body: Value::Object(body).to_string(), subject, ..notice.clone() })
+        Some(Notification { body: Value::Object(body).to_string(), subject, ..notification.clone() })
     }
 }
 
 /// Converts a notification into a record, so that conditions see the fields of its body and its own properties.
-fn record(notice: &Notice) -> Record {
+fn record(item: &Notification) -> Record {
     let mut fields = Fields::new();
-    if let Ok(Value::Object(body)) = serde_json::from_str(&notice.body) {
+    if let Ok(Value::Object(body)) = serde_json::from_str(&item.body) {
         // Conditions cannot see parts that are nested too deeply or too large. The notification is delivered anyway.
         events::normalise::flatten(&body, &mut fields);
     }
-    let topic = serde_json::to_value(notice.topic).unwrap_or_default();
-    let severity = notice.severity.name();
+    let topic = serde_json::to_value(item.topic).unwrap_or_default();
+    let severity = item.severity.name();
     fields.extend([
         ("topic".to_owned(), topic),
-        ("tenant".to_owned(), notice.tenant.as_str().into()),
+        ("tenant".to_owned(), item.tenant.as_str().into()),
         ("severity".to_owned(), severity.into()),
-        ("severity_id".to_owned(), (notice.severity as u64 + 1).into()),
-        ("subject".to_owned(), notice.subject.as_str().into()),
+        ("severity_id".to_owned(), (item.severity as u64 + 1).into()),
+        ("subject".to_owned(), item.subject.as_str().into()),
     ]);
-    let (source, received_ms) = (SourceKind::Ndjson, notice.at_ms);
-    Record { source, received_ms, position: None, tenant: None, raw: notice.body.clone().into(), fields: Some(fields) }
+    let (source, received_ms) = (SourceKind::Ndjson, item.at_ms);
+    Record { source, received_ms, position: None, tenant: None, raw: item.body.clone().into(), fields: Some(fields) }
 }
 
 #[async_trait]
-impl Sink for Way {
+impl Sink for TransformedSink {
     fn name(&self) -> &str {
         &self.name
     }
-    fn wants(&self, notice: &Notice) -> bool {
-        self.sink.wants(notice) && self.arrives(notice).is_some()
+    fn wants(&self, notification: &Notification) -> bool {
+        self.sink.wants(notification) && self.transform(notification).is_some()
     }
-    fn calls_people(&self) -> bool {
-        self.sink.calls_people()
+    fn can_page(&self) -> bool {
+        self.sink.can_page()
     }
-    async fn deliver(&self, notices: &[Notice]) -> (usize, Result<(), Refused>) {
+    async fn deliver(&self, notifications: &[Notification]) -> (usize, Result<(), Refused>) {
         // The outbox only passes notifications that were wanted. If a list has changed since, the original is
         // delivered.
-        let arrived: Vec<Notice> =
-            notices.iter().map(|notice| self.arrives(notice).unwrap_or_else(|| notice.clone())).collect();
-        self.sink.deliver(&arrived).await
+        let transformed: Vec<Notification> =
+            notifications.iter().map(|item| self.transform(item).unwrap_or_else(|| item.clone())).collect();
+        self.sink.deliver(&transformed).await
     }
 }
 
@@ -122,23 +122,23 @@ mod tests {
     use detection::Severity;
     use parking_lot::Mutex;
 
-    struct Told(Mutex<Vec<Notice>>);
+    struct Told(Mutex<Vec<Notification>>);
     #[async_trait]
     impl Sink for Told {
         fn name(&self) -> &str {
             "pager"
         }
-        fn wants(&self, notice: &Notice) -> bool {
+        fn wants(&self, notice: &Notification) -> bool {
             notice.tenant != "nobody"
         }
-        async fn deliver(&self, notices: &[Notice]) -> (usize, Result<(), Refused>) {
+        async fn deliver(&self, notices: &[Notification]) -> (usize, Result<(), Refused>) {
             self.0.lock().extend(notices.iter().cloned());
             (notices.len(), Ok(()))
         }
     }
 
-    fn notice(topic: Topic, severity: Severity) -> Notice {
-        Notice {
+    fn notice(topic: Topic, severity: Severity) -> Notification {
+        Notification {
             key: "k".into(),
             topic,
             tenant: "acme".into(),
@@ -172,7 +172,7 @@ mod tests {
         let all = outbound(&topology, &sinks).unwrap();
         let pager = &all[0];
         assert!(!pager.wants(&notice(Topic::Alert, Severity::Low)));
-        assert!(!pager.wants(&Notice { tenant: "nobody".into(), ..notice(Topic::Page, Severity::Low) }));
+        assert!(!pager.wants(&Notification { tenant: "nobody".into(), ..notice(Topic::Page, Severity::Low) }));
         let page = notice(Topic::Page, Severity::Low);
         let alert = notice(Topic::Alert, Severity::High);
         assert!(pager.wants(&page) && pager.wants(&alert));

@@ -7,36 +7,36 @@ mod way;
 
 use crate::record::Record;
 use crate::topology::Finding;
-use crate::topology::parts::{Input, OWN_SOURCES, Topology};
+use crate::topology::parts::{BUILTIN_SOURCES, Input, Topology};
 use crate::transform::{BadTransform, Outputs, Refusal, Transform};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use way::{Mark, Streams, Way};
+use way::{Hop, PathId, Streams};
 
 /// A topology that is ready to process records.
 pub struct Plan {
+    /// The transforms in topological order.
     steps: Vec<Step>,
-    /// For each source, the components that listen to it.
+    /// For each source, the components that read from it.
     sources: BTreeMap<Arc<str>, Vec<Target>>,
     sinks: Vec<Arc<str>>,
-    /// For each source, which sinks are reachable by more than one path.
+    /// For each source, whether more than one path leads to each sink, indexed like `sinks`.
     forked: BTreeMap<Arc<str>, Vec<bool>>,
 }
 
 struct Step {
     name: Arc<str>,
     transform: Box<dyn Transform>,
-    /// For each output, the components that listen to it.
+    /// For each output, the components that read from it.
     outputs: Vec<Vec<Target>>,
-    /// For each output, the mark that it adds to the path of a record.
-    marks: Vec<Mark>,
+    /// For each output, the hash of its name, which it adds to the path of a record.
+    hops: Vec<Hop>,
 }
 
+/// A consumer of records, as an index into the plan's `steps` or `sinks`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Target {
-    /// The index of a step.
     Step(usize),
-    /// The index of a sink.
     Sink(usize),
 }
 
@@ -51,19 +51,17 @@ pub enum Entry {
 
 /// The result of processing a batch.
 #[derive(Debug, Default)]
-pub struct Made {
+pub struct Processed {
     /// For each sink, the records that arrived, in order. Sinks without records are missing.
     pub arrived: BTreeMap<Arc<str>, Vec<Record>>,
     /// Records that could not be processed, each with the component and the reason.
     pub refused: Vec<(Arc<str>, Record, Refusal)>,
     /// For each transform that received records, how many it processed.
-    pub passed: BTreeMap<Arc<str>, Passed>,
+    pub counts: BTreeMap<Arc<str>, StepCounts>,
 }
 
-/// The record counts of a transform.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Passed {
-    /// Records received.
+pub struct StepCounts {
     pub received: u64,
     /// Records passed on.
     pub sent: u64,
@@ -79,17 +77,13 @@ pub struct Passed {
 
 /// The reason why there is no plan.
 #[derive(Debug, thiserror::Error)]
-pub enum NoPlan {
+pub enum PlanError {
     /// The topology has errors.
     #[error("{}", .0.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n"))]
     Faults(Vec<Finding>),
     /// A transform cannot be opened.
     #[error("{name}: {why}")]
-    Transform {
-        name: Arc<str>,
-        /// The reason.
-        why: BadTransform,
-    },
+    Transform { name: Arc<str>, why: BadTransform },
 }
 
 impl Plan {
@@ -97,79 +91,80 @@ impl Plan {
     ///
     /// # Errors
     /// A transform cannot be opened.
-    pub fn new(topology: &Topology) -> Result<Self, NoPlan> {
+    pub fn new(topology: &Topology) -> Result<Self, PlanError> {
         let order = topology.in_order();
-        let is_transform = |name: &Arc<str>| topology.transforms.iter().find(|transform| transform.name == *name);
+        let find_transform = |name: &Arc<str>| topology.transforms.iter().find(|transform| transform.name == *name);
         let sinks: Vec<Arc<str>> = topology.sinks.iter().map(|sink| Arc::clone(&sink.name)).collect();
         let mut steps: Vec<Step> = Vec::new();
+        // First creates the steps, then connects each step and sink to its inputs, then counts the paths to sinks.
         let mut targets = Vec::new();
         for (name, inputs) in order {
-            let target = match is_transform(name) {
+            let target = match find_transform(name) {
                 Some(entry) => {
                     let transform = entry.config.open(&topology.folder);
-                    let transform = transform.map_err(|why| NoPlan::Transform { name: Arc::clone(name), why })?;
+                    let transform = transform.map_err(|why| PlanError::Transform { name: Arc::clone(name), why })?;
                     let names = entry.config.outputs();
-                    let marks = match names.is_empty() {
-                        true => vec![Mark::new(name, "")],
-                        false => names.iter().map(|output| Mark::new(name, output)).collect(),
+                    let hops = match names.is_empty() {
+                        true => vec![Hop::new(name, "")],
+                        false => names.iter().map(|output| Hop::new(name, output)).collect(),
                     };
-                    let outputs = vec![Vec::new(); marks.len()];
-                    steps.push(Step { name: Arc::clone(name), transform, outputs, marks });
+                    let outputs = vec![Vec::new(); hops.len()];
+                    steps.push(Step { name: Arc::clone(name), transform, outputs, hops });
                     Target::Step(steps.len() - 1)
                 }
                 None => Target::Sink(sinks.iter().position(|sink| sink == name).expect("it is one or the other")),
             };
             targets.push((target, inputs));
         }
-        let own = OWN_SOURCES.into_iter().map(Arc::from);
-        let names = own.chain(topology.sources.iter().map(|source| Arc::clone(&source.name)));
+        let builtin = BUILTIN_SOURCES.into_iter().map(Arc::from);
+        let names = builtin.chain(topology.sources.iter().map(|source| Arc::clone(&source.name)));
         let sources = names.map(|name| (name, Vec::new())).collect();
         let mut plan = Self { steps, sources, sinks, forked: BTreeMap::new() };
         for (target, inputs) in targets {
             for input in inputs {
-                plan.join(topology, input, target);
+                plan.connect(topology, input, target);
             }
         }
-        let forked = |(name, targets): (&Arc<str>, &Vec<Target>)| (Arc::clone(name), plan.forked(targets));
+        let forked = |(name, targets): (&Arc<str>, &Vec<Target>)| (Arc::clone(name), plan.find_forks(targets));
         plan.forked = plan.sources.iter().map(forked).collect();
         Ok(plan)
     }
 
     /// Returns for each sink whether more than one path leads from `from` to it.
-    fn forked(&self, from: &[Target]) -> Vec<bool> {
+    fn find_forks(&self, from: &[Target]) -> Vec<bool> {
         let (mut steps, mut sinks) = (vec![0_u64; self.steps.len()], vec![0_u64; self.sinks.len()]);
-        let mut add = |target: &Target, ways: u64, steps: &mut [u64]| {
+        let mut add = |target: &Target, paths: u64, steps: &mut [u64]| {
             let count = match target {
-                Target::Step(place) => &mut steps[*place],
-                Target::Sink(place) => &mut sinks[*place],
+                Target::Step(index) => &mut steps[*index],
+                Target::Sink(index) => &mut sinks[*index],
             };
-            *count = count.saturating_add(ways);
+            *count = count.saturating_add(paths);
         };
         from.iter().for_each(|target| add(target, 1, &mut steps));
         // Steps are in topological order, so all paths to this step have been counted.
-        for (place, step) in self.steps.iter().enumerate() {
-            let ways = steps[place];
-            step.outputs.iter().flatten().for_each(|target| add(target, ways, &mut steps));
+        for (index, step) in self.steps.iter().enumerate() {
+            let paths = steps[index];
+            step.outputs.iter().flatten().for_each(|target| add(target, paths, &mut steps));
         }
-        sinks.into_iter().map(|ways| ways > 1).collect()
+        sinks.into_iter().map(|paths| paths > 1).collect()
     }
 
-    fn join(&mut self, topology: &Topology, input: &Input, target: Target) {
+    /// Adds `target` to the consumers of the source or output that `input` names.
+    fn connect(&mut self, topology: &Topology, input: &Input, target: Target) {
         let component = input.component();
-        if let Some(listeners) = self.sources.get_mut(component) {
-            listeners.push(target);
+        if let Some(consumers) = self.sources.get_mut(component) {
+            consumers.push(target);
             return;
         }
         let outputs = topology.transforms.iter().find(|transform| *transform.name == *component);
         let outputs = outputs.map(|transform| transform.config.outputs()).unwrap_or_default();
         let output = input.name.split_once('.').map_or("", |(_, output)| output);
-        let place = outputs.iter().position(|name| **name == *output).unwrap_or(0);
+        let index = outputs.iter().position(|name| **name == *output).unwrap_or(0);
         if let Some(step) = self.steps.iter_mut().find(|step| *step.name == *component) {
-            step.outputs[place].push(target);
+            step.outputs[index].push(target);
         }
     }
 
-    /// Returns the names of all sinks.
     pub fn sinks(&self) -> &[Arc<str>] {
         &self.sinks
     }
@@ -179,8 +174,8 @@ impl Plan {
         if self.sources.contains_key(name) {
             return Some(Entry::From(Arc::clone(name)));
         }
-        let is_there = self.steps.iter().any(|step| step.name == *name) || self.sinks.contains(name);
-        is_there.then(|| Entry::Into(Arc::clone(name)))
+        let exists = self.steps.iter().any(|step| step.name == *name) || self.sinks.contains(name);
+        exists.then(|| Entry::Into(Arc::clone(name)))
     }
 
     /// Returns the sinks that records of a source can reach.
@@ -190,11 +185,11 @@ impl Plan {
         let mut waiting: Vec<Target> = self.sources.get(source).cloned().unwrap_or_default();
         while let Some(target) = waiting.pop() {
             match target {
-                Target::Sink(place) => reached[place] = true,
-                Target::Step(place) if steps[place] => {}
-                Target::Step(place) => {
-                    steps[place] = true;
-                    waiting.extend(self.steps[place].outputs.iter().flatten());
+                Target::Sink(index) => reached[index] = true,
+                Target::Step(index) if steps[index] => {}
+                Target::Step(index) => {
+                    steps[index] = true;
+                    waiting.extend(self.steps[index].outputs.iter().flatten());
                 }
             }
         }
@@ -206,56 +201,58 @@ impl Plan {
     /// Records that take the same path arrive in order. If several paths lead from the source to a sink, each becomes a
     /// stream of its own. Each position then occurs once per stream and in order, so that duplicates can be detected by
     /// position.
-    pub fn run(&self, entry: &Entry, records: Vec<Record>) -> Option<Made> {
-        let mut made = Made::default();
-        let mut boxes: Vec<Vec<(Way, Record)>> = vec![Vec::new(); self.steps.len()];
-        let mut sinks: Vec<Vec<(Way, Record)>> = vec![Vec::new(); self.sinks.len()];
-        let records = records.into_iter().map(|record| (Way::BEGIN, record));
+    pub fn run(&self, entry: &Entry, records: Vec<Record>) -> Option<Processed> {
+        let mut result = Processed::default();
+        // The records that wait at each step and sink, each with a hash of the outputs that it has passed.
+        let mut inboxes: Vec<Vec<(PathId, Record)>> = vec![Vec::new(); self.steps.len()];
+        let mut sinks: Vec<Vec<(PathId, Record)>> = vec![Vec::new(); self.sinks.len()];
+        let records = records.into_iter().map(|record| (PathId::START, record));
         match entry {
             Entry::From(source) => {
                 let targets = self.sources.get(source)?;
-                for (way, record) in records {
-                    hand(way, record, targets, &mut boxes, &mut sinks);
+                for (path, record) in records {
+                    fan_out(path, record, targets, &mut inboxes, &mut sinks);
                 }
             }
             Entry::Into(name) => match self.steps.iter().position(|step| step.name == *name) {
-                Some(place) => boxes[place] = records.collect(),
+                Some(index) => inboxes[index] = records.collect(),
                 None => sinks[self.sinks.iter().position(|sink| sink == name)?] = records.collect(),
             },
         }
-        for (place, step) in self.steps.iter().enumerate() {
-            let records = std::mem::take(&mut boxes[place]);
+        for (index, step) in self.steps.iter().enumerate() {
+            let records = std::mem::take(&mut inboxes[index]);
             if records.is_empty() {
                 continue;
             }
-            let mut passed = Passed { received: records.len() as u64, ..Passed::default() };
+            let mut counts = StepCounts { received: records.len() as u64, ..StepCounts::default() };
             let mut out = Outputs::default();
-            for (way, record) in records {
+            for (path, record) in records {
                 step.transform.apply(record, &mut out);
-                passed.sent += out.passed.len() as u64;
+                counts.sent += out.passed.len() as u64;
                 for (output, record) in out.passed.drain(..) {
-                    hand(way.through(step.marks[output]), record, &step.outputs[output], &mut boxes, &mut sinks);
+                    fan_out(path.through(step.hops[output]), record, &step.outputs[output], &mut inboxes, &mut sinks);
                 }
             }
-            (passed.left_out, passed.refused) = (out.left_out, out.refused.len() as u64);
-            (passed.untimed, passed.unread) = (out.untimed, out.unread);
-            made.refused.extend(out.refused.into_iter().map(|(record, why)| (Arc::clone(&step.name), record, why)));
-            made.passed.insert(Arc::clone(&step.name), passed);
+            (counts.left_out, counts.refused) = (out.left_out, out.refused.len() as u64);
+            (counts.untimed, counts.unread) = (out.untimed, out.unread);
+            result.refused.extend(out.refused.into_iter().map(|(record, why)| (Arc::clone(&step.name), record, why)));
+            result.counts.insert(Arc::clone(&step.name), counts);
         }
+        // Collects the arrivals. At a sink with several paths, the path is appended to the name of each stream.
         let forked = match entry {
             Entry::From(source) => self.forked.get(source).map_or(&[][..], Vec::as_slice),
             Entry::Into(_) => &[],
         };
-        for (place, (name, records)) in self.sinks.iter().zip(sinks).enumerate() {
+        for (index, (name, records)) in self.sinks.iter().zip(sinks).enumerate() {
             if records.is_empty() {
                 continue;
             }
-            let is_forked = forked.get(place).copied().unwrap_or(false);
+            let is_forked = forked.get(index).copied().unwrap_or(false);
             let mut streams = Streams::default();
-            let record = |(way, record)| if is_forked { streams.by(way, record) } else { record };
-            made.arrived.insert(Arc::clone(name), records.into_iter().map(record).collect());
+            let record = |(path, record)| if is_forked { streams.rename(path, record) } else { record };
+            result.arrived.insert(Arc::clone(name), records.into_iter().map(record).collect());
         }
-        Some(made)
+        Some(result)
     }
 
     /// Reloads the files that transforms read, if they have changed. Returns the transforms with changed files, and the
@@ -271,17 +268,18 @@ impl Plan {
     }
 }
 
-fn hand(
-    way: Way,
+/// Appends a record to the inbox of every target. The last one gets the original, the others copies.
+fn fan_out(
+    path: PathId,
     record: Record,
     targets: &[Target],
-    boxes: &mut [Vec<(Way, Record)>],
-    sinks: &mut [Vec<(Way, Record)>],
+    inboxes: &mut [Vec<(PathId, Record)>],
+    sinks: &mut [Vec<(PathId, Record)>],
 ) {
     let Some((last, others)) = targets.split_last() else { return };
     let mut put = |target: Target, record: Record| match target {
-        Target::Step(place) => boxes[place].push((way, record)),
-        Target::Sink(place) => sinks[place].push((way, record)),
+        Target::Step(index) => inboxes[index].push((path, record)),
+        Target::Sink(index) => sinks[index].push((path, record)),
     };
     for target in others {
         put(*target, record.clone());

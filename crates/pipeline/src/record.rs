@@ -2,7 +2,7 @@
 //!
 //! Pure data. The stored form is JSON, so that people can read buffers and dead letters.
 
-use crate::sink::{Notice, Topic};
+use crate::sink::{Notification, Topic};
 use crate::source::sender;
 use crate::transform::schema::CLASSES;
 use base64::Engine as _;
@@ -10,7 +10,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use detection::Severity;
 use events::event::{Fields, HOST_FIELD, TENANT_FIELD};
-use events::normalise::{Unread, class, normalise_and_tell};
+use events::normalise::{Unread, class, normalise_with_report};
 use events::source::text;
 use events::{Event, EventId, Owner, Position, RawEvent, RejectReason, SourceKind};
 use serde::{Deserialize, Serialize};
@@ -30,7 +30,7 @@ pub struct Record {
     pub source: SourceKind,
     /// The time of receipt, in milliseconds since 1970.
     pub received_ms: u64,
-    /// The stream and the position in it, if the source has positions.
+    /// The stream (one sender's or file's events, in order) and the number in it, if the source has positions.
     pub position: Option<Position>,
     /// The tenant that owns the event, if the topology sets one for the source.
     pub tenant: Option<Arc<str>>,
@@ -59,7 +59,6 @@ impl Record {
         self.fields().get(field).and_then(Value::as_str)
     }
 
-    /// Sets a field.
     pub fn set(&mut self, field: &str, value: impl Into<Value>) {
         self.fields.get_or_insert_default().insert(field.to_owned(), value.into());
     }
@@ -85,19 +84,19 @@ impl Record {
         self.position.as_ref().and_then(|position| sender(&position.stream))
     }
 
-    /// Returns the event as passed to detection, as normalised by detection, and which parts could not be read. If a
-    /// syslog line names no host, the sender's address becomes the host.
+    /// Returns the input for detection, the normalised event, and the parts that could not be read. If a syslog line
+    /// names no host, the sender's address becomes the host.
     ///
     /// # Errors
     /// The reason why detection rejects the event.
     pub fn event(&self) -> Result<(RawEvent, Event, Unread), RejectReason> {
-        let of = |raw: RawEvent| match normalise_and_tell(&raw) {
+        let normalise = |raw: RawEvent| match normalise_with_report(&raw) {
             Ok((event, unread)) => Ok((raw, event, unread)),
             Err(reject) => Err(reject.reason),
         };
-        let (raw, event, unread) = of(self.clone().into_raw_event())?;
+        let (raw, event, unread) = normalise(self.clone().into_raw_event())?;
         match self.sender().filter(|_| raw.source == SourceKind::Syslog && !event.fields.contains_key(HOST_FIELD)) {
-            Some(sender) => of(raw.sent_by(sender)),
+            Some(sender) => normalise(raw.sent_by(sender)),
             None => Ok((raw, event, unread)),
         }
     }
@@ -125,7 +124,7 @@ impl Record {
     }
 
     /// Converts the record into a notification for sinks. `platform` is the tenant of events whose source has none.
-    pub fn notice(&self, platform: &str) -> Notice {
+    pub fn to_notification(&self, platform: &str) -> Notification {
         // Unparsed events are normalised here, because the notification needs a tenant and a severity.
         let fields = match &self.fields {
             Some(fields) => Cow::Borrowed(fields),
@@ -154,7 +153,7 @@ impl Record {
             Some(fields) => ocsf(fields),
             None => Map::from_iter([("raw_data".to_owned(), Value::from(line.as_ref()))]),
         };
-        Notice {
+        Notification {
             key: self.id().to_string(),
             topic: Topic::Event,
             tenant: tenant.unwrap_or(platform).to_owned(),
@@ -180,7 +179,7 @@ fn value_bytes(value: &Value) -> usize {
 const LISTS: [&str; 1] = ["resources"];
 
 /// Fields that rules read in every event, each with the OCSF classes that define it.
-const OF_CLASSES: [(&str, &[u32]); 7] = [
+const CLASS_FIELDS: [(&str, &[u32]); 7] = [
     ("logsource", &[]),
     ("product", &[]),
     ("category", &[]),
@@ -190,16 +189,17 @@ const OF_CLASSES: [(&str, &[u32]); 7] = [
     ("process", &[class::BASE, class::PROCESS]),
 ];
 
-/// Nests fields as OCSF does. Moves fields of [`OF_CLASSES`] that the event's class does not define to `unmapped`.
+/// Nests fields as OCSF does. Moves fields of [`CLASS_FIELDS`] that the event's class does not define to `unmapped`.
 fn ocsf(fields: &Fields) -> Map<String, Value> {
     let mut body = nested(fields);
     let Some(class) = body.get("class_uid").and_then(Value::as_u64) else { return body };
     let is_known = CLASSES.iter().any(|known| u64::from(known.uid) == class);
-    for (name, classes) in OF_CLASSES {
-        let is_of_class = classes.iter().any(|uid| u64::from(*uid) == class);
-        // A plain string is the log source's own name, not the OCSF object.
+    for (name, classes) in CLASS_FIELDS {
+        let is_defined = classes.iter().any(|uid| u64::from(*uid) == class);
+        // A field stays if the class defines it and it is not a plain string, which is the log source's own name and
+        // not the OCSF object. Of a class that is not in `CLASSES`, only `logsource` moves.
         let is_plain = body.get(name).is_some_and(Value::is_string);
-        if is_of_class && !is_plain || !is_known && name != "logsource" {
+        if is_defined && !is_plain || !is_known && name != "logsource" {
             continue;
         }
         if let Some(value) = body.remove(name)
@@ -220,25 +220,26 @@ fn ocsf(fields: &Fields) -> Map<String, Value> {
 pub fn nested(fields: &Fields) -> Map<String, Value> {
     let mut root = Map::new();
     for (name, value) in fields {
-        if !plant(&mut root, name, value) {
+        if !insert_nested(&mut root, name, value) {
             root.insert(name.clone(), value.clone());
         }
     }
     root
 }
 
-fn plant(object: &mut Map<String, Value>, name: &str, value: &Value) -> bool {
+/// Inserts a value under a dotted name. Returns `false` if the name, or a prefix of it, already has a value.
+fn insert_nested(object: &mut Map<String, Value>, name: &str, value: &Value) -> bool {
     match name.split_once('.') {
         Some((head, rest)) if !head.is_empty() && !rest.is_empty() => {
             let inner = object.entry(head).or_insert_with(|| Value::Object(Map::new()));
-            inner.as_object_mut().is_some_and(|inner| plant(inner, rest, value))
+            inner.as_object_mut().is_some_and(|inner| insert_nested(inner, rest, value))
         }
         _ => {
-            let free = !object.contains_key(name);
-            if free {
+            let is_free = !object.contains_key(name);
+            if is_free {
                 object.insert(name.to_owned(), value.clone());
             }
-            free
+            is_free
         }
     }
 }
@@ -285,7 +286,6 @@ impl From<&Record> for Stored {
     }
 }
 
-/// The error for stored bytes that are not valid base64.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the record's bytes are not base64")]
 pub struct NotBase64;

@@ -53,7 +53,6 @@ pub struct Invalid {
 }
 
 impl Invalid {
-    /// Creates an error for a setting.
     pub fn new(field: &'static str, advice: impl Into<String>) -> Self {
         Self { field, advice: advice.into() }
     }
@@ -67,27 +66,13 @@ pub enum OpenError {
     Invalid(#[from] Invalid),
     /// The address cannot be listened on.
     #[error("cannot listen on {address}: {error}")]
-    Bind {
-        address: SocketAddr,
-        /// The error of the operating system.
-        error: std::io::Error,
-    },
+    Bind { address: SocketAddr, error: std::io::Error },
     /// A required file cannot be read or written.
     #[error("{path}: {error}", path = path.display())]
-    File {
-        /// The file.
-        path: PathBuf,
-        /// The error of the operating system.
-        error: std::io::Error,
-    },
+    File { path: PathBuf, error: std::io::Error },
     /// A certificate or key cannot be used.
     #[error("{path}: {error}", path = path.display())]
-    Tls {
-        /// The file.
-        path: PathBuf,
-        /// The error in the file.
-        error: rustls::Error,
-    },
+    Tls { path: PathBuf, error: rustls::Error },
 }
 
 /// The maximum size of a secret's file, in bytes.

@@ -1,18 +1,18 @@
-//! Tables of any size in CSV and JSON, as people and spreadsheets save them, read row by row: any encoding, delimiter and
-//! line end, with or without rows above the header.
+//! A streaming reader for CSV and JSON files, used to import records. It accepts files as spreadsheets save them: any
+//! common encoding, delimiter and line end, with or without rows above the header.
 
 mod text;
 
-use crate::source::Cut;
+use crate::source::Framing;
 use crate::table;
 use events::source::text::line;
 use std::io::{self, Read};
-use text::{Piece, Text};
+use text::{RawRecord, Text};
 
-/// A CSV file, whose rows it returns in order.
+/// An iterator over the rows of a CSV file.
 pub struct Sheet {
     names: Vec<String>,
-    cut: Cut,
+    framing: Framing,
     delimiter: u8,
     /// Whether a space follows each delimiter, as people type it.
     is_spaced: bool,
@@ -31,7 +31,7 @@ pub struct Row {
     pub is_open: bool,
 }
 
-/// A file whose format its beginning tells.
+/// An opened file. It is JSON if it begins with `{` or `[`, and CSV otherwise.
 pub enum File {
     /// A table with a header.
     Sheet(Sheet),
@@ -41,7 +41,6 @@ pub enum File {
 /// The reason why a file cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// The disk failed.
     #[error(transparent)]
     Disk(#[from] io::Error),
     /// No row has the wanted column. These are the names in the first row.
@@ -56,7 +55,7 @@ impl File {
     /// [`OpenError::NoHeader`] if no row is the header.
     pub fn open(from: impl Read + Send + 'static, column: &str) -> Result<Self, OpenError> {
         let text = Text::open(from)?;
-        match text.beginning().trim_ascii_start() {
+        match text.buffered().trim_ascii_start() {
             [b'{' | b'[', ..] => Ok(Self::Objects(Objects { text })),
             _ => Sheet::read(text, column).map(Self::Sheet),
         }
@@ -65,17 +64,18 @@ impl File {
 
 impl Sheet {
     fn read(mut text: Text, column: &str) -> Result<Self, OpenError> {
-        let found = table::find(text.beginning(), b',', |row, delimiter, _| {
+        // Tries the first rows with each common delimiter until one is accepted. `at` is the offset after that row.
+        let found = table::find(text.buffered(), b',', |row, delimiter, _| {
             let cells = table::cells(row, delimiter);
             let is_spaced = cells.len() > 1 && cells.iter().skip(1).all(|name| name.starts_with(' '));
             let names: Vec<String> = cells.iter().map(|name| name.trim().to_owned()).collect();
-            let has_it = names.iter().any(|name| name.eq_ignore_ascii_case(column));
-            if has_it { Ok((names, delimiter, is_spaced)) } else { Err(names) }
+            let has_column = names.iter().any(|name| name.eq_ignore_ascii_case(column));
+            if has_column { Ok((names, delimiter, is_spaced)) } else { Err(names) }
         });
         let ((names, delimiter, is_spaced), at) =
             found.map_err(|names| OpenError::NoHeader(names.unwrap_or_default()))?;
         text.skip(at);
-        Ok(Self { names, cut: Cut::Csv { delimiter }, delimiter, is_spaced, text })
+        Ok(Self { names, framing: Framing::Csv { delimiter }, delimiter, is_spaced, text })
     }
 
     /// Returns the names of the columns.
@@ -84,16 +84,16 @@ impl Sheet {
     }
 
     fn row(&mut self) -> io::Result<Option<Row>> {
-        while let Some(Piece { line, text, is_open }) = self.text.next(self.cut)? {
+        while let Some(RawRecord { line, text, is_open }) = self.text.next(self.framing)? {
             if is_open {
-                self.text.end();
+                self.text.discard_rest();
             }
             let space = if self.is_spaced { " " } else { "" };
             let cells = table::cells(&text, self.delimiter);
             let cells: Vec<String> =
                 cells.iter().map(|cell| cell.strip_prefix(space).unwrap_or(cell).to_owned()).collect();
             if cells.iter().any(|cell| !cell.trim().is_empty()) {
-                return Ok(Some(Row { line, cells, is_last: self.text.is_over()?, is_open }));
+                return Ok(Some(Row { line, cells, is_last: self.text.is_at_end()?, is_open }));
             }
         }
         Ok(None)
@@ -109,7 +109,7 @@ impl Iterator for Sheet {
     }
 }
 
-/// The objects of a JSON file with their lines: one on each line, over several lines, or in a list.
+/// An iterator over the objects of a JSON file, each with its line number. Objects may span lines and be in a list.
 pub struct Objects {
     text: Text,
 }
@@ -119,14 +119,15 @@ impl Iterator for Objects {
 
     fn next(&mut self) -> Option<Self::Item> {
         loop {
-            let piece = match self.text.next(Cut::Json) {
-                Ok(piece) => piece?,
+            let record = match self.text.next(Framing::Json) {
+                Ok(record) => record?,
                 Err(error) => return Some(Err(error)),
             };
-            let object = line(&piece.text);
+            let object = line(&record.text);
+            // In a list, a piece also has the brackets and commas around its object, or nothing else.
             let object = object.trim().trim_start_matches(['[', ',']).trim_end_matches([']', ',']).trim();
             if !object.is_empty() {
-                return Some(Ok((piece.line, object.to_owned())));
+                return Some(Ok((record.line, object.to_owned())));
             }
         }
     }

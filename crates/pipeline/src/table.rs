@@ -3,16 +3,16 @@
 //!
 //! Pure.
 
-use crate::source::{Cut, DELIMITERS, line_count};
+use crate::source::{DELIMITERS, Framing, line_count};
 use csv_core::ReadRecordResult;
 use events::source::text;
 use std::cell::RefCell;
 
 /// The maximum number of rows before the header, such as titles, dates or `sep=;`. Comments do not count.
-const ABOVE_MAX: usize = 20;
+const PREAMBLE_ROWS_MAX: usize = 20;
 
-/// Finds the header row. `read` receives the bytes of a row, the delimiter to try and the line number, from 1, and
-/// returns the parsed header. Returns it with the offset of the next row.
+/// Finds the header row, trying `delimiter` and then the common ones. `read` receives the bytes of a row, the delimiter
+/// and the line number, from 1, and returns the parsed header. Returns it with the offset of the next row.
 ///
 /// # Errors
 /// The error of `read` for the first row, if no row is a header.
@@ -21,37 +21,37 @@ pub(crate) fn find<T, E>(
     delimiter: u8,
     mut read: impl FnMut(&[u8], u8, u64) -> Result<T, E>,
 ) -> Result<(T, usize), Option<E>> {
-    let mut first = None;
+    let mut first_error = None;
     for delimiter in [delimiter].into_iter().chain(DELIMITERS) {
-        let (mut at, mut line, mut above) = (0, 1, 0);
-        while above < ABOVE_MAX && at < text.len() {
+        let (mut at, mut line, mut skipped) = (0, 1, 0);
+        while skipped < PREAMBLE_ROWS_MAX && at < text.len() {
             let rest = &text[at..];
-            let row = &rest[..Cut::Csv { delimiter }.end(rest).unwrap_or(rest.len())];
+            let row = &rest[..Framing::Csv { delimiter }.end(rest).unwrap_or(rest.len())];
             at += row.len();
             match read(row, delimiter, line) {
                 Ok(found) => return Ok((found, at)),
                 Err(reason) => {
-                    first.get_or_insert(reason);
+                    first_error.get_or_insert(reason);
                 }
             }
             line += line_count(row);
-            above += usize::from(!row.starts_with(b"#"));
+            skipped += usize::from(!row.starts_with(b"#"));
         }
     }
-    Err(first)
+    Err(first_error)
 }
 
 thread_local! {
-    /// The last parser. Making one takes much longer than reading a row, and most rows have the same delimiter.
+    /// The last parser used, with its delimiter. Building a parser takes much longer than reading a row.
     static PARSER: RefCell<(u8, csv_core::Reader)> = RefCell::new((b',', csv_core::Reader::new()));
 }
 
 /// Returns the cells of a row; none if it is empty.
 pub(crate) fn cells(row: &[u8], delimiter: u8) -> csv::StringRecord {
     let text = text::line(row);
-    PARSER.with_borrow_mut(|(known, parser)| {
-        if *known != delimiter {
-            (*known, *parser) = (delimiter, csv_core::ReaderBuilder::new().delimiter(delimiter).build());
+    PARSER.with_borrow_mut(|(cached, parser)| {
+        if *cached != delimiter {
+            (*cached, *parser) = (delimiter, csv_core::ReaderBuilder::new().delimiter(delimiter).build());
         }
         parser.reset();
         parse(parser, &text, delimiter)
@@ -60,18 +60,18 @@ pub(crate) fn cells(row: &[u8], delimiter: u8) -> csv::StringRecord {
 
 fn parse(parser: &mut csv_core::Reader, text: &str, delimiter: u8) -> csv::StringRecord {
     let mut cells = csv::StringRecord::new();
-    // A cell is never longer than its text, and each but the last has a delimiter. The parser wants room for one more.
-    let mut found = vec![0; text.len() + 1];
+    // A cell is never longer than its text, and each but the last has a delimiter. The parser needs one spare slot.
+    let mut output = vec![0; text.len() + 1];
     let mut ends = vec![0; memchr::memchr_iter(delimiter, text.as_bytes()).count() + 2];
-    let (mut result, _, length, mut count) = parser.read_record(text.as_bytes(), &mut found, &mut ends);
+    let (mut result, _, length, mut count) = parser.read_record(text.as_bytes(), &mut output, &mut ends);
     if result == ReadRecordResult::InputEmpty {
         // The row has no line end, or could go on after it.
-        let (ended, _, _, last) = parser.read_record(&[], &mut found[length..], &mut ends[count..]);
+        let (ended, _, _, last) = parser.read_record(&[], &mut output[length..], &mut ends[count..]);
         (result, count) = (ended, count + last);
     }
     let mut begin = 0;
     for end in ends[..count].iter().filter(|_| result == ReadRecordResult::Record) {
-        cells.push_field(&String::from_utf8_lossy(&found[begin..*end]));
+        cells.push_field(&String::from_utf8_lossy(&output[begin..*end]));
         begin = *end;
     }
     cells

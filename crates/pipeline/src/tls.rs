@@ -1,6 +1,6 @@
 //! TLS for sources and sinks. Certificates are read from files, and again when the files change.
 //!
-//! A peer is verified against the configured authority, or the system's CA certificates. There are no built-in ones.
+//! A peer is verified against the configured CA, or the system's CA certificates. There are no built-in ones.
 
 use crate::resource::{Invalid, OpenError, resolve};
 use arc_swap::ArcSwap;
@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
 /// The minimum interval between a listener's checks for changed certificates.
-pub const LOOK_EVERY: Duration = Duration::from_secs(5);
+pub const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The certificate of a listener, and the clients that it accepts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -121,15 +121,16 @@ impl ClientTls {
 pub struct Reloading {
     files: ServerTls,
     protocols: &'static [&'static [u8]],
-    now: ArcSwap<ServerConfig>,
-    seen: Mutex<Seen>,
+    current: ArcSwap<ServerConfig>,
+    last_check: Mutex<LastCheck>,
     failures: AtomicU64,
 }
 
 /// Inode, modification time and length.
 type Stamp = (u64, SystemTime, u64);
 
-struct Seen {
+/// The monotonic time of the last check, and the stamp of each file then; `None` if it was unreadable.
+struct LastCheck {
     at: Duration,
     stamps: Vec<Option<Stamp>>,
 }
@@ -138,23 +139,23 @@ impl Reloading {
     /// Reads the files. [`Self::config`] checks later whether they have changed.
     pub fn open(files: ServerTls, protocols: &'static [&'static [u8]]) -> Result<Self, OpenError> {
         let stamps = stamps(&files);
-        let now = ArcSwap::from_pointee(files.load(protocols)?);
-        let seen = Mutex::new(Seen { at: Duration::ZERO, stamps });
-        Ok(Self { files, protocols, now, seen, failures: AtomicU64::new(0) })
+        let current = ArcSwap::from_pointee(files.load(protocols)?);
+        let last_check = Mutex::new(LastCheck { at: Duration::ZERO, stamps });
+        Ok(Self { files, protocols, current, last_check, failures: AtomicU64::new(0) })
     }
 
-    /// Returns the configuration for the next connection. Checks the files if `every` has passed since the last check.
-    /// If changed files cannot be used, the old certificate stays in use until they change again.
-    pub fn config(&self, now: Duration, every: Duration) -> Arc<ServerConfig> {
-        let mut seen = self.seen.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-        if now.saturating_sub(seen.at) >= every {
-            seen.at = now;
+    /// Returns the configuration for the next connection. Checks the files if `interval` has passed since the last
+    /// check. If changed files cannot be used, the old certificate stays in use until they change again.
+    pub fn config(&self, now: Duration, interval: Duration) -> Arc<ServerConfig> {
+        let mut last_check = self.last_check.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        if now.saturating_sub(last_check.at) >= interval {
+            last_check.at = now;
             let found = stamps(&self.files);
-            if found != seen.stamps {
-                seen.stamps = found;
+            if found != last_check.stamps {
+                last_check.stamps = found;
                 match self.files.load(self.protocols) {
                     Ok(config) => {
-                        self.now.store(Arc::new(config));
+                        self.current.store(Arc::new(config));
                         tracing::info!(path = %self.files.certificate.display(), "a changed certificate was reloaded");
                     }
                     Err(error) => {
@@ -164,7 +165,7 @@ impl Reloading {
                 }
             }
         }
-        self.now.load_full()
+        self.current.load_full()
     }
 
     /// Returns how often changed files could not be used.

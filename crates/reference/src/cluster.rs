@@ -5,27 +5,21 @@ use serde_json::Value;
 /// A node, by the position of its region and its position there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Node {
-    /// The position of the region.
     pub region: usize,
-    /// The position in the region.
     pub index: usize,
 }
 
-/// An HTTP request.
 #[derive(Clone, Debug)]
 pub struct Request {
     pub method: &'static str,
     /// The path with its query, encoded.
     pub path: String,
     pub headers: Vec<(&'static str, String)>,
-    /// The JSON body, if there is one.
     pub body: Option<Value>,
 }
 
-/// An HTTP response.
 #[derive(Clone, Debug)]
 pub struct Response {
-    /// The status code.
     pub status: u16,
     /// The header `Holdfast-Session`.
     pub session: Option<String>,
@@ -33,10 +27,8 @@ pub struct Response {
     pub body: Value,
 }
 
-/// The fate of a request.
 #[derive(Debug)]
 pub enum Sent {
-    /// The node responded.
     Answered(Response),
     /// There was no connection.
     NotSent,
@@ -64,6 +56,6 @@ pub trait Cluster: Send + Sync + 'static {
     fn unix_ms(&self) -> u64;
     /// Returns the one-time code of a secret at a time.
     fn code(&self, secret: &str, unix_ms: u64) -> String;
-    /// Takes a line for those who follow a run.
+    /// Adds a line to the log of the run.
     fn note(&self, line: &str);
 }

@@ -1,10 +1,10 @@
-//! The reference model of the public API, and the seeded workload that holds a cluster against it.
+//! The reference model of the public API, and the seeded workload that checks a cluster against it.
 //!
-//! It is written from `docs/consistency.md` and `docs/reference/data-model.md`, speaks JSON over [`Cluster`], and depends
-//! on no crate of the product. The simulator and the drills both run it; they own the faults.
+//! It is written from `docs/consistency.md` and `docs/reference/data-model.md`, speaks JSON over [`Cluster`], and
+//! depends on no crate of the product. The simulator and the drills both run it; they own the faults.
 //!
-//! Read `model::record` first: it says what a read may return, given what clients were told. [`Swarm`] chooses the features
-//! of a run, and [`Workload`] drives it.
+//! Read `model::record` first: it says what a read may return, given the responses so far. [`Swarm`] chooses the
+//! features of a run, and [`Workload`] drives it.
 
 mod cluster;
 mod model;
@@ -34,7 +34,7 @@ pub enum Check {
     Uniqueness,
     /// Pages and counts have every record that matches, once and in order.
     Pages,
-    /// A follower gets every change once.
+    /// A consumer of the change feed gets every change once.
     Feed,
     /// Versions, conflicts and the audit log have what was written.
     History,

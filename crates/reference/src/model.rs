@@ -1,4 +1,6 @@
-//! The model of a tenant: what its clients have written, what they were told, and which region must know of it.
+//! The model of a tenant: its clients' writes, their outcomes, and the writes that each region must have.
+//!
+//! `state` has the data, `record` the rules for what a read may return, and `rewind` the effect of a restore.
 
 mod change;
 pub mod record;
@@ -35,10 +37,11 @@ impl Model {
 
     /// Returns whether a legal hold was in force for all of a time.
     pub fn is_held(&self, from: Duration, to: Duration) -> bool {
+        // A hold is the time from which it was certain, and the time at which its end was requested.
         self.holds.iter().any(|(placed, ended)| *placed <= from && ended.is_none_or(|ended| ended >= to))
     }
 
-    /// Takes that a region loses all its disks.
+    /// Records that a region loses all its disks, with the writes that no other region is known to have.
     pub fn lose(&mut self, region: usize) {
         (self.losses, self.has_lost_past) = (self.losses + 1, true);
         self.applied.remove(&region);
@@ -59,14 +62,15 @@ impl Model {
         writes.filter(|(_, write)| write.acknowledged.is_some() && !write.may_be_lost).map(|(id, _)| id).collect()
     }
 
-    /// Returns those without the erasures, which a region may carry out later than it gets the writes.
+    /// Returns the durable writes without the erasures, which a region may execute later than it gets the writes.
     pub fn acknowledged_writes(&self) -> Seen {
         let durable = self.durable();
         let is_write = |id: &WriteId| durable.has(*id) && self.erasures.iter().all(|erasure| erasure.write != *id);
         (0..self.writes.len()).filter(is_write).collect()
     }
 
-    /// Gives something to a write. Returns the other write that has it, if no two may.
+    /// Records that a write got something exclusive, such as a seat. Returns the earlier write that got it too, if the
+    /// constraint held for either of them.
     pub fn claim(&mut self, what: String, write: WriteId, is_constrained: bool) -> Option<WriteId> {
         let (other, was_constrained) = self.claims.insert(what, (write, is_constrained))?;
         ((is_constrained || was_constrained) && !self.writes[other].may_be_lost).then_some(other)

@@ -7,13 +7,13 @@ use std::time::Duration;
 pub struct Random(u64);
 
 impl Random {
-    /// Creates an independent generator for one purpose, so that draws for one purpose never shift those for another.
+    /// Creates an independent generator for one purpose, so that the purposes never shift each other's numbers.
+    /// `purpose` is an arbitrary constant.
     pub fn new(seed: u64, purpose: u64) -> Self {
         let mut mixer = Self(seed ^ purpose.wrapping_mul(0xd6e8_feb8_6659_fd93));
-        Self(mixer.draw())
+        Self(mixer.next_u64())
     }
-    /// Returns the next number.
-    pub fn draw(&mut self) -> u64 {
+    pub fn next_u64(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;
         mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -22,7 +22,7 @@ impl Random {
     }
     /// Returns a number below `end`, or 0 if `end` is 0.
     pub fn below(&mut self, end: u64) -> u64 {
-        self.draw() % end.max(1)
+        self.next_u64() % end.max(1)
     }
     /// Returns a number in `from..=to`.
     pub fn between(&mut self, from: u64, to: u64) -> u64 {

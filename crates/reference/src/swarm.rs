@@ -7,7 +7,6 @@ use std::time::Duration;
 /// A part of the workload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Feature {
-    /// Records are deleted.
     Deletes,
     /// Counters are incremented and set.
     Counters,
@@ -35,17 +34,14 @@ pub enum Feature {
     Fields,
     /// Indexes are added and dropped.
     Indexes,
-    /// Tables are copied.
     Copies,
     /// Tables are dropped and restored.
     Drops,
     /// A tenant is deleted and restored.
     Leavers,
-    /// Records expire.
     Expiry,
     /// Legal holds are placed and ended.
     Holds,
-    /// Records are erased.
     Erasures,
     /// Secrets that reach some fields are used and revoked.
     Secrets,
@@ -87,7 +83,6 @@ const FEATURES: [(Feature, u64); 22] = [
 #[derive(Clone, Debug)]
 pub struct Swarm {
     pub seed: u64,
-    /// The features that are switched on.
     pub features: Vec<Feature>,
     /// The time for which dropped tables and deleted tenants can be restored.
     pub discarded: Duration,
@@ -96,7 +91,7 @@ pub struct Swarm {
 }
 
 impl Swarm {
-    /// Draws the features of a seed.
+    /// Chooses the features of a seed.
     pub fn new(seed: u64) -> Self {
         let mut random = Random::new(seed, 0x5a42);
         let mut features: Vec<Feature> =
@@ -106,14 +101,12 @@ impl Swarm {
         Self { seed, features, discarded: Duration::from_secs(discarded), lifetime: Duration::from_secs(lifetime) }
     }
 
-    /// Switches a feature off.
     #[must_use]
     pub fn without(mut self, feature: Feature) -> Self {
         self.features.retain(|other| *other != feature);
         self
     }
 
-    /// Returns whether a feature is switched on.
     pub fn has(&self, feature: Feature) -> bool {
         self.features.contains(&feature)
     }

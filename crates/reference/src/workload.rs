@@ -1,4 +1,7 @@
 //! The workload: clients and administrators of two tenants, who judge each response by the model.
+//!
+//! Read `client` first; most other files add methods to its `Client`. `write` enters writes in the model, `judge`
+//! checks reads against it, and `verify` checks the cluster at the end.
 
 mod admin;
 mod backups;
@@ -26,7 +29,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-/// A running workload.
 pub struct Workload {
     run: Arc<Run>,
     tasks: JoinSet<()>,
@@ -73,8 +75,8 @@ impl Workload {
         run.is_over.store(false, Ordering::Relaxed);
         let mut random = Random::new(run.swarm.seed, 0xc11e + run.restores);
         for tenant in 0..run.tenants.len() {
-            let mut client = || Client::new(run, tenant, Random::new(random.draw(), 0));
-            // The first tenant has more clients, so that their requests meet.
+            let mut client = || Client::new(run, tenant, Random::new(random.next_u64(), 0));
+            // The first tenant has more clients, so that their requests conflict.
             for _ in 0..[5, 2][tenant] {
                 tasks.spawn(client().work());
             }
@@ -94,18 +96,17 @@ impl Workload {
             }
         }
         if run.swarm.has(Feature::Backups) {
-            let mut client = || Client::new(run, 0, Random::new(random.draw(), 0));
+            let mut client = || Client::new(run, 0, Random::new(random.next_u64(), 0));
             tasks.spawn(client().request_backups());
             tasks.spawn(client().note_points());
         }
     }
 
-    /// Tells the model that a region loses all its disks now. Writes that no other region has may be lost with them.
+    /// Records that a region loses all its disks now. Writes that no other region has may be lost with them.
     pub fn lose(&self, region: usize) {
         self.run.tenants.iter().for_each(|tenant| tenant.model.lock().lose(region));
     }
 
-    /// Returns whether a violation was found already.
     pub fn has_failed(&self) -> bool {
         self.run.has_failed()
     }
@@ -123,7 +124,6 @@ impl Workload {
         self.report()
     }
 
-    /// Returns the result so far.
     pub fn report(&self) -> Report {
         self.run.report.lock().clone()
     }

@@ -4,6 +4,7 @@ use crate::node::Node;
 use crate::problems::{failed_in_control, internal};
 use api::ApiResult;
 use api::problem::Problem;
+use machine::compat::since;
 use machine::control::{ControlCommand, ControlOutcome};
 
 /// The reason for refusing something that nodes of an earlier release cannot apply.
@@ -26,10 +27,10 @@ impl Node {
         }
     }
 
-    /// Refuses what nodes of the first release could not follow.
+    /// Refuses a command that older nodes in the cluster could not apply.
     pub fn require_upgraded(&self) -> ApiResult<()> {
-        let is_past = self.control.machine.is_past_first();
-        let is_past = is_past.map_err(|error| internal("the control plane cannot be read", &error))?;
-        if is_past { Ok(()) } else { Err(Problem::conflict(OLD_NODES)) }
+        let edition = self.control.machine.edition();
+        let edition = edition.map_err(|error| internal("the control plane cannot be read", &error))?;
+        if edition >= since::MANAGEMENT { Ok(()) } else { Err(Problem::conflict(OLD_NODES)) }
     }
 }

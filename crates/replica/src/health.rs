@@ -1,4 +1,4 @@
-//! Whether this node can serve, and how much of its region's data no other region has yet.
+//! Readiness of this node, and the replication lag of its region's changes.
 
 use crate::node::Node;
 use api::ApiResult;
@@ -8,7 +8,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 impl Node {
-    /// Returns the body of a successful health check.
     pub fn health_view(&self) -> Health {
         let (node, region) = (self.local.name.clone(), self.region.name.clone());
         Health { status: "ok", clock: self.clocks.fault(), node, region }
@@ -16,17 +15,18 @@ impl Node {
 
     /// Checks that the node is set up and not stopping, and that every group has a leader.
     pub fn readiness(&self) -> ApiResult<Health> {
-        let not = |reason, detail: String| Err(Problem::unavailable(reason, detail, Duration::from_secs(1)));
+        let not_ready = |reason, detail: String| Err(Problem::unavailable(reason, detail, Duration::from_secs(1)));
         if self.stopping.load(Ordering::Acquire) {
-            return not(Unavailable::ShuttingDown, "the node is stopping".into());
+            return not_ready(Unavailable::ShuttingDown, "the node is stopping".into());
         }
+        // Setting up the cluster creates the first session key.
         if self.control().keys.is_empty() {
-            return not(Unavailable::Starting, "the control plane has not been set up or read yet".into());
+            return not_ready(Unavailable::Starting, "the control plane has not been set up or read yet".into());
         }
-        let mute = self.data.iter().find(|(_, data)| !data.group.is_led());
-        match mute {
+        let leaderless = self.data.iter().find(|(_, data)| !data.group.is_led());
+        match leaderless {
             Some((group, _)) => {
-                not(Unavailable::NoQuorum, format!("group {} has no leader with a majority", group.get()))
+                not_ready(Unavailable::NoQuorum, format!("group {} has no leader with a majority", group.get()))
             }
             None => Ok(self.health_view()),
         }
@@ -35,11 +35,12 @@ impl Node {
     /// Returns, for each other region, the age of the oldest change of this region that it has not made durable.
     pub fn exposure_ms(&self, data: &crate::node::DataGroup) -> Vec<(model::RegionId, u64)> {
         let (origin, now_ms) = (self.region.origin(), self.world.clock.wall_ms());
+        // By partition: the changes that this region has (`vectors`), and those that each other one has acknowledged.
         let (vectors, progress) = (data.machine.vectors(), data.machine.progress());
         let age_of = |region: model::RegionId| {
-            let has = progress.get(&region);
+            let acked = progress.get(&region);
             let oldest = vectors.iter().filter_map(|(partition, vector)| {
-                let durable = has.and_then(|has| has.get(partition)).map_or(0, |has| has.get(origin));
+                let durable = acked.and_then(|acked| acked.get(partition)).map_or(0, |acked| acked.get(origin));
                 let missing = (vector.get(origin) > durable)
                     .then(|| data.machine.changes_after(*partition, origin, durable, 1).ok()?.pop())
                     .flatten()?;

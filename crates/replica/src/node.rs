@@ -15,10 +15,10 @@ use bytes::Bytes;
 use consensus::Group;
 use keyring::SigningKey;
 use machine::command::{Command, Outcome};
+use machine::compat::Edition;
 use machine::control::{Control, ControlCommand, ControlMachine, ControlOutcome};
 use machine::data::DataMachine;
 use machine::draft::AuditDraft;
-use machine::entry::Edition;
 use model::cluster::{Cluster, Node as NodeConfig, Region};
 use model::codec::{decode, encode, encode_sized};
 use model::{GroupId, NodeId, TenantId};
@@ -27,34 +27,29 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-/// The usual size of a tenant's encoded command, in bytes.
+/// The initial buffer capacity for a tenant's encoded command, in bytes.
 const COMMAND_BYTES: usize = 512;
 /// The longest time that a request waits until this node has applied its own change.
-const SEE_WAIT: Duration = Duration::from_secs(2);
+const APPLY_WAIT: Duration = Duration::from_secs(2);
 
-/// Waits until the entry is applied here, for a limited time. The command is durable already, so a node that lags
-/// answers anyway.
-async fn see(group: &Group, index: u64) {
-    let _ = tokio::time::timeout(SEE_WAIT, group.wait_applied(index)).await;
+/// Waits at most [`APPLY_WAIT`] until the entry is applied here. It is durable, so a timeout is no error.
+async fn await_applied(group: &Group, index: u64) {
+    let _ = tokio::time::timeout(APPLY_WAIT, group.wait_applied(index)).await;
 }
 
 /// A data group on this node.
 pub struct DataGroup {
-    /// The Raft group.
     pub group: Group,
-    /// The state machine.
     pub machine: Arc<DataMachine>,
     /// The sender of commands to the group's leader.
     pub proposer: Proposer,
-    /// The reads that this node has answered, on their way to the audit log.
+    /// The reads that this node has served, on their way to the audit log.
     pub reads: PendingReads,
 }
 
 /// The control group on this node.
 pub struct ControlGroup {
-    /// The Raft group.
     pub group: Group,
-    /// The state machine.
     pub machine: Arc<ControlMachine>,
     /// The sender of commands to the group's leader.
     pub proposer: Proposer,
@@ -62,9 +57,7 @@ pub struct ControlGroup {
 
 /// A running node. All request handlers and background tasks share it.
 pub struct Node {
-    /// The cluster's description.
     pub cluster: Arc<Cluster>,
-    /// The region of this node.
     pub region: Region,
     /// The description of this node.
     pub local: NodeConfig,
@@ -74,7 +67,6 @@ pub struct Node {
     pub control: ControlGroup,
     /// The data groups of this node's region.
     pub data: BTreeMap<GroupId, DataGroup>,
-    /// The metrics of this node.
     pub metrics: Arc<Metrics>,
     /// The key that signs this region's audit checkpoints.
     pub audit_key: Arc<SigningKey>,
@@ -82,9 +74,7 @@ pub struct Node {
     pub refusals: Refusals,
     /// Whether the node is stopping and should get no more requests.
     pub stopping: Arc<AtomicBool>,
-    /// The state of authentication and authorisation.
     pub auth: Auth,
-    /// The clocks of all nodes.
     pub clocks: Arc<Clocks>,
     /// The log clock: the time according to the entries of the region's log.
     pub log_clock: Arc<LogClock>,
@@ -96,15 +86,14 @@ impl Node {
         self.control.machine.control()
     }
 
-    /// Returns the present time in Unix milliseconds, once this node has every change that the control plane has made
-    /// until then; `None` if no majority confirms that. Data whose time was over by then is under no hold that this node
-    /// does not know.
+    /// Returns the current time in Unix milliseconds, once this node has applied every change that the control plane
+    /// made before it; `None` if no majority confirms that. So it knows every legal hold on data that expired by then.
     pub async fn confirmed_now(&self) -> Option<u64> {
-        // Until then this node goes by its own clock.
+        // Before the first round of clock requests, this node has only its own clock, which may be wrong.
         self.clocks.asked().await;
         let (now_ms, group) = (self.world.clock.wall_ms(), &self.control.group);
         let confirmed = async { group.wait_applied(group.read_index().await?).await.ok() };
-        tokio::time::timeout(SEE_WAIT, confirmed).await.ok().flatten().map(|_| now_ms)
+        tokio::time::timeout(APPLY_WAIT, confirmed).await.ok().flatten().map(|_| now_ms)
     }
 
     /// Returns the group that holds a tenant.
@@ -117,7 +106,6 @@ impl Node {
         self.data_of(TenantId::PLATFORM)
     }
 
-    /// Returns the sender of commands to a group's leader.
     pub fn proposer(&self, group: GroupId) -> Option<&Proposer> {
         if group == GroupId::CONTROL {
             return Some(&self.control.proposer);
@@ -130,7 +118,7 @@ impl Node {
         self.propose_for(command.tenant(), group, command).await
     }
 
-    /// Does the same as [`Node::propose`], in the turn of a tenant.
+    /// Like [`Node::propose`], but queues the command as `tenant`'s for fair queuing.
     pub async fn propose_for(
         &self,
         tenant: TenantId,
@@ -142,19 +130,18 @@ impl Node {
         decode(&done.result).map_err(|_| ProposeFailed::Unknown)
     }
 
-    /// Does the same as [`Node::propose`], and waits until this node has applied the command, so that the next request
-    /// sees its effects.
-    pub async fn propose_and_see(&self, group: GroupId, command: &Command) -> Result<Outcome, ProposeFailed> {
+    /// Like [`Node::propose`], and waits until this node has applied the command, so that the next request sees it.
+    pub async fn propose_and_apply(&self, group: GroupId, command: &Command) -> Result<Outcome, ProposeFailed> {
         let group = self.data.get(&group).expect("a node has every data group of its region");
         let done = group.proposer.propose(command.tenant(), Bytes::from(encode(command))).await?;
-        see(&group.group, done.index).await;
+        await_applied(&group.group, done.index).await;
         decode(&done.result).map_err(|_| ProposeFailed::Unknown)
     }
 
     /// Sends a command to the control group, and waits until this node has applied it.
     pub async fn propose_control(&self, command: &ControlCommand) -> Result<ControlOutcome, ProposeFailed> {
         let done = self.control.proposer.propose(TenantId::PLATFORM, Bytes::from(encode(command))).await?;
-        see(&self.control.group, done.index).await;
+        await_applied(&self.control.group, done.index).await;
         decode(&done.result).map_err(|_| ProposeFailed::Unknown)
     }
 
@@ -175,7 +162,6 @@ impl Node {
         self.cluster.node(id).map_or_else(|| id.to_string(), |(_, node)| node.name.clone())
     }
 
-    /// Returns the name of a tenant, if this node knows it.
     pub fn tenant_name(&self, id: TenantId) -> Option<String> {
         self.control().tenants.get(&id).map(|tenant| tenant.name.clone())
     }
@@ -184,7 +170,7 @@ impl Node {
     pub async fn record(&self, tenant: TenantId, draft: AuditDraft) -> ApiResult<()> {
         let group = self.cluster.group(tenant);
         // Boxed, because most requests never get here, and each would copy the memory for it.
-        let note = async move { self.propose_for(tenant, group, &Command::Note(draft)).await };
+        let note = async move { self.propose_for(tenant, group, &Command::Audit(draft)).await };
         Box::pin(note).await.map(|_| ()).map_err(failed)
     }
 
@@ -199,8 +185,9 @@ impl Node {
         self.clocks.ahead_ms().unwrap_or_else(|| self.log_clock.ahead_ms(&*self.world.clock))
     }
 
-    /// Returns the newest edition that all nodes of the region know. Batches of reads need the second.
+    /// Returns the newest edition (feature version) that all nodes of the region support.
     pub fn edition(&self) -> Edition {
+        // `clocks` polls the nodes for their editions. `reads.others` are the other nodes of the region.
         self.clocks.edition(&self.home().reads.others)
     }
 

@@ -1,5 +1,4 @@
-//! Records of the platform's own tenant. Most of them consist of one JSON field. Reads return versions, and writes take
-//! preconditions.
+//! Reads and conditional writes of the platform tenant's records, most of which consist of one JSON field (`ONLY`).
 
 use crate::node::Node;
 use crate::problems::{failed, internal};
@@ -27,7 +26,7 @@ impl Node {
     /// Returns a record and its version from this node's state.
     pub fn json_record<T: DeserializeOwned>(&self, table: TableId, key: &str) -> ApiResult<Option<(Stamp, T)>> {
         let found = self.platform_records(table, &Select::Key(key.to_owned()))?;
-        Ok(found.records.first().and_then(|(key, record)| value_of(key, record)))
+        Ok(found.records.first().and_then(|(key, record)| decode_record(key, record)))
     }
 
     /// Returns the first record whose key begins with `prefix`.
@@ -35,7 +34,7 @@ impl Node {
         let select = Select::Range { from: prefix.to_owned(), to: None, after: None, limit: 1 };
         let found = self.platform_records(table, &select)?;
         let first = found.records.first().filter(|(key, _)| key.starts_with(prefix));
-        Ok(first.and_then(|(key, record)| value_of(key, record)).map(|(_, value)| value))
+        Ok(first.and_then(|(key, record)| decode_record(key, record)).map(|(_, value)| value))
     }
 
     /// Returns all records whose keys begin with `prefix`, by key.
@@ -46,13 +45,13 @@ impl Node {
     ) -> ApiResult<Vec<(String, Stamp, T)>> {
         let mut all = Vec::new();
         self.each_record(table, prefix, |key, record| {
-            all.extend(value_of(&key, &record).map(|(version, value)| (key, version, value)));
+            all.extend(decode_record(&key, &record).map(|(version, value)| (key, version, value)));
         })?;
         Ok(all)
     }
 
-    /// Passes every record whose key begins with `prefix` to `show`, by key.
-    pub fn each_record(&self, table: TableId, prefix: &str, mut show: impl FnMut(String, Record)) -> ApiResult<()> {
+    /// Passes every record whose key begins with `prefix` to `visit`, in key order.
+    pub fn each_record(&self, table: TableId, prefix: &str, mut visit: impl FnMut(String, Record)) -> ApiResult<()> {
         let mut after = None;
         loop {
             let limit = model::limit::PAGE_RECORDS_MAX as u32;
@@ -62,7 +61,7 @@ impl Node {
                 if !key.starts_with(prefix) {
                     return Ok(());
                 }
-                show(key, record);
+                visit(key, record);
             }
             match found.more {
                 Some(more) => after = Some(more),
@@ -71,7 +70,7 @@ impl Node {
         }
     }
 
-    /// Writes a record. Returns a conflict if the precondition does not hold.
+    /// Writes a record whose only field is `value` as JSON. Returns a conflict if the precondition does not hold.
     pub async fn keep_json(
         &self,
         table: TableId,
@@ -80,10 +79,10 @@ impl Node {
         value: &impl Serialize,
         draft: AuditDraft,
     ) -> ApiResult<()> {
-        self.keep(table, key, condition, vec![only(json(value)?)], Vec::new(), draft).await
+        self.keep(table, key, condition, vec![json_field(json(value)?)], Vec::new(), draft).await
     }
 
-    /// Writes a record with fields of its own. Returns a conflict if the precondition does not hold.
+    /// Writes a record with the given fields. Returns a conflict if the precondition does not hold.
     pub async fn keep(
         &self,
         table: TableId,
@@ -102,7 +101,7 @@ impl Node {
     /// Writes records, all of them or none, and waits until this node has applied them.
     pub async fn keep_all(&self, operations: Vec<RecordOperation>, draft: AuditDraft) -> ApiResult<()> {
         let command = Command::Transact(transact(operations, draft));
-        match self.propose_and_see(self.cluster.home(), &command).await.map_err(failed)? {
+        match self.propose_and_apply(self.cluster.home(), &command).await.map_err(failed)? {
             Outcome::Written(_) => Ok(()),
             Outcome::Refused(Refusal::PreconditionFailed(_)) => {
                 Err(Problem::conflict("it has changed in the meantime: look again, then decide"))
@@ -123,9 +122,9 @@ pub fn put(
     Ok(put_json(table, key, condition, json(value)?, resource))
 }
 
-/// Does the same as [`put`] with a value that is JSON already.
+/// Like [`put`], for a value that is JSON already.
 pub fn put_json(table: TableId, key: String, condition: Condition, json: String, resource: String) -> RecordOperation {
-    let change = OperationChange::Upsert { set: vec![only(json)], increment: Vec::new() };
+    let change = OperationChange::Upsert { set: vec![json_field(json)], increment: Vec::new() };
     RecordOperation { table, key, condition, seen: None, change, resource, names: BTreeMap::new() }
 }
 
@@ -133,8 +132,7 @@ fn json(value: &impl Serialize) -> ApiResult<String> {
     serde_json::to_string(value).map_err(|error| internal("a record cannot be encoded as JSON", &error))
 }
 
-/// Returns the only field of a record, with its JSON.
-fn only(json: String) -> (FieldId, Merge, Value) {
+fn json_field(json: String) -> (FieldId, Merge, Value) {
     (ONLY, Merge::Lww, Value::Text(json))
 }
 
@@ -150,7 +148,7 @@ pub fn transact(operations: Vec<RecordOperation>, draft: AuditDraft) -> Transact
 }
 
 /// Decodes a record. Logs and skips records that cannot be decoded, so that one faulty record does not hide the others.
-fn value_of<T: DeserializeOwned>(key: &str, record: &Record) -> Option<(Stamp, T)> {
+fn decode_record<T: DeserializeOwned>(key: &str, record: &Record) -> Option<(Stamp, T)> {
     let Some(Value::Text(json)) = record.fields.get(&ONLY).map(FieldState::value) else { return None };
     match serde_json::from_str(&json) {
         Ok(value) => Some((record.version(), value)),

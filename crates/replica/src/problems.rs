@@ -7,7 +7,6 @@ use std::time::Duration;
 /// The time after which a client may try again.
 pub const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// Converts a failed proposal to a problem.
 pub fn failed(failure: ProposeFailed) -> Problem {
     let unavailable = |reason, detail: &str| Problem::unavailable(reason, detail, RETRY_AFTER);
     match failure {

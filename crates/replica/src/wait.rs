@@ -10,11 +10,11 @@ use model::{RegionId, Tenant, TenantId, VersionVector};
 use std::time::Duration;
 use tokio::runtime::{Handle, RuntimeFlavor};
 
-/// The time that a read or write waits for changes that its session has seen.
+/// The time that a read or write waits for the changes in its consistency token.
 pub const SEEN_WAIT: Duration = Duration::from_secs(2);
 
 impl Node {
-    /// Waits until this node has these changes, and returns whether it has.
+    /// Waits at most `wait` until this node has the changes in `wanted`, and returns whether it has them.
     pub async fn has_seen(&self, tenant: TenantId, wanted: &VersionVector, wait: Duration) -> bool {
         let (machine, partition) = (&self.data_of(tenant).machine, self.cluster.partition(tenant));
         let mut seen = std::pin::pin!(until(machine, wait, || machine.vector(partition).covers(wanted)));
@@ -32,7 +32,7 @@ impl Node {
     }
 }
 
-/// Waits until this node has applied an entry of a group.
+/// Waits at most [`SEEN_WAIT`] until this node has applied the entry at `index`.
 pub async fn reach(data: &DataGroup, index: u64) -> ApiResult<()> {
     match tokio::time::timeout(SEEN_WAIT, data.group.wait_applied(index)).await {
         Ok(Ok(())) => Ok(()),
@@ -45,7 +45,7 @@ pub async fn reach(data: &DataGroup, index: u64) -> ApiResult<()> {
     }
 }
 
-/// Does long work on a thread of its own. The simulator has only one, and stays deterministic.
+/// Runs long work on a blocking thread. In the simulator it runs inline, to stay deterministic.
 pub async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> ApiResult<T> {
     if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
         return Ok(work());

@@ -10,11 +10,8 @@ use transport::Link;
 /// The clock, randomness, disk, network and threads of one node.
 #[derive(Clone)]
 pub struct World {
-    /// The wall clock and the monotonic clock.
     pub clock: Arc<dyn Clock>,
-    /// The source of randomness.
     pub entropy: Arc<dyn Entropy>,
-    /// The storage engine.
     pub engine: Arc<dyn Engine>,
     /// The connections to other nodes.
     pub link: Arc<dyn Link>,
@@ -23,8 +20,8 @@ pub struct World {
 }
 
 impl World {
-    /// Returns the time until the monotonic clock next shows a multiple of an interval. Timers that end at such times
-    /// end together, and waking up is most of what an idle node does.
+    /// Returns the time until the monotonic clock reaches the next multiple of `every`. Timers that are aligned like
+    /// this fire together, and waking up is most of what an idle node does.
     pub fn until_beat(&self, every: Duration) -> Duration {
         every - Duration::from_nanos_u128(self.clock.monotonic().as_nanos() % every.as_nanos().max(1))
     }

@@ -1,7 +1,6 @@
 //! Admission: decides whether the state machine applies a replicated change from its log.
 //!
-//! This is the final check and does not rely on the inbox: two links may deliver the same change, and a proposal may be
-//! repeated.
+//! This final check does not rely on the inbox: two links may deliver the same change, and a proposal may be repeated.
 
 use crate::{Change, Content, Digest};
 use model::VersionVector;
@@ -30,8 +29,7 @@ pub enum Admission {
     },
     /// Ignore the change, because it depends on changes that are not applied here yet.
     MissingDeps,
-    /// Raise an alarm: the change does not continue the applied chain, because of damage or two histories of one
-    /// origin.
+    /// Raise an alarm: the change does not continue the applied chain, because of damage or a fork of its origin.
     ForkedChain,
     /// Wait for another source: the content is withheld although this region may store the tenant's data.
     ContentMissing,

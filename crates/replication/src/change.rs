@@ -1,8 +1,7 @@
 //! Change records: one transaction of one tenant, in the form in which regions exchange it.
 //!
 //! `chain = BLAKE3(previous chain ‖ header ‖ BLAKE3(body))`. A region that must not store the tenant's data gets the
-//! header and the digest of the body, so that the sequence has no gap and the chain can be verified without the
-//! content.
+//! header and the body's digest, so that the sequence has no gap and the chain can be verified without the content.
 
 use crate::Digest;
 use crate::merge::Writer;
@@ -11,11 +10,9 @@ use model::codec::{self, CodecError};
 use model::{Hlc, Origin, PartitionId, Stamp, TenantId, VersionVector, limit};
 use serde::{Deserialize, Serialize};
 
-/// Maximum size in bytes of an encoded change: the transaction, its header, and the counter values that its deletes
-/// observed.
+/// Maximum size in bytes of an encoded change: the transaction, its header, and the totals that its deletes observed.
 pub const CHANGE_BYTES_MAX: usize = 2 * limit::TRANSACTION_BYTES_MAX;
-/// Maximum number of origins in a change's dependencies; more than the regions of any cluster with all their
-/// incarnations.
+/// Maximum number of origins in a change's dependencies; more than any cluster has regions and incarnations.
 pub const DEPS_MAX: usize = 1024;
 /// Weight of a change without content: its header and chain.
 const CHANGE_WEIGHT_MIN: usize = 128;
@@ -27,13 +24,10 @@ pub struct Header {
     pub origin: Origin,
     /// The number in the (partition, origin) sequence, from 1, without gaps.
     pub sequence: u64,
-    /// The time of the write.
     pub hlc: Hlc,
     /// The version vector of the origin's partition over other origins at the time of the write.
     pub deps: VersionVector,
-    /// The tenant that owns the data.
     pub tenant: TenantId,
-    /// The tenant's partition.
     pub partition: PartitionId,
     /// The version of the tenant's schema at the time of the write.
     pub schema_version: u32,
@@ -50,11 +44,9 @@ pub struct Body {
     pub ops: Vec<Op>,
 }
 
-/// The position of a change in a distributed trace (W3C trace context). Spans that result from it in other regions join
-/// the trace.
+/// The position of a change in a distributed trace (W3C trace context), which its spans in other regions join.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Trace {
-    /// The trace id.
     pub trace: u128,
     /// The id of the span that wrote the change.
     pub span: u64,
@@ -74,38 +66,31 @@ pub enum Content {
 pub struct Change {
     /// The part that every region may store.
     pub header: Header,
-    /// The operations or their digest.
     pub content: Content,
     /// The running digest of this origin's sequence, up to and including this change.
     pub chain: Digest,
 }
 
-/// An error of decoding or checking a change.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeError {
     /// The change is longer than [`CHANGE_BYTES_MAX`].
     #[error("a change of {size_bytes} bytes; {CHANGE_BYTES_MAX} are allowed")]
-    TooLarge {
-        /// The received size.
-        size_bytes: usize,
-    },
+    TooLarge { size_bytes: usize },
     /// The bytes are not an encoded change.
     #[error(transparent)]
     Codec(#[from] CodecError),
-    /// The header is invalid: the sequence is 0, or the dependencies contain the origin itself or more than
-    /// [`DEPS_MAX`] origins.
+    /// The sequence is 0, or the dependencies contain the origin itself or more than [`DEPS_MAX`] origins.
     #[error("the change's header breaks a rule")]
     Header,
     /// The request id is longer than [`limit::IDEMPOTENCY_KEY_BYTES_MAX`].
     #[error("the request id is too long")]
     RequestId,
-    /// An operation is invalid.
     #[error(transparent)]
     Op(#[from] OpError),
 }
 
 impl Header {
-    /// Returns the stamp, which gives this change its place in the order of all changes.
+    /// Returns the stamp, which orders this change among all changes.
     pub const fn stamp(&self) -> Stamp {
         Stamp { hlc: self.hlc, origin: self.origin, sequence: self.sequence }
     }
@@ -133,8 +118,7 @@ impl Content {
 }
 
 impl Change {
-    /// Creates a change at its origin. `previous` is the chain of the change before it, or [`Digest::ZERO`] for the
-    /// first.
+    /// Creates a change at its origin. `previous` is the chain of its predecessor, or [`Digest::ZERO`] for the first.
     pub fn new(header: Header, body: Body, previous: Digest) -> Self {
         let chain = link(previous, &header, body.digest());
         Self { header, content: Content::Body(body), chain }
@@ -155,8 +139,7 @@ impl Change {
             Content::Withheld(_) => None,
         }
     }
-    /// Returns the weight for credits and batches, which is roughly the size in bytes. Sender and receiver compute the
-    /// same value.
+    /// Returns the weight for credits and batches: roughly the size in bytes, and equal for sender and receiver.
     pub fn weight(&self) -> u64 {
         let deps = self.header.deps.iter().count() * 8;
         let ops = self.body().map_or(0, |body| body.ops.iter().map(Op::weight).sum());
@@ -189,6 +172,7 @@ impl Change {
     }
 }
 
+/// Computes a change's chain value from that of its predecessor.
 fn link(previous: Digest, header: &Header, body: Digest) -> Digest {
     Digest::of(&[previous.bytes(), &codec::encode(header), body.bytes()])
 }

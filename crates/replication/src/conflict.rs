@@ -45,11 +45,8 @@ pub struct Side {
 pub struct Conflict {
     /// Derived from the tenant, record, field and lost write.
     pub id: ConflictId,
-    /// The tenant that owns the record.
     pub tenant: TenantId,
-    /// The table of the record.
     pub table: TableId,
-    /// The key of the record.
     pub key: String,
     /// The field that both wrote.
     pub field: FieldId,

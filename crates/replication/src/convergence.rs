@@ -17,10 +17,8 @@ pub const BUCKETS: usize = 1 << 12;
 pub struct Sum([u64; 4]);
 
 impl Sum {
-    /// The empty sum.
     pub const ZERO: Self = Self([0; 4]);
 
-    /// Converts a digest to a number.
     pub fn of(digest: Digest) -> Self {
         let mut words = [0; 4];
         for (word, bytes) in words.iter_mut().zip(digest.bytes().chunks_exact(8)) {
@@ -28,7 +26,6 @@ impl Sum {
         }
         Self(words)
     }
-    /// Adds two sums.
     #[must_use]
     pub fn plus(self, other: Self) -> Self {
         let mut words = [0; 4];
@@ -40,7 +37,6 @@ impl Sum {
         }
         Self(words)
     }
-    /// Subtracts `other`.
     #[must_use]
     pub fn minus(self, other: Self) -> Self {
         let mut words = [0; 4];
@@ -60,7 +56,6 @@ impl Sum {
         }
         bytes
     }
-    /// Decodes a sum from storage.
     pub fn from_bytes(bytes: [u8; 32]) -> Self {
         Self::of(Digest::new(bytes))
     }

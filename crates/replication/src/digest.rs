@@ -3,7 +3,6 @@
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// A BLAKE3 digest of 32 bytes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Digest([u8; 32]);
@@ -16,8 +15,7 @@ impl Digest {
     pub const fn new(bytes: [u8; 32]) -> Self {
         Self(bytes)
     }
-    /// Returns the digest of the concatenated parts. The caller must ensure that different parts cannot give the same
-    /// bytes.
+    /// Returns the digest of the concatenated parts. The caller must ensure that the concatenation is unambiguous.
     pub fn of(parts: &[&[u8]]) -> Self {
         let mut hasher = blake3::Hasher::new();
         for part in parts {

@@ -58,13 +58,14 @@ fn state(record: &Record, field: &Evolved) -> Option<FieldState> {
 
 /// Merges the value of the older slots into `own`, the state of the next slot, by the rule of that slot.
 fn fold(stamp: Stamp, value: Value, own: Option<FieldState>, merge: Merge) -> FieldState {
-    let is_nothing = value.is_absent() || value == Value::Null;
+    let has_no_value = value.is_absent() || value == Value::Null;
     match (merge, own) {
         (Merge::Lww, Some(own)) if own.stamp() >= stamp => own,
-        (Merge::Max | Merge::Min | Merge::Counter, Some(own)) if is_nothing => own,
+        (Merge::Max | Merge::Min | Merge::Counter, Some(own)) if has_no_value => own,
         (Merge::Lww, _) => FieldState::Register { value, stamp },
-        (_, None) if is_nothing => FieldState::Register { value, stamp },
+        (_, None) if has_no_value => FieldState::Register { value, stamp },
         (Merge::Max | Merge::Min, own) => {
+            // `add_candidate` works on a map of fields, so the state is wrapped in one under an arbitrary id.
             let id = FieldId::new(0);
             let mut fields: BTreeMap<FieldId, FieldState> = own.into_iter().map(|own| (id, own)).collect();
             add_candidate(&mut fields, stamp, id, &value, merge);
@@ -76,7 +77,7 @@ fn fold(stamp: Stamp, value: Value, own: Option<FieldState>, merge: Merge) -> Fi
                 Some(FieldState::Counter { added, removed, stamp }) => (added, removed, stamp),
                 _ => (BTreeMap::new(), BTreeMap::new(), Stamp::default()),
             };
-            // The region that wrote the value has it as its part.
+            // The older value counts as an increment by the origin that wrote it.
             let tally = added.entry(Account::Own(stamp.origin)).or_insert(Tally { total: 0, sequence: stamp.sequence });
             tally.total = tally.total.wrapping_add(if let Value::Int(number) = value { number } else { 0 });
             FieldState::Counter { added, removed, stamp: latest.max(stamp) }
@@ -84,7 +85,7 @@ fn fold(stamp: Stamp, value: Value, own: Option<FieldState>, merge: Merge) -> Fi
     }
 }
 
-/// Returns whether a counter got a new value after a write, which that value replaces.
+/// Returns whether a counter was set after `write`, and so replaces that write's value.
 fn was_set_after(state: &FieldState, write: Stamp) -> bool {
     let FieldState::Counter { added, .. } = state else { return false };
     added.get(&Account::Base).is_some_and(|base| base.sequence > write.hlc.bits())
@@ -106,8 +107,8 @@ pub fn route_writes(writes: &mut Vec<(FieldId, FieldWrite)>, old: Option<&Record
             let state = old.and_then(|old| old.fields.get(&slot.id));
             matches!(state, Some(FieldState::Register { value, .. }) if !value.is_absent())
         });
-        let nothing = || FieldWrite::Set { value: Value::ABSENT, merge: Merge::Lww };
-        replaced.extend(registers.map(|slot| (slot.id, nothing())));
+        let clear = || FieldWrite::Set { value: Value::ABSENT, merge: Merge::Lww };
+        replaced.extend(registers.map(|slot| (slot.id, clear())));
     }
     replaced.truncate(limit::FIELDS_MAX.saturating_sub(writes.len()));
     writes.append(&mut replaced);

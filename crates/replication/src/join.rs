@@ -1,10 +1,10 @@
-//! Joins the states that a record has in two regions, without the changes in between.
+//! Merges the states that a record has in two regions, without the changes in between. Snapshots of a partition use it.
 //!
-//! The result is the one that the changes would have led to. Version vectors take their place: a value that one region
-//! lacks although it had seen the change that wrote it was removed there, and any other is new to it.
+//! The result equals that of merging the changes. Version vectors stand in for them: if a region lacks a value although
+//! it has seen the change that wrote it, the value was removed there; otherwise the value is new to that region.
 
 use crate::conflict::{Conflict, Side};
-use crate::merge::{add_candidate, bury, raise};
+use crate::merge::{add_candidate, drop_hidden, raise};
 use model::counter::Tallies;
 use model::{FieldId, FieldState, Merge, Record, Stamp, TableId, TenantId, Value, VersionVector};
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,9 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 /// A record as one region has it.
 #[derive(Clone, Copy, Debug)]
 pub struct Copy<'a> {
-    /// The record, if there is one.
     pub record: Option<&'a Record>,
-    /// The changes that the region had applied at least when the record was read.
+    /// A lower bound of the changes that the region had applied when the record was read.
     pub seen: &'a VersionVector,
 }
 
@@ -30,7 +29,7 @@ impl Copy<'_> {
     }
 }
 
-/// The place of a record.
+/// The identity of a record.
 #[derive(Clone, Copy, Debug)]
 pub struct Place<'a> {
     pub tenant: TenantId,
@@ -38,8 +37,8 @@ pub struct Place<'a> {
     pub key: &'a str,
 }
 
-/// Joins two copies of a record. Returns nothing if nothing is left of it, and the conflicts between writes of which
-/// neither region had seen the other's. `minima` are the fields with the merge rule `min`.
+/// Joins two copies of a record. Returns the record (`None` if it has neither fields nor a tombstone), and the
+/// conflicts of concurrent writes. `minima` lists the fields with the merge rule `min`; other extremes use `max`.
 pub fn join(
     place: Place<'_>,
     one: Copy<'_>,
@@ -55,34 +54,35 @@ pub fn join(
         join_field(&mut joined, *id, (one, other), rule);
     }
     if let Some(tombstone) = joined.tombstone {
-        bury(&mut joined.fields, tombstone);
+        drop_hidden(&mut joined.fields, tombstone);
     }
     let mut conflicts: Vec<Conflict> = ids.iter().flat_map(|id| conflicts(place, *id, one, other)).collect();
     // If a write lost to a value and to a deletion, the conflict with the visible value is kept.
     conflicts.sort_by_key(|conflict| (conflict.id, conflict.winner.value.is_none()));
     conflicts.dedup_by_key(|conflict| conflict.id);
-    let is_left = !joined.fields.is_empty() || joined.tombstone.is_some();
-    (is_left.then_some(joined), conflicts)
+    let has_state = !joined.fields.is_empty() || joined.tombstone.is_some();
+    (has_state.then_some(joined), conflicts)
 }
 
+/// Counters keep each account's newer tally, extremes (`max`, `min`) pool their candidates, and the later `lww` wins.
 fn join_field(joined: &mut Record, id: FieldId, (one, other): (Copy<'_>, Copy<'_>), rule: Merge) {
-    let (ours, theirs) = (one.field(id), other.field(id));
+    let (left, right) = (one.field(id), other.field(id));
     // A value that the other side lacks counts only if it is new there.
     let is_kept = |stamp: &Stamp, by: &Copy<'_>| !by.has_seen(*stamp);
-    let state = match (ours, theirs) {
+    let state = match (left, right) {
         (Some(FieldState::Counter { .. }), _) | (_, Some(FieldState::Counter { .. })) => {
-            Some(join_counters(ours, theirs))
+            Some(join_counters(left, right))
         }
         (Some(FieldState::Extreme { .. }), _) | (_, Some(FieldState::Extreme { .. })) => {
-            let (ours, theirs) = (candidates(ours), candidates(theirs));
-            let of_ours = ours.iter().filter(|(stamp, _)| theirs.contains_key(*stamp) || is_kept(stamp, &other));
-            let of_theirs = theirs.iter().filter(|(stamp, _)| ours.contains_key(*stamp) || is_kept(stamp, &one));
-            for (stamp, value) in of_ours.chain(of_theirs) {
+            let (left, right) = (candidates(left), candidates(right));
+            let of_left = left.iter().filter(|(stamp, _)| right.contains_key(*stamp) || is_kept(stamp, &other));
+            let of_right = right.iter().filter(|(stamp, _)| left.contains_key(*stamp) || is_kept(stamp, &one));
+            for (stamp, value) in of_left.chain(of_right) {
                 add_candidate(&mut joined.fields, *stamp, id, value, rule);
             }
             return;
         }
-        (Some(ours), Some(theirs)) => Some(if ours.stamp() >= theirs.stamp() { ours } else { theirs }.clone()),
+        (Some(left), Some(right)) => Some(if left.stamp() >= right.stamp() { left } else { right }.clone()),
         (Some(only), None) => Some(only.clone()).filter(|only| is_kept(&only.stamp(), &other)),
         (None, Some(only)) => Some(only.clone()).filter(|only| is_kept(&only.stamp(), &one)),
         (None, None) => None,
@@ -97,9 +97,9 @@ fn candidates(state: Option<&FieldState>) -> BTreeMap<Stamp, Value> {
     }
 }
 
-fn join_counters(ours: Option<&FieldState>, theirs: Option<&FieldState>) -> FieldState {
+fn join_counters(left: Option<&FieldState>, right: Option<&FieldState>) -> FieldState {
     let (mut added, mut removed, mut latest) = (Tallies::new(), Tallies::new(), Stamp::default());
-    for state in [ours, theirs].into_iter().flatten() {
+    for state in [left, right].into_iter().flatten() {
         if let FieldState::Counter { added: more, removed: less, stamp } = state {
             raise(&mut added, more);
             raise(&mut removed, less);
@@ -109,7 +109,7 @@ fn join_counters(ours: Option<&FieldState>, theirs: Option<&FieldState>) -> Fiel
     FieldState::Counter { added, removed, stamp: latest }
 }
 
-/// Returns the conflicts of an `lww` field between two regions of which neither had seen the other's write.
+/// Returns the conflicts of an `lww` field: pairs of writes that the other region had not seen, except two deletions.
 fn conflicts(place: Place<'_>, id: FieldId, one: Copy<'_>, other: Copy<'_>) -> Vec<Conflict> {
     let sides = |copy: Copy<'_>, by: Copy<'_>| -> Vec<Side> {
         let value = copy.field(id).and_then(|state| match state {
@@ -119,10 +119,10 @@ fn conflicts(place: Place<'_>, id: FieldId, one: Copy<'_>, other: Copy<'_>) -> V
         let deletion = copy.tombstone().map(|stamp| Side { stamp, value: None });
         value.into_iter().chain(deletion).filter(|side| !by.has_seen(side.stamp)).collect()
     };
-    let (ours, theirs) = (sides(one, other), sides(other, one));
-    let pairs = ours.iter().flat_map(|ours| theirs.iter().map(move |theirs| (ours, theirs)));
+    let (left, right) = (sides(one, other), sides(other, one));
+    let pairs = left.iter().flat_map(|left| right.iter().map(move |right| (left, right)));
     pairs
-        .filter(|(ours, theirs)| ours.stamp != theirs.stamp && (ours.value.is_some() || theirs.value.is_some()))
-        .map(|(ours, theirs)| Conflict::between(place.tenant, place.table, place.key, id, ours.clone(), theirs.clone()))
+        .filter(|(left, right)| left.stamp != right.stamp && (left.value.is_some() || right.value.is_some()))
+        .map(|(left, right)| Conflict::between(place.tenant, place.table, place.key, id, left.clone(), right.clone()))
         .collect()
 }

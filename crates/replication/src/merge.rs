@@ -24,9 +24,7 @@ use std::collections::BTreeMap;
 /// The writer of an operation: from the change's header, or from the future header of a local write.
 #[derive(Clone, Copy, Debug)]
 pub struct Writer<'a> {
-    /// The tenant that owns the record.
     pub tenant: TenantId,
-    /// The change's stamp.
     pub stamp: Stamp,
     /// The version of the writer's partition over other origins.
     pub deps: &'a VersionVector,
@@ -53,10 +51,8 @@ pub struct FieldChange {
     pub after: Option<Value>,
 }
 
-/// The result of a merge.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Merged {
-    /// The record to store.
     pub record: Record,
     /// The conflicts of this merge. They are exact if each change is merged once, which admission ensures.
     pub conflicts: Vec<Conflict>,
@@ -131,12 +127,13 @@ pub fn merge(old: Option<&Record>, writer: Writer<'_>, op: &Op) -> Merged {
 }
 
 fn merge_field(record: &mut Record, stamp: Stamp, id: FieldId, write: &FieldWrite) {
-    let is_dead = record.tombstone.is_some_and(|tombstone| stamp <= tombstone);
+    let is_deleted = record.tombstone.is_some_and(|tombstone| stamp <= tombstone);
     match write {
-        FieldWrite::Set { .. } if is_dead => {}
+        FieldWrite::Set { .. } if is_deleted => {}
         FieldWrite::Set { value, merge: merge @ (Merge::Max | Merge::Min) } => {
             add_candidate(&mut record.fields, stamp, id, value, *merge);
         }
+        // `op::check` refuses a `Set` of a counter, so only `lww` gets here.
         FieldWrite::Set { value, merge: Merge::Lww | Merge::Counter } => {
             let incoming = FieldState::Register { value: value.clone(), stamp };
             match record.fields.get_mut(&id) {
@@ -150,37 +147,39 @@ fn merge_field(record: &mut Record, stamp: Stamp, id: FieldId, write: &FieldWrit
         }
         FieldWrite::Increment { by } => {
             let (added, _, latest) = counter(&mut record.fields, id);
-            enter(added, Account::Own(stamp.origin), stamp, *by);
+            add_to_account(added, Account::Own(stamp.origin), stamp, *by);
             *latest = stamp.max(*latest);
         }
+        // Subtracts the observed totals. A new counter's value is an increment; otherwise the latest base value wins.
         FieldWrite::Reset { to, observed, is_new } => {
             let (added, removed, latest) = counter(&mut record.fields, id);
             raise(removed, observed);
             match is_new {
-                true => enter(added, Account::Own(stamp.origin), stamp, *to),
+                true => add_to_account(added, Account::Own(stamp.origin), stamp, *to),
                 false => {
                     added.entry(Account::Base).or_default().raise(Tally { total: *to, sequence: stamp.hlc.bits() })
                 }
             }
             *latest = stamp.max(*latest);
         }
+        // Moves stock to an account of the region `to`; the sum stays the same.
         FieldWrite::Hand { to, amount } => {
             let (added, ..) = counter(&mut record.fields, id);
-            enter(added, Account::Own(stamp.origin), stamp, amount.wrapping_neg());
-            enter(added, Account::Handed(stamp.origin, *to), stamp, *amount);
+            add_to_account(added, Account::Own(stamp.origin), stamp, amount.wrapping_neg());
+            add_to_account(added, Account::Handed(stamp.origin, *to), stamp, *amount);
         }
     }
 }
 
 /// Adds to an account. Its total includes each change of its writer once, however often it arrives.
-fn enter(added: &mut Tallies, account: Account, stamp: Stamp, amount: i64) {
+fn add_to_account(added: &mut Tallies, account: Account, stamp: Stamp, amount: i64) {
     let tally = added.entry(account).or_default();
     if stamp.sequence > tally.sequence {
         *tally = Tally { total: tally.total.wrapping_add(amount), sequence: stamp.sequence };
     }
 }
 
-/// Takes the newer tally of each account.
+/// Merges `tallies` into `known`, keeping the newer tally of each account.
 pub(crate) fn raise(known: &mut Tallies, tallies: &Tallies) {
     for (account, tally) in tallies {
         known.entry(*account).or_default().raise(*tally);
@@ -195,7 +194,7 @@ pub(crate) fn add_candidate(
     value: &Value,
     rule: Merge,
 ) {
-    let alone = || FieldState::Extreme { candidates: BTreeMap::from([(stamp, value.clone())]) };
+    let single = || FieldState::Extreme { candidates: BTreeMap::from([(stamp, value.clone())]) };
     match fields.get_mut(&id) {
         Some(FieldState::Extreme { candidates }) => {
             if candidates.range(stamp..).any(|(_, later)| at_least(rule, later, value)) {
@@ -205,9 +204,9 @@ pub(crate) fn add_candidate(
             candidates.insert(stamp, value.clone());
         }
         Some(FieldState::Counter { .. }) => {}
-        Some(register @ FieldState::Register { .. }) => *register = alone(),
+        Some(register @ FieldState::Register { .. }) => *register = single(),
         None => {
-            fields.insert(id, alone());
+            fields.insert(id, single());
         }
     }
 }
@@ -218,11 +217,11 @@ fn merge_delete(record: &mut Record, stamp: Stamp, observed: &BTreeMap<FieldId, 
         raise(removed, tallies);
     }
     record.tombstone = record.tombstone.max(Some(stamp));
-    bury(&mut record.fields, record.tombstone.expect("it was just set"));
+    drop_hidden(&mut record.fields, record.tombstone.expect("it was just set"));
 }
 
 /// Drops the values that a deletion hides, except for counters, whose totals continue.
-pub(crate) fn bury(fields: &mut BTreeMap<FieldId, FieldState>, tombstone: Stamp) {
+pub(crate) fn drop_hidden(fields: &mut BTreeMap<FieldId, FieldState>, tombstone: Stamp) {
     fields.retain(|_, state| match state {
         FieldState::Register { stamp, .. } => *stamp > tombstone,
         FieldState::Extreme { candidates } => {
@@ -250,13 +249,13 @@ fn counter(fields: &mut BTreeMap<FieldId, FieldState>, id: FieldId) -> (&mut Tal
 fn conflict_of_write(old: &Record, writer: Writer<'_>, op: &Op, field: FieldId, write: &FieldWrite) -> Vec<Conflict> {
     let FieldWrite::Set { value, merge: Merge::Lww } = write else { return Vec::new() };
     let incoming = Side { stamp: writer.stamp, value: Some(value.clone()) };
-    let mut met = Vec::new();
+    let mut concurrent = Vec::new();
     if let Some((_, FieldState::Register { value, stamp })) = old.visible().find(|(id, _)| *id == field) {
-        met.push(Side { stamp: *stamp, value: Some(value.clone()) });
+        concurrent.push(Side { stamp: *stamp, value: Some(value.clone()) });
     }
-    met.extend(old.tombstone.map(|stamp| Side { stamp, value: None }));
-    met.retain(|side| is_concurrent(writer, side.stamp));
-    let mut conflicts: Vec<Conflict> = met
+    concurrent.extend(old.tombstone.map(|stamp| Side { stamp, value: None }));
+    concurrent.retain(|side| is_concurrent(writer, side.stamp));
+    let mut conflicts: Vec<Conflict> = concurrent
         .into_iter()
         .map(|side| Conflict::between(writer.tenant, op.table, &op.key, field, incoming.clone(), side))
         .collect();
@@ -275,8 +274,8 @@ fn conflicts_of_delete(old: &Record, writer: Writer<'_>, op: &Op) -> Vec<Conflic
     unseen
         .map(|(field, value, stamp)| {
             let deletion = Side { stamp: writer.stamp, value: None };
-            let met = Side { stamp: *stamp, value: Some(value.clone()) };
-            Conflict::between(writer.tenant, op.table, &op.key, field, deletion, met)
+            let existing = Side { stamp: *stamp, value: Some(value.clone()) };
+            Conflict::between(writer.tenant, op.table, &op.key, field, deletion, existing)
         })
         .collect()
 }
@@ -308,7 +307,7 @@ fn compare(one: &Value, other: &Value) -> Ordering {
         (Value::Text(one), Value::Text(other)) => one.cmp(other),
         (Value::Bytes(one), Value::Bytes(other)) => one.cmp(other),
         (Value::Date(one), Value::Date(other)) => one.cmp(other),
-        (Value::Decimal(one), Value::Decimal(other)) => one.by_size(*other),
+        (Value::Decimal(one), Value::Decimal(other)) => one.cmp_value(*other),
         (Value::List(one), Value::List(other)) | (Value::Map(one), Value::Map(other)) => one.cmp(other),
         (
             Value::Null

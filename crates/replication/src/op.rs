@@ -7,14 +7,10 @@ use model::{FieldId, Merge, RegionId, Stamp, TableId, Value, limit};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// One operation on one record.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Op {
-    /// The record's table.
     pub table: TableId,
-    /// The record's key.
     pub key: String,
-    /// The kind of change.
     pub kind: OpKind,
 }
 
@@ -31,12 +27,12 @@ pub enum OpKind {
         /// The counter values that the delete observed and therefore subtracts. Filled in by [`crate::observe`].
         observed: BTreeMap<FieldId, Tallies>,
     },
-    /// Deletes what the record had up to a change. Unlike a deletion it spares later writes that its writer had not seen,
-    /// and it conflicts with none. Third edition.
+    /// Deletes the values stamped up to `until`, for expiry and erasure. Unlike a deletion it spares later writes that
+    /// its writer had not seen, and never conflicts. Since feature version 3.
     Purge {
-        /// The last change that goes.
+        /// The stamp of the last change whose values are deleted; it becomes the tombstone.
         until: Stamp,
-        /// The totals of counters that go.
+        /// The totals to subtract from counters.
         observed: BTreeMap<FieldId, Tallies>,
     },
 }
@@ -55,66 +51,43 @@ pub enum FieldWrite {
         /// The increment, which may be negative.
         by: i64,
     },
-    /// Sets a counter. Increments that the writer had not seen are added to the value. Third edition.
+    /// Sets a counter. Increments that the writer had not seen are added to the value. Since feature version 3.
     Reset {
-        /// The value.
         to: i64,
         /// The totals that the value replaces. Filled in by [`crate::observe`].
         observed: Tallies,
-        /// Whether readers saw no counter before. The value then adds to concurrent ones, as that of any new counter.
+        /// Whether the counter was invisible before. The value then counts as an increment, and adds to others.
         is_new: bool,
     },
-    /// Hands stock to another region. Neither the counter's value nor its version changes. Third edition.
-    Hand {
-        /// The region.
-        to: RegionId,
-        amount: i64,
-    },
+    /// Moves stock to another region's account. The counter's value and version stay. Since feature version 3.
+    Hand { to: RegionId, amount: i64 },
 }
 
-/// An error that rejects the operations of a transaction.
+/// An error that rejects the operations of a transaction. `index` is that of the operation, from 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OpError {
     /// There are more than [`limit::TRANSACTION_OPERATIONS_MAX`] operations.
     #[error("{count} operations; a transaction has at most {max}", max = limit::TRANSACTION_OPERATIONS_MAX)]
-    Count {
-        /// The number of operations.
-        count: usize,
-    },
+    Count { count: usize },
     /// A key is empty or longer than [`limit::KEY_BYTES_MAX`].
     #[error("operation {index}: a key has 1 to {max} bytes", max = limit::KEY_BYTES_MAX)]
-    Key {
-        /// The index of the operation, from 0.
-        index: usize,
-    },
+    Key { index: usize },
     /// Two operations refer to one record.
     #[error("operation {index}: this record already has an operation in the transaction")]
-    Repeated {
-        /// The index of the operation, from 0.
-        index: usize,
-    },
+    Repeated { index: usize },
     /// A field is given twice, or there are more than [`limit::FIELDS_MAX`] fields.
     #[error("operation {index}: a field is given twice, or there are more than {max}", max = limit::FIELDS_MAX)]
-    Fields {
-        /// The index of the operation, from 0.
-        index: usize,
-    },
+    Fields { index: usize },
     /// A value is longer than [`limit::VALUE_BYTES_MAX`].
     #[error("operation {index}: a value has at most {max} bytes", max = limit::VALUE_BYTES_MAX)]
-    Value {
-        /// The index of the operation, from 0.
-        index: usize,
-    },
+    Value { index: usize },
     /// The operation sets a counter, which can only be incremented.
     #[error("operation {index}: a counter is incremented, never set")]
-    SetOfCounter {
-        /// The index of the operation, from 0.
-        index: usize,
-    },
+    SetOfCounter { index: usize },
 }
 
 impl Op {
-    /// Returns the weight for credits, which is roughly the size in bytes.
+    /// Returns the weight for flow control: roughly the encoded size in bytes, with estimates for the fixed parts.
     pub fn weight(&self) -> usize {
         let content: usize = match &self.kind {
             OpKind::Upsert { fields } => fields.iter().map(|(_, write)| write.weight()).sum(),
@@ -129,7 +102,6 @@ impl Op {
         let is_hand = |(_, write): &(FieldId, FieldWrite)| matches!(write, FieldWrite::Hand { .. });
         matches!(&self.kind, OpKind::Upsert { fields } if fields.first().is_some_and(is_hand))
     }
-    /// Creates an operation that writes fields.
     pub fn upsert(table: TableId, key: impl Into<String>, fields: Vec<(FieldId, FieldWrite)>) -> Self {
         Self { table, key: key.into(), kind: OpKind::Upsert { fields } }
     }

@@ -1,7 +1,7 @@
 //! The source's side of a pull stream: selects the next changes to send within the receiver's credit.
 //!
-//! Partitions take turns. Within a partition the earliest change of all requested origins goes first, so dependencies
-//! are sent before the changes that need them. Content is sent only to regions that may store the tenant's data.
+//! Partitions are served round-robin. Within a partition the earliest change of all requested origins goes first, so
+//! dependencies precede the changes that need them. Content is sent only to regions that may store the tenant's data.
 
 use crate::wire::{Ask, Vectors};
 use crate::{Change, Content};
@@ -13,8 +13,8 @@ use std::ops::Bound;
 pub const FRAME_CHANGES_MAX: usize = 512;
 /// Weight at which a frame is complete.
 pub const FRAME_WEIGHT: u64 = 512 * 1024;
-/// Weight at which a partition's turn in a frame ends.
-const TURN_WEIGHT: u64 = 64 * 1024;
+/// Weight after which a frame continues with the next partition.
+const QUANTUM_WEIGHT: u64 = 64 * 1024;
 /// Maximum credit of a receiver; any excess is ignored.
 const CREDIT_MAX: i64 = 1 << 30;
 
@@ -28,11 +28,7 @@ pub enum Next {
     /// The credit is used up. Wait for an [`Ask`].
     NoCredit,
     /// Send [`crate::wire::Answer::Truncated`].
-    Truncated {
-        partition: PartitionId,
-        /// The origin of the truncated changes.
-        origin: Origin,
-    },
+    Truncated { partition: PartitionId, origin: Origin },
 }
 
 /// An error that closes the stream.
@@ -57,8 +53,11 @@ pub struct Serve {
     group: Option<GroupId>,
     receiver: Origin,
     relay: BTreeSet<RegionId>,
+    /// The changes that were sent, or that the receiver has from elsewhere.
     sent: Vectors,
+    /// The weight that may still be sent. The last change may take it below zero.
     credit: i64,
+    /// The partition that was served last.
     last: Option<PartitionId>,
 }
 
@@ -72,7 +71,6 @@ impl Serve {
     pub const fn group(&self) -> Option<GroupId> {
         self.group
     }
-    /// Returns the receiver's region.
     pub const fn peer(&self) -> RegionId {
         self.peer
     }
@@ -111,9 +109,8 @@ impl Serve {
         }
     }
 
-    /// Selects the changes to send next. `heads` is the applied version of the group's partitions. `read` returns a
-    /// stored change up to its head, or `None` if it has been truncated. `allows` says whether a region may store a
-    /// tenant's data.
+    /// Selects the next changes. `heads` is the applied version of the group's partitions. `read` returns a stored
+    /// change up to its head, or `None` if it is truncated. `allows` says whether a region may store a tenant's data.
     pub fn next(
         &mut self,
         heads: &Vectors,
@@ -129,8 +126,9 @@ impl Serve {
             if frame.len() >= FRAME_CHANGES_MAX || weight >= FRAME_WEIGHT {
                 break;
             }
+            // The next unsent change of each origin. The loop sends the earliest, until none is left or a limit is hit.
             let mut waiting: BTreeMap<Origin, Change> = BTreeMap::new();
-            let mut turn = 0;
+            let mut served = 0;
             loop {
                 if let Err(origin) = self.fill(partition, heads, &mut waiting, &mut read) {
                     return changes_or(frame, Next::Truncated { partition, origin });
@@ -143,7 +141,8 @@ impl Serve {
                 }
                 let change = waiting.remove(&origin).expect("the earliest was just found there");
                 let Some(change) = self.for_peer(change, &allows) else {
-                    // The content of a lost incarnation's change may be nowhere, so the receiver must not wait for it.
+                    // The peer needs content that was withheld from this region. If the peer wrote it before it lost
+                    // its disks, it may be nowhere, so a snapshot is needed. Otherwise another link brings it.
                     if origin.region == self.peer {
                         return changes_or(frame, Next::Truncated { partition, origin });
                     }
@@ -153,9 +152,9 @@ impl Serve {
                 self.credit -= i64::try_from(size).unwrap_or(CREDIT_MAX);
                 self.sent.entry(partition).or_default().raise(origin, change.header.sequence);
                 self.last = Some(partition);
-                (turn, weight) = (turn + size, weight + size);
+                (served, weight) = (served + size, weight + size);
                 frame.push(change);
-                if turn >= TURN_WEIGHT || weight >= FRAME_WEIGHT || frame.len() >= FRAME_CHANGES_MAX {
+                if served >= QUANTUM_WEIGHT || weight >= FRAME_WEIGHT || frame.len() >= FRAME_CHANGES_MAX {
                     break;
                 }
             }
@@ -163,8 +162,7 @@ impl Serve {
         changes_or(frame, Next::Idle)
     }
 
-    /// Reads the next unsent change of each requested origin. The error is an origin whose next change has been
-    /// truncated.
+    /// Reads the next unsent change of each requested origin. The error is an origin whose next change is truncated.
     fn fill(
         &self,
         partition: PartitionId,

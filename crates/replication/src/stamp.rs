@@ -21,8 +21,8 @@ pub fn agreed_ms(mut clocks_ms: Vec<u64>, before: Option<u64>) -> Option<u64> {
     Some(if is_high { high } else { low })
 }
 
-/// Returns the stamp of a local change in the first edition of the apply rules: the leader's reading, or a later time
-/// if needed to follow `last`.
+/// Returns the stamp of a local change under feature version 1: the leader's reading, or a later time if needed to
+/// follow `last`, the group's latest stamp.
 pub fn next(last: Hlc, leader_wall_ms: u64) -> Hlc {
     last.advance(Hlc::new(leader_wall_ms, 0))
 }
@@ -35,7 +35,7 @@ pub fn after(last: Hlc, seen: Hlc, leader_wall_ms: u64) -> Hlc {
     next(last, leader_wall_ms)
 }
 
-/// Returns the current time. It never goes back, unless `last` was far ahead.
+/// Returns the current time without advancing the clock. It is never before `last`, unless `last` is far in the future.
 pub fn believed(last: Hlc, leader_wall_ms: u64) -> Hlc {
     let now = Hlc::new(leader_wall_ms, 0);
     if is_from_the_future(last, leader_wall_ms, SKEW_MS_MAX) { now } else { last.max(now) }

@@ -30,8 +30,7 @@ pub enum Ask {
         /// The additional credit, in units of [`Change::weight`].
         credit: u64,
     },
-    /// Acknowledges the versions that a quorum of the receiver's region has on disk. Contains only partitions that
-    /// changed.
+    /// Acknowledges the versions that a quorum of the receiver's region has on disk, for the partitions that changed.
     Ack {
         /// The versions over all origins, including the receiver's own region.
         durable: Vectors,
@@ -43,15 +42,11 @@ pub enum Ask {
 pub enum Answer {
     /// Changes in each origin's order. Within a partition they are also in causal order.
     Changes(Vec<Change>),
-    /// The source's versions. They show the lag, and the loss if the source disappeared.
+    /// The source's versions. They show the receiver's lag, and how much it would lose if the source disappeared.
     Heads(Vectors),
     /// The receiver needs a snapshot of this partition: the source has truncated changes that it lacks, or never had the
     /// content of changes that the receiver made before it lost its disks.
-    Truncated {
-        partition: PartitionId,
-        /// The origin of the truncated changes.
-        origin: Origin,
-    },
+    Truncated { partition: PartitionId, origin: Origin },
 }
 
 macro_rules! message {

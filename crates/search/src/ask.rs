@@ -1,11 +1,11 @@
-//! Questions as terms: `user:ann severity_id>=3 not status:failure "session opened"`.
+//! The search language: `user:ann severity_id>=3 not status:failure "session opened"`.
 //!
 //! Adjacent terms must all match; `and`, `or`, `not` and parentheses combine them too. A term is either a field, an
 //! operator (`:`, `=`, `!=`, `<`, `<=`, `>` or `>=`) and a value, or a text that the raw event contains. `*` matches
 //! any text, `?` any character, and `field:*` any value. A network such as `10.0.0.0/8` matches its addresses. Case
 //! does not matter.
 //!
-//! A question becomes an expression of the engine, never SQL text.
+//! A query becomes an expression of the engine, never SQL text.
 
 use super::functions;
 use archive::ArchiveError;
@@ -18,9 +18,9 @@ use datafusion::prelude::col;
 use std::collections::BTreeSet;
 use std::fmt;
 
-/// The number of terms in a question.
+/// The maximum number of tokens in a query.
 const TERMS_MAX: usize = 200;
-/// The nesting depth of parentheses and `not`.
+/// The maximum nesting depth of parentheses and `not`.
 const DEPTH_MAX: usize = 32;
 
 /// Short names of columns.
@@ -77,23 +77,23 @@ impl fmt::Display for Token {
             Self::And => f.write_str("and"),
             Self::Or => f.write_str("or"),
             Self::Not => f.write_str("not"),
-            Self::Text { text } => f.write_str(&written(text)),
+            Self::Text { text } => f.write_str(&quote_if_needed(text)),
             Self::Field { name, op, value, .. } => {
                 let sign = OPS.iter().find(|(_, known)| known == op).map_or(":", |(sign, _)| sign);
-                write!(f, "{name}{sign}{}", written(value))
+                write!(f, "{name}{sign}{}", quote_if_needed(value))
             }
         }
     }
 }
 
 /// Writes a value as it can be typed, with quotation marks if needed.
-fn written(value: &str) -> String {
+fn quote_if_needed(value: &str) -> String {
     let is_plain = !value.is_empty() && !value.contains(ends_word) && !value.contains('\\');
     if is_plain { value.to_owned() } else { format!("\"{}\"", value.replace('\\', "\\\\").replace('"', "\\\"")) }
 }
 
-/// Returns the names of fields in a question that are not columns, so that events may lack them.
-pub(super) fn loose_fields(text: &str) -> BTreeSet<String> {
+/// Returns the names of fields in a query that are not columns, so that events may lack them.
+pub(super) fn non_column_fields(text: &str) -> BTreeSet<String> {
     let loose = |token| match token {
         Token::Field { name, .. } if schema().field_with_name(column_of(&name)).is_err() => Some(name),
         _ => None,
@@ -101,8 +101,7 @@ pub(super) fn loose_fields(text: &str) -> BTreeSet<String> {
     tokens(text).unwrap_or_default().into_iter().filter_map(loose).collect()
 }
 
-/// Returns the question with `*` around the texts of fields, so that parts match too. Returns `None` if this changes
-/// nothing.
+/// Returns the query with `*` around the texts of fields, so that substrings match too; `None` if nothing changes.
 pub(super) fn widened(text: &str) -> Option<String> {
     let tokens = tokens(text).ok()?;
     let widen = |token: &Token| match token {
@@ -115,11 +114,11 @@ pub(super) fn widened(text: &str) -> Option<String> {
     (wide != tokens).then(|| wide.iter().map(Token::to_string).collect::<Vec<_>>().join(" "))
 }
 
-/// Whether the term compares the field with a whole text.
+/// Whether the term compares a text column, or another field with a non-number, without wildcards or a network.
 fn is_whole_text(name: &str, value: &str) -> bool {
     let is_text = schema().field_with_name(column_of(name)).is_ok_and(|field| *field.data_type() == DataType::Utf8);
-    let is_loose = schema().field_with_name(column_of(name)).is_err() && value.parse::<f64>().is_err();
-    !value.is_empty() && !value.contains(['*', '?', '/']) && (is_text || is_loose)
+    let is_other_text = schema().field_with_name(column_of(name)).is_err() && value.parse::<f64>().is_err();
+    !value.is_empty() && !value.contains(['*', '?', '/']) && (is_text || is_other_text)
 }
 
 /// Returns the column for a name or alias.
@@ -127,28 +126,28 @@ fn column_of(name: &str) -> &str {
     ALIASES.iter().find(|(alias, _)| *alias == name).map_or(name, |(_, column)| column)
 }
 
-/// Returns all names that questions can use for columns.
+/// Returns all names that queries can use for columns.
 pub(super) fn known_names() -> impl Iterator<Item = String> {
     let columns = schema().fields().iter().map(|field| field.name().clone()).collect::<Vec<_>>();
     ALIASES.iter().map(|(alias, _)| (*alias).to_owned()).chain(columns)
 }
 
-fn no(why: impl Into<String>) -> ArchiveError {
+fn invalid(why: impl Into<String>) -> ArchiveError {
     ArchiveError::Question(why.into())
 }
 
-/// Parses a question. Returns `None` for the empty question, which matches every event.
+/// Parses a query. Returns `None` for the empty query, which matches every event.
 pub fn parse(text: &str) -> Result<Option<Expr>, ArchiveError> {
     let tokens = tokens(text)?;
     if tokens.is_empty() {
         return Ok(None);
     }
     let mut parser = Parser { tokens: &tokens, depth: 0 };
-    let expr = parser.either()?;
+    let expr = parser.parse_or()?;
     match parser.tokens {
         [] => Ok(Some(expr)),
-        [Token::Close, ..] => Err(no("a ) too many")),
-        _ => Err(no("something is left over")),
+        [Token::Close, ..] => Err(invalid("a ) too many")),
+        _ => Err(invalid("something is left over")),
     }
 }
 
@@ -157,7 +156,7 @@ fn tokens(text: &str) -> Result<Vec<Token>, ArchiveError> {
     let mut rest = text.trim_start();
     while let Some(first) = rest.chars().next() {
         if tokens.len() >= TERMS_MAX {
-            return Err(no(format!("more than {TERMS_MAX} terms")));
+            return Err(invalid(format!("more than {TERMS_MAX} terms")));
         }
         let token = match first {
             '(' => take(&mut rest, 1, Token::Open),
@@ -194,13 +193,14 @@ fn quoted(rest: &mut &str) -> Result<String, ArchiveError> {
             other => text.push(other),
         }
     }
-    Err(no("a \" is missing"))
+    Err(invalid("a \" is missing"))
 }
 
 fn ends_word(character: char) -> bool {
     character.is_whitespace() || matches!(character, '(' | ')' | '"')
 }
 
+/// Reads a field comparison, a keyword or an unquoted text.
 fn word(rest: &mut &str) -> Result<Token, ArchiveError> {
     let is_name = |c: char| c.is_alphanumeric() || matches!(c, '_' | '.' | '-' | '@');
     let name_end = rest.find(|c| !is_name(c)).unwrap_or(rest.len());
@@ -211,7 +211,7 @@ fn word(rest: &mut &str) -> Result<Token, ArchiveError> {
         let is_quoted = rest.starts_with('"');
         let value = if is_quoted { quoted(rest)? } else { bare(rest) };
         if value.is_empty() && !is_quoted {
-            return Err(no(format!("what should {name} be?")));
+            return Err(invalid(format!("what should {name} be?")));
         }
         return Ok(Token::Field { name: name.to_owned(), op: *op, value, quoted: is_quoted });
     }
@@ -230,67 +230,69 @@ fn bare(rest: &mut &str) -> String {
     word.to_owned()
 }
 
+/// A recursive descent parser. `not` binds tighter than `and`, and `and` tighter than `or`.
 struct Parser<'a> {
     tokens: &'a [Token],
     depth: usize,
 }
 
 impl Parser<'_> {
-    fn either(&mut self) -> Result<Expr, ArchiveError> {
-        let mut expr = self.both()?;
+    fn parse_or(&mut self) -> Result<Expr, ArchiveError> {
+        let mut expr = self.parse_and()?;
         while let [Token::Or, rest @ ..] = self.tokens {
             self.tokens = rest;
-            expr = expr.or(self.both()?);
+            expr = expr.or(self.parse_and()?);
         }
         Ok(expr)
     }
 
-    fn both(&mut self) -> Result<Expr, ArchiveError> {
-        let mut expr = self.one()?;
+    fn parse_and(&mut self) -> Result<Expr, ArchiveError> {
+        let mut expr = self.parse_term()?;
         loop {
             match self.tokens {
                 [] | [Token::Or | Token::Close, ..] => return Ok(expr),
                 [Token::And, rest @ ..] => self.tokens = rest,
                 _ => {}
             }
-            expr = expr.and(self.one()?);
+            expr = expr.and(self.parse_term()?);
         }
     }
 
-    fn one(&mut self) -> Result<Expr, ArchiveError> {
-        let [first, rest @ ..] = self.tokens else { return Err(no("a term is missing at the end")) };
+    fn parse_term(&mut self) -> Result<Expr, ArchiveError> {
+        let [first, rest @ ..] = self.tokens else { return Err(invalid("a term is missing at the end")) };
         self.tokens = rest;
         match first {
-            Token::Not | Token::Open if self.depth >= DEPTH_MAX => Err(no("nested too deep")),
+            Token::Not | Token::Open if self.depth >= DEPTH_MAX => Err(invalid("nested too deep")),
             Token::Not => {
                 self.depth += 1;
-                let expr = self.one()?;
+                let expr = self.parse_term()?;
                 self.depth -= 1;
                 // Unlike SQL's `NOT`, this also matches events without a value.
                 Ok(expr.is_not_true())
             }
             Token::Open => {
                 self.depth += 1;
-                let expr = self.either()?;
+                let expr = self.parse_or()?;
                 self.depth -= 1;
-                let [Token::Close, rest @ ..] = self.tokens else { return Err(no("a ) is missing")) };
+                let [Token::Close, rest @ ..] = self.tokens else { return Err(invalid("a ) is missing")) };
                 self.tokens = rest;
                 Ok(expr)
             }
             Token::Text { text } => Ok(like(col("raw"), &format!("*{text}*"))),
             Token::Field { name, op, value, quoted } => term(name, *op, value, *quoted),
-            Token::And | Token::Or | Token::Close => Err(no("a term is missing")),
+            Token::And | Token::Or | Token::Close => Err(invalid("a term is missing")),
         }
     }
 }
 
+/// Builds the expression for a field comparison. A quoted `"*"` is a pattern, not a test for any value.
 fn term(name: &str, op: Op, value: &str, quoted: bool) -> Result<Expr, ArchiveError> {
     if op == Op::IsNot {
         return term(name, Op::Is, value, quoted).map(Expr::is_not_true);
     }
     let column = column_of(name);
     let schema = schema();
-    let Ok(field) = schema.field_with_name(column) else { return of_fields(name, op, value, quoted) };
+    let Ok(field) = schema.field_with_name(column) else { return json_field_term(name, op, value, quoted) };
     if value == "*" && !quoted && op == Op::Is {
         return Ok(col(column).is_not_null());
     }
@@ -299,16 +301,16 @@ fn term(name: &str, op: Op, value: &str, quoted: bool) -> Result<Expr, ArchiveEr
         kind if *kind == moment() => {
             let time: jiff::Timestamp = value
                 .parse()
-                .map_err(|_| no(format!("{name}: '{value}' is not a timestamp such as 2026-01-31T12:00:00Z")))?;
+                .map_err(|_| invalid(format!("{name}: '{value}' is not a timestamp such as 2026-01-31T12:00:00Z")))?;
             let moment = ScalarValue::TimestampMillisecond(Some(time.as_millisecond()), Some("UTC".into()));
             Ok(compare(col(column), op, lit(moment)))
         }
         DataType::Int32 => {
-            let number: i32 = value.parse().map_err(|_| no(format!("{name}: '{value}' is not a number")))?;
+            let number: i32 = value.parse().map_err(|_| invalid(format!("{name}: '{value}' is not a number")))?;
             Ok(compare(col(column), op, lit(number)))
         }
         _ => {
-            let number: i64 = value.parse().map_err(|_| no(format!("{name}: '{value}' is not a number")))?;
+            let number: i64 = value.parse().map_err(|_| invalid(format!("{name}: '{value}' is not a number")))?;
             Ok(compare(col(column), op, lit(number)))
         }
     }
@@ -327,7 +329,7 @@ fn compare(left: Expr, op: Op, right: Expr) -> Expr {
 
 fn text_term(column: &str, op: Op, value: &str) -> Result<Expr, ArchiveError> {
     if op != Op::Is {
-        return Err(no(format!("{column} is a text: it can only be compared with : or !=")));
+        return Err(invalid(format!("{column} is a text: it can only be compared with : or !=")));
     }
     if column == "src_address" && value.contains('/') {
         return Ok(functions::in_network().call(vec![col(column), lit(value)]));
@@ -335,7 +337,7 @@ fn text_term(column: &str, op: Op, value: &str) -> Result<Expr, ArchiveError> {
     if value.contains(['*', '?']) {
         return Ok(like(col(column), value));
     }
-    // These columns are stored in lower case, so that bloom filters can answer.
+    // User, address and host (`BLOOM`) are stored in lower case, so that bloom filters can answer.
     if BLOOM.contains(&column) {
         return Ok(col(column).eq(lit(value.to_lowercase())));
     }
@@ -353,11 +355,12 @@ fn like(expr: Expr, pattern: &str) -> Expr {
             other => sql.push(other),
         }
     }
+    // The arguments: not negated, no custom escape character, case-insensitive.
     Expr::Like(Like::new(false, Box::new(expr), Box::new(lit(sql)), None, true))
 }
 
-/// Builds the term for a field that is not a column.
-fn of_fields(name: &str, op: Op, value: &str, quoted: bool) -> Result<Expr, ArchiveError> {
+/// Builds the term for a field that is not a column and so lies in the JSON object of the column `fields`.
+fn json_field_term(name: &str, op: Op, value: &str, quoted: bool) -> Result<Expr, ArchiveError> {
     let text = || functions::field().call(vec![col("fields"), lit(name)]);
     if op == Op::Is {
         if value == "*" && !quoted {
@@ -365,7 +368,7 @@ fn of_fields(name: &str, op: Op, value: &str, quoted: bool) -> Result<Expr, Arch
         }
         return Ok(functions::matches().call(vec![col("fields"), lit(name), lit(value)]));
     }
-    let number: f64 = value.parse().map_err(|_| no(format!("{name}: '{value}' is not a number")))?;
+    let number: f64 = value.parse().map_err(|_| invalid(format!("{name}: '{value}' is not a number")))?;
     Ok(compare(try_cast(text(), DataType::Float64), op, lit(number)))
 }
 
@@ -396,7 +399,7 @@ mod tests {
             assert!(wide.is_none_or(|wide| parse(wide).is_ok()));
         }
         assert_eq!(
-            loose_fields("usr:ann user:ann process.name:x text"),
+            non_column_fields("usr:ann user:ann process.name:x text"),
             ["process.name", "usr"].map(Into::into).into()
         );
     }

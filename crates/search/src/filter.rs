@@ -1,6 +1,6 @@
-//! The filter of a question, as readers of the archive's files apply it.
+//! The filter of a query, as readers of the archive's files apply it.
 
-use archive::read::{Statistics, Wanted};
+use archive::read::{Predicate, Statistics};
 use archive::row::schema;
 use datafusion::arrow::array::{ArrayRef, BooleanArray, RecordBatch};
 use datafusion::arrow::compute::filter_record_batch;
@@ -14,14 +14,15 @@ use parking_lot::Mutex;
 use std::collections::HashSet;
 use std::sync::Arc;
 
-/// Selects the wanted rows of files. It is prepared once for all files.
+/// Selects the matching rows of files. It is prepared once for all files.
 #[derive(Debug)]
 pub(crate) struct Filter {
     expr: Arc<dyn PhysicalExpr>,
     columns: Vec<usize>,
-    narrowed: Arc<dyn PhysicalExpr>,
+    /// `expr` rewritten for batches that have only `columns`.
+    projected_expr: Arc<dyn PhysicalExpr>,
     pruning: Option<PruningPredicate>,
-    fault: Mutex<Option<String>>,
+    error: Mutex<Option<String>>,
 }
 
 impl Filter {
@@ -29,47 +30,47 @@ impl Filter {
     pub(crate) fn new(expr: Arc<dyn PhysicalExpr>) -> datafusion::error::Result<Self> {
         let mut columns: Vec<usize> = collect_columns(&expr).iter().map(|column| column.index()).collect();
         columns.sort_unstable();
-        let narrow = Arc::new(schema().project(&columns)?);
-        let narrowed = reassign_expr_columns(Arc::clone(&expr), &narrow)?;
+        let projected_schema = Arc::new(schema().project(&columns)?);
+        let projected_expr = reassign_expr_columns(Arc::clone(&expr), &projected_schema)?;
         // An expression that statistics cannot decide is evaluated row by row.
         let pruning = PruningPredicateBuilder::new().with_file_schema(schema()).try_build(Arc::clone(&expr)).ok();
         let pruning = pruning.filter(|pruning| !pruning.always_true());
-        Ok(Self { expr, columns, narrowed, pruning, fault: Mutex::default() })
+        Ok(Self { expr, columns, projected_expr, pruning, error: Mutex::default() })
     }
 
     /// Takes the error that the filter itself caused, such as a division by zero. The file is not at fault then.
-    pub(crate) fn fault(&self) -> Option<String> {
-        self.fault.lock().take()
+    pub(crate) fn take_error(&self) -> Option<String> {
+        self.error.lock().take()
     }
 
-    /// Returns the wanted rows of a batch that has all columns.
+    /// Returns the matching rows of a batch that has all columns.
     pub(crate) fn apply(&self, batch: &RecordBatch) -> Result<RecordBatch, ArrowError> {
-        filter_record_batch(batch, &judge(&self.expr, batch)?)
+        filter_record_batch(batch, &evaluate(&self.expr, batch)?)
     }
 }
 
-impl Wanted for Filter {
+impl Predicate for Filter {
     fn columns(&self) -> &[usize] {
         &self.columns
     }
-    fn judge(&self, batch: &RecordBatch) -> Result<BooleanArray, ArrowError> {
-        judge(&self.narrowed, batch).inspect_err(|error| *self.fault.lock() = Some(error.to_string()))
+    fn evaluate(&self, batch: &RecordBatch) -> Result<BooleanArray, ArrowError> {
+        evaluate(&self.projected_expr, batch).inspect_err(|error| *self.error.lock() = Some(error.to_string()))
     }
     fn prune(&self, groups: &Statistics<'_>) -> Result<Vec<bool>, ArrowError> {
         match &self.pruning {
-            Some(pruning) => pruning.prune(&Groups(groups)).map_err(wrong),
+            Some(pruning) => pruning.prune(&Groups(groups)).map_err(arrow_error),
             None => Ok(vec![true; groups.len()]),
         }
     }
 }
 
-fn judge(expr: &Arc<dyn PhysicalExpr>, batch: &RecordBatch) -> Result<BooleanArray, ArrowError> {
-    let column = expr.evaluate(batch).and_then(|value| value.into_array(batch.num_rows())).map_err(wrong)?;
+fn evaluate(expr: &Arc<dyn PhysicalExpr>, batch: &RecordBatch) -> Result<BooleanArray, ArrowError> {
+    let column = expr.evaluate(batch).and_then(|value| value.into_array(batch.num_rows())).map_err(arrow_error)?;
     let column = column.as_any().downcast_ref::<BooleanArray>().cloned();
     column.ok_or_else(|| ArrowError::InvalidArgumentError("a filter that is no condition".into()))
 }
 
-fn wrong(error: DataFusionError) -> ArrowError {
+fn arrow_error(error: DataFusionError) -> ArrowError {
     ArrowError::ExternalError(Box::new(error))
 }
 
@@ -93,9 +94,9 @@ impl PruningStatistics for Groups<'_> {
         Some(self.0.rows())
     }
     fn contained(&self, column: &Column, values: &HashSet<ScalarValue>) -> Option<BooleanArray> {
-        // Bloom filters cover texts only. For other values the answer is unknown.
+        // Bloom filters cover texts only, and can only prove absence. Everything else is unknown (null).
         let texts: Option<Vec<&str>> = values.iter().map(|value| value.try_as_str().flatten()).collect();
-        let held = self.0.may_hold(&column.name, &texts?)?;
-        Some(held.into_iter().map(|held| (held == Some(false)).then_some(false)).collect())
+        let found = self.0.may_hold(&column.name, &texts?)?;
+        Some(found.into_iter().map(|found| (found == Some(false)).then_some(false)).collect())
     }
 }

@@ -17,7 +17,6 @@ use std::borrow::Cow;
 use std::fmt;
 use std::sync::Arc;
 
-/// Returns all functions of this module.
 pub(super) fn all() -> Vec<Arc<ScalarUDF>> {
     [field(), matches(), in_network()].map(Arc::new).to_vec()
 }
@@ -83,8 +82,8 @@ impl ScalarUDFImpl for Function {
         let [subject, others @ ..] = args.args.as_slice() else {
             return Err(DataFusionError::Plan("arguments are missing".into()));
         };
-        let single = matches!(subject, ColumnarValue::Scalar(_));
-        let subject = subject.to_array(if single { 1 } else { args.number_rows })?;
+        let is_scalar = matches!(subject, ColumnarValue::Scalar(_));
+        let subject = subject.to_array(if is_scalar { 1 } else { args.number_rows })?;
         let texts = subject.as_string_opt::<i32>().ok_or_else(|| DataFusionError::Plan("not a text".into()))?;
         let others = others.iter().map(constant).collect::<Result<Vec<String>>>()?;
         let result: ArrayRef = match (self.kind, others.as_slice()) {
@@ -94,18 +93,18 @@ impl ScalarUDFImpl for Function {
             }
             (Kind::Matches, [name, pattern]) => {
                 let (finder, pattern) = (Finder::new(name), Pattern::new(pattern));
-                let judge = |text: Option<&str>| finder.value(text?).map(|value| pattern.fits_any(&value));
-                Arc::new(texts.iter().map(judge).collect::<BooleanArray>())
+                let evaluate = |text: Option<&str>| finder.value(text?).map(|value| pattern.matches_any(&value));
+                Arc::new(texts.iter().map(evaluate).collect::<BooleanArray>())
             }
             (Kind::InNetwork, [network]) => {
                 let network = Network::with_prefix(network)
                     .ok_or_else(|| DataFusionError::Plan(format!("'{network}' is not a network like 10.0.0.0/8")))?;
-                let judge = |text: Option<&str>| text?.parse().ok().map(|address| network.contains(address));
-                Arc::new(texts.iter().map(judge).collect::<BooleanArray>())
+                let evaluate = |text: Option<&str>| text?.parse().ok().map(|address| network.contains(address));
+                Arc::new(texts.iter().map(evaluate).collect::<BooleanArray>())
             }
             _ => return Err(DataFusionError::Plan("the wrong number of arguments".into())),
         };
-        if single && !result.is_empty() {
+        if is_scalar && !result.is_empty() {
             return Ok(ColumnarValue::Scalar(ScalarValue::try_from_array(&result, 0)?));
         }
         Ok(ColumnarValue::Array(result))
@@ -174,34 +173,34 @@ impl Pattern {
     fn new(text: &str) -> Self {
         Self(text.to_lowercase().chars().collect())
     }
-    fn fits_any(&self, value: &Value) -> bool {
+    fn matches_any(&self, value: &Value) -> bool {
         match value {
-            Value::String(text) => self.fits(text),
-            Value::Array(values) => values.iter().any(|value| !value.is_array() && self.fits_any(value)),
-            other => self.fits(&other.to_string()),
+            Value::String(text) => self.matches(text),
+            Value::Array(values) => values.iter().any(|value| !value.is_array() && self.matches_any(value)),
+            other => self.matches(&other.to_string()),
         }
     }
-    /// Takes time proportional to at most the product of both lengths.
-    fn fits(&self, text: &str) -> bool {
+    /// Matches greedily; on a mismatch the last `*` takes one more character. The time is O(pattern * text).
+    fn matches(&self, text: &str) -> bool {
         let text: Vec<char> = text.to_lowercase().chars().collect();
-        let (mut place, mut at, mut retry) = (0, 0, None);
+        let (mut index, mut at, mut backtrack) = (0, 0, None);
         while at < text.len() {
-            match self.0.get(place) {
+            match self.0.get(index) {
                 Some('*') => {
-                    retry = Some((place + 1, at));
-                    place += 1;
+                    backtrack = Some((index + 1, at));
+                    index += 1;
                 }
-                Some(wanted) if *wanted == '?' || *wanted == text[at] => (place, at) = (place + 1, at + 1),
-                _ => match retry {
+                Some(wanted) if *wanted == '?' || *wanted == text[at] => (index, at) = (index + 1, at + 1),
+                _ => match backtrack {
                     Some((after, from)) => {
-                        (place, at) = (after, from + 1);
-                        retry = Some((after, from + 1));
+                        (index, at) = (after, from + 1);
+                        backtrack = Some((after, from + 1));
                     }
                     None => return false,
                 },
             }
         }
-        self.0[place..].iter().all(|rest| *rest == '*')
+        self.0[index..].iter().all(|rest| *rest == '*')
     }
 }
 
@@ -221,7 +220,7 @@ mod tests {
             ("ab", "abc", false),
             ("*a*b*", "xxaxxbxx", true),
         ] {
-            assert_eq!(Pattern::new(pattern).fits(text), fits, "{pattern} on {text}");
+            assert_eq!(Pattern::new(pattern).matches(text), fits, "{pattern} on {text}");
         }
     }
 
@@ -232,7 +231,7 @@ mod tests {
         assert_eq!(Finder::new("u").text(fields), None);
         assert_eq!(Finder::new("missing").text(fields), None);
         let list = Finder::new("list").value(fields).unwrap();
-        assert!(Pattern::new("one").fits_any(&list) && Pattern::new("2").fits_any(&list));
+        assert!(Pattern::new("one").matches_any(&list) && Pattern::new("2").matches_any(&list));
     }
 
     #[test]
@@ -251,7 +250,7 @@ mod tests {
             let _ = Finder::new(&name).value(&fields);
             let _ = Network::with_prefix(&text);
             let regex = regex_of(&pattern);
-            prop_assert_eq!(Pattern::new(&pattern).fits(&text), regex_fits(&regex, &text.to_lowercase()));
+            prop_assert_eq!(Pattern::new(&pattern).matches(&text), regex_fits(&regex, &text.to_lowercase()));
         }
     }
 

@@ -1,11 +1,11 @@
-//! Hints at likely mistakes in a question: a field that no event has or, if nothing was found, a text that would have
-//! to be the whole value.
+//! Hints at likely mistakes in a query: a field that no event has or, if nothing was found, an exact comparison where a
+//! substring would have matched.
 //!
 //! Only events that the caller may see are examined, so hints reveal nothing about others.
 
 use super::scan::EventsTable;
 use super::{ArchiveError, Limits, Progress, Question, ask, functions, session};
-use crate::session::refused;
+use crate::session::map_error;
 use archive::Snapshot;
 use datafusion::arrow::array::AsArray as _;
 use datafusion::arrow::record_batch::RecordBatch;
@@ -19,10 +19,10 @@ use std::sync::Arc;
 
 /// The number of fields that are checked.
 const FIELDS_MAX: usize = 3;
-/// The number of events whose field names are suggested.
+/// The number of events that are sampled for field names to suggest.
 const SAMPLE_MAX: usize = 500;
 
-/// Returns the hints for a question that found these rows.
+/// Returns the hints for a query that found these rows.
 pub(super) async fn find(
     snapshot: &Snapshot,
     question: &Question,
@@ -31,20 +31,21 @@ pub(super) async fn find(
     limits: Limits,
     progress: &Arc<Progress>,
 ) -> Result<Vec<String>, ArchiveError> {
-    let first = async |expr: Option<Expr>, rows: usize| first(snapshot, question, expr, rows, limits, progress).await;
+    let sample = async |expr: Option<Expr>, rows: usize| sample(snapshot, question, expr, rows, limits, progress).await;
     let mut notes = Vec::new();
     let is_unseen = |name: &String| rows.iter().all(|row| row["fields"].get(name).is_none());
-    for name in ask::loose_fields(text).into_iter().filter(is_unseen).take(FIELDS_MAX) {
+    for name in ask::non_column_fields(text).into_iter().filter(is_unseen).take(FIELDS_MAX) {
         let has_it = functions::field().call(vec![col("fields"), lit(name.as_str())]).is_not_null();
-        if first(Some(has_it), 1).await?.is_empty() {
-            let names = names(&first(None, SAMPLE_MAX).await?);
+        if sample(Some(has_it), 1).await?.is_empty() {
+            let names = names(&sample(None, SAMPLE_MAX).await?);
             let like = nearest(&name, ask::known_names().chain(names));
             let meant = like.map(|like| format!(": did you mean {like}?")).unwrap_or_default();
             notes.push(format!("no event here has a field '{name}'{meant}"));
         }
     }
+    // If nothing was found and no field is unknown, try the query with `*` around its values.
     if let Some(wide) = ask::widened(text).filter(|_| rows.is_empty() && notes.is_empty())
-        && !first(ask::parse(&wide)?, 1).await?.is_empty()
+        && !sample(ask::parse(&wide)?, 1).await?.is_empty()
     {
         notes.push(format!("a field must be the whole text, and * stands for any: {wide} finds events"));
     }
@@ -52,7 +53,7 @@ pub(super) async fn find(
 }
 
 /// Reads the fields of up to `rows_max` matching events, in any order.
-async fn first(
+async fn sample(
     snapshot: &Snapshot,
     question: &Question,
     expr: Option<Expr>,
@@ -60,16 +61,17 @@ async fn first(
     limits: Limits,
     progress: &Arc<Progress>,
 ) -> Result<Vec<RecordBatch>, ArchiveError> {
-    let refused = |error| refused(error, limits);
+    let map_error = |error| map_error(error, limits);
     let table = EventsTable::new(snapshot.clone(), question.span, &question.audit, Arc::clone(progress));
-    let mut frame = session::context(limits)?.read_table(Arc::new(table)).map_err(refused)?;
+    let mut frame = session::context(limits)?.read_table(Arc::new(table)).map_err(map_error)?;
     if let Some(expr) = expr {
-        frame = frame.filter(expr).map_err(refused)?;
+        frame = frame.filter(expr).map_err(map_error)?;
     }
-    let frame = frame.select(vec![col("fields")]).and_then(|frame| frame.limit(0, Some(rows_max))).map_err(refused)?;
-    let mut stream = frame.execute_stream().await.map_err(refused)?;
+    let frame =
+        frame.select(vec![col("fields")]).and_then(|frame| frame.limit(0, Some(rows_max))).map_err(map_error)?;
+    let mut stream = frame.execute_stream().await.map_err(map_error)?;
     let mut batches = Vec::new();
-    while let Some(batch) = stream.try_next().await.map_err(refused)? {
+    while let Some(batch) = stream.try_next().await.map_err(map_error)? {
         progress.end()?;
         if batch.num_rows() > 0 {
             batches.push(batch);

@@ -1,8 +1,10 @@
 //! Searches: DataFusion runs a query over the events of some tenants and a time span, within limits.
 //!
-//! Read [`run`] first. It takes an [`archive::question::Question`], which the program reads from the node that started it.
+//! Read [`run`] first. It takes a query ([`archive::question::Question`]), which the program reads from the node. A
+//! [`Snapshot`] has the files and the events not yet in files (`open`). `progress.end()` fails once the search is
+//! cancelled or out of time.
 //!
-//! A search sees one table, `events`, which consists only of files of the requested tenants. No question can reach
+//! A search sees one table, `events`, which consists only of files of the requested tenants. No query can reach
 //! another tenant's files, because they are not in the catalogue.
 
 mod ask;
@@ -26,20 +28,19 @@ use datafusion::prelude::{DataFrame, SessionContext, col};
 use futures::TryStreamExt as _;
 use scan::EventsTable;
 use serde_json::Value;
-use session::refused;
+use session::map_error;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 pub use ask::parse as parse_query;
 
-/// The time for finding hints at likely mistakes in a question.
-const HINTS_WITHIN: Duration = Duration::from_secs(2);
-/// The number of hours that a search for the newest events reads first. It doubles while too few events are found, up
-/// to the second number.
+/// The time for finding hints at likely mistakes in a query.
+const HINTS_TIMEOUT: Duration = Duration::from_secs(2);
+/// The hours that a search for the newest events reads in its first step, and the cap up to which each step doubles.
 const STEP_HOURS: (usize, usize) = (1, 48);
 
-/// Answers a question over the events of a snapshot. Blocks the thread until it is answered, cancelled or out of time.
+/// Runs a query over the events of a snapshot. Blocks the thread until it is done, cancelled or out of time.
 pub fn run(
     snapshot: Snapshot,
     question: &Question,
@@ -62,16 +63,16 @@ pub fn run(
             Ask::Text(text) => {
                 let mut answer = newest(snapshot.clone(), question, ask::parse(text)?, limits, progress).await?;
                 let progress = Arc::new(Progress::default());
-                progress.limit(HINTS_WITHIN);
-                let doubts = hints::find(&snapshot, question, text, &answer.rows, limits, &progress).await;
-                answer.notes = doubts.unwrap_or_default();
+                progress.limit(HINTS_TIMEOUT);
+                let notes = hints::find(&snapshot, question, text, &answer.rows, limits, &progress).await;
+                answer.notes = notes.unwrap_or_default();
                 Ok(answer)
             }
-            Ask::Sql(text) => selected(snapshot, question, text, limits, progress).await,
+            Ask::Sql(text) => run_sql(snapshot, question, text, limits, progress).await,
             Ask::Histogram(text, interval_ms) => {
                 let table = EventsTable::new(snapshot, question.span, &question.audit, Arc::clone(progress));
                 let frame = histogram(&session::context(limits)?, table, ask::parse(text)?, *interval_ms);
-                let frame = frame.map_err(|error| refused(error, limits))?;
+                let frame = frame.map_err(|error| map_error(error, limits))?;
                 let mut answer = Answer::default();
                 collect(frame, question.rows_max.min(ROWS_MAX), limits, &mut answer, progress).await?;
                 Ok(answer)
@@ -80,7 +81,7 @@ pub fn run(
     })
 }
 
-async fn selected(
+async fn run_sql(
     snapshot: Snapshot,
     question: &Question,
     text: &str,
@@ -121,40 +122,42 @@ async fn newest(
     let rows_max = question.rows_max.min(ROWS_MAX);
     let mut answer = Answer::default();
     for step in steps(&snapshot, question.span) {
-        let (own, others): (Vec<_>, Vec<_>) =
+        let (regular, others): (Vec<_>, Vec<_>) =
             snapshot.files.iter().cloned().partition(|file| !file.name.stray && file.may_hold(step));
-        // The events of a stray file may be from any time, so each step checks its statistics again.
+        // Stray files hold events received long after they happened, from any time, so every step includes them.
         let strays = others.into_iter().filter(|file| file.name.stray);
-        let files = own.into_iter().chain(strays).collect();
+        let files = regular.into_iter().chain(strays).collect();
         let part = Snapshot { files, open: snapshot.open.clone() };
         let table = EventsTable::new(part, step, &question.audit, Arc::clone(progress));
-        let mut frame = context.read_table(Arc::new(table)).map_err(|error| refused(error, limits))?;
+        let mut frame = context.read_table(Arc::new(table)).map_err(|error| map_error(error, limits))?;
         if let Some(expr) = expr.clone() {
-            frame = frame.filter(expr).map_err(|error| refused(error, limits))?;
+            frame = frame.filter(expr).map_err(|error| map_error(error, limits))?;
         }
+        // Newest first. The flags of `sort` are `ascending` and `nulls_first`.
         let order =
             vec![col("time").sort(false, false), col("stream").sort(true, false), col("sequence").sort(false, false)];
-        let frame = frame.sort(order).map_err(|error| refused(error, limits))?;
+        let frame = frame.sort(order).map_err(|error| map_error(error, limits))?;
         collect(frame, rows_max, limits, &mut answer, progress).await?;
         if answer.truncated {
             break;
         }
     }
     answer.columns = row::schema().fields().iter().map(|field| field.name().clone()).collect();
-    answer.rows.iter_mut().for_each(unfold);
+    answer.rows.iter_mut().for_each(parse_fields);
     Ok(answer)
 }
 
-/// Splits the span into steps of some hours that have files, the newest first.
+/// Splits the span into adjacent steps, the newest first. Each covers `width` hours that have files, and the last
+/// reaches back to the start of the span.
 fn steps(snapshot: &Snapshot, span: Span) -> Vec<Span> {
-    let own = snapshot.files.iter().filter(|file| !file.name.stray);
-    let mut hours: Vec<u64> = own.map(|file| file.partition.hour).collect();
+    let regular = snapshot.files.iter().filter(|file| !file.name.stray);
+    let mut hours: Vec<u64> = regular.map(|file| file.partition.hour).collect();
     hours.sort_unstable();
     hours.dedup();
     let (mut steps, mut to_ms, mut width) = (Vec::new(), span.to_ms, STEP_HOURS.0);
     while !hours.is_empty() {
-        let rest = hours.split_off(hours.len().saturating_sub(width));
-        let from_ms = if hours.is_empty() { span.from_ms } else { rest[0].saturating_mul(HOUR_MS) };
+        let newest = hours.split_off(hours.len().saturating_sub(width));
+        let from_ms = if hours.is_empty() { span.from_ms } else { newest[0].saturating_mul(HOUR_MS) };
         if from_ms < to_ms {
             steps.push(Span { from_ms: from_ms.max(span.from_ms), to_ms });
             to_ms = from_ms;
@@ -168,14 +171,14 @@ fn steps(snapshot: &Snapshot, span: Span) -> Vec<Span> {
 }
 
 /// Replaces the text of the flattened fields by an object.
-fn unfold(row: &mut Value) {
+fn parse_fields(row: &mut Value) {
     let Some(fields) = row.get_mut("fields") else { return };
     if let Some(object) = fields.as_str().and_then(|text| serde_json::from_str(text).ok()) {
         *fields = object;
     }
 }
 
-/// Runs a plan and appends its rows to the answer, up to the limits.
+/// Runs a plan and appends its rows to the result, up to the limits.
 async fn collect(
     frame: DataFrame,
     rows_max: usize,
@@ -183,18 +186,18 @@ async fn collect(
     answer: &mut Answer,
     progress: &Progress,
 ) -> Result<(), ArchiveError> {
-    let refused = |error| refused(error, limits);
+    let map_error = |error| map_error(error, limits);
     if answer.columns.is_empty() {
         answer.columns = frame.schema().fields().iter().map(|field| field.name().clone()).collect();
     }
     // One more row than wanted shows whether there are more.
-    let frame = frame.limit(0, Some(rows_max - answer.rows.len().min(rows_max) + 1)).map_err(refused)?;
+    let frame = frame.limit(0, Some(rows_max - answer.rows.len().min(rows_max) + 1)).map_err(map_error)?;
     let plan = frame.create_physical_plan();
     let context = Arc::new(session::task(limits)?);
-    let plan = plan.await.map_err(refused)?;
+    let plan = plan.await.map_err(map_error)?;
     sql::check_joins(plan.as_ref())?;
-    let mut stream = datafusion::physical_plan::execute_stream(plan, context).map_err(refused)?;
-    while let Some(batch) = stream.try_next().await.map_err(refused)? {
+    let mut stream = datafusion::physical_plan::execute_stream(plan, context).map_err(map_error)?;
+    while let Some(batch) = stream.try_next().await.map_err(map_error)? {
         progress.end()?;
         for line in json(&batch)?.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {
             if answer.rows.len() >= rows_max || answer.size_bytes >= ANSWER_BYTES_MAX {
@@ -217,7 +220,7 @@ fn json(batch: &RecordBatch) -> Result<Vec<u8>, ArchiveError> {
     Ok(writer.into_inner())
 }
 
-/// Checks a question without data: plans it over an empty table.
+/// Checks a query without data: plans it over an empty table.
 pub async fn check(ask: &Ask) -> Result<(), ArchiveError> {
     let limits = Limits::default();
     match ask {

@@ -1,8 +1,10 @@
-//! `holdfast-search` answers one question of a node and exits. The node starts it; see `archive::searcher`.
+//! `holdfast-search` runs one query of a node and exits. The node starts it; see `archive::searcher`.
+//! It reads the query from standard input, answers `Ready` if it is valid, then reads the files to search (`Work`) and
+//! the events not yet in files. It writes progress and one result to standard output, each message as a line.
 
 use archive::ArchiveError;
 use archive::question::{Ask, Limits, Progress};
-use archive::searcher::{Counts, TELL_EVERY, Told, Work, hear, say};
+use archive::searcher::{Counts, Message, PROGRESS_INTERVAL, Work, read_line, write_line};
 use parking_lot::Mutex;
 use rustix::process::{Resource, Rlimit, setrlimit};
 use std::io::{self, StdinLock, Stdout};
@@ -10,10 +12,10 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 /// Address space on top of the memory that the engine accounts for: the program itself, files being read, and answers.
-const BESIDE_BYTES: u64 = 2 << 30;
+const OVERHEAD_BYTES: u64 = 2 << 30;
 
 fn main() -> ExitCode {
-    match answer() {
+    match serve() {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("holdfast-search: {error}; this program is started by a node, which tells it what to search");
@@ -22,30 +24,30 @@ fn main() -> ExitCode {
     }
 }
 
-fn answer() -> io::Result<()> {
+fn serve() -> io::Result<()> {
     let mut input = io::stdin().lock();
     let ended = || io::Error::new(io::ErrorKind::UnexpectedEof, "nothing was asked");
-    let (ask, limits): (Ask, Limits) = hear(&mut input)?.ok_or_else(ended)?;
-    bound(limits);
+    let (ask, limits): (Ask, Limits) = read_line(&mut input)?.ok_or_else(ended)?;
+    limit_memory(limits);
     let output = Arc::new(Mutex::new(io::stdout()));
     let runtime = tokio::runtime::Builder::new_current_thread().build()?;
     if let Err(error) = runtime.block_on(search::check(&ask)) {
-        return say(&mut *output.lock(), &Told::Failed(Counts::default(), error.into()));
+        return write_line(&mut *output.lock(), &Message::Failed(Counts::default(), error.into()));
     }
-    say(&mut *output.lock(), &Told::Ready)?;
-    // The node closes the input if it no longer needs the answer.
-    let Some(work) = hear::<Work>(&mut input)? else { return Ok(()) };
+    write_line(&mut *output.lock(), &Message::Ready)?;
+    // The node closes the input if it no longer needs the result.
+    let Some(work) = read_line::<Work>(&mut input)? else { return Ok(()) };
     let progress = Arc::new(Progress::default());
-    tell(Arc::clone(&output), Arc::clone(&progress));
+    report_progress(Arc::clone(&output), Arc::clone(&progress));
     let answer = run(&work, input, &progress);
     let counts = Counts::of(&progress);
-    let told = match answer {
-        Ok(answer) => Told::Answer(counts, answer),
-        Err(error) => Told::Failed(counts, error.into()),
+    let message = match answer {
+        Ok(answer) => Message::Answer(counts, answer),
+        Err(error) => Message::Failed(counts, error.into()),
     };
-    // The lock is held until the process exits, so that nothing follows the answer.
+    // The lock is held until the process exits, so that nothing follows the result.
     let mut output = output.lock();
-    say(&mut *output, &told)?;
+    write_line(&mut *output, &message)?;
     std::process::exit(0);
 }
 
@@ -58,13 +60,13 @@ fn run(work: &Work, input: StdinLock<'_>, progress: &Arc<Progress>) -> Result<ar
 
 /// Reports the progress regularly from a second thread, also while the engine is busy.
 #[expect(clippy::disallowed_methods, reason = "a program of its own, whose one other thread this is")]
-fn tell(output: Arc<Mutex<Stdout>>, progress: Arc<Progress>) {
+fn report_progress(output: Arc<Mutex<Stdout>>, progress: Arc<Progress>) {
     std::thread::spawn(move || {
         loop {
-            std::thread::sleep(TELL_EVERY);
-            let told = say(&mut *output.lock(), &Told::Progress(Counts::of(&progress)));
-            // The node is gone, so nobody waits for the answer.
-            if told.is_err() {
+            std::thread::sleep(PROGRESS_INTERVAL);
+            let sent = write_line(&mut *output.lock(), &Message::Progress(Counts::of(&progress)));
+            // The node is gone, so nobody waits for the result.
+            if sent.is_err() {
                 std::process::exit(1);
             }
         }
@@ -72,8 +74,8 @@ fn tell(output: Arc<Mutex<Stdout>>, progress: Arc<Progress>) {
 }
 
 /// Limits this program's memory, and has the system kill it before the node. The search goes on if the system refuses.
-fn bound(limits: Limits) {
-    let most = Some(BESIDE_BYTES + 2 * limits.memory_bytes as u64);
-    let _ = setrlimit(Resource::As, Rlimit { current: most, maximum: most });
+fn limit_memory(limits: Limits) {
+    let limit = Some(OVERHEAD_BYTES + 2 * limits.memory_bytes as u64);
+    let _ = setrlimit(Resource::As, Rlimit { current: limit, maximum: limit });
     let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
 }

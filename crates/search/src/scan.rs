@@ -26,42 +26,44 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::sync::Arc;
 
-/// The events of a snapshot, restricted to the span and to those that the caller may see. No question can lift this.
+/// The events of a snapshot, restricted to the span and to those that the caller may see. No query can lift this.
 #[derive(Debug)]
 pub(super) struct EventsTable {
     snapshot: Snapshot,
-    wanted: Vec<Expr>,
+    restrictions: Vec<Expr>,
     progress: Arc<Progress>,
 }
 
 impl EventsTable {
     pub(super) fn new(mut snapshot: Snapshot, span: Span, audit: &Audit, progress: Arc<Progress>) -> Self {
-        let mut wanted = vec![col("time").gt_eq(at(span.from_ms)), col("time").lt(at(span.to_ms))];
+        let mut restrictions = vec![col("time").gt_eq(timestamp(span.from_ms)), col("time").lt(timestamp(span.to_ms))];
+        // Audit log entries need a permission of their own: their tenant is in `audit.whole`, or it is in `audit.plain`
+        // and they name no record. Other events pass.
         if audit.whole != Tenants::All {
-            let plain = of(&audit.plain).and(names_no_record());
-            wanted.push(col("source").not_eq(lit(AUDIT)).or(of(&audit.whole)).or(plain));
+            let plain = in_tenants(&audit.plain).and(names_no_record());
+            restrictions.push(col("source").not_eq(lit(AUDIT)).or(in_tenants(&audit.whole)).or(plain));
         }
-        // The newest files come first, so that a question with a limit gets recent events.
+        // The newest files come first, so that a query with a limit gets recent events.
         snapshot.files.sort_by_key(|file| std::cmp::Reverse((file.partition.hour, file.name.epoch)));
-        Self { snapshot, wanted, progress }
+        Self { snapshot, restrictions, progress }
     }
 }
 
 /// Matches events of these tenants.
-fn of(tenants: &Tenants) -> Expr {
+fn in_tenants(tenants: &Tenants) -> Expr {
     match tenants {
         Tenants::All => lit(true),
         Tenants::Only(names) => names.iter().fold(lit(false), |any, name| any.or(col("tenant").eq(lit(&**name)))),
     }
 }
 
-/// Matches audit entries that name no record, by the same rule as [`Audit`].
+/// Matches audit entries that are no operation on records (`DATASTORE`) and name none, as [`Audit`] does.
 fn names_no_record() -> Expr {
     let named = col("resource").like(lit(format!("%{RECORDS}%")));
     col("class_uid").not_eq(lit(DATASTORE.cast_signed())).and(named.is_not_true())
 }
 
-fn at(time_ms: u64) -> Expr {
+fn timestamp(time_ms: u64) -> Expr {
     let time_ms = i64::try_from(time_ms).unwrap_or(i64::MAX);
     lit(ScalarValue::TimestampMillisecond(Some(time_ms), Some("UTC".into())))
 }
@@ -85,7 +87,7 @@ impl TableProvider for EventsTable {
         limit: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>> {
         debug_assert_eq!(schema().field(0).data_type(), &moment());
-        let all = conjunction(self.wanted.iter().chain(filters).cloned());
+        let all = conjunction(self.restrictions.iter().chain(filters).cloned());
         let expr = all.ok_or_else(|| DataFusionError::Internal("a conjunction of two is something".into()))?;
         let expr = state.create_physical_expr(expr, &schema().to_dfschema()?)?;
         let columns = projection.cloned().unwrap_or_else(|| (0..schema().fields().len()).collect());
@@ -149,7 +151,7 @@ impl ExecutionPlan for ScanExec {
             open: self.snapshot.open.iter().cloned().collect(),
             columns: self.columns.clone(),
             filter: Arc::clone(&self.filter),
-            left: self.limit.unwrap_or(usize::MAX),
+            rows_left: self.limit.unwrap_or(usize::MAX),
             progress: Arc::clone(&self.progress),
             file: None,
         };
@@ -157,29 +159,29 @@ impl ExecutionPlan for ScanExec {
     }
 }
 
-/// A file that is being read.
-struct Reading {
+/// A file that is being read: the row groups left that statistics do not rule out, and the batches of the current one.
+struct OpenFile {
     opened: Opened,
     groups: VecDeque<usize>,
     batches: Option<Batches>,
 }
 
-/// Iterates over the wanted rows in batches.
+/// Iterates over the matching rows in batches.
 struct Scan {
     files: VecDeque<Arc<FileEntry>>,
     open: VecDeque<RecordBatch>,
     columns: Vec<usize>,
     filter: Arc<Filter>,
-    left: usize,
+    rows_left: usize,
     progress: Arc<Progress>,
     /// The entry keeps the file from being removed while it is read.
-    file: Option<(Arc<FileEntry>, Reading)>,
+    file: Option<(Arc<FileEntry>, OpenFile)>,
 }
 
 impl Iterator for Scan {
     type Item = Result<RecordBatch>;
     fn next(&mut self) -> Option<Self::Item> {
-        while self.left > 0 {
+        while self.rows_left > 0 {
             if let Err(why) = self.progress.end() {
                 return Some(Err(DataFusionError::External(Box::new(why))));
             }
@@ -189,8 +191,8 @@ impl Iterator for Scan {
                 Err(error) => return Some(Err(error)),
             };
             if batch.num_rows() > 0 {
-                let batch = batch.slice(0, batch.num_rows().min(self.left));
-                self.left -= batch.num_rows();
+                let batch = batch.slice(0, batch.num_rows().min(self.rows_left));
+                self.rows_left -= batch.num_rows();
                 return Some(Ok(batch));
             }
         }
@@ -199,7 +201,8 @@ impl Iterator for Scan {
 }
 
 impl Scan {
-    /// Returns the next batch, which may be empty, or `None` at the end.
+    /// Returns the next batch, which may be empty, or `None` at the end. Events not yet in files (`open`) come first. A
+    /// file that cannot be read is noted in `progress` and skipped; an error of the filter fails the query.
     fn step(&mut self) -> Result<Option<RecordBatch>> {
         if let Some(batch) = self.open.pop_front() {
             Progress::count(&self.progress.rows_read, batch.num_rows());
@@ -210,34 +213,34 @@ impl Scan {
             Progress::count(&self.progress.files_done, 1);
             match Opened::open(&entry).and_then(|opened| {
                 let groups = opened.groups(Some(&*self.filter))?.into();
-                Ok(Reading { opened, groups, batches: None })
+                Ok(OpenFile { opened, groups, batches: None })
             }) {
-                Ok(reading) => self.file = Some((entry, reading)),
+                Ok(file) => self.file = Some((entry, file)),
                 Err(error) => self.progress.skip(&error),
             }
         }
-        let Some((_, reading)) = &mut self.file else { return Ok(Some(self.nothing())) };
-        match reading.next(&self.columns, &self.filter, &self.progress) {
+        let Some((_, file)) = &mut self.file else { return Ok(Some(self.empty_batch())) };
+        match file.next(&self.columns, &self.filter, &self.progress) {
             Ok(Some(batch)) => return Ok(Some(batch)),
             Ok(None) => self.file = None,
             Err(error) => {
-                if let Some(fault) = self.filter.fault() {
+                if let Some(fault) = self.filter.take_error() {
                     return Err(DataFusionError::Execution(fault));
                 }
                 self.progress.skip(&error);
                 self.file = None;
             }
         }
-        Ok(Some(self.nothing()))
+        Ok(Some(self.empty_batch()))
     }
 
-    fn nothing(&self) -> RecordBatch {
+    fn empty_batch(&self) -> RecordBatch {
         let empty = RecordBatch::new_empty(schema());
         empty.project(&self.columns).expect("the columns were checked when the plan was made")
     }
 }
 
-impl Reading {
+impl OpenFile {
     fn next(
         &mut self,
         columns: &[usize],

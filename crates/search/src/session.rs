@@ -61,7 +61,7 @@ fn runtime(limits: Limits) -> Result<Arc<RuntimeEnv>, ArchiveError> {
         .with_memory_pool(Arc::new(GreedyMemoryPool::new(limits.memory_bytes)))
         .with_disk_manager_builder(DiskManagerBuilder::default().with_mode(DiskManagerMode::Disabled))
         .build_arc()
-        .map_err(|error| refused(error, limits))
+        .map_err(|error| map_error(error, limits))
 }
 
 /// Creates a session without any table.
@@ -87,7 +87,7 @@ pub(super) fn task(limits: Limits) -> Result<TaskContext, ArchiveError> {
 }
 
 /// Converts an error of the engine into one for the caller.
-pub(crate) fn refused(error: DataFusionError, limits: Limits) -> ArchiveError {
+pub(crate) fn map_error(error: DataFusionError, limits: Limits) -> ArchiveError {
     match error.find_root() {
         DataFusionError::ResourcesExhausted(_) => ArchiveError::Memory(limits.memory_bytes),
         root @ DataFusionError::External(why) => match why.downcast_ref() {

@@ -12,7 +12,7 @@ pub struct DetectionConfig {
     /// A folder of Sigma rules, or a `packs.toml`. With `rule_pack` it extends the pack, and a file replaces the pack's
     /// file of the same name. Without either, nothing is detected. The node reloads the rules when files change.
     pub rules: Option<PathBuf>,
-    /// The rollout limits for changed rules. Changed rules first run in shadow, then raise alerts under watch.
+    /// The rollout limits for changed rules, which first run in shadow mode and then raise alerts while watched.
     pub rollout: RolloutLimits,
     /// A list of networks (CSV or TOML: `network`, `country`) that locates the addresses of logins to the platform. The
     /// node reloads it when it changes.
@@ -74,8 +74,7 @@ pub struct ArchiveConfig {
     pub enabled: bool,
     /// The retention in days, for tenants of the continuity classes 0 to 3.
     pub retention_days: [u32; 4],
-    /// The maximum size of all files in bytes. When it is exceeded, the oldest files are deleted, and the deletion is
-    /// recorded.
+    /// The maximum size of all files in bytes. Beyond it, the oldest files are deleted, which is audited.
     pub max_bytes: u64,
     /// The legal holds: events that are kept regardless of their age.
     pub holds: Vec<LegalHold>,

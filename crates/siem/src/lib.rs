@@ -1,6 +1,6 @@
-//! Security operations on a node: the routes, handlers and tasks around `pipeline`, `archive`, `detection` and `incidents`.
+//! Security operations: the routes, handlers and tasks around `pipeline`, `archive`, `detection` and `incidents`.
 //!
-//! Each folder is a topic, in the order in which an event passes them. Read first:
+//! An event passes the topics in this order. Read first:
 //!
 //! - [`ingest::Ingestion`], and [`ingest::streams`], which everything after it reads;
 //! - [`search::Search`]: the archive of events;

@@ -9,13 +9,12 @@ pub(crate) fn resource(what: &str, id: &str) -> String {
     format!("{what}/{}", id.chars().take(64).collect::<String>())
 }
 
-/// Returns a page of a list that is sorted by descending `place`. The page token is the place of the previous page's
-/// last item.
-pub(crate) fn paged_by<T>(items: Vec<T>, page: &Page, place: impl Fn(&T) -> String) -> (Vec<T>, Option<String>) {
+/// Returns a page of a list that is sorted by descending `sort_key`, and the page token: the key of its last item.
+pub(crate) fn paged_by<T>(items: Vec<T>, page: &Page, sort_key: impl Fn(&T) -> String) -> (Vec<T>, Option<String>) {
     let after = page.after.as_deref();
-    let mut rest = items.into_iter().skip_while(|item| after.is_some_and(|after| *place(item) >= *after)).peekable();
+    let mut rest = items.into_iter().skip_while(|item| after.is_some_and(|after| *sort_key(item) >= *after)).peekable();
     let items: Vec<T> = rest.by_ref().take(page.limit).collect();
-    let next = rest.peek().and(items.last()).map(&place);
+    let next = rest.peek().and(items.last()).map(&sort_key);
     (items, next)
 }
 

@@ -2,7 +2,7 @@
 
 use crate::detection::shard;
 use crate::incidents::Incidents;
-use crate::incidents::change_log::PLACE;
+use crate::incidents::change_log::POSITION;
 use crate::ingest::event_log::Taken;
 use crate::ingest::streams;
 use crate::search::Search;
@@ -13,9 +13,8 @@ use std::io;
 use std::sync::Arc;
 use store::retention::Consumers;
 
-/// The consumers of the region's logs.
+/// The consumers of the region's logs. Retention purges nothing that one of them has not read.
 pub struct Needs {
-    /// The node, whose home group has the positions of the leased tasks.
     pub node: Arc<Node>,
     /// The archive reads events.
     pub search: Arc<Search>,
@@ -24,13 +23,14 @@ pub struct Needs {
 }
 
 impl Needs {
-    fn events(&self) -> String {
+    fn event_stream(&self) -> String {
         format!("events/{}", self.node.region.name)
     }
 }
 
 impl Consumers for Needs {
-    // Detection reads the match records of all regions, and again for late events, so they stay as long as other events.
+    // Lowers `last`, the last change of `origin` that may be purged, to what all consumers have read. Changes contain
+    // the match records that detection reads, and this region's own also feed grouping and the outbox.
     fn unneeded_changes(&self, origin: Origin, mut last: u64) -> io::Result<u64> {
         let node = &*self.node;
         for stream in streams::detected(node).iter().filter(|stream| streams::origin_of(node, stream) == Some(origin)) {
@@ -38,8 +38,8 @@ impl Consumers for Needs {
         }
         if origin == node.region.origin() {
             for consumer in self.incidents.consumers() {
-                let rows = node.home().machine.task_rows(&consumer.task(), PLACE)?;
-                let position = rows.into_iter().find(|(key, _)| key == PLACE).and_then(|(_, row)| decode(&row).ok());
+                let rows = node.home().machine.task_rows(&consumer.task(), POSITION)?;
+                let position = rows.into_iter().find(|(key, _)| key == POSITION).and_then(|(_, row)| decode(&row).ok());
                 last = last.min(position.unwrap_or(0));
             }
         }
@@ -47,11 +47,11 @@ impl Consumers for Needs {
     }
 
     fn first_event_for_node(&self) -> u64 {
-        self.search.archive().map_or(u64::MAX, |worker| worker.archive.written(&self.events()))
+        self.search.archive().map_or(u64::MAX, |worker| worker.archive.written(&self.event_stream()))
     }
 
     fn first_event_for_region(&self) -> io::Result<u64> {
-        shard::next_of_all(&self.node, &self.events())
+        shard::next_of_all(&self.node, &self.event_stream())
     }
 
     fn received_ms(&self, event: &[u8]) -> Option<u64> {

@@ -1,4 +1,4 @@
-//! The place of a simulated cluster's backups: in memory, and not encrypted, because age draws its keys from the system.
+//! The backup store of a simulated cluster: in memory, and not encrypted, because age uses the system's randomness.
 
 use backup::store::{Download, Page};
 use backup::{Decrypt, Encrypt, Store, Upload};
@@ -7,10 +7,9 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Write};
 use std::sync::Arc;
 
-/// The number of names in a page.
 const PAGE_NAMES: usize = 16;
 
-/// The files.
+/// The backup files by name. It is also the cipher, which changes nothing.
 #[derive(Clone, Default)]
 pub struct Vault(Arc<Mutex<BTreeMap<String, Vec<u8>>>>);
 
@@ -34,7 +33,7 @@ impl Store for Vault {
         Ok(())
     }
 
-    fn place(&self) -> String {
+    fn location(&self) -> String {
         "memory".into()
     }
 }

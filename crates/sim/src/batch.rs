@@ -6,7 +6,6 @@ use std::collections::VecDeque;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-/// One run.
 #[derive(Clone, Copy)]
 pub struct Job {
     pub seed: u64,
@@ -50,13 +49,13 @@ impl Budget {
     }
 }
 
-/// The output of a run.
-pub struct Said {
+/// The output of a run. `main::run_one` prints it; its last lines are a summary `seed N ok trace HASH events N …`.
+pub struct Output {
     pub is_good: bool,
     pub text: String,
 }
 
-impl Said {
+impl Output {
     /// Returns the rest of the first line that begins with this.
     pub fn line(&self, start: &str) -> Option<&str> {
         self.text.lines().find_map(|line| line.strip_prefix(start))
@@ -72,9 +71,9 @@ impl Said {
     }
 }
 
-/// Runs all jobs, as many at once as there are processors, and passes their output to `hear` in order. Ends the rest
-/// once `hear` returns false.
-pub fn each(mut jobs: impl Iterator<Item = Job>, mut hear: impl FnMut(Job, Said) -> bool) -> anyhow::Result<()> {
+/// Runs all jobs, as many at once as there are processors, and passes their output to `visit` in order. Ends the rest
+/// once `visit` returns false.
+pub fn run_all(mut jobs: impl Iterator<Item = Job>, mut visit: impl FnMut(Job, Output) -> bool) -> anyhow::Result<()> {
     // One more keeps the processors busy while a long run holds up the order.
     let width = std::thread::available_parallelism().map_or(1, usize::from) + 1;
     let mut running: VecDeque<(Job, Child)> = VecDeque::new();
@@ -84,8 +83,8 @@ pub fn each(mut jobs: impl Iterator<Item = Job>, mut hear: impl FnMut(Job, Said)
             running.push_back((job, child));
         }
         let Some((job, child)) = running.pop_front() else { return Ok(()) };
-        let output = child.wait_with_output()?;
-        if !hear(job, Said { is_good: output.status.success(), text: String::from_utf8_lossy(&output.stdout).into() }) {
+        let exit = child.wait_with_output()?;
+        if !visit(job, Output { is_good: exit.status.success(), text: String::from_utf8_lossy(&exit.stdout).into() }) {
             break;
         }
     }

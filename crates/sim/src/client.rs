@@ -6,7 +6,7 @@ use crate::plot::Signal;
 use crate::random::Random;
 use crate::setup::{ANALYST, CALLS, METERS, PASSWORD, TENANTS, address};
 use crate::trace::Trace;
-use crate::world::{Seat, Seats, region_of};
+use crate::world::{NodeHandle, NodeHandles, region_of};
 use api::ApiResult;
 use api::problem::{Problem, Unavailable};
 use api::types::{
@@ -20,14 +20,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// The time that a client waits for an answer.
-pub const PATIENCE: Duration = Duration::from_secs(9);
+/// The time that a client waits for a response.
+pub const TIMEOUT: Duration = Duration::from_secs(9);
 
 /// The state that all clients share.
-pub struct Office {
-    /// The running nodes.
-    pub seats: Seats,
-    /// The trace that records answers.
+pub struct ClientPool {
+    pub handles: NodeHandles,
     pub trace: Arc<Trace>,
     /// Bearer tokens by login.
     pub tokens: BTreeMap<&'static str, String>,
@@ -35,35 +33,33 @@ pub struct Office {
     pub requests: AtomicU64,
 }
 
-/// The answer to a successful request.
+/// The response to a successful request.
 #[derive(Clone, Debug, Default)]
 pub struct Done {
-    /// The request's id.
     pub request: u128,
-    /// Whether this is the stored answer to an earlier attempt.
+    /// Whether this is the stored response to an earlier attempt.
     pub replayed: bool,
 }
 
-/// The outcome of a request.
 #[derive(Debug)]
-pub enum Asked {
-    /// The request was carried out.
+pub enum Reply {
     Ok(Done),
     /// The request was certainly not carried out, with the reason.
     Failed(String),
-    /// There was no answer, or it leaves the outcome open.
+    /// There was no response, or it leaves the outcome open.
     Unknown,
 }
 
-impl Office {
+impl ClientPool {
     /// Returns a running node of a region.
-    pub fn seat(&self, region: usize, random: &mut Random) -> Option<Seat> {
-        let seats = self.seats.lock();
-        let here: Vec<&Seat> = seats.iter().filter(|(id, _)| region_of(**id) == region).map(|(_, seat)| seat).collect();
-        random.pick(&here).map(|seat| (*seat).clone())
+    pub fn handle(&self, region: usize, random: &mut Random) -> Option<NodeHandle> {
+        let handles = self.handles.lock();
+        let here: Vec<&NodeHandle> =
+            handles.iter().filter(|(id, _)| region_of(**id) == region).map(|(_, handle)| handle).collect();
+        random.pick(&here).map(|handle| (*handle).clone())
     }
 
-    /// Returns a client that is logged in, and its next request.
+    /// Returns a caller with a new request id, and with the token of `login` if one is given.
     pub fn caller(&self, login: Option<&str>) -> Caller {
         let number = self.requests.fetch_add(1, Ordering::Relaxed);
         let bearer = login.and_then(|login| self.tokens.get(login).cloned());
@@ -77,36 +73,36 @@ impl Office {
     }
 
     /// Sends the request to a running node of the operation's region.
-    pub async fn ask(&self, op: &Op, random: &mut Random) -> Asked {
-        let Some(mut seat) = self.seat(op.region, random) else { return Asked::Failed("nobody is there".into()) };
+    pub async fn send(&self, op: &Op, random: &mut Random) -> Reply {
+        let Some(mut handle) = self.handle(op.region, random) else { return Reply::Failed("nobody is there".into()) };
         let login = match op.kind {
             Kind::Login | Kind::WrongLogin => None,
             Kind::Ingest(_) => Some(ANALYST),
             _ => Some(TENANTS[op.tenant].login),
         };
         let caller = self.caller(login);
-        let answer = tokio::select! {
+        let response = tokio::select! {
             biased;
-            _ = seat.ended.wait_for(|ended| *ended) => None,
-            answer = tokio::time::timeout(PATIENCE, self.perform(&seat.topics, &caller, op)) => answer.ok(),
+            _ = handle.ended.wait_for(|ended| *ended) => None,
+            response = tokio::time::timeout(TIMEOUT, self.perform(&handle.topics, &caller, op)) => response.ok(),
         };
-        let asked = match answer {
-            None => Asked::Unknown,
-            Some(Ok(done)) => Asked::Ok(Done { request: caller.request, ..done }),
-            Some(Err(problem)) => self.judge(op, &problem),
+        let reply = match response {
+            None => Reply::Unknown,
+            Some(Ok(done)) => Reply::Ok(Done { request: caller.request, ..done }),
+            Some(Err(problem)) => self.classify(op, &problem),
         };
-        self.trace.event("told", &[op.id, op.region as u64], format!("{asked:?}").as_bytes());
-        asked
+        self.trace.event("told", &[op.id, op.region as u64], format!("{reply:?}").as_bytes());
+        reply
     }
 
-    fn judge(&self, op: &Op, problem: &Problem) -> Asked {
+    fn classify(&self, op: &Op, problem: &Problem) -> Reply {
         match problem {
-            Problem::Unavailable { reason: Unavailable::Timeout, .. } => Asked::Unknown,
+            Problem::Unavailable { reason: Unavailable::Timeout, .. } => Reply::Unknown,
             Problem::Internal | Problem::IdempotencyReuse => {
                 self.trace.finding(format!("service: {:?} {} was answered with: {problem}", op.kind, op.key));
-                Asked::Unknown
+                Reply::Unknown
             }
-            other => Asked::Failed(other.to_string()),
+            other => Reply::Failed(other.to_string()),
         }
     }
 
@@ -114,7 +110,7 @@ impl Office {
         if matches!(op.kind, Kind::Login | Kind::WrongLogin) {
             return self.log_in(topics, caller, op).await;
         }
-        let session = topics.node.authenticate(caller).await?;
+        let who = topics.node.authenticate(caller.clone()).await?;
         let tenant = TENANTS[op.tenant].name;
         let at = RecordAt { tenant: tenant.into(), table: CALLS.into(), key: op.key.clone() };
         let write = WriteOptions {
@@ -124,6 +120,7 @@ impl Office {
         };
         let (owner, note) = (("owner".to_owned(), Json::from(op.owner())), ("note".to_owned(), Json::from(op.note())));
         let patch = |field| Change::Patch(Patch { set: [field].into(), ..Patch::default() });
+        // No entity tag is excluded, so this precondition always holds.
         let anything = || Precondition::Differs(Vec::new());
         let (change, precondition) = match &op.kind {
             Kind::Put => (Change::Put([owner, note].into_iter().collect()), anything()),
@@ -137,19 +134,19 @@ impl Office {
                     precondition: anything(),
                     change: Some(change),
                 });
-                let done = topics.records.transact(caller, &session, tenant, operations.into(), &write).await?;
+                let done = topics.records.transact(&who, tenant, operations.into(), &write).await?;
                 return Ok(Done { replayed: done.replayed, ..Done::default() });
             }
             Kind::Ingest(signal) => {
                 let key = signal.is_keyed.then(|| op.idempotency());
-                topics.ingestion.ingest(caller, &session, "doors", vec![line(op, signal)], key.as_deref()).await?;
+                topics.ingestion.ingest(&who, "doors", vec![line(op, signal)], key.as_deref()).await?;
                 return Ok(Done::default());
             }
             _ => {
                 let level = if op.kind == Kind::Read { Level::Linearizable } else { Level::Local };
                 return match topics
                     .records
-                    .get_record(caller, &session, &at, &ReadOptions { level, ..ReadOptions::default() })
+                    .get_record(&who, &at, &ReadOptions { level, ..ReadOptions::default() })
                     .await
                 {
                     Ok(_) | Err(Problem::NotFound { what: "record" }) => Ok(Done::default()),
@@ -157,7 +154,7 @@ impl Office {
                 };
             }
         };
-        let written = topics.records.write_record(caller, &session, &at, change, precondition, &write).await?;
+        let written = topics.records.write_record(&who, &at, change, precondition, &write).await?;
         Ok(Done { replayed: written.replayed, ..Done::default() })
     }
 
@@ -180,9 +177,9 @@ impl Office {
         let logins: Vec<&'static str> = TENANTS.iter().map(|plan| plan.login).chain([ANALYST]).collect();
         for login in logins {
             let topics = {
-                let seats = self.seats.lock();
-                let seat = seats.values().next().ok_or_else(|| anyhow::anyhow!("nobody is there"))?;
-                Arc::clone(&seat.topics)
+                let handles = self.handles.lock();
+                let handle = handles.values().next().ok_or_else(|| anyhow::anyhow!("nobody is there"))?;
+                Arc::clone(&handle.topics)
             };
             let caller = self.caller(None);
             let request = Login { login: login.into(), password: PASSWORD.into(), totp: None };
@@ -217,11 +214,10 @@ fn op_address(op: &Op) -> std::net::IpAddr {
     std::net::IpAddr::from([198, 18, high, low])
 }
 
-/// Converts an outcome for the history.
-pub const fn outcome_of(asked: &Asked) -> Outcome {
-    match asked {
-        Asked::Ok(_) => Outcome::Ok,
-        Asked::Failed(_) => Outcome::Failed,
-        Asked::Unknown => Outcome::Unknown,
+pub const fn outcome_of(reply: &Reply) -> Outcome {
+    match reply {
+        Reply::Ok(_) => Outcome::Ok,
+        Reply::Failed(_) => Outcome::Failed,
+        Reply::Unknown => Outcome::Unknown,
     }
 }

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 /// The start of every simulation: 2026-01-01 UTC.
 pub const EPOCH_MS: u64 = 1_767_225_600_000;
 
-/// The error of a wall clock.
+/// The error of a wall clock: `off_ms` at the virtual time `since_ms`, and growing by `gain` from then on.
 #[derive(Clone, Copy, Default)]
 struct Error {
     since_ms: u64,

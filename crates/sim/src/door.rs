@@ -1,4 +1,5 @@
-//! Traced disks and links of a node. Planted bugs sit in them.
+//! Wrappers around a node's storage engine and network link. They add all traffic to the trace, check residency and
+//! Raft's durability promises, and implement the planted bugs of the environment (the `Plant::…` branches).
 //!
 //! Without a planted bug they pass everything on unchanged.
 
@@ -24,22 +25,20 @@ use storage::{
 use tokio::sync::Notify;
 use transport::{FrameSink, FrameSource, FrameStream, Handler, Link, LinkError, MemoryLink, Peer, Service};
 
-/// Text that occurs only in data of the pinned tenant.
+/// Text that occurs only in data of the pinned tenant, which must stay out of one region.
 pub const PINNED_MARK: &[u8] = b"globex~";
 
 /// The prefix of all rows of detection shards. The row with a shard's read position ends with `CURSOR`.
 const SHARD: &[u8] = b"rdetect";
 const CURSOR: &[u8] = b"\0c";
 /// The number of reports in 256 whose state is lost when `Plant::CursorApart` is planted.
-const CUT: u8 = 64;
+const LOST: u8 = 64;
 
-/// The context of a node's traced interfaces.
+/// The state that all wrappers of one node share.
 #[derive(Clone)]
 pub struct Watch {
     pub node: NodeId,
-    /// The trace that records everything.
     pub trace: Arc<Trace>,
-    /// The planted bug.
     pub plant: Option<Plant>,
     /// Whether data of the pinned tenant must never arrive here.
     pub is_forbidden: bool,
@@ -59,7 +58,6 @@ impl Watch {
     }
 }
 
-/// A node's storage engine.
 pub struct WatchedEngine {
     inner: MemoryEngine,
     log: Arc<WatchedLog>,
@@ -137,6 +135,7 @@ impl Log for WatchedLog {
 
 struct WatchedSpace {
     inner: Arc<dyn StateStore>,
+    /// Whether this is the state of a data group, not of the control group.
     has_data: bool,
     watch: Watch,
 }
@@ -156,10 +155,10 @@ impl WatchedSpace {
     }
 
     /// Returns the batch as a planted bug leaves it.
-    fn spoiled(&self, batch: Batch) -> Batch {
+    fn corrupted(&self, batch: Batch) -> Batch {
         match self.watch.plant {
             Some(Plant::AuditLeafDropped) => {
-                // The key of a chunk ends with its last entry and its first one.
+                // Drops each chunk with an index whose low byte is 77. Its key has its last and first index.
                 let has_it = |key: &[u8]| (key.last()..=key.get(7)).contains(&Some(&77));
                 only(&batch, |keyspace, key| keyspace != keys::AUDIT_LEAF || !has_it(key))
             }
@@ -176,7 +175,7 @@ impl WatchedSpace {
                     batch.writes().filter(|(keyspace, key, _)| is_of_shard(*keyspace, key) && key.ends_with(CURSOR));
                 // The stored value decides, so that all replicas lose the same rows.
                 let is_cut =
-                    cursors.any(|(_, _, update)| blake3::hash(update.value().unwrap_or_default()).as_bytes()[0] < CUT);
+                    cursors.any(|(_, _, update)| blake3::hash(update.value().unwrap_or_default()).as_bytes()[0] < LOST);
                 drop(cursors);
                 if is_cut {
                     only(&batch, |keyspace, key| !is_of_shard(keyspace, key) || key.ends_with(CURSOR))
@@ -187,10 +186,11 @@ impl WatchedSpace {
             Some(Plant::TenantMixed) if self.has_data => {
                 let mut mixed = Batch::default();
                 for (keyspace, key, update) in batch.writes() {
-                    let is_tenants = keyspace == keys::DATA && key.len() > 8 && (key[7] == 1 || key[7] == 2);
+                    // Byte 7 is the low byte of the tenant's id. One value in 16 moves between tenants 1 and 2.
+                    let is_of_tenant = keyspace == keys::DATA && key.len() > 8 && (key[7] == 1 || key[7] == 2);
                     let sum = update.value().unwrap_or_default().iter().fold(0u8, |sum, byte| sum.wrapping_add(*byte));
                     let mut key = key.to_vec();
-                    if is_tenants && sum.is_multiple_of(16) {
+                    if is_of_tenant && sum.is_multiple_of(16) {
                         key[7] = 3 - key[7];
                     }
                     mixed.push((keyspace, &key, update));
@@ -219,6 +219,7 @@ impl StateStore for WatchedSpace {
         if self.watch.plant != Some(Plant::AlertTwice) || !is_lease {
             return Ok(value);
         }
+        // A lease has the number of its last report. With 0 there, a repeated report is not recognised.
         let forgotten = |lease: Lease| Lease { number: 0, ..lease };
         Ok(value.map(|value| decode(&value).map_or(value, |lease| encode(&forgotten(lease)))))
     }
@@ -238,7 +239,7 @@ impl StateStore for WatchedSpace {
         Ok(rows)
     }
     fn write(&self, batch: Batch) -> io::Result<()> {
-        let batch = self.spoiled(batch);
+        let batch = self.corrupted(batch);
         let mut hasher = blake3::Hasher::new();
         for (keyspace, key, update) in batch.writes() {
             let (kind, value) = match update {
@@ -246,6 +247,7 @@ impl StateStore for WatchedSpace {
                 Update::Delete => (0, &[][..]),
                 Update::DeleteTo(to) => (2, to),
             };
+            // Keep the rows that are purged from the change log, because the final checks need every change.
             if let (true, keys::CHANGE, Update::DeleteTo(to)) = (self.has_data, keyspace, update) {
                 let range = (Bound::Included(key), Bound::Excluded(to));
                 let rows = self.inner.scan(keyspace, range.0, range.1, false, usize::MAX)?;
@@ -276,7 +278,6 @@ impl StateStore for WatchedSpace {
     }
 }
 
-/// A node's network.
 pub struct WatchedLink {
     inner: Arc<MemoryLink>,
     /// The node's Raft log as it is on disk.
@@ -285,7 +286,6 @@ pub struct WatchedLink {
 }
 
 impl WatchedLink {
-    /// Wraps `inner`.
     pub fn new(inner: Arc<MemoryLink>, log: Arc<dyn Log>, watch: Watch) -> Self {
         Self { inner, log, watch }
     }

@@ -1,6 +1,7 @@
-//! The verdicts on many runs: seeds pass and repeat, and each planted bug is caught by its check.
+//! Commands that judge many runs: seeds must pass and be reproducible, and each planted bug must be caught by its
+//! check.
 
-use crate::batch::{Budget, Job, Said, each};
+use crate::batch::{Budget, Job, Output, run_all};
 use reference::Route;
 use sim::Load;
 use sim::trial::{TRIALS, Trial};
@@ -9,7 +10,7 @@ use std::collections::BTreeSet;
 /// The number of seeds within which a planted bug must be caught.
 pub const TRIAL_SEEDS: usize = 100;
 /// The number of seeds that run in a second process, to compare the traces.
-const TWICE: usize = 3;
+const REPEATED_SEEDS: usize = 3;
 /// The number of seeds among which a request must succeed on every route of the workload.
 const ALL_ROUTES_WITHIN: usize = 30;
 /// The number of nodes that crash in one run that kills leaseholders.
@@ -23,17 +24,17 @@ fn jobs(load: Load, from: u64, count: u64) -> impl Iterator<Item = Job> {
 pub fn seeds(load: Load, from: u64, count: u64, budget: &Budget) -> anyhow::Result<Option<Vec<String>>> {
     let (mut traces, mut failed, mut virtual_ms, mut operations) = (Vec::new(), Vec::new(), 0, 0);
     let mut unused: BTreeSet<String> = Route::ALL.iter().map(|route| format!("{route:?}")).collect();
-    each(jobs(load, from, count), |job, said| {
-        if said.is_good {
-            println!("seed {}", said.line("seed ").unwrap_or_default());
+    run_all(jobs(load, from, count), |job, output| {
+        if output.is_good {
+            println!("seed {}", output.line("seed ").unwrap_or_default());
         } else {
-            print!("{}", said.text);
+            print!("{}", output.text);
             failed.push(job.seed);
         }
-        virtual_ms += said.number("virtual_ms");
-        operations += said.number("operations");
-        unused.retain(|route| said.line("routes ").unwrap_or_default().split(' ').all(|used| used != route));
-        traces.push(said.word("trace").unwrap_or_default().to_owned());
+        virtual_ms += output.number("virtual_ms");
+        operations += output.number("operations");
+        unused.retain(|route| output.line("routes ").unwrap_or_default().split(' ').all(|used| used != route));
+        traces.push(output.word("trace").unwrap_or_default().to_owned());
         !budget.is_spent(traces.len() as u64)
     })?;
     let hours = virtual_ms as f64 / 3_600_000.0;
@@ -50,44 +51,45 @@ pub fn seeds(load: Load, from: u64, count: u64, budget: &Budget) -> anyhow::Resu
 
 /// Kills leaseholders until `kills` nodes have crashed.
 pub fn takeovers(from: u64, kills: u64, budget: &Budget) -> anyhow::Result<bool> {
-    let (mut fallen, mut alerts, mut failed, mut rules) = (0, 0, Vec::new(), BTreeSet::new());
-    each(jobs(Load::Hunt(KILLS_PER_RUN), from, kills.div_ceil(KILLS_PER_RUN) * 2), |job, said| {
-        fallen += said.number("kills");
-        alerts += said.number("alerts");
-        rules.extend(said.word("rules").unwrap_or_default().split(',').map(str::to_owned));
-        if !said.is_good {
-            print!("{}", said.text);
+    let (mut killed, mut alerts, mut failed, mut rules) = (0, 0, Vec::new(), BTreeSet::new());
+    run_all(jobs(Load::Hunt(KILLS_PER_RUN), from, kills.div_ceil(KILLS_PER_RUN) * 2), |job, output| {
+        killed += output.number("kills");
+        alerts += output.number("alerts");
+        rules.extend(output.word("rules").unwrap_or_default().split(',').map(str::to_owned));
+        if !output.is_good {
+            print!("{}", output.text);
             failed.push(job.seed);
         }
-        fallen < kills && !budget.is_spent(fallen)
+        killed < kills && !budget.is_spent(killed)
     })?;
     let silent: Vec<&str> = sim::plot::ALERTING.into_iter().filter(|rule| !rules.contains(*rule)).collect();
     println!(
-        "{fallen} nodes fell at their duties (of {kills}), {alerts} alerts, failed: {failed:?}, rules that never alerted: {silent:?}"
+        "{killed} nodes fell at their duties (of {kills}), {alerts} alerts, failed: {failed:?}, rules that never alerted: {silent:?}"
     );
-    // A few kills do not trigger every rule.
-    Ok(failed.is_empty() && fallen >= kills.min(budget.least) && (silent.is_empty() || fallen < kills))
+    // Every rule must have alerted only if all kills were made: a few kills do not trigger every rule.
+    Ok(failed.is_empty() && killed >= kills.min(budget.least) && (silent.is_empty() || killed < kills))
 }
 
 /// Tries the planted bug of this name, or `all`.
 pub fn plants(name: &str, seeds: usize) -> anyhow::Result<bool> {
     let trials = if name == "all" { TRIALS.to_vec() } else { vec![Trial::named(name).map_err(anyhow::Error::msg)?] };
+    // A trial without a load needs real threads, so the simulator only names it.
     let (trials, threaded): (Vec<Trial>, Vec<Trial>) = trials.into_iter().partition(|trial| trial.load.is_some());
     for Trial { name, check, .. } in threaded {
         println!("planted {name}: one thread cannot show it; ./dev chaos model --plant {name}:{check} does");
     }
     // Most are caught by their first seed, so those runs go side by side.
     let mut missed = Vec::new();
-    each(trials.into_iter().flat_map(|trial| runs(trial).take(1)), |job, said| {
-        missed.extend(job.trial.filter(|_| !is_caught(job, &said)));
+    run_all(trials.into_iter().flat_map(|trial| runs(trial).take(1)), |job, output| {
+        missed.extend(job.trial.filter(|_| !is_caught(job, &output)));
         true
     })?;
     let mut is_good = true;
     for trial in missed {
         let (mut caught, mut others) = (false, Vec::new());
-        each(runs(trial).take(seeds).skip(1), |job, said| {
-            caught = is_caught(job, &said);
-            others.extend(said.line("VIOLATION ").map(|what| format!("seed {}: {what:.100}", job.seed)));
+        run_all(runs(trial).take(seeds).skip(1), |job, output| {
+            caught = is_caught(job, &output);
+            others.extend(output.line("VIOLATION ").map(|what| format!("seed {}: {what:.100}", job.seed)));
             !caught
         })?;
         if !caught {
@@ -107,19 +109,19 @@ fn runs(trial: Trial) -> impl Iterator<Item = Job> {
     jobs.filter(move |job| trial.suits(&job.options()))
 }
 
-/// Returns whether the check that a run's bug names has caught it, and prints its finding. The same run must pass without
-/// the bug.
-fn is_caught(job: Job, said: &Said) -> bool {
+/// Returns whether a run's planted bug was caught by the check that it names, and prints the finding. The same run must
+/// pass without the bug.
+fn is_caught(job: Job, output: &Output) -> bool {
     let Some(Trial { name, check, .. }) = job.trial else { return false };
-    let Some(what) = said.line(&format!("VIOLATION {check}: ")) else { return false };
+    let Some(what) = output.line(&format!("VIOLATION {check}: ")) else { return false };
     let mut passes = false;
-    // Runs of other kinds are few, and the gate has them anyway.
-    let sound = (job.load == Load::Model).then_some(Job { trial: None, ..job });
-    let ran = each(sound.into_iter(), |_, said| {
-        passes = said.is_good;
+    // Only runs of the model are repeated without the bug: the gate runs the other loads without it anyway.
+    let baseline = (job.load == Load::Model).then_some(Job { trial: None, ..job });
+    let ran = run_all(baseline.into_iter(), |_, output| {
+        passes = output.is_good;
         true
     });
-    let is_caught = sound.is_none() || ran.is_ok() && passes;
+    let is_caught = baseline.is_none() || ran.is_ok() && passes;
     let verdict = if is_caught { "caught" } else { "NO CATCH, as the run fails without it too," };
     println!("planted {name}: {verdict} by '{check}' with seed {}: {what:.200}", job.seed);
     is_caught
@@ -131,9 +133,9 @@ pub fn all(count: u64, budget: &Budget) -> anyhow::Result<bool> {
     for (load, count, budget) in [(Load::Model, count, budget), (Load::Logs, count.div_ceil(10), &Budget::new(0, None))]
     {
         let Some(traces) = seeds(load, 1, count, budget)? else { return Ok(false) };
-        let mut traces = traces.iter().take(TWICE);
-        each(jobs(load, 1, traces.len() as u64), |job, said| {
-            let is_same = said.word("trace") == traces.next().map(String::as_str);
+        let mut traces = traces.iter().take(REPEATED_SEEDS);
+        run_all(jobs(load, 1, traces.len() as u64), |job, output| {
+            let is_same = output.word("trace") == traces.next().map(String::as_str);
             println!(
                 "seed {} in two processes: {}",
                 job.seed,

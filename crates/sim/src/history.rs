@@ -1,4 +1,4 @@
-//! The operations of clients and their answers. An unknown outcome stays unknown: the operation may take effect at any
+//! The operations of clients and their outcomes. An unknown outcome stays unknown: the operation may take effect at any
 //! time.
 
 use crate::plot::Signal;
@@ -8,7 +8,6 @@ use std::sync::Arc;
 /// The result of an operation as its client knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// The operation was carried out.
     Ok,
     /// The operation was certainly not carried out.
     Failed,
@@ -16,14 +15,13 @@ pub enum Outcome {
     Unknown,
 }
 
-/// The kind of an operation.
+/// The kind of an operation. A call is a record of the table `calls`, a meter a counter in the table `meters`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// Writes both fields of a call.
     Put,
     /// Writes the note of a call.
     Patch,
-    /// Deletes a call.
     Delete,
     /// Writes the owner of a call and adds to a meter in one transaction.
     Transact,
@@ -33,13 +31,11 @@ pub enum Kind {
     LocalRead,
     /// Logs in with the right password.
     Login,
-    /// Logs in with a wrong password.
     WrongLogin,
     /// Sends an event.
     Ingest(Signal),
 }
 
-/// An operation of a client.
 #[derive(Clone, Debug)]
 pub struct Op {
     /// The unique number of the operation. It is part of every value that the operation writes.

@@ -4,7 +4,7 @@ use crate::clock::EPOCH_MS;
 use crate::plant::Plant;
 use crate::setup::{self, address};
 use crate::trace::Trace;
-use crate::world::{Seats, Weather, World};
+use crate::world::{Conditions, NodeHandles, World};
 use async_trait::async_trait;
 use http_body_util::BodyExt as _;
 use identity::totp::TotpSecret;
@@ -14,15 +14,15 @@ use std::time::Duration;
 use tower::ServiceExt as _;
 
 /// The time that a client waits for a response.
-const PATIENCE: Duration = Duration::from_secs(12);
+const TIMEOUT: Duration = Duration::from_secs(12);
 /// The time in which a request reaches its node. No client can then keep virtual time from passing.
 const LATENCY: Duration = Duration::from_millis(1);
 
 /// The APIs of all nodes.
 pub struct Endpoints {
     regions: Vec<(String, usize)>,
-    seats: Seats,
-    weather: Arc<Weather>,
+    handles: NodeHandles,
+    conditions: Arc<Conditions>,
     trace: Arc<Trace>,
     plant: Option<Plant>,
 }
@@ -32,8 +32,8 @@ impl Endpoints {
     pub fn of(world: &World) -> Self {
         Self {
             regions: world.cluster.regions.iter().map(|region| (region.name.clone(), region.nodes.len())).collect(),
-            seats: Arc::clone(&world.seats),
-            weather: Arc::clone(&world.weather),
+            handles: Arc::clone(&world.handles),
+            conditions: Arc::clone(&world.conditions),
             trace: Arc::clone(&world.trace),
             plant: world.plant,
         }
@@ -62,14 +62,14 @@ impl reference::Cluster for Endpoints {
 
     async fn send(&self, node: Node, request: &Request) -> Sent {
         let id = setup::node_id(node.region, node.index as u64);
-        tokio::time::sleep(LATENCY + self.weather.stall_left(id)).await;
-        let Some(mut seat) = self.seats.lock().get(&id).cloned() else { return Sent::NotSent };
-        let router = seat.router.get_or_init(|| node::http::router(&seat.topics, api::Origins::default()).0);
+        tokio::time::sleep(LATENCY + self.conditions.stall_left(id)).await;
+        let Some(mut handle) = self.handles.lock().get(&id).cloned() else { return Sent::NotSent };
+        let router = handle.router.get_or_init(|| node::http::router(&handle.topics, api::Origins::default()).0);
         let responding = router.clone().oneshot(self.encode(request));
         let response = tokio::select! {
             biased;
-            _ = seat.ended.wait_for(|ended| *ended) => None,
-            response = tokio::time::timeout(PATIENCE, responding) => response.ok(),
+            _ = handle.ended.wait_for(|ended| *ended) => None,
+            response = tokio::time::timeout(TIMEOUT, responding) => response.ok(),
         };
         let Some(Ok(response)) = response else { return Sent::Lost };
         let (head, body) = response.into_parts();
@@ -92,6 +92,6 @@ impl reference::Cluster for Endpoints {
     }
 
     fn note(&self, line: &str) {
-        self.trace.tell(line.to_owned());
+        self.trace.log(line.to_owned());
     }
 }

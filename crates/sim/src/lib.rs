@@ -2,6 +2,8 @@
 //!
 //! The nodes are the shipped ones, started as the program starts them; nothing models them. A run never depends on the
 //! machine, its clock or its randomness, so the same seed gives the same trace.
+//!
+//! Read [`mod@run`] first, then [`world`] (nodes, disks, network), [`nemesis`] (faults) and [`check`] (invariants).
 
 #[cfg(not(tokio_unstable))]
 compile_error!("the simulator needs seeded scheduling: build with --cfg tokio_unstable (.cargo/config.toml sets it)");

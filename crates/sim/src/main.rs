@@ -120,7 +120,7 @@ fn main() -> anyhow::Result<ExitCode> {
                 1 => Verbosity::Lines,
                 _ => Verbosity::Requests,
             };
-            one(Job { seed, load, trial: arguments.plant }, verbosity)
+            run_one(Job { seed, load, trial: arguments.plant }, verbosity)
         }
         (None, None) => anyhow::bail!("say --seed N, or `seeds`, `plant` or `gate` (see --help)"),
     };
@@ -129,14 +129,14 @@ fn main() -> anyhow::Result<ExitCode> {
 
 fn host(options: &Host) -> anyhow::Result<()> {
     let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
-    let said = StartFlags { first: options.first, rejoin: options.rejoin, secrets: options.bootstrap.as_deref() };
-    cli::start::run(&options.config, said, |prepared| prepared.defect = options.plant.plant.defect().into())
+    let flags = StartFlags { first: options.first, rejoin: options.rejoin, secrets: options.bootstrap.as_deref() };
+    cli::start::run(&options.config, flags, |prepared| prepared.defect = options.plant.plant.defect().into())
 }
 
 /// Ends the process with a violation if the run takes too long: virtual time stands still when a task of the node spins
 /// without waiting.
 #[expect(clippy::disallowed_methods, reason = "only real time can tell that virtual time stands still")]
-fn watch_over(seed: u64) {
+fn start_watchdog(seed: u64) {
     std::thread::spawn(move || {
         std::thread::sleep(REAL_TIME_MAX);
         println!("VIOLATION hang: seed {seed} is not done after {REAL_TIME_MAX:?}: virtual time stands still");
@@ -144,10 +144,14 @@ fn watch_over(seed: u64) {
     });
 }
 
-fn one(job: Job, verbosity: Verbosity) -> bool {
-    watch_over(job.seed);
+fn run_one(job: Job, verbosity: Verbosity) -> bool {
+    start_watchdog(job.seed);
     if verbosity == Verbosity::Requests {
-        tracing_subscriber::fmt().without_time().with_ansi(false).with_env_filter("node=debug").init();
+        tracing_subscriber::fmt()
+            .without_time()
+            .with_ansi(false)
+            .with_env_filter("node=debug,replica=debug,store=debug,iam=debug,siem=debug,backup=debug")
+            .init();
     }
     let report = run(Options { verbosity, ..job.options() });
     let is_good = report.findings.is_empty();

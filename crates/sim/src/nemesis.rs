@@ -1,6 +1,8 @@
 //! Fault injection. The seed chooses which faults a run has.
 //!
 //! Correlated crashes, and leaders that crash and restart at once, find bugs that single crashes never find.
+//! Each `step` injects one fault. Later steps restart crashed nodes (`restarts`) and repair the network (`heal_at`);
+//! `heal` ends all faults. `Sever`, `LostDisk` and `LostRegion` occur at most once in a run.
 
 use crate::random::Random;
 use crate::setup::REGIONS;
@@ -11,7 +13,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
     /// A leader crashes and restarts before any other node has noticed.
@@ -32,21 +33,17 @@ pub enum Fault {
     Divide,
     /// A region is cut off for longer than data is kept.
     Sever,
-    /// Messages are lost.
     Loss,
     /// Messages are late and overtake each other.
     Late,
-    /// A wall clock jumps.
     Jump,
     /// A wall clock runs fast or slow.
     Drift,
     /// A node's requests, messages and writes wait, as in a process that is stopped.
     Stall,
-    /// A node loses its disk.
     LostDisk,
     /// A region loses all its disks, with changes that no other region has.
     LostRegion,
-    /// A disk is slow.
     SlowDisk,
     /// A node that holds a lease in its region crashes or is cut off.
     Hunt,
@@ -78,17 +75,20 @@ const ALL: [(Fault, u64); 18] = [
 pub struct Nemesis {
     random: Random,
     faults: Vec<Fault>,
+    /// The pause between two faults is half to twice this time.
     pace_ms: u64,
-    rises: BTreeMap<(Instant, NodeId), ()>,
-    mends: Option<Instant>,
+    /// The crashed nodes, ordered by the time at which they restart.
+    restarts: BTreeMap<(Instant, NodeId), ()>,
+    /// The time at which the faults of the network end.
+    heal_at: Option<Instant>,
     /// The node whose clock may be wrong by hours.
-    far: Option<NodeId>,
+    far_off: Option<NodeId>,
     /// The region in which a leaseholder is cut off. The other nodes there are its quorum, so none of them may crash.
     weakened: Option<usize>,
     /// The region that stays cut off while other faults of the network come and go, and until when.
     severed: Option<(usize, Instant)>,
     /// The region of the next fault.
-    aim: Option<usize>,
+    target: Option<usize>,
 }
 
 impl Nemesis {
@@ -106,12 +106,12 @@ impl Nemesis {
             random,
             faults,
             pace_ms,
-            rises: BTreeMap::new(),
-            mends: None,
-            far: None,
+            restarts: BTreeMap::new(),
+            heal_at: None,
+            far_off: None,
             weakened: None,
             severed: None,
-            aim: None,
+            target: None,
         }
     }
 
@@ -130,7 +130,6 @@ impl Nemesis {
         Self { random, faults: vec![Fault::Hunt], pace_ms, ..Self::new(seed) }
     }
 
-    /// Returns whether this seed has a fault.
     pub fn has(&self, fault: Fault) -> bool {
         self.faults.contains(&fault)
     }
@@ -145,7 +144,6 @@ impl Nemesis {
         Duration::from_millis(300 + 3_200 * u64::from(self.has(Fault::Jump)) + 500 * u64::from(self.has(Fault::Drift)))
     }
 
-    /// Describes the faults of this seed for a reader.
     pub fn describe(&self) -> String {
         format!("faults {:?}, one each {} ms", self.faults, self.pace_ms)
     }
@@ -160,25 +158,26 @@ impl Nemesis {
         }
     }
 
-    /// Waits for a random pause, restarts the nodes that are due, and injects one fault. `lose` is told of a region
-    /// that loses all its disks.
-    pub async fn step(&mut self, world: &mut World, lose: &dyn Fn(usize)) {
+    /// Waits for a random pause, restarts the nodes that are due, and injects one fault. `on_loss` is called with a
+    /// region that loses all its disks.
+    pub async fn step(&mut self, world: &mut World, on_loss: &dyn Fn(usize)) {
         let pause = self.random.millis(self.pace_ms / 2, self.pace_ms * 2);
         let until = Instant::now() + pause;
-        while let Some(((at, node), ())) = self.rises.pop_first() {
+        while let Some(((at, node), ())) = self.restarts.pop_first() {
             if at > until {
-                self.rises.insert((at, node), ());
+                self.restarts.insert((at, node), ());
                 break;
             }
             tokio::time::sleep_until(at).await;
-            world.trace.tell(format!("{node} rises"));
+            world.trace.log(format!("{node} rises"));
             world.start(node, false).await;
         }
         tokio::time::sleep_until(until).await;
+        // Repair the network when the long cut or the short faults are due to end. A long cut that is not due stays.
         let is_joined = self.severed.take_if(|(_, until)| *until <= Instant::now()).is_some();
-        if is_joined || self.mends.is_some_and(|at| at <= Instant::now()) {
-            (self.mends, self.weakened) = (None, None);
-            self.mend(world);
+        if is_joined || self.heal_at.is_some_and(|at| at <= Instant::now()) {
+            (self.heal_at, self.weakened) = (None, None);
+            self.heal_network(world);
         }
         let fault = match self.has(Fault::Sever) && self.random.percent(30) {
             // It lasts so long that it has to begin early.
@@ -186,119 +185,122 @@ impl Nemesis {
             false => self.random.pick(&self.faults).copied().unwrap_or(Fault::Bounce),
         };
         match fault {
-            Fault::LostDisk | Fault::LostRegion => self.lose_disks(world, fault, lose).await,
-            _ => self.act(world, fault).await,
+            Fault::LostDisk | Fault::LostRegion => self.lose_disks(world, fault, on_loss).await,
+            _ => self.inject(world, fault).await,
         }
     }
 
-    /// Takes the disk of a node or the disks of a region. No other fault is left while they come back.
-    async fn lose_disks(&mut self, world: &mut World, fault: Fault, lose: &dyn Fn(usize)) {
+    /// Destroys the disk of a node or the disks of a region. All other faults end first.
+    async fn lose_disks(&mut self, world: &mut World, fault: Fault, on_loss: &dyn Fn(usize)) {
         self.faults.retain(|other| *other != fault);
         self.heal(world).await;
-        let node = self.some_node(world);
+        let node = self.pick_node(world);
         let (region, all) = (region_of(node), world.of_region(region_of(node)));
         let lost = if fault == Fault::LostRegion { all.clone() } else { vec![node] };
+        // Cut the region off first, so that it has writes that no other region gets.
         if lost == all {
             world.network.partition(&all, &others(world, &all));
             tokio::time::sleep(self.random.millis(0, 1_000)).await;
-            lose(region);
+            on_loss(region);
         }
-        world.trace.tell(format!("{lost:?} lose their disks"));
+        world.trace.log(format!("{lost:?} lose their disks"));
         for node in &lost {
             world.crash(*node, 0).await;
         }
-        self.mend(world);
+        self.heal_network(world);
         world.replace(&lost).await;
-        world.trace.tell(format!("{lost:?} are back"));
+        world.trace.log(format!("{lost:?} are back"));
     }
 
-    fn mend(&self, world: &World) {
-        world.trace.tell("the network is well".into());
+    fn heal_network(&self, world: &World) {
+        world.trace.log("the network is well".into());
         world.network.heal_all();
-        world.weather.clear();
+        world.conditions.clear();
         self.sever(world);
     }
 
     fn sever(&self, world: &World) {
         if let Some((region, _)) = self.severed {
-            world.trace.tell(format!("{} stays cut off", REGIONS[region]));
+            world.trace.log(format!("{} stays cut off", REGIONS[region]));
             world.network.partition(&world.of_region(region), &others(world, &world.of_region(region)));
         }
     }
 
-    fn later(&mut self) {
+    fn schedule_heal(&mut self) {
         let at = Instant::now() + self.random.millis(300, 5_000);
-        self.mends = Some(self.mends.map_or(at, |known| known.min(at)));
+        self.heal_at = Some(self.heal_at.map_or(at, |known| known.min(at)));
     }
 
-    async fn fall(&mut self, world: &mut World, nodes: &[NodeId], from_ms: u64, to_ms: u64) {
-        let away = self.random.millis(from_ms, to_ms);
+    /// Crashes nodes, and schedules their restart after `from_ms` to `to_ms`.
+    async fn crash(&mut self, world: &mut World, nodes: &[NodeId], from_ms: u64, to_ms: u64) {
+        let downtime = self.random.millis(from_ms, to_ms);
         for node in nodes.iter().filter(|node| world.is_up(**node)).copied().collect::<Vec<_>>() {
+            // The number of unsynced writes that still reach the disk.
             let kept = if self.random.percent(30) { self.random.below(4) } else { 0 };
             world.crash(node, kept).await;
-            let apart = if from_ms == 0 { Duration::ZERO } else { self.random.millis(0, 300) };
-            self.rises.insert((Instant::now() + away + apart, node), ());
+            let stagger = if from_ms == 0 { Duration::ZERO } else { self.random.millis(0, 300) };
+            self.restarts.insert((Instant::now() + downtime + stagger, node), ());
         }
     }
 
-    /// The fault after a long cut hits the region that is cut off, which then has to live with it alone.
-    fn some_region(&mut self) -> usize {
-        self.aim.take().unwrap_or_else(|| self.random.index(REGIONS.len()))
+    /// Picks a region. After a long cut begins, the first pick is the region that is cut off.
+    fn pick_region(&mut self) -> usize {
+        self.target.take().unwrap_or_else(|| self.random.index(REGIONS.len()))
     }
 
-    fn some_node(&mut self, world: &World) -> NodeId {
-        let nodes = world.of_region(self.some_region());
+    fn pick_node(&mut self, world: &World) -> NodeId {
+        let nodes = world.of_region(self.pick_region());
         *self.random.pick(&nodes).expect("a region has nodes")
     }
 
-    async fn act(&mut self, world: &mut World, fault: Fault) {
+    async fn inject(&mut self, world: &mut World, fault: Fault) {
         match fault {
             Fault::Bounce => self.bounce(world).await,
             Fault::Crash => {
-                let node = self.some_node(world);
-                world.trace.tell(format!("{node} crashes"));
-                self.fall(world, &[node], 200, 8_000).await;
+                let node = self.pick_node(world);
+                world.trace.log(format!("{node} crashes"));
+                self.crash(world, &[node], 200, 8_000).await;
             }
             Fault::Region | Fault::Flicker => {
-                let region = self.some_region();
-                world.trace.tell(format!("power fails in {} ({fault:?})", REGIONS[region]));
+                let region = self.pick_region();
+                world.trace.log(format!("power fails in {} ({fault:?})", REGIONS[region]));
                 let (from, to) = if fault == Fault::Region { (1_000, 6_000) } else { (0, 40) };
-                self.fall(world, &world.of_region(region), from, to).await;
+                self.crash(world, &world.of_region(region), from, to).await;
                 world.cut_power(&world.of_region(region));
             }
             Fault::Power => {
-                world.trace.tell("power fails everywhere".into());
-                self.fall(world, &world.all(), 0, 1_000).await;
+                world.trace.log("power fails everywhere".into());
+                self.crash(world, &world.all(), 0, 1_000).await;
                 world.cut_power(&world.all());
             }
             Fault::OneWay => {
-                let nodes = world.of_region(self.some_region());
+                let nodes = world.of_region(self.pick_region());
                 let (from, to) = (self.random.pick(&nodes).copied(), self.random.pick(&nodes).copied());
                 if let (Some(from), Some(to)) = (from, to)
                     && from != to
                 {
-                    world.trace.tell(format!("nothing passes from {from} to {to}"));
+                    world.trace.log(format!("nothing passes from {from} to {to}"));
                     world.network.cut(from, to);
-                    self.later();
+                    self.schedule_heal();
                 }
             }
             Fault::Isolate => {
-                let node = self.some_node(world);
-                let way = self.random.below(3);
-                world.trace.tell(format!("{node} is cut off ({way})"));
-                self.cut(world, &[node], &others(world, &[node]), way);
+                let node = self.pick_node(world);
+                let direction = self.random.below(3);
+                world.trace.log(format!("{node} is cut off ({direction})"));
+                self.cut(world, &[node], &others(world, &[node]), direction);
             }
             Fault::Divide => {
-                let region = self.some_region();
+                let region = self.pick_region();
                 let inside = world.of_region(region);
-                let way = self.random.below(3);
-                world.trace.tell(format!("{} is cut off ({way})", REGIONS[region]));
-                self.cut(world, &inside, &others(world, &inside), way);
+                let direction = self.random.below(3);
+                world.trace.log(format!("{} is cut off ({direction})", REGIONS[region]));
+                self.cut(world, &inside, &others(world, &inside), direction);
             }
             Fault::Sever => {
                 self.faults.retain(|other| *other != Fault::Sever);
-                self.aim = Some(self.some_region());
-                self.severed = self.aim.map(|region| (region, Instant::now() + self.random.millis(3_000, 12_000)));
+                self.target = Some(self.pick_region());
+                self.severed = self.target.map(|region| (region, Instant::now() + self.random.millis(3_000, 12_000)));
                 self.sever(world);
             }
             Fault::Hunt => self.hunt(world).await,
@@ -311,49 +313,50 @@ impl Nemesis {
         match fault {
             Fault::Loss => {
                 let ppm = self.random.between(1_000, 80_000);
-                world.trace.tell(format!("{ppm} of a million messages are lost"));
-                world.weather.loss_ppm.store(u32::try_from(ppm).unwrap_or(0), Ordering::Relaxed);
-                self.later();
+                world.trace.log(format!("{ppm} of a million messages are lost"));
+                world.conditions.loss_ppm.store(u32::try_from(ppm).unwrap_or(0), Ordering::Relaxed);
+                self.schedule_heal();
             }
             Fault::Late => {
                 let (delay, jitter) = (self.random.below(60_000), self.random.below(150_000));
-                world.trace.tell(format!("messages take {delay} to {} us more", delay + jitter));
-                world.weather.delay_us.store(delay, Ordering::Relaxed);
-                world.weather.jitter_us.store(jitter, Ordering::Relaxed);
-                self.later();
+                world.trace.log(format!("messages take {delay} to {} us more", delay + jitter));
+                world.conditions.delay_us.store(delay, Ordering::Relaxed);
+                world.conditions.jitter_us.store(jitter, Ordering::Relaxed);
+                self.schedule_heal();
             }
             Fault::Jump => {
-                let node = self.some_node(world);
+                let node = self.pick_node(world);
                 let mut off = self.random.between(0, 6_000) as i64 - 3_000;
                 if self.random.percent(25) {
                     // Only one clock at a time may be wrong by hours, because several could be the majority.
-                    if let Some(before) = self.far.replace(node) {
+                    if let Some(before) = self.far_off.replace(node) {
                         world.clock(before).set_off(0);
                     }
+                    // Up to two hours.
                     off *= 2_400;
                     // A single node takes writes before it has compared clocks, and they would expire early.
                     if world.of_region(0).len() == 1 {
                         off = off.abs();
                     }
                 }
-                world.trace.tell(format!("the clock of {node} is off by {off} ms"));
+                world.trace.log(format!("the clock of {node} is off by {off} ms"));
                 world.clock(node).set_off(off);
             }
             Fault::SlowDisk => {
-                let node = self.some_node(world);
+                let node = self.pick_node(world);
                 let time = self.random.millis(500, 4_000);
-                world.trace.tell(format!("the disk of {node} is slow for {} ms", time.as_millis()));
+                world.trace.log(format!("the disk of {node} is slow for {} ms", time.as_millis()));
                 world.slow_disk(node, time);
             }
             Fault::Drift => {
-                let (node, gain) = (self.some_node(world), self.random.between(0, 40).cast_signed() - 20);
-                world.trace.tell(format!("the clock of {node} gains {gain} ms a second"));
+                let (node, gain) = (self.pick_node(world), self.random.between(0, 40).cast_signed() - 20);
+                world.trace.log(format!("the clock of {node} gains {gain} ms a second"));
                 world.clock(node).drift(gain);
             }
             Fault::Stall => {
-                let (node, time) = (self.some_node(world), self.random.millis(200, 3_000));
-                world.trace.tell(format!("{node} stalls for {} ms", time.as_millis()));
-                world.weather.stall(node, time);
+                let (node, time) = (self.pick_node(world), self.random.millis(200, 3_000));
+                world.trace.log(format!("{node} stalls for {} ms", time.as_millis()));
+                world.conditions.stall(node, time);
             }
             _ => {}
         }
@@ -361,7 +364,7 @@ impl Nemesis {
 
     /// Crashes or cuts off a leaseholder. The region keeps its quorum, so another node can take over.
     async fn hunt(&mut self, world: &mut World) {
-        let region = self.some_region();
+        let region = self.pick_region();
         if self.weakened == Some(region) || world.of_region(region).into_iter().any(|node| !world.is_up(node)) {
             return;
         }
@@ -370,35 +373,35 @@ impl Nemesis {
         let Some((duty, lease)) = self.random.pick(&leases) else { return };
         if self.weakened.is_none() && self.random.percent(25) {
             // The node runs on and trusts its lease until it learns of the next one.
-            world.trace.tell(format!("{}, which has {duty}, is cut off", lease.holder));
+            world.trace.log(format!("{}, which has {duty}, is cut off", lease.holder));
             self.cut(world, &[lease.holder], &others(world, &[lease.holder]), 2);
-            self.mends = Some(Instant::now() + self.random.millis(2_000, 6_000));
+            self.heal_at = Some(Instant::now() + self.random.millis(2_000, 6_000));
             self.weakened = Some(region);
             return;
         }
-        world.trace.tell(format!("{}, which has {duty}, falls", lease.holder));
-        let away = if self.random.percent(50) { (0, 60) } else { (500, 4_000) };
-        self.fall(world, &[lease.holder], away.0, away.1).await;
+        world.trace.log(format!("{}, which has {duty}, falls", lease.holder));
+        let downtime = if self.random.percent(50) { (0, 60) } else { (500, 4_000) };
+        self.crash(world, &[lease.holder], downtime.0, downtime.1).await;
     }
 
     async fn bounce(&mut self, world: &mut World) {
         let groups = world.cluster.groups;
         let is_control = self.random.percent(10);
-        let region = self.some_region();
+        let region = self.pick_region();
         let group = GroupId::new(u16::try_from(self.random.below(u64::from(groups))).unwrap_or(0));
         let leader = if is_control { world.leader(None, GroupId::CONTROL) } else { world.leader(Some(region), group) };
         let Some(leader) = leader else { return };
-        world.trace.tell(format!("{leader}, which leads, falls and is back"));
-        self.fall(world, &[leader], 0, 30).await;
+        world.trace.log(format!("{leader}, which leads, falls and is back"));
+        self.crash(world, &[leader], 0, 30).await;
         // The node is back before the next fault.
-        self.rise_due(world, Duration::from_millis(31)).await;
+        self.restart_due(world, Duration::from_millis(31)).await;
     }
 
-    async fn rise_due(&mut self, world: &mut World, within: Duration) {
+    async fn restart_due(&mut self, world: &mut World, within: Duration) {
         let until = Instant::now() + within;
-        while let Some(((at, node), ())) = self.rises.pop_first() {
+        while let Some(((at, node), ())) = self.restarts.pop_first() {
             if at > until {
-                self.rises.insert((at, node), ());
+                self.restarts.insert((at, node), ());
                 return;
             }
             tokio::time::sleep_until(at).await;
@@ -406,23 +409,24 @@ impl Nemesis {
         }
     }
 
-    fn cut(&mut self, world: &World, inside: &[NodeId], outside: &[NodeId], way: u64) {
+    /// Cuts links for a while: `direction` 0 those from `inside`, 1 those to it, and 2 both.
+    fn cut(&mut self, world: &World, inside: &[NodeId], outside: &[NodeId], direction: u64) {
         for (one, other) in inside.iter().flat_map(|one| outside.iter().map(move |other| (*one, *other))) {
-            if way != 1 {
+            if direction != 1 {
                 world.network.cut(one, other);
             }
-            if way != 0 {
+            if direction != 0 {
                 world.network.cut(other, one);
             }
         }
-        self.later();
+        self.schedule_heal();
     }
 
     /// Repairs everything and starts every node.
     pub async fn heal(&mut self, world: &mut World) {
-        (self.mends, self.weakened, self.severed) = (None, None, None);
-        self.mend(world);
-        self.rises.clear();
+        (self.heal_at, self.weakened, self.severed) = (None, None, None);
+        self.heal_network(world);
+        self.restarts.clear();
         for node in world.all() {
             world.clock(node).set_off(0);
             world.slow_disk(node, Duration::ZERO);

@@ -5,7 +5,6 @@
 
 use machine::Defect;
 
-/// A planted bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Plant {
     /// A defect inside the node.

@@ -1,5 +1,5 @@
-//! Scenarios of events for runs that kill leaseholders. For each kind of correlation they draw events that satisfy it
-//! or just miss it, out of order, late or duplicated.
+//! Scenarios of events for runs that kill leaseholders. For each kind of correlation they generate events that satisfy
+//! it or just miss it, out of order, late or duplicated.
 //!
 //! The expected alerts are not stated here: a detector that reads the events in order computes them.
 
@@ -54,27 +54,27 @@ pub const ALERTING: [&str; 10] = [
 struct Shape {
     steps: &'static [&'static str],
     /// The change after which the rule is no longer satisfied.
-    spoil: Spoil,
+    near_miss: NearMiss,
     /// Whether the rule is evaluated with each event. Such a rule must also find matches that a late event completes.
     is_eager: bool,
 }
 
-enum Spoil {
+enum NearMiss {
     Drop,
     Add(&'static str),
     Swap,
 }
 
 const SHAPES: [Shape; 9] = [
-    Shape { steps: &[FORCED; 5], spoil: Spoil::Drop, is_eager: true },
-    Shape { steps: &["badge"; 3], spoil: Spoil::Drop, is_eager: true },
-    Shape { steps: &["wedge", "alarm"], spoil: Spoil::Drop, is_eager: true },
-    Shape { steps: &["unlock", "open", "leave"], spoil: Spoil::Swap, is_eager: true },
-    Shape { steps: &["weight"; 3], spoil: Spoil::Drop, is_eager: true },
-    Shape { steps: &["knock"; 2], spoil: Spoil::Add("knock"), is_eager: false },
-    Shape { steps: &["speed"; 2], spoil: Spoil::Drop, is_eager: false },
-    Shape { steps: &["opened"], spoil: Spoil::Add("closed"), is_eager: false },
-    Shape { steps: &["tap", "tap", "tap", "twist", "pull"], spoil: Spoil::Drop, is_eager: false },
+    Shape { steps: &[FORCED; 5], near_miss: NearMiss::Drop, is_eager: true },
+    Shape { steps: &["badge"; 3], near_miss: NearMiss::Drop, is_eager: true },
+    Shape { steps: &["wedge", "alarm"], near_miss: NearMiss::Drop, is_eager: true },
+    Shape { steps: &["unlock", "open", "leave"], near_miss: NearMiss::Swap, is_eager: true },
+    Shape { steps: &["weight"; 3], near_miss: NearMiss::Drop, is_eager: true },
+    Shape { steps: &["knock"; 2], near_miss: NearMiss::Add("knock"), is_eager: false },
+    Shape { steps: &["speed"; 2], near_miss: NearMiss::Drop, is_eager: false },
+    Shape { steps: &["opened"], near_miss: NearMiss::Add("closed"), is_eager: false },
+    Shape { steps: &["tap", "tap", "tap", "twist", "pull"], near_miss: NearMiss::Drop, is_eager: false },
 ];
 
 /// Returns the rules for the scenarios, except those for [`FORCED`], which every cluster has.
@@ -110,7 +110,7 @@ pub fn rules() -> String {
 }
 
 /// The order in which the events of a scenario are sent.
-enum Way {
+enum Delivery {
     /// All events soon, in order.
     Straight,
     /// Each event within the allowed lateness, in any order.
@@ -119,55 +119,55 @@ enum Way {
     Late,
 }
 
-/// Draws a scenario at random. Its events happen from `now_ms` on.
-pub fn draw(random: &mut Random, door: &str, now_ms: u64) -> Plot {
+/// Generates a random scenario. Its events happen from `now_ms` on.
+pub fn generate(random: &mut Random, door: &str, now_ms: u64) -> Plot {
     let index = usize::try_from(random.below(SHAPES.len() as u64)).unwrap_or(0);
     let shape = &SHAPES[index];
     let mut steps = shape.steps.to_vec();
     if random.percent(35) {
-        match shape.spoil {
-            Spoil::Drop => drop(steps.pop()),
-            Spoil::Add(kind) => steps.push(kind),
-            Spoil::Swap => steps.swap(0, 1),
+        match shape.near_miss {
+            NearMiss::Drop => drop(steps.pop()),
+            NearMiss::Add(kind) => steps.push(kind),
+            NearMiss::Swap => steps.swap(0, 1),
         }
     }
-    let way = match random.below(10) {
-        0..=3 => Way::Straight,
-        4..=7 => Way::Shuffled,
-        _ if shape.is_eager => Way::Late,
-        _ => Way::Straight,
+    let delivery = match random.below(10) {
+        0..=3 => Delivery::Straight,
+        4..=7 => Delivery::Shuffled,
+        _ if shape.is_eager => Delivery::Late,
+        _ => Delivery::Straight,
     };
     let late = random.below(steps.len() as u64);
-    let (first_host, is_alone, has_uids) = (random.below(HOSTS), random.percent(70), random.percent(25));
-    let has_uids = has_uids && !matches!(way, Way::Late);
+    let (first_host, has_one_host, has_uids) = (random.below(HOSTS), random.percent(70), random.percent(25));
+    let has_uids = has_uids && !matches!(delivery, Delivery::Late);
     let gap_ms_max = SPAN_MS / (steps.len() as u64 + 2);
     let mut at_ms = now_ms;
     let mut plot = Plot::new();
-    for (place, kind) in steps.into_iter().enumerate() {
+    for (step, kind) in steps.into_iter().enumerate() {
         at_ms += random.between(50, gap_ms_max);
-        let delay_ms = match way {
-            Way::Straight => random.below(500),
-            Way::Shuffled => random.below(LATENESS_MS * 2 / 3),
-            Way::Late if place as u64 == late => LATENESS_MS + random.between(15_000, 25_000),
-            Way::Late => random.below(3_000),
+        let delay_ms = match delivery {
+            Delivery::Straight => random.below(500),
+            Delivery::Shuffled => random.below(LATENESS_MS * 2 / 3),
+            Delivery::Late if step as u64 == late => LATENESS_MS + random.between(15_000, 25_000),
+            Delivery::Late => random.below(3_000),
         };
         let signal = Signal {
             kind,
-            host: if is_alone { first_host } else { random.below(HOSTS) },
+            host: if has_one_host { first_host } else { random.below(HOSTS) },
             at_ms,
-            value: place as u64 + 1,
-            uid: has_uids.then(|| format!("{door}/{place}")),
+            value: step as u64 + 1,
+            uid: has_uids.then(|| format!("{door}/{step}")),
             copy: 0,
             is_keyed: random.percent(50),
         };
-        let told_ms = at_ms - now_ms + delay_ms;
+        let send_ms = at_ms - now_ms + delay_ms;
         if signal.uid.is_some() && random.percent(40) {
-            let again_ms = told_ms + if random.percent(50) { random.below(20_000) } else { LATENESS_MS + 15_000 };
+            let again_ms = send_ms + if random.percent(50) { random.below(20_000) } else { LATENESS_MS + 15_000 };
             plot.push((again_ms, Signal { copy: 1, ..signal.clone() }));
         }
-        plot.push((told_ms, signal));
+        plot.push((send_ms, signal));
     }
-    plot.sort_by_key(|(told_ms, _)| *told_ms);
+    plot.sort_by_key(|(send_ms, _)| *send_ms);
     plot
 }
 
@@ -180,11 +180,11 @@ mod tests {
         let mut random = Random::new(1, 2);
         let (mut late, mut copies) = (0, 0);
         for _ in 0..1_000 {
-            let plot = draw(&mut random, "d", 1_000_000);
+            let plot = generate(&mut random, "d", 1_000_000);
             let times = plot.iter().map(|(_, signal)| signal.at_ms);
             assert!(times.clone().max() < times.min().map(|first| first + SPAN_MS));
-            assert!(plot.iter().all(|(told_ms, signal)| 1_000_000 + told_ms >= signal.at_ms));
-            late += plot.iter().filter(|(told, signal)| 1_000_000 + told > signal.at_ms + LATENESS_MS).count();
+            assert!(plot.iter().all(|(send_ms, signal)| 1_000_000 + send_ms >= signal.at_ms));
+            late += plot.iter().filter(|(send_ms, signal)| 1_000_000 + send_ms > signal.at_ms + LATENESS_MS).count();
             copies += plot.iter().filter(|(_, signal)| signal.copy > 0).count();
         }
         assert!(late > 50 && copies > 50, "{late} late, {copies} copies");

@@ -12,8 +12,8 @@ use machine::draft::AuditDraft;
 use model::{FieldKind, Merge, RegionId};
 use std::time::Duration;
 
-/// Sets short times for which changes and deletions are kept. They differ between seeds, so that regions which were cut
-/// off return sometimes before what they lack is removed and sometimes after it.
+/// Sets short retention times for changes and tombstones. They differ between seeds, so that a region that was cut off
+/// returns sometimes before the changes that it lacks are purged, and sometimes after.
 pub(crate) async fn retain(node: &replica::Node, random: &mut Random) -> anyhow::Result<()> {
     let times = [
         (Kept::Changes, random.between(1_000, 4_000)),
@@ -29,7 +29,7 @@ pub(crate) async fn retain(node: &replica::Node, random: &mut Random) -> anyhow:
 /// Creates tenants, tables and users, and waits until every node has them.
 pub async fn create(world: &World, seed: u64, is_hunt: bool) -> anyhow::Result<()> {
     let node = world.any_node().context("a node lives")?;
-    // Such a run lasts so long that looking for what is over would take most of its time.
+    // A run that kills leaseholders lasts so long that scanning for expired data would take most of its time.
     if !is_hunt {
         retain(&node, &mut Random::new(seed, 0x4e7a)).await?;
     }

@@ -18,7 +18,7 @@ impl Entropy for SeededEntropy {
     fn fill(&self, bytes: &mut [u8]) {
         let mut random = self.0.lock();
         for chunk in bytes.chunks_mut(8) {
-            let number = random.draw().to_le_bytes();
+            let number = random.next_u64().to_le_bytes();
             chunk.copy_from_slice(&number[..chunk.len()]);
         }
     }

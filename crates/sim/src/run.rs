@@ -42,14 +42,14 @@ pub fn run(options: Options) -> Report {
 async fn perform(options: Options) -> Report {
     let (trace, mut report) = (Arc::new(Trace::new(options.verbosity)), Report::default());
     let shape = if options.load == Load::Model { model::shape(&options.swarm()) } else { logs::shape(options.seed) };
-    trace.tell(format!("{} nodes in a region, {} groups; {}", shape.nodes, shape.groups, options.nemesis().describe()));
+    trace.log(format!("{} nodes in a region, {} groups; {}", shape.nodes, shape.groups, options.nemesis().describe()));
     let mut world = World::new(options.seed, shape, options.plant, Arc::clone(&trace));
-    let played = match (found(&mut world).await, options.load) {
+    let outcome = match (bootstrap(&mut world).await, options.load) {
         (Err(why), _) => Err(why),
         (Ok(()), Load::Model) => model::play(options, &mut world, &mut report).await,
         (Ok(()), _) => logs::play(options, &mut world, &mut report).await,
     };
-    played.unwrap_or_else(|finding| trace.finding(finding));
+    outcome.unwrap_or_else(|finding| trace.finding(finding));
     let alerts = world.any_node().map(|node| events::stored(&node)).unwrap_or_default();
     let (hash, events) = trace.digest();
     Report {
@@ -67,15 +67,16 @@ async fn perform(options: Options) -> Report {
 }
 
 /// Starts all nodes of a new cluster, and waits until they serve.
-async fn found(world: &mut World) -> Result<(), String> {
+async fn bootstrap(world: &mut World) -> Result<(), String> {
     for node in world.all() {
         world.start(node, true).await;
     }
     let until = Instant::now() + SETUP_WITHIN;
+    // The cluster is set up once the control group has a session key. A node gets its handle once it has recovered.
     let is_ready = |node: &replica::Node| {
         !node.control().keys.is_empty() && groups_of(node).iter().all(|group| group.leader().is_some())
     };
-    while !world.nodes().all(|node| is_ready(&node)) || world.seats.lock().len() < world.all().len() {
+    while !world.nodes().all(|node| is_ready(&node)) || world.handles.lock().len() < world.all().len() {
         if Instant::now() >= until {
             return Err("setup: no leaders in time".into());
         }

@@ -1,4 +1,4 @@
-//! The description of a simulated cluster, and the tenants, tables, users and rules with which the checks of logs begin.
+//! The description of a simulated cluster, and the tenants, tables, users and rules of the runs that check logs.
 //!
 //! Everything is created through the node's own commands, never written to its storage directly.
 
@@ -42,7 +42,6 @@ pub const COMBINING: usize = 1;
 
 /// The login of the platform's analyst, who sends events.
 pub const ANALYST: &str = "carol";
-/// The password of all users.
 pub const PASSWORD: &str = "Unlikely-horse-7-battery";
 /// The table of records with many concurrent writers.
 pub const CALLS: &str = "calls";

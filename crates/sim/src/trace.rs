@@ -1,4 +1,4 @@
-//! A running hash of everything that happens: messages sent and received, writes, and answers to clients.
+//! A running hash of everything that happens: messages sent and received, writes, and responses to clients.
 //!
 //! Two runs of a seed are the same exactly when their hashes are equal. The trace only observes and never influences a
 //! run.
@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use std::collections::VecDeque;
 use tokio::time::Instant;
 
-/// The number of newest lines that are kept for a reader.
+/// The number of newest log lines that are kept.
 const LINES_MAX: usize = 400;
 /// The number of findings that are kept. The first ones matter most.
 const FINDINGS_MAX: usize = 20;
@@ -25,7 +25,7 @@ pub enum Verbosity {
     /// Nothing.
     #[default]
     Quiet,
-    /// The lines for readers.
+    /// The log of faults and phases.
     Lines,
     /// These, and each request with its response.
     Requests,
@@ -33,7 +33,6 @@ pub enum Verbosity {
     Events,
 }
 
-/// The trace of one run.
 pub struct Trace {
     start: Instant,
     verbosity: Verbosity,
@@ -70,8 +69,8 @@ impl Trace {
         }
     }
 
-    /// Adds a line for a reader, such as a fault or a phase.
-    pub fn tell(&self, text: String) {
+    /// Adds a line to the log of the run, such as a fault or a phase.
+    pub fn log(&self, text: String) {
         self.event("tell", &[], text.as_bytes());
         let line = format!("{:>10.3} s  {text}", self.now_us() as f64 / 1e6);
         if self.verbosity >= Verbosity::Lines {
@@ -93,7 +92,7 @@ impl Trace {
 
     /// Records that an invariant does not hold.
     pub fn finding(&self, text: String) {
-        self.tell(format!("VIOLATION: {text}"));
+        self.log(format!("VIOLATION: {text}"));
         let mut state = self.state.lock();
         if state.findings.len() < FINDINGS_MAX {
             state.findings.push(text);
@@ -105,7 +104,6 @@ impl Trace {
         self.state.lock().findings.clone()
     }
 
-    /// Returns the newest lines for a reader.
     pub fn lines(&self) -> Vec<String> {
         self.state.lock().lines.iter().cloned().collect()
     }

@@ -10,9 +10,7 @@ use reference::{Feature, Swarm};
 /// A planted bug with the check that must catch it. Anything else that fails, a crash or a hang included, is no catch.
 #[derive(Clone, Copy, Debug)]
 pub struct Trial {
-    /// The bug's name.
     pub name: &'static str,
-    /// The bug.
     pub plant: Plant,
     /// The name of the check, with which its findings begin.
     pub check: &'static str,
@@ -113,10 +111,12 @@ impl Trial {
         Self { faults, ..self }
     }
 
+    /// Begins the search at this seed.
     const fn at(self, from: u64) -> Self {
         Self { from, ..self }
     }
 
+    /// Requires regions of three nodes, for a bug that shows only between the nodes of a region.
     const fn in_raft(self) -> Self {
         Self { nodes: crate::setup::NODES, ..self }
     }

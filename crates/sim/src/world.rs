@@ -11,7 +11,7 @@ use crate::door::{Removed, Watch, WatchedEngine, WatchedLink};
 use crate::plant::Plant;
 use crate::random::{Random, SeededEntropy};
 use crate::setup;
-use crate::sink::Outside;
+use crate::sink::ExternalSink;
 use crate::trace::Trace;
 use backup::schedule::destination::Destination;
 use consensus::{Group, Timing};
@@ -22,7 +22,7 @@ use node::{Running, Settings, Start, Topics, start};
 use parking_lot::Mutex;
 use replica::Node;
 use replica::audit_log::journal::MemoryJournals;
-use replica::world::World as Doors;
+use replica::world::World as Interfaces;
 use siem::rules::snapshot::RuleSnapshot;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
@@ -41,7 +41,7 @@ const BACK_WITHIN: Duration = Duration::from_secs(90);
 
 /// The network's conditions, which may change during a run.
 #[derive(Default)]
-pub struct Weather {
+pub struct Conditions {
     /// The number of messages lost in a million.
     pub loss_ppm: AtomicU32,
     /// The most that is added to each delay at random, in microseconds. It makes messages overtake each other.
@@ -52,7 +52,7 @@ pub struct Weather {
     stalls: Mutex<BTreeMap<NodeId, Instant>>,
 }
 
-impl Weather {
+impl Conditions {
     fn leg(&self, from: NodeId, to: NodeId) -> Leg {
         let is_near = region_of(from) == region_of(to);
         let (least, spread) = if is_near { (200, 800) } else { (20_000, 40_000) };
@@ -84,21 +84,21 @@ pub fn region_of(node: NodeId) -> usize {
     usize::try_from((node.get() - 1) / setup::NODES).unwrap_or(usize::MAX)
 }
 
-/// The access of clients to a running node.
+/// The handle by which clients reach a running node.
 #[derive(Clone)]
-pub struct Seat {
-    /// The handlers.
+pub struct NodeHandle {
     pub topics: Arc<Topics>,
-    /// The routes in front of it, built for the first request.
+    /// The router in front of the handlers, built for the first request.
     pub router: Arc<OnceLock<api::Router>>,
-    /// Becomes true when the node crashes. Clients that still wait for an answer get none.
+    /// Becomes true when the node crashes. Clients that still wait for a response get none.
     pub ended: watch::Receiver<bool>,
 }
 
 /// All running nodes.
-pub type Seats = Arc<Mutex<BTreeMap<NodeId, Seat>>>;
+pub type NodeHandles = Arc<Mutex<BTreeMap<NodeId, NodeHandle>>>;
 
-struct Life {
+/// A running node: everything that a crash destroys.
+struct Process {
     running: Running,
     engine: MemoryEngine,
     /// The disk's syncs, and the wait for recovery.
@@ -114,7 +114,7 @@ struct Machine {
     disk: Option<MemoryEngine>,
     /// The journals of answered reads.
     journals: MemoryJournals,
-    lives: u64,
+    boots: u64,
     /// The incarnation of its region.
     incarnation: u16,
 }
@@ -123,33 +123,24 @@ struct Machine {
 pub struct Shape {
     /// The number of nodes in each region.
     pub nodes: u64,
-    /// The number of data groups.
     pub groups: u16,
-    /// The detection rules.
     pub rules: RuleSnapshot,
     /// The sizes at which nodes split their work.
     pub sizes: machine::Sizes,
     /// The first session key and account.
     pub bootstrap: (identity::SessionKey, identity::Account),
-    /// Whether the regions are backed up.
     pub has_backups: bool,
 }
 
-/// The simulated environment.
 pub struct World {
-    /// The cluster description that every node has.
     pub cluster: Arc<Cluster>,
-    /// The trace of the run.
     pub trace: Arc<Trace>,
     pub network: MemoryNetwork,
-    /// The network's conditions.
-    pub weather: Arc<Weather>,
-    /// The running nodes.
-    pub seats: Seats,
-    /// The planted bug.
+    pub conditions: Arc<Conditions>,
+    pub handles: NodeHandles,
     pub plant: Option<Plant>,
     /// The notification target outside the cluster.
-    pub outside: Arc<Outside>,
+    pub outside: Arc<ExternalSink>,
     /// The changes that each region has removed from its log.
     pub removed: Vec<Removed>,
     seed: u64,
@@ -159,7 +150,7 @@ pub struct World {
     pub power_cuts: Vec<(usize, u64)>,
     /// The number of crashes of nodes.
     pub kills: u64,
-    lives: BTreeMap<NodeId, Life>,
+    processes: BTreeMap<NodeId, Process>,
     machines: BTreeMap<NodeId, Machine>,
 }
 
@@ -169,8 +160,8 @@ impl World {
         consensus::seed(seed);
         let cluster = Arc::new(setup::cluster(shape.nodes, shape.groups));
         let network = MemoryNetwork::new(seed);
-        let weather = Arc::new(Weather::default());
-        let seen = Arc::clone(&weather);
+        let conditions = Arc::new(Conditions::default());
+        let seen = Arc::clone(&conditions);
         network.set_conditions(move |from, to| seen.leg(from, to));
         let start = Instant::now();
         let machine = || Machine {
@@ -178,7 +169,7 @@ impl World {
             slow_until: Arc::default(),
             disk: None,
             journals: MemoryJournals::default(),
-            lives: 0,
+            boots: 0,
             incarnation: 0,
         };
         let machines = cluster.nodes().map(|(_, node)| (node.id, machine())).collect();
@@ -186,15 +177,15 @@ impl World {
             cluster,
             trace,
             network,
-            weather,
-            seats: Seats::default(),
+            conditions,
+            handles: NodeHandles::default(),
             plant,
-            outside: Arc::new(Outside::new(seed)),
+            outside: Arc::new(ExternalSink::new(seed)),
             removed: setup::REGIONS.iter().map(|_| Removed::default()).collect(),
             seed,
             shape,
             vault: Vault::default(),
-            lives: BTreeMap::new(),
+            processes: BTreeMap::new(),
             power_cuts: Vec::new(),
             kills: 0,
             machines,
@@ -203,7 +194,7 @@ impl World {
 
     /// Starts a node from its disk. `first` says that the cluster is new.
     pub async fn start(&mut self, id: NodeId, first: bool) {
-        if self.lives.contains_key(&id) {
+        if self.processes.contains_key(&id) {
             return;
         }
         let (start, engine, tasks) = self.prepare(id, if first { start::Disk::New } else { start::Disk::Kept });
@@ -220,23 +211,24 @@ impl World {
     /// Gives crashed nodes empty disks, and waits until they have come back.
     pub async fn replace(&mut self, nodes: &[NodeId]) {
         nodes.iter().for_each(|id| self.machine(*id).disk = None);
-        self.come_back(nodes.iter().map(|id| (*id, start::Disk::Lost(Box::new(|_| Ok(())), None))).collect()).await;
+        self.rejoin(nodes.iter().map(|id| (*id, start::Disk::Lost(Box::new(|_| Ok(())), None))).collect()).await;
     }
 
     /// Starts nodes that have lost their disks or were restored, and waits until they have come back.
-    async fn come_back(&mut self, disks: Vec<(NodeId, start::Disk)>) {
+    async fn rejoin(&mut self, disks: Vec<(NodeId, start::Disk)>) {
         let (nodes, mut returning): (Vec<NodeId>, _) = (disks.iter().map(|(id, _)| *id).collect(), JoinSet::new());
         for (id, disk) in disks {
             self.machine(id).journals.clear();
             let (start, engine, tasks) = self.prepare(id, disk);
             returning.spawn(tokio::time::timeout(BACK_WITHIN, async move {
                 let mut running = Running::start(start).await?;
-                running.come_back().await;
+                running.finish_rejoin().await;
                 anyhow::Ok((running, engine, tasks))
             }));
         }
         while let Some(returned) = returning.join_next().await {
             match returned {
+                // From the outside in: the task did not panic, did not time out, and the node started.
                 Ok(Ok(Ok((running, engine, tasks)))) => self.serve(running, engine, tasks),
                 Ok(Ok(Err(error))) => self.trace.finding(format!("restart: {nodes:?} without disks: {error}")),
                 _ => self.trace.finding(format!("recovery: {nodes:?} do not come back without their disks")),
@@ -251,28 +243,30 @@ impl World {
     /// Connects a node's disk and link, and returns the parameters of its start.
     fn prepare(&mut self, id: NodeId, disk: start::Disk) -> (Start, MemoryEngine, JoinSet<()>) {
         let machine = self.machines.get_mut(&id).expect("machines are those of the description");
-        machine.lives += 1;
+        machine.boots += 1;
         let mut cluster = Cluster::clone(&self.cluster);
         cluster.regions[region_of(id)].incarnation = machine.incarnation;
-        let (region, place) = self.cluster.node(id).expect("machines are those of the description");
+        let (region, member) = self.cluster.node(id).expect("machines are those of the description");
         let engine = machine.disk.take().unwrap_or_default();
+        // One tenant is pinned to two regions; `Watch` reports its data if it arrives in the third.
         let is_forbidden = setup::TENANTS.iter().any(|plan| !plan.regions.contains(&region_of(id)));
         let removed = Arc::clone(&self.removed[region_of(id)]);
         let watch = Watch { node: id, trace: Arc::clone(&self.trace), plant: self.plant, is_forbidden, removed };
         let (queued, mut tasks) = (Arc::new(Notify::new()), JoinSet::new());
-        let purpose = id.get() * 1_000 + machine.lives;
+        // Each boot of each node has its own random streams.
+        let purpose = id.get() * 1_000 + machine.boots;
         let syncs = Disk {
             node: id,
             engine: engine.clone(),
             queued: Arc::clone(&queued),
             slow_until: Arc::clone(&machine.slow_until),
-            weather: Arc::clone(&self.weather),
+            conditions: Arc::clone(&self.conditions),
             random: Random::new(self.seed, purpose ^ 0xd15c_0000),
             trace: Arc::clone(&self.trace),
         };
         tasks.spawn(syncs.run());
-        let link = self.network.join(Peer { node: id, region: region.id, zone: place.zone.clone() });
-        let doors = Doors {
+        let link = self.network.join(Peer { node: id, region: region.id, zone: member.zone.clone() });
+        let interfaces = Interfaces {
             clock: Arc::clone(&machine.clock) as _,
             entropy: Arc::new(SeededEntropy::new(Random::new(self.seed, purpose ^ 0xe477_0000))),
             engine: Arc::new(WatchedEngine::new(engine.clone(), watch.clone(), queued)),
@@ -281,8 +275,8 @@ impl World {
         };
         let start = Start {
             cluster: Arc::new(cluster),
-            name: place.name.clone(),
-            world: doors,
+            name: member.name.clone(),
+            world: interfaces,
             timing: Timing::default(),
             audit_key: audit_key(self.seed),
             settings: Settings {
@@ -304,31 +298,32 @@ impl World {
         (start, engine, tasks)
     }
 
-    /// Lets clients in when the program would.
+    /// Registers a started node. Clients reach it once it has recovered, as in the real program.
     fn serve(&mut self, running: Running, engine: MemoryEngine, mut tasks: JoinSet<()>) {
-        let (topics, seats) = (Arc::clone(&running.topics), Arc::clone(&self.seats));
-        let (id, (tell_end, ended)) = (running.node.local.id, watch::channel(false));
+        let (topics, handles) = (Arc::clone(&running.topics), Arc::clone(&self.handles));
+        let (id, (ended_sender, ended)) = (running.node.local.id, watch::channel(false));
         self.machine(id).incarnation = running.node.region.incarnation;
+        // Backups wait to learn whether the node has an archive of events. A simulated node has none.
         topics.backups.events.get_or_init(|| None);
         tasks.spawn(async move {
             node::host::recover(&topics.node).await;
-            seats.lock().insert(id, Seat { topics, router: Arc::default(), ended });
+            handles.lock().insert(id, NodeHandle { topics, router: Arc::default(), ended });
         });
-        self.lives.insert(id, Life { running, engine, tasks, ended: tell_end });
+        self.processes.insert(id, Process { running, engine, tasks, ended: ended_sender });
     }
 
     /// Crashes a node. The first `kept` queued writes reached the disk, though they were never acknowledged.
     pub async fn crash(&mut self, id: NodeId, kept: u64) {
-        let Some(life) = self.lives.remove(&id) else { return };
+        let Some(process) = self.processes.remove(&id) else { return };
         self.kills += 1;
-        self.seats.lock().remove(&id);
+        self.handles.lock().remove(&id);
         self.network.kill(id);
-        let kept = usize::try_from(kept).unwrap_or(0).min(life.engine.pending());
-        let disk = life.engine.crash_keeping(kept);
-        drop(life.tasks);
-        life.ended.send_replace(true);
-        let groups = groups_of(&life.running.node);
-        drop(life.running);
+        let kept = usize::try_from(kept).unwrap_or(0).min(process.engine.pending());
+        let disk = process.engine.crash_keeping(kept);
+        drop(process.tasks);
+        process.ended.send_replace(true);
+        let groups = groups_of(&process.running.node);
+        drop(process.running);
         for group in groups {
             let _ = tokio::time::timeout(END_WAIT, group.shutdown()).await;
         }
@@ -339,7 +334,7 @@ impl World {
         }
     }
 
-    /// Takes from crashed nodes what only the end of a process spares.
+    /// Turns the crash of nodes into a power cut: their journals of reads, which survive a crash, are lost too.
     pub fn cut_power(&mut self, nodes: &[NodeId]) {
         for id in nodes {
             self.power_cuts.push((region_of(*id), self.trace.now_us()));
@@ -355,24 +350,20 @@ impl World {
     pub fn of_region(&self, region: usize) -> Vec<NodeId> {
         self.machines.keys().copied().filter(|node| region_of(*node) == region).collect()
     }
-    /// Whether a node runs.
     pub fn is_up(&self, id: NodeId) -> bool {
-        self.lives.contains_key(&id)
+        self.processes.contains_key(&id)
     }
-    /// Returns the running nodes.
     pub fn nodes(&self) -> impl Iterator<Item = Arc<Node>> + '_ {
-        self.lives.values().map(|life| Arc::clone(&life.running.node))
+        self.processes.values().map(|process| Arc::clone(&process.running.node))
     }
     /// Returns a running node of a region.
     pub fn node_in(&self, region: usize) -> Option<Arc<Node>> {
-        let mut lives = self.lives.iter().filter(|(id, _)| region_of(**id) == region);
-        lives.next().map(|(_, life)| Arc::clone(&life.running.node))
+        let mut processes = self.processes.iter().filter(|(id, _)| region_of(**id) == region);
+        processes.next().map(|(_, process)| Arc::clone(&process.running.node))
     }
-    /// Returns any running node.
     pub fn any_node(&self) -> Option<Arc<Node>> {
         self.nodes().next()
     }
-    /// Returns a node's clock.
     pub fn clock(&self, id: NodeId) -> &SimulatedClock {
         &self.machines[&id].clock
     }
@@ -383,13 +374,13 @@ impl World {
     }
     /// Sets whether the disks of running nodes acknowledge syncs without doing them.
     pub fn lie(&self, lies: bool) {
-        self.lives.values().for_each(|life| life.engine.lie(lies));
+        self.processes.values().for_each(|process| process.engine.lie(lies));
     }
     /// Returns the leader of a group. If several nodes believe they lead, the one with the highest term counts.
     pub fn leader(&self, region: Option<usize>, group: GroupId) -> Option<NodeId> {
         let of_region = |id: &NodeId| region.is_none_or(|region| region_of(*id) == region);
-        let groups = self.lives.iter().filter(|(id, _)| of_region(id)).filter_map(|(id, life)| {
-            let node = &life.running.node;
+        let groups = self.processes.iter().filter(|(id, _)| of_region(id)).filter_map(|(id, process)| {
+            let node = &process.running.node;
             let group = if group == GroupId::CONTROL { &node.control.group } else { &node.data.get(&group)?.group };
             group.is_leader().then(|| (group.status().term, *id))
         });
@@ -397,10 +388,10 @@ impl World {
     }
     /// Returns why the disk or a group of a running node has stopped, if one has.
     pub fn fault(&self) -> Option<String> {
-        self.lives.values().find_map(|life| {
-            let node = &life.running.node;
+        self.processes.values().find_map(|process| {
+            let node = &process.running.node;
             let group = groups_of(node).into_iter().find_map(|group| group.status().fault);
-            life.engine.failed().or(group).map(|why| format!("stop: {} stopped by itself: {why}", node.local.name))
+            process.engine.failed().or(group).map(|why| format!("stop: {} stopped by itself: {why}", node.local.name))
         })
     }
 }
@@ -424,7 +415,7 @@ struct Disk {
     engine: MemoryEngine,
     queued: Arc<Notify>,
     slow_until: Arc<AtomicU64>,
-    weather: Arc<Weather>,
+    conditions: Arc<Conditions>,
     random: Random,
     trace: Arc<Trace>,
 }
@@ -439,7 +430,7 @@ impl Disk {
             }
             let is_slow = self.slow_until.load(Ordering::Relaxed) > self.trace.now_us() || self.random.below(200) == 0;
             let pause = if is_slow { self.random.micros(5_000, 80_000) } else { self.random.micros(50, 1_500) };
-            tokio::time::sleep(pause + self.weather.stall_left(self.node)).await;
+            tokio::time::sleep(pause + self.conditions.stall_left(self.node)).await;
             self.engine.sync_some(waiting);
         }
     }

@@ -2,23 +2,21 @@
 
 use std::io;
 
-/// The highest number of bytes of an encoded number.
-const NUMBER_BYTES_MAX: usize = 10;
+/// Maximum size of a length in LEB128: seven bits per byte, lowest first, with the top bit set if more bytes follow.
+const VARINT_BYTES_MAX: usize = 10;
 
-/// Added to the keyspace of an encoded deletion of a range. There are fewer keyspaces.
-const RANGE: u8 = 0x80;
+/// Set in the keyspace byte of a range deletion. Keyspace numbers are smaller.
+const RANGE_FLAG: u8 = 0x80;
 
 /// One write: the keyspace, the key, and what becomes of it.
 pub type Write<'a> = (Keyspace, &'a [u8], Update<'a>);
 
-/// The change of a key.
+/// The operation on a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Update<'a> {
-    /// It gets this value.
     Put(&'a [u8]),
-    /// It is deleted.
     Delete,
-    /// It is deleted with all keys after it and before this one.
+    /// Deletes the range from the key up to, but not including, this end.
     DeleteTo(&'a [u8]),
 }
 
@@ -51,11 +49,9 @@ impl Batch {
     pub fn reserve(&mut self, size_bytes: usize) {
         self.bytes.reserve(size_bytes);
     }
-    /// Puts a value.
     pub fn put(&mut self, keyspace: Keyspace, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) {
         self.push((keyspace, key.as_ref(), Update::Put(value.as_ref())));
     }
-    /// Deletes a key.
     pub fn delete(&mut self, keyspace: Keyspace, key: impl AsRef<[u8]>) {
         self.push((keyspace, key.as_ref(), Update::Delete));
     }
@@ -63,19 +59,18 @@ impl Batch {
     pub fn delete_range(&mut self, keyspace: Keyspace, from: impl AsRef<[u8]>, to: impl AsRef<[u8]>) {
         self.push((keyspace, from.as_ref(), Update::DeleteTo(to.as_ref())));
     }
-    /// Appends a write.
     pub fn push(&mut self, (keyspace, key, update): Write<'_>) {
-        let (mark, value) = match update {
+        let (flag, value) = match update {
             Update::Put(value) => (0, Some(value)),
             Update::Delete => (0, None),
             // Engines refuse a range that ends before it begins.
             Update::DeleteTo(to) if key >= to => return,
-            Update::DeleteTo(to) => (RANGE, Some(to)),
+            Update::DeleteTo(to) => (RANGE_FLAG, Some(to)),
         };
         let value_bytes = value.map_or(0, |value| value.len() + 1);
-        self.bytes.push(keyspace.0 | mark);
-        put_number(&mut self.bytes, key.len());
-        put_number(&mut self.bytes, value_bytes);
+        self.bytes.push(keyspace.0 | flag);
+        put_varint(&mut self.bytes, key.len());
+        put_varint(&mut self.bytes, value_bytes);
         self.bytes.extend_from_slice(key);
         self.bytes.extend_from_slice(value.unwrap_or_default());
     }
@@ -85,20 +80,17 @@ impl Batch {
         self.bytes.extend_from_slice(encoded);
         Ok(())
     }
-    /// Returns the batch with these encoded writes, or an error if they are none.
+    /// Wraps encoded writes. Returns an error if they are malformed.
     pub fn decode(bytes: Vec<u8>) -> io::Result<Self> {
         check(&bytes).map(|()| Self { bytes })
     }
-    /// Returns the writes in order.
     pub fn writes(&self) -> impl Iterator<Item = Write<'_>> {
         let mut rest = self.bytes.as_slice();
         std::iter::from_fn(move || take_write(&mut rest))
     }
-    /// Returns the encoded writes.
     pub fn as_bytes(&self) -> &[u8] {
         &self.bytes
     }
-    /// Returns whether the batch has no writes.
     pub fn is_empty(&self) -> bool {
         self.bytes.is_empty()
     }
@@ -111,7 +103,7 @@ fn check(mut encoded: &[u8]) -> io::Result<()> {
     Ok(())
 }
 
-fn put_number(bytes: &mut Vec<u8>, mut number: usize) {
+fn put_varint(bytes: &mut Vec<u8>, mut number: usize) {
     while number >= 0x80 {
         bytes.push(number as u8 | 0x80);
         number >>= 7;
@@ -119,12 +111,12 @@ fn put_number(bytes: &mut Vec<u8>, mut number: usize) {
     bytes.push(number as u8);
 }
 
-fn take_number(bytes: &mut &[u8]) -> Option<usize> {
+fn take_varint(bytes: &mut &[u8]) -> Option<usize> {
     let mut number = 0;
-    for place in 0..NUMBER_BYTES_MAX {
+    for index in 0..VARINT_BYTES_MAX {
         let byte = *bytes.split_off_first()?;
-        let part = usize::from(byte & 0x7f);
-        number |= part.checked_shl(place as u32 * 7).filter(|shifted| shifted >> (place * 7) == part)?;
+        let bits = usize::from(byte & 0x7f);
+        number |= bits.checked_shl(index as u32 * 7).filter(|shifted| shifted >> (index * 7) == bits)?;
         if byte < 0x80 {
             return Some(number);
         }
@@ -134,18 +126,18 @@ fn take_number(bytes: &mut &[u8]) -> Option<usize> {
 
 fn take_write<'a>(bytes: &mut &'a [u8]) -> Option<Write<'a>> {
     let first = *bytes.split_off_first()?;
-    let (key_bytes, value_bytes) = (take_number(bytes)?, take_number(bytes)?);
+    let (key_bytes, value_bytes) = (take_varint(bytes)?, take_varint(bytes)?);
     let key = bytes.split_off(..key_bytes)?;
     let value = match value_bytes.checked_sub(1) {
         Some(value_bytes) => Some(bytes.split_off(..value_bytes)?),
         None => None,
     };
-    let update = match (first & RANGE, value) {
+    let update = match (first & RANGE_FLAG, value) {
         (0, Some(value)) => Update::Put(value),
         (0, None) => Update::Delete,
         (_, to) => Update::DeleteTo(to.filter(|to| key < *to)?),
     };
-    Some((Keyspace(first & !RANGE), key, update))
+    Some((Keyspace(first & !RANGE_FLAG), key, update))
 }
 
 /// A keyspace of a state store, by its position in the list given when the store was opened.
@@ -174,7 +166,7 @@ mod tests {
         #[test]
         fn every_batch_is_read_back(
             writes in proptest::collection::vec(
-                (0..RANGE, proptest::collection::vec(any::<u8>(), 0..200), any::<Vec<u8>>(), 0..3_u8),
+                (0..RANGE_FLAG, proptest::collection::vec(any::<u8>(), 0..200), any::<Vec<u8>>(), 0..3_u8),
                 0..9,
             ),
         ) {

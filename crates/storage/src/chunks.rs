@@ -3,8 +3,9 @@
 //! An engine pays for each row and byte whenever it writes, flushes or compacts them, on every replica. A chunk is made
 //! once, by [`pack`], and [`Chunked`] shows its rows as if they were stored one by one.
 //!
-//! The keys in a chunk differ only in their last byte. Its own key is that of its last row, followed by the last byte of its
-//! first row. So a search for any of its rows finds it next.
+//! The keys in a chunk differ only in their last byte. The chunk's key is that of its last row plus the last byte of
+//! its first row: rows `ab3` to `ab7` are stored under `ab73`. So a key that is one byte longer marks a chunk, and a
+//! seek to any of its rows lands on it.
 
 use crate::batch::{Batch, Keyspace, Update, Write};
 use crate::engine::{Checkpoint, Install, StateStore};
@@ -14,13 +15,11 @@ use std::io;
 use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 
-/// The keyspaces that may have chunks, each with the size of all its keys in bytes. A row of theirs is put only once, and
-/// never between older rows.
+/// The keyspaces that may have chunks, each with the fixed size of its keys in bytes. A row in them is put only once,
+/// and never between older rows.
 pub type Logs = &'static [(Keyspace, usize)];
 
-/// A key and its value.
 type Row = (Vec<u8>, Vec<u8>);
-/// A range of keys.
 type Range<'a> = (Bound<&'a [u8]>, Bound<&'a [u8]>);
 
 /// The first byte of a chunk. A frame of Zstandard follows, with the rows as an encoded [`Batch`].
@@ -30,8 +29,8 @@ const CHUNK_BYTES_MAX: usize = 64 << 10;
 /// The most that the encoding of a row in a chunk adds to its key and value, in bytes.
 const ROW_HEAD_BYTES: usize = 5;
 const ZSTD_LEVEL: i32 = 1;
-/// The size in bytes at which a piece read from the engine ends, since its number of rows is not known before.
-const PIECE_BYTES: usize = 32 << 10;
+/// Size limit of one scan of the inner store. A row limit is not enough, since a chunk has an unknown number of rows.
+const PAGE_BYTES: usize = 32 << 10;
 
 fn key_bytes(logs: Logs, keyspace: Keyspace) -> Option<usize> {
     logs.iter().find(|(log, _)| *log == keyspace).map(|(_, key_bytes)| *key_bytes)
@@ -40,24 +39,24 @@ fn key_bytes(logs: Logs, keyspace: Keyspace) -> Option<usize> {
 /// Returns a batch with the same effect, in which each run of at least `rows_min` new rows of a log is a chunk.
 pub fn pack(batch: Batch, logs: Logs, rows_min: usize) -> io::Result<Batch> {
     assert!(rows_min > 1, "a single row may be too large for a chunk");
-    let is_new = |(keyspace, key, update): &Write<'_>| {
+    let is_log_put = |(keyspace, key, update): &Write<'_>| {
         key_bytes(logs, *keyspace) == Some(key.len()) && matches!(update, Update::Put(_))
     };
-    if batch.writes().filter(is_new).count() < rows_min {
+    if batch.writes().filter(is_log_put).count() < rows_min {
         return Ok(batch);
     }
     let mut compressor = zstd::bulk::Compressor::new(ZSTD_LEVEL)?;
     let mut chunked = Batch::default();
     let mut writes = batch.writes().peekable();
     while let Some(first) = writes.next() {
-        if !is_new(&first) {
+        if !is_log_put(&first) {
             chunked.push(first);
             continue;
         }
         let (keyspace, mut last, _) = first;
         let (mut run, mut rows) = (Batch::default(), 1);
         run.push(first);
-        while let Some(next) = writes.next_if(|next| is_new(next) && next.0 == keyspace && fits(&run, last, next)) {
+        while let Some(next) = writes.next_if(|next| is_log_put(next) && next.0 == keyspace && fits(&run, last, next)) {
             run.push(next);
             (last, rows) = (next.1, rows + 1);
         }
@@ -92,7 +91,7 @@ fn first_key(stored: &[u8], key_bytes: usize) -> Vec<u8> {
     }
 }
 
-/// Returns a key after all chunks that may have rows up to this key.
+/// Returns an upper bound for all stored keys that share all but the last byte with `key`, including those of chunks.
 fn after_chunks(key: &[u8], key_bytes: usize) -> Vec<u8> {
     [&key[..key.len().min(key_bytes - 1)], &[u8::MAX; 3]].concat()
 }
@@ -105,34 +104,35 @@ fn is_in(range: Range<'_>, key: &[u8]) -> bool {
 pub struct Chunked {
     inner: Arc<dyn StateStore>,
     logs: Logs,
-    /// The chunk of which a single row was read last, and its rows. The next one is mostly a neighbour.
+    /// The last chunk that `get` decompressed, and its rows. The next `get` usually wants a neighbouring row.
     recent: Mutex<Option<(Vec<u8>, Batch)>>,
 }
 
 impl Chunked {
-    /// Wraps a state store.
     pub fn over(inner: Arc<dyn StateStore>, logs: Logs) -> Arc<dyn StateStore> {
         Arc::new(Self { inner, logs, recent: Mutex::default() })
     }
 
-    /// Returns the stored row with this key, or the chunk between whose first and last rows it is.
-    fn stored(&self, keyspace: Keyspace, key: &[u8], key_bytes: usize) -> io::Result<Option<Row>> {
+    /// Returns the stored row with this key, or the chunk whose range of keys contains it.
+    fn locate(&self, keyspace: Keyspace, key: &[u8], key_bytes: usize) -> io::Result<Option<Row>> {
         let end = after_chunks(key, key_bytes);
         let next = self.inner.scan(keyspace, Bound::Included(key), Bound::Included(&end), false, 1)?.pop();
         Ok(next.filter(|(stored, _)| first_key(stored, key_bytes).as_slice() <= key))
     }
 
-    /// Returns a batch with the same effect, in which deletions meet no chunk that they would have to cut.
-    fn loosen(&self, batch: &Batch) -> io::Result<Batch> {
-        let (mut cut, mut own) = (BTreeMap::new(), Batch::default());
+    /// Returns a batch with the same effect, in which no deletion covers only part of a chunk. Stored chunks that
+    /// contain a deleted key or an end of a deleted range are first rewritten as single rows, as are the batch's own.
+    fn split_chunks(&self, batch: &Batch) -> io::Result<Batch> {
+        // `to_split` collects the stored chunks to rewrite; `expanded` is the batch with its own chunks unpacked.
+        let (mut to_split, mut expanded) = (BTreeMap::new(), Batch::default());
         for write @ (keyspace, key, update) in batch.writes() {
             let Some(key_bytes) = key_bytes(self.logs, keyspace) else {
-                own.push(write);
+                expanded.push(write);
                 continue;
             };
             let ends = match update {
                 Update::Put(chunk) if key.len() > key_bytes => {
-                    unpack(chunk)?.writes().for_each(|row| own.push(row));
+                    unpack(chunk)?.writes().for_each(|row| expanded.push(row));
                     continue;
                 }
                 Update::Put(_) => vec![],
@@ -140,25 +140,25 @@ impl Chunked {
                 Update::DeleteTo(to) => vec![key, to],
             };
             for end in ends {
-                let chunk = self.stored(keyspace, end, key_bytes)?.filter(|(stored, _)| stored.len() > key_bytes);
-                cut.extend(chunk.map(|(stored, chunk)| ((keyspace, stored), chunk)));
+                let chunk = self.locate(keyspace, end, key_bytes)?.filter(|(stored, _)| stored.len() > key_bytes);
+                to_split.extend(chunk.map(|(stored, chunk)| ((keyspace, stored), chunk)));
             }
-            own.push(write);
+            expanded.push(write);
         }
-        let mut loose = Batch::default();
-        for ((keyspace, key), chunk) in cut {
-            loose.delete(keyspace, key);
-            unpack(&chunk)?.writes().for_each(|row| loose.push(row));
+        let mut result = Batch::default();
+        for ((keyspace, key), chunk) in to_split {
+            result.delete(keyspace, key);
+            unpack(&chunk)?.writes().for_each(|row| result.push(row));
         }
-        loose.append(own.as_bytes())?;
-        Ok(loose)
+        result.append(expanded.as_bytes())?;
+        Ok(result)
     }
 }
 
 impl StateStore for Chunked {
     fn get(&self, keyspace: Keyspace, key: &[u8]) -> io::Result<Option<Vec<u8>>> {
         let Some(key_bytes) = key_bytes(self.logs, keyspace) else { return self.inner.get(keyspace, key) };
-        let Some((stored, value)) = self.stored(keyspace, key, key_bytes)? else { return Ok(None) };
+        let Some((stored, value)) = self.locate(keyspace, key, key_bytes)? else { return Ok(None) };
         if stored.len() <= key_bytes {
             return Ok(Some(value));
         }
@@ -176,7 +176,7 @@ impl StateStore for Chunked {
 
     fn get_many(&self, keyspace: Keyspace, keys: &[Vec<u8>], bytes_max: usize) -> io::Result<Vec<Option<Vec<u8>>>> {
         match key_bytes(self.logs, keyspace) {
-            Some(_) => crate::many::in_turn(keys, bytes_max, &|key| self.get(keyspace, key)),
+            Some(_) => crate::many::sequentially(keys, bytes_max, &|key| self.get(keyspace, key)),
             None => self.inner.get_many(keyspace, keys, bytes_max),
         }
     }
@@ -193,18 +193,21 @@ impl StateStore for Chunked {
         let Some(key_bytes) = key_bytes(self.logs, keyspace) else {
             return self.inner.scan_within(keyspace, from, to, reverse, limit, bytes_max);
         };
-        let mut found = Found { rows: Vec::new(), range: (from, to), limit, left_bytes: bytes_max };
+        // Reads pages of stored rows and chunks until `found` is full or the range ends. A chunk is stored under its
+        // last row, so `upper` is widened to include one that straddles `to`.
+        let mut found = ScanResult { rows: Vec::new(), range: (from, to), limit, left_bytes: bytes_max };
         let (mut lower, mut upper) = (from.map(<[u8]>::to_vec), to.map(|to| after_chunks(to, key_bytes)));
         while !found.is_full() {
             let (start, end) = (lower.as_ref().map(Vec::as_slice), upper.as_ref().map(Vec::as_slice));
-            let piece = self.inner.scan_within(keyspace, start, end, reverse, limit, PIECE_BYTES)?;
-            match piece.last() {
+            let page = self.inner.scan_within(keyspace, start, end, reverse, limit, PAGE_BYTES)?;
+            match page.last() {
                 None => break,
-                // Not the key of a chunk: if it is cut meanwhile, its rows would come again.
+                // Continues below the chunk's first row: a concurrent split would otherwise repeat its rows.
                 Some((last, _)) if reverse => upper = Bound::Excluded(first_key(last, key_bytes)),
                 Some((last, _)) => lower = Bound::Excluded(last.clone()),
             }
-            for (key, value) in piece {
+            for (key, value) in page {
+                // A first row past `to` ends a forward scan; a reverse scan has yet to reach the range.
                 let is_beyond = !is_in((Bound::Unbounded, to), &first_key(&key, key_bytes));
                 match (is_beyond, key.len() > key_bytes) {
                     _ if found.is_full() => break,
@@ -221,7 +224,7 @@ impl StateStore for Chunked {
     fn write(&self, batch: Batch) -> io::Result<()> {
         let deletes =
             |(keyspace, _, update): Write<'_>| update.value().is_none() && key_bytes(self.logs, keyspace).is_some();
-        self.inner.write(if batch.writes().any(deletes) { self.loosen(&batch)? } else { batch })
+        self.inner.write(if batch.writes().any(deletes) { self.split_chunks(&batch)? } else { batch })
     }
 
     fn flush(&self) -> io::Result<()> {
@@ -250,14 +253,14 @@ impl StateStore for Chunked {
 }
 
 /// The rows of a scan so far.
-struct Found<'a> {
+struct ScanResult<'a> {
     rows: Vec<Row>,
     range: Range<'a>,
     limit: usize,
     left_bytes: usize,
 }
 
-impl Found<'_> {
+impl ScanResult<'_> {
     fn is_full(&self) -> bool {
         self.rows.len() >= self.limit || self.left_bytes == 0
     }

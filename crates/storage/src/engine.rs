@@ -28,36 +28,27 @@ pub trait Engine: Send + Sync + 'static {
 pub enum LogWrite {
     /// Appends entries with consecutive indices.
     Append {
-        /// The group that owns the log.
         group: GroupId,
         /// Index and encoded entry.
         entries: Vec<(u64, Vec<u8>)>,
     },
     /// Removes every entry after index `after`, or all entries if it is `None`.
     TruncateAfter {
-        /// The group that owns the log.
         group: GroupId,
         /// The last index to keep.
         after: Option<u64>,
     },
     /// Removes every entry up to and including `upto`.
     PurgeUpto {
-        /// The group that owns the log.
         group: GroupId,
         /// The last index to remove.
         upto: u64,
     },
     /// Sets a small named value of a group: its vote, committed position or purge position.
-    Meta {
-        /// The group that owns the value.
-        group: GroupId,
-        /// The name of the value.
-        key: &'static str,
-        value: Vec<u8>,
-    },
+    Meta { group: GroupId, key: &'static str, value: Vec<u8> },
 }
 
-/// Callback with the result of a submission: durable, or failed for good.
+/// Callback with the result of a submission: durable, or failed permanently.
 ///
 /// Runs on the thread that writes the log, so it must return at once and never block.
 pub type Done = Box<dyn FnOnce(io::Result<()>) + Send>;
@@ -96,12 +87,11 @@ pub struct LogCounters {
 
 /// The state store of one group.
 pub trait StateStore: Send + Sync + 'static {
-    /// Returns the value of a key.
     fn get(&self, keyspace: Keyspace, key: &[u8]) -> io::Result<Option<Vec<u8>>>;
 
     /// Returns the values of keys, in their order. May stop once the values have reached `bytes_max` bytes.
     fn get_many(&self, keyspace: Keyspace, keys: &[Vec<u8>], bytes_max: usize) -> io::Result<Vec<Option<Vec<u8>>>> {
-        many::in_turn(keys, bytes_max, &|key| self.get(keyspace, key))
+        many::sequentially(keys, bytes_max, &|key| self.get(keyspace, key))
     }
 
     /// Returns keys and values in key order (descending if `reverse`), at most `limit` of them.
@@ -136,11 +126,11 @@ pub trait StateStore: Send + Sync + 'static {
     /// Returns a frozen, durable copy of the current state. Tables are hard-linked, not copied.
     fn checkpoint(&self) -> io::Result<Arc<dyn Checkpoint>>;
 
-    /// Returns the current state for reading, however long that takes: later writes do not change it. Writes to it fail.
+    /// Returns a read-only view of the current state for long reads, such as a backup. Later writes do not change it.
     fn frozen(&self) -> io::Result<Arc<dyn StateStore>>;
 
-    /// Does the same as [`StateStore::frozen`] for the time of one request: it costs no more than a read, but the engine
-    /// keeps every row that is replaced meanwhile.
+    /// Like [`StateStore::frozen`], for short reads such as one request. It is as cheap to create as a read, but while
+    /// it is open the engine must keep every row that is replaced.
     fn snapshot(&self) -> io::Result<Arc<dyn StateStore>> {
         self.frozen()
     }
@@ -160,7 +150,6 @@ pub const CHECKPOINT_FILES_MAX: usize = 1 << 16;
 pub struct FileMeta {
     /// The file name inside the checkpoint, without a path.
     pub name: String,
-    /// The size of the file.
     pub size_bytes: u64,
     /// BLAKE3 digest of the content.
     pub digest: [u8; 32],
@@ -168,7 +157,6 @@ pub struct FileMeta {
 
 /// A frozen copy of a state store; its files are removed from disk on drop.
 pub trait Checkpoint: Send + Sync + 'static {
-    /// Lists the files of the checkpoint.
     fn files(&self) -> io::Result<Vec<FileMeta>>;
     /// Returns at most `length` bytes of one file, starting at `offset`.
     fn read(&self, name: &str, offset: u64, length: usize) -> io::Result<Vec<u8>>;
@@ -178,7 +166,7 @@ pub trait Checkpoint: Send + Sync + 'static {
 pub trait Install: Send {
     /// Returns whether this node already has an identical file, so that the peer need not send it.
     fn has(&mut self, file: &FileMeta) -> io::Result<bool>;
-    /// Appends bytes to a file.
+    /// Appends bytes to a received file, and creates it on the first call.
     fn append(&mut self, name: &str, bytes: &[u8]) -> io::Result<()>;
     /// Checks every file against `files`, makes them durable and switches the state store to them. On any error the
     /// store keeps its old content.

@@ -10,8 +10,7 @@ use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::sync::{Arc, mpsc};
 
 /// An engine under test, with control over syncs and restarts.
-pub trait Bed {
-    /// The type of the engine.
+pub trait Fixture {
     type Engine: Engine;
     /// Returns the engine since the last restart.
     fn engine(&self) -> &Self::Engine;
@@ -28,29 +27,29 @@ const META: Keyspace = Keyspace(1);
 const CHUNK_BYTES: usize = 1000;
 
 /// Runs every test, each with a fresh engine.
-pub fn check_all<B: Bed>(mut fresh: impl FnMut() -> B) {
-    entries_come_back_in_order_and_within_the_bounds(&mut fresh());
-    truncated_and_purged_entries_are_gone_in_their_group_only(&mut fresh());
-    a_truncated_index_can_be_written_again(&mut fresh());
-    the_log_survives_a_restart(&mut fresh());
-    callbacks_come_in_the_order_of_submission(&mut fresh());
-    keys_are_scanned_in_order_between_bounds(&mut fresh());
-    a_batch_takes_effect_in_order_and_as_a_whole(&mut fresh());
-    flushed_state_survives_a_restart(&mut fresh());
-    a_checkpoint_is_frozen_and_can_be_installed(&mut fresh());
-    a_broken_checkpoint_changes_nothing(&mut fresh());
-    a_frozen_state_stays_as_it_was_and_takes_no_writes(&mut fresh());
-    a_snapshot_outlasts_writes_and_a_checkpoint(&mut fresh());
-    files_that_are_here_already_need_not_be_sent(&mut fresh());
-    names_that_are_paths_are_refused(&mut fresh());
+pub fn check_all<B: Fixture>(mut new_fixture: impl FnMut() -> B) {
+    entries_come_back_in_order_and_within_the_bounds(&mut new_fixture());
+    truncated_and_purged_entries_are_gone_in_their_group_only(&mut new_fixture());
+    a_truncated_index_can_be_written_again(&mut new_fixture());
+    the_log_survives_a_restart(&mut new_fixture());
+    callbacks_come_in_the_order_of_submission(&mut new_fixture());
+    keys_are_scanned_in_order_between_bounds(&mut new_fixture());
+    a_batch_takes_effect_in_order_and_as_a_whole(&mut new_fixture());
+    flushed_state_survives_a_restart(&mut new_fixture());
+    a_checkpoint_is_frozen_and_can_be_installed(&mut new_fixture());
+    a_broken_checkpoint_changes_nothing(&mut new_fixture());
+    a_frozen_state_stays_as_it_was_and_takes_no_writes(&mut new_fixture());
+    a_snapshot_outlasts_writes_and_a_checkpoint(&mut new_fixture());
+    files_that_are_here_already_need_not_be_sent(&mut new_fixture());
+    names_that_are_paths_are_refused(&mut new_fixture());
 }
 
 /// Submits writes and waits until they are durable.
-pub fn commit<B: Bed>(bed: &B, writes: Vec<LogWrite>) -> io::Result<()> {
-    let (tell, told) = mpsc::channel();
-    bed.engine().log().submit(writes, true, Box::new(move |result| drop(tell.send(result))));
-    bed.settle();
-    told.recv().expect("an engine that lives calls back")
+pub fn commit<B: Fixture>(fixture: &B, writes: Vec<LogWrite>) -> io::Result<()> {
+    let (sender, receiver) = mpsc::channel();
+    fixture.engine().log().submit(writes, true, Box::new(move |result| drop(sender.send(result))));
+    fixture.settle();
+    receiver.recv().expect("an engine that lives calls back")
 }
 
 /// Returns an `Append` in which each entry's content names its group and index.
@@ -102,12 +101,12 @@ fn indices(log: &dyn Log, group: GroupId, from: u64, to: u64, bytes_max: usize) 
     found.into_iter().map(|(index, _)| index).collect()
 }
 
-fn bounds<B: Bed>(bed: &B, group: GroupId) -> Option<(u64, u64)> {
-    bed.engine().log().bounds(group).expect("the log is readable")
+fn bounds<B: Fixture>(fixture: &B, group: GroupId) -> Option<(u64, u64)> {
+    fixture.engine().log().bounds(group).expect("the log is readable")
 }
 
-fn open<B: Bed>(bed: &B, name: &str) -> Arc<dyn StateStore> {
-    bed.engine().space(name, &KEYSPACES).expect("the space opens")
+fn open<B: Fixture>(fixture: &B, name: &str) -> Arc<dyn StateStore> {
+    fixture.engine().space(name, &KEYSPACES).expect("the space opens")
 }
 
 fn put(space: &dyn StateStore, keyspace: Keyspace, rows: impl IntoIterator<Item = (u32, &'static str)>) {
@@ -118,15 +117,15 @@ fn put(space: &dyn StateStore, keyspace: Keyspace, rows: impl IntoIterator<Item 
     space.write(batch).expect("the space takes writes");
 }
 
-fn entries_come_back_in_order_and_within_the_bounds<B: Bed>(bed: &mut B) {
-    let log = bed.engine().log();
-    assert_eq!(bounds(bed, GROUPS[0]), None);
+fn entries_come_back_in_order_and_within_the_bounds<B: Fixture>(fixture: &mut B) {
+    let log = fixture.engine().log();
+    assert_eq!(bounds(fixture, GROUPS[0]), None);
     assert!(indices(&*log, GROUPS[0], 0, u64::MAX, usize::MAX).is_empty());
-    commit(bed, GROUPS.map(|group| append(group, 1..=300)).to_vec()).expect("a commit");
-    commit(bed, vec![append(GROUPS[1], 301..=302)]).expect("a commit");
-    assert_eq!(bounds(bed, GROUPS[0]), Some((1, 300)));
-    assert_eq!(bounds(bed, GROUPS[1]), Some((1, 302)));
-    assert_eq!(bounds(bed, GROUPS[2]), Some((1, 300)));
+    commit(fixture, GROUPS.map(|group| append(group, 1..=300)).to_vec()).expect("a commit");
+    commit(fixture, vec![append(GROUPS[1], 301..=302)]).expect("a commit");
+    assert_eq!(bounds(fixture, GROUPS[0]), Some((1, 300)));
+    assert_eq!(bounds(fixture, GROUPS[1]), Some((1, 302)));
+    assert_eq!(bounds(fixture, GROUPS[2]), Some((1, 300)));
     for group in GROUPS {
         assert_eq!(indices(&*log, group, 5, 9, usize::MAX), [5, 6, 7, 8]);
         assert_eq!(indices(&*log, group, 0, 3, usize::MAX), [1, 2]);
@@ -142,77 +141,77 @@ fn entries_come_back_in_order_and_within_the_bounds<B: Bed>(bed: &mut B) {
     assert!(counters.entries == 902 && counters.syncs >= 1 && counters.bytes > 902, "{counters:?}");
 }
 
-fn truncated_and_purged_entries_are_gone_in_their_group_only<B: Bed>(bed: &mut B) {
-    commit(bed, GROUPS.map(|group| append(group, 1..=20)).to_vec()).expect("a commit");
-    commit(bed, vec![LogWrite::TruncateAfter { group: GROUPS[1], after: Some(15) }]).expect("a commit");
-    commit(bed, vec![LogWrite::PurgeUpto { group: GROUPS[1], upto: 5 }]).expect("a commit");
-    commit(bed, vec![LogWrite::TruncateAfter { group: GROUPS[2], after: None }]).expect("a commit");
+fn truncated_and_purged_entries_are_gone_in_their_group_only<B: Fixture>(fixture: &mut B) {
+    commit(fixture, GROUPS.map(|group| append(group, 1..=20)).to_vec()).expect("a commit");
+    commit(fixture, vec![LogWrite::TruncateAfter { group: GROUPS[1], after: Some(15) }]).expect("a commit");
+    commit(fixture, vec![LogWrite::PurgeUpto { group: GROUPS[1], upto: 5 }]).expect("a commit");
+    commit(fixture, vec![LogWrite::TruncateAfter { group: GROUPS[2], after: None }]).expect("a commit");
     for life in 0..2 {
-        assert_eq!(bounds(bed, GROUPS[0]), Some((1, 20)), "life {life}");
-        assert_eq!(bounds(bed, GROUPS[1]), Some((6, 15)), "life {life}");
-        assert_eq!(bounds(bed, GROUPS[2]), None, "life {life}");
-        assert_eq!(indices(&*bed.engine().log(), GROUPS[1], 0, u64::MAX, usize::MAX), (6..=15).collect::<Vec<_>>());
-        assert!(indices(&*bed.engine().log(), GROUPS[2], 0, u64::MAX, usize::MAX).is_empty());
-        bed.restart();
+        assert_eq!(bounds(fixture, GROUPS[0]), Some((1, 20)), "life {life}");
+        assert_eq!(bounds(fixture, GROUPS[1]), Some((6, 15)), "life {life}");
+        assert_eq!(bounds(fixture, GROUPS[2]), None, "life {life}");
+        assert_eq!(indices(&*fixture.engine().log(), GROUPS[1], 0, u64::MAX, usize::MAX), (6..=15).collect::<Vec<_>>());
+        assert!(indices(&*fixture.engine().log(), GROUPS[2], 0, u64::MAX, usize::MAX).is_empty());
+        fixture.restart();
     }
     // A purge beyond the end, as after an installed snapshot: the log continues after it.
-    commit(bed, vec![LogWrite::PurgeUpto { group: GROUPS[1], upto: 100 }]).expect("a commit");
-    assert_eq!(bounds(bed, GROUPS[1]), None);
-    commit(bed, vec![append(GROUPS[1], 101..=102)]).expect("a commit");
-    assert_eq!(bounds(bed, GROUPS[1]), Some((101, 102)));
-    commit(bed, vec![LogWrite::PurgeUpto { group: GROUPS[0], upto: u64::MAX }]).expect("a commit");
-    assert_eq!(bounds(bed, GROUPS[0]), None);
+    commit(fixture, vec![LogWrite::PurgeUpto { group: GROUPS[1], upto: 100 }]).expect("a commit");
+    assert_eq!(bounds(fixture, GROUPS[1]), None);
+    commit(fixture, vec![append(GROUPS[1], 101..=102)]).expect("a commit");
+    assert_eq!(bounds(fixture, GROUPS[1]), Some((101, 102)));
+    commit(fixture, vec![LogWrite::PurgeUpto { group: GROUPS[0], upto: u64::MAX }]).expect("a commit");
+    assert_eq!(bounds(fixture, GROUPS[0]), None);
 }
 
-fn a_truncated_index_can_be_written_again<B: Bed>(bed: &mut B) {
+fn a_truncated_index_can_be_written_again<B: Fixture>(fixture: &mut B) {
     let group = GROUPS[0];
     let again = LogWrite::Append { group, entries: vec![(3, b"again".to_vec())] };
-    commit(bed, vec![append(group, 1..=9)]).expect("a commit");
-    commit(bed, vec![LogWrite::TruncateAfter { group, after: Some(2) }, again]).expect("a commit");
+    commit(fixture, vec![append(group, 1..=9)]).expect("a commit");
+    commit(fixture, vec![LogWrite::TruncateAfter { group, after: Some(2) }, again]).expect("a commit");
     for _ in 0..2 {
-        assert_eq!(bounds(bed, group), Some((1, 3)));
-        let found = bed.engine().log().entries(group, 2, 99, usize::MAX).expect("the log is readable");
+        assert_eq!(bounds(fixture, group), Some((1, 3)));
+        let found = fixture.engine().log().entries(group, 2, 99, usize::MAX).expect("the log is readable");
         assert_eq!(found, [(2, entry(group, 2)), (3, b"again".to_vec())]);
-        bed.restart();
+        fixture.restart();
     }
 }
 
-fn the_log_survives_a_restart<B: Bed>(bed: &mut B) {
+fn the_log_survives_a_restart<B: Fixture>(fixture: &mut B) {
     for (number, group) in GROUPS.into_iter().enumerate() {
         let vote = LogWrite::Meta { group, key: "vote", value: vec![number as u8; 9] };
         let committed = LogWrite::Meta { group, key: "committed", value: Vec::new() };
-        commit(bed, vec![vote, append(group, 7..=11), committed]).expect("a commit");
+        commit(fixture, vec![vote, append(group, 7..=11), committed]).expect("a commit");
     }
     for _ in 0..2 {
         for (number, group) in GROUPS.into_iter().enumerate() {
-            let log = bed.engine().log();
+            let log = fixture.engine().log();
             assert_eq!(log.meta(group, "vote").expect("readable"), Some(vec![number as u8; 9]));
             assert_eq!(log.meta(group, "committed").expect("readable"), Some(Vec::new()));
             assert_eq!(log.meta(group, "vot").expect("readable"), None);
             assert_eq!(indices(&*log, group, 0, 99, usize::MAX), [7, 8, 9, 10, 11]);
         }
-        bed.restart();
+        fixture.restart();
     }
 }
 
-fn callbacks_come_in_the_order_of_submission<B: Bed>(bed: &mut B) {
-    let (tell, told) = mpsc::channel();
-    let log = bed.engine().log();
+fn callbacks_come_in_the_order_of_submission<B: Fixture>(fixture: &mut B) {
+    let (sender, receiver) = mpsc::channel();
+    let log = fixture.engine().log();
     for number in 0..200_u64 {
-        let tell = tell.clone();
+        let sender = sender.clone();
         let group = GROUPS[number as usize % GROUPS.len()];
         let done = move |result: io::Result<()>| {
-            let _ = tell.send((number, result.is_ok()));
+            let _ = sender.send((number, result.is_ok()));
         };
         log.submit(vec![append(group, number + 1..=number + 1)], number % 5 != 0, Box::new(done));
     }
-    bed.settle();
-    let order: Vec<_> = (0..200).map(|_| told.recv().expect("an engine that lives calls back")).collect();
+    fixture.settle();
+    let order: Vec<_> = (0..200).map(|_| receiver.recv().expect("an engine that lives calls back")).collect();
     assert_eq!(order, (0..200).map(|number| (number, true)).collect::<Vec<_>>());
 }
 
-fn keys_are_scanned_in_order_between_bounds<B: Bed>(bed: &mut B) {
-    let space = open(bed, "g0");
+fn keys_are_scanned_in_order_between_bounds<B: Fixture>(fixture: &mut B) {
+    let space = open(fixture, "g0");
     put(&*space, DATA, (0..10).map(|key| (key * 2, "v")));
     put(&*space, META, [(3, "other")]);
     let key = |number: u32| number.to_be_bytes();
@@ -242,12 +241,12 @@ fn keys_are_scanned_in_order_between_bounds<B: Bed>(bed: &mut B) {
     assert_eq!(space.get(DATA, &key(4)).expect("readable"), Some(b"v".to_vec()));
     assert_eq!(space.get(DATA, &key(3)).expect("readable"), None);
     assert_eq!(space.get(META, &key(3)).expect("readable"), Some(b"other".to_vec()));
-    assert!(all(&*open(bed, "g1"), DATA).is_empty(), "spaces are separate");
+    assert!(all(&*open(fixture, "g1"), DATA).is_empty(), "spaces are separate");
     assert!(space.get(Keyspace(3), b"").is_err() && space.scan(Keyspace(3), Unbounded, Unbounded, false, 1).is_err());
 }
 
-fn a_batch_takes_effect_in_order_and_as_a_whole<B: Bed>(bed: &mut B) {
-    let space = open(bed, "g0");
+fn a_batch_takes_effect_in_order_and_as_a_whole<B: Fixture>(fixture: &mut B) {
+    let space = open(fixture, "g0");
     let mut batch = Batch::default();
     batch.put(DATA, "a", "1");
     batch.put(META, "a", "2");
@@ -269,21 +268,21 @@ fn a_batch_takes_effect_in_order_and_as_a_whole<B: Bed>(bed: &mut B) {
     assert_eq!(space.get(DATA, b"d").expect("readable"), None, "a refused batch leaves nothing");
 }
 
-fn flushed_state_survives_a_restart<B: Bed>(bed: &mut B) {
-    let space = open(bed, "g0");
+fn flushed_state_survives_a_restart<B: Fixture>(fixture: &mut B) {
+    let space = open(fixture, "g0");
     put(&*space, DATA, (0..1000).map(|key| (key, "value")));
     put(&*space, META, [(0, "applied 1000")]);
     space.flush().expect("a flush");
     let (data, meta) = (all(&*space, DATA), all(&*space, META));
     drop(space);
-    bed.restart();
-    let space = open(bed, "g0");
+    fixture.restart();
+    let space = open(fixture, "g0");
     assert_eq!((all(&*space, DATA), all(&*space, META)), (data, meta));
     assert!(space.size_bytes() > 0);
 }
 
-fn a_checkpoint_is_frozen_and_can_be_installed<B: Bed>(bed: &mut B) {
-    let (source, target) = (open(bed, "g0"), open(bed, "g1"));
+fn a_checkpoint_is_frozen_and_can_be_installed<B: Fixture>(fixture: &mut B) {
+    let (source, target) = (open(fixture, "g0"), open(fixture, "g1"));
     put(&*source, DATA, (0..500).map(|key| (key, "from the source")));
     put(&*source, META, [(1, "m")]);
     put(&*target, DATA, (400..600).map(|key| (key, "old")));
@@ -298,14 +297,14 @@ fn a_checkpoint_is_frozen_and_can_be_installed<B: Bed>(bed: &mut B) {
     put(&*target, META, [(2, "the space takes writes again")]);
     target.flush().expect("a flush");
     drop((checkpoint, source, target));
-    bed.restart();
-    let target = open(bed, "g1");
+    fixture.restart();
+    let target = open(fixture, "g1");
     assert_eq!(all(&*target, DATA), frozen[0], "an installed checkpoint is durable");
     assert_eq!(all(&*target, META).len(), 2);
 }
 
-fn a_frozen_state_stays_as_it_was_and_takes_no_writes<B: Bed>(bed: &mut B) {
-    let space = open(bed, "frozen");
+fn a_frozen_state_stays_as_it_was_and_takes_no_writes<B: Fixture>(fixture: &mut B) {
+    let space = open(fixture, "frozen");
     put(&*space, DATA, [(1, "one"), (2, "two")]);
     let (before, frozen) = (all(&*space, DATA), space.frozen().expect("a frozen state"));
     put(&*space, DATA, [(2, "changed"), (3, "three")]);
@@ -317,8 +316,8 @@ fn a_frozen_state_stays_as_it_was_and_takes_no_writes<B: Bed>(bed: &mut B) {
     assert_eq!(all(&*space, DATA).len(), 3, "the state itself goes on");
 }
 
-fn a_snapshot_outlasts_writes_and_a_checkpoint<B: Bed>(bed: &mut B) {
-    let (space, other) = (open(bed, "g0"), open(bed, "g1"));
+fn a_snapshot_outlasts_writes_and_a_checkpoint<B: Fixture>(fixture: &mut B) {
+    let (space, other) = (open(fixture, "g0"), open(fixture, "g1"));
     put(&*space, DATA, (0..100).map(|key| (key, "old")));
     let keys: Vec<Vec<u8>> = (0..=100_u32).map(|key| key.to_be_bytes().to_vec()).collect();
     let read = |store: &dyn StateStore| {
@@ -340,20 +339,20 @@ fn a_snapshot_outlasts_writes_and_a_checkpoint<B: Bed>(bed: &mut B) {
     assert!(read(&*snapshot) == before && read(&*space) == read(&*other));
 }
 
-fn a_broken_checkpoint_changes_nothing<B: Bed>(bed: &mut B) {
-    let (source, target) = (open(bed, "g0"), open(bed, "g1"));
+fn a_broken_checkpoint_changes_nothing<B: Fixture>(fixture: &mut B) {
+    let (source, target) = (open(fixture, "g0"), open(fixture, "g1"));
     put(&*source, DATA, (0..500).map(|key| (key, "new")));
     put(&*target, DATA, [(1, "old")]);
     let old = all(&*target, DATA);
     let checkpoint = source.checkpoint().expect("a checkpoint");
     let files = checkpoint.files().expect("its files");
     let largest = (0..files.len()).max_by_key(|at| files[*at].size_bytes).expect("it has files");
-    let attempt = |spoil: &dyn Fn(&mut dyn Install), files: &[FileMeta]| {
+    let attempt = |corrupt: &dyn Fn(&mut dyn Install), files: &[FileMeta]| {
         let mut install = target.install().expect("an install");
         for file in files {
             let _ = send(&*checkpoint, &mut *install, file);
         }
-        spoil(&mut *install);
+        corrupt(&mut *install);
         assert!(install.finish(files).is_err(), "a broken checkpoint is refused");
         assert_eq!(all(&*target, DATA), old, "and the old content stays");
     };
@@ -374,8 +373,8 @@ fn a_broken_checkpoint_changes_nothing<B: Bed>(bed: &mut B) {
     assert_eq!(all(&*target, DATA), all(&*source, DATA));
 }
 
-fn files_that_are_here_already_need_not_be_sent<B: Bed>(bed: &mut B) {
-    let space = open(bed, "g0");
+fn files_that_are_here_already_need_not_be_sent<B: Fixture>(fixture: &mut B) {
+    let space = open(fixture, "g0");
     put(&*space, DATA, (0..5000).map(|key| (key, "a value of some length, so that it has weight")));
     let checkpoint = space.checkpoint().expect("a checkpoint");
     let size: u64 = checkpoint.files().expect("its files").iter().map(|file| file.size_bytes).sum();
@@ -385,10 +384,10 @@ fn files_that_are_here_already_need_not_be_sent<B: Bed>(bed: &mut B) {
     assert_eq!((all(&*space, DATA).len(), all(&*space, META).len()), (5000, 0));
 }
 
-fn names_that_are_paths_are_refused<B: Bed>(bed: &mut B) {
+fn names_that_are_paths_are_refused<B: Fixture>(fixture: &mut B) {
     for name in ["", "..", "../g0", "/tmp/g0", "a/b", ".g0"] {
-        assert!(bed.engine().space(name, &KEYSPACES).is_err(), "{name:?}");
-        let mut install = open(bed, "g0").install().expect("an install");
+        assert!(fixture.engine().space(name, &KEYSPACES).is_err(), "{name:?}");
+        let mut install = open(fixture, "g0").install().expect("an install");
         let file = FileMeta { name: name.into(), size_bytes: 0, digest: [0; 32] };
         assert!(install.append(name, b"x").is_err() && install.has(&file).is_err(), "{name:?}");
     }

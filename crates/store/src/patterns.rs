@@ -5,17 +5,17 @@ use regex::Regex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The number of patterns that are kept ready. If there are more, all are read again.
+/// The maximum number of cached patterns. At the bound the cache is cleared.
 const PATTERNS_MAX: usize = 1024;
-/// The size limit of a pattern that is ready, in bytes.
+/// The size limit of a compiled pattern, in bytes.
 const PATTERN_BYTES_MAX: usize = 1024 * 1024;
 
-/// The patterns of fields, ready to be used.
+/// The compiled patterns, by source text.
 #[derive(Default)]
 pub struct Patterns(Mutex<BTreeMap<String, Arc<Regex>>>);
 
 impl Patterns {
-    /// Returns whether a whole text matches, or the reason why the pattern cannot be read.
+    /// Returns whether the whole text matches, or the reason why the pattern does not compile.
     pub fn matches(&self, pattern: &str, text: &str) -> Result<bool, String> {
         // All tenants share the lock, so no text is matched under it.
         let known = self.0.lock().get(pattern).cloned();
@@ -23,16 +23,16 @@ impl Patterns {
             return Ok(known.is_match(text));
         }
         let whole = format!("^(?:{pattern})$");
-        let ready = regex::RegexBuilder::new(&whole).size_limit(PATTERN_BYTES_MAX).build().map_err(|error| {
+        let compiled = regex::RegexBuilder::new(&whole).size_limit(PATTERN_BYTES_MAX).build().map_err(|error| {
             // The last line of the message says what is wrong; those before it point into the pattern.
             format!("the pattern cannot be read: {}", error.to_string().lines().last().unwrap_or_default().trim())
         })?;
-        let is_match = ready.is_match(text);
+        let is_match = compiled.is_match(text);
         let mut known = self.0.lock();
         if known.len() >= PATTERNS_MAX {
             known.clear();
         }
-        known.insert(pattern.to_owned(), Arc::new(ready));
+        known.insert(pattern.to_owned(), Arc::new(compiled));
         Ok(is_match)
     }
 }

@@ -17,7 +17,6 @@ use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
-/// Validity of an authority.
 pub const AUTHORITY_VALIDITY: Duration = Duration::from_secs(3650 * DAY.as_secs());
 /// Validity of an issued certificate. Browsers accept at most 398 days.
 pub const CERTIFICATE_VALIDITY: Duration = Duration::from_secs(365 * DAY.as_secs());
@@ -43,12 +42,7 @@ pub enum AuthorityError {
     Key,
     /// The requested name belongs to another cluster or is malformed.
     #[error("the CA of '{cluster}' does not issue '{name}'")]
-    Name {
-        /// The authority's cluster.
-        cluster: String,
-        /// The rejected name.
-        name: String,
-    },
+    Name { cluster: String, name: String },
     /// The certificate library returned an error.
     #[error(transparent)]
     Library(#[from] rcgen::Error),
@@ -62,7 +56,6 @@ pub struct Authority {
 }
 
 impl Authority {
-    /// Creates a new authority for a cluster.
     pub fn create(cluster: &str, now_ms: u64, entropy: &dyn Entropy) -> Result<Self, AuthorityError> {
         let name = format!("spiffe://{cluster}");
         if model::schema::check_name(cluster).is_err() {
@@ -78,12 +71,11 @@ impl Authority {
         Ok(Self { cluster: cluster.to_owned(), certificate_pem, issuer: Issuer::new(params, key) })
     }
 
-    /// Loads an existing authority.
     pub fn load(certificate_pem: &str, key_pem: &str) -> Result<Self, AuthorityError> {
         let der =
             CertificateDer::from_pem_slice(certificate_pem.as_bytes()).map_err(|_| AuthorityError::Certificate)?;
         let (_, certificate) = X509Certificate::from_der(&der).map_err(|_| AuthorityError::Certificate)?;
-        let cluster = cluster_named(&certificate).ok_or(AuthorityError::Certificate)?;
+        let cluster = cluster_of(&certificate).ok_or(AuthorityError::Certificate)?;
         let key = KeyPair::from_pem(key_pem).map_err(|_| AuthorityError::Key)?;
         if certificate.public_key().subject_public_key.data.as_ref() != key.public_key_raw() {
             return Err(AuthorityError::Key);
@@ -92,7 +84,6 @@ impl Authority {
         Ok(Self { cluster, certificate_pem: certificate_pem.to_owned(), issuer })
     }
 
-    /// Returns the name of the authority's cluster.
     pub fn cluster(&self) -> &str {
         &self.cluster
     }
@@ -191,7 +182,7 @@ fn params(now_ms: u64, validity: Duration, entropy: &dyn Entropy) -> Certificate
     params
 }
 
-fn cluster_named(certificate: &X509Certificate<'_>) -> Option<String> {
+fn cluster_of(certificate: &X509Certificate<'_>) -> Option<String> {
     let names = certificate.subject_alternative_name().ok()??;
     let &[GeneralName::URI(uri)] = names.value.general_names.as_slice() else {
         return None;

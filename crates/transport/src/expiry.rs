@@ -4,8 +4,8 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
-/// Returns when the first certificate in a PEM text expires, in milliseconds since 1970. Returns `None` if there is no
-/// certificate or one cannot be read.
+/// Returns the earliest expiry of the certificates in a PEM text, in milliseconds since 1970. Returns `None` if there
+/// is no certificate or one cannot be read.
 pub fn expires_ms(pem: &[u8]) -> Option<u64> {
     let each = CertificateDer::pem_slice_iter(pem).map(|der| {
         let der = der.ok()?;

@@ -4,8 +4,8 @@
 //! ```text
 //! stream   = kind service frame*          kind: 1 call, 2 stream; service: the number of `Service`
 //! frame    = length:u32 (big endian) bytes
-//! answer   = 0 frame | 1 (refused) | 2 length:u32 (an answer that is too large)
-//! hello    = frame of magic, version, boot:u64, expected node:u64;   its answer = frame of magic, version, boot:u64
+//! response = 0 frame | 1 (refused) | 2 length:u32 (the request or the response is too large)
+//! hello    = frame of magic, version, boot:u64, expected node:u64;   welcome = frame of magic, version, boot:u64
 //! ```
 
 use crate::link::{FRAME_BYTES_MAX, Service};
@@ -18,7 +18,7 @@ const VERSION: u8 = 1;
 pub(crate) const OPENING_BYTES: usize = 2;
 /// Length of the header of a frame.
 pub(crate) const LENGTH_BYTES: usize = 4;
-/// Maximum size of a hello frame or its answer, including the header.
+/// Maximum size of a hello or welcome frame, including the header.
 pub(crate) const HELLO_BYTES_MAX: usize = 64;
 
 /// A violation of the protocol by the other side. The stream is closed and counted.
@@ -51,14 +51,14 @@ impl Opening {
     }
 }
 
-pub(crate) fn service_numbered(number: u8) -> Option<Service> {
+pub(crate) fn service_from_number(number: u8) -> Option<Service> {
     use Service::{Home, Propose, Pull, Raft, Snapshot, Status};
     [Raft, Snapshot, Propose, Home, Pull, Status].into_iter().find(|service| *service as u8 == number)
 }
 
-/// The answer to a call.
+/// The response to a call.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Answer {
+pub(crate) enum Response {
     Done(Bytes),
     Refused,
     TooLarge { size_bytes: usize },
@@ -72,26 +72,26 @@ pub(crate) fn length(frame: &Bytes) -> [u8; LENGTH_BYTES] {
 /// Buffers received bytes and decodes them. Holds no more than what was received.
 #[derive(Default)]
 pub(crate) struct Decoder {
-    arrived: BytesMut,
+    buffer: BytesMut,
 }
 
 impl Decoder {
     pub(crate) fn push(&mut self, bytes: &[u8]) {
-        self.arrived.extend_from_slice(bytes);
+        self.buffer.extend_from_slice(bytes);
     }
 
     /// Returns whether all received bytes are decoded. Only then may a stream end.
     pub(crate) fn is_empty(&self) -> bool {
-        self.arrived.is_empty()
+        self.buffer.is_empty()
     }
 
     /// Returns the kind and service, once received.
     pub(crate) fn opening(&mut self) -> Result<Option<Opening>, FrameError> {
-        let Some(&[kind, service]) = self.arrived.first_chunk() else {
+        let Some(&[kind, service]) = self.buffer.first_chunk() else {
             return Ok(None);
         };
-        let service = service_numbered(service).ok_or(FrameError::Malformed)?;
-        self.arrived.advance(OPENING_BYTES);
+        let service = service_from_number(service).ok_or(FrameError::Malformed)?;
+        self.buffer.advance(OPENING_BYTES);
         match kind {
             1 => Ok(Some(Opening::Call(service))),
             2 => Ok(Some(Opening::Stream(service))),
@@ -101,7 +101,7 @@ impl Decoder {
 
     /// Returns the announced length of the next frame, once received. Fails at once if it exceeds the limit.
     pub(crate) fn announced(&self) -> Result<Option<usize>, FrameError> {
-        announced(&self.arrived)
+        announced(&self.buffer)
     }
 
     /// Returns the next frame, once received.
@@ -110,24 +110,24 @@ impl Decoder {
     }
 
     fn frame_after(&mut self, skipped: usize) -> Result<Option<Bytes>, FrameError> {
-        match announced(&self.arrived[skipped..])? {
-            Some(size_bytes) if self.arrived.len() - skipped - LENGTH_BYTES >= size_bytes => {
-                self.arrived.advance(skipped + LENGTH_BYTES);
-                Ok(Some(self.arrived.split_to(size_bytes).freeze()))
+        match announced(&self.buffer[skipped..])? {
+            Some(size_bytes) if self.buffer.len() - skipped - LENGTH_BYTES >= size_bytes => {
+                self.buffer.advance(skipped + LENGTH_BYTES);
+                Ok(Some(self.buffer.split_to(size_bytes).freeze()))
             }
             _ => Ok(None),
         }
     }
 
-    /// Returns the answer to a call, once received.
-    pub(crate) fn answer(&mut self) -> Result<Option<Answer>, FrameError> {
-        match self.arrived.first() {
+    /// Returns the response to a call, once received.
+    pub(crate) fn response(&mut self) -> Result<Option<Response>, FrameError> {
+        match self.buffer.first() {
             None => Ok(None),
-            Some(0) => Ok(self.frame_after(1)?.map(Answer::Done)),
-            Some(1) => Ok(Some(Answer::Refused)),
-            Some(2) => Ok(self.arrived[1..]
+            Some(0) => Ok(self.frame_after(1)?.map(Response::Done)),
+            Some(1) => Ok(Some(Response::Refused)),
+            Some(2) => Ok(self.buffer[1..]
                 .first_chunk()
-                .map(|length| Answer::TooLarge { size_bytes: u32::from_be_bytes(*length) as usize })),
+                .map(|length| Response::TooLarge { size_bytes: u32::from_be_bytes(*length) as usize })),
             Some(_) => Err(FrameError::Malformed),
         }
     }
@@ -141,7 +141,7 @@ fn announced(bytes: &[u8]) -> Result<Option<usize>, FrameError> {
     if size_bytes > FRAME_BYTES_MAX { Err(FrameError::TooLarge { size_bytes }) } else { Ok(Some(size_bytes)) }
 }
 
-/// The first message on a connection. `boot` identifies the process start.
+/// The dialler's first message. `boot` is a random id of its process, and `expected` the node that it means to reach.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Hello {
     pub boot: u64,
@@ -159,7 +159,7 @@ impl Hello {
     }
 }
 
-/// Encodes the answer to a hello.
+/// Encodes the welcome, which is the response to a hello.
 pub(crate) fn welcome_encode(boot: u64) -> Vec<u8> {
     [MAGIC.as_slice(), &[VERSION], &boot.to_be_bytes()].concat()
 }
@@ -182,7 +182,7 @@ pub fn fuzz(bytes: &[u8], piece: usize) {
     for bytes in bytes.chunks(piece.max(1)) {
         stream.push(bytes);
         call.push(bytes);
-        let _ = call.answer();
+        let _ = call.response();
         if ended {
             continue;
         }
@@ -264,13 +264,13 @@ mod tests {
             let body = Bytes::from(body);
             let wire = [&[0], length(&body).as_slice(), &body].concat();
             let mut decoder = Decoder::default();
-            let mut answer = None;
+            let mut response = None;
             for bytes in wire.chunks(chunk) {
-                prop_assert_eq!(&answer, &None);
+                prop_assert_eq!(&response, &None);
                 decoder.push(bytes);
-                answer = decoder.answer().expect("well formed");
+                response = decoder.response().expect("well formed");
             }
-            prop_assert_eq!(answer, Some(Answer::Done(body)));
+            prop_assert_eq!(response, Some(Response::Done(body)));
         }
 
         #[test]
@@ -281,7 +281,7 @@ mod tests {
                     decoder.push(&chunk);
                 }
                 let _ = framed.frame();
-                let _ = answered.answer();
+                let _ = answered.response();
                 let _ = opened.opening();
                 let _ = Hello::decode(&chunk);
                 let _ = welcome_decode(&chunk);

@@ -24,19 +24,14 @@ const URI_BYTES_MAX: usize = 1024;
 /// The name of a node in its certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// The name of the cluster.
     pub cluster: String,
-    /// The kind of environment that the cluster is.
     pub environment: Environment,
-    /// The region's id.
     pub region: RegionId,
     /// The region's short name.
     pub region_name: String,
-    /// The node's id.
     pub node: NodeId,
     /// The node's short name.
     pub node_name: String,
-    /// The security zone.
     pub zone: String,
 }
 
@@ -66,18 +61,10 @@ pub enum IdentityError {
     },
     /// The cluster's description has no such node in this region and zone.
     #[error("no such node in this cluster: {node} in {region}, zone '{zone}'")]
-    NotDescribed {
-        /// The node in the certificate.
-        node: NodeId,
-        /// The region in the certificate.
-        region: RegionId,
-        /// The zone in the certificate.
-        zone: String,
-    },
+    NotDescribed { node: NodeId, region: RegionId, zone: String },
     /// Another node answers at this address.
     #[error("expected {expected}, found {found}")]
     OtherNode {
-        /// The expected node.
         expected: NodeId,
         /// The node that answers.
         found: NodeId,

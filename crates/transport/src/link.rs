@@ -31,17 +31,14 @@ pub enum Service {
 /// The node at the other end, taken from its certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peer {
-    /// The node's id.
     pub node: NodeId,
-    /// The node's region.
     pub region: RegionId,
     /// The node's security zone.
     pub zone: String,
 }
 
-/// An error of a call or a stream. After `Unreachable` the request was not carried out. The same is true after
-/// `Refused` if the service refuses before it does anything. After the other errors the request may have been carried
-/// out.
+/// An error of a call or a stream. After `Unreachable` the request was not executed. The same is true after `Refused`
+/// if the service refuses before it does anything. After the other errors it may have been executed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LinkError {
     /// There is no connection, and nothing was sent.
@@ -67,7 +64,7 @@ pub enum LinkError {
 /// The network of a node.
 #[async_trait]
 pub trait Link: Send + Sync + 'static {
-    /// Sends a request and waits for the answer, for at most `deadline`.
+    /// Sends a request and waits for the response, for at most `deadline`.
     async fn call(&self, to: NodeId, service: Service, request: Bytes, deadline: Duration) -> Result<Bytes, LinkError>;
 
     /// Opens a stream of frames in both directions.
@@ -108,7 +105,7 @@ pub trait FrameSource: Send {
 /// Handles incoming calls and streams.
 #[async_trait]
 pub trait Handler: Send + Sync + 'static {
-    /// Answers a call. Returns `None` to refuse it.
+    /// Returns the response to a call, or `None` to refuse it.
     async fn call(&self, peer: &Peer, service: Service, request: Bytes) -> Option<Bytes>;
     /// Serves a stream until it ends.
     async fn stream(&self, peer: &Peer, service: Service, stream: Box<dyn FrameStream>);

@@ -19,7 +19,7 @@ use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
-use world::{Seat, State, World};
+use world::{Process, State, World};
 
 /// Time until a failed connection attempt is detected.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -37,7 +37,7 @@ impl MemoryNetwork {
             random: seed,
             conditions: Arc::new(|_: NodeId, _: NodeId| Leg::default()),
             cuts: BTreeMap::new(),
-            seats: BTreeMap::new(),
+            processes: BTreeMap::new(),
             traffic: Traffic::default(),
         };
         Self { world: Arc::new(World { state: Mutex::new(state), changed: Notify::new() }) }
@@ -45,25 +45,25 @@ impl MemoryNetwork {
 
     /// Starts or restarts a node. The previous process of the node ends, and its pending messages are dropped.
     pub fn join(&self, peer: Peer) -> Arc<MemoryLink> {
-        let seat = Arc::new(Seat {
+        let process = Arc::new(Process {
             peer,
             ended: Mutex::new(None),
             handler: Mutex::new(None),
             tasks: Mutex::new(JoinSet::new()),
         });
-        let earlier = self.world.state().seats.insert(seat.peer.node, seat.clone());
-        if let Some(earlier) = earlier {
-            earlier.end(false);
+        let previous = self.world.state().processes.insert(process.peer.node, process.clone());
+        if let Some(previous) = previous {
+            previous.end(false);
         }
         self.world.changed.notify_waiters();
-        Arc::new(MemoryLink { world: self.world.clone(), seat })
+        Arc::new(MemoryLink { world: self.world.clone(), process })
     }
 
     /// Ends a node's process without notifying others. Tasks of its handler are aborted.
     pub fn kill(&self, node: NodeId) {
-        let seat = self.world.state().seats.get(&node).cloned();
-        if let Some(seat) = seat {
-            seat.end(false);
+        let process = self.world.state().processes.get(&node).cloned();
+        if let Some(process) = process {
+            process.end(false);
             self.world.changed.notify_waiters();
         }
     }
@@ -93,13 +93,11 @@ impl MemoryNetwork {
         self.world.changed.notify_waiters();
     }
 
-    /// Removes every cut.
     pub fn heal_all(&self) {
         self.world.state().cuts.clear();
         self.world.changed.notify_waiters();
     }
 
-    /// Returns the traffic so far.
     pub fn traffic(&self) -> Traffic {
         self.world.state().traffic
     }
@@ -108,7 +106,7 @@ impl MemoryNetwork {
 /// The network interface of one node on a [`MemoryNetwork`].
 pub struct MemoryLink {
     world: Arc<World>,
-    seat: Arc<Seat>,
+    process: Arc<Process>,
 }
 
 impl MemoryLink {
@@ -125,30 +123,31 @@ impl Link for MemoryLink {
             return Err(LinkError::TooLarge { size_bytes: request.len() });
         }
         let end = Instant::now() + deadline;
-        let Some((callee, handler)) = self.world.route(&self.seat, to) else {
+        let Some((callee, handler)) = self.world.route(&self.process, to) else {
             return Err(Self::unreachable(to, end).await);
         };
-        let (answer, answered) = oneshot::channel();
-        if let Some(delay) = self.world.fate(self.seat.peer.node, to, request.len()) {
-            let carried =
-                carry(self.world.clone(), self.seat.clone(), callee.clone(), delay, async move |peer: &Peer| {
+        let (sender, receiver) = oneshot::channel();
+        // The callee's task delivers the request and the response. If either is lost, `sender` is dropped.
+        if let Some(delay) = self.world.delay_or_loss(self.process.peer.node, to, request.len()) {
+            let delivery =
+                deliver(self.world.clone(), self.process.clone(), callee.clone(), delay, async move |peer: &Peer| {
                     handler.call(peer, service, request).await
                 });
             callee.spawn(async move {
-                if let Some(result) = carried.await {
-                    let _ = answer.send(result);
+                if let Some(result) = delivery.await {
+                    let _ = sender.send(result);
                 }
             });
         } else {
-            drop(answer);
+            drop(sender);
         }
-        match timeout_at(end, answered).await {
+        match timeout_at(end, receiver).await {
             Ok(Ok(result)) => result.map_err(|refusal| match refusal {
                 Refusal::Refused => LinkError::Refused(to),
                 Refusal::TooLarge(size_bytes) => LinkError::TooLarge { size_bytes },
             }),
             Ok(Err(_)) => {
-                // By then QUIC has sent the message again, or given the connection up.
+                // A message was lost. By `closed`, QUIC would have resent it or dropped the connection.
                 let closed = Instant::now() + 2 * IDLE_TIMEOUT;
                 sleep_until(end.min(closed)).await;
                 Err(if closed < end { LinkError::Closed(to) } else { LinkError::Timeout(to) })
@@ -158,26 +157,26 @@ impl Link for MemoryLink {
     }
 
     async fn open(&self, to: NodeId, service: Service) -> Result<Box<dyn FrameStream>, LinkError> {
-        let route = self.world.route(&self.seat, to).filter(|(callee, _)| self.world.is_up(&self.seat, callee));
+        let route = self.world.route(&self.process, to).filter(|(callee, _)| self.world.is_up(&self.process, callee));
         let Some((callee, handler)) = route else {
             return Err(Self::unreachable(to, Instant::now() + CONNECT_TIMEOUT).await);
         };
-        let (ours, theirs) = stream::pair(self.world.clone(), self.seat.clone(), callee.clone());
-        let peer = self.seat.peer.clone();
+        let (local, remote) = stream::pair(self.world.clone(), self.process.clone(), callee.clone());
+        let peer = self.process.peer.clone();
         callee.spawn(async move {
-            if theirs.arrived().await {
-                handler.stream(&peer, service, Box::new(theirs)).await;
+            if remote.arrived().await {
+                handler.stream(&peer, service, Box::new(remote)).await;
             }
         });
-        Ok(Box::new(ours))
+        Ok(Box::new(local))
     }
 
     fn serve(&self, handler: Arc<dyn Handler>) {
-        *self.seat.handler.lock().expect("no holder panics") = Some(handler);
+        *self.process.handler.lock().expect("no holder panics") = Some(handler);
     }
 
     async fn close(&self) {
-        self.seat.end(true);
+        self.process.end(true);
         self.world.changed.notify_waiters();
     }
 }
@@ -187,25 +186,25 @@ enum Refusal {
     TooLarge(usize),
 }
 
-/// Delivers a call and returns its answer, or `None` if either was lost.
-async fn carry(
+/// Delivers a call and returns its response, or `None` if either was lost.
+async fn deliver(
     world: Arc<World>,
-    caller: Arc<Seat>,
-    callee: Arc<Seat>,
+    caller: Arc<Process>,
+    callee: Arc<Process>,
     delay: Duration,
     handle: impl AsyncFnOnce(&Peer) -> Option<Bytes>,
 ) -> Option<Result<Bytes, Refusal>> {
     let (from, to) = (caller.peer.node, callee.peer.node);
     sleep(delay).await;
-    if !world.passes(&caller, &callee) {
+    if !world.can_deliver(&caller, &callee) {
         return None;
     }
-    let answer = match handle(&caller.peer).await {
-        Some(answer) if answer.len() > FRAME_BYTES_MAX => Err(Refusal::TooLarge(answer.len())),
-        Some(answer) => Ok(answer),
+    let response = match handle(&caller.peer).await {
+        Some(response) if response.len() > FRAME_BYTES_MAX => Err(Refusal::TooLarge(response.len())),
+        Some(response) => Ok(response),
         None => Err(Refusal::Refused),
     };
-    let delay = world.fate(to, from, answer.as_ref().map_or(0, Bytes::len))?;
+    let delay = world.delay_or_loss(to, from, response.as_ref().map_or(0, Bytes::len))?;
     sleep(delay).await;
-    world.passes(&callee, &caller).then_some(answer)
+    world.can_deliver(&callee, &caller).then_some(response)
 }

@@ -2,10 +2,11 @@
 //!
 //! Either node can dial, and calls use the connection in both directions. If two nodes dial each other at the same
 //! time, both connections stay open, and the one dialled by the lower node id is used. A connection counts only after
-//! both sides have sent a hello: with TLS 1.3 a client considers itself connected before the server has checked its
-//! certificate.
+//! both sides have sent a hello: with TLS 1.3 a client is connected before the server has checked its certificate.
 //!
 //! Received data must never cause a panic, and each service has its own limits.
+//!
+//! Start at [`QuicLink`]. `slot` tracks the connection to one peer, `dial` opens connections, and `serve` accepts them.
 
 mod dial;
 mod error;
@@ -19,7 +20,7 @@ mod tls;
 pub use error::QuicError;
 pub use slot::PeerStatus;
 
-use crate::frame::{Answer, Decoder, LENGTH_BYTES, OPENING_BYTES, Opening, length};
+use crate::frame::{Decoder, LENGTH_BYTES, OPENING_BYTES, Opening, Response, length};
 use crate::identity::Identity;
 use crate::link::{FRAME_BYTES_MAX, FrameStream, Handler, Link, LinkError, Peer, Service};
 use async_trait::async_trait;
@@ -31,7 +32,7 @@ use model::entropy::Entropy;
 use model::time::Clock;
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use quinn::{Endpoint, EndpointConfig, MtuDiscoveryConfig, TransportConfig, VarInt};
-use shared::{Places, Shared};
+use shared::{Limits, Shared};
 use slot::Slot;
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -60,8 +61,8 @@ const STREAM_WINDOW_BYTES: u32 = 2 * 1024 * 1024;
 const CONNECTION_WINDOW_BYTES: u32 = 64 * 1024 * 1024;
 /// Maximum number of unacknowledged bytes sent on one connection.
 const SEND_WINDOW_BYTES: u64 = 16 * 1024 * 1024;
-/// Maximum size of a packet's content. Each connection finds out what its path carries. `quinn` hands the kernel up to
-/// ten packets at once, which fail without an error if they are together larger than a UDP packet may be.
+/// Maximum UDP payload; each connection discovers the MTU of its path up to this. `quinn` hands the kernel up to ten
+/// packets at once, which fail silently if together they exceed the largest UDP packet.
 const PACKET_BYTES_MAX: u16 = 65_507 / 10;
 /// Timeout for opening a stream, including dialling and waiting for another stream to end.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -76,7 +77,6 @@ pub struct QuicOptions {
     pub address: SocketAddr,
     /// The certificate of this node, which contains its identity.
     pub certificate_pem: String,
-    /// The private key of the certificate.
     pub key_pem: String,
     /// The certificate of the cluster's authority, or several while it is being replaced.
     pub roots_pem: String,
@@ -93,7 +93,6 @@ pub struct QuicOptions {
 /// The status and counters of a link since its start.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct QuicStatus {
-    /// The status per node.
     pub peers: BTreeMap<NodeId, PeerStatus>,
     /// Number of accepted incoming connections.
     pub accepted: u64,
@@ -112,8 +111,7 @@ pub struct QuicLink {
 }
 
 impl QuicLink {
-    /// Starts to listen. Calls are possible at once; incoming ones are answered after [`Link::serve`]. Needs a Tokio
-    /// runtime.
+    /// Starts to listen. Calls work at once; incoming ones are answered after [`Link::serve`]. Needs a Tokio runtime.
     pub fn bind(options: QuicOptions) -> Result<Self, QuicError> {
         let (key, identity, reset_key) = tls::read_credentials(&options.certificate_pem, &options.key_pem)?;
         let credentials = tls::Credentials::new(key);
@@ -133,10 +131,10 @@ impl QuicLink {
             handler: OnceLock::new(),
             tasks: Mutex::new(JoinSet::new()),
             services: (0..=u8::MAX)
-                .filter_map(crate::frame::service_numbered)
+                .filter_map(crate::frame::service_from_number)
                 .map(|service| {
                     let kib = Semaphore::new(CALLS_KIB_MAX as usize);
-                    (service, Places { calls: Semaphore::new(CALLS_MAX), kib })
+                    (service, Limits { calls: Semaphore::new(CALLS_MAX), kib })
                 })
                 .collect(),
             accepted: AtomicU64::new(0),
@@ -155,12 +153,10 @@ impl QuicLink {
         Ok(identity)
     }
 
-    /// Returns the identity of this node.
     pub fn identity(&self) -> &Identity {
         &self.shared.identity
     }
 
-    /// Returns the address that the link listens on.
     pub fn local_address(&self) -> io::Result<SocketAddr> {
         self.shared.endpoint.local_addr()
     }
@@ -176,7 +172,7 @@ impl QuicLink {
     pub fn remove_peer(&self, node: NodeId) {
         let slot = self.shared.slots.lock().expect("no holder panics").remove(&node);
         if let Some(slot) = slot {
-            slot.close(Code::NotLetIn, "no longer in this cluster");
+            slot.close(Code::Rejected, "no longer in this cluster");
         }
     }
 
@@ -190,7 +186,6 @@ impl QuicLink {
         Ok(())
     }
 
-    /// Returns the status of the link.
     pub fn status(&self) -> QuicStatus {
         let shared = &self.shared;
         let slots = shared.slots.lock().expect("no holder panics").clone();
@@ -254,7 +249,7 @@ impl Link for QuicLink {
     }
 }
 
-/// Sends a request and reads its answer. Never returns `Unreachable`, because the request may have been sent.
+/// Sends a request and reads its response. Never returns `Unreachable`, because the request may have been sent.
 async fn exchange(
     slot: &Slot,
     send: quinn::SendStream,
@@ -274,14 +269,14 @@ async fn exchange(
     send.write(head, request).await.map_err(closed)?;
     send.finish();
     slot.count_sent(size_bytes);
-    match stream::read(&mut Decoder::default(), &mut receive, Decoder::answer).await {
-        Ok(Some(Answer::Done(answer))) => {
+    match stream::read(&mut Decoder::default(), &mut receive, Decoder::response).await {
+        Ok(Some(Response::Done(response))) => {
             stream::read_end(&mut receive);
-            slot.count_received(answer.len());
-            Ok(answer)
+            slot.count_received(response.len());
+            Ok(response)
         }
-        Ok(Some(Answer::Refused)) => Err(LinkError::Refused(to)),
-        Ok(Some(Answer::TooLarge { size_bytes })) => Err(LinkError::TooLarge { size_bytes }),
+        Ok(Some(Response::Refused)) => Err(LinkError::Refused(to)),
+        Ok(Some(Response::TooLarge { size_bytes })) => Err(LinkError::TooLarge { size_bytes }),
         Ok(None) | Err(_) => Err(LinkError::Closed(to)),
     }
 }
@@ -307,8 +302,7 @@ fn client_configuration(client: QuicClientConfig) -> quinn::ClientConfig {
     client
 }
 
-/// Returns the transport settings. Only the dialling side sends keep-alives; they show both sides that the other one is
-/// alive.
+/// Returns the transport settings. Only the dialling side sends keep-alives; they show each side that the other lives.
 fn transport(keep_alive: Option<Duration>) -> TransportConfig {
     let mut transport = TransportConfig::default();
     let mut discovery = MtuDiscoveryConfig::default();

@@ -12,7 +12,6 @@ use tokio::process::Command;
 const USERS: &str = "/scim/v2/Users";
 const ENTERPRISE: &str = "urn:ietf:params:scim:schemas:extension:enterprise:2.0:User";
 
-/// Creates a tenant's directory.
 async fn directory(admin: &Client, tenant: &str) -> Client {
     let new = json!({"name": format!("{tenant}-directory"), "tenant": tenant, "grants": [{"role": "provisioner"}]});
     admin.with(admin.post("/v1/programs", new).await.is(201).json()["secret"].as_str().unwrap())
@@ -107,7 +106,7 @@ async fn browse(page: &str, who: &str) -> Url {
 }
 
 /// Returns the request that finishes a login at a provider.
-async fn come_back(anyone: &Client, provider: &str, who: &str) -> Value {
+async fn finish_rejoin(anyone: &Client, provider: &str, who: &str) -> Value {
     let start = json!({"provider": provider, "redirect_uri": "http://127.0.0.1:7/callback"});
     let options = anyone.post("/v1/sessions/oidc/options", start).await.is(200).json();
     let back = browse(options["url"].as_str().unwrap(), who).await;
@@ -155,11 +154,12 @@ async fn people_log_in_at_the_provider_of_their_tenant() {
     assert_eq!(carol.get("/v1/me").await.is(200).json()["user"]["login"], "acme-carol");
 
     let finish = async |request: &Value| anyone.post("/v1/sessions/oidc", request.clone()).await;
-    let (one, other) = (come_back(&anyone, "acme", "name=carol").await, come_back(&anyone, "acme", "name=carol").await);
+    let (one, other) =
+        (finish_rejoin(&anyone, "acme", "name=carol").await, finish_rejoin(&anyone, "acme", "name=carol").await);
     refused(finish(&json!({"ticket": one["ticket"], "code": other["code"]})).await, "refuses the code");
     finish(&one).await.is(201);
     refused(finish(&one).await, "refuses the code");
-    refused(finish(&come_back(&anyone, "bolt", "name=carol").await).await, "no account");
+    refused(finish(&finish_rejoin(&anyone, "bolt", "name=carol").await).await, "no account");
     let elsewhere = json!({"provider": "acme", "redirect_uri": "http://127.0.0.1:7/other"});
     anyone.post("/v1/sessions/oidc/options", elsewhere).await.problem(422, "invalid");
 
@@ -172,17 +172,17 @@ async fn people_log_in_at_the_provider_of_their_tenant() {
         anyone.post("/v1/sessions", json!({"login": "bolt-tina", "password": people::GIVEN})).await,
         "login or password is incorrect",
     );
-    finish(&come_back(&anyone, "bolt", "name=tina&amr=pwd").await).await.problem(401, "mfa-required");
-    let mut with_code = come_back(&anyone, "bolt", "name=tina").await;
+    finish(&finish_rejoin(&anyone, "bolt", "name=tina&amr=pwd").await).await.problem(401, "mfa-required");
+    let mut with_code = finish_rejoin(&anyone, "bolt", "name=tina").await;
     with_code["totp"] = codes.next().await.into();
-    for request in [with_code, come_back(&anyone, "bolt", "name=tina&amr=mfa").await] {
+    for request in [with_code, finish_rejoin(&anyone, "bolt", "name=tina&amr=mfa").await] {
         let tina = anyone.with(finish(&request).await.is(201).json()["token"].as_str().unwrap());
         tina.get("/v1/access/people").await.is(200);
     }
 
     acme.patch(&format!("{USERS}/acme-carol"), deactivation()).await.is(200);
     carol.get("/v1/me").await.problem(401, "session-revoked");
-    refused(finish(&come_back(&anyone, "acme", "name=carol").await).await, "disabled");
+    refused(finish(&finish_rejoin(&anyone, "acme", "name=carol").await).await, "disabled");
     provider.kill().await.unwrap();
     finish(&one).await.problem(503, "provider");
 }

@@ -177,6 +177,21 @@ fn comments(tree: &Tree) -> Vec<String> {
     found
 }
 
+/// Finds code that names an edition instead of a behaviour. Only the formats of entries and of the handshake need to.
+fn editions(tree: &Tree) -> Vec<String> {
+    let is_allowed =
+        |path: &str| ["/compat.rs", "machine/src/entry.rs", "raft/clocks.rs"].iter().any(|end| path.ends_with(end));
+    let names = |text: &str| ["First", "Second", "Third"].iter().any(|name| text.contains(&format!("Edition::{name}")));
+    let found = shipped(tree).filter(|(path, text)| !is_allowed(path) && names(text));
+    found.map(|(path, _)| format!("{path}: compare with a name in machine::compat::since")).collect()
+}
+
+#[test]
+fn editions_are_named_in_one_place() {
+    clean(&editions(&Tree::repository()));
+    finds(editions, &[("crates/store/src/a.rs", "edition >= Edition::Third")], &["a.rs"]);
+}
+
 #[test]
 fn comments_begin_with_a_noun_or_a_verb() {
     clean(&comments(&Tree::repository()));

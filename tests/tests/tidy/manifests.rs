@@ -27,7 +27,6 @@ fn rows(tree: &Tree) -> Result<BTreeMap<String, Row>, String> {
     Ok(rows.collect())
 }
 
-/// Returns the names in a table of a manifest.
 fn names(manifest: &toml::Table, table: &str) -> BTreeSet<String> {
     manifest.get(table).and_then(toml::Value::as_table).map(|table| table.keys().cloned().collect()).unwrap_or_default()
 }

@@ -3,11 +3,12 @@
 use http::StatusCode;
 use utoipa::openapi::path::{Operation, ParameterIn};
 use utoipa::openapi::schema::{Object, Type};
+use utoipa::openapi::security::SecurityRequirement;
 use utoipa::openapi::{ContentBuilder, Header, OpenApi, Ref, RefOr, Response, ResponseBuilder};
 
 /// The operations that can return a status.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum When {
+enum Scope {
     /// All operations.
     Always,
     /// Operations that need a session, and the login.
@@ -21,50 +22,50 @@ enum When {
     /// Operations that accept `If-Match` or `If-None-Match`, and transactions.
     Condition,
     /// Operations that accept `Holdfast-Session`.
-    Seen,
+    Token,
 }
 
 /// The statuses, the names of their responses, the operations that return them, and the descriptions.
-const REFUSALS: [(u16, &str, When, &str); 15] = [
-    (400, "Malformed", When::Always, "The request is not well-formed HTTP or JSON: `malformed`."),
+const ERRORS: [(u16, &str, Scope, &str); 15] = [
+    (400, "Malformed", Scope::Always, "The request is not well-formed HTTP or JSON: `malformed`."),
     (
         401,
         "Unauthenticated",
-        When::Session,
+        Scope::Session,
         "There is no valid session: `session-missing`, `session-invalid`, `session-expired`, `session-ip-mismatch`, \
          `session-revoked`, `credentials-refused`, `mfa-required`.",
     ),
-    (403, "Forbidden", When::Session, "The session lacks the permission: `forbidden`, `must-change-password`."),
-    (404, "NotFound", When::Named, "The resource does not exist, or belongs to another tenant: `not-found`."),
-    (409, "Conflict", When::Change, "The request conflicts with the current state: `conflict`."),
+    (403, "Forbidden", Scope::Session, "The session lacks the permission: `forbidden`, `must-change-password`."),
+    (404, "NotFound", Scope::Named, "The resource does not exist, or belongs to another tenant: `not-found`."),
+    (409, "Conflict", Scope::Change, "The request conflicts with the current state: `conflict`."),
     (
         410,
         "LostWrites",
-        When::Seen,
+        Scope::Token,
         "Writes that the client has seen were lost with a region: `lost-writes`. The requested changes have expired: \
          `changes-gone`.",
     ),
-    (412, "PreconditionFailed", When::Condition, "The ETag does not match: `precondition-failed`."),
-    (413, "TooLarge", When::Body, "Over `max_bytes`, uncompressed: `too-large`."),
-    (415, "UnsupportedMediaType", When::Body, "Wrong content type or coding: `unsupported-media-type`."),
-    (422, "Invalid", When::Always, "`violations` lists what is wrong: `invalid`, `idempotency-reuse`."),
-    (425, "Behind", When::Seen, "This region has not caught up with the consistency token: `behind`."),
-    (428, "PreconditionRequired", When::Condition, "Send `If-Match`: `precondition-required`."),
-    (429, "TooMany", When::Always, "Retry after `Retry-After`: `too-many-requests`."),
-    (500, "Internal", When::Always, "An internal error; the node's log has the cause: `internal`."),
+    (412, "PreconditionFailed", Scope::Condition, "The ETag does not match: `precondition-failed`."),
+    (413, "TooLarge", Scope::Body, "Over `max_bytes`, uncompressed: `too-large`."),
+    (415, "UnsupportedMediaType", Scope::Body, "Wrong content type or coding: `unsupported-media-type`."),
+    (422, "Invalid", Scope::Always, "`violations` lists what is wrong: `invalid`, `idempotency-reuse`."),
+    (425, "Behind", Scope::Token, "This region has not caught up with the consistency token: `behind`."),
+    (428, "PreconditionRequired", Scope::Condition, "Send `If-Match`: `precondition-required`."),
+    (429, "TooMany", Scope::Always, "Retry after `Retry-After`: `too-many-requests`."),
+    (500, "Internal", Scope::Always, "An internal error; the node's log has the cause: `internal`."),
     (
         503,
         "Unavailable",
-        When::Always,
+        Scope::Always,
         "Temporarily unavailable: `no-quorum`, `rpo-guard`, `shutting-down`, `starting`, `provider`; after `timeout` \
          the outcome is unknown.",
     ),
 ];
 
-/// Adds the error responses to every operation.
+/// Adds the session and the error responses to every operation.
 pub(crate) fn add(document: &mut OpenApi) {
     let components = document.components.get_or_insert_default();
-    for (status, name, _, description) in REFUSALS {
+    for (status, name, _, description) in ERRORS {
         components.responses.insert(name.to_owned(), RefOr::T(problem(status, description)));
     }
     for (path, item) in &mut document.paths.paths {
@@ -77,13 +78,15 @@ pub(crate) fn add(document: &mut OpenApi) {
         ];
         for (is_change, operation) in operations {
             let Some(operation) = operation else { continue };
-            for (status, name, when, _) in REFUSALS {
-                if applies(when, path, is_change, operation) {
+            // A route that needs no session says `security(())`.
+            operation.security.get_or_insert_with(|| vec![SecurityRequirement::new("session", [""; 0])]);
+            for (status, name, scope, _) in ERRORS {
+                if applies(scope, path, is_change, operation) {
                     let reference = RefOr::Ref(Ref::from_response_name(name));
                     operation.responses.responses.insert(status.to_string(), reference);
                 }
             }
-            // Statuses that later versions may add have the same form.
+            // The default response stands for statuses that later versions may add. 0 is no status: it gets no header.
             let other = problem(0, "Problem details");
             operation.responses.responses.insert("default".to_owned(), RefOr::T(other));
             describe(operation);
@@ -91,22 +94,23 @@ pub(crate) fn add(document: &mut OpenApi) {
     }
 }
 
-fn applies(when: When, path: &str, is_change: bool, operation: &Operation) -> bool {
-    let has = |place: ParameterIn, names: &[&str]| {
+fn applies(scope: Scope, path: &str, is_change: bool, operation: &Operation) -> bool {
+    let has = |location: ParameterIn, names: &[&str]| {
         operation.parameters.iter().flatten().any(|parameter| match parameter {
-            RefOr::T(parameter) => parameter.parameter_in == place && names.contains(&parameter.name.as_str()),
+            RefOr::T(parameter) => parameter.parameter_in == location && names.contains(&parameter.name.as_str()),
             RefOr::Ref(_) => false,
         })
     };
+    // The default requirement is the empty one, of routes without a session.
     let has_session = operation.security.iter().flatten().any(|security| *security != Default::default());
-    match when {
-        When::Always => true,
-        When::Session => has_session || path.starts_with("/v1/sessions"),
-        When::Named => path.contains('{') || operation.request_body.is_some() || has(ParameterIn::Query, &["tenant"]),
-        When::Body => operation.request_body.is_some(),
-        When::Change => is_change,
-        When::Condition => has(ParameterIn::Header, &["If-Match", "If-None-Match"]) || path.ends_with("/transactions"),
-        When::Seen => has(ParameterIn::Header, &["Holdfast-Session"]),
+    match scope {
+        Scope::Always => true,
+        Scope::Session => has_session || path.starts_with("/v1/sessions"),
+        Scope::Named => path.contains('{') || operation.request_body.is_some() || has(ParameterIn::Query, &["tenant"]),
+        Scope::Body => operation.request_body.is_some(),
+        Scope::Change => is_change,
+        Scope::Condition => has(ParameterIn::Header, &["If-Match", "If-None-Match"]) || path.ends_with("/transactions"),
+        Scope::Token => has(ParameterIn::Header, &["Holdfast-Session"]),
     }
 }
 

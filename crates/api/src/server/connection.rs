@@ -1,13 +1,12 @@
-//! A client connection, from the handshake to its end.
+//! A client connection: the TLS handshake, HTTP/1 or HTTP/2, and a graceful close when it is idle or the node stops.
 
 use crate::gateway::Gateway;
 use crate::guard::Peer;
 use crate::limit::{
-    ANSWERS_TIME_MAX, HANDSHAKE_TIME_MAX, HEADER_BYTES_MAX, HEADER_TIME_MAX, IDLE_TIME_MAX, LINGER_TIME_MAX,
-    STREAMS_MAX,
+    GRACE_TIME_MAX, HANDSHAKE_TIME_MAX, HEADER_BYTES_MAX, HEADER_TIME_MAX, IDLE_TIME_MAX, LINGER_TIME_MAX, STREAMS_MAX,
 };
 use crate::server::limit::Permit;
-use crate::server::rest::Rest;
+use crate::server::rest::Drain;
 use crate::server::wire::{Sending, Wire};
 use axum::Router;
 use axum::response::Response;
@@ -40,20 +39,20 @@ pub(crate) struct Connection {
     pub(crate) _permit: Permit,
 }
 
-/// Serves a connection until it ends. When `$enough` completes (the node stops, or the connection is idle for too
-/// long), it accepts no new requests, and the client has until `$answers` completes to receive the remaining ones.
+/// Serves a connection until it ends. Once `$closing` completes, it accepts no new requests, and the client has until
+/// `$deadline` completes to receive the outstanding responses. A macro, because hyper's two connection types differ.
 macro_rules! drive {
-    ($connection:expr, $enough:expr, $answers:expr) => {{
+    ($connection:expr, $closing:expr, $deadline:expr) => {{
         let mut connection = pin!($connection);
         let ended = tokio::select! {
             biased;
             ended = connection.as_mut() => Ok(ended),
-            () = $enough => {
+            () = $closing => {
                 connection.as_mut().graceful_shutdown();
                 tokio::select! {
                     biased;
                     ended = connection => Ok(ended),
-                    () = $answers => Err(()),
+                    () = $deadline => Err(()),
                 }
             }
         };
@@ -86,16 +85,17 @@ impl Connection {
             },
         };
         let is_h2 = tls.get_ref().1.alpn_protocol() == Some(PROTOCOLS[0]);
-        let (sending, pulse, last) = (Sending::default(), Pulse::new(), Arc::new(Notify::new()));
-        let asked = Asked {
+        let (sending, activity, close) = (Sending::default(), Activity::new(), Arc::new(Notify::new()));
+        let handler = Handler {
             peer: Peer(self.peer),
             gateway: self.gateway,
             router: self.router,
             sending: sending.clone(),
-            pulse: pulse.clone(),
-            last: Arc::clone(&last),
+            activity: activity.clone(),
+            close: Arc::clone(&close),
         };
-        let service = service_fn(move |request| asked.clone().answer(request));
+        let service = service_fn(move |request| handler.clone().handle(request));
+        // `Wire` fails stalled writes. On HTTP/1 it also lingers on close while `sending` says that a request arrives.
         let io = TokioIo::new(Wire::new(tls, (!is_h2).then_some(sending)));
         let mut stopped = self.stopped;
         if is_h2 {
@@ -104,56 +104,56 @@ impl Connection {
                 .max_header_list_size(HEADER_BYTES_MAX as u32)
                 .max_concurrent_streams(STREAMS_MAX)
                 .keep_alive_interval(HEADER_TIME_MAX);
-            let enough = async {
+            let closing = async {
                 tokio::select! {
                     biased;
                     _ = stopped.changed() => {}
-                    () = pulse.stops() => {}
-                    () = last.notified() => {}
+                    () = activity.idle_timeout() => {}
+                    () = close.notified() => {}
                 }
             };
-            drive!(http.serve_connection(io, service), enough, pulse.answers());
+            drive!(http.serve_connection(io, service), closing, activity.grace_period());
         } else {
             let mut http = http1::Builder::new();
-            // Without `pipeline_flush`: with it, the response to a malformed header would never be sent if unread bytes
-            // follow.
+            // No `pipeline_flush`: with it, the response to a malformed header is never sent if unread bytes follow.
             http.timer(TokioTimer::new()).header_read_timeout(HEADER_TIME_MAX).max_header_size(HEADER_BYTES_MAX);
-            let enough = async {
+            let closing = async {
                 let _ = stopped.changed().await;
             };
-            drive!(http.serve_connection(io, service), enough, sleep(ANSWERS_TIME_MAX));
+            drive!(http.serve_connection(io, service), closing, sleep(GRACE_TIME_MAX));
         }
     }
 }
 
-/// The service that answers the requests of one connection.
+/// The service that passes the requests of one connection to the router.
 #[derive(Clone)]
-struct Asked {
+struct Handler {
     peer: Peer,
     gateway: Arc<dyn Gateway>,
     router: Router,
     sending: Sending,
-    pulse: Pulse,
-    /// Notified after the last response of an HTTP/2 connection.
-    last: Arc<Notify>,
+    activity: Activity,
+    /// Closes an HTTP/2 connection gracefully. Notified after a request, if the node is about to stop.
+    close: Arc<Notify>,
 }
 
-impl Asked {
-    async fn answer(mut self, mut request: Request<Incoming>) -> Result<Response, Infallible> {
-        let _beat = self.pulse.beat();
+impl Handler {
+    async fn handle(mut self, mut request: Request<Incoming>) -> Result<Response, Infallible> {
+        let _in_flight = self.activity.begin_request();
         request.extensions_mut().insert(self.peer);
         let is_h2 = request.version() == http::Version::HTTP_2;
-        let rest = Rest::default();
+        // `drain` discards the part of the body that the route leaves unread; `is_read` is false if that fails.
+        let drain = Drain::default();
         let (head, body) = request.into_parts();
-        let body = rest.lend(body, &head.headers);
+        let body = drain.track(body, &head.headers);
         let mut response = self.router.call(Request::from_parts(head, body)).await?;
-        let is_read = rest.read().await;
+        let is_read = drain.finish().await;
         if is_read {
             self.sending.done();
         }
         let is_leaving = self.gateway.is_leaving();
         if is_h2 && is_leaving {
-            self.last.notify_one();
+            self.close.notify_one();
         }
         // Bytes of the body that the client still sends would be read as its next request.
         if !is_h2 && (is_leaving || !is_read) {
@@ -165,7 +165,7 @@ impl Asked {
 
 /// The number and times of a connection's requests, for detecting idle connections.
 #[derive(Clone)]
-struct Pulse(Arc<Mutex<Requests>>);
+struct Activity(Arc<Mutex<Requests>>);
 
 struct Requests {
     running: usize,
@@ -175,10 +175,10 @@ struct Requests {
     is_used: bool,
 }
 
-/// A running request.
-struct Beat(Pulse);
+/// Counts a request as running until it is dropped.
+struct InFlight(Activity);
 
-impl Pulse {
+impl Activity {
     fn new() -> Self {
         Self(Arc::new(Mutex::new(Requests { running: 0, last: Instant::now(), is_used: false })))
     }
@@ -187,23 +187,22 @@ impl Pulse {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn beat(&self) -> Beat {
+    fn begin_request(&self) -> InFlight {
         let mut requests = self.requests();
         (requests.running, requests.is_used) = (requests.running + 1, true);
-        Beat(self.clone())
+        InFlight(self.clone())
     }
 
-    /// Waits for the time that the client has to receive its responses. A client that never sent a request gets only
-    /// [`LINGER_TIME_MAX`].
-    async fn answers(&self) {
+    /// Waits for the time that the client has to receive its responses: only [`LINGER_TIME_MAX`] if it sent no request.
+    async fn grace_period(&self) {
         sleep(LINGER_TIME_MAX).await;
         if self.requests().is_used {
-            sleep(ANSWERS_TIME_MAX).await;
+            sleep(GRACE_TIME_MAX).await;
         }
     }
 
     /// Waits until there was no request for [`IDLE_TIME_MAX`].
-    async fn stops(&self) {
+    async fn idle_timeout(&self) {
         loop {
             let now = Instant::now();
             let last = {
@@ -219,7 +218,7 @@ impl Pulse {
     }
 }
 
-impl Drop for Beat {
+impl Drop for InFlight {
     fn drop(&mut self) {
         let mut requests = self.0.requests();
         (requests.running, requests.last) = (requests.running - 1, Instant::now());

@@ -7,7 +7,6 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// The open connections.
 #[derive(Clone)]
 pub(crate) struct ConnectionLimit {
     all: Arc<Semaphore>,
@@ -36,7 +35,7 @@ impl ConnectionLimit {
         Slot { _permit: Arc::clone(&self.all).acquire_owned().await.expect("the semaphore is never closed") }
     }
 
-    /// Assigns a permit to an address. Returns the permit if the address has reached its limit.
+    /// Binds a slot to an address (for IPv6, to its /64). Gives the slot back if the address has reached its limit.
     pub(crate) fn permit(&self, slot: Slot, address: IpAddr) -> Result<Permit, Slot> {
         let address = subscriber(address);
         let mut by_address = self.by_address.lock().unwrap_or_else(PoisonError::into_inner);

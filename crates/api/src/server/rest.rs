@@ -1,6 +1,6 @@
-//! Unread request bodies: the rest is read after the response, so that the connection can be used again.
+//! Discards the part of a request body that its handler did not read, so that the connection can be used again.
 
-use crate::limit::{BODY_BYTES_MAX, REST_TIME_MAX};
+use crate::limit::{BODY_BYTES_MAX, DRAIN_TIME_MAX};
 use axum::body::HttpBody;
 use bytes::Bytes;
 use http::HeaderMap;
@@ -11,34 +11,33 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 
-/// Receives the body if the handler drops it before its end.
+/// Receives the body if the handler drops it before its end. [`Drain::finish`] reads it after the handler has returned.
 #[derive(Clone, Default)]
-pub(crate) struct Rest(Arc<Mutex<Option<Left>>>);
+pub(crate) struct Drain(Arc<Mutex<Option<Unread>>>);
 
 /// A body that was not read to its end.
-struct Left {
+struct Unread {
     body: Incoming,
     /// Whether the client waits for `100 Continue` before it sends the body (`Expect: 100-continue`).
-    is_awaited: bool,
+    awaits_continue: bool,
 }
 
-/// A body that a handler reads. When dropped, it returns the unread rest.
-pub(crate) struct Lent {
-    left: Option<Left>,
-    rest: Rest,
+/// The body as the handler sees it. When dropped, it hands its unread part to the [`Drain`].
+pub(crate) struct Tracked {
+    unread: Option<Unread>,
+    drain: Drain,
 }
 
-impl Rest {
-    /// Wraps a body for a handler.
-    pub(crate) fn lend(&self, body: Incoming, headers: &HeaderMap) -> Lent {
-        Lent { left: Some(Left { body, is_awaited: headers.contains_key(EXPECT) }), rest: self.clone() }
+impl Drain {
+    pub(crate) fn track(&self, body: Incoming, headers: &HeaderMap) -> Tracked {
+        Tracked { unread: Some(Unread { body, awaits_continue: headers.contains_key(EXPECT) }), drain: self.clone() }
     }
 
-    /// Reads the rest of the body. Returns false if it is too large, takes too long, or was never sent.
-    pub(crate) async fn read(&self) -> bool {
-        let left = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
-        let Some(Left { body, is_awaited }) = left else { return true };
-        if is_awaited || body.size_hint().lower() > BODY_BYTES_MAX as u64 {
+    /// Discards the unread part, if any. Returns false if it is too large, takes too long, or was never sent.
+    pub(crate) async fn finish(&self) -> bool {
+        let unread = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let Some(Unread { body, awaits_continue }) = unread else { return true };
+        if awaits_continue || body.size_hint().lower() > BODY_BYTES_MAX as u64 {
             return false;
         }
         let mut body = Limited::new(body, BODY_BYTES_MAX);
@@ -50,11 +49,11 @@ impl Rest {
             }
             true
         };
-        tokio::time::timeout(REST_TIME_MAX, all).await.unwrap_or(false)
+        tokio::time::timeout(DRAIN_TIME_MAX, all).await.unwrap_or(false)
     }
 }
 
-impl HttpBody for Lent {
+impl HttpBody for Tracked {
     type Data = Bytes;
     type Error = hyper::Error;
 
@@ -62,27 +61,28 @@ impl HttpBody for Lent {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
-        let Some(left) = &mut self.left else { return Poll::Ready(None) };
-        left.is_awaited = false;
-        let frame = std::task::ready!(Pin::new(&mut left.body).poll_frame(context));
+        let Some(unread) = &mut self.unread else { return Poll::Ready(None) };
+        // The first poll makes hyper send `100 Continue`.
+        unread.awaits_continue = false;
+        let frame = std::task::ready!(Pin::new(&mut unread.body).poll_frame(context));
         if !matches!(frame, Some(Ok(_))) {
-            self.left = None;
+            self.unread = None;
         }
         Poll::Ready(frame)
     }
 
     fn is_end_stream(&self) -> bool {
-        self.left.as_ref().is_none_or(|left| left.body.is_end_stream())
+        self.unread.as_ref().is_none_or(|unread| unread.body.is_end_stream())
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.left.as_ref().map_or_else(|| SizeHint::with_exact(0), |left| left.body.size_hint())
+        self.unread.as_ref().map_or_else(|| SizeHint::with_exact(0), |unread| unread.body.size_hint())
     }
 }
 
-impl Drop for Lent {
+impl Drop for Tracked {
     fn drop(&mut self) {
-        let left = self.left.take().filter(|left| !left.body.is_end_stream());
-        *self.rest.0.lock().unwrap_or_else(PoisonError::into_inner) = left;
+        let unread = self.unread.take().filter(|unread| !unread.body.is_end_stream());
+        *self.drain.0.lock().unwrap_or_else(PoisonError::into_inner) = unread;
     }
 }

@@ -1,5 +1,4 @@
-//! The byte stream of a connection: closes it so that the client receives the last response, and limits the time of
-//! writes.
+//! The byte stream of a connection, with a time limit for blocked writes and a lingering close.
 
 use crate::limit::{LINGER_TIME_MAX, STALL_TIME_MAX};
 use std::io;
@@ -11,8 +10,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep};
 
-/// Whether the client may be in the middle of a request. Set when bytes arrive, and cleared when a request was read to
-/// its end.
+/// Whether the client may be in the middle of a request: set when bytes arrive, cleared once a request is fully read.
 #[derive(Clone, Default)]
 pub(crate) struct Sending(Arc<AtomicBool>);
 
@@ -31,37 +29,40 @@ pub(crate) struct Wire<S> {
     /// `None` for HTTP/2, where the stream is closed without reading on.
     sending: Option<Sending>,
     /// Runs while a write is blocked or the stream is closing.
-    clock: Pin<Box<Sleep>>,
+    timer: Pin<Box<Sleep>>,
     state: State,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum State {
     Open,
+    /// A write is blocked. The state is `Open` again once it completes; if the timer expires first, the write fails.
     Stalled,
+    /// Shut down for writing. Input is discarded until the client closes or the timer expires.
     Lingering,
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
     pub(crate) fn new(stream: S, sending: Option<Sending>) -> Self {
-        Self { stream, sending, clock: Box::pin(sleep(Duration::ZERO)), state: State::Open }
+        Self { stream, sending, timer: Box::pin(sleep(Duration::ZERO)), state: State::Open }
     }
 
+    /// Starts the timer, unless the stream is in this state already.
     fn enter(&mut self, state: State, time: Duration) {
         if self.state != state {
             self.state = state;
-            self.clock.as_mut().reset(Instant::now() + time);
+            self.timer.as_mut().reset(Instant::now() + time);
         }
     }
 
     /// Returns the result of a write, or an error if the write has been blocked for too long.
-    fn watched<T>(&mut self, context: &mut Context<'_>, done: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
+    fn check_stall<T>(&mut self, context: &mut Context<'_>, done: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
         if done.is_ready() {
             self.state = State::Open;
             return done;
         }
         self.enter(State::Stalled, STALL_TIME_MAX);
-        ready!(self.clock.as_mut().poll(context));
+        ready!(self.timer.as_mut().poll(context));
         Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "the client has stopped reading")))
     }
 }
@@ -84,7 +85,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Wire<S> {
 impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Wire<S> {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write(context, bytes);
-        self.watched(context, written)
+        self.check_stall(context, written)
     }
 
     fn poll_write_vectored(
@@ -93,7 +94,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Wire<S> {
         parts: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write_vectored(context, parts);
-        self.watched(context, written)
+        self.check_stall(context, written)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -102,21 +103,21 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Wire<S> {
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let flushed = Pin::new(&mut self.stream).poll_flush(context);
-        self.watched(context, flushed)
+        self.check_stall(context, flushed)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         if self.state != State::Lingering {
             let closed = Pin::new(&mut self.stream).poll_shutdown(context);
-            ready!(self.watched(context, closed))?;
+            ready!(self.check_stall(context, closed))?;
             if !self.sending.as_ref().is_some_and(|sending| sending.0.load(Ordering::Relaxed)) {
                 return Poll::Ready(Ok(()));
             }
             self.enter(State::Lingering, LINGER_TIME_MAX);
         }
-        let mut room = [0; 8 * 1024];
-        while self.clock.as_mut().poll(context).is_pending() {
-            let mut buffer = ReadBuf::new(&mut room);
+        let mut discarded = [0; 8 * 1024];
+        while self.timer.as_mut().poll(context).is_pending() {
+            let mut buffer = ReadBuf::new(&mut discarded);
             match ready!(Pin::new(&mut self.stream).poll_read(context, &mut buffer)) {
                 Ok(()) if !buffer.filled().is_empty() => {}
                 _ => break,

@@ -111,10 +111,10 @@ pub struct Term {
     /// The login of the person.
     pub holder: String,
     /// The first moment; since ever if absent.
-    #[serde(default, deserialize_with = "crate::number::some_moment")]
+    #[serde(default, deserialize_with = "crate::number::optional_time")]
     pub from_ms: Option<u64>,
     /// The end; open if absent.
-    #[serde(default, deserialize_with = "crate::number::some_moment")]
+    #[serde(default, deserialize_with = "crate::number::optional_time")]
     pub until_ms: Option<u64>,
 }
 
@@ -127,10 +127,10 @@ pub struct Deputy {
     /// The login of the deputy.
     pub deputy: String,
     /// The first moment; since ever if absent.
-    #[serde(default, deserialize_with = "crate::number::some_moment")]
+    #[serde(default, deserialize_with = "crate::number::optional_time")]
     pub from_ms: Option<u64>,
     /// The end; open if absent.
-    #[serde(default, deserialize_with = "crate::number::some_moment")]
+    #[serde(default, deserialize_with = "crate::number::optional_time")]
     pub until_ms: Option<u64>,
 }
 
@@ -301,7 +301,7 @@ pub struct Attestation {
     #[schema(min_length = 1, max_length = 256, example = "passport, seen by Olga")]
     pub how: String,
     /// The time at which it expires; never if absent.
-    #[serde(default, deserialize_with = "crate::number::some_moment")]
+    #[serde(default, deserialize_with = "crate::number::optional_time")]
     pub until_ms: Option<u64>,
 }
 

@@ -237,11 +237,11 @@ pub struct NewTenant {
 #[schema(example = json!({"requests_per_second": 500}))]
 pub struct Quota {
     /// The number of requests in a second; no limit if absent.
-    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "crate::number::some_whole")]
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "crate::number::optional_integer")]
     #[schema(minimum = 1, maximum = 1_000_000)]
     pub requests_per_second: Option<u32>,
     /// The size of requests and responses in a second, in bytes; no limit if absent.
-    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "crate::number::some_whole")]
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "crate::number::optional_integer")]
     #[schema(minimum = 1_000, maximum = 1_000_000_000_000_u64)]
     pub bytes_per_second: Option<u64>,
 }

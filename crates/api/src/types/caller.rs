@@ -1,5 +1,6 @@
 //! The caller of a request, as its connection and headers describe it.
 
+use identity::Session;
 use model::TenantId;
 use std::fmt;
 use std::net::IpAddr;
@@ -19,6 +20,22 @@ pub struct Caller {
     pub bearer: Option<String>,
     /// The traffic that the request causes.
     pub traffic: Traffic,
+}
+
+/// A caller with a verified session.
+#[derive(Clone)]
+pub struct Who {
+    /// The address and the request.
+    pub caller: Caller,
+    /// The verified session.
+    pub session: Session,
+}
+
+impl Caller {
+    /// Returns the caller of a request that did not come over HTTP.
+    pub fn new(address: IpAddr, bearer: Option<String>) -> Self {
+        Self { address, request: 0, trace: None, bearer, traffic: Traffic::default() }
+    }
 }
 
 /// The traffic of one request, which counts for its tenant's quota. Clones share it.

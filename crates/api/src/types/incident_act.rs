@@ -197,10 +197,10 @@ pub struct StartClock {
     #[schema(min_length = 1, max_length = 2048)]
     pub subject: String,
     /// The time at which the incident became known, in Unix milliseconds; now if absent.
-    #[serde(default, deserialize_with = "crate::number::some_moment")]
+    #[serde(default, deserialize_with = "crate::number::optional_time")]
     pub aware_ms: Option<u64>,
     /// The contractual limit in hours; never more than the law allows.
-    #[serde(default, deserialize_with = "crate::number::some_whole")]
+    #[serde(default, deserialize_with = "crate::number::optional_integer")]
     pub limit_hours: Option<u64>,
     /// The reason.
     #[schema(min_length = 1, max_length = 2048)]
@@ -217,7 +217,7 @@ pub struct MeetClock {
     #[schema(min_length = 1, max_length = 2048)]
     pub subject: String,
     /// The time of the report, in Unix milliseconds; now if absent.
-    #[serde(default, deserialize_with = "crate::number::some_moment")]
+    #[serde(default, deserialize_with = "crate::number::optional_time")]
     pub at_ms: Option<u64>,
     /// The recipient's reference number.
     #[schema(min_length = 1, max_length = 2048)]

@@ -1,7 +1,8 @@
 //! Routes that fail, panic and wait on demand, behind a gateway that knows no session.
 
-use api::extract::{Anyone, At, StrangersJson, Who};
+use api::extract::{AnonymousJson, Anyone, At};
 use api::types::Caller;
+use api::types::Who;
 use api::{ApiResult, Origins, Problem, Router, Routes};
 use axum::extract::State;
 use axum::routing::{get, post};
@@ -31,7 +32,7 @@ pub fn router(probe: &Arc<Probe>) -> Router {
         .route("/healthz", get(async || ()))
         .route("/v1/me", get(async |_: Who| ()))
         .route("/v1/tenants", post(async |_: Who| ()))
-        .route("/v1/sessions", post(async |_: StrangersJson<serde_json::Value>| ()))
+        .route("/v1/sessions", post(async |_: AnonymousJson<serde_json::Value>| ()))
         .route("/v1/tenants/{tenant}/tables/{table}/records/{key}", get(read).put(async |_: Who| ()));
     Routes::<Arc<Probe>>::default().topic(routes, |probe| probe).router(probe, probe.clone(), Origins::default())
 }
@@ -57,7 +58,7 @@ impl api::Gateway for Probe {
     fn request_id(&self) -> u128 {
         0xabc
     }
-    async fn authenticate(&self, _: &Caller) -> ApiResult<identity::Session> {
+    async fn authenticate(&self, _: Caller) -> ApiResult<Who> {
         Err(Problem::unauthenticated())
     }
     fn observe(&self, _: &'static str, _: &str, _: u16, _: Duration) {}

@@ -1,4 +1,4 @@
-//! Values of a column as text, as programs write them into CSV files.
+//! Formats the values of Arrow columns as the text that they would have in a CSV file.
 
 use arrow_array::cast::AsArray;
 use arrow_array::types::{
@@ -18,10 +18,10 @@ use serde_json::{Map, Value};
 const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 const DAY_NS: i128 = 86_400 * 1_000_000_000;
 
-/// The meaning of a column's bytes, which its type does not tell.
+/// The interpretation of a binary column, which its Arrow type does not specify.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Bytes {
-    /// Any bytes, which text has as base64.
+    /// Arbitrary bytes, formatted as base64.
     Any,
     /// Characters in UTF-8, as older programs store them.
     Text,
@@ -43,81 +43,81 @@ pub(super) fn is_known(kind: &DataType) -> bool {
 }
 
 /// Returns a value as text; nothing for null, and for NaN, which programs write for missing numbers.
-pub(super) fn text(array: &dyn Array, at: usize, bytes: Bytes) -> Option<String> {
-    match json(array, at, bytes) {
+pub(super) fn text(array: &dyn Array, row: usize, bytes: Bytes) -> Option<String> {
+    match json(array, row, bytes) {
         Value::Null => None,
         Value::String(text) => Some(text),
-        Value::Number(number) if number.is_f64() => float(array, at).or_else(|| Some(number.to_string())),
+        Value::Number(number) if number.is_f64() => float32_text(array, row).or_else(|| Some(number.to_string())),
         other => Some(other.to_string()),
     }
 }
 
-/// Returns a number with the precision of its column: 0.1 of 32 bits is no 0.10000000149.
-fn float(array: &dyn Array, at: usize) -> Option<String> {
-    Some(format!("{:?}", array.as_primitive_opt::<Float32Type>()?.value(at)))
+/// Formats a 32-bit float at its own precision: 0.1, not 0.10000000149. Returns `None` for other types.
+fn float32_text(array: &dyn Array, row: usize) -> Option<String> {
+    Some(format!("{:?}", array.as_primitive_opt::<Float32Type>()?.value(row)))
 }
 
-fn json(array: &dyn Array, at: usize, bytes: Bytes) -> Value {
-    if array.is_null(at) {
+fn json(array: &dyn Array, row: usize, bytes: Bytes) -> Value {
+    if array.is_null(row) {
         return Value::Null;
     }
     match array.data_type() {
-        DataType::Boolean => array.as_boolean().value(at).into(),
-        DataType::Int8 => number::<Int8Type, i64>(array, at),
-        DataType::Int16 => number::<Int16Type, i64>(array, at),
-        DataType::Int32 => number::<Int32Type, i64>(array, at),
-        DataType::Int64 => number::<Int64Type, i64>(array, at),
-        DataType::UInt8 => number::<UInt8Type, u64>(array, at),
-        DataType::UInt16 => number::<UInt16Type, u64>(array, at),
-        DataType::UInt32 => number::<UInt32Type, u64>(array, at),
-        DataType::UInt64 => number::<UInt64Type, u64>(array, at),
-        DataType::Float16 => fraction(primitive::<Float16Type>(array).value(at).into()),
-        DataType::Float32 => fraction(primitive::<Float32Type>(array).value(at).into()),
-        DataType::Float64 => fraction(primitive::<Float64Type>(array).value(at)),
-        DataType::Decimal32(..) => primitive::<Decimal32Type>(array).value_as_string(at).into(),
-        DataType::Decimal64(..) => primitive::<Decimal64Type>(array).value_as_string(at).into(),
+        DataType::Boolean => array.as_boolean().value(row).into(),
+        DataType::Int8 => number::<Int8Type, i64>(array, row),
+        DataType::Int16 => number::<Int16Type, i64>(array, row),
+        DataType::Int32 => number::<Int32Type, i64>(array, row),
+        DataType::Int64 => number::<Int64Type, i64>(array, row),
+        DataType::UInt8 => number::<UInt8Type, u64>(array, row),
+        DataType::UInt16 => number::<UInt16Type, u64>(array, row),
+        DataType::UInt32 => number::<UInt32Type, u64>(array, row),
+        DataType::UInt64 => number::<UInt64Type, u64>(array, row),
+        DataType::Float16 => float_value(primitive::<Float16Type>(array).value(row).into()),
+        DataType::Float32 => float_value(primitive::<Float32Type>(array).value(row).into()),
+        DataType::Float64 => float_value(primitive::<Float64Type>(array).value(row)),
+        DataType::Decimal32(..) => primitive::<Decimal32Type>(array).value_as_string(row).into(),
+        DataType::Decimal64(..) => primitive::<Decimal64Type>(array).value_as_string(row).into(),
         DataType::Decimal128(_, scale) => {
-            let text = primitive::<Decimal128Type>(array).value_as_string(at);
-            // A column with room for all digits does not tell how many were written.
-            let has_room = *scale == decimal::SCALE_MAX as i8;
-            if has_room { text.trim_end_matches('0').trim_end_matches('.').into() } else { text.into() }
+            let text = primitive::<Decimal128Type>(array).value_as_string(row);
+            // Exports pad every decimal to the maximum scale, so trailing zeros are not significant there.
+            let is_max_scale = *scale == decimal::SCALE_MAX as i8;
+            if is_max_scale { text.trim_end_matches('0').trim_end_matches('.').into() } else { text.into() }
         }
-        DataType::Decimal256(..) => primitive::<Decimal256Type>(array).value_as_string(at).into(),
-        DataType::Utf8 => array.as_string::<i32>().value(at).into(),
-        DataType::Binary => of_bytes(array.as_binary::<i32>().value(at), bytes).into(),
-        DataType::FixedSizeBinary(_) => of_bytes(array.as_fixed_size_binary().value(at), bytes).into(),
+        DataType::Decimal256(..) => primitive::<Decimal256Type>(array).value_as_string(row).into(),
+        DataType::Utf8 => array.as_string::<i32>().value(row).into(),
+        DataType::Binary => of_bytes(array.as_binary::<i32>().value(row), bytes).into(),
+        DataType::FixedSizeBinary(_) => of_bytes(array.as_fixed_size_binary().value(row), bytes).into(),
         DataType::Date32 => {
-            moment(i128::from(primitive::<Date32Type>(array).value(at)) * DAY_NS, |at| at.date().to_string())
+            format_ns(i128::from(primitive::<Date32Type>(array).value(row)) * DAY_NS, |civil| civil.date().to_string())
         }
-        DataType::Time32(_) => time(i128::from(primitive::<Time32MillisecondType>(array).value(at)) * 1_000_000),
+        DataType::Time32(_) => time(i128::from(primitive::<Time32MillisecondType>(array).value(row)) * 1_000_000),
         DataType::Time64(TimeUnit::Microsecond) => {
-            time(i128::from(primitive::<Time64MicrosecondType>(array).value(at)) * 1_000)
+            time(i128::from(primitive::<Time64MicrosecondType>(array).value(row)) * 1_000)
         }
-        DataType::Time64(_) => time(primitive::<Time64NanosecondType>(array).value(at).into()),
+        DataType::Time64(_) => time(primitive::<Time64NanosecondType>(array).value(row).into()),
         DataType::Timestamp(unit, zone) => {
             let ns = match unit {
-                TimeUnit::Nanosecond => i128::from(primitive::<TimestampNanosecondType>(array).value(at)),
-                TimeUnit::Microsecond => i128::from(primitive::<TimestampMicrosecondType>(array).value(at)) * 1_000,
-                _ => i128::from(primitive::<TimestampMillisecondType>(array).value(at)) * 1_000_000,
+                TimeUnit::Nanosecond => i128::from(primitive::<TimestampNanosecondType>(array).value(row)),
+                TimeUnit::Microsecond => i128::from(primitive::<TimestampMicrosecondType>(array).value(row)) * 1_000,
+                _ => i128::from(primitive::<TimestampMillisecondType>(array).value(row)) * 1_000_000,
             };
-            // Parquet has no zones: a time is a moment in UTC, or what a clock showed somewhere.
+            // Parquet stores no zone: a timestamp is either in UTC or a local time.
             let end = if zone.is_some() { "Z" } else { "" };
-            moment(ns, |at| format!("{at}{end}"))
+            format_ns(ns, |civil| format!("{civil}{end}"))
         }
-        DataType::List(_) => list(&*array.as_list::<i32>().value(at), bytes),
-        DataType::LargeList(_) => list(&*array.as_list::<i64>().value(at), bytes),
-        DataType::FixedSizeList(..) => list(&*array.as_fixed_size_list().value(at), bytes),
+        DataType::List(_) => list(&*array.as_list::<i32>().value(row), bytes),
+        DataType::LargeList(_) => list(&*array.as_list::<i64>().value(row), bytes),
+        DataType::FixedSizeList(..) => list(&*array.as_fixed_size_list().value(row), bytes),
         DataType::Struct(members) => {
             let columns = members.iter().zip(array.as_struct().columns());
             columns
-                .map(|(member, column)| (member.name().clone(), json(column, at, bytes)))
+                .map(|(member, column)| (member.name().clone(), json(column, row, bytes)))
                 .collect::<Map<_, _>>()
                 .into()
         }
         DataType::Map(..) => {
-            let entries = array.as_map().value(at);
+            let entries = array.as_map().value(row);
             let (keys, values) = (entries.column(0), entries.column(1));
-            let entry = |at| (text(keys, at, bytes).unwrap_or_default(), json(values, at, bytes));
+            let entry = |row| (text(keys, row, bytes).unwrap_or_default(), json(values, row, bytes));
             (0..entries.len()).map(entry).collect::<Map<_, _>>().into()
         }
         _ => Value::Null,
@@ -128,17 +128,17 @@ fn primitive<T: ArrowPrimitiveType>(array: &dyn Array) -> &PrimitiveArray<T> {
     array.as_primitive()
 }
 
-fn number<T: ArrowPrimitiveType, N: From<T::Native> + Into<Value>>(array: &dyn Array, at: usize) -> Value {
-    N::from(primitive::<T>(array).value(at)).into()
+fn number<T: ArrowPrimitiveType, N: From<T::Native> + Into<Value>>(array: &dyn Array, row: usize) -> Value {
+    N::from(primitive::<T>(array).value(row)).into()
 }
 
-/// Returns a floating-point number; NaN as null, and an infinite one as the text that no field takes for a number.
-fn fraction(number: f64) -> Value {
+/// Converts a float. NaN becomes null; an infinity becomes a text, which numeric fields reject.
+fn float_value(number: f64) -> Value {
     if number.is_infinite() { number.to_string().into() } else { number.into() }
 }
 
 fn list(items: &dyn Array, bytes: Bytes) -> Value {
-    (0..items.len()).map(|at| json(items, at, bytes)).collect()
+    (0..items.len()).map(|row| json(items, row, bytes)).collect()
 }
 
 fn of_bytes(value: &[u8], bytes: Bytes) -> String {
@@ -154,11 +154,11 @@ fn of_bytes(value: &[u8], bytes: Bytes) -> String {
 }
 
 fn time(ns: i128) -> Value {
-    moment(ns, |at| at.time().to_string())
+    format_ns(ns, |civil| civil.time().to_string())
 }
 
-/// Returns a moment as text; one that no calendar has as its number.
-fn moment(ns: i128, write: impl Fn(DateTime) -> String) -> Value {
+/// Formats nanoseconds since 1970 with `write`, or as a plain number if they are outside the range of dates.
+fn format_ns(ns: i128, write: impl Fn(DateTime) -> String) -> Value {
     let since = i64::try_from(ns.div_euclid(1_000_000_000)).ok();
     let since = since.map(|seconds| SignedDuration::new(seconds, ns.rem_euclid(1_000_000_000) as i32));
     since.and_then(|since| EPOCH.checked_add(since).ok()).map_or_else(|| ns.to_string(), write).into()

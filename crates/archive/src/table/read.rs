@@ -1,4 +1,4 @@
-//! Reading a table row by row, with the memory of a few rows.
+//! Reads a Parquet table row by row as text, with one batch in memory at a time.
 
 use super::cell::{self, Bytes};
 use crate::ArchiveError;
@@ -13,7 +13,6 @@ use std::path::Path;
 /// The number of rows that are decoded at once.
 const BATCH_ROWS: usize = 256;
 
-/// An open file.
 pub struct Table {
     name: String,
     reader: ParquetRecordBatchReaderBuilder<File>,
@@ -31,22 +30,20 @@ impl Table {
     /// Opens a file.
     ///
     /// # Errors
-    /// [`ArchiveError::Broken`] if it is no table that can be read.
+    /// [`ArchiveError::Broken`] if it is not a readable Parquet file.
     pub fn open(path: &Path) -> Result<Self, ArchiveError> {
         let name = path.display().to_string();
         let file = File::open(path).map_err(|error| ArchiveError::Disk { path: name.clone(), error })?;
-        // Types as Parquet has them: programs that use Arrow also note their own variants.
+        // Use Parquet's own types, and ignore the Arrow schema that some writers embed, which has many more variants.
         let options = ArrowReaderOptions::new().with_skip_arrow_metadata(true);
         let reader = guarded(&name, || ParquetRecordBatchReaderBuilder::try_new_with_options(file, options))?;
         Ok(Self { name, reader })
     }
 
-    /// Returns the names of the columns.
     pub fn names(&self) -> Vec<String> {
         self.reader.schema().fields().iter().map(|field| field.name().clone()).collect()
     }
 
-    /// Returns the number of rows.
     pub fn row_count(&self) -> u64 {
         u64::try_from(self.reader.metadata().file_metadata().num_rows()).unwrap_or_default()
     }
@@ -54,37 +51,36 @@ impl Table {
     /// Reads the chosen columns, in their order in the file. `is_text` tells whether bytes of a column are characters.
     ///
     /// # Errors
-    /// [`ArchiveError::Broken`] if a chosen column has a type that no text has.
+    /// [`ArchiveError::Broken`] if a chosen column has a type that cannot be formatted as text.
     pub fn rows(self, chosen: &[usize], is_text: impl Fn(usize) -> bool) -> Result<Rows, ArchiveError> {
         let (schema, columns) = (self.reader.schema().clone(), self.reader.parquet_schema());
         let mut bytes = Vec::new();
-        for (at, field) in schema.fields().iter().enumerate().filter(|(at, _)| chosen.contains(at)) {
+        for (index, field) in schema.fields().iter().enumerate().filter(|(index, _)| chosen.contains(index)) {
             if !cell::is_known(field.data_type()) {
                 let reason = format!("the column '{}' has the type {}", field.name(), field.data_type());
                 return Err(ArchiveError::Broken { path: self.name, reason });
             }
-            let is_uuid = columns.root_schema().get_fields()[at].get_basic_info().logical_type_ref();
-            bytes.push(match is_uuid {
+            let logical_type = columns.root_schema().get_fields()[index].get_basic_info().logical_type_ref();
+            bytes.push(match logical_type {
                 Some(LogicalType::Uuid) => Bytes::Uuid,
-                _ if is_text(at) => Bytes::Text,
+                _ if is_text(index) => Bytes::Text,
                 _ => Bytes::Any,
             });
         }
         let mask = ProjectionMask::roots(columns, chosen.iter().copied());
         let reader = self.reader.with_projection(mask).with_batch_size(BATCH_ROWS);
         let reader = guarded(&self.name, || reader.build())?;
-        Ok(Rows { name: self.name, reader, bytes, batch: None, at: 0, number: 0 })
+        Ok(Rows { name: self.name, reader, bytes, batch: None, index: 0, number: 0 })
     }
 }
 
-/// The rows of a file.
 pub struct Rows {
     name: String,
     reader: ParquetRecordBatchReader,
     bytes: Vec<Bytes>,
     batch: Option<RecordBatch>,
-    /// The place of the next row in the batch.
-    at: usize,
+    /// The index of the next row in the batch.
+    index: usize,
     number: u64,
 }
 
@@ -92,16 +88,16 @@ impl Iterator for Rows {
     type Item = Result<Row, ArchiveError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        while self.batch.as_ref().is_none_or(|batch| self.at >= batch.num_rows()) {
+        while self.batch.as_ref().is_none_or(|batch| self.index >= batch.num_rows()) {
             match guarded(&self.name, || self.reader.next().transpose()) {
-                Ok(batch) => (self.batch, self.at) = (Some(batch?), 0),
+                Ok(batch) => (self.batch, self.index) = (Some(batch?), 0),
                 Err(error) => return Some(Err(error)),
             }
         }
         let batch = self.batch.as_ref()?;
         let columns = batch.columns().iter().zip(&self.bytes);
-        let cells = columns.map(|(column, bytes)| cell::text(column, self.at, *bytes)).collect();
-        self.at += 1;
+        let cells = columns.map(|(column, bytes)| cell::text(column, self.index, *bytes)).collect();
+        self.index += 1;
         self.number += 1;
         Some(Ok(Row { number: self.number, cells }))
     }

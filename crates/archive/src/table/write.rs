@@ -1,4 +1,4 @@
-//! Writing records as a table that other programs read with its types.
+//! Writes records as a Parquet table with typed columns.
 
 use arrow_array::builder::{
     ArrayBuilder, BinaryBuilder, BooleanBuilder, Date32Builder, Decimal128Builder, Float64Builder, Int64Builder,
@@ -18,7 +18,7 @@ use std::sync::Arc;
 const BATCH_ROWS: usize = 1_000;
 /// The size of a row group in memory, in bytes. Readers of other programs load a whole one.
 const GROUP_BYTES: usize = 32 << 20;
-/// All digits that a decimal number can have.
+/// The precision of decimal columns: the maximum of `Decimal128`.
 const PRECISION: u8 = 38;
 
 /// The values of a column that are not encoded yet.
@@ -61,7 +61,7 @@ impl Column {
         }
     }
 
-    /// Adds a value. One of another kind, which a field never has, is left out.
+    /// Appends a value. A value of the wrong type, which cannot occur, becomes null.
     fn push(&mut self, value: Option<&Value>) {
         match (self, value.unwrap_or(&Value::Null)) {
             (Self::Text(column), Value::Null) => column.append_null(),
@@ -108,7 +108,7 @@ fn decimal_type() -> DataType {
     DataType::Decimal128(PRECISION, decimal::SCALE_MAX as i8)
 }
 
-/// Writes a table, with the memory of a row group.
+/// Writes a table, with one row group in memory at a time.
 pub struct Writer<W: Write + Send> {
     writer: ArrowWriter<W>,
     schema: SchemaRef,

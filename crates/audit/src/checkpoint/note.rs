@@ -12,7 +12,7 @@ use sha2::{Digest as _, Sha256};
 
 /// The size of the largest note that is read, in bytes.
 pub const NOTE_SIZE_BYTES_MAX: usize = 64 * 1024;
-/// The number of signature lines in a note.
+/// Maximum number of signature lines in a note.
 pub const SIGNATURES_MAX: usize = 100;
 
 const ED25519: u8 = 1;
@@ -69,8 +69,7 @@ pub enum NoteError {
 }
 
 impl Note {
-    /// Creates an unsigned note. The text must end with a line feed and have no other control character except line
-    /// feeds.
+    /// Creates an unsigned note. The text must end with a line feed and have no control characters but line feeds.
     pub fn new(text: String) -> Result<Self, NoteError> {
         let allowed = text.ends_with('\n') && text.len() <= NOTE_SIZE_BYTES_MAX && !has_control(&text);
         if allowed { Ok(Self { text, signatures: Vec::new() }) } else { Err(NoteError::Malformed) }
@@ -154,7 +153,6 @@ impl NoteSignature {
 }
 
 impl NoteKey {
-    /// Creates a named public key.
     pub fn new(name: impl Into<String>, key: VerifyingKey) -> Result<Self, NoteError> {
         let name = name.into();
         check_name(&name)?;
@@ -199,7 +197,6 @@ impl FromStr for NoteKey {
 }
 
 impl NoteSigner {
-    /// Creates a named signing key.
     pub fn new(name: impl Into<String>, key: SigningKey) -> Result<Self, NoteError> {
         let name = name.into();
         check_name(&name)?;

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The size of an action's name in bytes. Longer names are truncated.
+/// Maximum size of an action's name in bytes. Longer names are truncated.
 pub const NAME_SIZE_BYTES_MAX: usize = 64;
 
 /// The name of an action that this version does not know. Only [`Action::parse`] creates one.
@@ -21,9 +21,9 @@ macro_rules! actions {
         }
 
         impl Action {
-            /// The draft of a transaction has this in place of an action: each of its records has the action of its own
-            /// change. The name is empty. The audit log has it only for transactions that were too large, in the first
-            /// edition of the apply rules.
+            /// A placeholder with an empty name in the draft of a transaction's event; each record gets the action of
+            /// its own change instead. It reaches the audit log only for oversized transactions under the first feature
+            /// version.
             pub const OF_EACH_RECORD: Self = Self::Other(OtherName(String::new()));
             /// Every action that this version knows.
             pub const ALL: &'static [Self] = &[$(Self::$variant,)*];
@@ -52,7 +52,7 @@ actions! {
     Login = "login",
     /// A login was refused.
     LoginFailed = "login.failed",
-    /// A failed login was counted for its address too, or a successful one cleared the count of another region.
+    /// A failed login was also counted against its address, or a successful one cleared the count in another region.
     LoginCounted = "login.counted",
     /// A one-time code was used.
     LoginCode = "login.code",
@@ -75,7 +75,7 @@ actions! {
     RecordPatch = "record.patch",
     /// A record was deleted.
     RecordDelete = "record.delete",
-    /// Records of a table were deleted because the time for which it keeps them was over.
+    /// Records of a table were deleted because their retention period was over.
     RecordExpire = "record.expire",
     /// The erasure of records was begun, or some of them were deleted for it.
     RecordErase = "record.erase",
@@ -99,9 +99,9 @@ actions! {
     TenantCreate = "tenant.create",
     /// A tenant's quota was changed.
     TenantUpdate = "tenant.update",
-    /// A tenant was deleted. Its data leaves once it cannot be taken back any more.
+    /// A tenant was deleted. Its data is destroyed once it can no longer be restored.
     TenantDelete = "tenant.delete",
-    /// A deleted tenant was taken back.
+    /// A deleted tenant was restored.
     TenantRestore = "tenant.restore",
     /// Requests were refused because their tenant had used up its quota.
     QuotaExceeded = "quota.exceeded",
@@ -111,11 +111,11 @@ actions! {
     TableUpdate = "table.update",
     /// A table was dropped. Its records are hidden.
     TableDelete = "table.delete",
-    /// A dropped table was taken back.
+    /// A dropped table was restored.
     TableRestore = "table.restore",
     /// A copy of a table was begun, or one of its records was copied.
     TableCopy = "table.copy",
-    /// The time for which something is kept was changed, or a legal hold was placed or ended.
+    /// A retention period was changed, or a legal hold was placed or ended.
     RetentionUpdate = "retention.update",
     /// An account was created.
     UserCreate = "user.create",
@@ -127,19 +127,19 @@ actions! {
     UserEnable = "user.enable",
     /// An administrator ended the lockout of an account.
     UserUnlock = "user.unlock",
-    /// An account ended for good, because its person has left.
+    /// An account was closed permanently, because its person has left.
     UserDelete = "user.delete",
     /// A password was changed.
     PasswordChange = "user.password",
     /// A person enrolled a second factor, or replaced it.
     FactorChange = "user.factor",
-    /// A program was created.
+    /// A service account was created.
     ProgramCreate = "program.create",
-    /// The owner, the roles, the networks or the end of a program were changed, or it was disabled or enabled.
+    /// The owner, roles, networks or expiry of a service account were changed, or it was disabled or enabled.
     ProgramUpdate = "program.update",
-    /// A program got its next secret.
+    /// A service account got a new secret.
     ProgramSecret = "program.secret",
-    /// The secret of a program ends soon.
+    /// The secret of a service account expires soon.
     ProgramExpiring = "program.expiring",
     /// Somebody asked for access.
     AccessRequest = "access.request",
@@ -163,17 +163,17 @@ actions! {
     AccessSuspend = "access.suspend",
     /// Suspended access was given back.
     AccessResume = "access.resume",
-    /// An access was used, for the first time within a day.
+    /// A grant was used for the first time within a day.
     AccessUse = "access.use",
-    /// Somebody is notified that an access waits for them.
+    /// Somebody was notified that an access request or grant needs their action.
     AccessNotice = "access.notice",
     /// Somebody reviewed a log.
     LogsReview = "logs.review",
     /// A review of access or of a log is overdue.
     AccessOverdue = "access.overdue",
-    /// The permissions concept of a tenant was replaced.
+    /// The access policy of a tenant was replaced.
     AccessConcept = "access.concept",
-    /// The superior of a person was changed, or what is on record of them.
+    /// The superior or other profile data of a person was changed.
     AccessPerson = "access.person",
     /// A role was granted.
     RoleGrant = "role.grant",
@@ -183,7 +183,7 @@ actions! {
     Denied = "denied",
     /// The checkpoint of another log was anchored in this one.
     AuditAnchor = "audit.anchor",
-    /// Entries of an audit log were removed because the time for which they are kept was over.
+    /// Entries of an audit log were purged because their retention period was over.
     AuditTruncate = "audit.truncate",
     /// A log was verified against its entries, or its verification failed.
     AuditVerify = "audit.verify",
@@ -209,11 +209,11 @@ actions! {
     TupleSent = "tuple.sent",
     /// The stored state of detection could not be read and was discarded.
     DetectionStateLost = "detection.state_lost",
-    /// A notification target refused a notification for good.
+    /// A sink rejected a notification permanently.
     NoticeRefused = "notice.refused",
-    /// A notification target refused to page somebody.
+    /// A sink rejected a page.
     CallRefused = "call.refused",
-    /// A refused notification was sent again or dropped.
+    /// A rejected notification was sent again or dropped.
     NoticeUpdate = "notice.update",
     /// External events were accepted.
     Ingest = "ingest",
@@ -243,7 +243,7 @@ actions! {
     BackupCreate = "backup.create",
     /// A region has data that should be in a backup by now.
     BackupOverdue = "backup.overdue",
-    /// A region was restored from backups, or a rehearsal of that succeeded or failed.
+    /// A region was restored from backups, or a test restore succeeded or failed.
     BackupRestore = "backup.restore",
     /// An invalid change of another region was refused.
     ReplicationRefused = "replication.refused",
@@ -255,7 +255,7 @@ actions! {
     AuditGap = "audit.gap",
     /// A rule was disabled.
     RuleDisable = "rule.disable",
-    /// A rule was put in force before its trial had ended.
+    /// A rule was promoted to active before its shadow phase had ended.
     RuleCharge = "rule.charge",
     /// Another region has sent nothing for too long.
     ReplicationSilence = "replication.silence",
@@ -263,7 +263,7 @@ actions! {
     ClusterMember = "cluster.member",
     /// The first session key and administrator of a cluster were created.
     ClusterBootstrap = "cluster.bootstrap",
-    /// All nodes run a version with a newer edition, which the cluster uses from now on.
+    /// All nodes support a newer feature version, which the cluster uses from now on.
     ClusterUpgrade = "cluster.upgrade",
     /// A setting, key or rule of the platform was changed.
     ConfigUpdate = "config.update",

@@ -9,7 +9,7 @@ use sha2::{Digest as _, Sha256};
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct DetailDigest([u8; 32]);
 
-/// Random bytes. The node that proposes the change draws them, so that every replica computes the same digest.
+/// Random bytes. The node that proposes the change generates them, so that every replica computes the same digest.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Salt([u8; 16]);
 
@@ -37,7 +37,6 @@ impl Detail {
         serde_json::to_vec(self).expect("JSON values have text keys, and memory does not fail")
     }
 
-    /// Decodes stored bytes.
     pub fn decode(bytes: &[u8]) -> Result<Self, NotADetail> {
         serde_json::from_slice(bytes).map_err(|_| NotADetail)
     }

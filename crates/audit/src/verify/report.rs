@@ -7,7 +7,7 @@ use crate::checkpoint::Checkpoint;
 use crate::event::LeafError;
 use crate::tile::Tile;
 
-/// The number of findings in a report. Further ones are only counted.
+/// Maximum number of findings in a report. Further ones are only counted.
 pub const FINDINGS_MAX: usize = 1_000;
 
 /// A fault of a log.
@@ -26,10 +26,7 @@ pub enum Finding {
         earlier: u64,
     },
     /// The entry was never in the log: it was changed or inserted.
-    Forged {
-        /// The index of the entry.
-        index: u64,
-    },
+    Forged { index: u64 },
     /// Entries of the log are missing.
     Missing {
         /// The index of the first one.
@@ -59,17 +56,9 @@ pub enum Finding {
         count: u64,
     },
     /// The entry is in the log and is not an audit event.
-    NotAnEvent {
-        /// The index of the entry.
-        index: u64,
-        /// The defect.
-        error: LeafError,
-    },
+    NotAnEvent { index: u64, error: LeafError },
     /// The old and new values stored beside an entry do not match its digest.
-    DetailForged {
-        /// The index of the entry.
-        index: u64,
-    },
+    DetailForged { index: u64 },
     /// A stored hash differs from the hash of its entries.
     TileForged {
         /// The tile level.
@@ -82,15 +71,9 @@ pub enum Finding {
         count: u64,
     },
     /// A file of the log is missing.
-    FileMissing {
-        /// The file.
-        tile: Tile,
-    },
+    FileMissing { tile: Tile },
     /// A file of the log has another length or form than its path says.
-    FileMalformed {
-        /// The file.
-        tile: Tile,
-    },
+    FileMalformed { tile: Tile },
 }
 
 /// The result of a verification.

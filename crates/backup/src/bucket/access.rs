@@ -1,4 +1,4 @@
-//! The way to a bucket: its address, credentials, and time limits.
+//! The connection settings of a bucket: its address, credentials, time limits and retries.
 
 use async_trait::async_trait;
 use http::{Method, StatusCode};
@@ -10,31 +10,27 @@ use object_store::{BackoffConfig, Certificate, ClientOptions, RetryConfig};
 use std::time::Duration;
 
 /// The time that the server may be silent.
-pub(super) const SILENT_FOR_MAX: Duration = Duration::from_secs(60);
+pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The speed below which an upload counts as stuck, in bytes a second.
 const UPLOAD_BYTES_MIN: usize = 20_000;
-/// The number of times that a request is repeated.
 pub(super) const RETRIES: usize = 4;
-/// The pause before the first repetition.
 pub(super) const FIRST_PAUSE: Duration = Duration::from_millis(300);
-/// The codes of passing faults whose status looks like a lasting one.
-const PASSING: [&str; 3] = ["RequestTimeout", "OperationAborted", "ConditionalRequestConflict"];
+/// The S3 codes of transient errors that come with status 400 or 409, which `object_store` does not retry.
+const TRANSIENT_CODES: [&str; 3] = ["RequestTimeout", "OperationAborted", "ConditionalRequestConflict"];
 
-/// The access to a bucket.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Access {
     /// The URL of the S3 server, such as `https://s3.eu-central-1.amazonaws.com`.
     pub endpoint: String,
-    /// Whether the bucket's name goes in front of the server's, and not into the path.
+    /// Whether the bucket's name is part of the host name (virtual-hosted style) instead of the path.
     pub is_virtual_host: bool,
     /// The region of the bucket; servers other than Amazon's often take any.
     pub region: String,
     pub credentials: Credentials,
-    /// The certificates (PEM) of the authorities that may sign the server's; those of the system if there are none.
+    /// The CA certificates (PEM) that verify the server; without them, those of the system.
     pub authority_pem: Option<String>,
 }
 
-/// The source of credentials.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Credentials {
     /// A text in the form of `~/.aws/credentials`.
@@ -48,7 +44,6 @@ pub enum Credentials {
 }
 
 impl Access {
-    /// Returns the URL of a bucket.
     pub(super) fn url(&self, bucket: &str) -> Result<String, String> {
         let url: http::Uri = self.endpoint.parse().map_err(|error| format!("endpoint: {error}"))?;
         let (Some(scheme @ ("http" | "https")), Some(host)) = (url.scheme_str(), url.authority()) else {
@@ -84,12 +79,12 @@ impl Access {
             // The URL has the bucket in either case.
             .with_virtual_hosted_style_request(true)
             .with_client_options(self.options()?)
-            .with_retry(RetryConfig { backoff, max_retries: RETRIES, retry_timeout: 3 * SILENT_FOR_MAX })
+            .with_retry(RetryConfig { backoff, max_retries: RETRIES, retry_timeout: 3 * IDLE_TIMEOUT })
             .with_http_connector(Connector))
     }
 }
 
-/// Returns the keys of one profile.
+/// Parses the keys of one profile from a text in the format of `~/.aws/credentials`.
 fn keys<'a>(text: &'a str, profile: Option<&str>) -> Result<Vec<(AmazonS3ConfigKey, &'a str)>, String> {
     let (mut section, mut lines) = ("default", Vec::new());
     for line in text.trim_start_matches('\u{feff}').lines().map(str::trim) {
@@ -115,7 +110,7 @@ fn keys<'a>(text: &'a str, profile: Option<&str>) -> Result<Vec<(AmazonS3ConfigK
         .collect())
 }
 
-/// Makes clients whose time limit grows with the request, and whose passing faults are all retried.
+/// Creates HTTP clients whose time limit grows with the request's size, and whose transient errors are all retried.
 #[derive(Debug)]
 pub(super) struct Connector;
 
@@ -131,29 +126,30 @@ impl HttpConnector for Connector {
 #[async_trait]
 impl HttpService for Client {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let limit = SILENT_FOR_MAX + Duration::from_secs((request.body().content_length() / UPLOAD_BYTES_MIN) as u64);
+        let limit = IDLE_TIMEOUT + Duration::from_secs((request.body().content_length() / UPLOAD_BYTES_MIN) as u64);
         let is_listing =
             request.method() == Method::GET && request.uri().query().is_some_and(|query| query.contains("list-type="));
         let attempt = async {
             let response = self.0.execute(request).await?;
-            let is_unclear = matches!(response.status(), StatusCode::BAD_REQUEST | StatusCode::CONFLICT);
-            // A listing is read here, because the library does not repeat one that is cut.
-            if !is_unclear && !is_listing {
+            // These statuses may hide a transient error. If the body names one, it becomes a 408, which is retried.
+            let is_ambiguous = matches!(response.status(), StatusCode::BAD_REQUEST | StatusCode::CONFLICT);
+            // A listing is buffered here, because `object_store` does not retry one whose body is truncated.
+            if !is_ambiguous && !is_listing {
                 return Ok(response);
             }
             let (mut head, body) = response.into_parts();
             let body = body.bytes().await?;
             let has = |code: &&str| String::from_utf8_lossy(&body).contains(&format!("<Code>{code}</Code>"));
-            if is_unclear && PASSING.iter().any(has) {
+            if is_ambiguous && TRANSIENT_CODES.iter().any(has) {
                 head.status = StatusCode::REQUEST_TIMEOUT;
             }
             Ok(HttpResponse::from_parts(head, body.into()))
         };
-        // The library repeats errors of this kind. All our requests may be repeated: see `BucketUpload::put`.
-        let again = HttpErrorKind::Request;
-        let answer: Result<_, HttpError> =
-            tokio::time::timeout(limit, attempt).await.map_err(|late| HttpError::new(again, late))?;
-        answer.map_err(|error| HttpError::new(again, error))
+        // `object_store` retries errors of this kind. All requests are safe to retry: see `BucketUpload::put`.
+        let retryable = HttpErrorKind::Request;
+        let result: Result<_, HttpError> =
+            tokio::time::timeout(limit, attempt).await.map_err(|elapsed| HttpError::new(retryable, elapsed))?;
+        result.map_err(|error| HttpError::new(retryable, error))
     }
 }
 

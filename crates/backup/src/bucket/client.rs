@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::runtime::Runtime;
 
 /// The time limit of a request with all its attempts, which only a response that never ends reaches.
-const DONE_WITHIN: Duration = Duration::from_secs(1_800);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1_800);
 /// The header that names the checksum of an upload. Some servers look only for it before they lock a file.
 pub(super) const ALGORITHM: &str = "x-amz-sdk-checksum-algorithm";
 
@@ -19,9 +19,9 @@ pub(super) struct Shared {
     pub(super) s3: AmazonS3,
     pub(super) without_checksums: AmazonS3,
     pub(super) refuses_checksums: AtomicBool,
-    /// The client for files in one piece. It sends [`ALGORITHM`], which is refused on requests without a checksum.
-    pub(super) in_one_piece: AmazonS3,
-    /// The client, the URL and the region for the requests that the library lacks.
+    /// The client for single-part uploads. It sends [`ALGORITHM`], which is refused on requests without a checksum.
+    pub(super) single_part: AmazonS3,
+    /// The client, the URL and the region for the requests that `object_store` lacks.
     pub(super) http: HttpClient,
     pub(super) url: String,
     pub(super) region: String,
@@ -47,38 +47,38 @@ impl Drop for OwnRuntime {
 
 impl Shared {
     pub(super) fn path(&self, name: &str) -> io::Result<Path> {
-        Path::parse(format!("{}{name}", self.prefix)).map_err(|error| self.of(name, ErrorKind::InvalidInput, error))
+        Path::parse(format!("{}{name}", self.prefix)).map_err(|error| self.error(name, ErrorKind::InvalidInput, error))
     }
 
-    pub(super) fn of(&self, name: &str, kind: ErrorKind, reason: impl Display) -> io::Error {
+    pub(super) fn error(&self, name: &str, kind: ErrorKind, reason: impl Display) -> io::Error {
         io::Error::new(kind, format!("s3://{}/{}{name}: {reason}", self.bucket, self.prefix))
     }
 
-    /// Waits for a request about a file.
-    pub(super) fn ask<T>(&self, name: &str, request: impl Future<Output = object_store::Result<T>>) -> io::Result<T> {
-        let done = self.runtime.block_on(async { tokio::time::timeout(DONE_WITHIN, request).await });
-        done.map_err(|late| self.explain(name, &late.to_string()))?.map_err(|error| self.refused(name, &error))
+    /// Blocks on a request. `name` is the file that errors mention.
+    pub(super) fn run<T>(&self, name: &str, request: impl Future<Output = object_store::Result<T>>) -> io::Result<T> {
+        let done = self.runtime.block_on(async { tokio::time::timeout(REQUEST_TIMEOUT, request).await });
+        done.map_err(|late| self.explain(name, &late.to_string()))?.map_err(|error| self.convert_error(name, &error))
     }
 
-    pub(super) fn refused(&self, name: &str, error: &object_store::Error) -> io::Error {
+    pub(super) fn convert_error(&self, name: &str, error: &object_store::Error) -> io::Error {
         use object_store::Error::{AlreadyExists, NotFound, Precondition};
         let causes = std::iter::successors(Some(error as &dyn std::error::Error), |error| error.source());
-        let (said, cause) = (error.to_string(), causes.last().map(ToString::to_string).unwrap_or_default());
+        let (message, cause) = (error.to_string(), causes.last().map(ToString::to_string).unwrap_or_default());
         match error {
-            NotFound { .. } if !said.contains("NoSuchBucket") => {
-                self.of(name, ErrorKind::NotFound, "there is no such file")
+            NotFound { .. } if !message.contains("NoSuchBucket") => {
+                self.error(name, ErrorKind::NotFound, "there is no such file")
             }
             AlreadyExists { .. } | Precondition { .. } => {
-                self.of(name, ErrorKind::AlreadyExists, "there is such a file already")
+                self.error(name, ErrorKind::AlreadyExists, "there is such a file already")
             }
             _ => self.explain(name, &cause),
         }
     }
 
-    /// Says what a refusal or a fault means.
-    pub(super) fn explain(&self, name: &str, said: &str) -> io::Error {
-        let part = |tag: &str| Some(said.split_once(&format!("<{tag}>"))?.1.split_once('<')?.0);
-        let has = |words: &[&str]| words.iter().any(|word| said.contains(word));
+    /// Classifies an error message of the server or the connection, and adds advice for the operator.
+    pub(super) fn explain(&self, name: &str, message: &str) -> io::Error {
+        let part = |tag: &str| Some(message.split_once(&format!("<{tag}>"))?.1.split_once('<')?.0);
+        let has = |words: &[&str]| words.iter().any(|word| message.contains(word));
         let (kind, advice) = match () {
             () if has(&["NoSuchBucket"]) => {
                 (ErrorKind::InvalidInput, "there is no such bucket: create it, or correct its name")
@@ -111,8 +111,8 @@ impl Shared {
                 "the bucket does not answer: check its endpoint, the network and the server's load",
             ),
         };
-        // The rest of an error's body can have the signed request.
+        // Only code and message are shown, because the rest of an error's body can contain the signed request.
         let detail = part("Code").map(|code| format!("{code} {}", part("Message").unwrap_or_default()));
-        self.of(name, kind, format!("{advice} ({:.300})", detail.as_deref().unwrap_or(said)))
+        self.error(name, kind, format!("{advice} ({:.300})", detail.as_deref().unwrap_or(message)))
     }
 }

@@ -1,4 +1,4 @@
-//! The requests that the library lacks: the versions of a file, and the bucket's lock.
+//! The S3 requests that `object_store` lacks: the versions of a file, and the bucket's object lock.
 
 use super::access::{FIRST_PAUSE, RETRIES};
 use super::client::Shared;
@@ -61,7 +61,7 @@ impl Shared {
         while let Some(page) = self.document::<Versions>(&format!("{from}prefix={}&versions=", encoded(&key)))? {
             let own = page.versions.into_iter().filter(|version| version.key == key && !version.is_latest);
             earlier.extend(own.map(|version| version.version_id));
-            // The good version is the last of all, however often the file was overwritten.
+            // The original version is listed last, however often the file was overwritten, so all pages are read.
             let [key_marker, version_marker] =
                 [&page.next_key_marker, &page.next_version_id_marker].map(|text| encoded(text));
             let next = format!("key-marker={key_marker}&version-id-marker={version_marker}&");
@@ -82,9 +82,9 @@ impl Shared {
         }))
     }
 
-    /// Reads a document about the bucket; none if it has no such document.
+    /// Requests an XML document about the bucket, with retries. Returns `None` if there is no such document.
     fn document<T: serde::de::DeserializeOwned>(&self, query: &str) -> io::Result<Option<T>> {
-        let (status, body) = self.ask("", async {
+        let (status, body) = self.run("", async {
             for retry in 0..RETRIES {
                 match self.attempt(query).await {
                     Ok((status, body)) if !matches!(status.as_u16(), 408 | 429 | 500 | 502..=504) => {
@@ -97,7 +97,7 @@ impl Shared {
         })?;
         let text = String::from_utf8_lossy(&body);
         match status.as_u16() {
-            200 => quick_xml::de::from_str(&text).map(Some).map_err(|error| self.of("", ErrorKind::Other, error)),
+            200 => quick_xml::de::from_str(&text).map(Some).map_err(|error| self.error("", ErrorKind::Other, error)),
             404 | 501 if !text.contains("NoSuchBucket") => Ok(None),
             _ => Err(self.explain("", &format!("status code {status}: {text}"))),
         }
@@ -114,7 +114,7 @@ impl Shared {
     }
 }
 
-/// Encodes a value for a query.
+/// Percent-encodes a value for a query string.
 fn encoded(text: &str) -> String {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.~".contains(&byte);
     text.bytes()

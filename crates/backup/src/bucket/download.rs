@@ -1,9 +1,9 @@
-//! A file on its way out of a bucket.
+//! A resumable download from a bucket.
 //!
-//! The library resumes a broken download only a few times, only in its first minutes, and not after silence. A large file
-//! takes longer, so it is asked for again as long as each request brings something.
+//! `object_store` resumes a broken download only a few times, only in its first minutes, and not after silence. A large
+//! file takes longer, so the rest is requested again as long as each request makes progress.
 
-use super::access::SILENT_FOR_MAX;
+use super::access::IDLE_TIMEOUT;
 use super::client::Shared;
 use bytes::Bytes;
 use futures::TryStreamExt as _;
@@ -15,41 +15,42 @@ use std::sync::Arc;
 pub(super) struct BucketDownload {
     shared: Arc<Shared>,
     name: String,
-    /// The options that ask for the same content again.
-    same: GetOptions,
+    /// The options that request the same version and content again.
+    resume_options: GetOptions,
     chunks: BoxStream<'static, object_store::Result<Bytes>>,
-    left: Bytes,
+    buffered: Bytes,
     size_bytes: u64,
     received_bytes: u64,
+    /// Whether the current request has delivered any bytes.
     has_advanced: bool,
 }
 
 impl BucketDownload {
     pub(super) fn open(shared: Arc<Shared>, name: &str, version: Option<&str>) -> io::Result<Self> {
         let options = GetOptions { version: version.map(str::to_owned), ..GetOptions::default() };
-        let file = shared.ask(name, shared.s3.get_opts(&shared.path(name)?, options.clone()))?;
+        let file = shared.run(name, shared.s3.get_opts(&shared.path(name)?, options.clone()))?;
         Ok(Self {
             shared,
             name: name.to_owned(),
-            same: GetOptions { if_match: file.meta.e_tag.clone(), ..options },
+            resume_options: GetOptions { if_match: file.meta.e_tag.clone(), ..options },
             size_bytes: file.meta.size,
             chunks: file.into_stream(),
-            left: Bytes::new(),
+            buffered: Bytes::new(),
             received_bytes: 0,
             has_advanced: false,
         })
     }
 
     fn next_chunk(&mut self) -> io::Result<Option<Bytes>> {
-        let next = async { tokio::time::timeout(SILENT_FOR_MAX, self.chunks.try_next()).await };
+        let next = async { tokio::time::timeout(IDLE_TIMEOUT, self.chunks.try_next()).await };
         let next =
             self.shared.runtime.block_on(next).map_err(|late| self.shared.explain(&self.name, &late.to_string()))?;
-        next.map_err(|error| self.shared.refused(&self.name, &error))
+        next.map_err(|error| self.shared.convert_error(&self.name, &error))
     }
 
     fn resume(&mut self) -> io::Result<()> {
-        let rest = GetOptions { range: Some(GetRange::Offset(self.received_bytes)), ..self.same.clone() };
-        let file = self.shared.ask(&self.name, self.shared.s3.get_opts(&self.shared.path(&self.name)?, rest))?;
+        let rest = GetOptions { range: Some(GetRange::Offset(self.received_bytes)), ..self.resume_options.clone() };
+        let file = self.shared.run(&self.name, self.shared.s3.get_opts(&self.shared.path(&self.name)?, rest))?;
         (self.chunks, self.has_advanced) = (file.into_stream(), false);
         Ok(())
     }
@@ -57,12 +58,12 @@ impl BucketDownload {
 
 impl Read for BucketDownload {
     fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
-        while self.left.is_empty() {
+        while self.buffered.is_empty() {
             match self.next_chunk() {
                 Ok(Some(chunk)) => {
                     self.received_bytes += chunk.len() as u64;
                     self.has_advanced |= !chunk.is_empty();
-                    self.left = chunk;
+                    self.buffered = chunk;
                 }
                 _ if self.received_bytes >= self.size_bytes => return Ok(0),
                 // A stream ends after its error, and a second read must not take that for the end of the file.
@@ -71,8 +72,8 @@ impl Read for BucketDownload {
                 Err(error) => return Err(error),
             }
         }
-        let taken = bytes.len().min(self.left.len());
-        bytes[..taken].copy_from_slice(&self.left.split_to(taken));
-        Ok(taken)
+        let count = bytes.len().min(self.buffered.len());
+        bytes[..count].copy_from_slice(&self.buffered.split_to(count));
+        Ok(count)
     }
 }

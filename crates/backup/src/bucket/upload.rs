@@ -1,4 +1,4 @@
-//! A file on its way into a bucket. Large ones are sent in parts.
+//! An upload to a bucket. Large files are sent as multipart uploads.
 
 use super::client::{ALGORITHM, Shared};
 use crate::store::Upload;
@@ -10,7 +10,7 @@ use std::io::{self, ErrorKind, Write};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// The size of the first parts, in bytes. It doubles every [`PARTS_OF_A_SIZE`] parts, because a file has at most 10,000.
+/// The size of the first parts. It doubles every [`PARTS_OF_A_SIZE`] parts, because S3 allows at most 10,000.
 const PART_BYTES: usize = 8 << 20;
 const PARTS_OF_A_SIZE: usize = 1_000;
 
@@ -37,17 +37,17 @@ impl BucketUpload {
         })
     }
 
-    /// Sends something with the checksums of `checked`, or without if the server says that it does not know them.
+    /// Sends a request with the client `checked`. Falls back to no checksums, from then on, if the server rejects them.
     fn send<T>(&self, checked: &AmazonS3, send: impl AsyncFn(&AmazonS3) -> object_store::Result<T>) -> io::Result<T> {
         let shared = &self.shared;
         if !shared.refuses_checksums.load(Relaxed) {
-            match shared.ask(&self.name, send(checked)) {
+            match shared.run(&self.name, send(checked)) {
                 Err(error) if is_about_checksums(&error) => {}
                 sent => return sent,
             }
         }
         shared
-            .ask(&self.name, send(&shared.without_checksums))
+            .run(&self.name, send(&shared.without_checksums))
             .inspect(|_| shared.refuses_checksums.store(true, Relaxed))
     }
 
@@ -62,31 +62,31 @@ impl BucketUpload {
         };
         self.parts += 1;
         self.sent_bytes += self.part.len() as u64;
-        self.shared.ask(&self.name, self.upload.insert(upload).put_part(std::mem::take(&mut self.part).into()))
+        self.shared.run(&self.name, self.upload.insert(upload).put_part(std::mem::take(&mut self.part).into()))
     }
 
     /// Fails if there is a file of this name.
-    fn look(&self) -> io::Result<()> {
-        match self.shared.ask(&self.name, self.shared.s3.head(&self.path)) {
-            Ok(_) => Err(self.shared.of(&self.name, ErrorKind::AlreadyExists, "there is such a file already")),
+    fn check_absent(&self) -> io::Result<()> {
+        match self.shared.run(&self.name, self.shared.s3.head(&self.path)) {
+            Ok(_) => Err(self.shared.error(&self.name, ErrorKind::AlreadyExists, "there is such a file already")),
             Err(error) if error.kind() == ErrorKind::TimedOut => Err(error),
-            // Only the upload's refusal has a body that says why.
+            // The response to HEAD has no body, so other errors are left to the upload, whose response explains them.
             Err(_) => Ok(()),
         }
     }
 
     fn put(&self, content: &Bytes) -> io::Result<()> {
-        // Some servers ignore or refuse the condition, so this finds most cases.
-        self.look()?;
+        // Some servers ignore or refuse `PutMode::Create`. On those, this check prevents most overwrites.
+        self.check_absent()?;
         let put = |mode: PutMode| {
             let put = async |s3: &AmazonS3| s3.put_opts(&self.path, content.clone().into(), mode.clone().into()).await;
-            self.send(&self.shared.in_one_piece, put)
+            self.send(&self.shared.single_part, put)
         };
         match put(PutMode::Create) {
             Err(error) if error.kind() == ErrorKind::Unsupported => put(PutMode::Overwrite).map(drop),
             // The response to an earlier attempt may have been lost.
             Err(error) if error.kind() == ErrorKind::AlreadyExists => {
-                let stored = self.shared.ask(&self.name, async { self.shared.s3.get(&self.path).await?.bytes().await });
+                let stored = self.shared.run(&self.name, async { self.shared.s3.get(&self.path).await?.bytes().await });
                 if stored.is_ok_and(|stored| stored == content) { Ok(()) } else { Err(error) }
             }
             sent => sent.map(drop),
@@ -95,8 +95,8 @@ impl BucketUpload {
 }
 
 fn is_about_checksums(error: &io::Error) -> bool {
-    let said = error.to_string().to_lowercase();
-    said.contains("x-amz-checksum") || said.contains(ALGORITHM)
+    let message = error.to_string().to_lowercase();
+    message.contains("x-amz-checksum") || message.contains(ALGORITHM)
 }
 
 impl Write for BucketUpload {
@@ -104,9 +104,9 @@ impl Write for BucketUpload {
         if self.part.len() >= self.part_bytes() {
             self.send_part()?;
         }
-        let taken = bytes.len().min(self.part_bytes() - self.part.len());
-        self.part.extend_from_slice(&bytes[..taken]);
-        Ok(taken)
+        let count = bytes.len().min(self.part_bytes() - self.part.len());
+        self.part.extend_from_slice(&bytes[..count]);
+        Ok(count)
     }
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
@@ -120,17 +120,17 @@ impl Upload for BucketUpload {
             return self.put(&content);
         }
         self.send_part()?;
-        // The library joins parts without a condition.
-        self.look()?;
+        // `object_store` completes a multipart upload unconditionally.
+        self.check_absent()?;
         let upload = self.upload.as_mut().expect("a part was sent");
-        if let Err(error) = self.shared.ask(&self.name, upload.complete()) {
+        if let Err(error) = self.shared.run(&self.name, upload.complete()) {
             if error.kind() != ErrorKind::NotFound {
                 return Err(error);
             }
             // The response to an earlier attempt may have been lost, and the server has forgotten the upload since.
-            let stored = self.shared.ask(&self.name, self.shared.s3.head(&self.path));
+            let stored = self.shared.run(&self.name, self.shared.s3.head(&self.path));
             if !stored.is_ok_and(|stored| stored.size == self.sent_bytes) {
-                return Err(self.shared.of(
+                return Err(self.shared.error(
                     &self.name,
                     ErrorKind::Other,
                     "the bucket has lost the parts of the upload",
@@ -146,7 +146,7 @@ impl Drop for BucketUpload {
     fn drop(&mut self) {
         if let Some(mut upload) = self.upload.take() {
             // Otherwise the bucket keeps the parts until its own rules remove them.
-            let _ = self.shared.ask(&self.name, upload.abort());
+            let _ = self.shared.run(&self.name, upload.abort());
         }
     }
 }

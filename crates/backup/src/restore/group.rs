@@ -1,4 +1,4 @@
-//! Rebuilds the state of a data group from its segments, and goes on where an earlier attempt was cut off.
+//! Rebuilds the state of a data group from its segments. An interrupted attempt is resumed from its last [`Mark`].
 
 use super::control::Plane;
 use super::{Progress, Source, invalid};
@@ -15,70 +15,73 @@ use std::io;
 use std::sync::Arc;
 use storage::{Batch, StateStore};
 
-/// The size at which the rows of a segment form a piece, in bytes. Each piece gets a mark. Smaller in tests.
-const PIECE_BYTES: usize = if cfg!(test) { 1 } else { 16 << 20 };
-/// No region has this origin, so that all changes are those of others.
-const NOBODY: Origin = Origin::new(RegionId::new(u16::MAX), u16::MAX);
+/// The size of a chunk: the rows that are applied between two marks. Smaller in tests.
+const CHUNK_BYTES: usize = if cfg!(test) { 1 } else { 16 << 20 };
+/// No region has this origin, so all changes count as changes of other regions.
+const NO_ORIGIN: Origin = Origin::new(RegionId::new(u16::MAX), u16::MAX);
 const REPLACED: &str = "it was replaced since the restore began: empty the data folder, and restore again";
 
-/// A place in the segments. Those before it were compared with their manifests.
+/// The stored progress. `segment` is an index into the chain's links; earlier links are applied and verified.
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
 struct Mark {
     segment: usize,
-    /// The number of its pieces that were taken.
+    /// The number of its chunks that were applied.
     pieces: u64,
-    /// The hash of these and of the next one, if some of that may have been taken too. Anybody can encrypt a segment,
-    /// and only its end shows whether it is the signed one: so the next attempt must find the same rows.
+    /// The hash of these chunks and of the next, which may be partly applied. Anybody can encrypt a segment, and only
+    /// its end shows whether it is the signed one, so the next attempt must find the same rows.
     hash: Option<[u8; 32]>,
 }
 
-/// The rows of a segment on their way into the state.
-struct Pieces<'a> {
+/// Applies the rows of a segment in chunks, and skips those that an earlier attempt has applied.
+struct Loader<'a> {
     rebuild: &'a mut Rebuild,
+    /// Whether the segment has a whole state instead of an increment.
     is_whole: bool,
-    /// The place that an earlier attempt has reached.
-    from: Mark,
+    /// The mark of an earlier attempt. Its hash is cleared once it has been compared.
+    resume: Mark,
     count: u64,
     hasher: blake3::Hasher,
-    piece: Batch,
+    chunk: Batch,
 }
 
-impl<'a> Pieces<'a> {
-    fn new(rebuild: &'a mut Rebuild, is_whole: bool, from: Mark) -> Self {
-        Self { rebuild, is_whole, from, count: 0, hasher: blake3::Hasher::new(), piece: Batch::default() }
+impl<'a> Loader<'a> {
+    fn new(rebuild: &'a mut Rebuild, is_whole: bool, resume: Mark) -> Self {
+        Self { rebuild, is_whole, resume, count: 0, hasher: blake3::Hasher::new(), chunk: Batch::default() }
     }
 
     fn push(&mut self, batch: &Batch) -> io::Result<()> {
-        self.piece.append(batch.as_bytes())?;
-        if self.piece.as_bytes().len() >= PIECE_BYTES { self.take() } else { Ok(()) }
+        self.chunk.append(batch.as_bytes())?;
+        if self.chunk.as_bytes().len() >= CHUNK_BYTES { self.apply_chunk() } else { Ok(()) }
     }
 
-    fn take(&mut self) -> io::Result<()> {
-        let (piece, pieces) = (std::mem::take(&mut self.piece), self.count);
-        let hash = Some(self.hasher.update(piece.as_bytes()).finalize().into());
+    fn apply_chunk(&mut self) -> io::Result<()> {
+        let (chunk, pieces) = (std::mem::take(&mut self.chunk), self.count);
+        let hash = Some(self.hasher.update(chunk.as_bytes()).finalize().into());
         self.count += 1;
-        if pieces < self.from.pieces {
+        // Applied by an earlier attempt, so only hashed. The first chunk after those must match that attempt's hash.
+        if pieces < self.resume.pieces {
             return Ok(());
         }
-        if self.from.hash.take().is_some_and(|before| Some(before) != hash) {
+        if self.resume.hash.take().is_some_and(|before| Some(before) != hash) {
             return Err(io::Error::other(REPLACED));
         }
-        self.rebuild.mark(&encode(&Mark { pieces, hash, ..self.from }))?;
-        piece.writes().try_for_each(|row| if self.is_whole { self.rebuild.whole(row) } else { self.rebuild.news(row) })
+        // The mark precedes the chunk, so that a crash in the middle of it resumes here.
+        self.rebuild.mark(&encode(&Mark { pieces, hash, ..self.resume }))?;
+        chunk.writes().try_for_each(|row| if self.is_whole { self.rebuild.whole(row) } else { self.rebuild.news(row) })
     }
 
-    /// Takes the rest, after the file was found to be the signed one.
+    /// Applies the rest, after the file was found to be the signed one.
     fn finish(mut self) -> io::Result<()> {
-        self.take()?;
-        if self.from.hash.is_some() {
+        self.apply_chunk()?;
+        if self.resume.hash.is_some() {
             return Err(io::Error::other(REPLACED));
         }
-        self.rebuild.mark(&encode(&Mark { pieces: self.count, ..self.from }))
+        self.rebuild.mark(&encode(&Mark { pieces: self.count, ..self.resume }))
     }
 }
 
 impl Source {
-    /// Rebuilds a data group's state in a store that is empty, or that this has worked on with the same backups.
+    /// Rebuilds a data group's state in a store that is empty, or has an interrupted attempt with the same backups.
     pub(super) fn data(
         &self,
         (chain, plane): (&Chain, &Plane),
@@ -90,34 +93,37 @@ impl Source {
         let region = cluster.regions.iter().find(|region| region.name == self.catalog.region);
         let here = Origin::new(region.context("the backup describes another cluster")?.id, chain.last.incarnation);
         let log_writer = AuditLogWriter::new(Arc::clone(cluster), self.catalog.region.as_str(), group);
-        let mut rebuild = Rebuild::new(group, NOBODY, cluster.partitions, space, log_writer)?;
+        let mut rebuild = Rebuild::new(group, NO_ORIGIN, cluster.partitions, space, log_writer)?;
         let mut mark: Mark = rebuild.marked()?.as_deref().map(decode).transpose()?.unwrap_or_default();
-        let taken = chain.links.iter().take(mark.segment).filter_map(|link| link.steps.get(&name)?.segment.as_ref());
-        progress(taken.map(|segment| segment.size_bytes).sum());
-        self.steps(chain, (&name, mark.segment), |place, step, file| {
-            let history = plane.history.get(&place).filter(|_| !self.defect.has(Defect::VersionsNotRestored));
+        let done = chain.links.iter().take(mark.segment).filter_map(|link| link.steps.get(&name)?.segment.as_ref());
+        progress(done.map(|segment| segment.size_bytes).sum());
+        self.steps(chain, (&name, mark.segment), |index, step, file| {
+            // `Defect`: a bug that tests plant; compiled out of the product.
+            // Apply this link's changes of how long tables keep earlier versions, for the tenants of this group.
+            let history = plane.history.get(&index).filter(|_| !self.defect.has(Defect::VersionsNotRestored));
             for ((tenant, table), days) in history.into_iter().flatten() {
                 let is_here = plane.control.tenants.get(tenant).is_some_and(|owner| owner.allows(here.region));
                 if is_here && cluster.group(*tenant) == group {
                     rebuild.keep_versions(*tenant, *table, *days)?;
                 }
             }
-            // A backup can have changes from shortly after its moment, but none from after that of the next one.
-            let cut_ms = self.cut_ms(chain).filter(|_| place > 0 && place + 2 >= chain.links.len());
+            // A backup can have changes from shortly after its moment, but none from after that of the next one. So
+            // only the last two links can have changes that must be cut off.
+            let cut_ms = self.cut_ms(chain).filter(|_| index > 0 && index + 2 >= chain.links.len());
             if let Some(file) = file {
                 rebuild.begin(here, cut_ms.map(|at_ms| Hlc::new(at_ms, u16::MAX)));
-                let mut pieces = Pieces::new(&mut rebuild, place == 0, mark);
-                self.read(file, progress, |batch| pieces.push(batch))?;
-                pieces.finish()?;
+                let mut loader = Loader::new(&mut rebuild, index == 0, mark);
+                self.read(file, progress, |batch| loader.push(batch))?;
+                loader.finish()?;
             }
-            // The hashes of a backup that is used only up to the moment are those of a later one.
+            // A link that is cut off cannot match its manifest, whose hashes include the later changes.
             if cut_ms.is_none() && state_of(rebuild.reached()?).digest() != step.state {
                 return Err(invalid(format!(
                     "group {}: the state that comes out is not the one that was backed up",
                     group.name()
                 )));
             }
-            mark = Mark { segment: place + 1, ..Mark::default() };
+            mark = Mark { segment: index + 1, ..Mark::default() };
             if step.segment.is_some() { rebuild.mark(&encode(&mark)) } else { Ok(()) }
         })?;
         Ok(rebuild)
@@ -137,13 +143,13 @@ mod tests {
         let log_writer = AuditLogWriter::new(Arc::new(Cluster::parse(CLUSTER).unwrap()), "eu", group);
         let mut rebuild = Rebuild::new(group, origin, 4, Arc::clone(space), log_writer)?;
         let mark = rebuild.marked()?.map(|mark| decode(&mark).unwrap()).unwrap_or_default();
-        let mut pieces = Pieces::new(&mut rebuild, true, mark);
+        let mut loader = Loader::new(&mut rebuild, true, mark);
         for key in keys {
             let mut batch = Batch::default();
             batch.put(CONFLICT, [*key], b"");
-            pieces.push(&batch)?;
+            loader.push(&batch)?;
         }
-        if ends { pieces.finish() } else { Ok(()) }
+        if ends { loader.finish() } else { Ok(()) }
     }
 
     const CLUSTER: &str = "name = 'test'\nenvironment = 'development'\npartitions = 4\ngroups = 1\ndetection_shards = 1\n\

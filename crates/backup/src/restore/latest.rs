@@ -1,4 +1,4 @@
-//! Finds the newest control plane that can be read. Its erasures and legal holds count for every earlier moment.
+//! Finds the newest control plane that can be read. Its erasures and legal holds also apply to earlier moments.
 
 use super::Source;
 use crate::Manifest;
@@ -12,7 +12,6 @@ use model::cluster::Cluster;
 use std::io;
 use storage::{Batch, Engine as _, MemoryEngine};
 
-/// The newest control plane.
 pub(super) struct Latest {
     pub(super) control: Control,
     /// The last backup that has this control plane.
@@ -21,13 +20,14 @@ pub(super) struct Latest {
     pub(super) is_outdated: bool,
 }
 
-/// Backups in a row that have the same objects, with the segment of the first one.
+/// Consecutive backups with the same control plane objects. Only the segment of the first one contains them.
 struct Run {
     segment: Option<Segment>,
     last: Manifest,
 }
 
 impl Source {
+    /// Tries the runs of the newest chain, latest first, and then those of earlier chains.
     pub(super) fn latest(&self, cluster: &Cluster) -> anyhow::Result<Latest> {
         let nothing = "no backup has a control plane that can be read";
         let numbers = self.catalog.numbers(0)?.context(nothing)?;
@@ -47,6 +47,7 @@ impl Source {
                     _ => {}
                 }
             }
+            // No run was intact: go on before this chain's full backup. `last_readable` fails once none is left.
             end = last.full.saturating_sub(1);
         }
     }
@@ -68,15 +69,15 @@ impl Source {
         Ok(runs)
     }
 
-    /// Returns the objects in a segment, if they are those of a manifest.
-    fn objects_in(&self, segment: &Segment, of: &Manifest, cluster: &Cluster) -> io::Result<Option<Control>> {
+    /// Loads the control plane from a segment. Returns `None` if its digest is not the one in the manifest.
+    fn objects_in(&self, segment: &Segment, manifest: &Manifest, cluster: &Cluster) -> io::Result<Option<Control>> {
         let (space, mut rows) = (MemoryEngine::new().space(CONTROL, &KEYSPACES)?, Batch::default());
         self.read(self.open(segment), &|_| {}, |batch| {
             batch.writes().filter(|(keyspace, ..)| *keyspace == keys::DATA).for_each(|row| rows.push(row));
             Ok(())
         })?;
         space.write(rows)?;
-        let is_it = hex::encode(objects(&*space, |_| Ok(()))?) == of.parts[CONTROL].state.objects;
-        is_it.then(|| Control::load(&*space, cluster)).transpose()
+        let is_intact = hex::encode(objects(&*space, |_| Ok(()))?) == manifest.parts[CONTROL].state.objects;
+        is_intact.then(|| Control::load(&*space, cluster)).transpose()
     }
 }

@@ -1,5 +1,5 @@
-//! Restores backups, without a running cluster: a whole region ([`region`]) into the data folder of a node, or
-//! a tenant into a temporary folder, to read its records ([`scratch`]).
+//! Restores backups without a running cluster: a whole region into the data folder of a node ([`region`]; start there),
+//! or a tenant into a temporary folder, to read its records ([`scratch`]).
 //!
 //! Everything is compared with the hashes that were noted when the backup was written. Needs the private key of a
 //! recipient, which no node has, or the keys of single files that its holder has handed over.
@@ -23,17 +23,15 @@ use storage::Batch;
 /// The backups of a region, and the keys that they need.
 #[derive(Clone)]
 pub struct Source {
-    /// The backups.
     pub catalog: Catalog,
-    /// The private keys.
     pub cipher: Arc<dyn Decrypt>,
     /// The moment to restore, in milliseconds since 1970; none for the last one.
     pub at_ms: Option<u64>,
-    /// **For tests only.** An artificial defect.
+    /// A bug that tests plant. The branches on `Defect` are compiled out of the product.
     pub defect: model::Planted,
 }
 
-/// Receives the size of each piece of the backups that was read, in bytes.
+/// Receives the number of bytes of the backups that were read since the last call.
 pub type Progress<'a> = &'a dyn Fn(u64);
 
 impl Source {
@@ -42,7 +40,7 @@ impl Source {
         Ok(self.catalog.chain(self.at_ms)?)
     }
 
-    /// Returns the moment if it lies within the last backup of a chain, of which only a part counts then.
+    /// Returns the time after which changes in the chain's increments must be left out, if there is one.
     fn cut_ms(&self, chain: &Chain) -> Option<u64> {
         self.at_ms.filter(|_| chain.links.len() > 1)
     }
@@ -54,13 +52,13 @@ impl Source {
         progress: Progress<'_>,
         mut take: impl FnMut(&Batch) -> io::Result<()>,
     ) -> io::Result<()> {
-        let (mut reader, mut told_bytes) = (SegmentReader::open(file?, segment, &*self.cipher)?, 0);
+        let (mut reader, mut reported_bytes) = (SegmentReader::open(file?, segment, &*self.cipher)?, 0);
         while let Some(batch) = reader.next_batch()? {
             take(&batch).map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", segment.file)))?;
-            let before = std::mem::replace(&mut told_bytes, reader.read_bytes());
-            progress(told_bytes - before);
+            let before = std::mem::replace(&mut reported_bytes, reader.read_bytes());
+            progress(reported_bytes - before);
         }
-        progress(segment.size_bytes - told_bytes);
+        progress(segment.size_bytes - reported_bytes);
         Ok(())
     }
 
@@ -69,8 +67,8 @@ impl Source {
         (segment, segment::fetch(&*self.catalog.store, &[segment]).next().expect("each segment has a result"))
     }
 
-    /// Calls `each` with the steps of a part from the place `from` on, and their files, which are read ahead. An error
-    /// gets the last moment that does not need its backup.
+    /// Calls `each` with the index, step and prefetched file of the part `name` in every link from the index `from` on.
+    /// An error about damage is extended by the last moment that can still be restored.
     fn steps(
         &self,
         chain: &Chain,
@@ -83,19 +81,19 @@ impl Source {
         let steps: Vec<&Step> = steps.collect::<Result<_, _>>()?;
         let segments: Vec<&Segment> = steps.iter().filter_map(|step| step.segment.as_ref()).collect();
         let mut files = segments.iter().copied().zip(segment::fetch(&*self.catalog.store, &segments));
-        for (place, step) in (from..).zip(steps) {
+        for (index, step) in (from..).zip(steps) {
             let file = step.segment.as_ref().and_then(|_| files.next());
-            each(place, step, file).map_err(|error| self.catalog.broken(chain.links[place].number, error.into()))?;
+            each(index, step, file).map_err(|error| self.catalog.broken(chain.links[index].number, error.into()))?;
         }
         Ok(())
     }
 }
 
-/// Compares all files of a chain with their manifests, without opening them.
+/// Compares all files of a chain with their manifests, without decrypting them.
 pub fn check(catalog: &Catalog, chain: &Chain, progress: Progress<'_>) -> anyhow::Result<()> {
-    let (places, segments): (Vec<usize>, Vec<&Segment>) = chain.segments().unzip();
+    let (indexes, segments): (Vec<usize>, Vec<&Segment>) = chain.segments().unzip();
     for (at, checked) in segment::check(&*catalog.store, &segments).enumerate() {
-        checked.map_err(|error| catalog.broken(chain.links[places[at]].number, error.into()))?;
+        checked.map_err(|error| catalog.broken(chain.links[indexes[at]].number, error.into()))?;
         progress(segments[at].size_bytes);
     }
     Ok(())

@@ -1,8 +1,7 @@
 //! Restores a region into the storage of one of its nodes.
 //!
-//! Each region of a cluster is restored from its own backups. One node starts as if it were the only one that kept its
-//! disk, and its control plane begins a new timeline. The restored nodes of the other regions rejoin it with their
-//! data.
+//! Each region is restored from its own backups. One node starts as if only it had kept its disk, and its control plane
+//! begins a new timeline (the history from this restore on). Other regions' restored nodes rejoin with their data.
 
 use super::control::Plane;
 use super::latest::Latest;
@@ -29,7 +28,7 @@ use storage::{Batch, Engine};
 const OTHER_HISTORY: &str = "the backups of this region are from before or after another restore than the cluster's: restore \
                              all regions with the same --at, or empty this data folder to go on without these backups";
 
-/// A restored region. Times are in milliseconds since 1970.
+/// The result of a restore. Times are in milliseconds since 1970.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Restored {
@@ -49,7 +48,7 @@ pub struct Restored {
     pub notes: Vec<String>,
 }
 
-/// The place that a region is restored into.
+/// The storage that a region is restored into.
 pub struct Target<'a> {
     /// The storage: empty, or with the data groups of an attempt with the same backups that was cut off.
     pub engine: &'a dyn Engine,
@@ -57,7 +56,6 @@ pub struct Target<'a> {
     pub archive: Option<Arc<Archive>>,
     /// The description of the cluster; none for that in the backups.
     pub cluster: Option<&'a Cluster>,
-    /// The source of randomness.
     pub entropy: &'a dyn Entropy,
     /// The present time, in milliseconds since 1970.
     pub now_ms: u64,
@@ -71,23 +69,27 @@ pub fn rebuild(
     progress: Progress<'_>,
 ) -> anyhow::Result<Restored> {
     let space = target.engine.space(CONTROL, &KEYSPACES)?;
+    // `plane` is the control plane at the moment; `latest` is the newest one, whose erasures and holds still apply.
     let plane = source.control(chain, &space, progress)?;
     let cluster = target.cluster.unwrap_or(&plane.cluster);
     let region = same_region(cluster, &plane.cluster, &source.catalog.region)?;
     let latest = source.latest(&plane.cluster)?;
+    // `Defect`: a bug that tests plant; compiled out of the product.
     let is_reused = source.defect.has(Defect::TimelineReused);
     let mut id = [1; 8];
     if !is_reused {
         target.entropy.fill(&mut id);
     }
+    // A summary by which `misfit` later tells whether another region's backups know more than these.
     let knowledge = Knowledge::of(&plane.control, &latest.control, latest.manifest.parts[CONTROL].state.audit_size);
     let restore =
         Restore { id: u64::from_le_bytes(id).max(1), from: chain.last.timeline, at_ms: source.at_ms, knowledge };
+    // New incarnations must be higher than any that was ever used, also after the restored moment.
     let vectors = chain.last.parts.values().flat_map(|part| part.state.partitions.values()).flat_map(|one| &one.vector);
     let known = cluster.regions.iter().flat_map(|one| [one.incarnation, plane.control.incarnation(one)]);
     let later =
         latest.control.incarnations.values().copied().chain([latest.manifest.incarnation]).filter(|_| !is_reused);
-    let incarnation = vectors.map(|(_, of, _)| *of).chain(known).chain(later).max().unwrap_or(0);
+    let incarnation = vectors.map(|(_, number, _)| *number).chain(known).chain(later).max().unwrap_or(0);
     ensure!(incarnation < u16::MAX - 1, "the regions have used up their incarnation numbers");
     let (key, now_ms, full_ms) =
         (SessionKey::generate(KeyId::FIRST, target.entropy), target.now_ms, chain.links[0].moment_ms);
@@ -101,7 +103,7 @@ pub fn rebuild(
         space.flush()?;
     }
     if let Some(archive) = target.archive.as_ref().filter(|archive| archive.is_new()) {
-        fill(source, chain, archive, progress)?;
+        fill_archive(source, chain, archive, progress)?;
     }
     let notes = notes(chain, &plane, &latest, cluster, region);
     let (number, moment_ms) = (chain.last.number, source.at_ms.unwrap_or(chain.last.moment_ms));
@@ -109,7 +111,7 @@ pub fn rebuild(
     Ok(Restored { number, moment_ms, incarnation: incarnation + 1, full_ms, last_timeline, restore, notes })
 }
 
-/// Returns the id of a region, if two descriptions place data in the same way.
+/// Returns the id of a region, or an error if the two descriptions of the cluster distribute data differently.
 fn same_region(now: &Cluster, then: &Cluster, name: &str) -> anyhow::Result<RegionId> {
     for (key, now, then) in [("groups", now.groups, then.groups), ("partitions", now.partitions, then.partitions)] {
         ensure!(now == then, "{key} = {now}: the region was backed up with {key} = {then}; correct cluster.toml");
@@ -120,14 +122,15 @@ fn same_region(now: &Cluster, then: &Cluster, name: &str) -> anyhow::Result<Regi
         .with_context(|| format!("region {name} was backed up with another id; correct cluster.toml"))
 }
 
-fn fill(source: &Source, chain: &Chain, archive: &Arc<Archive>, progress: Progress<'_>) -> anyhow::Result<()> {
+/// Imports the archive of events. `Import::take` returns whether a chunk was the last one.
+fn fill_archive(source: &Source, chain: &Chain, archive: &Arc<Archive>, progress: Progress<'_>) -> anyhow::Result<()> {
     // An archive that is not new is filled from the region's logs, and notices what they lack.
     let Some(segment) = &chain.archive else { return Ok(archive.note_gap(0)?) };
     let (mut import, mut last) = (Import::new(Arc::clone(archive)), None::<Vec<u8>>);
-    // The last piece makes the files count, so it waits until the segment has proved to be the signed one.
+    // The last chunk commits the import, so it is held back until the segment has proved to be the signed one.
     let read = source.read(source.open(segment), progress, |batch| {
-        let mut pieces = batch.writes().filter_map(|(.., piece)| piece.value());
-        pieces.try_for_each(|piece| match last.replace(piece.to_vec()).map(|before| import.take(&before)) {
+        let mut chunks = batch.writes().filter_map(|(.., chunk)| chunk.value());
+        chunks.try_for_each(|chunk| match last.replace(chunk.to_vec()).map(|before| import.take(&before)) {
             Some(Ok(true)) => Err(crate::restore::invalid("it goes on after its end".into())),
             taken => taken.transpose().map(drop),
         })
@@ -194,21 +197,21 @@ pub fn lead(engine: &dyn Engine, groups: u16, node: NodeId, starts: bool) -> io:
 impl Restored {
     /// Returns why the region's data does not belong to the cluster that has this control plane, if it does not.
     pub fn misfit(&self, control: &Control) -> Option<String> {
-        let own = &self.restore;
-        // The data is an earlier state of the history that the cluster goes on with.
-        let theirs = control.timeline.restores.last().filter(|theirs| theirs.id != own.from);
-        let Some(theirs) = theirs else { return (control.timeline.id() != own.from).then(|| OTHER_HISTORY.into()) };
-        if theirs.at_ms != own.at_ms {
-            let at = theirs.at_ms.map_or_else(|| "without --at".into(), |at_ms| format!("with --at {}", time(at_ms)));
+        let local = &self.restore;
+        // Without a restore of the cluster since these backups, the data fits if it is of the cluster's timeline.
+        let cluster = control.timeline.restores.last().filter(|cluster| cluster.id != local.from);
+        let Some(cluster) = cluster else { return (control.timeline.id() != local.from).then(|| OTHER_HISTORY.into()) };
+        if cluster.at_ms != local.at_ms {
+            let at = cluster.at_ms.map_or_else(|| "without --at".into(), |at_ms| format!("with --at {}", time(at_ms)));
             return Some(format!(
                 "the cluster was restored {at}: empty this data folder, and restore it in the same way"
             ));
         }
-        if theirs.from != own.from {
+        if cluster.from != local.from {
             return Some(OTHER_HISTORY.into());
         }
-        // A region that has run in this cluster without its data has learned from it.
-        (self.last_timeline != theirs.id && own.knowledge.is_beyond(&theirs.knowledge)).then(|| {
+        // The backups must not know more than the cluster, unless the region has already run in the new timeline.
+        (self.last_timeline != cluster.id && local.knowledge.is_beyond(&cluster.knowledge)).then(|| {
             "the backups of this region know of tables, erasures or legal holds that the cluster lacks: stop all nodes, empty \
              their data folders, restore the regions again, and start this one first"
                 .into()

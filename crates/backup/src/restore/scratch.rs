@@ -1,5 +1,5 @@
-//! Restores into a temporary folder: a tenant, to read its records, or a region, for a test. The folder is encrypted with a
-//! key that only this process has, so that nothing readable is left on the disk.
+//! Restores into a temporary folder: a tenant, to read its records, or a region, for a test. The folder is encrypted
+//! with a key that only this process has, so that nothing readable is left on the disk.
 
 use super::region::{self, Restored, Target};
 use super::{Progress, Source};
@@ -26,10 +26,8 @@ use storage::rocks::Options;
 use storage::{Engine as _, RocksEngine};
 use tempfile::TempDir;
 
-/// The number of records that are read at once.
 const PAGE_RECORDS: u32 = 1_000;
 
-/// A temporary data folder.
 struct Temporary {
     engine: RocksEngine,
     files: Files,
@@ -48,7 +46,7 @@ impl Temporary {
     }
 }
 
-/// Restores a region below a folder, for a cluster with this description or with that in the backups, and removes it again.
+/// Restores a region below a folder and removes it again. Without `cluster`, the description in the backups counts.
 pub fn rehearse(
     source: &Source,
     chain: &Chain,
@@ -66,7 +64,6 @@ pub fn rehearse(
 pub struct Scratch {
     /// The tenant, with its tables as they were.
     pub tenant: Arc<Tenant>,
-    /// The moment, in milliseconds since 1970.
     pub moment_ms: u64,
     control: Control,
     rebuild: Rebuild,

@@ -13,7 +13,7 @@ use std::path::Path;
 /// The number of backups whose files are checked at once.
 const AT_ONCE: usize = 128;
 
-/// Rehearses once, and leaves the report beside the backups.
+/// Runs one test restore in a temporary folder under `below`, and stores the report beside the backups.
 ///
 /// # Errors
 /// The report cannot be stored. All other failures are in the report.
@@ -27,7 +27,7 @@ pub fn rehearse(source: &Source, below: &Path, key: &SigningKey, clock: &dyn Clo
 
 fn restore(source: &Source, below: &Path, key: &SigningKey, clock: &dyn Clock) -> anyhow::Result<Outcome> {
     let Scrub { files, mut damage, .. } = Scrub::all(&source.catalog, clock.wall_ms())?;
-    // Damage stays until its backups expire. Once it is on record, only the test restore depends on it.
+    // Damage stays until its backups expire, so it is reported once. Afterwards only a failing restore counts.
     if !damage.is_empty() {
         let reported = failures(&source.catalog, key)?;
         damage.retain(|one| !reported.contains(one));
@@ -58,21 +58,23 @@ struct Scrub {
     files: u64,
     /// The first fault of each chain.
     damage: Vec<String>,
-    /// Whether the present chain has one.
+    /// Whether the current chain has a fault already.
     is_broken: bool,
     /// The backups whose segments are not checked yet.
-    waiting: Vec<Manifest>,
+    unchecked: Vec<Manifest>,
 }
 
 impl Scrub {
     fn all(catalog: &Catalog, now_ms: u64) -> Result<Self, ManifestError> {
         let (mut scrub, mut previous) = (Self::default(), None);
         let Some(numbers) = catalog.numbers(0)? else { return Ok(scrub) };
-        // The region or a lifecycle rule may be removing earlier ones. Earlier editions do not tell for how long they keep.
+        // Skip expired backups, which may be being removed. Older feature versions state no `keep_days`: check all.
         let last = catalog.last_readable(numbers.clone())?.filter(|last| last.keep_days > 0);
+        // The start of the kept period. A clock that has jumped ahead since the last backup costs a day at most.
         let keep_ms = last
             .map_or(0, |last| now_ms.min(last.moment_ms + DAY_MS).saturating_sub(u64::from(last.keep_days) * DAY_MS));
         for (number, manifest) in catalog.manifests(catalog.first_needed(&numbers, keep_ms)?..=*numbers.end()) {
+            // A backup that continues the previous one must name its digest.
             let follows = |manifest: Manifest| match previous.replace(manifest.digest()) {
                 Some(before) if manifest.continues && manifest.previous.as_ref() != Some(&before) => {
                     Err(ManifestError::Gap(catalog.name(number)))
@@ -80,35 +82,36 @@ impl Scrub {
                 _ => Ok(manifest),
             };
             match manifest.and_then(follows) {
-                Ok(manifest) => scrub.waiting.push(manifest),
+                Ok(manifest) => scrub.unchecked.push(manifest),
                 Err(error) => {
                     previous = None;
-                    scrub.segments(catalog)?;
-                    scrub.fault(catalog, number, error)?;
+                    scrub.check_segments(catalog)?;
+                    scrub.record_fault(catalog, number, error)?;
                 }
             }
-            if scrub.waiting.len() >= AT_ONCE {
-                scrub.segments(catalog)?;
+            if scrub.unchecked.len() >= AT_ONCE {
+                scrub.check_segments(catalog)?;
             }
         }
-        scrub.segments(catalog).map(|()| scrub)
+        scrub.check_segments(catalog).map(|()| scrub)
     }
 
-    fn segments(&mut self, catalog: &Catalog) -> Result<(), ManifestError> {
-        let waiting = std::mem::take(&mut self.waiting);
-        let segments: Vec<&Segment> = waiting.iter().flat_map(Manifest::segments).collect();
+    fn check_segments(&mut self, catalog: &Catalog) -> Result<(), ManifestError> {
+        let unchecked = std::mem::take(&mut self.unchecked);
+        let segments: Vec<&Segment> = unchecked.iter().flat_map(Manifest::segments).collect();
         let mut checked = segment::check(&*catalog.store, &segments);
-        for manifest in &waiting {
+        for manifest in &unchecked {
+            // A full backup begins a new chain.
             self.is_broken &= !manifest.is_full();
             self.files += 1 + manifest.segments().count() as u64;
             for error in checked.by_ref().take(manifest.segments().count()).filter_map(Result::err) {
-                self.fault(catalog, manifest.number, error.into())?;
+                self.record_fault(catalog, manifest.number, error.into())?;
             }
         }
         Ok(())
     }
 
-    fn fault(&mut self, catalog: &Catalog, number: u64, error: ManifestError) -> Result<(), ManifestError> {
+    fn record_fault(&mut self, catalog: &Catalog, number: u64, error: ManifestError) -> Result<(), ManifestError> {
         if !error.is_damage() {
             return Err(error);
         }

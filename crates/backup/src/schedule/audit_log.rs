@@ -15,7 +15,7 @@ pub(super) fn draft(node: &Node, action: audit::Action, new: Option<String>) -> 
     AuditDraft { tenant, resource, values, node: node.local.id, ..AuditDraft::new(action) }
 }
 
-/// Writes such an entry.
+/// Writes an audit log entry about the region's backups. `new` is its JSON value, `refused` the reason of a failure.
 pub async fn record(
     node: &Node,
     action: audit::Action,

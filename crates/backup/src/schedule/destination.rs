@@ -23,16 +23,15 @@ pub const CONTINUITY: &str = include_str!("../../../../cluster/bia.toml");
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "a section: [backup] with to and recipients")]
 pub struct BackupConfig {
-    /// The place of the backups, in another site: a folder, or `s3://BUCKET/PREFIX`.
+    /// The destination, in another site: a folder, or `s3://BUCKET/PREFIX`.
     pub to: String,
     /// The access to the bucket.
     pub bucket: Option<BucketConfig>,
-    /// The site of that place, which must be another one than the region's.
+    /// The site of the destination, which must not be the region's.
     pub site: Option<String>,
-    /// The environment that the place belongs to, which must be the cluster's.
+    /// The environment of the destination, which must be the cluster's.
     pub environment: Option<Environment>,
-    /// The public keys (`age1…`) that backups are encrypted for. Whoever has the private key of one can read them; this
-    /// node cannot.
+    /// The public keys (`age1…`) that backups are encrypted for. Any one private key reads them; this node has none.
     pub recipients: Vec<String>,
     /// The public key that the backup zone signs its reports with, as `holdfast backups test` prints it.
     pub zone: Option<String>,
@@ -46,26 +45,24 @@ pub struct BackupConfig {
     pub keep_days: u32,
 }
 
-/// The access to a bucket.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "a table: { endpoint = \"https://…\", credentials = \"FILE\" }")]
 pub struct BucketConfig {
     /// The URL of the S3 server.
     pub endpoint: String,
-    /// The region of the bucket.
     #[serde(default = "region")]
     pub region: String,
-    /// Whether the bucket's name goes in front of the server's, and not into the path.
+    /// Whether the bucket's name is part of the host name (virtual-hosted style) instead of the path.
     #[serde(default)]
     pub virtual_host: bool,
     /// The file with the credentials, in the form of `~/.aws/credentials`.
     pub credentials: Option<PathBuf>,
     /// The profile in that file; without one, `default` or the only one.
     pub profile: Option<String>,
-    /// Whether the role of the machine, container or pod is used in the place of a file.
+    /// Whether the role of the machine, container or pod is used instead of a file.
     #[serde(default)]
     pub role: bool,
-    /// The certificate of the authority that signed the server's, if the system does not know it.
+    /// The CA certificate that verifies the server, if the system does not know it.
     pub authority: Option<PathBuf>,
 }
 
@@ -74,7 +71,7 @@ fn region() -> String {
 }
 
 impl BucketConfig {
-    /// Reads the files.
+    /// Reads the credentials and the CA certificate from their files.
     pub fn access(&self) -> io::Result<Access> {
         let read = |path: &PathBuf| {
             let named = |error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", path.display()));
@@ -114,12 +111,11 @@ impl BackupConfig {
         self.bucket.as_ref().map(BucketConfig::access).transpose()
     }
 
-    /// Opens the place.
     pub fn store(&self) -> io::Result<Arc<dyn Store>> {
         crate::open(&self.to, self.access()?.as_ref())
     }
 
-    /// Returns the reasons why the place may not survive what a region's backups are for.
+    /// Returns warnings about a destination that could be lost together with the region's data, or has no TLS.
     fn concerns(&self, region: &str, data: &Path) -> Vec<String> {
         let disk =
             |path: &Path| path.ancestors().find_map(|path| std::fs::metadata(path).ok()).map(|found| found.dev());
@@ -162,21 +158,19 @@ const fn keep_days() -> u32 {
 
 /// A checked configuration.
 pub struct Destination {
-    /// The configuration.
     pub config: BackupConfig,
     /// The encryption for the recipients.
     pub cipher: Arc<dyn Encrypt>,
     /// The key of the backup zone, if one reports its test restores.
     pub zone: Option<VerifyingKey>,
-    /// The business impact analysis.
     pub bia: Bia,
-    /// The weaknesses of the place that its configuration shows.
+    /// The warnings that follow from the configuration.
     pub concerns: Vec<String>,
     /// Wakes this node's task, if it has the lease, for a backup that was requested here.
     pub(crate) requested: Notify,
     /// The bucket with its connections, and the access that it was opened with.
     bucket: Mutex<Option<(Access, Arc<dyn Store>)>>,
-    /// The place of a simulation, which has only one thread.
+    /// The store of a simulation, which has only one thread.
     simulated: Option<Arc<dyn Store>>,
 }
 
@@ -190,7 +184,7 @@ impl Destination {
     /// Checks the configuration of a node with its region, environment and data folder.
     ///
     /// # Errors
-    /// A key or number is invalid, or the analysis cannot be read. The destination itself may be away for a while.
+    /// A key or number is invalid, or the analysis cannot be read. The destination itself need not be reachable.
     pub fn new(config: &BackupConfig, region: &str, environment: Environment, data: &Path) -> anyhow::Result<Self> {
         if config.recipients.is_empty() {
             bail!(
@@ -245,7 +239,7 @@ impl Destination {
         }
     }
 
-    /// Opens the place. The credentials are read each time, so that they can be replaced.
+    /// Opens the store. The credentials are read each time, so that they can be replaced.
     pub fn store(&self) -> io::Result<Arc<dyn Store>> {
         let Some(access) = self.config.access()? else {
             return self.simulated.clone().map_or_else(|| self.config.store(), Ok);
@@ -257,7 +251,7 @@ impl Destination {
         Ok(store)
     }
 
-    /// Does something with the backups of a node's region, on a thread for blocking work.
+    /// Runs `work` on the catalog of a node's region, on a thread for blocking work.
     pub async fn with<T: Send + 'static>(
         self: &Arc<Self>,
         node: &Node,

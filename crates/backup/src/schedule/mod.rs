@@ -1,4 +1,4 @@
-//! Backups of a running region: when they are made, how they are written, and when they expire.
+//! Backups of a running region. Start with [`task`], which decides when one is due; [`mod@write`] writes it.
 
 pub mod audit_log;
 pub mod destination;
@@ -30,7 +30,6 @@ impl Scheduler {
         self.to.as_ref().filter(|_| self.events.get().is_some())
     }
 
-    /// Creates the topic on a node.
     pub fn new(node: Arc<Node>, to: Option<Arc<Destination>>) -> Self {
         Self { node, to, events: Default::default() }
     }
@@ -39,7 +38,6 @@ impl Scheduler {
 /// The archive of events, which full backups include.
 #[derive(Clone)]
 pub struct Events {
-    /// The stored events.
     pub archive: Arc<archive::Archive>,
     /// Whether it may still be copied from another node.
     pub is_awaited: Arc<AtomicBool>,

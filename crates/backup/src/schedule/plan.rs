@@ -1,4 +1,4 @@
-//! How often a region is backed up: as often as the recovery point of its most urgent tenant demands.
+//! The interval of a region's backups, which follows from the strictest recovery point objective (RPO) of its tenants.
 
 use audit::bia::{Bia, Class, Disruption};
 use model::TenantId;
@@ -6,9 +6,8 @@ use model::duration::DAY_MS;
 use replica::Node;
 use std::time::Duration;
 
-/// The shortest interval. It leaves a second for writing a backup within a recovery point of five.
+/// The shortest interval. It leaves a second for writing a backup within an RPO of five seconds.
 const EVERY_MIN: Duration = Duration::from_secs(4);
-/// The longest interval.
 const EVERY_MAX: Duration = Duration::from_secs(3_600);
 
 /// The schedule of a region's backups.
@@ -16,7 +15,7 @@ const EVERY_MAX: Duration = Duration::from_secs(3_600);
 pub struct Plan {
     /// The interval between two backups while there is something new.
     pub every: Duration,
-    /// The tenants of the region by class, with the recovery point of the class.
+    /// Each continuity class, with its RPO and the number of its tenants in this region.
     pub classes: Vec<(Class, Duration, usize)>,
 }
 
@@ -40,13 +39,13 @@ impl Plan {
     }
 }
 
-/// Returns the time from which the next backup is due. The moment of the last one lies ahead if a clock did, and must not
-/// hold backups up until then.
-pub(super) fn made_ms(moment_ms: u64, own_ms: u64, now_ms: u64) -> u64 {
+/// Returns the time from which the interval to the next backup counts: the last backup's moment, or else this node's
+/// time at that backup. Times in the future come from a wrong clock and are ignored, so that they delay nothing.
+pub(super) fn interval_start_ms(moment_ms: u64, own_ms: u64, now_ms: u64) -> u64 {
     [moment_ms, own_ms].into_iter().find(|time_ms| *time_ms <= now_ms).unwrap_or(0)
 }
 
-/// Returns the earliest moment that is kept. A clock that has jumped since the last backup takes a day at most.
+/// Returns the earliest moment that is kept. A clock that has jumped ahead since the last backup costs a day at most.
 pub(super) fn keep_ms(last_ms: u64, now_ms: u64, days: impl Into<u64>) -> u64 {
     now_ms.min(last_ms + DAY_MS).saturating_sub(days.into() * DAY_MS)
 }
@@ -59,9 +58,9 @@ mod tests {
     fn a_clock_that_jumps_ahead_and_back_neither_removes_nor_stops_backups() {
         let (today, wrong) = (100 * DAY_MS, 900 * DAY_MS);
         assert_eq!([today, wrong].map(|now_ms| keep_ms(today - 5, now_ms, 35_u8)), [65 * DAY_MS, 66 * DAY_MS - 5]);
-        assert_eq!(made_ms(today - 5, 0, today), today - 5);
-        assert_eq!(made_ms(wrong, wrong, today), 0, "one is due at once");
-        assert_eq!(made_ms(wrong, today, today + 5), today, "and the next one after the usual time");
+        assert_eq!(interval_start_ms(today - 5, 0, today), today - 5);
+        assert_eq!(interval_start_ms(wrong, wrong, today), 0, "one is due at once");
+        assert_eq!(interval_start_ms(wrong, today, today + 5), today, "and the next one after the usual time");
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use super::audit_log::{draft, record};
 use super::destination::Destination;
-use super::status::{Asked, Status};
+use super::status::{Requested, Status};
 use crate::rehearsal::{Outcome, Rehearsal};
 use async_trait::async_trait;
 use audit::Action;
@@ -19,8 +19,7 @@ use std::time::Duration;
 
 /// The row with the [`Seen`].
 const SEEN: &[u8] = b"s";
-/// The interval at which the task looks for reports.
-const LOOK_EVERY: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_secs(60);
 /// The time without a successful test restore after which one is overdue.
 const OVERDUE_MS: u64 = 8 * DAY_MS;
 /// The number of the newest reports that are looked at and remembered.
@@ -28,7 +27,6 @@ const REPORTS_MAX: usize = 1_000;
 
 /// The leased task that reads the reports.
 pub struct Rehearsals {
-    /// The place of the backups.
     pub to: Arc<Destination>,
     /// The key that the zone signs with.
     pub zone: VerifyingKey,
@@ -37,13 +35,13 @@ pub struct Rehearsals {
 /// The state of the task. Times are in milliseconds since 1970.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Seen {
-    /// The reports that are on record. A position would not do, because the zone's clock may go back.
+    /// The reports that are in the audit log. A position would not do, because the zone's clock may go back.
     names: BTreeSet<String>,
     /// The time of the last successful restore; 0 before the first.
     proven_ms: u64,
-    /// The time that it took.
+    /// The duration of that restore.
     restore_ms: u64,
-    /// The time at which the lack of another one is recorded.
+    /// The time at which the next test restore is recorded as overdue.
     due_ms: u64,
 }
 
@@ -59,7 +57,7 @@ impl LeasedTask for Rehearsals {
         loop {
             let now_ms = node.world.clock.wall_ms();
             let mut seen = stored.clone().unwrap_or(Seen { due_ms: now_ms + OVERDUE_MS, ..Seen::default() });
-            if let Err(error) = self.look(&node, &mut seen, now_ms).await {
+            if let Err(error) = self.record_reports(&node, &mut seen, now_ms).await {
                 tracing::warn!(%error, "the reports of the backup zone were not read");
             }
             let why = format!("the backup zone has reported no successful restore for {} days", OVERDUE_MS / DAY_MS);
@@ -74,14 +72,14 @@ impl LeasedTask for Rehearsals {
                 return LeaseLost;
             }
             stored = Some(seen);
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }
 
 impl Rehearsals {
     /// Records the new reports. After a takeover one may be recorded twice.
-    async fn look(&self, node: &Arc<Node>, seen: &mut Seen, now_ms: u64) -> io::Result<()> {
+    async fn record_reports(&self, node: &Arc<Node>, seen: &mut Seen, now_ms: u64) -> io::Result<()> {
         let names = self.to.with(node, |all| Rehearsal::names(&*all.store, &all.cluster, &all.region)).await?;
         let names: BTreeSet<String> = names.into_iter().rev().take(REPORTS_MAX).collect();
         seen.names.retain(|name| names.contains(name));
@@ -91,7 +89,7 @@ impl Rehearsals {
             let failure = match report.as_ref().map(|report| &report.outcome) {
                 Some(Outcome::Restored { .. }) => None,
                 Some(Outcome::Failed(why)) => {
-                    heal(node, report.as_ref().map_or(0, |report| report.at_ms), now_ms).await?;
+                    request_full_backup(node, report.as_ref().map_or(0, |report| report.at_ms), now_ms).await?;
                     Some(why.clone())
                 }
                 None => Some(format!("{name} is damaged, or not signed by the key in backup.zone")),
@@ -110,11 +108,12 @@ impl Rehearsals {
 
 /// Requests a full backup after a test restore has failed, so that the next moments do not depend on what is damaged.
 /// One a day at most, because the fault may be the zone's.
-async fn heal(node: &Node, failed_ms: u64, now_ms: u64) -> io::Result<()> {
-    let healed = draft(node, Action::ConfigUpdate, Some(r#"{"full":true,"why":"a test restore failed"}"#.into()));
-    if failed_ms > Status::of(node)?.full_ms && now_ms > Asked::of(node).healed_ms + DAY_MS {
-        Asked { at_ms: now_ms, full_ms: now_ms, healed_ms: now_ms }
-            .keep(node, healed)
+async fn request_full_backup(node: &Node, failed_ms: u64, now_ms: u64) -> io::Result<()> {
+    let entry = draft(node, Action::ConfigUpdate, Some(r#"{"full":true,"why":"a test restore failed"}"#.into()));
+    // Only if no full backup was made since the failure. `healed_ms` is the time of the last such request.
+    if failed_ms > Status::of(node)?.full_ms && now_ms > Requested::of(node).healed_ms + DAY_MS {
+        Requested { at_ms: now_ms, full_ms: now_ms, healed_ms: now_ms }
+            .store(node, entry)
             .await
             .map_err(io::Error::other)?;
     }

@@ -1,12 +1,12 @@
 //! The state of backups, and requests for one.
 
 use super::plan::Plan;
-use super::status::{Asked, Status};
+use super::status::{Requested, Status};
 use super::{Scheduler, upkeep};
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::{BackupClass, Backups, Caller, LastBackup};
-use identity::{Action, Session};
+use api::types::{BackupClass, Backups, LastBackup, Who};
+use identity::Action;
 use machine::draft::AuditDraft;
 use model::TenantId;
 use replica::problems::internal;
@@ -14,17 +14,16 @@ use std::time::Duration;
 
 impl Scheduler {
     /// Requests a backup of the region.
-    pub async fn back_up(&self, caller: &Caller, session: &Session, is_full: bool) -> ApiResult<Backups> {
+    pub async fn back_up(&self, who: &Who, is_full: bool) -> ApiResult<Backups> {
         let resource = format!("backups/{}", self.node.region.name);
-        self.node.permit(caller, session, Action::ClusterManage, TenantId::PLATFORM, &resource).await?;
+        self.node.permit(who, Action::ClusterManage, TenantId::PLATFORM, &resource).await?;
         let Some(to) = self.destination() else {
             return Err(Problem::conflict("the region has no backup destination: add a section [backup] to node.toml"));
         };
-        let draft =
-            AuditDraft { resource: Some(resource), ..self.node.draft(caller, session, audit::Action::ConfigUpdate) };
-        let (at_ms, before) = (self.node.now_ms(), Asked::of(&self.node));
-        Asked { at_ms, full_ms: if is_full { at_ms } else { before.full_ms }, ..before }
-            .keep(&self.node, draft)
+        let draft = AuditDraft { resource: Some(resource), ..self.node.draft(who, audit::Action::ConfigUpdate) };
+        let (at_ms, before) = (self.node.now_ms(), Requested::of(&self.node));
+        Requested { at_ms, full_ms: if is_full { at_ms } else { before.full_ms }, ..before }
+            .store(&self.node, draft)
             .await?;
         to.requested.notify_one();
         Ok(Backups { requested_ms: Some(at_ms), ..self.backups_view()? })
@@ -42,7 +41,7 @@ impl Scheduler {
         };
         let Status { number, moment_ms, full_ms, size_bytes: bytes, failed } =
             Status::of(&self.node).map_err(|error| internal("the state of backups cannot be read", &error))?;
-        let of_lock = lock.clone().and_then(|lock| match lock {
+        let lock_concern = lock.clone().and_then(|lock| match lock {
             Ok(lock) => config.lock_concern(lock),
             Err(why) => Some(format!("the object lock cannot be read: {why}")),
         });
@@ -52,7 +51,7 @@ impl Scheduler {
             site: config.site.clone(),
             environment: config.environment.map(|environment| format!("{environment:?}").to_lowercase()),
             lock_days: lock.and_then(|lock| Some(lock.ok()??.days)),
-            concerns: to.concerns.iter().cloned().chain(of_lock).collect(),
+            concerns: to.concerns.iter().cloned().chain(lock_concern).collect(),
             signer,
             every_seconds: plan.every.as_secs(),
             full_every_days: config.full_every_days,
@@ -66,8 +65,8 @@ impl Scheduler {
     }
 
     /// Returns the schedule of the region's backups, and the last one.
-    pub async fn backups(&self, caller: &Caller, session: &Session) -> ApiResult<Backups> {
-        self.node.permit(caller, session, Action::ClusterRead, TenantId::PLATFORM, "backups").await?;
+    pub async fn backups(&self, who: &Who) -> ApiResult<Backups> {
+        self.node.permit(who, Action::ClusterRead, TenantId::PLATFORM, "backups").await?;
         self.backups_view()
     }
 }

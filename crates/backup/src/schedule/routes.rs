@@ -2,9 +2,9 @@
 
 use super::Scheduler;
 use api::ApiResult;
-use api::extract::{NoQuery, Query, State, Who};
+use api::extract::{NoQuery, Query, State};
 use api::response::json;
-use api::types::Backups;
+use api::types::{Backups, Who};
 use axum::response::Response;
 use http::StatusCode;
 use serde::Deserialize;
@@ -13,16 +13,14 @@ use utoipa::IntoParams;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-/// Returns the routes of this file.
 pub fn router() -> OpenApiRouter<Arc<Scheduler>> {
     OpenApiRouter::new().routes(routes!(backups, back_up))
 }
 
 /// Get the schedule of the region's backups, and the last one
-#[utoipa::path(get, path = "/v1/backups", tag = "cluster", security(("session" = [])),
-    responses((status = 200, body = Backups)))]
+#[utoipa::path(get, path = "/v1/backups", tag = "cluster", responses((status = 200, body = Backups)))]
 async fn backups(topic: State<Scheduler>, who: Who, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.backups(&who.caller, &who.session).await?)
+    json(StatusCode::OK, &topic.backups(&who).await?)
 }
 
 /// The parameters of a backup.
@@ -38,8 +36,8 @@ struct BackupQuery {
 /// Back the region up now
 ///
 /// The response does not wait for the backup: it exists once the moment of `last` has reached `requested_ms`.
-#[utoipa::path(post, path = "/v1/backups", tag = "cluster", security(("session" = [])), params(BackupQuery),
+#[utoipa::path(post, path = "/v1/backups", tag = "cluster", params(BackupQuery),
     responses((status = 202, body = Backups)))]
 async fn back_up(topic: State<Scheduler>, who: Who, Query(query): Query<BackupQuery>) -> ApiResult<Response> {
-    json(StatusCode::ACCEPTED, &topic.back_up(&who.caller, &who.session, query.full).await?)
+    json(StatusCode::ACCEPTED, &topic.back_up(&who, query.full).await?)
 }

@@ -61,9 +61,9 @@ pub fn answer(topic: &Scheduler, request: &[u8]) -> Option<Bytes> {
     Some(encode(&Status::of(&topic.node).ok()?).into())
 }
 
-/// The times of the last requests for a backup at once; 0 if there was none.
+/// The times of the last requests for an immediate backup, in milliseconds since 1970; 0 if there was none.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Asked {
+pub(crate) struct Requested {
     pub(crate) at_ms: u64,
     /// The last one for a full backup.
     #[serde(default)]
@@ -73,16 +73,15 @@ pub(crate) struct Asked {
     pub(crate) healed_ms: u64,
 }
 
-impl Asked {
+impl Requested {
     pub fn of(node: &Node) -> Self {
-        let asked = node.json_record(platform::BACKUPS, &node.region.name);
-        asked.ok().flatten().map_or_else(Self::default, |(_, asked)| asked)
+        let found = node.json_record(platform::BACKUPS, &node.region.name);
+        found.ok().flatten().map_or_else(Self::default, |(_, found)| found)
     }
 
-    pub async fn keep(self, node: &Node, draft: AuditDraft) -> ApiResult<()> {
+    pub async fn store(self, node: &Node, draft: AuditDraft) -> ApiResult<()> {
         node.keep_json(platform::BACKUPS, node.region.name.clone(), Condition::Nothing, &self, draft).await
     }
 }
 
-/// The name of the leased task.
 pub const TASK: &str = "backup";

@@ -6,12 +6,12 @@
 use super::audit_log::{RECORD_ATTEMPTS, record};
 use super::destination::Destination;
 use super::plan::{self, Plan};
-use super::status::{self, Asked, Status, TASK};
-use super::write::{self, News, Writing};
+use super::status::{self, Requested, Status, TASK};
+use super::write::{self, BackupWriter, Delta};
 use super::{Scheduler, rehearsals, upkeep};
 use crate::{Catalog, Manifest, ManifestError};
 use async_trait::async_trait;
-use machine::entry::Edition;
+use machine::compat::since;
 use model::codec::encode;
 use model::duration::DAY_MS;
 use replica::Node;
@@ -20,13 +20,12 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The interval at which the task looks whether a backup is due.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The time that a group has to confirm that this node has all its entries.
-const CURRENT_WAIT: Duration = Duration::from_secs(1);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 /// The time within which all groups should have done so, in milliseconds, and the number of attempts at that.
-const CURRENT_MS_MAX: u64 = 50;
-const CURRENT_ATTEMPTS: u32 = 3;
+const CATCH_UP_MS_MAX: u64 = 50;
+const CATCH_UP_ATTEMPTS: u32 = 3;
 /// The pause after a failed backup, and the time for which one may wait before it counts as failed.
 const RETRY_AFTER_MS: u64 = 30_000;
 /// The longest time for which new entries of audit logs wait, if nothing else is new.
@@ -34,8 +33,8 @@ const AUDIT_EVERY_MS: u64 = 3_600_000;
 /// A backup is overdue after this many intervals, but not before [`OVERDUE_MS_MIN`].
 const OVERDUE_INTERVALS: u64 = 3;
 const OVERDUE_MS_MIN: u64 = 300_000;
-/// The interval at which a lasting fault is recorded again.
-const TOLD_EVERY_MS: u64 = 3_600_000;
+/// The interval at which an overdue backup is recorded again.
+const OVERDUE_REPEAT_MS: u64 = 3_600_000;
 
 /// Returns the leased tasks of a region that is backed up.
 pub fn tasks(topic: &Arc<Scheduler>) -> Vec<Arc<dyn LeasedTask>> {
@@ -47,7 +46,6 @@ pub fn tasks(topic: &Arc<Scheduler>) -> Vec<Arc<dyn LeasedTask>> {
     reports.into_iter().chain(always).collect()
 }
 
-/// The leased task that backs the region up.
 struct BackupTask {
     to: Arc<Destination>,
     topic: Arc<Scheduler>,
@@ -60,12 +58,13 @@ struct Progress {
     last: Option<(u64, Option<Manifest>)>,
     /// The time up to which everything is in a backup.
     covered_ms: u64,
-    /// The time of this clock at the last backup under this lease.
+    /// This node's time at the last backup under this lease.
     made_ms: u64,
     /// The time since which a backup waits for this node to catch up.
     waiting_ms: Option<u64>,
+    /// The time of the last attempt if it failed; otherwise 0.
     failed_ms: u64,
-    told_ms: u64,
+    overdue_recorded_ms: u64,
     status: Status,
 }
 
@@ -86,7 +85,7 @@ impl LeasedTask for BackupTask {
         loop {
             let before = progress.status.clone();
             if self.topic.events.get().is_some() {
-                self.turn(&node, &mut progress).await;
+                self.tick(&node, &mut progress).await;
             }
             if progress.status != before {
                 let row = (status::ROW.to_vec(), Some(encode(&progress.status)));
@@ -94,21 +93,22 @@ impl LeasedTask for BackupTask {
                     return LeaseLost;
                 }
             }
-            let _ = tokio::time::timeout(node.world.until_beat(LOOK_EVERY), self.to.requested.notified()).await;
+            let _ = tokio::time::timeout(node.world.until_beat(POLL_INTERVAL), self.to.requested.notified()).await;
         }
     }
 }
 
 impl BackupTask {
     /// Makes a backup if one is due, and records its outcome.
-    async fn turn(&self, node: &Arc<Node>, progress: &mut Progress) {
+    async fn tick(&self, node: &Arc<Node>, progress: &mut Progress) {
         let (plan, now_ms) = (Plan::of(node, &self.to.bia), node.world.clock.wall_ms());
         let every_ms = plan.every.as_millis() as u64;
         node.metrics.backup_seconds.with_label_values(&["interval"]).set(plan.every.as_secs_f64());
-        let is_asked = Asked::of(node).at_ms > progress.failed_ms;
-        if progress.failed_ms == 0 || is_asked || now_ms >= progress.failed_ms + RETRY_AFTER_MS {
+        // After a failure, pause until `RETRY_AFTER_MS` has passed or somebody requests a backup.
+        let is_requested = Requested::of(node).at_ms > progress.failed_ms;
+        if progress.failed_ms == 0 || is_requested || now_ms >= progress.failed_ms + RETRY_AFTER_MS {
             match self.back_up_if_due(node, progress, every_ms, now_ms).await {
-                // Another node has just made a backup, or has applied more. This one soon has it too.
+                // Another node has just made a backup, or this one lags. Retry for a while before counting a failure.
                 Err(error)
                     if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::AlreadyExists)
                         && now_ms < *progress.waiting_ms.get_or_insert(now_ms) + RETRY_AFTER_MS =>
@@ -117,7 +117,7 @@ impl BackupTask {
                     progress.last = None;
                 }
                 Ok(()) => {
-                    (progress.failed_ms, progress.told_ms) = (0, 0);
+                    (progress.failed_ms, progress.overdue_recorded_ms) = (0, 0);
                     (progress.waiting_ms, progress.status.failed) = (None, None);
                 }
                 Err(error) => {
@@ -133,17 +133,21 @@ impl BackupTask {
             }
         }
         node.metrics.backup_seconds.with_label_values(&["covered_until"]).set(progress.covered_ms as f64 / 1_000.0);
+        // While backups fail and the last one is too old, write that to the audit log once per `OVERDUE_REPEAT_MS`.
         let overdue_ms = (every_ms * OVERDUE_INTERVALS).max(OVERDUE_MS_MIN);
         if let Some((_, reason)) = progress.status.failed.clone()
             && now_ms > progress.covered_ms + overdue_ms
-            && now_ms > progress.told_ms + TOLD_EVERY_MS
-            // An entry that cannot be written now is written in the next turn.
+            && now_ms > progress.overdue_recorded_ms + OVERDUE_REPEAT_MS
+            // An entry that cannot be written now is written in the next tick.
             && record(node, audit::Action::BackupOverdue, None, Some(reason)).await.is_ok()
         {
-            progress.told_ms = now_ms;
+            progress.overdue_recorded_ms = now_ms;
         }
     }
 
+    /// Makes a full backup if the last one is too old or cannot be continued, or on request. Makes an increment on
+    /// request, or once the interval for the kind of news (`Delta`: nothing, only audit entries, or data) has passed. A
+    /// request is open if its time lies after the last such backup and not in the future.
     async fn back_up_if_due(
         &self,
         node: &Arc<Node>,
@@ -151,43 +155,44 @@ impl BackupTask {
         every_ms: u64,
         now_ms: u64,
     ) -> io::Result<()> {
-        let asked = Asked::of(node);
-        // A full backup has to follow whatever lies at the place by now.
-        if progress.last.is_none() || (progress.status.full_ms + 1..=now_ms).contains(&asked.full_ms) {
+        let requested = Requested::of(node);
+        // Before a requested full backup, read the destination again: its content may have changed.
+        if progress.last.is_none() || (progress.status.full_ms + 1..=now_ms).contains(&requested.full_ms) {
             self.find_last(node, progress, now_ms).await?;
         }
         let (number, last) = progress.last.clone().unwrap_or_default();
         let (is_due, is_full) = match &last {
             None => (true, true),
             Some(last) => {
-                let news = News::since(node, last);
-                if news < News::Data && write::goes_on(node, last) {
+                let kind = Delta::since(node, last);
+                // No new data, and no restore or new incarnation since: the last backup still covers everything.
+                if kind < Delta::Data && write::can_continue(node, last) {
                     progress.covered_ms = now_ms;
                 }
-                let made_ms = plan::made_ms(last.moment_ms, progress.made_ms, now_ms);
-                // Turns are not exactly a second apart.
-                let since_ms = now_ms - made_ms + LOOK_EVERY.as_millis() as u64 / 2;
+                let made_ms = plan::interval_start_ms(last.moment_ms, progress.made_ms, now_ms);
+                // Ticks are not exactly a second apart, so round to the nearest one.
+                let since_ms = now_ms - made_ms + POLL_INTERVAL.as_millis() as u64 / 2;
                 let is_old = now_ms >= last.full_ms + u64::from(self.to.config.full_every_days) * DAY_MS;
-                // Backups of earlier editions lack the archive.
-                let is_outdated = last.keep_days == 0 && node.control().edition >= Edition::Third;
-                let is_asked = (last.full_ms + 1..=now_ms).contains(&asked.full_ms);
-                let is_full = is_old || is_outdated || is_asked || !write::goes_on(node, last);
+                // Backups of older feature versions have no `keep_days`, and lack the archive.
+                let is_outdated = last.keep_days == 0 && node.control().edition >= since::FULL_RESTORES;
+                let wants_full = (last.full_ms + 1..=now_ms).contains(&requested.full_ms);
+                let is_full = is_old || is_outdated || wants_full || !write::can_continue(node, last);
                 let is_due =
-                    news == News::Data && since_ms >= every_ms || news == News::Audit && since_ms >= AUDIT_EVERY_MS;
-                (is_due || is_full || (made_ms + 1..=now_ms).contains(&asked.at_ms), is_full)
+                    kind == Delta::Data && since_ms >= every_ms || kind == Delta::Audit && since_ms >= AUDIT_EVERY_MS;
+                (is_due || is_full || (made_ms + 1..=now_ms).contains(&requested.at_ms), is_full)
             }
         };
         if !is_due {
             return Ok(());
         }
-        // The place may have been emptied, or its disk swapped.
+        // The destination may have been emptied, or its disk swapped.
         let ends: Vec<u64> = last.iter().flat_map(|last| [last.full, last.number]).collect();
-        let is_there = self.to.with(node, move |all| are_readable(&all, &ends)).await?;
-        let (last, is_full) = (last.filter(|_| is_there), is_full || !is_there);
+        let is_intact = self.to.with(node, move |all| are_readable(&all, &ends)).await?;
+        let (last, is_full) = (last.filter(|_| is_intact), is_full || !is_intact);
         let now_ms = catch_up(node).await?;
         // A clock that went back must not change the order.
         let moment_ms = now_ms.max(progress.status.moment_ms);
-        let writing = Writing {
+        let writer = BackupWriter {
             events: self.topic.events.get().cloned().flatten(),
             node: Arc::clone(node),
             to: Arc::clone(&self.to),
@@ -196,7 +201,7 @@ impl BackupTask {
             is_full,
             moment_ms,
         };
-        let manifest = self.back_up(node, writing).await?;
+        let manifest = self.back_up(node, writer).await?;
         (progress.covered_ms, progress.made_ms, progress.status) = (now_ms, now_ms, Status::after(&manifest));
         if let ahead_ms @ 1.. = manifest.moment_ms - now_ms {
             tracing::warn!(
@@ -215,7 +220,7 @@ impl BackupTask {
 
     async fn find_last(&self, node: &Node, progress: &mut Progress, now_ms: u64) -> io::Result<()> {
         let known = progress.status.number;
-        let (number, found) = self.to.with(node, move |all| last(&all, known).map_err(io::Error::other)).await?;
+        let (number, found) = self.to.with(node, move |all| read_last(&all, known).map_err(io::Error::other)).await?;
         if let Some(found) = &found {
             progress.covered_ms = found.moment_ms.min(now_ms);
             progress.status = Status { failed: progress.status.failed.take(), ..Status::after(found) };
@@ -224,11 +229,13 @@ impl BackupTask {
         Ok(())
     }
 
-    async fn back_up(&self, node: &Arc<Node>, writing: Writing) -> io::Result<Manifest> {
-        let write = move |all: Catalog| match writing.run(&*all.store) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound && !writing.is_full => {
+    /// Writes the segments, the audit log entry, then the manifest. If rows that an increment needs have been purged
+    /// (`NotFound`), writes a full backup instead.
+    async fn back_up(&self, node: &Arc<Node>, writer: BackupWriter) -> io::Result<Manifest> {
+        let write = move |all: Catalog| match writer.run(&*all.store) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound && !writer.is_full => {
                 tracing::warn!(%error, "a full backup is made instead of an increment");
-                Writing { is_full: true, ..writing }.run(&*all.store)
+                BackupWriter { is_full: true, ..writer }.run(&*all.store)
             }
             written => written,
         };
@@ -254,7 +261,7 @@ impl BackupTask {
 
 /// Returns the number of the last backup, and its manifest unless that is damaged or gone. The region remembers the
 /// number `known`, which is not used again.
-fn last(all: &Catalog, known: u64) -> Result<(u64, Option<Manifest>), ManifestError> {
+fn read_last(all: &Catalog, known: u64) -> Result<(u64, Option<Manifest>), ManifestError> {
     let Some(numbers) = all.numbers(known)? else { return Ok((known, None)) };
     match all.manifest(*numbers.end()) {
         // If the region has never written here and can read nothing, these are the backups of another cluster.
@@ -275,27 +282,27 @@ fn are_readable(all: &Catalog, numbers: &[u64]) -> io::Result<bool> {
     }
 }
 
-/// Waits until this node has all that the region has acknowledged until a time, and returns that time.
+/// Waits until this node has applied all that the region had acknowledged at some time, and returns that time.
 async fn catch_up(node: &Node) -> io::Result<u64> {
     let is_current = async |group: &consensus::Group| {
         let applied = async { group.wait_applied(group.read_index().await?).await.ok() };
-        tokio::time::timeout(CURRENT_WAIT, applied).await.is_ok_and(|applied| applied.is_some())
+        tokio::time::timeout(CATCH_UP_TIMEOUT, applied).await.is_ok_and(|applied| applied.is_some())
     };
     // A region that is cut off is backed up with the control plane as it knows it.
     if node.control.group.is_led() {
         is_current(&node.control.group).await;
     }
     let mut since_ms = 0;
-    // A full backup cannot leave out what came during the wait, so a long one is repeated.
-    for _ in 0..CURRENT_ATTEMPTS {
+    // A full backup also contains writes that arrive during the wait, so a long wait is repeated with a later time.
+    for _ in 0..CATCH_UP_ATTEMPTS {
         since_ms = node.world.clock.wall_ms();
-        for data in node.data.values().filter(|_| node.edition() >= Edition::Second) {
+        for data in node.data.values().filter(|_| node.edition() >= since::READ_INDEX) {
             if !is_current(&data.group).await {
                 let reason = format!("group {} has no leader with a majority", data.group.id().name());
                 return Err(io::Error::new(io::ErrorKind::WouldBlock, reason));
             }
         }
-        if node.world.clock.wall_ms() <= since_ms + CURRENT_MS_MAX {
+        if node.world.clock.wall_ms() <= since_ms + CATCH_UP_MS_MAX {
             break;
         }
     }

@@ -16,20 +16,18 @@ const TASK: &str = "backup/upkeep";
 /// The row with the [`Checked`].
 const ROW: &[u8] = b"l";
 /// The interval at which the task looks for a new full backup.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
-/// The longest time between two rounds.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 const ROUND_EVERY_MS: u64 = 6 * 3_600_000;
 
 /// The days of the lock and whether it binds administrators, or the reason why that is not known.
 type Checked = Result<Option<(u32, bool)>, String>;
 
-/// Returns the lock of the place, or why it cannot be read; none before the first backup.
+/// Returns the destination's object lock, or why it cannot be read; `None` before the first check.
 pub(crate) fn lock(node: &Node) -> Option<Result<Option<Lock>, String>> {
     let checked: Checked = decode(&node.home().machine.task_rows(TASK, ROW).ok()?.first()?.1).ok()?;
     Some(checked.map(|lock| lock.map(|(days, is_compliance)| Lock { days, is_compliance })))
 }
 
-/// The leased task.
 pub(super) struct Upkeep(pub(super) Arc<Destination>);
 
 #[async_trait]
@@ -43,12 +41,13 @@ impl LeasedTask for Upkeep {
     }
 
     async fn work(&self, mut lease: LeaseHandle) -> LeaseLost {
-        let (node, mut done) = (Arc::clone(&lease.node), (0, 0));
+        let (node, mut last_round) = (Arc::clone(&lease.node), (0, 0));
         loop {
-            tokio::time::sleep(node.world.until_beat(LOOK_EVERY)).await;
+            tokio::time::sleep(node.world.until_beat(POLL_INTERVAL)).await;
             let (status, now_ms) = (Status::of(&node).unwrap_or_default(), node.world.clock.wall_ms());
+            // A round runs after each new full backup, and otherwise once in each interval.
             let round = (status.full_ms, now_ms / ROUND_EVERY_MS);
-            if status.number == 0 || status.failed.is_some() || std::mem::replace(&mut done, round) == round {
+            if status.number == 0 || status.failed.is_some() || std::mem::replace(&mut last_round, round) == round {
                 continue;
             }
             let lock = self.0.with(&node, |catalog| catalog.store.lock()).await.map_err(|error| error.to_string());

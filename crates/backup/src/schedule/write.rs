@@ -1,15 +1,17 @@
 //! Writes one backup: reads each group of the region as it is at one moment, and stores what is new, or everything.
 //!
-//! Runs on a thread for blocking work.
+//! Each group is a part of the manifest, with an increment (`news`), its whole state, or both. A `Moment` is a group's
+//! log positions and hashes; the control plane's objects are its tenants, tables and accounts. Runs on a thread for
+//! blocking work.
 
 use super::Events;
 use super::destination::Destination;
 use crate::manifest::{Manifest, Part, Partition, State, VERSION};
 use crate::segment::Segment;
 use crate::{SegmentWriter, Store};
+use machine::compat::since;
 use machine::control::erasure::Subject;
 use machine::control::undo;
-use machine::entry::Edition;
 use machine::moment::{self, Moment};
 use machine::{keys, rebuild};
 use model::{GroupId, Origin, PartitionId, RegionId, VersionVector};
@@ -22,20 +24,17 @@ use std::sync::atomic::Ordering;
 use storage::batch::Update;
 use storage::{Keyspace, StateStore};
 
-/// The name of the control group's part.
 pub const CONTROL: &str = "control";
-/// The keyspace of the pieces of the archive, whose keys are empty.
+/// The keyspace of the rows that carry the chunks of the archive. Their keys are empty.
 const ARCHIVE: Keyspace = keys::EVENT;
 
-/// Returns the name of a data group's part.
 pub fn part_name(group: GroupId) -> String {
     format!("data-{}", group.get())
 }
 
-/// The difference between the region and its last backup.
+/// The most urgent kind of change since the last backup, in ascending order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum News {
-    /// None.
+pub(super) enum Delta {
     Nothing,
     /// Entries of audit logs, which every read and login writes.
     Audit,
@@ -43,7 +42,7 @@ pub(super) enum News {
     Data,
 }
 
-impl News {
+impl Delta {
     /// Compares the numbers of changes, events and entries, without reading any.
     pub fn since(node: &Node, last: &Manifest) -> Self {
         let before = |name: &str| last.parts.get(name).map(|part| moment_of(&part.state)).unwrap_or_default();
@@ -63,8 +62,7 @@ impl News {
     }
 }
 
-/// A backup that is being written.
-pub(super) struct Writing {
+pub(super) struct BackupWriter {
     pub(super) node: Arc<Node>,
     pub(super) to: Arc<Destination>,
     pub(super) events: Option<Events>,
@@ -75,7 +73,7 @@ pub(super) struct Writing {
     pub(super) moment_ms: u64,
 }
 
-impl Writing {
+impl BackupWriter {
     /// Writes the segments, and returns the manifest that is still to be stored.
     ///
     /// # Errors
@@ -83,8 +81,8 @@ impl Writing {
     pub fn run(&self, store: &dyn Store) -> io::Result<Manifest> {
         let (node, last) = (&self.node, self.last.as_ref());
         let (number, moment_ms, control) = (self.number + 1, self.moment_ms, node.control());
-        // Earlier editions refuse a manifest with members that they do not know.
-        let is_third = control.edition >= Edition::Third;
+        // Older feature versions refuse a manifest with members that they do not know.
+        let is_complete = control.edition >= since::FULL_RESTORES;
         let mut manifest = Manifest {
             version: VERSION,
             cluster: node.cluster.name.clone(),
@@ -94,16 +92,16 @@ impl Writing {
             full: last.filter(|_| !self.is_full).map_or(number, |last| last.full),
             full_ms: last.filter(|_| !self.is_full).map_or(moment_ms, |last| last.full_ms),
             previous: last.map(Manifest::digest),
-            continues: last.is_some_and(|last| goes_on(node, last)),
+            continues: last.is_some_and(|last| can_continue(node, last)),
             moment_ms,
             node: node.local.name.clone(),
             parts: BTreeMap::new(),
             timeline: control.timeline.id(),
-            keep_days: if is_third { self.to.config.keep_days } else { 0 },
+            keep_days: if is_complete { self.to.config.keep_days } else { 0 },
             archive: None,
         };
         // The archive comes first: the groups then have every event that it lacks.
-        let events = self.events.as_ref().filter(|_| self.is_full && is_third);
+        let events = self.events.as_ref().filter(|_| self.is_full && is_complete);
         if events.is_some_and(|events| events.is_awaited.load(Ordering::Acquire)) {
             return Err(io::Error::new(io::ErrorKind::WouldBlock, "this node is still copying the archive of events"));
         }
@@ -113,7 +111,7 @@ impl Writing {
         let mut sources = Vec::new();
         for (group, data) in &node.data {
             let (name, mut space) = (part_name(*group), data.machine.read_space());
-            let before = self.before(&name).0;
+            let before = self.previous(&name).0;
             let now = if self.is_full {
                 space = space.frozen()?;
                 Moment::of(&*space)?
@@ -128,17 +126,17 @@ impl Writing {
         } else {
             let space = node.control.machine.read_space().frozen()?;
             let (objects, now) = (hex::encode(rebuild::objects(&*space, |_| Ok(()))?), Moment::of(&*space)?);
-            self.check_has_all(&manifest, &self.before(CONTROL).0, &now)?;
+            self.check_has_all(&manifest, &self.previous(CONTROL).0, &now)?;
             sources.push(Source { name: CONTROL.into(), now, space, objects });
         }
         for source in sources {
-            let (part, continues) = self.part(store, &manifest, &source)?;
+            let (part, continues) = self.write_part(store, &manifest, &source)?;
             manifest.continues &= continues;
             manifest.parts.insert(source.name, part);
         }
         if let Some(archive) = archive {
-            let mut out = self.segment(store, &manifest, "archive")?;
-            archive.send(|piece| out.push((ARCHIVE, b"", Update::Put(piece))))?;
+            let mut out = self.create_segment(store, &manifest, "archive")?;
+            archive.send(|chunk| out.push((ARCHIVE, b"", Update::Put(chunk))))?;
             manifest.archive = Some(out.finish()?);
         }
         Ok(manifest)
@@ -160,12 +158,12 @@ impl Writing {
     }
 
     /// Returns the state of a part in the last backup, with the digest of the control plane's objects.
-    fn before(&self, name: &str) -> (Moment, &str) {
+    fn previous(&self, name: &str) -> (Moment, &str) {
         let part = self.last.as_ref().and_then(|last| last.parts.get(name));
         part.map(|part| (moment_of(&part.state), part.state.objects.as_str())).unwrap_or_default()
     }
 
-    fn segment(&self, store: &dyn Store, manifest: &Manifest, name: &str) -> io::Result<SegmentWriter> {
+    fn create_segment(&self, store: &dyn Store, manifest: &Manifest, name: &str) -> io::Result<SegmentWriter> {
         // Two nodes may write a backup of the same number for a moment. Only one manifest is stored, and it names the
         // files of its own node.
         let mut tag = [0; 4];
@@ -175,20 +173,20 @@ impl Writing {
     }
 
     /// Writes the segments of a part. Also returns whether it has everything since the last backup.
-    fn part(&self, store: &dyn Store, manifest: &Manifest, source: &Source) -> io::Result<(Part, bool)> {
+    fn write_part(&self, store: &dyn Store, manifest: &Manifest, source: &Source) -> io::Result<(Part, bool)> {
         let (mut news, mut continues) = (None, true);
-        if manifest.continues && self.before(&source.name).0 != source.now {
-            match self.news(store, manifest, source) {
+        if manifest.continues && self.previous(&source.name).0 != source.now {
+            match self.write_increment(store, manifest, source) {
                 Ok(segment) => news = Some(segment),
-                // A full backup does without them. Only moments between the two cannot be restored.
+                // A full backup does without the increment. Only moments since the previous backup are then lost.
                 Err(error) if self.is_full && error.kind() == io::ErrorKind::NotFound => continues = false,
                 Err(error) => return Err(error),
             }
         }
         let mut whole = None;
         if self.is_full {
-            let mut out = self.segment(store, manifest, &format!("{}-whole", source.name))?;
-            self.describe(source, &mut out)?;
+            let mut out = self.create_segment(store, manifest, &format!("{}-whole", source.name))?;
+            self.write_description(source, &mut out)?;
             moment::whole(&*source.space, source.name == CONTROL, |row| out.push(row))?;
             whole = Some(out.finish()?);
         }
@@ -196,36 +194,36 @@ impl Writing {
     }
 
     /// Adds the cluster's description to the control plane's part, for those who restore without the cluster.
-    fn describe(&self, source: &Source, out: &mut SegmentWriter) -> io::Result<()> {
+    fn write_description(&self, source: &Source, out: &mut SegmentWriter) -> io::Result<()> {
         if source.name != CONTROL {
             return Ok(());
         }
         out.push((keys::META, keys::META_DESCRIPTION, Update::Put(self.node.cluster.to_toml().as_bytes())))
     }
 
-    /// Writes what is new since the last backup. The objects of the control plane are few, so that all of them are written
-    /// if one has changed.
-    fn news(&self, store: &dyn Store, manifest: &Manifest, source: &Source) -> io::Result<Segment> {
-        let (before, objects) = self.before(&source.name);
-        let mut out = self.segment(store, manifest, &source.name)?;
+    /// Writes the changes since the last backup. If an object of the control plane has changed, all are written.
+    fn write_increment(&self, store: &dyn Store, manifest: &Manifest, source: &Source) -> io::Result<Segment> {
+        let (before, objects) = self.previous(&source.name);
+        let mut out = self.create_segment(store, manifest, &source.name)?;
         if objects != source.objects {
-            self.describe(source, &mut out)?;
+            self.write_description(source, &mut out)?;
             rebuild::objects(&*source.space, |row| out.push(row))?;
         }
         moment::news(&*source.space, (&before, &source.now), self.node.region.origin(), |row| out.push(row))?;
         if source.name == CONTROL {
             undo::news(&*source.space, before.audit_size..source.now.audit_size, |row| out.push(row))?;
         } else {
-            self.fences(source, &mut out)?;
+            self.write_fences(source, &mut out)?;
         }
         out.finish()
     }
 
-    /// Adds the fences of erasures that the control plane does not know of yet. They tell erased records from new ones.
-    fn fences(&self, source: &Source, out: &mut SegmentWriter) -> io::Result<()> {
+    /// Adds the erasure fences that the control plane does not know of yet. They separate erased records from new ones.
+    fn write_fences(&self, source: &Source, out: &mut SegmentWriter) -> io::Result<()> {
         let (control, here) = (self.node.control(), self.node.region.id);
         let mut open =
             control.erasures.iter().filter(|(_, one)| one.ended_ms.is_none() && one.subject != Subject::Tenant);
+        // Start at the first open erasure of records that lacks this region's report, or else after all known ones.
         let unknown = control.erasures.last_key_value().map_or(0, |(id, _)| id + 1);
         let first = open.find(|(id, _)| !control.is_fenced(**id, here)).map_or(unknown, |(id, _)| *id);
         let (from, to) = (keys::erasure(first), keys::erasure(u64::MAX));
@@ -235,11 +233,11 @@ impl Writing {
 }
 
 /// Returns whether the region still has the state of a backup, with later changes. A restored one may lack some of it.
-pub(super) fn goes_on(node: &Node, last: &Manifest) -> bool {
+pub(super) fn can_continue(node: &Node, last: &Manifest) -> bool {
     (last.incarnation, last.timeline) == (node.region.incarnation, node.control().timeline.id())
 }
 
-/// A group's state, and the moment that it is read at.
+/// A group's state with its positions and hashes, and for the control plane the digest of its objects.
 struct Source {
     name: String,
     space: Arc<dyn StateStore>,

@@ -23,6 +23,7 @@ pub struct Review {
 }
 
 impl Review {
+    /// Prints the review with a value `UNTIL_MS-HASH`. Given that as `--sign`, signs it: items without a finding pass.
     pub async fn run(&self, remote: &Remote, client: &Client) -> Result<()> {
         let path = format!("/v1/access/logs/{}", text(&self.kind));
         let until = |ms: Option<u64>| query(&path, [("until_ms", ms.map(|ms| ms.to_string()))]);

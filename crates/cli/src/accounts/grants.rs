@@ -1,4 +1,4 @@
-//! The tenant and the roles of an account, as the command line spells them.
+//! The tenant and the roles of an account, in the syntax of the command line.
 
 use crate::connection::Client;
 use crate::terminal::show::list;

@@ -1,4 +1,4 @@
-//! A login at an identity provider: the browser brings the code back to a port of this machine (RFC 8252).
+//! OpenID Connect login: the provider redirects the browser, with the code, to a loopback port (RFC 8252).
 
 use crate::connection::Client;
 use crate::terminal::show::plain;
@@ -14,7 +14,7 @@ use tokio::time::timeout;
 /// The size limit of the browser's request. The rest is not read.
 const REQUEST_BYTES_MAX: u64 = 64 * 1024;
 /// The time limit of that request. Browsers open connections that they never use.
-const REQUEST_WITHIN: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Lets the person log in at a provider, and returns the client with the session.
 pub(super) async fn login(client: &Client, provider: &str, port: u16, totp: Option<String>) -> anyhow::Result<Client> {
@@ -28,22 +28,22 @@ pub(super) async fn login(client: &Client, provider: &str, port: u16, totp: Opti
     let waiting = async {
         loop {
             let (stream, _) = listener.accept().await?;
-            if let Ok(Some(parameters)) = timeout(REQUEST_WITHIN, callback(stream, &state)).await {
+            if let Ok(Some(parameters)) = timeout(REQUEST_TIMEOUT, callback(stream, &state)).await {
                 return anyhow::Ok(parameters);
             }
         }
     };
     let lifetime = Duration::from_millis(identity::challenge::LIFETIME_MS);
-    let back = timeout(lifetime, waiting).await.context("the login was not completed within five minutes")??;
-    let Some(code) = back.get("code") else {
-        let why = back.get("error_description").or_else(|| back.get("error"));
+    let redirect = timeout(lifetime, waiting).await.context("the login was not completed within five minutes")??;
+    let Some(code) = redirect.get("code") else {
+        let why = redirect.get("error_description").or_else(|| redirect.get("error"));
         bail!("the provider refused the login: {}", plain(why.map_or("it gives no reason", String::as_str)));
     };
-    let login = OidcLogin { ticket, code: code.clone(), iss: back.get("iss").cloned(), totp };
+    let login = OidcLogin { ticket, code: code.clone(), iss: redirect.get("iss").cloned(), totp };
     Ok(client.with(&client.post("/v1/sessions/oidc", &login).await?.read::<LoggedIn>()?.token))
 }
 
-/// Answers a request of the browser, and returns its parameters if they are those of this login.
+/// Responds to a request of the browser, and returns its query parameters if their `state` is that of this login.
 async fn callback(mut stream: TcpStream, state: &str) -> Option<BTreeMap<String, String>> {
     let mut lines = BufReader::new((&mut stream).take(REQUEST_BYTES_MAX)).lines();
     let first = lines.next_line().await.ok()??;
@@ -51,13 +51,13 @@ async fn callback(mut stream: TcpStream, state: &str) -> Option<BTreeMap<String,
     while !lines.next_line().await.ok()??.is_empty() {}
     let url = reqwest::Url::parse(&format!("http://127.0.0.1{}", first.split(' ').nth(1)?)).ok()?;
     let parameters: BTreeMap<String, String> = url.query_pairs().into_owned().collect();
-    let is_ours = parameters.get("state").is_some_and(|given| given == state);
-    let (status, page) = if is_ours {
+    let is_expected = parameters.get("state").is_some_and(|given| given == state);
+    let (status, page) = if is_expected {
         ("200 OK", "Go back to the terminal.")
     } else {
         ("404 Not Found", "This is not the current login.")
     };
-    let answer = format!("HTTP/1.1 {status}\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\n{page}\n");
-    let _ = stream.write_all(answer.as_bytes()).await;
-    is_ours.then_some(parameters)
+    let response = format!("HTTP/1.1 {status}\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\n{page}\n");
+    let _ = stream.write_all(response.as_bytes()).await;
+    is_expected.then_some(parameters)
 }

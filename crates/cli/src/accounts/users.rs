@@ -104,8 +104,7 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
     }
 }
 
-/// Returns whether the caller manages users, but none with this login. The API refuses unknown logins like those of
-/// other tenants.
+/// Returns whether the caller manages users, but none with this login. The API gives 403 for unknown logins too.
 async fn is_unknown(client: &Client, login: &str) -> bool {
     client.read("/v1/users").await.is_ok_and(|all: UserList| all.users.iter().all(|user| user.login != login))
 }
@@ -118,7 +117,7 @@ fn initial_password(login: &str) -> String {
         SystemEntropy.fill(&mut bytes);
         format!("{}-{}", hex::encode_upper(&bytes[..5]), hex::encode(&bytes[5..]))
     };
-    // By chance one lacks a class of characters.
+    // A random password may lack a class of characters that the policy requires.
     let mut attempts = std::iter::repeat_with(generate).take(ATTEMPTS_MAX);
     attempts.find(|password| identity::password::check_policy(password, login).is_ok()).unwrap_or_else(generate)
 }

@@ -14,10 +14,10 @@ use std::time::Duration;
 use tokio::task::block_in_place;
 
 /// The time for which `create` waits.
-const MADE_WITHIN: Duration = Duration::from_secs(600);
+const CREATE_TIMEOUT: Duration = Duration::from_secs(600);
 /// The number of damaged backups that `list` names.
 const FAULTS_SHOWN: usize = 10;
-const POLL: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Commands for backups.
 #[derive(Subcommand)]
@@ -67,7 +67,6 @@ pub enum Command {
     },
 }
 
-/// Runs a command.
 pub async fn run(command: &Command) -> Result<()> {
     match command {
         Command::Status { explain, remote } => status(remote, *explain).await,
@@ -115,16 +114,18 @@ async fn create(remote: &Remote, is_full: bool) -> Result<()> {
     let client = remote.connect().await?;
     let before: api::types::Backups =
         client.trigger(if is_full { "/v1/backups?full=true" } else { "/v1/backups" }).await?.read()?;
-    // A backup that was under way lacks the last writes before the request.
+    // A backup that was already running lacks the last writes, so wait for one that covers the time of the request. If
+    // the node does not report that time, any later backup counts.
     let is_new = |last: &LastBackup| match before.requested_ms {
         Some(requested_ms) => requested_ms <= if is_full { last.full_ms } else { last.moment_ms },
         None => before.last.as_ref().is_none_or(|earlier| last.number > earlier.number),
     };
     let made = async {
         loop {
-            tokio::time::sleep(POLL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             let mut response = client.get("/v1/backups").await?;
             let found: api::types::Backups = response.read()?;
+            // An unchanged `failed_ms` is a failure from before the request, which is ignored.
             if let Some(reason) = found.failed.filter(|_| found.failed_ms != before.failed_ms) {
                 bail!("the backup failed, and will be retried: {reason}");
             }
@@ -133,9 +134,14 @@ async fn create(remote: &Remote, is_full: bool) -> Result<()> {
             }
         }
     };
-    let last = tokio::time::timeout(MADE_WITHIN, made)
+    let last = tokio::time::timeout(CREATE_TIMEOUT, made)
         .await
         .context("the backup is still running: see `holdfast backups status`")??;
+    if remote.json {
+        // One line, so that scripts can append it to a log.
+        println!("{}", last.0);
+        return Ok(());
+    }
     remote.print(&last, |last: LastBackup| {
         format!("backup {} of {}: {} bytes", last.number, time(last.moment_ms), last.bytes)
     })
@@ -147,6 +153,7 @@ fn list(catalog: &Catalog, as_json: bool) -> Result<()> {
     for (number, found) in catalog.numbers(0)?.into_iter().flat_map(|numbers| catalog.manifests(numbers)) {
         match found {
             Ok(one) => {
+                // A backup that continues its predecessor names that one's digest.
                 let before = manifests.last().filter(|before| one.continues && before.number + 1 == number);
                 let is_gap = before.is_some_and(|before| one.previous != Some(before.digest()));
                 faults.extend(is_gap.then(|| ManifestError::Gap(catalog.name(number))));
@@ -173,7 +180,7 @@ fn list(catalog: &Catalog, as_json: bool) -> Result<()> {
         false => println!("{}", show::table(["backup", "moment", "kind", "bytes", "by"], manifests.iter().map(row))),
     }
     if manifests.is_empty() && faults.is_empty() {
-        eprintln!("{} has no backup of {}/{}", catalog.store.place(), catalog.cluster, catalog.region);
+        eprintln!("{} has no backup of {}/{}", catalog.store.location(), catalog.cluster, catalog.region);
     }
     faults.iter().take(FAULTS_SHOWN).for_each(|fault| eprintln!("{fault}"));
     ensure!(
@@ -184,6 +191,8 @@ fn list(catalog: &Catalog, as_json: bool) -> Result<()> {
     Ok(())
 }
 
+/// Checks the `chain` for a moment: a full backup and its increments. With a private key (`source`) it is restored into
+/// a temporary folder; without one, its files are only compared with their manifests.
 fn verify(backups: &Backups, opening: &Opening) -> Result<()> {
     let source = opening.identity.is_some().then(|| opening.source(backups)).transpose()?;
     let catalog = source.as_ref().map_or_else(|| backups.catalog(), |source| Ok(source.catalog.clone()))?;

@@ -1,4 +1,4 @@
-//! The options that name backups and their keys, and the output that all commands on backups share.
+//! The options and output that commands on backups share: [`Backups`] locates the files, [`Opening`] decrypts them.
 
 use crate::terminal::show::{self, parse_time};
 use anyhow::{Context as _, Result, ensure};
@@ -70,26 +70,22 @@ pub struct Opening {
 }
 
 /// Returns a progress bar for this many bytes.
-pub fn bar(doing: &'static str, size_bytes: u64) -> Result<ProgressBar> {
+pub fn bar(label: &'static str, size_bytes: u64) -> Result<ProgressBar> {
     let style = ProgressStyle::with_template("{prefix} {bar:30} {bytes} of {total_bytes}, {eta} left")?;
-    Ok(ProgressBar::new(size_bytes).with_style(style).with_prefix(doing))
+    Ok(ProgressBar::new(size_bytes).with_style(style).with_prefix(label))
 }
 
-/// Says how old a backup is, because nothing at its location shows that later ones were removed.
+/// Formats the age of a backup. It is the only sign that later backups were removed from the location.
 pub fn age(of: &backup::Manifest) -> String {
     format!("it is of {}, {} ago", backup::time(of.moment_ms), show::span(show::now_ms().saturating_sub(of.moment_ms)))
 }
 
 impl Opening {
-    /// Returns the folder for temporary data.
     pub fn scratch(&self) -> &Path {
         &self.scratch
     }
 
-    /// Reads the private key.
-    ///
-    /// # Errors
-    /// None is given, or it cannot be read.
+    /// Reads the private key. Fails if `--identity` is not given.
     pub fn identities(&self) -> Result<Arc<Identities>> {
         read_identities(self.identity.as_ref().context(
             "backups are opened with the private key of a recipient, which only the backup zone has: run this there, with \
@@ -97,7 +93,7 @@ impl Opening {
         )?)
     }
 
-    /// Opens the backups with the private key, or with the keys that were handed over.
+    /// Opens the backups with the private key, or with the keys of a handover. `Planted::NONE`: no test bug is planted.
     pub fn source(&self, backups: &Backups) -> Result<Source> {
         let (identities, catalog, mut at_ms) = (self.identities()?, backups.catalog()?, backups.at);
         if let Some(path) = &self.handover {
@@ -147,7 +143,7 @@ impl Backups {
         Ok(backup::open(from, access.as_ref())?)
     }
 
-    /// Opens the location of the backups.
+    /// Opens the backups that `--config` names, or else `--region` and `--signer`. `--location` overrides node.toml.
     pub fn catalog(&self) -> Result<Catalog> {
         let (store, cluster, region, signer) = match self.config()? {
             Some((config, cluster)) => {

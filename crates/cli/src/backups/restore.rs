@@ -1,4 +1,4 @@
-//! `holdfast restore`: brings back a region, or tables beside the live ones.
+//! `holdfast restore`: restores a region, or tables beside the live ones, and hands keys over for a restore.
 
 use super::options::{Backups, Handover, Opening, bar};
 use super::tables;
@@ -72,7 +72,6 @@ pub enum Command {
     },
 }
 
-/// Runs a command.
 pub async fn run(command: &Command) -> Result<()> {
     match command {
         Command::Region { backups, opening, dry_run } => block_in_place(|| restore_region(backups, opening, *dry_run)),
@@ -97,7 +96,7 @@ pub async fn run(command: &Command) -> Result<()> {
     }
 }
 
-/// Returns the tenant and the names of its tables; none for all.
+/// Returns the tenant and the names of its tables. No names means all tables.
 fn names(given: &[String]) -> Result<(String, Vec<String>)> {
     if let [tenant] = given
         && !tenant.contains('/')
@@ -132,10 +131,12 @@ fn restore_region(backups: &Backups, opening: &Opening, dry_run: bool) -> Result
         false => println!("{}: {region} is as it was at {moment}.", config.data.display()),
     }
     restored.notes.iter().for_each(|note| println!("{}", plain(note)));
-    let (own, place) = cluster.node_named(&config.node).context("the configuration was checked")?;
+    let (own, this) = cluster.node_named(&config.node).context("the configuration was checked")?;
+    // Operators compare these two counts between regions to find the newest backup of the control group.
     let (restores, entries) = restored.restore.knowledge.progress;
+    // With several regions, only the node with the region's lowest id can rejoin a cluster from a restore.
     if let Some(first) =
-        own.nodes.iter().min_by_key(|node| node.id).filter(|first| first.id != place.id && cluster.regions.len() > 1)
+        own.nodes.iter().min_by_key(|node| node.id).filter(|first| first.id != this.id && cluster.regions.len() > 1)
     {
         println!("This node can only start a cluster. To rejoin one, restore the region on {}.", first.name);
     }
@@ -163,12 +164,13 @@ fn hand_over(backups: &Backups, opening: &Opening, recipient: &str, out: &Path) 
     };
     let chain = source.chain()?;
     let bar = bar("testing", chain.size_bytes())?;
+    // The test restore also collects the key of each file that it opens; `identities.hand_over` exports those.
     let restored = scratch::rehearse(&source, &chain, None, opening.scratch(), &|size_bytes| bar.inc(size_bytes));
     bar.finish_and_clear();
     let restored = restored?;
     restored.notes.iter().for_each(|note| println!("{}", plain(note)));
-    let (moment, of) = (time(restored.moment_ms), source.catalog);
-    let subject = Handover { cluster: of.cluster, region: of.region, at_ms: source.at_ms };
+    let (moment, catalog) = (time(restored.moment_ms), source.catalog);
+    let subject = Handover { cluster: catalog.cluster, region: catalog.region, at_ms: source.at_ms };
     let handover = identities.hand_over(&serde_json::to_string(&subject)?, &recipients)?;
     std::fs::File::create_new(out)
         .and_then(|mut file| file.write_all(&handover))

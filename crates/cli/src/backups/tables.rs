@@ -1,4 +1,7 @@
 //! Writes restored tables into a running cluster, through its API.
+//!
+//! The tenant is first restored into a temporary store, [`Scratch`]. A [`Job`] then copies the records of each table,
+//! except erased ones, and adds constraints and indexes last. Running it again completes an interrupted restore.
 
 use super::options::bar;
 use crate::connection::Client;
@@ -15,18 +18,17 @@ use tokio::task::block_in_place;
 
 /// The number of records in a transaction.
 const BATCH_RECORDS: usize = 100;
-/// The size of a transaction's JSON from which on it takes no more fields, in bytes. One more fits into a request.
+/// The size in bytes at which a transaction's JSON is full. It leaves room in the request for one more field.
 const BATCH_BYTES: usize = 256 * 1024;
-/// The number of transactions at once.
-const AT_ONCE: usize = 8;
+const CONCURRENCY: usize = 8;
 
-/// The time of the last erasure of each record, in Unix milliseconds.
+/// The time of the last erasure of each record key, in Unix milliseconds.
 type Erased = BTreeMap<String, u64>;
 
-/// Reads a tenant from the backups.
-pub(super) fn read(source: &Source, tenant: &str, below: &Path) -> Result<Scratch> {
+/// Restores a tenant from the backups into a temporary store inside `folder`.
+pub(super) fn read(source: &Source, tenant: &str, folder: &Path) -> Result<Scratch> {
     let bar = bar("reading", 0)?;
-    let scratch = Scratch::restore(source, tenant, below, &|size_bytes| {
+    let scratch = Scratch::restore(source, tenant, folder, &|size_bytes| {
         bar.inc_length(size_bytes);
         bar.inc(size_bytes);
     });
@@ -43,13 +45,13 @@ pub(super) async fn restore(
     dry_run: bool,
 ) -> Result<()> {
     let (tenant, mut jobs) = (&scratch.tenant.name, Vec::new());
-    // Nothing is written unless all tables can be.
-    for table in chosen(scratch, names)? {
+    // All tables are checked before any is written.
+    for table in select_tables(scratch, names)? {
         let mut job =
             Job { scratch, table, name: format!("{}{suffix}", table.name), erased: Erased::new(), exists: false };
         Table { name: job.name.clone(), ..table.clone() }.check().with_context(|| format!("--suffix: {}", job.name))?;
         if let Some(client) = client {
-            (job.erased, job.exists) = (erased(client, table).await?, job.is_begun(client).await?);
+            (job.erased, job.exists) = (erased(client, table).await?, job.can_resume(client).await?);
         }
         jobs.push(job);
     }
@@ -63,7 +65,7 @@ pub(super) async fn restore(
     Ok(())
 }
 
-fn chosen<'a>(scratch: &'a Scratch, names: &[String]) -> Result<Vec<&'a Table>> {
+fn select_tables<'a>(scratch: &'a Scratch, names: &[String]) -> Result<Vec<&'a Table>> {
     let tenant = &scratch.tenant;
     if names.is_empty() {
         return Ok(tenant.tables.iter().collect());
@@ -77,11 +79,12 @@ fn chosen<'a>(scratch: &'a Scratch, names: &[String]) -> Result<Vec<&'a Table>> 
     names.iter().map(find).collect()
 }
 
-/// Returns the erasures in a table, in those that were restored from it, and in any other of its name.
+/// Returns the erased keys of this table, of tables that were restored from it, and of any other table of its name.
 async fn erased(client: &Client, table: &Table) -> Result<Erased> {
     let all: ErasureList = client.read("/v1/erasures").await.context("erased records must not come back")?;
     let mut erased = Erased::new();
     for erasure in &all.erasures {
+        // `ids` has a table's own id and those of the tables that it was restored from; `keys` is by table name.
         let related = erasure.tables.iter().filter(|one| one.ids.contains(&table.id.get())).map(|one| &one.name);
         for key in related.chain([&table.name]).filter_map(|name| erasure.keys.get(name)).flatten() {
             let last_ms = erased.entry(key.clone()).or_default();
@@ -91,7 +94,6 @@ async fn erased(client: &Client, table: &Table) -> Result<Erased> {
     Ok(erased)
 }
 
-/// The restore of one table.
 struct Job<'a> {
     scratch: &'a Scratch,
     table: &'a Table,
@@ -111,8 +113,8 @@ impl Job<'_> {
         TableSource { table: self.table.id.get(), moment_ms: self.scratch.moment_ms }
     }
 
-    /// Returns whether an earlier attempt has left the new table. Any other table of its name is an error.
-    async fn is_begun(&self, client: &Client) -> Result<bool> {
+    /// Returns whether an earlier attempt has created the new table. Any other table of that name is an error.
+    async fn can_resume(&self, client: &Client) -> Result<bool> {
         let Some(found) = client.find::<TableView>(&self.path(&format!("tables/{}", self.name))).await? else {
             return Ok(false);
         };
@@ -126,14 +128,16 @@ impl Job<'_> {
         }
     }
 
-    /// Returns whether a record is one that was erased. A region that had not heard of the erasure may still have had it.
+    /// Returns whether a record must stay erased: the erasure came after the backup, or the record has values from
+    /// before the erasure, as it may in a region that the erasure had not reached yet.
     fn is_erased(&self, key: &str, record: &Record) -> bool {
         self.erased.get(key).is_some_and(|at_ms| {
             *at_ms >= self.scratch.moment_ms || record.visible().any(|(_, state)| state.stamp().hlc.wall_ms() < *at_ms)
         })
     }
 
-    /// Creates the table without rules, which stored records need not meet, and writes the records. Returns their number.
+    /// Creates the table without constraints, which stored records need not meet, and writes the records. Returns their
+    /// number. Without a client it only counts them.
     async fn fill(&self, client: Option<&Client>) -> Result<usize> {
         if let Some(client) = client.filter(|_| !self.exists) {
             let field = |one: &model::Field| FieldSpec {
@@ -149,24 +153,25 @@ impl Job<'_> {
                 NewTable { name, fields, indexes, unique_indexes, strong, history_days, combine_reads, restored_from };
             client.post(&self.path("tables"), &new).await?;
         }
+        // Copies page by page. `parts` has the operations of each record; none if the table has none of its fields.
         let (mut after, mut count, mut left_out, path) = (None, 0, 0, self.path("transactions"));
         loop {
-            let (mut records, more) = block_in_place(|| self.scratch.records(self.table, after))?;
+            let (mut records, next) = block_in_place(|| self.scratch.records(self.table, after))?;
             records.retain(|(key, record)| !self.is_erased(key, record));
             let parts: Vec<_> = records.iter().map(|(key, record)| self.operations(key, record)).collect();
-            let whole = parts.iter().filter(|parts| !parts.is_empty()).count();
-            (count, left_out) = (count + whole, left_out + parts.len() - whole);
-            // The later parts of a large record follow its first one.
+            let nonempty = parts.iter().filter(|parts| !parts.is_empty()).count();
+            (count, left_out) = (count + nonempty, left_out + parts.len() - nonempty);
+            // Round N writes part N of each record, so that the `put` of a large record precedes its `patch`es.
             for part in 0..parts.iter().map(Vec::len).max().unwrap_or(0) {
                 let Some(client) = client else { break };
                 let batches = batches(parts.iter().filter_map(|parts| parts.get(part).cloned()).collect());
                 let written =
                     stream::iter(batches).map(async |batch| client.post(&path, &json!({"operations": batch})).await);
-                let written = written.buffer_unordered(AT_ONCE).try_for_each(|_| async { Ok(()) });
+                let written = written.buffer_unordered(CONCURRENCY).try_for_each(|_| async { Ok(()) });
                 written.await.context("run this again: it writes the same records again")?;
             }
-            let Some(more) = more else { break };
-            after = Some(more);
+            let Some(next) = next else { break };
+            after = Some(next);
         }
         if left_out > 0 {
             println!(
@@ -177,7 +182,7 @@ impl Job<'_> {
         Ok(count)
     }
 
-    /// Returns the operations that write a record, each with its size.
+    /// Splits a record into a `put` and, if it is large, further `patch`es. Returns each with its size in bytes.
     fn operations(&self, key: &str, record: &Record) -> Vec<(usize, Value)> {
         let mut parts: Vec<(usize, Map<String, Value>)> = Vec::new();
         for (name, value) in record
@@ -191,7 +196,7 @@ impl Job<'_> {
             *size_bytes += name.len() + value.to_string().len();
             fields.insert(name.clone(), value);
         }
-        let operation = |(place, (size_bytes, fields))| match place {
+        let operation = |(index, (size_bytes, fields))| match index {
             0 => {
                 (size_bytes, json!({"op": "put", "table": self.name, "key": key, "fields": fields, "overwrite": true}))
             }
@@ -200,9 +205,10 @@ impl Job<'_> {
         parts.into_iter().enumerate().map(operation).collect()
     }
 
-    /// Gives the table the rules, indexes and settings that it had.
+    /// Gives the table the constraints, indexes and settings that it had.
     async fn finish(&self, client: &Client) -> Result<()> {
         let mut view = self.scratch.describe(self.table);
+        // A reference to the table itself moves to the new table. One to a table that is gone is dropped.
         for field in &mut view.fields {
             let Some(to) = field.references.take() else { continue };
             let to = if to == self.table.name { self.name.clone() } else { to };
@@ -232,17 +238,16 @@ impl Job<'_> {
     }
 }
 
-/// Groups operations into transactions.
 fn batches(operations: Vec<(usize, Value)>) -> Vec<Vec<Value>> {
     let (mut batches, mut size_bytes) = (vec![Vec::new()], 0);
-    for (more, operation) in operations {
+    for (operation_bytes, operation) in operations {
         let last = batches.last_mut().expect("there is one");
-        if last.len() >= BATCH_RECORDS || size_bytes + more > BATCH_BYTES {
+        if last.len() >= BATCH_RECORDS || size_bytes + operation_bytes > BATCH_BYTES {
             batches.push(vec![operation]);
-            size_bytes = more;
+            size_bytes = operation_bytes;
         } else {
             last.push(operation);
-            size_bytes += more;
+            size_bytes += operation_bytes;
         }
     }
     batches.retain(|batch| !batch.is_empty());

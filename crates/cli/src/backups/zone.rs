@@ -1,4 +1,4 @@
-//! The backup zone: test restores, as the command `holdfast backups test` or as a node with `zone = "backup"`.
+//! The backup zone: test restores in rounds, by `holdfast backups test` or by a node with `zone = "backup"`.
 
 use super::options::{Backups, Opening, age, read_identities};
 use crate::terminal::show;
@@ -20,7 +20,7 @@ const EVERY_MS_MIN: u64 = 60_000;
 /// The longest pause after a failure.
 const RETRY_AFTER_MS: u64 = 3_600_000;
 
-/// Opens the backups of all regions. Each round does so anew, so that changed credentials count.
+/// Opens the backups of all regions. It is called in each round, so that changed credentials take effect.
 type Sources<'a> = &'a dyn Fn() -> Result<Vec<Source>>;
 
 /// The configuration of a node in the backup zone.
@@ -30,6 +30,7 @@ struct Zone {
     zone: String,
     identity: PathBuf,
     data: PathBuf,
+    /// The location of the backups: a folder, or `s3://BUCKET/PREFIX`.
     from: String,
     bucket: Option<BucketConfig>,
     every: Option<String>,
@@ -92,7 +93,7 @@ pub fn check(path: &Path) -> Result<()> {
 pub async fn serve(path: &Path) -> Result<()> {
     let (zone, every_ms) = Zone::load(path)?;
     let scratch = zone.data.join("rehearsals");
-    // Removes the files of a round that was cut off.
+    // Removes the files of an interrupted round.
     let _ = std::fs::remove_dir_all(&scratch);
     std::fs::create_dir_all(&scratch).with_context(|| scratch.display().to_string())?;
     rounds(&|| zone.sources(), &*read_identities(&zone.identity)?, &scratch, Some(every_ms)).await
@@ -109,13 +110,14 @@ fn announce(identities: &Identities) -> SigningKey {
     key
 }
 
+/// Tests all regions once, or repeatedly at the interval `every_ms`. Then a failed round is printed and retried.
 async fn rounds(sources: Sources<'_>, identities: &Identities, scratch: &Path, every_ms: Option<u64>) -> Result<()> {
-    // Wrong options end the command; later the place may be away for a while.
+    // Invalid options end the command now; a location that is unreachable later only fails a round.
     block_in_place(sources)?;
     let key = announce(identities);
     loop {
         let done = block_in_place(|| {
-            let failures = sources()?.into_iter().filter_map(|source| rehearse(&source, scratch, &key).err());
+            let failures = sources()?.into_iter().filter_map(|source| test_restore(&source, scratch, &key).err());
             let failures: Vec<String> = failures.map(|error| format!("{error:#}")).collect();
             ensure!(failures.is_empty(), failures.join("\n"));
             Ok(())
@@ -129,7 +131,7 @@ async fn rounds(sources: Sources<'_>, identities: &Identities, scratch: &Path, e
     }
 }
 
-fn rehearse(source: &Source, scratch: &Path, key: &SigningKey) -> Result<()> {
+fn test_restore(source: &Source, scratch: &Path, key: &SigningKey) -> Result<()> {
     let region = &source.catalog.region;
     match backup::restore::zone::rehearse(source, scratch, key, &SystemClock::new())?.outcome {
         Outcome::Restored { number, files, restore_ms, .. } => {

@@ -25,17 +25,16 @@ impl Response {
     }
 }
 
-/// A client of a cluster.
 #[derive(Clone)]
 pub struct Client {
     cluster: Cluster,
     api: String,
-    /// The account of the stored login, if the session is that one.
+    /// The user of the stored login, if this client uses its session. For error messages.
     pub(super) stored_login: Option<String>,
 }
 
 impl Client {
-    /// Creates a client without a session. It tries each node once, because a person would rather know than wait.
+    /// Creates a client without a session. It tries each node once and does not retry, so that commands fail fast.
     pub fn new(api: &str, ca: Option<&Path>) -> Result<Self> {
         let is_https =
             api.split([' ', ',']).all(|url| url.trim().is_empty() || url.trim().to_lowercase().starts_with("https://"));
@@ -70,17 +69,16 @@ impl Client {
         Ok(Self { cluster: self.cluster.at(api)?, api: api.to_owned(), ..self.clone() })
     }
 
-    /// Returns the library's client.
+    /// Returns the underlying client of `holdfast_client`.
     pub fn cluster(&self) -> &Cluster {
         &self.cluster
     }
 
-    /// Returns the session's token.
     pub fn token(&self) -> &str {
         self.cluster.token().unwrap_or_default()
     }
 
-    /// Returns the URLs of the nodes.
+    /// Returns the URLs of the nodes, in the syntax of `--api`.
     pub fn api(&self) -> &str {
         &self.api
     }
@@ -94,9 +92,6 @@ impl Client {
                     format!("the stored login is no longer valid: run `holdfast login {login}`")
                 }
                 (Some(Kind::MustChangePassword), _) => "run `holdfast account change-password` first".to_owned(),
-                (Some(Kind::Forbidden), _) if path.starts_with("/v1/incidents") => {
-                    "working on incidents needs the role `soc` in the tenant `platform`".to_owned()
-                }
                 _ => path.split('?').next().unwrap_or(path).to_owned(),
             };
             anyhow::Error::new(error).context(context)
@@ -105,8 +100,8 @@ impl Client {
 
     /// Sends a request that `prepare` completes. A response without a body is `null`.
     pub async fn send(&self, method: Method, path: &str, prepare: impl FnOnce(Request) -> Request) -> Result<Response> {
-        let answer = self.exchange(path, prepare(Request::new(method, path))).await?;
-        Ok(Response(if answer.body.is_empty() { Value::Null } else { answer.json()? }))
+        let response = self.exchange(path, prepare(Request::new(method, path))).await?;
+        Ok(Response(if response.body.is_empty() { Value::Null } else { response.json()? }))
     }
 
     pub async fn get(&self, path: &str) -> Result<Response> {
@@ -148,12 +143,11 @@ impl Client {
         self.send(method, path, |request| matching(request.json(body))).await
     }
 
-    /// Gets a resource, and reads it.
     pub async fn read<T: DeserializeOwned>(&self, path: &str) -> Result<T> {
         self.get(path).await?.read()
     }
 
-    /// Does the same, and returns `None` if the resource does not exist.
+    /// Like [`Self::read`], but returns `None` if the resource does not exist.
     pub async fn find<T: DeserializeOwned>(&self, path: &str) -> Result<Option<T>> {
         match self.read(path).await {
             Err(error) if kind(&error) == Some(Kind::NotFound) => Ok(None),
@@ -161,13 +155,12 @@ impl Client {
         }
     }
 
-    /// Returns the session's account.
     pub async fn me(&self) -> Result<Me> {
         self.read("/v1/me").await
     }
 
-    /// Gets the pages of a list up to `limit` items, and returns the last page with the items of all. `next` returns
-    /// the token of the page after one.
+    /// Fetches a list up to `limit` items. Returns the last page, with the items of all pages in its first array
+    /// member. `next` extracts the token of the following page. The API allows 500 items per page.
     pub async fn pages<T: DeserializeOwned>(
         &self,
         path: &str,
@@ -197,12 +190,11 @@ impl Client {
         known: Option<&str>,
     ) -> Result<Option<(T, Option<String>)>> {
         let request = known.iter().fold(Request::get(path), |request, etag| request.header("if-none-match", etag));
-        let answer = self.exchange(path, request).await?;
-        let etag = answer.header("etag").map(str::to_owned);
-        Ok(if answer.status == StatusCode::NOT_MODIFIED { None } else { Some((answer.json()?, etag)) })
+        let response = self.exchange(path, request).await?;
+        let etag = response.header("etag").map(str::to_owned);
+        Ok(if response.status == StatusCode::NOT_MODIFIED { None } else { Some((response.json()?, etag)) })
     }
 
-    /// Gets a file.
     pub async fn bytes(&self, path: &str) -> Result<Vec<u8>> {
         Ok(self.exchange(path, Request::get(path)).await?.body.into())
     }

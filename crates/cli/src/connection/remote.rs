@@ -1,5 +1,4 @@
-//! The options that choose a cluster and an account. A flag wins over its environment variable, and both win over the
-//! stored login.
+//! The options that choose a cluster and an account. Precedence: flag, environment variable, stored login.
 
 use super::client::{Client, Response};
 use super::stored::Stored;
@@ -78,7 +77,7 @@ impl Remote {
         Ok(client)
     }
 
-    /// Does the same without reminders.
+    /// Returns a client with a session: from the token, else from `--login`, else from the stored login.
     pub async fn session(&self) -> Result<Client> {
         let (client, _, stored) = self.resolve()?;
         match (&self.token, &self.login, stored) {
@@ -98,7 +97,7 @@ impl Remote {
         }
     }
 
-    /// Prints a response whole with `--json`, and else as `format` words it.
+    /// Prints a response: unchanged with `--json`, and otherwise parsed as `T` and formatted by `format`.
     pub fn print<T: DeserializeOwned>(&self, response: &Response, format: impl FnOnce(T) -> String) -> Result<()> {
         let text = if self.json { format!("{:#}", response.0) } else { format(response.read()?) };
         writeln!(std::io::stdout(), "{text}").context("standard output")

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 /// A session, and the cluster that issued it.
 #[derive(Serialize, Deserialize)]
 pub struct Stored {
-    /// The value of `--api`. The token and the CA are used with no other.
+    /// The value of `--api`. The token and the CA are used for this address only.
     pub api: String,
     /// The absolute path of the CA's certificate.
     pub ca: Option<PathBuf>,
@@ -24,7 +24,6 @@ fn path() -> Option<PathBuf> {
 }
 
 impl Stored {
-    /// Returns the stored login, if there is one.
     pub fn load() -> Result<Option<Self>> {
         let Some(path) = path() else { return Ok(None) };
         // A service user often inherits the HOME of somebody else.

@@ -86,6 +86,7 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
             let body = PutBody { fields: values(&client.read(&record.table.path()).await?, fields)? };
             let put = async |condition| record.write(&client, Method::PUT, Some(&body), condition).await;
             let mut written = put(etag.as_ref().map(|etag| quoted(etag))).await;
+            // `If-Match: *` fails if the record does not exist, so it is sent only after the attempt to create it.
             if overwrite && written.as_ref().is_err_and(|error| kind(error) == Some(Kind::PreconditionRequired)) {
                 written = put(Some("*".into())).await;
             }
@@ -93,6 +94,7 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
         }
         Command::Delete { record, etag, confirmation } => {
             confirmation.ask(&format!("Delete the record {} of {}", record.key, record.table))?;
+            // Reports a missing record as such, not as a failed precondition.
             client.get(&record.path()?).await?;
             let deleted =
                 record.write(&client, Method::DELETE, None, Some(etag.map_or("*".into(), |etag| quoted(&etag)))).await;
@@ -133,7 +135,7 @@ fn quoted(etag: &str) -> String {
     format!("\"{}\"", etag.trim_matches('"'))
 }
 
-/// Words a failed precondition in the options of the command line.
+/// Rewrites the error of a failed precondition in terms of the command's options.
 fn explain(error: anyhow::Error) -> anyhow::Error {
     match kind(&error) {
         Some(Kind::PreconditionRequired) => anyhow!("the record exists: replace it with --overwrite, or with --etag"),

@@ -4,11 +4,11 @@ use super::name::TableName;
 use crate::connection::Remote;
 use crate::terminal::prompt::Confirmation;
 use crate::terminal::show::{self, cells, pair, parse_span, span};
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use api::types::{LegalHold, LogRetention, RetentionChanges, RetentionView, TableRetention};
 use clap::Subcommand;
-
 use model::duration::DAY_MS;
+
 const PATH: &str = "/v1/retention";
 
 #[derive(Subcommand)]
@@ -68,12 +68,9 @@ fn changes(periods: &[String]) -> Result<RetentionChanges> {
         }
         let TableName { tenant, table } = name.parse()?;
         let ms = if ["forever", "ever"].contains(&period.as_str()) { None } else { Some(parse_span(&period)?) };
-        // Whole days are sent as days, because nodes of earlier releases know nothing else.
-        let (days, seconds) = match ms {
-            Some(ms) if ms % DAY_MS > 0 => (None, Some(ms / 1_000)),
-            _ => (ms.map(|ms| ms / DAY_MS), None),
-        };
-        changes.tables.push(TableRetention { tenant, table, days, seconds });
+        // `12m`, meant as months, must not purge a table.
+        ensure!(ms.is_none_or(|ms| ms % DAY_MS == 0), "'{period}' is not a number of days, such as 365d");
+        changes.tables.push(TableRetention { tenant, table, days: ms.map(|ms| ms / DAY_MS), seconds: None });
     }
     Ok(changes)
 }
@@ -104,19 +101,20 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn periods_are_sent_in_days_or_else_in_seconds() {
+    fn tables_keep_records_for_whole_days() {
         let read = |periods: &str| changes(&periods.split(' ').map(str::to_owned).collect::<Vec<_>>());
         let expect = json!({
             "logs": {"changes": 129_600, "events": 864_000},
             "tables": [
                 {"tenant": "acme", "table": "calls", "days": 365},
                 {"tenant": "acme", "table": "notes", "days": null},
-                {"tenant": "t", "table": "x", "days": null, "seconds": 3},
             ],
             "holds": [],
         });
-        assert_eq!(json!(read("changes=36h events=10d acme/calls=365d acme/notes=ever t/x=3s").unwrap()), expect);
-        for wrong in ["changes", "changes=", "changes=x", "acme/calls=36", "acme/=1d", "changes=ever"] {
+        assert_eq!(json!(read("changes=36h events=10d acme/calls=365d acme/notes=ever").unwrap()), expect);
+        for wrong in
+            ["changes", "changes=", "changes=x", "acme/calls=36h", "acme/calls=12m", "acme/=1d", "changes=ever"]
+        {
             assert!(read(wrong).is_err(), "{wrong}");
         }
     }

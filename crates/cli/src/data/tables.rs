@@ -12,7 +12,7 @@ use serde_json::json;
 use std::time::Duration;
 
 /// The interval between requests for the progress of a copy.
-const POLL: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Subcommand)]
 #[command(
@@ -238,11 +238,12 @@ impl Change {
     }
 }
 
+/// Starts a copy, and waits for it: the new table is in the list of tables only once it is complete.
 async fn copy(remote: &Remote, client: &Client, from: &TableName, to: &TableName) -> Result<()> {
     client.post(&format!("{}/copy", from.path()), &NewCopy { name: to.table.clone() }).await?;
     let (client, path) = (client.retrying(), format!("/v1/tenants/{}/tables", to.tenant));
     while !client.read::<TableList>(&path).await?.tables.iter().any(|table| table.name == to.table) {
-        tokio::time::sleep(POLL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     remote.print(&client.get(&to.path()).await?, |_: TableView| format!("{to} has all records of {from}."))
 }

@@ -1,4 +1,6 @@
-//! Imports of records from files, and exports to files.
+//! Imports of records from files, and exports to files. Start with [`import`] or [`export`].
+//!
+//! An import reads [`rows`], parses cells with [`convert`], finds [`repeated`] keys, and saves its [`progress`].
 
 pub mod convert;
 mod dates;

@@ -70,7 +70,7 @@ fn renew_node(authority: &Authority, folder: &Path, replace_foreign: bool) -> an
         let issued = authority.renew(&old, now_ms, &SystemEntropy);
         let issued = issued.with_context(|| certificate.display().to_string())?;
         if is_foreign {
-            keep([&key, &certificate])?;
+            back_up_foreign([&key, &certificate])?;
         }
         replace(&key, &issued.key_pem, 0o600)?;
         replace(&certificate, &issued.certificate_pem, 0o644)?;
@@ -84,26 +84,25 @@ fn renew_node(authority: &Authority, folder: &Path, replace_foreign: bool) -> an
     Ok(())
 }
 
-/// Whether the CA has signed the first certificate of a text. Names do not tell: the CAs of two clusters
-/// may have the same.
+/// Whether the CA has signed the first certificate in `pem`. The issuer's name is no proof: two CAs may share it.
 fn is_issued_by(authority: &Authority, pem: &str) -> anyhow::Result<bool> {
     let expires_ms = transport::expires_ms(pem.as_bytes()).context("not a certificate")?;
     let der = CertificateDer::from_pem_slice(pem.as_bytes())?;
-    // rustls reads everything that the CA issues.
+    // A certificate that rustls cannot parse is foreign: it parses all that the CA issues.
     let Ok(certificate) = ParsedCertificate::try_from(&der) else { return Ok(false) };
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(authority.certificate_pem().as_bytes())?)?;
-    // Judged in its last second, so that an expired certificate is recognised too.
+    // Verified as of its expiry time, so that an expired certificate is recognised too.
     let then = UnixTime::since_unix_epoch(Duration::from_millis(expires_ms));
     let algorithms = rustls::crypto::aws_lc_rs::default_provider().signature_verification_algorithms.all;
     Ok(verify_server_cert_signed_by_trust_anchor(&certificate, &roots, &[], then, algorithms).is_ok())
 }
 
-/// Copies a key and its certificate before they are replaced, but never over other copies.
-fn keep(paths: [&Path; 2]) -> anyhow::Result<()> {
+/// Copies a key and its certificate to `NAME.foreign`. Fails rather than overwrite a copy with other content.
+fn back_up_foreign(paths: [&Path; 2]) -> anyhow::Result<()> {
     let mut copies = Vec::new();
     for path in paths {
-        let (text, copy) = (read(path)?, beside(path, ".foreign"));
+        let (text, copy) = (read(path)?, with_suffix(path, ".foreign"));
         if copy.exists() && read(&copy)? != text {
             bail!("{}: there is another copy already: move it away, and run this again", copy.display());
         }
@@ -120,7 +119,7 @@ fn read(path: &Path) -> anyhow::Result<String> {
     std::fs::read_to_string(path).with_context(|| path.display().to_string())
 }
 
-fn beside(path: &Path, ending: &str) -> PathBuf {
+fn with_suffix(path: &Path, ending: &str) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(ending);
     PathBuf::from(name)
@@ -128,10 +127,10 @@ fn beside(path: &Path, ending: &str) -> PathBuf {
 
 /// Replaces a file atomically: writes a new file beside it and renames that.
 fn replace(path: &Path, text: &str, mode: u32) -> anyhow::Result<()> {
-    let beside = beside(path, ".new");
-    let file = std::fs::OpenOptions::new().write(true).create(true).truncate(true).mode(mode).open(&beside);
+    let temporary = with_suffix(path, ".new");
+    let file = std::fs::OpenOptions::new().write(true).create(true).truncate(true).mode(mode).open(&temporary);
     file.and_then(|mut file| file.write_all(text.as_bytes()))
-        .and_then(|()| std::fs::rename(&beside, path))
+        .and_then(|()| std::fs::rename(&temporary, path))
         .with_context(|| path.display().to_string())
 }
 

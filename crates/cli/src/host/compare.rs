@@ -1,4 +1,4 @@
-//! Compares the data of all regions: fetches the hashes of each, and repeats that until all changes have arrived.
+//! `holdfast cluster compare`: polls the version vector and convergence hash of each partition in each region.
 
 use crate::connection::{Client, Remote};
 use anyhow::bail;
@@ -8,24 +8,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
 
-const PAUSE: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The maximum number of unequal partitions that are listed.
 const SHOWN_MAX: usize = 10;
 
-/// The state of one partition in each region, by name; `None` if the region has nothing of it.
-type Held = BTreeMap<String, Option<Partition>>;
+/// The state of one partition, by region name; `None` if the region has nothing of it.
+type Copies = BTreeMap<String, Option<Partition>>;
 
-/// The result of comparing a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Judgement {
     Equal,
     /// Some regions lack changes that others have. The number of missing changes is listed by region.
-    OnTheWay(BTreeMap<String, u64>),
+    Lagging(BTreeMap<String, u64>),
     /// These regions have the same changes, but different data.
     Different(BTreeSet<String>),
 }
 
-/// Compares all regions and prints the result.
 pub(super) async fn run(remote: &Remote, within_seconds: u64) -> anyhow::Result<()> {
     let client = remote.connect().await?;
     let endpoints: Endpoints = client.read("/v1/endpoints").await?;
@@ -37,12 +35,13 @@ pub(super) async fn run(remote: &Remote, within_seconds: u64) -> anyhow::Result<
         let judged = judge(&regions);
         // While clients write, partitions become equal at different times. Each needs to be equal only once.
         equal.extend(judged.iter().filter(|(_, judgement)| **judgement == Judgement::Equal).map(|(id, _)| *id));
-        let open: BTreeMap<u16, Judgement> = judged.into_iter().filter(|(id, _)| !equal.contains(id)).collect();
-        let is_over = open.values().any(|judgement| matches!(judgement, Judgement::Different(_)));
-        if open.is_empty() || is_over || Instant::now() >= until {
-            return report(remote.json, regions.len(), equal.len(), &open);
+        let unequal: BTreeMap<u16, Judgement> = judged.into_iter().filter(|(id, _)| !equal.contains(id)).collect();
+        let has_diverged = unequal.values().any(|judgement| matches!(judgement, Judgement::Different(_)));
+        // Waiting helps only regions that lag: different data after the same changes is final.
+        if unequal.is_empty() || has_diverged || Instant::now() >= until {
+            return report(remote.json, regions.len(), equal.len(), &unequal);
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -60,30 +59,31 @@ async fn fetch(client: &Client, region: &RegionEndpoints) -> anyhow::Result<(Str
 
 fn judge(regions: &BTreeMap<String, Vec<Partition>>) -> BTreeMap<u16, Judgement> {
     let all: BTreeSet<u16> = regions.values().flatten().map(|partition| partition.partition).collect();
-    let held = |id: u16| -> Held {
-        let find = |held: &Vec<Partition>| held.iter().find(|partition| partition.partition == id).cloned();
-        regions.iter().map(|(name, held)| (name.clone(), find(held))).collect()
+    let copies = |id: u16| -> Copies {
+        let find = |copies: &Vec<Partition>| copies.iter().find(|partition| partition.partition == id).cloned();
+        regions.iter().map(|(name, copies)| (name.clone(), find(copies))).collect()
     };
-    all.into_iter().map(|id| (id, judge_one(&held(id)))).collect()
+    all.into_iter().map(|id| (id, judge_one(&copies(id)))).collect()
 }
 
-fn judge_one(held: &Held) -> Judgement {
-    let mut most: BTreeMap<&String, u64> = BTreeMap::new();
-    for (origin, sequence) in held.values().flatten().flat_map(|partition| &partition.vector) {
-        let known = most.entry(origin).or_default();
+/// Compares the version vectors first: the hashes are comparable only if all regions have applied the same changes.
+fn judge_one(copies: &Copies) -> Judgement {
+    let mut highest: BTreeMap<&String, u64> = BTreeMap::new();
+    for (origin, sequence) in copies.values().flatten().flat_map(|partition| &partition.vector) {
+        let known = highest.entry(origin).or_default();
         *known = (*known).max(*sequence);
     }
     let lacks = |partition: &Option<Partition>| -> u64 {
         let has = |origin: &String| partition.as_ref().and_then(|one| one.vector.get(origin)).copied().unwrap_or(0);
-        most.iter().map(|(origin, sequence)| sequence - has(origin)).sum()
+        highest.iter().map(|(origin, sequence)| sequence - has(origin)).sum()
     };
     let lacking: BTreeMap<String, u64> =
-        held.iter().map(|(name, one)| (name.clone(), lacks(one))).filter(|(_, count)| *count > 0).collect();
+        copies.iter().map(|(name, one)| (name.clone(), lacks(one))).filter(|(_, count)| *count > 0).collect();
     if !lacking.is_empty() {
-        return Judgement::OnTheWay(lacking);
+        return Judgement::Lagging(lacking);
     }
     // A region that may not hold all data of a partition has another hash, so only full copies are compared.
-    let whole = held.iter().filter_map(|(name, one)| Some((name, one.as_ref().filter(|one| one.whole)?)));
+    let whole = copies.iter().filter_map(|(name, one)| Some((name, one.as_ref().filter(|one| one.whole)?)));
     let hashes: BTreeMap<&String, BTreeSet<String>> = whole.fold(BTreeMap::new(), |mut hashes, (name, one)| {
         hashes.entry(&one.hash).or_insert_with(BTreeSet::new).insert(name.clone());
         hashes
@@ -91,12 +91,12 @@ fn judge_one(held: &Held) -> Judgement {
     if hashes.len() > 1 { Judgement::Different(hashes.into_values().flatten().collect()) } else { Judgement::Equal }
 }
 
-fn report(json: bool, regions: usize, equal: usize, open: &BTreeMap<u16, Judgement>) -> anyhow::Result<()> {
+fn report(json: bool, regions: usize, equal: usize, unequal: &BTreeMap<u16, Judgement>) -> anyhow::Result<()> {
     if json {
-        let described = open.iter().map(|(id, judgement)| {
+        let described = unequal.iter().map(|(id, judgement)| {
             let (state, of) = match judgement {
                 Judgement::Equal => ("equal", serde_json::Value::Null),
-                Judgement::OnTheWay(lacking) => ("on_the_way", serde_json::json!(lacking)),
+                Judgement::Lagging(lacking) => ("on_the_way", serde_json::json!(lacking)),
                 Judgement::Different(regions) => ("different", serde_json::json!(regions)),
             };
             serde_json::json!({"partition": id, "state": state, "regions": of})
@@ -104,37 +104,37 @@ fn report(json: bool, regions: usize, equal: usize, open: &BTreeMap<u16, Judgeme
         let not_equal: Vec<_> = described.collect();
         println!(
             "{:#}",
-            serde_json::json!({"equal": open.is_empty(), "partitions_equal": equal, "not_equal": not_equal})
+            serde_json::json!({"equal": unequal.is_empty(), "partitions_equal": equal, "not_equal": not_equal})
         );
-    } else if open.is_empty() {
+    } else if unequal.is_empty() {
         println!("Equal: {regions} regions hold the same in {equal} partitions.");
     } else {
-        for (id, judgement) in open.iter().take(SHOWN_MAX) {
+        for (id, judgement) in unequal.iter().take(SHOWN_MAX) {
             match judgement {
                 Judgement::Equal => {}
-                Judgement::OnTheWay(lacking) => {
-                    let who: Vec<String> =
+                Judgement::Lagging(lacking) => {
+                    let names: Vec<String> =
                         lacking.iter().map(|(name, count)| format!("{name} lacks {count}")).collect();
-                    println!("partition {id}: changes are on their way: {}", who.join(", "));
+                    println!("partition {id}: changes are on their way: {}", names.join(", "));
                 }
                 Judgement::Different(regions) => {
-                    let who: Vec<&str> = regions.iter().map(String::as_str).collect();
-                    println!("partition {id}: DIFFERENT in {}, after the same changes", who.join(" and "));
+                    let names: Vec<&str> = regions.iter().map(String::as_str).collect();
+                    println!("partition {id}: DIFFERENT in {}, after the same changes", names.join(" and "));
                 }
             }
         }
     }
-    if open.is_empty() {
+    if unequal.is_empty() {
         return Ok(());
     }
-    bail!("not equal: {} of {} partitions", open.len(), open.len() + equal)
+    bail!("not equal: {} of {} partitions", unequal.len(), unequal.len() + equal)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn held(regions: &[(&str, u64, &str, bool)]) -> Held {
+    fn copies(regions: &[(&str, u64, &str, bool)]) -> Copies {
         let partition = |sequence, hash: &str, whole| Partition {
             partition: 1,
             hash: hash.into(),
@@ -149,17 +149,17 @@ mod tests {
 
     #[test]
     fn the_same_changes_must_have_come_to_the_same() {
-        assert_eq!(judge_one(&held(&[("eu", 3, "a", true), ("us", 3, "a", true)])), Judgement::Equal);
-        let different = judge_one(&held(&[("eu", 3, "a", true), ("us", 3, "b", true), ("ap", 3, "a", true)]));
+        assert_eq!(judge_one(&copies(&[("eu", 3, "a", true), ("us", 3, "a", true)])), Judgement::Equal);
+        let different = judge_one(&copies(&[("eu", 3, "a", true), ("us", 3, "b", true), ("ap", 3, "a", true)]));
         assert_eq!(different, Judgement::Different(["ap", "eu", "us"].map(str::to_owned).into()));
     }
 
     #[test]
     fn what_is_on_its_way_is_no_difference_yet() {
-        let lacking = |name: &str, count| Judgement::OnTheWay(BTreeMap::from([(name.to_owned(), count)]));
-        assert_eq!(judge_one(&held(&[("eu", 5, "a", true), ("us", 3, "b", true)])), lacking("us", 2));
+        let lacking = |name: &str, count| Judgement::Lagging(BTreeMap::from([(name.to_owned(), count)]));
+        assert_eq!(judge_one(&copies(&[("eu", 5, "a", true), ("us", 3, "b", true)])), lacking("us", 2));
         assert_eq!(
-            judge_one(&held(&[("eu", 5, "a", true), ("us", 0, "", true)])),
+            judge_one(&copies(&[("eu", 5, "a", true), ("us", 0, "", true)])),
             lacking("us", 5),
             "nothing is there"
         );
@@ -167,6 +167,6 @@ mod tests {
 
     #[test]
     fn a_region_that_may_hold_a_part_only_is_compared_by_changes_only() {
-        assert_eq!(judge_one(&held(&[("eu", 3, "a", true), ("us", 3, "b", false)])), Judgement::Equal);
+        assert_eq!(judge_one(&copies(&[("eu", 3, "a", true), ("us", 3, "b", false)])), Judgement::Equal);
     }
 }

@@ -31,9 +31,8 @@ const ANALYST: &str = "ines";
 const FIRST_PASSWORD: &str = "Quiet-Harbour-Lamp-71";
 /// The file with the logins, in the cluster's folder.
 const ACCESS: &str = "access.json";
-/// The time limit for the node to become ready.
-const READY_WITHIN: Duration = Duration::from_secs(30);
-const POLL: Duration = Duration::from_millis(20);
+const READY_LIMIT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The arguments of `holdfast dev`.
 #[derive(Args)]
@@ -92,7 +91,7 @@ pub fn run(dev: &Dev) -> anyhow::Result<()> {
     let folder = folder.context("a folder is kept or made")?;
     let is_new = !folder.join("cluster.toml").exists();
     if is_new {
-        free(dev.port)?;
+        check_ports_free(dev.port)?;
         init::create(&Init::single(&folder, dev.port))?;
     }
     let (mut config, cluster) = Config::load(&folder.join("nodes").join(NODE).join("node.toml"))?;
@@ -106,15 +105,16 @@ pub fn run(dev: &Dev) -> anyhow::Result<()> {
     runtime.block_on(async {
         telemetry::start(&config.telemetry, &config.node)?;
         let secrets = folder.join("bootstrap.toml");
-        let said = StartFlags { first: is_new, rejoin: false, secrets: is_new.then_some(secrets.as_path()) };
-        let mut node = std::pin::pin!(host::run(Prepared::read(config, cluster, said)?, background.handle().clone()));
+        let flags = StartFlags { first: is_new, rejoin: false, secrets: is_new.then_some(secrets.as_path()) };
+        let mut node = std::pin::pin!(host::run(Prepared::read(config, cluster, flags)?, background.handle().clone()));
         let announced = async {
             wait_until_ready(&ready).await?;
             let client = Client::new(&api, Some(&folder.join("ca.pem")))?;
             let (access, session) =
-                if is_new { fill(&client, &folder).await? } else { resume(&client, &folder).await? };
+                if is_new { populate(&client, &folder).await? } else { resume(&client, &folder).await? };
             announce(dev, &folder, &access, &session)
         };
+        // The node runs while the sample data is set up. After the announcement it runs on, and handles signals itself.
         tokio::select! {
             biased;
             ended = &mut node => return ended,
@@ -126,7 +126,7 @@ pub fn run(dev: &Dev) -> anyhow::Result<()> {
 }
 
 /// Checks that the ports are free before any file is created.
-fn free(port: u16) -> anyhow::Result<()> {
+fn check_ports_free(port: u16) -> anyhow::Result<()> {
     for port in (port..=port.saturating_add(2)).filter(|_| port != 0) {
         if let Err(error) = TcpListener::bind((Ipv4Addr::LOCALHOST, port)) {
             bail!("port {port}: {error}; --port 0 picks free ones");
@@ -138,14 +138,15 @@ fn free(port: u16) -> anyhow::Result<()> {
 async fn wait_until_ready(url: &str) -> anyhow::Result<()> {
     let http = reqwest::Client::builder().no_proxy().build()?;
     let ready = async {
-        while !http.get(url).send().await.is_ok_and(|answer| answer.status().is_success()) {
-            tokio::time::sleep(POLL).await;
+        while !http.get(url).send().await.is_ok_and(|response| response.status().is_success()) {
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
-    tokio::time::timeout(READY_WITHIN, ready).await.with_context(|| format!("{url}: not ready within {READY_WITHIN:?}"))
+    tokio::time::timeout(READY_LIMIT, ready).await.with_context(|| format!("{url}: not ready within {READY_LIMIT:?}"))
 }
 
-/// Returns the codes of the last, the current and the next half minute. The server accepts each once, in this order.
+/// Returns the TOTP codes of the previous, current and next time step. The server accepts each once, in this order.
+/// Just before the end of a step it waits for the next one, because the first code would expire before it is used.
 async fn codes(secret: &str) -> anyhow::Result<[String; 3]> {
     const MARGIN_MS: u64 = 3_000;
     let secret = TotpSecret::from_base32(secret).context("not a base32 secret")?;
@@ -160,7 +161,7 @@ async fn codes(secret: &str) -> anyhow::Result<[String; 3]> {
 }
 
 /// Creates a tenant, its user, a table, records and an analyst over the API.
-async fn fill(client: &Client, folder: &Path) -> anyhow::Result<(Access, Client)> {
+async fn populate(client: &Client, folder: &Path) -> anyhow::Result<(Access, Client)> {
     let text = std::fs::read_to_string(folder.join("bootstrap.toml"))?;
     let first: Bootstrap = toml::from_str(&text)?;
     let admin = client.login(&first.login, &first.password, Some(&codes(&first.totp).await?[0])).await?;
@@ -178,6 +179,7 @@ async fn fill(client: &Client, folder: &Path) -> anyhow::Result<(Access, Client)
     let uri = totp_uri.context("an administrator without an enrolment")?;
     let totp = uri.split_once("secret=").and_then(|(_, rest)| rest.split('&').next()).context("no secret")?;
     let password = init::generate_password(USER, &SystemEntropy);
+    // A new user must replace the initial password. That ends the session, so a second login follows.
     let [login, change, again] = codes(totp).await?;
     let session = client.login(USER, FIRST_PASSWORD, Some(&login)).await?;
     session.put("/v1/me/password", &new_password(&password, Some(change))).await?;
@@ -216,7 +218,7 @@ async fn resume(client: &Client, folder: &Path) -> anyhow::Result<(Access, Clien
     if session.get("/v1/me").await.is_ok() {
         return Ok((access, session));
     }
-    // The latest code is refused if it was used shortly before this start. The code of the next half minute works.
+    // The next step's code is refused if the previous run has just used it. Then wait for a later step.
     for _ in 0..3 {
         let [_, _, latest] = codes(&access.totp).await?;
         match client.login(&access.login, &access.password, Some(&latest)).await {
@@ -235,10 +237,10 @@ fn record(key: &str) -> String {
 fn announce(dev: &Dev, folder: &Path, access: &Access, session: &Client) -> anyhow::Result<()> {
     let (api, ca, token) = (session.api(), folder.join("ca.pem"), session.token());
     if dev.json {
-        let mut told: Value = serde_json::to_value(access)?;
+        let mut output: Value = serde_json::to_value(access)?;
         let more = json!({"api": api, "ca": ca, "token": token, "tenant": TENANT, "table": TABLE});
-        told.as_object_mut().context("an object")?.extend(more.as_object().cloned().unwrap_or_default());
-        println!("{told}");
+        output.as_object_mut().context("an object")?.extend(more.as_object().cloned().unwrap_or_default());
+        println!("{output}");
         return Ok(());
     }
     let (ca, soc, record, kept) = (

@@ -10,9 +10,9 @@ use tokio::time::Instant;
 
 const PATH: &str = "/v1/keys/rotations";
 /// The time for which a command waits for all nodes.
-const DONE_WITHIN: Duration = Duration::from_secs(60);
-const POLL: Duration = Duration::from_secs(1);
-/// The number of rotations that people see.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The number of rotations that `status` prints without `--json`.
 const SHOWN_MAX: usize = 5;
 
 #[derive(Subcommand, PartialEq)]
@@ -35,10 +35,10 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
         });
     }
     let mut rotation = client.post(PATH, &NewRotation { destroy: command == Command::Destroy }).await?;
-    let (id, deadline) = (rotation.read::<RotationView>()?.id, Instant::now() + DONE_WITHIN);
+    let (id, deadline) = (rotation.read::<RotationView>()?.id, Instant::now() + WAIT_TIMEOUT);
     let is_done = |rotation: RotationView| rotation.nodes.iter().all(|node| node.done_ms.is_some());
     while !is_done(rotation.read()?) && Instant::now() < deadline {
-        tokio::time::sleep(POLL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         let mut all = client.get(PATH).await?;
         if let Some(index) = all.read::<RotationList>()?.rotations.iter().position(|one| one.id == id) {
             rotation = Response(all.0["rotations"][index].take());

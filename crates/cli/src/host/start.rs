@@ -73,13 +73,13 @@ impl Start {
 }
 
 /// Runs the node of a configuration. `adjust` lets the simulator plant a bug in a real node.
-pub fn run(config: &Path, said: StartFlags<'_>, adjust: impl FnOnce(&mut Prepared)) -> anyhow::Result<()> {
+pub fn run(config: &Path, flags: StartFlags<'_>, adjust: impl FnOnce(&mut Prepared)) -> anyhow::Result<()> {
     let (config, cluster) = Config::load(config)?;
     let background = super::background::runtime()?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     runtime.block_on(async {
         let tracer = telemetry::start(&config.telemetry, &config.node)?;
-        let ended = match Prepared::read(config, cluster, said) {
+        let ended = match Prepared::read(config, cluster, flags) {
             Ok(mut prepared) => {
                 adjust(&mut prepared);
                 host::run(prepared, background.handle().clone()).await

@@ -227,7 +227,7 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
         Command::SetStatus { many, status, why } => {
             many.act(remote, client, "status", SetStatus { status: word(&status)?, why }).await
         }
-        // The parser admits `auto` beside the words of the API.
+        // `auto` is no value of the API: it becomes `None`, which clears the manual setting.
         Command::SetSeverity { many, severity, why } => {
             many.act(remote, client, "severity", SetSeverity { severity: word(&severity).ok(), why }).await
         }

@@ -160,7 +160,7 @@ mod tests {
     fn who_is_alone_on_call_stays_so() {
         let alone =
             serde_json::json!({"schedules": [{"schedule": "primary", "login": "sam", "until_ms": null, "next": null}]});
-        let told = on_call(crate::sample::of(alone));
-        assert!(told.contains("further notice") && !told.contains("nobody"), "{told}");
+        let shown = on_call(crate::sample::of(alone));
+        assert!(shown.contains("further notice") && !shown.contains("nobody"), "{shown}");
     }
 }

@@ -40,7 +40,6 @@ pub struct List {
 }
 
 impl List {
-    /// Returns the path and query of the request.
     pub fn path(&self, is_json: bool) -> String {
         let assignee = self.assignee.as_deref().map(|login| if login == "nobody" { "" } else { login });
         let named = [

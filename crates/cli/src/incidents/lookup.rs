@@ -5,12 +5,12 @@ use crate::terminal::show;
 use api::types::{EntityView, EventSearch, IncidentList, IncidentView};
 use holdfast_client::encode;
 
-/// The length of a whole id of an incident or a ticket.
+/// The length of a full id of an incident or a ticket.
 pub const ID_CHARACTERS: usize = 32;
 /// The maximum number of entities in a search for events.
 const ENTITIES_MAX: usize = 40;
 
-/// Returns the whole id of an incident, fit for a URL.
+/// Expands the prefix of an incident's id to the full id, escaped for a URL.
 pub async fn find(client: &Client, id: &str) -> anyhow::Result<String> {
     if id.len() >= ID_CHARACTERS {
         return Ok(encode(id));
@@ -21,8 +21,8 @@ pub async fn find(client: &Client, id: &str) -> anyhow::Result<String> {
 
 /// Returns the search for the events of an incident's entities around its time, or `None` if it has no entities.
 ///
-/// The search includes lines that only mention them, and excludes analysts' views of incidents and alerts. Hosts and
-/// nodes, which many share, are only used if there is nothing else.
+/// It also finds events that only mention them, and excludes analysts' views of incidents and alerts. Hosts and nodes
+/// occur in many unrelated events, so they are used only if there is no other entity.
 pub fn around(incident: &IncidentView, around_ms: u64, limit: usize) -> Option<EventSearch> {
     let (summary, entities) = (&incident.summary, &incident.graph.entities);
     let terms = |kinds: &[&str]| {

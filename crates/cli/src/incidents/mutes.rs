@@ -73,6 +73,7 @@ pub async fn run(remote: &Remote, command: Command) -> anyhow::Result<()> {
         Command::Delete { id } => {
             let mut mutes = client.read::<MuteList>("/v1/mutes").await?.mutes;
             mutes.retain(|mute| mute.id.starts_with(&id));
+            // If no mute of an entity or a rule has this id, it names a muted incident.
             let Some(mute) = mutes.first() else {
                 let id = find(&client, &id).await.with_context(|| format!("no mute's id begins with '{id}'"))?;
                 return One { id }.act(remote, &client, "unsuppress", json!({})).await;

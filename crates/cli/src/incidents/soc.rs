@@ -1,7 +1,7 @@
 //! `holdfast soc`: the incidents, live in the terminal.
 //!
-//! The API has no change feed. The list is fetched every second with the entity tag of the last response; while nothing
-//! has changed, the response is empty. One loop handles keys and responses, and only that loop draws.
+//! The API has no change feed for incidents, so the list is polled with `If-None-Match`. [`View::live`] is the event
+//! loop: it passes keys to [`state`], runs the requests that result, and is the only caller of [`render`].
 
 mod list;
 mod render;
@@ -17,22 +17,20 @@ use holdfast_client::Method;
 use ratatui::Terminal;
 use ratatui::backend::TestBackend;
 use ratatui::crossterm::event::{self, Event, KeyEvent, KeyEventKind};
-use state::{Act, Effect, Events, Open, Part, State};
+use state::{Action, Effect, Events, Open, State, Tab};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-/// The interval between requests to the API.
-const REFRESH_EVERY: Duration = Duration::from_secs(1);
-/// The time limit for a response.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// The time to wait for a key before checking whether the program ends.
-const KEY_WAIT: Duration = Duration::from_millis(200);
+/// The time to wait for a key before checking whether the program is quitting.
+const KEY_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The time before and after an incident in which events are searched.
 const EVENTS_AROUND_MS: u64 = 3_600_000;
-/// The maximum number of these events.
+/// The maximum number of events in that search.
 const EVENTS_MAX: usize = 200;
 /// The number of keys that can wait to be handled.
 const KEYS_MAX: usize = 64;
@@ -59,7 +57,7 @@ pub async fn run(soc: &Soc) -> anyhow::Result<()> {
     let client = soc.remote.connect().await?;
     let state = State::new(client.me().await?.user.login);
     let client = client.at(&nodes(&client).await?)?.within(TIMEOUT);
-    let mut view = View { client, state, known: (String::new(), None) };
+    let mut view = View { client, state, cached: (String::new(), None) };
     if soc.once {
         if let Some(id) = &soc.incident {
             let id = find(&view.client, id).await?;
@@ -86,23 +84,22 @@ struct View {
     client: Client,
     state: State,
     /// The path of the last list, and the entity tag of its response.
-    known: (String, Option<String>),
+    cached: (String, Option<String>),
 }
 
-/// A request for the current view.
+/// The requests that reload the screen: the list at `path`, unless it still has `etag`, and the `open` incident.
 struct Refresh {
     client: Client,
     path: String,
-    tag: Option<String>,
+    etag: Option<String>,
     open: Option<String>,
     /// Whether to search events around the open incident. Each search is recorded in the audit log.
     events: bool,
 }
 
-/// The result of a request.
 enum Outcome {
     Read { path: String, found: anyhow::Result<Found> },
-    Done { act: Act, done: anyhow::Result<()> },
+    Done { action: Action, done: anyhow::Result<()> },
 }
 
 /// The list, unless it has not changed, and the open incident.
@@ -113,7 +110,7 @@ struct Found {
 
 impl Refresh {
     async fn send(&self) -> anyhow::Result<Found> {
-        let list = self.client.if_changed(&self.path, self.tag.as_deref()).await?;
+        let list = self.client.if_changed(&self.path, self.etag.as_deref()).await?;
         let open = match &self.open {
             Some(id) => {
                 let incident = self.client.read(&format!("/v1/incidents/{id}")).await?;
@@ -136,21 +133,21 @@ impl Refresh {
     }
 }
 
-/// Runs a command on each incident in order, until one is refused.
-async fn act(client: &Client, act: &Act) -> anyhow::Result<()> {
-    for id in &act.ids {
-        let path = format!("/v1/incidents/{id}/{}", act.act);
-        let answer = client.if_match(Method::POST, &path, &act.body, act.seen.as_deref());
-        in_time(client, answer).await?;
+/// Applies an action to each of its incidents in order, until one is refused.
+async fn send_action(client: &Client, action: &Action) -> anyhow::Result<()> {
+    for id in &action.ids {
+        let path = format!("/v1/incidents/{id}/{}", action.verb);
+        let response = client.if_match(Method::POST, &path, &action.body, action.etag.as_deref());
+        with_timeout(client, response).await?;
     }
     Ok(())
 }
 
 /// Waits for a response, for at most [`TIMEOUT`].
-async fn in_time<T>(client: &Client, answer: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
-    match tokio::time::timeout(TIMEOUT, answer).await {
-        Ok(answer) => answer,
-        Err(late) => Err(anyhow::Error::new(late).context(format!("{} does not respond", client.api()))),
+async fn with_timeout<T>(client: &Client, response: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
+    match tokio::time::timeout(TIMEOUT, response).await {
+        Ok(response) => response,
+        Err(elapsed) => Err(anyhow::Error::new(elapsed).context(format!("{} does not respond", client.api()))),
     }
 }
 
@@ -159,14 +156,15 @@ impl View {
     /// never blocks the keys.
     async fn live(&mut self, terminal: &mut ratatui::DefaultTerminal) -> anyhow::Result<()> {
         let (sender, mut keys) = mpsc::channel(KEYS_MAX);
-        let ends = Arc::new(AtomicBool::new(false));
+        let stop = Arc::new(AtomicBool::new(false));
         let reader = tokio::task::spawn_blocking({
-            let ends = Arc::clone(&ends);
-            move || read_keys(&sender, &ends)
+            let stop = Arc::clone(&stop);
+            move || read_keys(&sender, &stop)
         });
-        let mut asked = JoinSet::new();
+        let mut requests = JoinSet::new();
+        // One refresh runs at a time. If another is wanted meanwhile, `reads_again` starts it afterwards.
         let (mut is_reading, mut reads_again) = (false, false);
-        let mut ticks = tokio::time::interval(REFRESH_EVERY);
+        let mut ticks = tokio::time::interval(REFRESH_INTERVAL);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let ended = loop {
             let now_ms = now_ms();
@@ -181,13 +179,14 @@ impl View {
                     Some(None) => Effect::Nothing,
                     None => break Ok(()),
                 },
-                Some(outcome) = asked.join_next() => {
-                    let is_act = matches!(outcome, Ok(Outcome::Done { .. }));
-                    is_reading &= is_act;
+                Some(outcome) = requests.join_next() => {
+                    let is_action = matches!(outcome, Ok(Outcome::Done { .. }));
+                    // Anything but a finished action, even a panic, ends the refresh. An action is followed by one.
+                    is_reading &= is_action;
                     if let Ok(outcome) = outcome {
                         self.handle(outcome, now_ms);
                     }
-                    if is_act || std::mem::take(&mut reads_again) { Effect::Read } else { Effect::Nothing }
+                    if is_action || std::mem::take(&mut reads_again) { Effect::Read } else { Effect::Nothing }
                 }
                 _ = ticks.tick() => Effect::Read,
             };
@@ -198,36 +197,36 @@ impl View {
                 Effect::Read => {
                     is_reading = true;
                     let refresh = self.refresh();
-                    asked.spawn(async move {
-                        let found = in_time(&refresh.client, refresh.send()).await;
+                    requests.spawn(async move {
+                        let found = with_timeout(&refresh.client, refresh.send()).await;
                         Outcome::Read { path: refresh.path, found }
                     });
                 }
-                Effect::Act(wanted) => {
+                Effect::Action(action) => {
                     let client = self.client.clone();
-                    self.state.message = format!("{} …", wanted.act);
-                    asked.spawn(async move {
-                        let done = act(&client, &wanted).await;
-                        Outcome::Done { act: wanted, done }
+                    self.state.message = format!("{} …", action.verb);
+                    requests.spawn(async move {
+                        let done = send_action(&client, &action).await;
+                        Outcome::Done { action, done }
                     });
                 }
             }
         };
-        ends.store(true, Ordering::Release);
-        asked.shutdown().await;
+        stop.store(true, Ordering::Release);
+        requests.shutdown().await;
         reader.await?;
         ended
     }
 
     fn refresh(&mut self) -> Refresh {
         let path = self.state.list_path();
-        if self.known.0 != path {
-            self.known = (path.clone(), None);
+        if self.cached.0 != path {
+            self.cached = (path.clone(), None);
         }
         let open = self.state.open.as_ref().map(|open| open.id.clone());
         let events =
-            self.state.part == Part::Events && self.state.open.as_ref().is_some_and(|open| open.events.is_none());
-        Refresh { client: self.client.clone(), path, tag: self.known.1.clone(), open, events }
+            self.state.tab == Tab::Events && self.state.open.as_ref().is_some_and(|open| open.events.is_none());
+        Refresh { client: self.client.clone(), path, etag: self.cached.1.clone(), open, events }
     }
 
     /// Handles a result. After a failed request, the old data stays on the screen with its age and the error.
@@ -235,9 +234,10 @@ impl View {
         match outcome {
             Outcome::Read { path, found: Ok(found) } => {
                 (self.state.updated_ms, self.state.error) = (now_ms, None);
-                if let Some((list, tag)) = found.list.filter(|_| path == self.state.list_path()) {
-                    self.state.listed(list);
-                    self.known.1 = tag;
+                // The user may have changed the filter or opened another incident meanwhile; such results are dropped.
+                if let Some((list, etag)) = found.list.filter(|_| path == self.state.list_path()) {
+                    self.state.set_list(list);
+                    self.cached.1 = etag;
                 }
                 if let Some(read) = found.open
                     && let Some(open) = self.state.open.as_mut().filter(|open| open.id == read.id)
@@ -249,9 +249,9 @@ impl View {
             Outcome::Read { found: Err(error), .. } => {
                 self.state.error = Some(format!("{error:#}"));
             }
-            Outcome::Done { act, done } => match done {
-                Ok(()) => self.state.did(&act),
-                Err(error) => self.state.message = format!("{}: {error:#}", act.act),
+            Outcome::Done { action, done } => match done {
+                Ok(()) => self.state.record_success(&action),
+                Err(error) => self.state.message = format!("{}: {error:#}", action.verb),
             },
         }
     }
@@ -259,7 +259,7 @@ impl View {
     /// Fetches the view once.
     async fn read(&mut self) -> anyhow::Result<()> {
         let refresh = self.refresh();
-        let found = in_time(&refresh.client, refresh.send()).await?;
+        let found = with_timeout(&refresh.client, refresh.send()).await?;
         self.handle(Outcome::Read { path: refresh.path, found: Ok(found) }, now_ms());
         Ok(())
     }
@@ -281,9 +281,9 @@ impl View {
 }
 
 /// Reads keys on a thread that may block. Sends `None` if the size of the terminal has changed.
-fn read_keys(keys: &mpsc::Sender<Option<KeyEvent>>, ends: &AtomicBool) {
-    while !ends.load(Ordering::Acquire) {
-        match event::poll(KEY_WAIT) {
+fn read_keys(keys: &mpsc::Sender<Option<KeyEvent>>, stop: &AtomicBool) {
+    while !stop.load(Ordering::Acquire) {
+        match event::poll(KEY_POLL_INTERVAL) {
             Ok(true) => {}
             Ok(false) => continue,
             Err(_) => return,

@@ -9,7 +9,7 @@ const ENTITIES_MAX: usize = 30;
 /// The maximum number of listed pairs of entities.
 const PAIRS_MAX: usize = 12;
 
-/// Formats incidents, and says so if they are fewer than `total`.
+/// Formats incidents as a table, with a note if they are fewer than `total`. A `total` of 0 gives no note.
 pub fn table(incidents: &[IncidentSummary], total: u64) -> String {
     if incidents.is_empty() {
         return "No incidents.".into();
@@ -82,6 +82,7 @@ pub fn describe(one: IncidentView) -> String {
     facts.push(format!("ATT&CK {}: {}; {}", attack.version, list(&attack.tactics), list(&attack.techniques)));
     let alerts =
         one.alerts.iter().map(|one| cells![time(one.time_ms), one.severity, one.title, one.count, short(&one.id)]);
+    // The API gives thousandths of a point.
     let risks =
         one.risk_parts.rules.iter().map(|(rule, points)| cells![rule, format!("{:.1}", *points as f64 / 1_000.0)]);
     let deadlines = one.clocks.iter().map(|one| {
@@ -142,7 +143,7 @@ fn entities(graph: &EntityGraph) -> String {
         + &section("Together in several alerts", ["one", "other", "alerts"], pairs)
 }
 
-/// Formats the history. Of the entries about an alert that continued, only the last of each alert is kept.
+/// Formats the history. Of the `alert_extended` entries, only the last of each alert is kept.
 fn history(history: &[IncidentNote]) -> Vec<String> {
     // The text begins with the alert's id.
     let alert =

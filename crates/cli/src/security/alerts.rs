@@ -60,7 +60,6 @@ pub struct List {
 }
 
 impl List {
-    /// Returns the path and query of the request.
     fn path(&self, now_ms: u64) -> anyhow::Result<String> {
         let from_ms = match (&self.since, &self.from) {
             (Some(span), _) => Some(now_ms.saturating_sub(show::parse_span(span)?)),
@@ -183,9 +182,9 @@ mod tests {
 
     #[test]
     fn the_filters_are_in_the_query() {
-        let parse = |asked: &[&str]| Arguments::try_parse_from(["x"].iter().chain(asked));
-        let asked = ["--since", "1h", "--entity", "user:ann b", "--superseded", "--severity", "high"];
-        let list = parse(&asked).unwrap().list;
+        let parse = |arguments: &[&str]| Arguments::try_parse_from(["x"].iter().chain(arguments));
+        let arguments = ["--since", "1h", "--entity", "user:ann b", "--superseded", "--severity", "high"];
+        let list = parse(&arguments).unwrap().list;
         let path = list.path(7_200_000).unwrap();
         assert_eq!(path, "/v1/alerts?limit=50&severity=high&entity=user%3Aann%20b&from_ms=3600000&superseded=true");
         assert!(parse(&["--since", "1h", "--from", "2026-03-02T09:00:00Z"]).is_err());

@@ -1,5 +1,4 @@
-//! `holdfast audit`: lists entries of the audit log, and recomputes its hashes. Verification trusts only the keys that
-//! the node names.
+//! `holdfast audit`: lists entries of the audit log, and verifies it with the public keys that the node supplies.
 
 use crate::connection::{Client, Remote, query};
 use crate::terminal::show::{self, cells, now_ms, parse_span, parse_time, text, time, when};
@@ -16,8 +15,7 @@ use serde_json::{Value, json};
 use std::time::Duration;
 use tokio::runtime::Handle;
 
-/// The interval between messages about the progress.
-const REPORT_EVERY: Duration = Duration::from_secs(5);
+const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Subcommand)]
 pub enum Command {
@@ -70,10 +68,10 @@ pub async fn run(remote: &Remote, command: Command) -> anyhow::Result<()> {
         Command::List(filter) => filter,
         Command::Verify { resource } => return verify(remote, resource.as_deref()).await,
     };
-    let (of, table) = table.map(|name| (name.tenant, name.table)).unzip();
+    let (owner, table) = table.map(|name| (name.tenant, name.table)).unzip();
     let from = since.map(|ms| now_ms().saturating_sub(ms)).or(from);
     let [from, to] = [from, to].map(|ms| ms.map(|ms| ms.to_string()));
-    let about = [("tenant", tenant.or(of)), ("table", table), ("key", key), ("actor", user), ("action", action)];
+    let about = [("tenant", tenant.or(owner)), ("table", table), ("key", key), ("actor", user), ("action", action)];
     let path = query(&query("/v1/audit/entries", about), [("from_ms", from), ("to_ms", to)]);
     let found = remote.connect().await?.pages(&path, limit, |page: AuditList| page.next).await?;
     remote.print(&found, |found: AuditList| {
@@ -93,17 +91,17 @@ impl Progress {
         Self { reported: clock.monotonic(), clock }
     }
 
-    fn report(&mut self, log: &str, doing: &str, done: u64, of: u64) {
+    fn report(&mut self, log: &str, activity: &str, done: u64, total: u64) {
         let now = self.clock.monotonic();
-        if now.saturating_sub(self.reported) >= REPORT_EVERY {
+        if now.saturating_sub(self.reported) >= REPORT_INTERVAL {
             self.reported = now;
-            eprintln!("{log}: {done} of {of} entries {doing}");
+            eprintln!("{log}: {done} of {total} entries {activity}");
         }
     }
 }
 
 /// Reads a log over the API. The verifier is synchronous, so each read blocks.
-struct Remotely<'a> {
+struct RemoteLog<'a> {
     client: &'a Client,
     name: &'a str,
     size: u64,
@@ -113,7 +111,7 @@ struct Remotely<'a> {
     listed: &'a mut Vec<(u64, AuditEntry)>,
 }
 
-impl Source for Remotely<'_> {
+impl Source for RemoteLog<'_> {
     type Error = anyhow::Error;
 
     fn tile(&mut self, tile: Tile) -> Result<Option<Vec<u8>>, Self::Error> {
@@ -121,7 +119,7 @@ impl Source for Remotely<'_> {
         tokio::task::block_in_place(|| Handle::current().block_on(self.client.bytes(&path))).map(Some)
     }
 
-    /// Returns nothing, because only the node has the details. It checks them itself: see [`details`].
+    /// Returns nothing: only the node has the details (old and new values). It verifies them itself: see [`details`].
     fn detail(&mut self, _index: u64) -> Result<Option<Vec<u8>>, Self::Error> {
         Ok(None)
     }
@@ -137,9 +135,9 @@ impl Source for Remotely<'_> {
     }
 }
 
-/// Asks the node to verify the details, which only it has. Repeats the request until the node is done.
+/// Has the node verify the details, and polls until it is done. Returns the result typed, and raw for `--json`.
 async fn details(client: &Client, progress: &mut Progress) -> anyhow::Result<(AuditVerification, Value)> {
-    let path = format!("/v1/audit/verification?wait_ms={}", REPORT_EVERY.as_millis());
+    let path = format!("/v1/audit/verification?wait_ms={}", REPORT_INTERVAL.as_millis());
     loop {
         let response = client.get(&path).await?;
         let details: AuditVerification = response.read()?;
@@ -152,7 +150,8 @@ async fn details(client: &Client, progress: &mut Progress) -> anyhow::Result<(Au
     }
 }
 
-/// Verifies every audit log of the node's region, and lists the entries about a resource.
+/// Verifies every audit log of the node's region, and lists the entries about a resource. The hashes are recomputed
+/// here against each signed checkpoint; then the node checks the old and new values. Both must succeed.
 async fn verify(remote: &Remote, resource: Option<&str>) -> anyhow::Result<()> {
     let client = remote.connect().await?.retrying();
     let AuditLogs { logs } = client.read("/v1/audit/logs").await?;
@@ -163,12 +162,12 @@ async fn verify(remote: &Remote, resource: Option<&str>) -> anyhow::Result<()> {
         let note = client.bytes(&format!("/v1/audit/logs/{name}/checkpoint")).await?;
         let note = String::from_utf8(note).with_context(|| format!("{name}: the checkpoint"))?;
         let mut source =
-            Remotely { client: &client, name, size: *size, progress: &mut progress, resource, listed: &mut listed };
+            RemoteLog { client: &client, name, size: *size, progress: &mut progress, resource, listed: &mut listed };
         let verified = verify_log(&note, &key, None, &mut source);
         let report = verified.map_err(|error| anyhow::anyhow!("{name}: the log could not be verified: {error:?}"))?;
         results.push((name.to_owned(), report));
     }
-    let (details, whole) = details(&client, &mut progress).await?;
+    let (details, details_json) = details(&client, &mut progress).await?;
     let sound = results.iter().all(|(_, report)| report.is_proven()) && details.verified;
     listed.sort_by_key(|(time_ms, _)| *time_ms);
     let listed: Vec<AuditEntry> = listed.into_iter().map(|(_, entry)| entry).collect();
@@ -177,18 +176,18 @@ async fn verify(remote: &Remote, resource: Option<&str>) -> anyhow::Result<()> {
             .iter()
             .map(|(name, report)| json!({"log": name, "first": report.checkpoint.first(), "entries": report.checkpoint.size, "root": report.checkpoint.root, "sound": report.is_proven(), "findings": report.findings.iter().map(ToString::to_string).collect::<Vec<_>>()}))
             .collect();
-        println!("{:#}", json!({"verified": sound, "logs": logs, "details": whole, "listed": listed}));
+        println!("{:#}", json!({"verified": sound, "logs": logs, "details": details_json, "listed": listed}));
     } else {
         if resource.is_some() {
             println!("{}", entries(&listed));
         }
         for (name, report) in &results {
             let word = if report.is_proven() { "sound" } else { "NOT SOUND" };
-            let left = match report.checkpoint.first() {
+            let expired = match report.checkpoint.first() {
                 0 => String::new(),
                 first => format!(" (those before {first} have expired)"),
             };
-            println!("{name}: {} entries, {word}{left}", report.checkpoint.size);
+            println!("{name}: {} entries, {word}{expired}", report.checkpoint.size);
             for finding in &report.findings {
                 println!("  {finding}");
             }

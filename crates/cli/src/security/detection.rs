@@ -55,7 +55,7 @@ fn shard(one: &ShardStatus) -> [String; 11] {
     ]
 }
 
-/// Returns messages about everything unusual in a shard.
+/// Returns messages about everything unusual in a shard. The API calls a rollout a `trial`.
 fn notes(one: &ShardStatus) -> Vec<String> {
     let (name, mut notes) = (format!("Shard {}", one.shard), Vec::new());
     let Some(report) = &one.report else { return vec![format!("{name}: no report yet.")] };
@@ -108,7 +108,7 @@ mod tests {
             ],
             "tenants": [{"tenant": null, "rules": 3, "own": 0, "rules_max": 500, "alerts_per_rule_hour": 100}],
         });
-        let told = status(crate::sample::of(found));
+        let shown = status(crate::sample::of(found));
         for expect in [
             "events/eu: 7, 1m 5s",
             "other rules than",
@@ -121,8 +121,8 @@ mod tests {
             "(all others)",
             "0 of 500",
         ] {
-            assert!(told.contains(expect), "{expect}: {told}");
+            assert!(shown.contains(expect), "{expect}: {shown}");
         }
-        assert!(!told.contains('\u{1b}'));
+        assert!(!shown.contains('\u{1b}'));
     }
 }

@@ -98,7 +98,7 @@ pub struct Scope {
 }
 
 impl Scope {
-    /// Returns the tenant, the start and the end.
+    /// Returns the tenant, and the start and end in Unix milliseconds. The default end includes this millisecond.
     fn parts(self) -> (Option<String>, Option<u64>, Option<u64>) {
         let ms = |moment: jiff::Timestamp| moment.as_millisecond().max(0).cast_unsigned();
         let to_ms = self.to.map_or(now_ms() + 1, ms);
@@ -140,8 +140,8 @@ fn read_rules(path: &Path, nested: bool) -> Result<String> {
          --pipeline, or leave --rules out where the node has these rules",
         path.display()
     );
-    let (mut texts, mut waiting, mut size_bytes) = (Vec::new(), vec![path.to_owned()], 0);
-    while let Some(next) = waiting.pop() {
+    let (mut texts, mut stack, mut size_bytes) = (Vec::new(), vec![path.to_owned()], 0);
+    while let Some(next) = stack.pop() {
         let name = next.display().to_string();
         if next.is_dir() {
             let entries = std::fs::read_dir(&next).with_context(|| name.clone())?;
@@ -149,7 +149,7 @@ fn read_rules(path: &Path, nested: bool) -> Result<String> {
             inside.retain(|path| if path.is_dir() { nested && !path.is_symlink() } else { is_rules(path) });
             // Reversed, because the last one is read next. This keeps the order of names.
             inside.sort();
-            waiting.extend(inside.into_iter().rev());
+            stack.extend(inside.into_iter().rev());
             continue;
         }
         size_bytes += std::fs::metadata(&next).with_context(|| name.clone())?.len();
@@ -201,6 +201,7 @@ fn check(data: &Path, json: bool) -> Result<()> {
     let report = archive::check::check(&root, &files_of(data)?, |files| {
         bar.set_message(format!("{files} files"));
         bar.tick();
+        // Continue with the next file.
         true
     });
     bar.finish_and_clear();

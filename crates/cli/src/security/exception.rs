@@ -78,6 +78,7 @@ fn literal(value: &str) -> Value {
 
 /// Returns one filter for each log source of the rule. Values are written as JSON, which is valid YAML.
 fn document(alert: &AlertView, rule: &RuleDetail, entities: &[Excepted], why: Option<&str>) -> String {
+    // The ids of the single-event rules that the rule is made of, by their log source as JSON.
     let mut sources: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for part in &rule.made_of {
         let of = [("product", &part.product), ("category", &part.category), ("service", &part.service)].into_iter();
@@ -87,11 +88,11 @@ fn document(alert: &AlertView, rule: &RuleDetail, entities: &[Excepted], why: Op
     }
     let names: Vec<&str> = entities.iter().map(|(name, _)| name.as_str()).collect();
     let title: String = format!("{}: not for {}", alert.title, names.join(", ")).chars().take(200).collect();
-    let one_of = |(number, (_, known_by)): (usize, &Excepted)| {
-        let each = known_by.iter().map(|(field, value)| Value::from(Map::from_iter([(field.clone(), value.clone())])));
+    let selection = |(number, (_, fields)): (usize, &Excepted)| {
+        let each = fields.iter().map(|(field, value)| Value::from(Map::from_iter([(field.clone(), value.clone())])));
         format!("  who{number}: {}\n", Value::from(each.collect::<Vec<Value>>()))
     };
-    let selections: String = entities.iter().enumerate().map(one_of).collect();
+    let selections: String = entities.iter().enumerate().map(selection).collect();
     let filter = |(source, rules): (&String, &Vec<String>)| {
         format!(
             "title: {}\ndescription: {}\nlogsource: {source}\nfilter:\n  rules: {}\n{selections}  \

@@ -109,7 +109,6 @@ pub struct Chosen {
     all: bool,
 }
 
-/// Runs a command.
 pub fn run(command: &Command) -> Result<()> {
     match command {
         Command::Check { file, without_secrets, json } => check(file, !without_secrets, *json),
@@ -119,7 +118,7 @@ pub fn run(command: &Command) -> Result<()> {
                 Format::Mermaid => graph::Format::Mermaid,
                 Format::Dot => graph::Format::Dot,
             };
-            print!("{}", draw(&sound(file)?, format));
+            print!("{}", draw(&read_valid(file)?, format));
             Ok(())
         }
         Command::Test { file, json } => test(file, *json),
@@ -135,22 +134,22 @@ fn read(file: &Path) -> Result<(Topology, Vec<Finding>)> {
 }
 
 /// Reads a topology. Prints its errors and fails if there are any.
-fn sound(file: &Path) -> Result<Topology> {
+fn read_valid(file: &Path) -> Result<Topology> {
     let (topology, findings) = read(file)?;
-    refuse(&findings)?;
+    fail_on_findings(&findings)?;
     Ok(topology)
 }
 
-fn refuse(findings: &[Finding]) -> Result<()> {
+fn fail_on_findings(findings: &[Finding]) -> Result<()> {
     for finding in findings {
         eprintln!("{finding}");
     }
     if findings.is_empty() { Ok(()) } else { bail!("the topology has {} errors", findings.len()) }
 }
 
-fn check(file: &Path, looks: bool, as_json: bool) -> Result<()> {
+fn check(file: &Path, check_secrets: bool, as_json: bool) -> Result<()> {
     let (topology, mut findings) = read(file)?;
-    if looks && findings.is_empty() {
+    if check_secrets && findings.is_empty() {
         findings = intake::look(&topology, &file.display().to_string());
     }
     let (sources, transforms, sinks) = (topology.sources.len(), topology.transforms.len(), topology.sinks.len());
@@ -165,13 +164,13 @@ fn check(file: &Path, looks: bool, as_json: bool) -> Result<()> {
 }
 
 fn test(file: &Path, as_json: bool) -> Result<()> {
-    let topology = sound(file)?;
+    let topology = read_valid(file)?;
     let mut tests: Vec<(String, Vec<Case>)> = vec![(file.display().to_string(), topology.tests.clone())];
-    for path in beside(file)? {
+    for path in test_files(file)? {
         let name = path.display().to_string();
         let text = std::fs::read_to_string(&path).with_context(|| name.clone())?;
         let (cases, findings) = cases::read(&name, &text);
-        refuse(&findings)?;
+        fail_on_findings(&findings)?;
         tests.push((name, cases));
     }
     let (mut passed, mut failed, mut reports) = (0, 0, Vec::new());
@@ -196,7 +195,7 @@ fn test(file: &Path, as_json: bool) -> Result<()> {
 }
 
 /// Returns the test files that belong to `a.toml`: `a.test.toml`, `a.more.test.toml` and so on.
-fn beside(file: &Path) -> Result<Vec<PathBuf>> {
+fn test_files(file: &Path) -> Result<Vec<PathBuf>> {
     let folder = file.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let stem = file.file_stem().and_then(|stem| stem.to_str()).context("the topology's name is not UTF-8")?;
     let mut found = Vec::new();
@@ -215,7 +214,7 @@ fn dead_letters(command: &DeadLettersCommand) -> Result<()> {
     match command {
         DeadLettersCommand::List { chosen, json } => {
             let letters = chosen.find(true)?;
-            chosen.record(&letters)?;
+            chosen.audit_read(&letters)?;
             if *json {
                 let all: Vec<_> = letters.iter().map(|(id, letter)| json!({"id": id, "letter": letter})).collect();
                 println!("{}", serde_json::to_string_pretty(&all)?);
@@ -225,16 +224,16 @@ fn dead_letters(command: &DeadLettersCommand) -> Result<()> {
             table.set_header(["id", "when", "component", "reason", "begins"]);
             for (id, letter) in &letters {
                 let when = jiff::Timestamp::from_millisecond(letter.at_ms.cast_signed()).map(|time| time.to_string());
-                let begins = beginning(letter);
+                let event = preview(letter);
                 let component = letter.component.to_string();
-                table.add_row([id.to_string(), when.unwrap_or_default(), component, letter.reason.clone(), begins]);
+                table.add_row([id.to_string(), when.unwrap_or_default(), component, letter.reason.clone(), event]);
             }
             println!("{table}\n{} dead letters", letters.len());
             Ok(())
         }
         DeadLettersCommand::Show { chosen } => {
             let letters = chosen.find(false)?;
-            chosen.record(&letters)?;
+            chosen.audit_read(&letters)?;
             for (_, letter) in letters {
                 println!("{}", serde_json::to_string_pretty(&letter)?);
             }
@@ -256,14 +255,14 @@ fn dead_letters(command: &DeadLettersCommand) -> Result<()> {
     }
 }
 
-/// Returns the user id of the caller for the record.
+/// Returns the Unix user id of this process, for the audit log.
 fn caller() -> String {
     use std::os::unix::fs::MetadataExt as _;
     std::fs::metadata("/proc/self").map_or_else(|_| "somebody".to_owned(), |own| format!("uid {}", own.uid()))
 }
 
 /// Returns the first characters of the event, without control characters.
-fn beginning(letter: &DeadLetter) -> String {
+fn preview(letter: &DeadLetter) -> String {
     let Ok(record) = Record::try_from(letter.event.clone()) else { return String::new() };
     let text = match &record.fields {
         Some(fields) if record.raw.is_empty() => json!(fields).to_string(),
@@ -277,13 +276,14 @@ impl Chosen {
         dead_letters_folder(&intake::folder(&self.data))
     }
 
-    /// Records that letters are shown; the node writes it to the audit log.
-    fn record(&self, letters: &[(LetterId, DeadLetter)]) -> Result<()> {
+    /// Leaves a note that these letters were read; the node writes it to the audit log.
+    fn audit_read(&self, letters: &[(LetterId, DeadLetter)]) -> Result<()> {
         let folder = self.folder();
         dead::show(&folder, &files_of(&self.data)?, letters, &caller())
             .with_context(|| format!("{}: nothing is shown without a record of it", folder.display()))
     }
 
+    /// Returns the selected letters. Without any selection: all if `all_by_default` is set, and otherwise an error.
     fn find(&self, all_by_default: bool) -> Result<Vec<(LetterId, DeadLetter)>> {
         let is_narrowed = !self.ids.is_empty() || self.component.is_some() || self.reason.is_some();
         if !is_narrowed && !self.all && !all_by_default {

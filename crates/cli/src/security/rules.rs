@@ -78,7 +78,6 @@ pub enum Command {
     },
 }
 
-/// Runs a command.
 pub async fn run(command: &Command) -> Result<()> {
     match command {
         Command::Live(command) => live::run(command).await,
@@ -92,6 +91,7 @@ pub async fn run(command: &Command) -> Result<()> {
 
 fn check(rules: &Rules, events: Option<&Path>, format: Format) -> Result<()> {
     let (set, errors) = rules.load()?;
+    // The log sources and fields that events are known to have: the platform's own, and those in `--events`.
     let mut known = Known::platform();
     if let Some(path) = events {
         let path = (path != Path::new("-")).then(|| path.to_owned());
@@ -100,7 +100,7 @@ fn check(rules: &Rules, events: Option<&Path>, format: Format) -> Result<()> {
         known = known.and_of(&events);
     }
     let report = report::check(&set, &errors, &known);
-    if !rules.printed(&report)? {
+    if !rules.print_json(&report)? {
         for error in &report.errors {
             println!("{}:{}: {}", error.file, error.line, error.reason);
         }
@@ -140,7 +140,7 @@ fn check(rules: &Rules, events: Option<&Path>, format: Format) -> Result<()> {
 
 fn test(rules: &Rules, cases: Option<&Path>) -> Result<()> {
     let (set, refused) = rules.load_and_count()?;
-    let folder = cases.map_or_else(|| rules.home().join("tests"), Path::to_owned);
+    let folder = cases.map_or_else(|| rules.base_folder().join("tests"), Path::to_owned);
     let mut files = Vec::new();
     for entry in std::fs::read_dir(&folder).with_context(|| folder.display().to_string())? {
         let path = entry?.path();
@@ -154,7 +154,7 @@ fn test(rules: &Rules, cases: Option<&Path>) -> Result<()> {
     }
     files.sort();
     let report = report::test(&set, &files);
-    if !rules.printed(&report)? {
+    if !rules.print_json(&report)? {
         for case in &report.cases {
             let list = |what: &str, rules: &[String]| {
                 if rules.is_empty() { String::new() } else { format!("; {what} {}", rules.join(", ")) }
@@ -181,7 +181,7 @@ fn test(rules: &Rules, cases: Option<&Path>) -> Result<()> {
 
 fn coverage(rules: &Rules) -> Result<()> {
     let report = report::coverage(&rules.load_all()?);
-    if rules.printed(&report)? {
+    if rules.print_json(&report)? {
         return Ok(());
     }
     for (title, covered) in [("tactic", &report.tactics), ("technique", &report.techniques)] {
@@ -203,7 +203,7 @@ fn coverage(rules: &Rules) -> Result<()> {
 fn backtest(rules: &Rules, events: &Events) -> Result<()> {
     let set = rules.load_all()?;
     let report = report::backtest(&set, &events.read()?);
-    if rules.printed(&report)? {
+    if rules.print_json(&report)? {
         return Ok(());
     }
     let mut table = comfy_table::Table::new();

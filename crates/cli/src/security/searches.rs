@@ -11,13 +11,11 @@ use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::Value;
 use std::time::Duration;
 
-/// The time between two requests for a job's state.
-const POLL: Duration = Duration::from_millis(300);
-/// The number of rows on one page.
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
 const PAGE_ROWS: usize = 1000;
 /// The maximum length of a table cell, in characters.
 const CELL_CHARACTERS_MAX: usize = 60;
-/// The same for columns with messages.
+/// The maximum length of a cell in the columns with long texts, in characters.
 const MESSAGE_CHARACTERS_MAX: usize = 240;
 /// The columns that are shown for a search by terms.
 const COLUMNS: [&str; 8] = ["time", "tenant", "operation", "status", "user_name", "src_address", "host", "message"];
@@ -70,7 +68,7 @@ async fn page(client: &Client, id: &str, after: usize) -> Result<Response> {
 }
 
 /// Waits until a job has ended, and shows its progress. Ctrl-C cancels the job.
-async fn follow(client: &Client, mut response: Response) -> Result<Response> {
+async fn wait_for_job(client: &Client, mut response: Response) -> Result<Response> {
     let bar =
         ProgressBar::new(0).with_style(ProgressStyle::with_template("{bar:30} {pos}/{len} files, {msg} [{elapsed}]")?);
     while let job @ JobView { state: JobState::Running, .. } = response.read()? {
@@ -84,7 +82,7 @@ async fn follow(client: &Client, mut response: Response) -> Result<Response> {
                 client.delete(&path(&job.id)).await?;
                 bail!("cancelled");
             }
-            () = tokio::time::sleep(POLL) => {}
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
         }
         response = page(client, &job.id, 0).await?;
     }
@@ -94,7 +92,7 @@ async fn follow(client: &Client, mut response: Response) -> Result<Response> {
 
 /// Waits for a job, and prints all pages of its result. With `full`, long texts are not shortened.
 pub async fn print(remote: &Remote, client: &Client, started: Response, full: bool) -> Result<()> {
-    let mut response = follow(client, started).await?;
+    let mut response = wait_for_job(client, started).await?;
     let mut job: JobView = response.read()?;
     ensure!(job.state == JobState::Done, "{}: {}", text(&job.state), text(&job.problem));
     let mut rows = std::mem::take(&mut job.rows);
@@ -111,7 +109,7 @@ pub async fn print(remote: &Remote, client: &Client, started: Response, full: bo
     if job.kind == "hunt" {
         println!("{}", alerts(&Response(rows.into()).read::<Vec<Alert>>().context("the alerts of the hunt")?));
     } else if COLUMNS.iter().all(|column| columns.contains(column)) {
-        // A search by terms returns every column. People get the most useful ones.
+        // A search by terms returns every column; only the most useful ones are shown.
         rows.iter_mut().for_each(|row| row["message"] = message(row).into());
         println!("{}", table(&COLUMNS, &rows, full));
     } else {
@@ -135,12 +133,12 @@ fn alerts(alerts: &[Alert]) -> String {
 }
 
 fn cell(column: &str, text: &str, full: bool) -> String {
-    let most = match column {
+    let limit = match column {
         _ if full => usize::MAX,
         "message" | "raw" | "fields" => MESSAGE_CHARACTERS_MAX,
         _ => CELL_CHARACTERS_MAX,
     };
-    text.char_indices().nth(most).map_or_else(|| plain(text), |(end, _)| plain(&text[..end]) + "…")
+    text.char_indices().nth(limit).map_or_else(|| plain(text), |(end, _)| plain(&text[..end]) + "…")
 }
 
 fn table(columns: &[&str], rows: &[Value], full: bool) -> String {

@@ -1,4 +1,4 @@
-//! Prompts on a terminal. A command whose standard input is no terminal never waits for one.
+//! Prompts on a terminal. Confirmations and secrets are not prompted for if standard input is not a terminal.
 
 use anyhow::{Result, bail, ensure};
 use clap::Args;
@@ -23,7 +23,7 @@ pub struct Secrets {
 }
 
 impl Confirmation {
-    /// Asks on a terminal whether to do something. Fails unless the answer is yes.
+    /// Asks whether to do something, and fails unless the answer is yes. Passes with `--yes`, or without a terminal.
     pub fn ask(&self, action: &str) -> Result<()> {
         if !self.yes && std::io::stdin().is_terminal() {
             let answer = line(&format!("{action}? This cannot be undone. [y/N]"))?.to_lowercase();
@@ -47,7 +47,7 @@ impl Secrets {
         ensure!(self.can_prompt(), "the {} is missing: set {option}", label.to_lowercase());
         enable_raw_mode()?;
         eprint!("{label}: ");
-        let typed = keys();
+        let typed = read_hidden();
         disable_raw_mode()?;
         eprintln!();
         typed
@@ -62,7 +62,7 @@ pub fn line(prompt: &str) -> Result<String> {
     Ok(line.trim().to_owned())
 }
 
-fn keys() -> Result<String> {
+fn read_hidden() -> Result<String> {
     let mut typed = String::new();
     loop {
         let Event::Key(key) = event::read()? else { continue };

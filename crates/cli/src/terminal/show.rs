@@ -1,4 +1,4 @@
-//! Formats values for people: times, durations, short ids and tables.
+//! Formats values for people (times, durations, short ids, tables), and parses values of arguments.
 
 pub use model::duration::{format as span, parse as parse_span};
 
@@ -33,7 +33,7 @@ pub fn text(value: &(impl Serialize + ?Sized)) -> String {
     }
 }
 
-/// Parses a word of the API, such as a severity.
+/// Parses a variant of an enum of the API by its JSON name, such as the severity `high`.
 pub fn word<T: DeserializeOwned>(text: &str) -> serde_json::Result<T> {
     serde_json::from_value(text.into())
 }
@@ -44,7 +44,6 @@ pub fn pair(text: &str) -> anyhow::Result<(String, String)> {
     Ok((name.to_owned(), value.to_owned()))
 }
 
-/// Shortens an id.
 pub fn short(id: &(impl Serialize + ?Sized)) -> String {
     text(id).chars().take(ID_CHARACTERS).collect()
 }
@@ -112,7 +111,7 @@ pub fn table<const N: usize>(header: [&str; N], rows: impl IntoIterator<Item = [
     frame(header).add_rows(rows.into_iter().map(|row| row.map(|cell| plain(&cell)))).to_string()
 }
 
-/// Does the same, and returns `empty` if there are no rows.
+/// Like [`table`], but returns the text `empty` if there are no rows.
 pub fn table_or<const N: usize>(empty: &str, header: [&str; N], rows: impl IntoIterator<Item = [String; N]>) -> String {
     let rows: Vec<_> = rows.into_iter().collect();
     if rows.is_empty() { empty.to_owned() } else { table(header, rows) }

@@ -5,7 +5,7 @@ use crate::types::{Entry, LogId, Vote};
 use model::codec;
 use std::collections::VecDeque;
 
-/// Interval in bytes between two entries of `Tail::marks`.
+/// Minimum distance in bytes between two of `Tail::marks`.
 pub(super) const MARK_BYTES: u64 = 64 * 1024;
 
 /// The part of the log's state that is kept in memory.
@@ -13,6 +13,7 @@ pub(super) const MARK_BYTES: u64 = 64 * 1024;
 pub(super) struct Tail {
     pub(super) vote: Option<Vote>,
     pub(super) committed: Option<LogId>,
+    /// Whether `committed` has yet to be submitted to the log.
     pub(super) is_committed_unsaved: bool,
     pub(super) purged: Option<LogId>,
     pub(super) last: Option<LogId>,
@@ -23,8 +24,9 @@ pub(super) struct Tail {
     recent_bytes: usize,
     /// Entries before this index can be read from disk.
     pub(super) written: u64,
-    /// Encoded size of all entries seen since the start, and its value after some of them, as (index, bytes).
+    /// Encoded size of all entries seen since the start.
     total_bytes: u64,
+    /// Samples of (index, `total_bytes` after that entry), which translate a size to keep into an index to purge.
     marks: VecDeque<(u64, u64)>,
 }
 
@@ -49,25 +51,26 @@ impl Tail {
     pub(super) fn entries(&self, next: u64, to: u64, bytes_max: usize) -> Result<Vec<(Entry, usize)>, u64> {
         let memory_from = self.recent_first();
         let skipped = next.checked_sub(memory_from).ok_or(memory_from)?;
-        let (mut piece, mut size_bytes) = (Vec::new(), 0);
+        let (mut batch, mut size_bytes) = (Vec::new(), 0);
         for (entry, entry_bytes) in self.recent.iter().skip(skipped as usize) {
             size_bytes += entry_bytes;
-            if entry.log_id.index() >= to || (size_bytes > bytes_max && !piece.is_empty()) {
+            if entry.log_id.index() >= to || (size_bytes > bytes_max && !batch.is_empty()) {
                 break;
             }
-            piece.push((entry.clone(), *entry_bytes));
+            batch.push((entry.clone(), *entry_bytes));
         }
-        Ok(piece)
+        Ok(batch)
     }
 
     /// Returns the last index that can be purged while keeping at least `keep_bytes` of entries.
-    pub(super) fn before_last(&self, keep_bytes: u64) -> Option<u64> {
+    pub(super) fn purge_limit(&self, keep_bytes: u64) -> Option<u64> {
         let last = self.last.as_ref().map(|last| (last.index(), self.total_bytes));
         let mut marks = last.into_iter().chain(self.marks.iter().rev().copied());
         marks.find(|(_, bytes)| self.total_bytes - bytes >= keep_bytes).map(|(index, _)| index)
     }
 
     pub(super) fn push(&mut self, entry: Entry, size_bytes: usize) {
+        // The log is empty, so this entry becomes its first.
         if self.last == self.purged {
             self.first = entry.log_id.index();
         }
@@ -102,16 +105,16 @@ impl Tail {
         }
     }
 
-    /// Removes the entries after `last`. `written` follows once they are removed from disk.
+    /// Removes the entries after `last`. The caller lowers `written` once they are removed from disk.
     pub(super) fn truncate_after(&mut self, last: Option<LogId>) {
-        let first_gone = last.as_ref().map_or(0, |last| last.index() + 1);
-        while let Some((_, size_bytes)) = self.recent.pop_back_if(|(entry, _)| entry.log_id.index() >= first_gone) {
+        let first_removed = last.as_ref().map_or(0, |last| last.index() + 1);
+        while let Some((_, size_bytes)) = self.recent.pop_back_if(|(entry, _)| entry.log_id.index() >= first_removed) {
             self.recent_bytes -= size_bytes;
         }
-        if first_gone < self.next() {
+        if first_removed < self.next() {
             self.last = last.max(self.purged);
         }
-        while self.marks.pop_back_if(|(index, _)| *index >= first_gone).is_some() {}
+        while self.marks.pop_back_if(|(index, _)| *index >= first_removed).is_some() {}
     }
 
     /// Removes the entries up to `upto`. Returns false if they were removed before.

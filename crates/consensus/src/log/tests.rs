@@ -65,12 +65,12 @@ async fn the_log_is_kept_by_its_bytes_and_not_by_its_entries() {
     let engine = MemoryEngine::auto_sync();
     let mark_bytes = MARK_BYTES as usize;
     let mut store = store_with(&engine, (0..1_000).map(|index| entry(1, index, 10)).collect()).await;
-    assert_eq!(store.before_last(MARK_BYTES), None, "all of it is little");
+    assert_eq!(store.purge_limit(MARK_BYTES), None, "all of it is little");
     store.append((1_000..1_010).map(|index| entry(1, index, mark_bytes)), IOFlushed::noop()).await.unwrap();
-    assert_eq!(store.before_last(0), Some(1_009));
+    assert_eq!(store.purge_limit(0), Some(1_009));
     let opened = LogStore::open(GROUP, engine.log()).expect("it opens again");
     for store in [store, opened] {
-        let upto = store.before_last(3 * MARK_BYTES).expect("there is more");
+        let upto = store.purge_limit(3 * MARK_BYTES).expect("there is more");
         assert!((1_005..=1_006).contains(&upto), "{upto}");
     }
 }

@@ -1,10 +1,11 @@
-//! Conditions that require some rules not to match, judged once no relevant entry can arrive any more.
+//! Conditions that require some rules not to match, evaluated once no relevant entry can arrive any more.
 //!
-//! Each entry begins a window that lasts the timespan. Without an order, a negated rule must not match within one
-//! timespan of all the positive matches. With an order, it must not match at its place in the order.
+//! Each entry begins a window that lasts the timespan, and one [`Term`] must hold in it. Without an order, a negated
+//! rule must not match within one timespan of all the positive matches. With an order, it must not match between its
+//! neighbours in the rule list. A rule's slot is its position in that list.
 
 use super::entry::{Entry, OrderKey, Satisfied};
-use super::shape::Way;
+use super::shape::Term;
 use crate::id::EventId;
 use crate::rules::CorrelationPlan;
 use std::collections::BTreeMap;
@@ -23,13 +24,13 @@ pub(super) struct Absent {
 
 impl Absent {
     /// Reads the next entry. Returns how many entries were dropped before their windows were judged.
-    pub(super) fn step(&mut self, entry: &Entry, drop: &mut dyn FnMut(&Entry)) -> u64 {
+    pub(super) fn step(&mut self, entry: &Entry, on_drop: &mut dyn FnMut(&Entry)) -> u64 {
         self.kept.insert(entry.key, entry.clone());
         let mut lost = 0;
         while self.kept.len() > KEPT_MAX {
             if let Some((key, first)) = self.kept.pop_first() {
                 lost += u64::from(self.judged.is_none_or(|judged| judged < key));
-                drop(&first);
+                on_drop(&first);
             }
         }
         lost
@@ -39,11 +40,12 @@ impl Absent {
     pub(super) fn close(
         &mut self,
         plan: &CorrelationPlan,
-        (ways, ordered): (&[Way], bool),
+        (terms, ordered): (&[Term], bool),
         until_ms: u64,
-        drop: &mut dyn FnMut(&Entry),
+        on_drop: &mut dyn FnMut(&Entry),
     ) -> Option<Satisfied> {
         let mut found = None;
+        // `first` is the oldest entry whose window is not judged yet. Stop if there is none or its window is open.
         while found.is_none() {
             let from = self.judged.map_or(Unbounded, Excluded);
             let Some((&first, _)) = self.kept.range((from, Unbounded)).next() else { break };
@@ -51,67 +53,68 @@ impl Absent {
                 break;
             }
             self.judged = Some(first);
-            let judge = |way| if ordered { self.in_order(plan, way, first) } else { self.together(plan, way, first) };
-            found = ways
+            let test = |term| if ordered { self.in_order(plan, term, first) } else { self.together(plan, term, first) };
+            found = terms
                 .iter()
-                .find_map(judge)
+                .find_map(test)
                 .map(|keys| Satisfied::of(first, keys.iter().filter_map(|key| self.kept.get(key)).collect()));
         }
         if let Some(judged) = self.judged {
             // Later windows begin no earlier than the one judged last.
             let needed_ms = judged.time_ms.saturating_sub(plan.timespan_ms);
             while let Some(first) = self.kept.first_entry().filter(|first| first.key().time_ms < needed_ms) {
-                drop(&first.remove());
+                on_drop(&first.remove());
             }
         }
         found
     }
 
     /// Returns the first match of each positive rule, if no negated rule matches near them.
-    fn together(&self, plan: &CorrelationPlan, way: &Way, first: OrderKey) -> Option<Vec<OrderKey>> {
-        if !way.positive.is_empty() && !way.positive.contains(&first.slot) {
+    fn together(&self, plan: &CorrelationPlan, term: &Term, first: OrderKey) -> Option<Vec<OrderKey>> {
+        if !term.positive.is_empty() && !term.positive.contains(&first.slot) {
             return None;
         }
         let end_ms = first.time_ms.saturating_add(plan.timespan_ms);
         let mut keys = vec![first];
-        for slot in way.positive.iter().filter(|slot| **slot != first.slot) {
+        for slot in term.positive.iter().filter(|slot| **slot != first.slot) {
             keys.push(self.between(first, end_ms).find(|key| key.slot == *slot)?);
         }
         let last_ms = keys.iter().map(|key| key.time_ms).max().unwrap_or(first.time_ms);
         let begin = OrderKey::at(last_ms.saturating_sub(plan.timespan_ms));
-        let is_there = self.between(begin, end_ms).any(|key| way.negative.contains(&key.slot));
-        if is_there { None } else { Some(keys) }
+        let is_negated = self.between(begin, end_ms).any(|key| term.negative.contains(&key.slot));
+        if is_negated { None } else { Some(keys) }
     }
 
     /// Returns matches of the positive rules in order, if no negated rule matches at its place among them.
-    fn in_order(&self, plan: &CorrelationPlan, way: &Way, first: OrderKey) -> Option<Vec<OrderKey>> {
-        let begin = way.positive.first().copied();
-        if begin.is_some_and(|slot| slot != first.slot) || way.negative.contains(&first.slot) {
+    fn in_order(&self, plan: &CorrelationPlan, term: &Term, first: OrderKey) -> Option<Vec<OrderKey>> {
+        let begin = term.positive.first().copied();
+        // The window must begin with the first positive rule, if the term has one, and never with a negated rule.
+        if begin.is_some_and(|slot| slot != first.slot) || term.negative.contains(&first.slot) {
             return None;
         }
-        // The number of positive rules that come before a negated one.
-        let place = |slot: u32| way.positive.iter().take_while(|positive| **positive < slot).count();
-        let lead = OrderKey::at(first.time_ms.saturating_sub(plan.timespan_ms));
-        let leads = |key: &OrderKey| way.negative.contains(&key.slot) && place(key.slot) == 0;
-        if self.kept.range((Included(lead), Excluded(first))).any(|(key, _)| leads(key)) {
+        // A negated rule's rank is the number of positive rules before it. Rank 0 also looks one timespan back.
+        let rank = |slot: u32| term.positive.iter().take_while(|positive| **positive < slot).count();
+        let lookback = OrderKey::at(first.time_ms.saturating_sub(plan.timespan_ms));
+        let is_leading_negation = |key: &OrderKey| term.negative.contains(&key.slot) && rank(key.slot) == 0;
+        if self.kept.range((Included(lookback), Excluded(first))).any(|(key, _)| is_leading_negation(key)) {
             return None;
         }
-        // For each length, the sequence that is still possible.
-        let mut alive: Vec<Option<Vec<OrderKey>>> = vec![None; way.positive.len() + 1];
-        alive[usize::from(begin.is_some())] = Some(vec![first]);
+        // `prefixes[n]` holds matches of the first n positive rules. A negated match of rank n discards it.
+        let mut prefixes: Vec<Option<Vec<OrderKey>>> = vec![None; term.positive.len() + 1];
+        prefixes[usize::from(begin.is_some())] = Some(vec![first]);
         let end_ms = first.time_ms.saturating_add(plan.timespan_ms);
         for key in self.between(first, end_ms).filter(|key| *key != first) {
-            if way.negative.contains(&key.slot) {
-                alive[place(key.slot)] = None;
+            if term.negative.contains(&key.slot) {
+                prefixes[rank(key.slot)] = None;
             }
-            for step in (1..way.positive.len()).rev().filter(|step| way.positive[*step] == key.slot) {
-                if let Some(mut sequence) = alive[step].clone() {
+            for step in (1..term.positive.len()).rev().filter(|step| term.positive[*step] == key.slot) {
+                if let Some(mut sequence) = prefixes[step].clone() {
                     sequence.push(key);
-                    alive[step + 1] = Some(sequence);
+                    prefixes[step + 1] = Some(sequence);
                 }
             }
         }
-        alive.pop().flatten()
+        prefixes.pop().flatten()
     }
 
     fn between(&self, from: OrderKey, until_ms: u64) -> impl Iterator<Item = OrderKey> {
@@ -123,7 +126,6 @@ impl Absent {
         self.judged.is_none_or(|judged| key.time_ms.saturating_add(plan.timespan_ms) >= judged.time_ms)
     }
 
-    /// Returns the kept entries.
     pub(super) fn kept(&self) -> &BTreeMap<OrderKey, Entry> {
         &self.kept
     }

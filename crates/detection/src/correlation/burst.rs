@@ -1,10 +1,11 @@
-//! Updates on a burst after its first alert: the number of its events and the entities that they concern.
+//! Progress reports about a burst after its alert: the number of its events and the entities that they concern.
 //!
-//! Events that the watermark has passed are counted once, in order. Pending events are counted again for each update,
-//! so that the result does not depend on the order of arrival. A burst consists of all events from its first one to the
-//! last one that satisfied a window: any event between two satisfied windows belongs to the second.
+//! A burst is a run of satisfied windows, each within the timespan of the one before; it has all events from its first
+//! one to the last one that satisfied a window. Events that the watermark has passed are counted once, in order.
+//! Pending events are counted anew on a copy for each report, so that the result does not depend on the order of
+//! arrival.
 
-use super::entry::Said;
+use super::entry::Match;
 use crate::alert::Alert;
 use crate::entity_counts::EntityCounts;
 use crate::id::{AlertId, EventId};
@@ -22,18 +23,18 @@ const COUNT_WITHIN_MS: u64 = 3_600_000;
 #[derive(Clone, Debug)]
 pub(super) enum Role {
     /// The event completes no satisfied window.
-    Apart,
+    Unsatisfied,
     /// The event completes a satisfied window of the current burst.
-    GoesOn,
+    Continues,
     /// The event completes a satisfied window that begins a burst.
     Begins(Arc<Alert>),
 }
 
 impl Role {
-    pub(super) fn of(said: Option<&Said>) -> Self {
-        match said.map(|said| &said.alert) {
-            None => Self::Apart,
-            Some(None) => Self::GoesOn,
+    pub(super) fn of(matched: Option<&Match>) -> Self {
+        match matched.map(|matched| &matched.alert) {
+            None => Self::Unsatisfied,
+            Some(None) => Self::Continues,
             Some(Some(alert)) => Self::Begins(Arc::clone(alert)),
         }
     }
@@ -45,18 +46,18 @@ pub(crate) struct Growth {
     pub(crate) alert: AlertId,
     /// The number of events so far.
     pub(crate) count: u64,
-    /// The time of the last event.
     pub(crate) last_ms: u64,
+    /// The entities that the events concern.
     pub(crate) whom: EntityCounts,
 }
 
-/// The state of a burst.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Burst {
     alert: AlertId,
     first_ms: u64,
     last_ms: u64,
     count: u64,
+    /// The entities of the counted events.
     whom: EntityCounts,
     /// The number of events and of entities in the alert itself.
     began: (u64, u64),
@@ -67,9 +68,9 @@ struct Burst {
     newest: BTreeSet<EventId>,
 }
 
-/// The last report about a burst.
+/// The last report about a burst, with the numbers of events (`count`) and entities (`names`) in it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-struct Told {
+struct LastReport {
     /// The time of the first report; `at_ms` is that of the last one.
     since_ms: u64,
     at_ms: u64,
@@ -84,14 +85,15 @@ pub(super) struct Bursts {
     last: Option<Box<Burst>>,
     /// Earlier bursts, which have ended.
     over: Vec<Burst>,
-    told: BTreeMap<AlertId, Told>,
-    /// Whether nothing has changed since the last check for news.
+    /// The last report about each burst that has not ended.
+    told: BTreeMap<AlertId, LastReport>,
+    /// Whether everything is reported and no entry has changed since, so that `take_reports` has nothing to do.
     #[serde(skip)]
     rests: bool,
 }
 
 impl Burst {
-    fn begun(alert: &Alert) -> Self {
+    fn new(alert: &Alert) -> Self {
         let mut whom = EntityCounts::default();
         alert.events.iter().for_each(|event| whom.note(event));
         let last = alert.events.iter().filter(|event| event.time_ms == alert.last_ms);
@@ -109,7 +111,8 @@ impl Burst {
         }
     }
 
-    fn read(&mut self, at_ms: u64, events: &[Arc<EventSummary>], is_satisfied: bool) {
+    /// Counts the events of an entry: into the burst if the entry satisfied a window, otherwise into `since`.
+    fn count_events(&mut self, at_ms: u64, events: &[Arc<EventSummary>], is_satisfied: bool) {
         if is_satisfied {
             let (count, whom) = std::mem::take(&mut self.since);
             self.count += count;
@@ -129,29 +132,29 @@ impl Burst {
         }
     }
 
-    /// Returns the next report about the burst if it is due.
-    fn news(&self, now_ms: u64, is_over: bool, told: Option<&Told>) -> Option<Told> {
-        let (count, names) = told.map_or(self.began, |told| (told.count, told.names));
+    /// Returns a report if the burst has grown and it is over, has no report yet, or the delay since the last is up.
+    fn due_report(&self, now_ms: u64, is_over: bool, report: Option<&LastReport>) -> Option<LastReport> {
+        let (count, names) = report.map_or(self.began, |report| (report.count, report.names));
         let now = (self.count, self.whom.len() as u64);
         if now == (count, names) {
             return None;
         }
-        let is_time = told.is_none_or(|told| now_ms >= told.again_ms(now_ms, now.1 > names));
-        let since_ms = told.map_or(now_ms, |told| told.since_ms);
-        (is_over || is_time).then_some(Told { since_ms, at_ms: now_ms, count: now.0, names: now.1 })
+        let is_time = report.is_none_or(|report| now_ms >= report.next_due_ms(now_ms, now.1 > names));
+        let since_ms = report.map_or(now_ms, |report| report.since_ms);
+        (is_over || is_time).then_some(LastReport { since_ms, at_ms: now_ms, count: now.0, names: now.1 })
     }
 }
 
-impl Told {
-    /// Returns when the next report is due. The interval grows with the age of the burst.
-    fn again_ms(&self, now_ms: u64, has_names: bool) -> u64 {
+impl LastReport {
+    /// Returns when the next report is due: after a quarter of the time since the first one, up to the maximum delay.
+    fn next_due_ms(&self, now_ms: u64, has_names: bool) -> u64 {
         let most_ms = if has_names { NAMES_WITHIN_MS } else { COUNT_WITHIN_MS };
         self.at_ms.saturating_add((now_ms.saturating_sub(self.since_ms) / 4).min(most_ms))
     }
 }
 
 impl Bursts {
-    /// Returns a burst of which only the count is known, because an older version stored it.
+    /// Returns a burst of which only the count is known, for a key that was stored without a row of bursts.
     pub(super) fn of_count(alert: AlertId, count: u64, last_ms: u64) -> Self {
         let since = (0, EntityCounts::default());
         let (whom, newest) = (EntityCounts::default(), BTreeSet::new());
@@ -164,15 +167,14 @@ impl Bursts {
     pub(super) fn fold(&mut self, at_ms: u64, events: &[Arc<EventSummary>], role: &Role) {
         self.rests = false;
         if let Role::Begins(alert) = role {
-            self.over.extend(self.last.replace(Box::new(Burst::begun(alert))).map(|before| *before));
+            self.over.extend(self.last.replace(Box::new(Burst::new(alert))).map(|before| *before));
         } else if let Some(last) = &mut self.last {
-            last.read(at_ms, events, matches!(role, Role::GoesOn));
+            last.count_events(at_ms, events, matches!(role, Role::Continues));
         }
     }
 
-    /// Counts events that arrived late, if they lie within the last burst. Otherwise they may still complete the windows
-    /// of pending events.
-    pub(super) fn take_in(&mut self, at_ms: u64, events: &[Arc<EventSummary>]) {
+    /// Counts late events if they lie within the last burst. Others may still complete windows of pending events.
+    pub(super) fn add_late(&mut self, at_ms: u64, events: &[Arc<EventSummary>]) {
         self.rests = false;
         if let Some(last) = self.last.as_mut().filter(|last| (last.first_ms..=last.last_ms).contains(&at_ms)) {
             last.count += events.len() as u64;
@@ -181,51 +183,54 @@ impl Bursts {
     }
 
     /// Records that a pending entry was added or removed.
-    pub(super) const fn wake(&mut self) {
+    pub(super) const fn mark_dirty(&mut self) {
         self.rests = false;
     }
 
-    /// Returns the reports that are due, and whether the stored row of the bursts changes. `open` holds the pending
+    /// Returns the reports that are due, and whether the stored row of the bursts changes. `pending` holds the pending
     /// entries in order. If `is_over` is set, everything unreported is reported.
-    pub(super) fn news<'a>(
+    pub(super) fn take_reports<'a>(
         &mut self,
         now_ms: u64,
         is_over: bool,
-        open: impl Iterator<Item = (u64, &'a [Arc<EventSummary>], Role)>,
+        pending: impl Iterator<Item = (u64, &'a [Arc<EventSummary>], Role)>,
     ) -> (Vec<Growth>, bool) {
-        let pauses = |told: &Told| now_ms < told.again_ms(now_ms, true);
-        let pauses_all = || !self.told.is_empty() && self.told.values().all(pauses);
-        if self.rests || (!is_over && self.over.is_empty() && pauses_all()) {
+        let is_throttled = |report: &LastReport| now_ms < report.next_due_ms(now_ms, true);
+        let all_throttled = || !self.told.is_empty() && self.told.values().all(is_throttled);
+        // Nothing is due if nothing changed, or if no burst has ended and even the shorter delay is not up for any.
+        if self.rests || (!is_over && self.over.is_empty() && all_throttled()) {
             return (Vec::new(), false);
         }
+        // `all` has the ended bursts, then a copy of the last one, extended by the pending entries and their bursts.
         let mut all = std::mem::take(&mut self.over);
         let ended = all.len();
         all.extend(self.last.as_deref().cloned());
-        for (at_ms, events, role) in open {
+        for (at_ms, events, role) in pending {
             match (&role, all.get_mut(ended..).and_then(<[Burst]>::last_mut)) {
-                (Role::Begins(alert), _) => all.push(Burst::begun(alert)),
-                (_, Some(last)) => last.read(at_ms, events, matches!(role, Role::GoesOn)),
+                (Role::Begins(alert), _) => all.push(Burst::new(alert)),
+                (_, Some(last)) => last.count_events(at_ms, events, matches!(role, Role::Continues)),
                 (_, None) => {}
             }
         }
-        let (mut growths, mut is_told) = (Vec::new(), true);
+        let (mut growths, mut is_up_to_date) = (Vec::new(), true);
         let mut before = std::mem::take(&mut self.told);
-        let had = before.len();
-        for (place, burst) in all.into_iter().enumerate() {
-            let has_ended = place < ended;
-            let told = before.remove(&burst.alert);
-            let news = burst.news(now_ms, is_over || has_ended, told.as_ref());
-            is_told &= news.is_some() || burst.news(now_ms, true, told.as_ref()).is_none();
+        let reports_before = before.len();
+        for (index, burst) in all.into_iter().enumerate() {
+            let has_ended = index < ended;
+            let report = before.remove(&burst.alert);
+            let due = burst.due_report(now_ms, is_over || has_ended, report.as_ref());
+            // A burst is up to date if it is reported now or has not grown.
+            is_up_to_date &= due.is_some() || burst.due_report(now_ms, true, report.as_ref()).is_none();
             if !has_ended {
-                self.told.extend(news.clone().or(told).map(|told| (burst.alert, told)));
+                self.told.extend(due.clone().or(report).map(|report| (burst.alert, report)));
             }
-            if news.is_some() {
+            if due.is_some() {
                 let Burst { alert, count, last_ms, whom, .. } = burst;
                 growths.push(Growth { alert, count, last_ms, whom });
             }
         }
-        self.rests = is_told;
-        let is_changed = ended > 0 || !growths.is_empty() || self.told.len() != had;
+        self.rests = is_up_to_date;
+        let is_changed = ended > 0 || !growths.is_empty() || self.told.len() != reports_before;
         (growths, is_changed)
     }
 
@@ -234,7 +239,6 @@ impl Bursts {
         self.last.as_ref().map_or(0, |last| last.count)
     }
 
-    /// Returns whether there is nothing to store.
     pub(super) fn is_empty(&self) -> bool {
         self.last.is_none() && self.over.is_empty() && self.told.is_empty()
     }

@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 /// The maximum number of pending entries of one key. Beyond it the older half is finalised early.
-pub const OPEN_MAX: usize = 65_536;
+pub const PENDING_MAX: usize = 65_536;
 
-/// The approximate memory use of an entry in bytes, without its texts but with its places in trees.
+/// The approximate memory use of an entry in bytes, without its texts but with its nodes in trees.
 const ENTRY_BYTES: usize = 256;
 /// The approximate memory use of an entity in bytes, without its name.
 const ENTITY_BYTES: usize = 48;
@@ -98,8 +98,8 @@ pub(crate) struct Entry {
 }
 
 impl Entry {
-    pub(crate) fn new(key: OrderKey, value: Option<Amount>, of: Occurrence) -> Self {
-        let Occurrence { is_clamped, events, .. } = of;
+    pub(crate) fn new(key: OrderKey, value: Option<Amount>, occurrence: Occurrence) -> Self {
+        let Occurrence { is_clamped, events, .. } = occurrence;
         let text = if let Some(Amount::Text(text)) = &value { text.len() } else { 0 };
         let bytes = ENTRY_BYTES + text + events.iter().map(|event| summary_bytes(event)).sum::<usize>();
         Self { key, value, is_clamped, events, bytes }
@@ -116,12 +116,12 @@ pub(crate) type GroupKey = Vec<String>;
 
 /// The approximate size of correlation state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Held {
+pub(crate) struct Usage {
     pub(crate) entries: usize,
     pub(crate) bytes: usize,
 }
 
-impl Held {
+impl Usage {
     /// Replaces the size `before` of one part with its size `now`.
     pub(crate) fn change(&mut self, before: Self, now: Self) {
         self.entries = (self.entries + now.entries).saturating_sub(before.entries);
@@ -129,7 +129,7 @@ impl Held {
     }
 }
 
-impl std::iter::Sum for Held {
+impl std::iter::Sum for Usage {
     fn sum<I: Iterator<Item = Self>>(all: I) -> Self {
         all.fold(Self::default(), |sum, one| Self { entries: sum.entries + one.entries, bytes: sum.bytes + one.bytes })
     }
@@ -158,7 +158,7 @@ impl OrderKey {
     }
 }
 
-/// A satisfied window, as counted by correlations of correlations.
+/// An event or a satisfied window, as the correlations that it feeds receive it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Occurrence {
     pub(crate) key: OrderKey,
@@ -166,9 +166,9 @@ pub(crate) struct Occurrence {
     pub(crate) events: Arc<[Arc<EventSummary>]>,
 }
 
-/// A satisfied window, with an alert if a burst begins with it.
+/// A match of the correlation: a satisfied window, with an alert if a burst begins with it.
 #[derive(Clone, Debug)]
-pub(super) struct Said {
+pub(super) struct Match {
     pub(super) occurrence: Occurrence,
     pub(super) alert: Option<Arc<Alert>>,
 }
@@ -184,11 +184,11 @@ pub(super) struct Satisfied {
 
 impl Satisfied {
     pub(super) fn of(key: OrderKey, entries: Vec<&Entry>) -> Self {
-        Self::of_most(key, entries, usize::MAX)
+        Self::with_limit(key, entries, usize::MAX)
     }
 
     /// Makes a satisfied window from at most `events_max` of the events.
-    pub(super) fn of_most(key: OrderKey, entries: Vec<&Entry>, events_max: usize) -> Self {
+    pub(super) fn with_limit(key: OrderKey, entries: Vec<&Entry>, events_max: usize) -> Self {
         let is_clamped = entries.iter().any(|entry| entry.is_clamped);
         let events = entries.into_iter().flat_map(|entry| entry.events.iter().cloned());
         let mut events: Vec<_> = events.take(events_max).collect();

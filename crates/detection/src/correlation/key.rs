@@ -1,11 +1,14 @@
-//! The state of one group key: finalised state, pending entries and bursts.
+//! The state of one group key. `folded` is the final state after all entries that the watermark has passed; `pending`
+//! holds the later entries, whose results may still change. [`KeyState::fold`] moves entries from one to the other.
+//! `plan.shape.is_closed()` means that windows are judged at their end, by `fold`; pending entries are then only kept.
+//! Other shapes evaluate them at once. A burst (`chain`, `bursts`) is a run of satisfied windows with one alert.
 
 use super::burst::{Bursts, Growth, Role};
 use super::delta::Delta;
-use super::entry::{Entry, GroupKey, Held, KEY_BYTES, OPEN_MAX, OrderKey, Pace, Watermarks};
+use super::entry::{Entry, GroupKey, KEY_BYTES, OrderKey, PENDING_MAX, Pace, Usage, Watermarks};
 use super::pending::PendingEntries;
-use super::reading::{Of, Outcome, Reading};
-use super::window_state::{Beyond, Chain};
+use super::reading::{Context, Evaluator, Outcome};
+use super::window_state::{Chain, ExtraState};
 use crate::id::AlertId;
 use crate::rules::CorrelationPlan;
 use serde::{Deserialize, Serialize};
@@ -16,14 +19,12 @@ const TOUCH_EVERY_MS: u64 = 5_000;
 
 #[derive(Clone, Debug)]
 pub(super) struct KeyState {
-    /// The state after all entries that the watermark has passed.
-    folded: Reading,
+    folded: Evaluator,
     /// Entries before this time are late.
     folded_until_ms: u64,
     /// The watermark when the key was created. Earlier entries may be missing.
     since_ms: u64,
-    /// Entries that the watermark has not passed.
-    open: PendingEntries,
+    pending: PendingEntries,
     bursts: Bursts,
     streams: BTreeSet<u32>,
     /// The time at which its last entry was received, rounded up.
@@ -55,7 +56,8 @@ pub(super) struct KeyRow {
     /// The end of the last satisfied window, and the number of events of the burst.
     chain: (Option<u64>, u64),
     alert: Option<AlertId>,
-    beyond: Beyond,
+    /// The part of the window state that its entries do not determine.
+    beyond: ExtraState,
 }
 
 #[cfg(test)]
@@ -69,19 +71,19 @@ impl KeyRow {
             touched_ms: 5_000,
             chain: (Some(400), 3),
             alert: Some(alert),
-            beyond: Beyond { count: 2, sum: -1, judged },
+            beyond: ExtraState { count: 2, sum: -1, judged },
         }
     }
 }
 
 impl KeyState {
     pub(super) fn new(plan: &CorrelationPlan, group: &GroupKey) -> Self {
-        let reading = Reading::new(plan);
+        let reading = Evaluator::new(plan);
         Self {
             folded: reading.clone(),
             folded_until_ms: 0,
             since_ms: 0,
-            open: PendingEntries::new(reading),
+            pending: PendingEntries::new(reading),
             bursts: Bursts::default(),
             streams: BTreeSet::new(),
             touched_ms: 0,
@@ -90,7 +92,6 @@ impl KeyState {
         }
     }
 
-    /// Returns the row that stores the key.
     pub(super) fn row(&self, group: &GroupKey) -> KeyRow {
         KeyRow {
             group: group.clone(),
@@ -100,25 +101,25 @@ impl KeyState {
             touched_ms: self.touched_ms,
             chain: (self.folded.chain.last_ms, self.bursts.count()),
             alert: self.folded.alert,
-            beyond: self.folded.window_state.beyond(),
+            beyond: self.folded.window_state.extra_state(),
         }
     }
 
-    /// Restores a key from its row, its entries in order and its bursts. Older versions did not store bursts.
+    /// Restores a key from its row, its entries in order, and its row of bursts if it has one.
     pub(super) fn restore(
-        of: Of<'_>,
+        ctx: Context<'_>,
         row: KeyRow,
         entries: impl Iterator<Item = Entry>,
         bursts: Option<Bursts>,
     ) -> Self {
-        let mut state = Self::new(of.plan, &row.group);
+        let mut state = Self::new(ctx.plan, &row.group);
         for entry in entries {
             state.bytes += entry.bytes;
             if entry.key.time_ms < row.folded_until_ms {
-                let mut drop = |gone: &Entry| state.bytes = state.bytes.saturating_sub(gone.bytes);
-                let _ = state.folded.window_state.step(of.plan, &entry, &mut drop);
+                let mut on_drop = |removed: &Entry| state.bytes = state.bytes.saturating_sub(removed.bytes);
+                let _ = state.folded.window_state.step(ctx.plan, &entry, &mut on_drop);
             } else {
-                state.open.hold(entry);
+                state.pending.insert_only(entry);
             }
         }
         state.folded.window_state.restore(&row.beyond);
@@ -132,19 +133,17 @@ impl KeyState {
         state.streams = row.streams;
         state.touched_ms = row.touched_ms;
         state.changed.is_stored = true;
-        state.say_again(of);
+        state.reevaluate(ctx);
         state
     }
 
-    /// Evaluates pending entries again after the plan changed. The results are not returned, because they were reported
-    /// before.
-    pub(super) fn say_again(&mut self, of: Of<'_>) {
-        if !of.plan.shape.is_closed() {
-            self.open.say_again(of, &self.folded);
+    /// Evaluates pending entries again after a restore or a change of the plan. The results were reported before.
+    pub(super) fn reevaluate(&mut self, ctx: Context<'_>) {
+        if !ctx.plan.shape.is_closed() {
+            self.pending.reevaluate(ctx, &self.folded);
         }
     }
 
-    /// Returns its bursts with their reports.
     pub(super) fn bursts(&self) -> &Bursts {
         &self.bursts
     }
@@ -152,24 +151,23 @@ impl KeyState {
     /// Returns the bursts whose growth must be reported now, and whether the row of the bursts changes.
     pub(super) fn growth(&mut self, plan: &CorrelationPlan, now_ms: u64, is_over: bool) -> (Vec<Growth>, bool) {
         // Pending entries have no results if windows are judged at their end.
-        let open = self.open.read().filter(|_| !plan.shape.is_closed());
-        self.bursts.news(now_ms, is_over, open)
+        let pending = self.pending.roles().filter(|_| !plan.shape.is_closed());
+        self.bursts.take_reports(now_ms, is_over, pending)
     }
 
     /// Returns a kept entry, pending or not.
     pub(super) fn entry(&self, key: &OrderKey) -> Option<&Entry> {
-        self.open.entries().get(key).or_else(|| self.folded.window_state.entry(key))
+        self.pending.entries().get(key).or_else(|| self.folded.window_state.entry(key))
     }
 
     /// Returns all kept entries; some may occur more than once.
     pub(super) fn entries(&self) -> impl Iterator<Item = &Entry> {
-        self.folded.window_state.entries().chain(self.open.entries().values())
+        self.folded.window_state.entries().chain(self.pending.entries().values())
     }
 
-    /// Returns its approximate size.
-    pub(super) fn held(&self) -> Held {
-        let entries = self.open.entries().len() + self.folded.window_state.len();
-        Held { entries, bytes: self.bytes + self.bursts.bytes() }
+    pub(super) fn usage(&self) -> Usage {
+        let entries = self.pending.entries().len() + self.folded.window_state.len();
+        Usage { entries, bytes: self.bytes + self.bursts.bytes() }
     }
 
     pub(super) fn touch(&mut self, received_ms: u64, streams: &[u32]) {
@@ -179,7 +177,6 @@ impl KeyState {
         self.streams.extend(streams);
     }
 
-    /// Returns the streams that feed it.
     pub(super) fn streams(&self) -> Vec<u32> {
         self.streams.iter().copied().collect()
     }
@@ -189,9 +186,8 @@ impl KeyState {
         time_ms < self.folded_until_ms
     }
 
-    /// Returns whether the entry is still pending.
     pub(super) fn holds(&self, key: &OrderKey) -> bool {
-        self.open.entries().contains_key(key)
+        self.pending.entries().contains_key(key)
     }
 
     pub(super) fn touched_ms(&self) -> u64 {
@@ -221,8 +217,8 @@ impl KeyState {
 
     /// Returns the time of the newest entry or satisfied window.
     pub(super) fn newest_ms(&self) -> u64 {
-        let open_ms = self.open.entries().last_key_value().map_or(0, |(key, _)| key.time_ms);
-        open_ms.max(self.folded.window_state.newest_ms()).max(self.folded.chain.last_ms.unwrap_or(0))
+        let pending_ms = self.pending.entries().last_key_value().map_or(0, |(key, _)| key.time_ms);
+        pending_ms.max(self.folded.window_state.newest_ms()).max(self.folded.chain.last_ms.unwrap_or(0))
     }
 
     /// Removes streams that the detector has forgotten. Returns whether there were any.
@@ -234,10 +230,10 @@ impl KeyState {
 
     /// Returns whether no later event can complete a window that began here.
     pub(super) fn is_over(&self, watermark_ms: u64, span_ms: u64) -> bool {
-        self.open.entries().is_empty() && watermark_ms > self.newest_ms().saturating_add(span_ms)
+        self.pending.entries().is_empty() && watermark_ms > self.newest_ms().saturating_add(span_ms)
     }
 
-    /// Returns whether no entry arrived for so long that none is expected any more.
+    /// Returns whether no entry arrived for `after_ms`. If `closes`, a key with entries waits for its windows instead.
     pub(super) fn is_abandoned(&self, read_ms: u64, after_ms: u64, closes: bool) -> bool {
         let waits = closes && self.entries().next().is_some();
         !waits && read_ms > self.touched_ms.saturating_add(after_ms)
@@ -249,101 +245,104 @@ impl KeyState {
     }
 
     /// Returns whether it holds all entries that matter to windows around that time.
-    pub(super) fn knows(&self, plan: &CorrelationPlan, time_ms: u64) -> bool {
+    pub(super) fn is_complete_at(&self, plan: &CorrelationPlan, time_ms: u64) -> bool {
         !self.is_behind(time_ms) && time_ms >= self.since_ms.saturating_add(plan.timespan_ms)
     }
 
     /// Inserts an entry that is older than the finalised state. Later windows count it; windows that have ended are
     /// judged by the reprocessing of late events.
-    pub(super) fn take_in(&mut self, of: Of<'_>, entry: &Entry) -> Outcome {
+    pub(super) fn add_late(&mut self, ctx: Context<'_>, entry: &Entry) -> Outcome {
         if self.folded.window_state.entry(&entry.key).is_some() {
             return Outcome::default();
         }
         self.bytes += entry.bytes;
         self.changed.entries.put(entry.key);
-        self.bursts.take_in(entry.key.time_ms, &entry.events);
-        let mut drop = dropping(&mut self.changed.entries, &mut self.bytes);
-        let lost = self.folded.window_state.take_in(of.plan, entry, &mut drop);
-        let closed = of.plan.shape.is_closed();
-        let mut outcome = if closed { Outcome::default() } else { self.open.read_all_again(of, &self.folded) };
+        self.bursts.add_late(entry.key.time_ms, &entry.events);
+        let mut on_drop = drop_accounting(&mut self.changed.entries, &mut self.bytes);
+        let lost = self.folded.window_state.add_late(ctx.plan, entry, &mut on_drop);
+        let closed = ctx.plan.shape.is_closed();
+        let mut outcome = if closed { Outcome::default() } else { self.pending.replay_all(ctx, &self.folded) };
         outcome.lost.entries += lost;
         outcome
     }
 
     /// Inserts an entry. If it is out of order, [`Self::settle`] returns what changes.
-    pub(super) fn insert(&mut self, of: Of<'_>, entry: Entry) -> Outcome {
-        if self.open.entries().contains_key(&entry.key) {
+    pub(super) fn insert(&mut self, ctx: Context<'_>, entry: Entry) -> Outcome {
+        if self.pending.entries().contains_key(&entry.key) {
             return Outcome::default();
         }
         self.bytes += entry.bytes;
         self.changed.entries.put(entry.key);
-        self.bursts.wake();
+        self.bursts.mark_dirty();
         let mut outcome = Outcome::default();
-        if of.plan.shape.is_closed() {
-            self.open.hold(entry);
+        if ctx.plan.shape.is_closed() {
+            self.pending.insert_only(entry);
         } else {
-            outcome = self.open.put(of, entry);
+            outcome = self.pending.put(ctx, entry);
         }
-        let before = self.open.entries().len();
-        if before > OPEN_MAX {
-            let middle_ms = self.open.entries().keys().nth(OPEN_MAX / 2).map_or(0, |key| key.time_ms);
+        let before = self.pending.entries().len();
+        if before > PENDING_MAX {
+            let middle_ms = self.pending.entries().keys().nth(PENDING_MAX / 2).map_or(0, |key| key.time_ms);
             // The middle entry's own time is included, because all entries may have the same time.
-            outcome.add(self.fold(of, middle_ms.saturating_add(1)).0);
-            outcome.lost.early += (before - self.open.entries().len()) as u64;
+            outcome.add(self.fold(ctx, middle_ms.saturating_add(1)).0);
+            outcome.lost.early += (before - self.pending.entries().len()) as u64;
         }
         outcome
     }
 
     /// Returns whether entries wait for [`Self::settle`].
     pub(super) fn is_unsettled(&self) -> bool {
-        self.open.unsettled_ms().is_some()
+        self.pending.unsettled_ms().is_some()
     }
 
     /// Evaluates the entries that were inserted out of order.
-    pub(super) fn settle(&mut self, of: Of<'_>) -> Outcome {
-        self.open.settle(of, &self.folded)
+    pub(super) fn settle(&mut self, ctx: Context<'_>) -> Outcome {
+        self.pending.settle(ctx, &self.folded)
     }
 
-    pub(super) fn remove(&mut self, of: Of<'_>, key: &OrderKey) -> Outcome {
-        let mut outcome = self.settle(of);
-        let Some(gone) = self.open.take(key) else { return outcome };
-        self.bytes = self.bytes.saturating_sub(gone.bytes);
-        self.changed.entries.drop(*key);
-        self.bursts.wake();
-        if !of.plan.shape.is_closed() {
-            outcome.add(self.open.read_without(of, &self.folded, *key));
+    pub(super) fn remove(&mut self, ctx: Context<'_>, key: &OrderKey) -> Outcome {
+        let mut outcome = self.settle(ctx);
+        let Some(removed) = self.pending.take(key) else { return outcome };
+        self.bytes = self.bytes.saturating_sub(removed.bytes);
+        self.changed.entries.remove(*key);
+        self.bursts.mark_dirty();
+        if !ctx.plan.shape.is_closed() {
+            outcome.add(self.pending.replay_without(ctx, &self.folded, *key));
         }
         outcome
     }
 
     /// Finalises entries before the watermark and judges windows that ended before it. Their results no longer change.
     /// Returns the outcome and whether anything changed.
-    pub(super) fn fold(&mut self, of: Of<'_>, watermark_ms: u64) -> (Outcome, bool) {
-        let is_due = self.open.unsettled_ms().is_some_and(|first_ms| first_ms < watermark_ms);
-        let (mut outcome, mut changed) = (if is_due { self.settle(of) } else { Outcome::default() }, false);
+    pub(super) fn fold(&mut self, ctx: Context<'_>, watermark_ms: u64) -> (Outcome, bool) {
+        // Out-of-order entries must be evaluated before they become final.
+        let is_due = self.pending.unsettled_ms().is_some_and(|first_ms| first_ms < watermark_ms);
+        let (mut outcome, mut changed) = (if is_due { self.settle(ctx) } else { Outcome::default() }, false);
         let before_lost = self.folded.lost;
-        let is_closed = of.plan.shape.is_closed();
-        let mut drop = dropping(&mut self.changed.entries, &mut self.bytes);
-        let mut close = |folded: &mut Reading, bursts: &mut Bursts, until_ms, drop: &mut dyn FnMut(&Entry)| {
-            while let Some(said) = folded.close(of, until_ms, drop) {
-                outcome.tell(&said);
-                bursts.fold(said.occurrence.key.time_ms, &said.occurrence.events, &Role::of(Some(&said)));
+        let is_closed = ctx.plan.shape.is_closed();
+        let mut on_drop = drop_accounting(&mut self.changed.entries, &mut self.bytes);
+        let mut close = |folded: &mut Evaluator, bursts: &mut Bursts, until_ms, on_drop: &mut dyn FnMut(&Entry)| {
+            while let Some(matched) = folded.close(ctx, until_ms, on_drop) {
+                outcome.record(&matched);
+                bursts.fold(matched.occurrence.key.time_ms, &matched.occurrence.events, &Role::of(Some(&matched)));
             }
         };
-        while let Some((entry, said)) = self.open.pop_before(watermark_ms) {
+        // Move the entries in order. Closed shapes first judge the windows that end before each entry, and after the
+        // loop those that end before the watermark. Other shapes reuse the result from when it was pending.
+        while let Some((entry, matched)) = self.pending.pop_before(watermark_ms) {
             if is_closed {
-                close(&mut self.folded, &mut self.bursts, entry.key.time_ms, &mut drop);
+                close(&mut self.folded, &mut self.bursts, entry.key.time_ms, &mut on_drop);
             }
-            let role = self.folded.step_again(of, &entry, said.as_ref(), &mut drop);
+            let role = self.folded.step_again(ctx, &entry, matched.as_ref(), &mut on_drop);
             if !is_closed {
                 self.bursts.fold(entry.key.time_ms, &entry.events, &role);
             }
             changed = true;
         }
         if is_closed {
-            let before = self.folded.window_state.beyond();
-            close(&mut self.folded, &mut self.bursts, watermark_ms, &mut drop);
-            changed |= self.folded.window_state.beyond() != before;
+            let before = self.folded.window_state.extra_state();
+            close(&mut self.folded, &mut self.bursts, watermark_ms, &mut on_drop);
+            changed |= self.folded.window_state.extra_state() != before;
         }
         if changed {
             self.folded_until_ms = self.folded_until_ms.max(watermark_ms);
@@ -354,9 +353,9 @@ impl KeyState {
 }
 
 /// Returns a callback that accounts for entries that are no longer kept.
-fn dropping<'a>(changed: &'a mut Delta<OrderKey>, bytes: &'a mut usize) -> impl FnMut(&Entry) + 'a {
+fn drop_accounting<'a>(changed: &'a mut Delta<OrderKey>, bytes: &'a mut usize) -> impl FnMut(&Entry) + 'a {
     move |entry: &Entry| {
-        changed.drop(entry.key);
+        changed.remove(entry.key);
         *bytes = bytes.saturating_sub(entry.bytes);
     }
 }

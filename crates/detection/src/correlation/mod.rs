@@ -1,9 +1,14 @@
-//! Correlation on event time, with a small exact state for each group key.
+//! Correlation on event time, with a small exact state for each group key. Start at [`Correlator::insert`].
+//! - An entry is one match of a feeding rule, or one satisfied window of a feeding correlation (`entry`).
+//! - A condition (`shape`) is eager (evaluated with each entry) or closed (evaluated when its window has ended).
+//! - Entries before the watermark are folded: applied to the key's final state (`key`, `window_state`).
+//! - Later entries are `pending`. One that is out of order is inserted, and settling replays those after it.
+//! - Satisfied windows that follow each other within the timespan form a `burst`, which raises one alert.
 //!
-//! A [`window_state::WindowState`] reads the entries of one key in the order of their event time. Entries before
-//! the watermark are finalised and dropped; entries after it are kept sorted. A late entry is inserted at its place,
-//! and only the entries after it are evaluated again. So the alerts are a function of the set of events and do not
-//! depend on the order of arrival.
+//! So the alerts are a function of the set of events and do not depend on the order of arrival.
+//!
+//! `plan.delay_ms` is 0 unless closed correlations feed this one: their windows arrive up to that long behind the
+//! watermark. `plan.closes()` holds if the condition is closed or there is such a delay.
 
 mod absent;
 mod burst;
@@ -18,9 +23,9 @@ mod window_state;
 
 pub(crate) use burst::Growth;
 pub(crate) use delta::Delta;
-pub(crate) use entry::{Amount, Entry, GroupKey, Held, Occurrence, OrderKey, Pace, Source, Watermark, Watermarks};
+pub(crate) use entry::{Amount, Entry, GroupKey, Occurrence, OrderKey, Pace, Source, Usage, Watermark, Watermarks};
 pub(crate) use reading::{EvictionCounts, Outcome};
-pub(crate) use shape::{Measure, Shape, number, parts, within};
+pub(crate) use shape::{Measure, Shape, from_fixed, to_fixed, within};
 
 use crate::alert::{Alert, RuleReference};
 use crate::id::{Digest, EventId};
@@ -29,7 +34,7 @@ use crate::summary::EventSummary;
 use burst::Bursts;
 use key::{KeyRow, KeyState};
 use model::codec::{CodecError, decode, encode};
-use reading::Of;
+use reading::Context;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -51,9 +56,8 @@ pub(crate) struct Correlator {
     keys: BTreeMap<GroupKey, KeyState>,
     keys_max: usize,
     /// The size of all keys.
-    held: Held,
-    /// The name of its rows. It derives from the rule's id and meaning, so state survives a reload that changes
-    /// neither.
+    usage: Usage,
+    /// The prefix of its rows: a hash of the rule's id and meaning, so state survives a reload that changes neither.
     name: Name,
     bursts_name: Name,
     /// Keys that changed since they were last stored.
@@ -61,24 +65,24 @@ pub(crate) struct Correlator {
     /// Keys with entries that wait for [`Self::settle`].
     unsettled: BTreeSet<GroupKey>,
     /// Stored rows that must be deleted.
-    gone: BTreeSet<Vec<u8>>,
+    deleted_rows: BTreeSet<Vec<u8>>,
 }
 
 impl Correlator {
     pub(crate) fn new(plan: Arc<CorrelationPlan>, tenant: Arc<str>, keys_max: usize) -> Self {
         let [name, bursts_name] = names(&plan.header.reference);
-        let (changed, gone) = (BTreeSet::new(), BTreeSet::new());
+        let (changed, deleted_rows) = (BTreeSet::new(), BTreeSet::new());
         Self {
             plan,
             tenant,
             keys: BTreeMap::new(),
             keys_max: keys_max.max(1),
-            held: Held::default(),
+            usage: Usage::default(),
             name,
             bursts_name,
             changed,
             unsettled: BTreeSet::new(),
-            gone,
+            deleted_rows,
         }
     }
 
@@ -86,25 +90,24 @@ impl Correlator {
         self.keys.len()
     }
 
-    /// Returns the size of all keys.
-    pub(crate) fn held(&self) -> Held {
-        self.held
+    pub(crate) fn usage(&self) -> Usage {
+        self.usage
     }
 
     /// Replaces the plan with one of the same meaning. Title, severity, audience and dependent correlations may differ.
     pub(crate) fn replan(&mut self, plan: Arc<CorrelationPlan>) {
-        let (was, is) = (&self.plan, &plan);
-        let says_same = was.feeds_others == is.feeds_others
-            && was.header.reference == is.header.reference
-            && was.header.severity == is.header.severity
-            && was.header.audience == is.header.audience;
+        let (old, new) = (&self.plan, &plan);
+        let has_same_output = old.feeds_others == new.feeds_others
+            && old.header.reference == new.header.reference
+            && old.header.severity == new.header.severity
+            && old.header.audience == new.header.audience;
         self.plan = plan;
-        if says_same {
+        if has_same_output {
             return;
         }
         for (group, state) in &mut self.keys {
             let make = alert_maker(&self.plan, &self.tenant, group);
-            state.say_again(Of { plan: &self.plan, make: &make });
+            state.reevaluate(Context { plan: &self.plan, make: &make });
         }
     }
 
@@ -122,8 +125,8 @@ impl Correlator {
             let is_passed = || state.watermark(false, watermarks).is_some_and(|watermark_ms| time_ms < watermark_ms);
             state.is_behind(time_ms) || (self.plan.delay_ms == 0 && is_passed())
         };
-        // An entry far behind the group's state is kept under a separate key, so that a replayed log can satisfy the
-        // rule on its own. This does not apply to late entries.
+        // 1. Choose the key. An entry that is in time for its own stream but behind the group's state or watermark gets
+        // an isolated key, so that a replayed log can satisfy an eager rule on its own.
         let may_be_isolated = !source.is_late && !self.plan.shape.is_closed();
         let is_isolated = may_be_isolated && self.keys.get(group).is_some_and(is_behind);
         let isolated = is_isolated.then(|| isolated(group, source.streams));
@@ -134,16 +137,17 @@ impl Correlator {
                 lost.keys = self.evict_oldest();
             }
             let state = KeyState::new(&self.plan, group);
-            self.held.change(Held::default(), state.held());
+            self.usage.change(Usage::default(), state.usage());
             self.keys.insert(group.clone(), state);
         }
         let Some(state) = self.keys.get_mut(group) else { return Outcome::default() };
         let make = alert_maker(&self.plan, &self.tenant, group);
-        let of = Of { plan: &self.plan, make: &make };
-        let before = state.held();
-        mark(&mut self.changed, group, state);
+        let ctx = Context { plan: &self.plan, make: &make };
+        let before = state.usage();
+        mark_changed(&mut self.changed, group, state);
         state.touch(source.received_ms, source.streams);
         let watermark_ms = state.watermark(self.plan.closes(), watermarks).unwrap_or(0);
+        // A key may lack entries up to the watermark at its creation, or up to `gap_ms` if an abandoned key had them.
         // Judged windows of other correlations always arrive late, so gaps do not apply to them.
         let known = source.streams.iter().filter_map(|stream| (watermarks.of)(*stream));
         let gap_ms = known.filter(|_| self.plan.delay_ms == 0).map(|watermark| watermark.gap_ms).max().unwrap_or(0);
@@ -151,26 +155,26 @@ impl Correlator {
             state.begin(watermark_ms.max(gap_ms));
         }
         let mut outcome = Outcome::default();
-        // Judged windows of other correlations arrive after the watermark has passed them; `finalize` judges those.
+        // 2. Fold the entries before the watermark. With a delay more of them may come, so `finalize` folds instead.
         if self.plan.delay_ms == 0 && !source.is_late {
-            outcome = state.fold(of, watermark_ms).0;
+            outcome = state.fold(ctx, watermark_ms).0;
         }
-        // Windows that have ended or may lack entries are judged by the reprocessing of late events. Later windows
-        // count the entry here.
+        // 3. Insert. `outcome.late` has the caller reprocess stored events for the windows that have ended or may lack
+        // entries. Later windows count the entry here.
         let is_behind = state.is_behind(time_ms);
-        let is_unsure = source.is_late || time_ms <= gap_ms;
-        outcome.late = is_isolated || is_behind || (is_unsure && !state.knows(&self.plan, time_ms));
+        let may_lack_entries = source.is_late || time_ms <= gap_ms;
+        outcome.late = is_isolated || is_behind || (may_lack_entries && !state.is_complete_at(&self.plan, time_ms));
         outcome.isolated = is_isolated && !is_behind;
-        outcome.add(if is_behind { state.take_in(of, &entry) } else { state.insert(of, entry) });
+        outcome.add(if is_behind { state.add_late(ctx, &entry) } else { state.insert(ctx, entry) });
         if state.is_unsettled() {
             // The results of a late entry are marked as late, so it does not wait for others.
             if source.is_late {
-                outcome.add(state.settle(of));
+                outcome.add(state.settle(ctx));
             } else if !self.unsettled.contains(group) {
                 self.unsettled.insert(group.clone());
             }
         }
-        self.held.change(before, state.held());
+        self.usage.change(before, state.usage());
         outcome.lost.add(lost);
         outcome
     }
@@ -180,15 +184,14 @@ impl Correlator {
         !self.unsettled.is_empty()
     }
 
-    /// Evaluates the entries that were inserted out of order. Returns the outcome of each key, with the streams that
-    /// feed it.
+    /// Evaluates the entries that were inserted out of order. Returns each key's outcome and the streams that feed it.
     pub(crate) fn settle(&mut self) -> Vec<(GroupKey, Vec<u32>, Outcome)> {
         let mut outcomes = Vec::new();
         for group in std::mem::take(&mut self.unsettled) {
             let Some(state) = self.keys.get_mut(&group) else { continue };
             let outcome = {
                 let make = alert_maker(&self.plan, &self.tenant, &group);
-                state.settle(Of { plan: &self.plan, make: &make })
+                state.settle(Context { plan: &self.plan, make: &make })
             };
             if !outcome.is_empty() {
                 outcomes.push((group, state.streams(), outcome));
@@ -203,10 +206,10 @@ impl Correlator {
         let group = if self.keys.get(group).is_some_and(|state| state.holds(key)) { group } else { &isolated };
         let Some(state) = self.keys.get_mut(group) else { return Outcome::default() };
         let make = alert_maker(&self.plan, &self.tenant, group);
-        let before = state.held();
-        mark(&mut self.changed, group, state);
-        let outcome = state.remove(Of { plan: &self.plan, make: &make }, key);
-        self.held.change(before, state.held());
+        let before = state.usage();
+        mark_changed(&mut self.changed, group, state);
+        let outcome = state.remove(Context { plan: &self.plan, make: &make }, key);
+        self.usage.change(before, state.usage());
         outcome
     }
 
@@ -216,23 +219,23 @@ impl Correlator {
     /// All events received before `read_ms` have been read. `grace_ms` is the minimum silence before the clock closes
     /// windows and before keys are dropped.
     pub(crate) fn finalize(&mut self, read_ms: u64, grace_ms: u64, watermarks: Watermarks<'_>) -> Swept {
-        // Judged windows of other correlations arrive as late as the slowest stream, even if it has fed none of them
-        // yet.
+        // Closed windows of other correlations arrive as late as the slowest stream, even one that has fed none yet.
         let slowest_ms = if self.plan.delay_ms > 0 { watermarks.slowest_ms } else { u64::MAX };
         let (plan, tenant) = (&self.plan, &self.tenant);
         let closes = plan.closes();
         let abandoned_after_ms = plan.timespan_ms.saturating_add(plan.delay_ms).saturating_add(grace_ms);
-        let (mut over, mut swept) = (Vec::new(), Swept::default());
+        let (mut expired, mut swept) = (Vec::new(), Swept::default());
         for (group, state) in &mut self.keys {
             let watermark = state.watermark(closes, watermarks);
             // If none of the key's streams is known any more, the clock closes its windows.
             let quiet_ms = || if closes { state.quiet_ms(read_ms, grace_ms) } else { 0 };
             let watermark_ms = watermark.unwrap_or_else(quiet_ms).min(slowest_ms).saturating_sub(plan.delay_ms);
             let make = alert_maker(plan, tenant, group);
-            let (mut outcome, changed) = state.fold(Of { plan, make: &make }, watermark_ms);
+            let (mut outcome, changed) = state.fold(Context { plan, make: &make }, watermark_ms);
+            // A key expires if no window can be completed any more, or if it has been silent too long by the clock.
             let is_over = state.is_over(watermark_ms, plan.timespan_ms);
             let is_abandoned = !is_over && state.is_abandoned(read_ms, abandoned_after_ms, closes);
-            let (extended, is_told) = state.growth(plan, read_ms, is_over || is_abandoned);
+            let (extended, is_reported) = state.growth(plan, read_ms, is_over || is_abandoned);
             outcome.extended = extended;
             if !outcome.is_empty() {
                 swept.outcomes.push((group.clone(), state.streams(), outcome));
@@ -242,15 +245,15 @@ impl Correlator {
                 swept.gaps.extend(state.streams().into_iter().map(|stream| (stream, until_ms)));
             }
             if is_over || is_abandoned {
-                over.push(group.clone());
-            } else if state.forget_streams(watermarks) || changed || is_told {
-                mark(&mut self.changed, group, state);
+                expired.push(group.clone());
+            } else if state.forget_streams(watermarks) || changed || is_reported {
+                mark_changed(&mut self.changed, group, state);
             }
         }
-        for group in &over {
-            self.forget(group);
+        for group in &expired {
+            self.remove_key(group);
         }
-        self.held = self.keys.values().map(KeyState::held).sum();
+        self.usage = self.keys.values().map(KeyState::usage).sum();
         swept
     }
 
@@ -261,14 +264,13 @@ impl Correlator {
         touched.sort_unstable();
         touched.truncate((self.keys.len() / 4).max(1));
         for (_, group) in &touched {
-            self.forget(group);
+            self.remove_key(group);
         }
         touched.len() as u64
     }
 }
 
-/// Adds a key to the list of changed keys.
-fn mark(changed: &mut BTreeSet<GroupKey>, group: &GroupKey, state: &mut KeyState) {
+fn mark_changed(changed: &mut BTreeSet<GroupKey>, group: &GroupKey, state: &mut KeyState) {
     if !std::mem::replace(&mut state.changed.is_listed, true) {
         changed.insert(group.clone());
     }
@@ -333,53 +335,48 @@ pub(crate) struct Stored {
 }
 
 impl Stored {
-    /// Decodes a row. `place` is the part of its key after the names of correlation and group key.
-    pub(crate) fn read(&mut self, place: &[u8], bytes: &[u8]) -> Result<(), CodecError> {
-        if place.is_empty() {
+    /// Decodes a row. `suffix` is the part of its key after the names of correlation and group key.
+    pub(crate) fn read(&mut self, suffix: &[u8], bytes: &[u8]) -> Result<(), CodecError> {
+        if suffix.is_empty() {
             self.key = Some(decode(bytes)?);
             return Ok(());
         }
-        let key = OrderKey::from_bytes(place).ok_or(CodecError::Malformed)?;
+        let key = OrderKey::from_bytes(suffix).ok_or(CodecError::Malformed)?;
         let EntryRow { value, is_clamped, events } = decode(bytes)?;
         let of = Occurrence { key, is_clamped, events: events.into() };
         self.entries.insert(key, Entry::new(key, value, of));
         Ok(())
     }
 
-    /// Decodes the row of burst reports.
     pub(crate) fn read_bursts(&mut self, bytes: &[u8]) -> Result<(), CodecError> {
         self.bursts = Some(decode(bytes)?);
         Ok(())
     }
 
-    /// Returns the highest stream number in the key's row.
     pub(crate) fn highest_stream(&self) -> Option<u32> {
         self.key.as_ref()?.streams.last().copied()
     }
 }
 
 impl Correlator {
-    /// Returns the name of its state rows.
     pub(crate) fn name(&self) -> Name {
         self.name
     }
 
-    /// Returns the name of its burst rows.
     pub(crate) fn bursts_name(&self) -> Name {
         self.bursts_name
     }
 
-    /// Restores a key from its stored rows.
     pub(crate) fn restore(&mut self, stored: Stored) -> Result<(), CodecError> {
         // A key's row is deleted together with its entries, so entries without it are damaged.
         let row = stored.key.ok_or(CodecError::Malformed)?;
         let group = row.group.clone();
         let state = {
             let make = alert_maker(&self.plan, &self.tenant, &group);
-            let of = Of { plan: &self.plan, make: &make };
-            KeyState::restore(of, row, stored.entries.into_values(), stored.bursts)
+            let ctx = Context { plan: &self.plan, make: &make };
+            KeyState::restore(ctx, row, stored.entries.into_values(), stored.bursts)
         };
-        self.held.change(Held::default(), state.held());
+        self.usage.change(Usage::default(), state.usage());
         self.keys.insert(group, state);
         Ok(())
     }
@@ -387,13 +384,13 @@ impl Correlator {
     /// Returns the keys of all its stored rows, which are to be deleted.
     pub(crate) fn into_stored_rows(mut self) -> BTreeSet<Vec<u8>> {
         let groups: Vec<GroupKey> = self.keys.keys().cloned().collect();
-        groups.iter().for_each(|group| self.forget(group));
-        self.gone
+        groups.iter().for_each(|group| self.remove_key(group));
+        self.deleted_rows
     }
 
     /// Marks the whole state as changed, because the detector that takes it over has stored none of it.
     pub(crate) fn begin_storing(&mut self) {
-        self.gone.clear();
+        self.deleted_rows.clear();
         for (group, state) in &mut self.keys {
             let mut entries = Delta::default();
             state.entries().for_each(|entry| entries.put(entry.key));
@@ -404,37 +401,39 @@ impl Correlator {
     }
 
     /// Drops a key and lists its stored rows for deletion.
-    fn forget(&mut self, group: &GroupKey) {
+    fn remove_key(&mut self, group: &GroupKey) {
         let Some(state) = self.keys.remove(group) else { return };
-        self.held.change(state.held(), Held::default());
+        self.usage.change(state.usage(), Usage::default());
         self.changed.remove(group);
         if !state.changed.is_stored {
             return;
         }
         let prefix = self.prefix(group);
-        let stored = state.entries().filter(|entry| !state.changed.entries.is_fresh(&entry.key));
-        self.gone.extend(stored.map(|entry| [&prefix[..], &entry.key.to_bytes()].concat()));
+        // Rows exist for the kept entries that are not new, and for those that were removed since the last store.
+        let stored = state.entries().filter(|entry| !state.changed.entries.is_added(&entry.key));
+        self.deleted_rows.extend(stored.map(|entry| [&prefix[..], &entry.key.to_bytes()].concat()));
         if !state.bursts().is_empty() {
-            self.gone.insert(row_key(&self.bursts_name, group));
+            self.deleted_rows.insert(row_key(&self.bursts_name, group));
         }
         let mut changed = state.changed.entries;
-        changed.take(|key, is_there| {
-            if !is_there {
-                self.gone.insert([&prefix[..], &key.to_bytes()].concat());
+        changed.take(|key, is_added| {
+            if !is_added {
+                self.deleted_rows.insert([&prefix[..], &key.to_bytes()].concat());
             }
         });
-        self.gone.insert(prefix);
+        self.deleted_rows.insert(prefix);
     }
 
-    /// Adds the rows that changed since the last call to `rows`; `None` deletes a row.
+    /// Adds the rows that changed since the last call to `rows`; `None` deletes a row. A key's own row is at `ROW_KIND,
+    /// name, hash of the group`, and each entry's row appends its order key to that.
     pub(crate) fn take_rows(&mut self, rows: &mut BTreeMap<Vec<u8>, Option<Vec<u8>>>) {
-        rows.extend(std::mem::take(&mut self.gone).into_iter().map(|key| (key, None)));
+        rows.extend(std::mem::take(&mut self.deleted_rows).into_iter().map(|key| (key, None)));
         for group in std::mem::take(&mut self.changed) {
             let prefix = self.prefix(&group);
             let Some(state) = self.keys.get_mut(&group) else { continue };
             let mut entries = std::mem::take(&mut state.changed.entries);
-            entries.take(|key, is_there| {
-                let entry = state.entry(&key).filter(|_| is_there);
+            entries.take(|key, is_added| {
+                let entry = state.entry(&key).filter(|_| is_added);
                 let row = entry.map(|entry| {
                     let (value, is_clamped) = (entry.value.clone(), entry.is_clamped);
                     encode(&EntryRow { value, is_clamped, events: entry.events.to_vec() })

@@ -1,12 +1,13 @@
 //! The pending entries of a key, which the watermark has not passed yet.
 //!
-//! They are evaluated in order, and again from the place where an entry is inserted or removed. The evaluation stops as
-//! soon as it reaches the same state as before, since most out-of-order entries change little. Out-of-order entries that
-//! arrive together are evaluated together, when the caller settles them.
+//! An entry in order is evaluated at once. After an insertion out of order or a removal, entries are replayed from the
+//! last checkpoint before it. The replay stops at a later checkpoint whose state is unchanged, since most such entries
+//! change little. Out-of-order entries that arrive together are replayed once, when the caller settles them.
+//! An `Evaluator` is the state after some entries. Its `peak` is the most entries kept since the checkpoint before.
 
 use super::burst::Role;
-use super::entry::{Entry, OrderKey, Said};
-use super::reading::{Of, Outcome, Reading};
+use super::entry::{Entry, Match, OrderKey};
+use super::reading::{Context, Evaluator, Outcome};
 use super::shape::Shape;
 use crate::alert::Alert;
 use crate::id::AlertId;
@@ -18,28 +19,28 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 /// The minimum number of entries between two checkpoints. The distance grows with the size of the window state.
-const MARK_EVERY: usize = 64;
+const CHECKPOINT_EVERY: usize = 64;
 
 /// Pending entries and the results of their evaluation.
 #[derive(Clone, Debug)]
 pub(super) struct PendingEntries {
     entries: BTreeMap<OrderKey, Entry>,
     /// The state after all entries.
-    live: Reading,
+    live: Evaluator,
     /// The satisfied windows, by the entry that completed them.
-    said: BTreeMap<OrderKey, Said>,
+    results: BTreeMap<OrderKey, Match>,
     /// Checkpoints: the state after some of the entries.
-    marks: BTreeMap<OrderKey, Reading>,
-    since_mark: usize,
+    checkpoints: BTreeMap<OrderKey, Evaluator>,
+    since_checkpoint: usize,
     /// The first and the last entry that were inserted without evaluating them.
     unsettled: Option<(OrderKey, OrderKey)>,
 }
 
 impl PendingEntries {
-    /// Returns an empty list. `begun` is the state before its first entry.
-    pub(super) fn new(begun: Reading) -> Self {
-        let (entries, said, marks) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
-        Self { entries, live: begun, said, marks, since_mark: 0, unsettled: None }
+    /// Returns an empty list. `initial` is the state before its first entry.
+    pub(super) fn new(initial: Evaluator) -> Self {
+        let (entries, results, checkpoints) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+        Self { entries, live: initial, results, checkpoints, since_checkpoint: 0, unsettled: None }
     }
 
     pub(super) fn entries(&self) -> &BTreeMap<OrderKey, Entry> {
@@ -47,36 +48,38 @@ impl PendingEntries {
     }
 
     /// Returns the time, the events and the role in bursts of each entry.
-    pub(super) fn read(&self) -> impl Iterator<Item = (u64, &[Arc<EventSummary>], Role)> {
-        let read = |entry: &Entry| Role::of(self.said.get(&entry.key));
-        self.entries.values().map(move |entry| (entry.key.time_ms, &entry.events[..], read(entry)))
+    pub(super) fn roles(&self) -> impl Iterator<Item = (u64, &[Arc<EventSummary>], Role)> {
+        let role = |entry: &Entry| Role::of(self.results.get(&entry.key));
+        self.entries.values().map(move |entry| (entry.key.time_ms, &entry.events[..], role(entry)))
     }
 
     /// Inserts an entry without evaluating it.
-    pub(super) fn hold(&mut self, entry: Entry) {
+    pub(super) fn insert_only(&mut self, entry: Entry) {
         self.entries.insert(entry.key, entry);
     }
 
     /// Inserts an entry and returns what changes. An entry that is out of order may wait for [`Self::settle`].
-    pub(super) fn put(&mut self, of: Of<'_>, entry: Entry) -> Outcome {
+    pub(super) fn put(&mut self, ctx: Context<'_>, entry: Entry) -> Outcome {
         let key = entry.key;
+        // A replay is already due, so the entry only widens its range.
         if let Some((first, last)) = self.unsettled {
             self.entries.insert(key, entry);
             self.unsettled = Some((first.min(key), last.max(key)));
             return Outcome::default();
         }
+        // In order: evaluate it now. Otherwise patch the later states, or leave it to `settle`.
         if self.entries.last_key_value().is_none_or(|(last, _)| *last < key) {
             let mut outcome = Outcome::default();
-            let said = self.live.step(of, &entry, None, &mut |_| {});
+            let matched = self.live.step(ctx, &entry, None, &mut |_| {});
             self.entries.insert(key, entry);
-            self.mark(key);
-            if let Some(said) = said {
-                outcome.tell(&said);
-                self.said.insert(key, said);
+            self.add_checkpoint(key);
+            if let Some(matched) = matched {
+                outcome.record(&matched);
+                self.results.insert(key, matched);
             }
             return outcome;
         }
-        if !self.slip_in(of.plan, &entry) {
+        if !self.try_patch(ctx.plan, &entry) {
             self.unsettled = Some((key, key));
         }
         self.entries.insert(key, entry);
@@ -88,27 +91,25 @@ impl PendingEntries {
         self.unsettled.map(|(first, _)| first.time_ms)
     }
 
-    /// Evaluates the entries that wait for it and returns what changes. `folded` is the state before all pending
-    /// entries.
-    pub(super) fn settle(&mut self, of: Of<'_>, folded: &Reading) -> Outcome {
-        self.unsettled.map_or_else(Outcome::default, |(first, last)| self.read_again(of, folded, first..=last))
+    /// Replays the unsettled entries and returns what changes. `folded` is the state before all pending entries.
+    pub(super) fn settle(&mut self, ctx: Context<'_>, folded: &Evaluator) -> Outcome {
+        self.unsettled.map_or_else(Outcome::default, |(first, last)| self.replay(ctx, folded, first..=last))
     }
 
-    /// Evaluates all entries again after the plan changed. The results are not returned, because they were reported
-    /// before.
-    pub(super) fn say_again(&mut self, of: Of<'_>, folded: &Reading) {
-        self.marks.clear();
-        self.said.clear();
-        let _ = self.read_all_again(of, folded);
+    /// Evaluates all entries from scratch. The results are not returned, because they were reported before.
+    pub(super) fn reevaluate(&mut self, ctx: Context<'_>, folded: &Evaluator) {
+        self.checkpoints.clear();
+        self.results.clear();
+        let _ = self.replay_all(ctx, folded);
     }
 
     /// Removes the first entry if it is older than `time_ms`. Returns it with the satisfied window that it completed.
-    pub(super) fn pop_before(&mut self, time_ms: u64) -> Option<(Entry, Option<Said>)> {
+    pub(super) fn pop_before(&mut self, time_ms: u64) -> Option<(Entry, Option<Match>)> {
         let first = self.entries.first_entry().filter(|first| first.key().time_ms < time_ms)?;
         let entry = first.remove();
-        self.marks.remove(&entry.key);
-        let said = self.said.remove(&entry.key);
-        Some((entry, said))
+        self.checkpoints.remove(&entry.key);
+        let matched = self.results.remove(&entry.key);
+        Some((entry, matched))
     }
 
     /// Removes an entry without evaluating the later ones again.
@@ -117,95 +118,99 @@ impl PendingEntries {
     }
 
     /// Stores a checkpoint of the current state if the last one is far enough behind.
-    fn mark(&mut self, key: OrderKey) {
-        self.since_mark += 1;
+    fn add_checkpoint(&mut self, key: OrderKey) {
+        self.since_checkpoint += 1;
         let size = self.live.window_state.len();
         self.live.peak = self.live.peak.max(size);
-        if self.since_mark >= MARK_EVERY.max(size) {
-            self.since_mark = 0;
-            self.marks.insert(key, self.live.clone());
+        if self.since_checkpoint >= CHECKPOINT_EVERY.max(size) {
+            self.since_checkpoint = 0;
+            self.checkpoints.insert(key, self.live.clone());
             self.live.peak = size;
         }
     }
 
-    /// Inserts an entry into all later states if it cannot satisfy any further window. Returns whether it did so.
-    fn slip_in(&mut self, plan: &CorrelationPlan, entry: &Entry) -> bool {
+    /// A shortcut for counts of distinct values that stay below the threshold even with this entry: adds it to all
+    /// later checkpoints and to `live` without a replay. Returns whether it did so.
+    fn try_patch(&mut self, plan: &CorrelationPlan, entry: &Entry) -> bool {
         let Shape::Distinct { at_least } = plan.shape else { return false };
         let Some((last, _)) = self.entries.last_key_value() else { return false };
-        let after = || self.marks.range(entry.key..).map(|(_, mark)| mark).chain([&self.live]);
-        if after().any(|reading| reading.peak + 1 >= at_least as usize) {
+        let after = || self.checkpoints.range(entry.key..).map(|(_, mark)| mark).chain([&self.live]);
+        if after().any(|state| state.peak + 1 >= at_least as usize) {
             return false;
         }
-        let after = self.marks.range_mut(entry.key..).map(|(key, mark)| (*key, mark)).chain([(*last, &mut self.live)]);
-        for (until, reading) in after {
-            reading.window_state.slip_in(plan, entry, until);
-            reading.peak += 1;
+        let after =
+            self.checkpoints.range_mut(entry.key..).map(|(key, mark)| (*key, mark)).chain([(*last, &mut self.live)]);
+        for (until, state) in after {
+            state.window_state.patch(plan, entry, until);
+            state.peak += 1;
         }
         true
     }
 
     /// Evaluates all entries again and returns what changed.
-    pub(super) fn read_all_again(&mut self, of: Of<'_>, folded: &Reading) -> Outcome {
+    pub(super) fn replay_all(&mut self, ctx: Context<'_>, folded: &Evaluator) -> Outcome {
         let last = self.unsettled.map_or(OrderKey::at(0), |(_, last)| last);
-        self.read_again(of, folded, OrderKey::at(0)..=last)
+        self.replay(ctx, folded, OrderKey::at(0)..=last)
     }
 
     /// Evaluates the entries again after the one with this key was removed, and returns what changed.
-    pub(super) fn read_without(&mut self, of: Of<'_>, folded: &Reading, key: OrderKey) -> Outcome {
-        self.read_again(of, folded, key..=key)
+    pub(super) fn replay_without(&mut self, ctx: Context<'_>, folded: &Evaluator, key: OrderKey) -> Outcome {
+        self.replay(ctx, folded, key..=key)
     }
 
-    /// Evaluates entries again, from the first to the last changed one and on until nothing differs from before. Returns
-    /// what changed.
-    fn read_again(&mut self, of: Of<'_>, folded: &Reading, changed: RangeInclusive<OrderKey>) -> Outcome {
+    /// Replays the `changed` range, and further entries until the state equals a checkpoint. Returns what changed.
+    fn replay(&mut self, ctx: Context<'_>, folded: &Evaluator, changed: RangeInclusive<OrderKey>) -> Outcome {
         let (from, until) = changed.into_inner();
         self.unsettled = None;
-        let mark = self.marks.range(..from).next_back();
-        let (begin, start) = mark.map_or((Unbounded, folded), |(key, reading)| (Excluded(*key), reading));
+        let mark = self.checkpoints.range(..from).next_back();
+        let (begin, start) = mark.map_or((Unbounded, folded), |(key, state)| (Excluded(*key), state));
         // The peak is counted from this checkpoint on.
         let peak = start.window_state.len();
-        let before = std::mem::replace(&mut self.live, Reading { peak, ..start.clone() });
-        let since_mark = std::mem::replace(&mut self.since_mark, 0);
+        let before = std::mem::replace(&mut self.live, Evaluator { peak, ..start.clone() });
+        let since_checkpoint = std::mem::replace(&mut self.since_checkpoint, 0);
         let mut change = Change::default();
+        // If the entry at `from` was removed, its checkpoint and result go too.
         if !self.entries.contains_key(&from) {
-            self.marks.remove(&from);
-            change.compare(from, self.said.remove(&from), None);
+            self.checkpoints.remove(&from);
+            change.compare(from, self.results.remove(&from), None);
         }
         let mut is_same = false;
         for (key, entry) in self.entries.range((begin, Unbounded)) {
+            // Entries before the range only rebuild the state; the results of the others are compared with the old.
             if *key < from {
-                self.live.step_again(of, entry, self.said.get(key), &mut |_| {});
+                self.live.step_again(ctx, entry, self.results.get(key), &mut |_| {});
             } else {
-                let was = self.said.remove(key);
-                let now = self.live.step(of, entry, was.as_ref(), &mut |_| {});
+                let was = self.results.remove(key);
+                let now = self.live.step(ctx, entry, was.as_ref(), &mut |_| {});
                 change.compare(*key, was, now.as_ref());
                 if let Some(now) = now {
-                    self.said.insert(*key, now);
+                    self.results.insert(*key, now);
                 }
             }
             let size = self.live.window_state.len();
             self.live.peak = self.live.peak.max(size);
-            self.since_mark += 1;
-            match self.marks.get_mut(key) {
-                Some(mark) if *key >= until && mark.is_as(&self.live) => {
+            self.since_checkpoint += 1;
+            // Stop at an unchanged checkpoint at or after the end of the range. Checkpoints before that are stale.
+            match self.checkpoints.get_mut(key) {
+                Some(mark) if *key >= until && mark.is_equivalent(&self.live) => {
                     is_same = true;
                     mark.peak = self.live.peak;
                     break;
                 }
-                Some(_) => drop(self.marks.remove(key)),
+                Some(_) => drop(self.checkpoints.remove(key)),
                 None => {}
             }
-            if self.since_mark >= MARK_EVERY.max(size) {
-                self.since_mark = 0;
-                self.marks.insert(*key, self.live.clone());
+            if self.since_checkpoint >= CHECKPOINT_EVERY.max(size) {
+                self.since_checkpoint = 0;
+                self.checkpoints.insert(*key, self.live.clone());
                 self.live.peak = size;
             }
         }
         if is_same {
             // All later states are unchanged.
-            (self.live, self.since_mark) = (before, since_mark);
+            (self.live, self.since_checkpoint) = (before, since_checkpoint);
         }
-        change.outcome(&self.said, folded.alert.or(self.live.alert))
+        change.outcome(&self.results, folded.alert.or(self.live.alert))
     }
 }
 
@@ -213,14 +218,15 @@ impl PendingEntries {
 #[derive(Default)]
 struct Change {
     outcome: Outcome,
-    stood: BTreeMap<AlertId, Arc<Alert>>,
-    stand: BTreeMap<AlertId, Arc<Alert>>,
+    old_alerts: BTreeMap<AlertId, Arc<Alert>>,
+    new_alerts: BTreeMap<AlertId, Arc<Alert>>,
 }
 
 impl Change {
-    fn compare(&mut self, key: OrderKey, was: Option<Said>, now: Option<&Said>) {
+    /// Records how an entry's result changed: its satisfied window (`occurrence`), its alert, or both.
+    fn compare(&mut self, key: OrderKey, was: Option<Match>, now: Option<&Match>) {
         let is_same = was.as_ref().map(|was| &was.occurrence) == now.map(|now| &now.occurrence);
-        let id = |said: &Said| said.alert.as_ref().map(|alert| alert.id);
+        let id = |matched: &Match| matched.alert.as_ref().map(|alert| alert.id);
         if is_same && was.as_ref().map(id) == now.map(id) {
             return;
         }
@@ -228,24 +234,26 @@ impl Change {
             if !is_same {
                 self.outcome.appeared.push(now.occurrence.clone());
             }
-            self.stand.extend(now.alert.iter().map(|alert| (alert.id, Arc::clone(alert))));
+            self.new_alerts.extend(now.alert.iter().map(|alert| (alert.id, Arc::clone(alert))));
         }
         if let Some(was) = was {
             if !is_same {
                 self.outcome.vanished.push(key);
             }
-            self.stood.extend(was.alert.map(|alert| (alert.id, alert)));
+            self.old_alerts.extend(was.alert.map(|alert| (alert.id, alert)));
         }
     }
 
-    fn outcome(self, said: &BTreeMap<OrderKey, Said>, or: Option<AlertId>) -> Outcome {
-        let Self { mut outcome, stood, stand } = self;
-        for old in stood.values().filter(|old| !stand.contains_key(&old.id)) {
-            let all = said.values().filter_map(|said| said.alert.as_deref());
+    /// Raises the new alerts. An alert that no longer holds is superseded by the latest one that begins no later than
+    /// its end, or else by `fallback`.
+    fn outcome(self, results: &BTreeMap<OrderKey, Match>, fallback: Option<AlertId>) -> Outcome {
+        let Self { mut outcome, old_alerts, new_alerts } = self;
+        for old in old_alerts.values().filter(|old| !new_alerts.contains_key(&old.id)) {
+            let all = results.values().filter_map(|matched| matched.alert.as_deref());
             let covering = all.filter(|by| by.first_ms <= old.last_ms).max_by_key(|by| (by.last_ms, by.id));
-            outcome.superseded.push((old.id, covering.map(|by| by.id).or(or)));
+            outcome.superseded.push((old.id, covering.map(|by| by.id).or(fallback)));
         }
-        outcome.raised = stand.into_values().filter(|alert| !stood.contains_key(&alert.id)).collect();
+        outcome.raised = new_alerts.into_values().filter(|alert| !old_alerts.contains_key(&alert.id)).collect();
         outcome
     }
 }

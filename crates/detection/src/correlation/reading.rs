@@ -1,7 +1,8 @@
-//! Evaluation of a key's entries: window state, current burst and effects on other correlations.
+//! The evaluator, which reads a key's entries in order, and the outcome that a correlation reports to the detector.
+//! A burst is a run of satisfied windows, each within the timespan of the one before. Only its first raises an alert.
 
 use super::burst::{Growth, Role};
-use super::entry::{Entry, Occurrence, OrderKey, Said, Satisfied};
+use super::entry::{Entry, Match, Occurrence, OrderKey, Satisfied};
 use super::window::EVIDENCE_MAX;
 use super::window_state::{Chain, WindowState};
 use crate::alert::Alert;
@@ -14,7 +15,7 @@ use std::sync::Arc;
 
 /// A correlation and the function that makes its alert from a satisfying set of events.
 #[derive(Clone, Copy)]
-pub(super) struct Of<'a> {
+pub(super) struct Context<'a> {
     pub(super) plan: &'a CorrelationPlan,
     pub(super) make: &'a dyn Fn(&[Arc<EventSummary>]) -> Alert,
 }
@@ -27,6 +28,7 @@ pub(crate) struct Outcome {
     pub(crate) superseded: Vec<(AlertId, Option<AlertId>)>,
     /// Bursts that have grown.
     pub(crate) extended: Vec<Growth>,
+    /// Windows that are now satisfied; `vanished` are those that no longer are. Both feed other correlations.
     pub(crate) appeared: Vec<Occurrence>,
     pub(crate) vanished: Vec<OrderKey>,
     /// Whether the entry came too late for this state, so that stored events must be read again.
@@ -51,8 +53,7 @@ pub(crate) struct EvictionCounts {
     pub(crate) streams: u64,
     /// Late entries that will not be reprocessed.
     pub(crate) late: u64,
-    /// Streams whose timestamps do not advance. Their events are not correlated with other streams' events of that
-    /// time.
+    /// Streams whose timestamps do not advance, so that they are not correlated with other streams.
     pub(crate) standing: u64,
     /// Stored rows that cannot be read.
     pub(crate) rows: u64,
@@ -94,7 +95,6 @@ impl EvictionCounts {
 }
 
 impl Outcome {
-    /// Returns whether nothing changed.
     pub(crate) fn is_empty(&self) -> bool {
         self.raised.is_empty()
             && self.superseded.is_empty()
@@ -120,15 +120,15 @@ impl Outcome {
     }
 
     /// Records a newly satisfied window and its alert.
-    pub(super) fn tell(&mut self, said: &Said) {
-        self.appeared.push(said.occurrence.clone());
-        self.raised.extend(said.alert.clone());
+    pub(super) fn record(&mut self, matched: &Match) {
+        self.appeared.push(matched.occurrence.clone());
+        self.raised.extend(matched.alert.clone());
     }
 }
 
-/// The window state, the current burst and that burst's alert.
+/// The state after some of a key's entries: the window state, the end of the current burst, and that burst's alert.
 #[derive(Clone, Debug)]
-pub(super) struct Reading {
+pub(super) struct Evaluator {
     pub(super) window_state: WindowState,
     pub(super) chain: Chain,
     pub(super) alert: Option<AlertId>,
@@ -138,74 +138,74 @@ pub(super) struct Reading {
     pub(super) peak: usize,
 }
 
-impl Reading {
+impl Evaluator {
     pub(super) fn new(plan: &CorrelationPlan) -> Self {
         Self { window_state: WindowState::new(plan), chain: Chain::default(), alert: None, lost: 0, peak: 0 }
     }
 
-    /// Reads the next entry and returns the satisfied window that it completes, if any. `was` is the result of the
+    /// Reads the next entry and returns the satisfied window that it completes, if any. `previous` is the result of the
     /// entry's previous evaluation, if there was one.
     pub(super) fn step(
         &mut self,
-        of: Of<'_>,
+        ctx: Context<'_>,
         entry: &Entry,
-        was: Option<&Said>,
-        drop: &mut dyn FnMut(&Entry),
-    ) -> Option<Said> {
-        let step = self.window_state.step(of.plan, entry, drop);
+        previous: Option<&Match>,
+        on_drop: &mut dyn FnMut(&Entry),
+    ) -> Option<Match> {
+        let step = self.window_state.step(ctx.plan, entry, on_drop);
         self.lost += step.lost;
         if !step.satisfied {
             return None;
         }
-        let begins = self.chain.begins(entry.key.time_ms, of.plan.timespan_ms);
+        let begins = self.chain.begins(entry.key.time_ms, ctx.plan.timespan_ms);
         // An alert names all events of its window. Other correlations get only as many events as they may keep.
-        let satisfied = match (begins, of.plan.feeds_others) {
+        let satisfied = match (begins, ctx.plan.feeds_others) {
             (true, _) => self.window_state.satisfied(entry.key, usize::MAX),
             (false, true) => self.window_state.satisfied(entry.key, EVIDENCE_MAX),
             (false, false) => Satisfied { key: entry.key, events: Arc::new([]), is_clamped: false },
         };
-        Some(self.say(of, begins, satisfied, was))
+        Some(self.build_match(ctx, begins, satisfied, previous))
     }
 
-    /// Reads an entry again after the same entries as before, so that its previous result `was` still holds. Returns
-    /// its role in the bursts.
+    /// Reads an entry again after the same entries as before, so that its previous result `previous` still holds.
+    /// Returns its role in the bursts.
     pub(super) fn step_again(
         &mut self,
-        of: Of<'_>,
+        ctx: Context<'_>,
         entry: &Entry,
-        was: Option<&Said>,
-        drop: &mut dyn FnMut(&Entry),
+        previous: Option<&Match>,
+        on_drop: &mut dyn FnMut(&Entry),
     ) -> Role {
-        let step = self.window_state.step(of.plan, entry, drop);
+        let step = self.window_state.step(ctx.plan, entry, on_drop);
         self.lost += step.lost;
         if !step.satisfied {
-            return Role::Apart;
+            return Role::Unsatisfied;
         }
-        if !self.chain.begins(entry.key.time_ms, of.plan.timespan_ms) {
-            return Role::GoesOn;
+        if !self.chain.begins(entry.key.time_ms, ctx.plan.timespan_ms) {
+            return Role::Continues;
         }
-        if let Some(alert) = was.and_then(|was| was.alert.as_ref()) {
+        if let Some(alert) = previous.and_then(|previous| previous.alert.as_ref()) {
             self.alert = Some(alert.id);
             return Role::Begins(Arc::clone(alert));
         }
         let satisfied = self.window_state.satisfied(entry.key, usize::MAX);
-        Role::of(Some(&self.say(of, true, satisfied, None)))
+        Role::of(Some(&self.build_match(ctx, true, satisfied, None)))
     }
 
     /// Returns whether further entries have the same results from both states.
-    pub(super) fn is_as(&self, other: &Self) -> bool {
-        self.alert == other.alert && self.chain == other.chain && self.window_state.is_as(&other.window_state)
+    pub(super) fn is_equivalent(&self, other: &Self) -> bool {
+        self.alert == other.alert && self.chain == other.chain && self.window_state.is_equivalent(&other.window_state)
     }
 
-    /// Returns the next satisfied window that ended before `until_ms`, for conditions that are judged at a window's
-    /// end.
-    pub(super) fn close(&mut self, of: Of<'_>, until_ms: u64, drop: &mut dyn FnMut(&Entry)) -> Option<Said> {
-        let satisfied = self.window_state.close(of.plan, until_ms, drop)?;
-        let begins = self.chain.begins(satisfied.key.time_ms, of.plan.timespan_ms);
-        Some(self.say(of, begins, satisfied, None))
+    /// For closed shapes: returns the next satisfied window that ended before `until_ms`.
+    pub(super) fn close(&mut self, ctx: Context<'_>, until_ms: u64, on_drop: &mut dyn FnMut(&Entry)) -> Option<Match> {
+        let satisfied = self.window_state.close(ctx.plan, until_ms, on_drop)?;
+        let begins = self.chain.begins(satisfied.key.time_ms, ctx.plan.timespan_ms);
+        Some(self.build_match(ctx, begins, satisfied, None))
     }
 
-    fn say(&mut self, of: Of<'_>, begins: bool, satisfied: Satisfied, was: Option<&Said>) -> Said {
+    /// Turns a satisfied window into a match, with an alert if a burst `begins` with it.
+    fn build_match(&mut self, ctx: Context<'_>, begins: bool, satisfied: Satisfied, previous: Option<&Match>) -> Match {
         let Satisfied { key, events, is_clamped } = satisfied;
         let is_same = |alert: &&Arc<Alert>| {
             alert.clamped == is_clamped
@@ -213,11 +213,11 @@ impl Reading {
                 && alert.events.iter().zip(&events[..]).all(|(one, other)| Arc::ptr_eq(one, other))
         };
         // The previous alert is reused if it has the same events, because building one from many events is slow.
-        let known = was.and_then(|was| was.alert.as_ref()).filter(is_same).cloned();
-        let make = || Arc::new(Alert { clamped: is_clamped, ..(of.make)(&events) });
-        let alert = begins.then(|| known.unwrap_or_else(make));
+        let reused = previous.and_then(|previous| previous.alert.as_ref()).filter(is_same).cloned();
+        let make = || Arc::new(Alert { clamped: is_clamped, ..(ctx.make)(&events) });
+        let alert = begins.then(|| reused.unwrap_or_else(make));
         self.alert = alert.as_ref().map(|alert| alert.id).or(self.alert);
         let events = if events.len() > EVIDENCE_MAX { events[..EVIDENCE_MAX].into() } else { events };
-        Said { occurrence: Occurrence { key, is_clamped, events }, alert }
+        Match { occurrence: Occurrence { key, is_clamped, events }, alert }
     }
 }

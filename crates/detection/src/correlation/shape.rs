@@ -1,15 +1,17 @@
 //! The condition of a correlation, compiled from its rule.
 //!
 //! Conditions that more events can only fulfil, never undo, are *eager*: they are reported as soon as they hold. All
-//! others are *closed*: a window is judged once the watermark has passed its end.
+//! others are *closed*: a window is judged once the watermark has passed its end. Conditions over rules are put in
+//! disjunctive normal form: a list of terms, of which one must hold. A term names rules by slot, their number in the
+//! correlation.
 
 use crate::sigma::{Aggregate, Bound, Comparison, CorrelationKind, Reason, RuleExpression};
 use std::collections::BTreeSet;
 
-/// The maximum number of rule sets that may fulfil a condition.
-const WAYS_MAX: usize = 1_024;
+/// The maximum number of terms of a condition.
+const TERMS_MAX: usize = 1_024;
 /// The number of fixed-point units in 1. Sums in these units are exact in any order.
-const PARTS: f64 = 1e6;
+const UNITS: f64 = 1e6;
 
 /// The condition of a correlation.
 #[derive(Clone, Debug, PartialEq)]
@@ -18,16 +20,16 @@ pub(crate) enum Shape {
     Count { at_least: u32 },
     /// A minimum number of distinct values or rules.
     Distinct { at_least: u32 },
-    /// All rules of one of these sets, in order.
-    Ordered { ways: Vec<Vec<u32>> },
-    /// All rules of one of these sets, in any order.
-    Either { ways: Vec<Vec<u32>> },
+    /// All rules of one of these terms, in order.
+    Ordered { terms: Vec<Vec<u32>> },
+    /// All rules of one of these terms, in any order.
+    Either { terms: Vec<Vec<u32>> },
     /// A minimum sum of values, in fixed-point units.
     Sum { at_least: i128 },
     /// A measure of a whole window that lies within bounds.
     Window { measure: Measure, bounds: Vec<Bound> },
-    /// All positive rules of one of these sets, and none of its negated rules.
-    Absent { ways: Vec<Way>, ordered: bool },
+    /// All positive rules of one of these terms, and none of its negated rules.
+    Absent { terms: Vec<Term>, ordered: bool },
 }
 
 /// The quantity by which a window is judged.
@@ -39,9 +41,7 @@ pub(crate) enum Measure {
     Distinct,
     /// The length of the longest sequence of rules in their order.
     InOrder,
-    /// The sum of the values.
     Sum,
-    /// The mean of the values.
     Average,
     /// The value at the given percentile, by nearest rank.
     Percentile(f64),
@@ -49,22 +49,22 @@ pub(crate) enum Measure {
     Share,
 }
 
-/// Rules that must match and rules that must not, by number and in the order of the list.
+/// A conjunction: the slots of rules that must match and of rules that must not, in the order of the list.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Way {
+pub(crate) struct Term {
     pub(crate) positive: Vec<u32>,
     pub(crate) negative: Vec<u32>,
 }
 
 /// Converts a number into fixed-point units.
-pub(crate) fn parts(value: f64) -> i128 {
+pub(crate) fn to_fixed(value: f64) -> i128 {
     // The clamp keeps every possible sum within the range.
-    (value * PARTS).round().clamp(-1e30, 1e30) as i128
+    (value * UNITS).round().clamp(-1e30, 1e30) as i128
 }
 
 /// Converts fixed-point units into a number.
-pub(crate) fn number(parts: i128) -> f64 {
-    parts as f64 / PARTS
+pub(crate) fn from_fixed(units: i128) -> f64 {
+    units as f64 / UNITS
 }
 
 impl Shape {
@@ -76,7 +76,7 @@ impl Shape {
                 Self::Distinct { at_least: *at_least }
             }
             CorrelationKind::TemporalOrdered { at_least } => {
-                Self::Ordered { ways: choices(slots, *at_least as usize)? }
+                Self::Ordered { terms: combinations(slots, *at_least as usize)? }
             }
             CorrelationKind::Rules { ordered, bounds } => {
                 let measure = if *ordered { Measure::InOrder } else { Measure::Distinct };
@@ -111,10 +111,10 @@ fn value(of: Aggregate, bounds: &[Bound]) -> Shape {
     let measure = match (of, bounds) {
         // Values that are not positive are ignored, so more events can only increase the sum.
         (Aggregate::Sum, [Bound { comparison: Comparison::GreaterOrEqual, value }]) if *value > 0.0 => {
-            return Shape::Sum { at_least: parts(*value) };
+            return Shape::Sum { at_least: to_fixed(*value) };
         }
         (Aggregate::Sum, [Bound { comparison: Comparison::Greater, value }]) if *value >= 0.0 => {
-            return Shape::Sum { at_least: parts(*value) + 1 };
+            return Shape::Sum { at_least: to_fixed(*value) + 1 };
         }
         (Aggregate::Sum, _) => Measure::Sum,
         (Aggregate::Average, _) => Measure::Average,
@@ -137,75 +137,77 @@ pub(crate) fn within(bounds: &[Bound], measure: f64) -> bool {
 }
 
 fn too_many() -> Reason {
-    Reason::Unsupported { what: format!("a condition that more than {WAYS_MAX} sets of rules fulfil") }
+    Reason::Unsupported { what: format!("a condition that more than {TERMS_MAX} sets of rules fulfil") }
 }
 
-/// Returns all ways to choose `count` of the rules in their order.
-fn choices(slots: &[u32], count: usize) -> Result<Vec<Vec<u32>>, Reason> {
+/// Returns all combinations of `count` of the rules, each in the order of the list.
+fn combinations(slots: &[u32], count: usize) -> Result<Vec<Vec<u32>>, Reason> {
     let left_out = slots.len().saturating_sub(count);
     // The number of combinations is checked before any is built. It never decreases from one factor to the next.
     let mut total: usize = 1;
-    for place in 0..count.min(left_out) {
-        total = total * (slots.len() - place) / (place + 1);
-        if total > WAYS_MAX {
+    for index in 0..count.min(left_out) {
+        total = total * (slots.len() - index) / (index + 1);
+        if total > TERMS_MAX {
             return Err(too_many());
         }
     }
-    let mut ways: Vec<Vec<usize>> = vec![Vec::new()];
+    let mut terms: Vec<Vec<usize>> = vec![Vec::new()];
     for chosen in 0..count {
         // Enough rules must remain for the later choices.
-        let longer = ways.iter().flat_map(|way| {
-            let next = way.last().map_or(0, |last| last + 1);
-            (next..=left_out + chosen).map(|place| [&way[..], &[place]].concat())
+        let longer = terms.iter().flat_map(|term| {
+            let next = term.last().map_or(0, |last| last + 1);
+            (next..=left_out + chosen).map(|index| [&term[..], &[index]].concat())
         });
-        ways = longer.collect();
+        terms = longer.collect();
     }
-    Ok(ways.into_iter().map(|way| way.into_iter().map(|place| slots[place]).collect()).collect())
+    Ok(terms.into_iter().map(|term| term.into_iter().map(|index| slots[index]).collect()).collect())
 }
 
 fn expression(condition: &RuleExpression, ordered: bool, slots: &[u32]) -> Result<Shape, Reason> {
-    let mut ways = literals(condition, false, slots)?;
-    let all = ways.clone();
-    // A set that contains another fulfilling set adds nothing.
-    ways.retain(|way| !all.iter().any(|other| other != way && other.is_subset(way)));
-    if ways.is_empty() {
+    let mut terms = to_terms(condition, false, slots)?;
+    let all = terms.clone();
+    // A term that contains another term adds nothing.
+    terms.retain(|term| !all.iter().any(|other| other != term && other.is_subset(term)));
+    if terms.is_empty() {
         return Err(Reason::Unsupported { what: "a condition that nothing can fulfil".to_owned() });
     }
+    // Selects the slots of a term that must match (`true`) or must not (`false`).
     let of =
-        |way: &BTreeSet<(u32, bool)>, is: bool| way.iter().filter(|(_, not)| *not != is).map(|(s, _)| *s).collect();
-    let ways: Vec<Way> = ways.iter().map(|way| Way { positive: of(way, true), negative: of(way, false) }).collect();
-    if ways.iter().any(|way| !way.negative.is_empty()) {
-        return Ok(Shape::Absent { ways, ordered });
+        |term: &BTreeSet<(u32, bool)>, is: bool| term.iter().filter(|(_, not)| *not != is).map(|(s, _)| *s).collect();
+    let terms: Vec<Term> =
+        terms.iter().map(|term| Term { positive: of(term, true), negative: of(term, false) }).collect();
+    if terms.iter().any(|term| !term.negative.is_empty()) {
+        return Ok(Shape::Absent { terms, ordered });
     }
-    let ways = ways.into_iter().map(|way| way.positive).collect();
-    Ok(if ordered { Shape::Ordered { ways } } else { Shape::Either { ways } })
+    let terms = terms.into_iter().map(|term| term.positive).collect();
+    Ok(if ordered { Shape::Ordered { terms } } else { Shape::Either { terms } })
 }
 
-/// Returns the sets of rules that fulfil a condition. Each rule is paired with whether it must not match.
-fn literals(condition: &RuleExpression, not: bool, slots: &[u32]) -> Result<BTreeSet<BTreeSet<(u32, bool)>>, Reason> {
+/// Returns the terms of a condition, or of its negation if `not` is set. A term is a set of (slot, is negated).
+fn to_terms(condition: &RuleExpression, not: bool, slots: &[u32]) -> Result<BTreeSet<BTreeSet<(u32, bool)>>, Reason> {
     let parts = match condition {
-        RuleExpression::Rule(place) => return Ok(BTreeSet::from([BTreeSet::from([(slots[*place], not)])])),
-        RuleExpression::Not(part) => return literals(part, !not, slots),
+        RuleExpression::Rule(index) => return Ok(BTreeSet::from([BTreeSet::from([(slots[*index], not)])])),
+        RuleExpression::Not(part) => return to_terms(part, !not, slots),
         RuleExpression::All(parts) | RuleExpression::Any(parts) => parts,
     };
     let is_all = matches!(condition, RuleExpression::All(_)) != not;
-    let mut ways = if is_all { BTreeSet::from([BTreeSet::new()]) } else { BTreeSet::new() };
+    let mut terms = if is_all { BTreeSet::from([BTreeSet::new()]) } else { BTreeSet::new() };
     for part in parts {
-        let more = literals(part, not, slots)?;
+        let more = to_terms(part, not, slots)?;
         if !is_all {
-            ways.extend(more);
+            terms.extend(more);
         } else {
-            if ways.len() * more.len() > WAYS_MAX {
+            if terms.len() * more.len() > TERMS_MAX {
                 return Err(too_many());
             }
             let both = |one: &BTreeSet<(u32, bool)>| more.iter().map(|other| one | other).collect::<Vec<_>>();
-            ways = ways.iter().flat_map(both).collect();
+            terms = terms.iter().flat_map(both).collect();
             // A rule cannot both match and not match.
-            ways.retain(|way| !way.iter().any(|(slot, not)| way.contains(&(*slot, !not))));
+            terms.retain(|term| !term.iter().any(|(slot, not)| term.contains(&(*slot, !not))));
         }
-        if ways.len() > WAYS_MAX {
+        if terms.len() > TERMS_MAX {
             return Err(too_many());
         }
     }
-    Ok(ways)
+    Ok(terms)
 }

@@ -1,10 +1,10 @@
-//! Windows that are judged once they have ended and no more entries can arrive for them.
+//! Tumbling windows, which are evaluated once they have ended and no more entries can arrive for them.
 //!
 //! Each window begins with the first entry after the previous window and lasts the timespan. State is bounded: entries
 //! beyond a limit are counted but not kept, and the caller learns how many were lost.
 
 use super::entry::{Amount, Entry, OrderKey, Satisfied};
-use super::shape::{Measure, number, within};
+use super::shape::{Measure, from_fixed, within};
 use crate::rules::CorrelationPlan;
 use crate::sigma::Bound;
 use std::collections::BTreeMap;
@@ -29,17 +29,18 @@ pub(super) struct Window {
 }
 
 impl Window {
-    /// Reads the next entry, which must not lie after the window's end. Calls `drop` for an entry that is not kept.
+    /// Reads the next entry, which must not lie after the window's end. Calls `on_drop` for an entry that is not kept.
     /// Returns the number of entries lost because of the limit.
-    pub(super) fn step(&mut self, measure: Measure, entry: &Entry, drop: &mut dyn FnMut(&Entry)) -> u64 {
+    pub(super) fn step(&mut self, measure: Measure, entry: &Entry, on_drop: &mut dyn FnMut(&Entry)) -> u64 {
         self.count += 1;
         if let Some(Amount::Number(value)) = entry.value {
             self.sum = self.sum.saturating_add(value);
         }
-        let wants_each = matches!(measure, Measure::Percentile(_) | Measure::Share | Measure::InOrder);
+        // Keep the first entries as evidence, the first of each distinct value, and all if the measure needs them.
+        let needs_all = matches!(measure, Measure::Percentile(_) | Measure::Share | Measure::InOrder);
         let is_evidence = self.kept.len() < EVIDENCE_MAX;
-        let mut is_kept = is_evidence || wants_each;
-        if wants_each || measure == Measure::Distinct {
+        let mut is_kept = is_evidence || needs_all;
+        if needs_all || measure == Measure::Distinct {
             let seen = self.tally.entry(entry.value.clone().unwrap_or(Amount::Number(0))).or_default();
             *seen += 1;
             is_kept |= *seen == 1;
@@ -53,7 +54,7 @@ impl Window {
             }
             self.kept.insert(entry.key, entry);
         } else {
-            drop(entry);
+            on_drop(entry);
         }
         u64::from(lost)
     }
@@ -64,7 +65,7 @@ impl Window {
         plan: &CorrelationPlan,
         (measure, bounds): (Measure, &[Bound]),
         until_ms: u64,
-        drop: &mut dyn FnMut(&Entry),
+        on_drop: &mut dyn FnMut(&Entry),
     ) -> Option<Satisfied> {
         let (first, _) = self.kept.first_key_value()?;
         let first = *first;
@@ -72,13 +73,13 @@ impl Window {
             return None;
         }
         let window = std::mem::take(self);
-        window.kept.values().for_each(drop);
-        let named: Vec<&Entry> = match measure {
-            Measure::Share => window.rare(bounds),
+        window.kept.values().for_each(on_drop);
+        let evidence: Vec<&Entry> = match measure {
+            Measure::Share => window.with_share_within(bounds),
             _ if within(bounds, window.measure(measure, plan)) => window.kept.values().take(EVIDENCE_MAX).collect(),
             _ => Vec::new(),
         };
-        if named.is_empty() { None } else { Some(Satisfied::of(first, named)) }
+        if evidence.is_empty() { None } else { Some(Satisfied::of(first, evidence)) }
     }
 
     fn measure(&self, measure: Measure, plan: &CorrelationPlan) -> f64 {
@@ -86,8 +87,8 @@ impl Window {
             Measure::Events => self.count as f64,
             Measure::Distinct => self.tally.len() as f64,
             Measure::InOrder => self.longest_order(plan) as f64,
-            Measure::Sum => number(self.sum),
-            Measure::Average => number(self.sum) / self.count.max(1) as f64,
+            Measure::Sum => from_fixed(self.sum),
+            Measure::Average => from_fixed(self.sum) / self.count.max(1) as f64,
             Measure::Percentile(percent) => {
                 let kept: u64 = self.tally.values().sum();
                 let rank = ((percent / 100.0 * kept as f64).ceil() as u64).max(1);
@@ -96,21 +97,21 @@ impl Window {
                     passed += **count;
                     passed >= rank
                 });
-                at.map_or(0.0, |(value, _)| if let Amount::Number(parts) = value { number(*parts) } else { 0.0 })
+                at.map_or(0.0, |(value, _)| if let Amount::Number(parts) = value { from_fixed(*parts) } else { 0.0 })
             }
-            // `rare` judges each value.
+            // `with_share_within` judges each value.
             Measure::Share => 0.0,
         }
     }
 
     /// Returns the entries whose value has a share within the bounds.
-    fn rare(&self, bounds: &[Bound]) -> Vec<&Entry> {
+    fn with_share_within(&self, bounds: &[Bound]) -> Vec<&Entry> {
         let share = |value: &Amount| {
             let count = self.tally.get(value).copied().unwrap_or(0);
             100.0 * count as f64 / self.count.max(1) as f64
         };
-        let is_named = |entry: &&Entry| entry.value.as_ref().is_some_and(|value| within(bounds, share(value)));
-        self.kept.values().filter(is_named).take(EVIDENCE_MAX).collect()
+        let is_evidence = |entry: &&Entry| entry.value.as_ref().is_some_and(|value| within(bounds, share(value)));
+        self.kept.values().filter(is_evidence).take(EVIDENCE_MAX).collect()
     }
 
     /// Returns the length of the longest sequence of matches in the order of the rules.
@@ -118,9 +119,9 @@ impl Window {
         // The length of the longest sequence that ends with each rule of the list.
         let mut best = vec![0_usize; plan.slots.len()];
         for entry in self.kept.values() {
-            for place in (0..best.len()).rev().filter(|place| plan.slots[*place] == entry.key.slot) {
-                let before = best[..place].iter().copied().max().unwrap_or(0);
-                best[place] = best[place].max(before + 1);
+            for index in (0..best.len()).rev().filter(|index| plan.slots[*index] == entry.key.slot) {
+                let before = best[..index].iter().copied().max().unwrap_or(0);
+                best[index] = best[index].max(before + 1);
             }
         }
         best.into_iter().max().unwrap_or(0)
@@ -131,7 +132,6 @@ impl Window {
         self.kept.first_key_value().is_some_and(|(first, _)| first < key)
     }
 
-    /// Returns the kept entries.
     pub(super) fn kept(&self) -> &BTreeMap<OrderKey, Entry> {
         &self.kept
     }

@@ -1,8 +1,8 @@
-//! Window states. Each reads the entries of one key in order and reports when a window is satisfied.
+//! Window states. Each reads the entries of one key in event-time order and reports when a window is satisfied.
 //!
-//! The rule's threshold bounds the state. It keeps the newest K entries, the newest entry of the K newest distinct
-//! values, for each step of a sequence the partial sequence that began last, or the newest values that reach the sum.
-//! Reading only the kept entries yields the same state again, which is how it is restored.
+//! The rule's threshold K bounds the state: it keeps only the newest entries that could still be part of a satisfied
+//! window. Reading only the kept entries yields the same state again, which is how it is restored. Each variant belongs
+//! to the [`Shape`] of the same name; a term is a set of rules that fulfils the condition.
 
 use super::absent::Absent;
 use super::entry::{Amount, Entry, OrderKey, Satisfied};
@@ -15,8 +15,8 @@ use std::collections::{BTreeMap, VecDeque};
 /// The maximum number of values kept for a sum. Beyond it the oldest are dropped.
 const SUMMED_MAX: usize = 100_000;
 
-/// For each step of a sequence, the entries up to it that begin last.
-type Best = Vec<Option<Vec<Entry>>>;
+/// For each length from 1, the matches of a term's first rules. Of several candidates, the one that began last is kept.
+type Prefixes = Vec<Option<Vec<Entry>>>;
 
 /// The state of one key after all entries read so far.
 #[derive(Clone, Debug)]
@@ -25,9 +25,9 @@ pub(super) enum WindowState {
     Count(VecDeque<Entry>),
     /// The newest entry of each of the K newest distinct values.
     Distinct { newest: BTreeMap<OrderKey, Entry>, by_value: BTreeMap<Amount, OrderKey> },
-    /// The partial sequences of each rule set, and the set that was satisfied last.
-    Ordered { ways: Vec<Best>, hit: usize },
-    /// The newest entry of each rule, and the rule set that was satisfied last.
+    /// The partial sequences of each term, and the index of the term that was satisfied last.
+    Ordered { terms: Vec<Prefixes>, hit: usize },
+    /// The newest entry of each rule, by slot, and the term that was satisfied last.
     Either { newest: BTreeMap<u32, Entry>, hit: Vec<u32> },
     /// The newest values and their sum.
     Sum { newest: VecDeque<Entry>, sum: i128 },
@@ -39,7 +39,7 @@ pub(super) enum WindowState {
 
 /// The part of a state that cannot be derived from its kept entries.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Beyond {
+pub(super) struct ExtraState {
     pub(super) count: u64,
     pub(super) sum: i128,
     pub(super) judged: Option<OrderKey>,
@@ -59,8 +59,8 @@ impl WindowState {
         match &plan.shape {
             Shape::Count { .. } => Self::Count(VecDeque::new()),
             Shape::Distinct { .. } => Self::Distinct { newest: BTreeMap::new(), by_value: BTreeMap::new() },
-            Shape::Ordered { ways } => {
-                Self::Ordered { ways: ways.iter().map(|way| vec![None; way.len()]).collect(), hit: 0 }
+            Shape::Ordered { terms } => {
+                Self::Ordered { terms: terms.iter().map(|term| vec![None; term.len()]).collect(), hit: 0 }
             }
             Shape::Either { .. } => Self::Either { newest: BTreeMap::new(), hit: Vec::new() },
             Shape::Sum { .. } => Self::Sum { newest: VecDeque::new(), sum: 0 },
@@ -69,8 +69,8 @@ impl WindowState {
         }
     }
 
-    /// Reads the next entry. Calls `drop` for entries that are no longer kept.
-    pub(super) fn step(&mut self, plan: &CorrelationPlan, entry: &Entry, drop: &mut dyn FnMut(&Entry)) -> Step {
+    /// Reads the next entry. Calls `on_drop` for entries that are no longer kept.
+    pub(super) fn step(&mut self, plan: &CorrelationPlan, entry: &Entry, on_drop: &mut dyn FnMut(&Entry)) -> Step {
         let span_ms = plan.timespan_ms;
         let within = |first: &OrderKey| entry.key.time_ms.saturating_sub(first.time_ms) <= span_ms;
         let mut lost = 0;
@@ -79,10 +79,10 @@ impl WindowState {
                 let at_least = *at_least as usize;
                 newest.push_back(entry.clone());
                 while let Some(first) = newest.pop_front_if(|first| !within(&first.key)) {
-                    drop(&first);
+                    on_drop(&first);
                 }
                 if newest.len() > at_least {
-                    newest.pop_front().iter().for_each(&mut *drop);
+                    newest.pop_front().iter().for_each(&mut *on_drop);
                 }
                 newest.len() == at_least
             }
@@ -90,69 +90,72 @@ impl WindowState {
                 let at_least = *at_least as usize;
                 let value = entry.value.clone().unwrap_or(Amount::Number(0));
                 if let Some(before) = by_value.insert(value, entry.key) {
-                    newest.remove(&before).iter().for_each(&mut *drop);
+                    newest.remove(&before).iter().for_each(&mut *on_drop);
                 }
                 newest.insert(entry.key, entry.clone());
                 while let Some(first) = newest.first_entry() {
+                    // Drop the oldest value until the rest lie within the timespan and are at most K.
                     if within(first.key()) && by_value.len() <= at_least {
                         break;
                     }
                     let first = first.remove();
                     by_value.remove(first.value.as_ref().unwrap_or(&Amount::Number(0)));
-                    drop(&first);
+                    on_drop(&first);
                 }
                 newest.len() == at_least
             }
-            (Self::Ordered { ways: bests, hit }, Shape::Ordered { ways }) => {
+            (Self::Ordered { terms: states, hit }, Shape::Ordered { terms }) => {
                 let (mut satisfied, mut replaced) = (None, BTreeMap::from([(entry.key, entry.clone())]));
-                for (place, (best, way)) in bests.iter_mut().zip(ways).enumerate() {
-                    if follow(best, way, entry, &within, &mut replaced) {
-                        satisfied = satisfied.or(Some(place));
+                for (index, (prefixes, term)) in states.iter_mut().zip(terms).enumerate() {
+                    if extend_sequence(prefixes, term, entry, &within, &mut replaced) {
+                        satisfied = satisfied.or(Some(index));
                     }
                 }
-                let keeps = |key: &OrderKey| bests.iter().flatten().flatten().flatten().any(|entry| entry.key == *key);
-                replaced.values().filter(|entry| !keeps(&entry.key)).for_each(drop);
+                // The new entry and those of overwritten sequences are dropped unless some sequence holds them.
+                let keeps = |key: &OrderKey| states.iter().flatten().flatten().flatten().any(|entry| entry.key == *key);
+                replaced.values().filter(|entry| !keeps(&entry.key)).for_each(on_drop);
                 *hit = satisfied.unwrap_or(*hit);
                 satisfied.is_some()
             }
-            (Self::Either { newest, hit }, Shape::Either { ways }) => {
-                let over = newest.extract_if(.., |slot, first| *slot == entry.key.slot || !within(&first.key));
-                over.for_each(|(_, first)| drop(&first));
+            (Self::Either { newest, hit }, Shape::Either { terms }) => {
+                let expired = newest.extract_if(.., |slot, first| *slot == entry.key.slot || !within(&first.key));
+                expired.for_each(|(_, first)| on_drop(&first));
                 newest.insert(entry.key.slot, entry.clone());
-                let is_there =
-                    |way: &&Vec<u32>| way.contains(&entry.key.slot) && way.iter().all(|slot| newest.contains_key(slot));
-                let way = ways.iter().find(is_there);
-                if let Some(way) = way {
-                    hit.clone_from(way);
+                let is_full =
+                    |set: &&Vec<u32>| set.contains(&entry.key.slot) && set.iter().all(|slot| newest.contains_key(slot));
+                let term = terms.iter().find(is_full);
+                if let Some(term) = term {
+                    hit.clone_from(term);
                 }
-                way.is_some()
+                term.is_some()
             }
             (Self::Sum { newest, sum }, Shape::Sum { at_least }) => {
-                let worth = |entry: &Entry| if let Some(Amount::Number(parts)) = entry.value { parts } else { 0 };
-                if worth(entry) <= 0 {
-                    drop(entry);
+                let amount = |entry: &Entry| if let Some(Amount::Number(parts)) = entry.value { parts } else { 0 };
+                if amount(entry) <= 0 {
+                    on_drop(entry);
                     return Step::default();
                 }
                 newest.push_back(entry.clone());
-                *sum += worth(entry);
+                *sum += amount(entry);
                 while let Some(first) = newest.front() {
-                    let is_surplus = *sum - worth(first) >= *at_least || !within(&first.key);
+                    // Drop the oldest value if the rest reach the threshold, it has expired, or there are too many.
+                    let is_surplus = *sum - amount(first) >= *at_least || !within(&first.key);
                     let is_lost = newest.len() > SUMMED_MAX;
                     if !is_surplus && !is_lost {
                         break;
                     }
                     lost += u64::from(!is_surplus);
-                    *sum -= worth(first);
-                    newest.pop_front().iter().for_each(&mut *drop);
+                    *sum -= amount(first);
+                    newest.pop_front().iter().for_each(&mut *on_drop);
                 }
                 *sum >= *at_least
             }
             (Self::Window(window), Shape::Window { measure, .. }) => {
-                lost = window.step(*measure, entry, drop);
+                lost = window.step(*measure, entry, on_drop);
                 false
             }
             (Self::Absent(absent), Shape::Absent { .. }) => {
-                lost = absent.step(entry, drop);
+                lost = absent.step(entry, on_drop);
                 false
             }
             _ => false,
@@ -162,33 +165,35 @@ impl WindowState {
 
     /// Inserts an entry that is older than some that were read, so that later windows count it. Returns the number of
     /// entries dropped because of a limit.
-    pub(super) fn take_in(&mut self, plan: &CorrelationPlan, entry: &Entry, drop: &mut dyn FnMut(&Entry)) -> u64 {
+    pub(super) fn add_late(&mut self, plan: &CorrelationPlan, entry: &Entry, on_drop: &mut dyn FnMut(&Entry)) -> u64 {
         match (&mut *self, &plan.shape) {
             (Self::Window(window), Shape::Window { measure, .. }) if window.begins_before(&entry.key) => {
-                window.step(*measure, entry, drop)
+                window.step(*measure, entry, on_drop)
             }
             (Self::Absent(absent), Shape::Absent { .. }) if absent.may_need(plan, &entry.key) => {
-                absent.step(entry, drop)
+                absent.step(entry, on_drop)
             }
+            // No open window needs it. The eager shapes below are rebuilt from their entries and the new one.
             (Self::Window(_) | Self::Absent(_), _) => {
-                drop(entry);
+                on_drop(entry);
                 0
             }
             _ => {
                 let kept: BTreeMap<OrderKey, Entry> =
                     self.entries().chain([entry]).map(|entry| (entry.key, entry.clone())).collect();
                 *self = Self::new(plan);
-                kept.values().map(|entry| self.step(plan, entry, drop).lost).sum()
+                kept.values().map(|entry| self.step(plan, entry, on_drop).lost).sum()
             }
         }
     }
 
     /// Inserts an out-of-order entry without evaluating windows; the caller has checked that no result changes. `last`
     /// is the last entry that this state has read.
-    pub(super) fn slip_in(&mut self, plan: &CorrelationPlan, entry: &Entry, last: OrderKey) {
+    pub(super) fn patch(&mut self, plan: &CorrelationPlan, entry: &Entry, last: OrderKey) {
         let Self::Distinct { newest, by_value } = self else { return };
         let is_over = last.time_ms.saturating_sub(entry.key.time_ms) > plan.timespan_ms;
         let value = entry.value.clone().unwrap_or(Amount::Number(0));
+        // The state would not keep an entry that has expired, or whose value occurs again later.
         if is_over || by_value.get(&value).is_some_and(|newer| *newer > entry.key) {
             return;
         }
@@ -199,29 +204,28 @@ impl WindowState {
     }
 
     /// Returns whether it keeps the same entries as another state of its kind.
-    pub(super) fn is_as(&self, other: &Self) -> bool {
+    pub(super) fn is_equivalent(&self, other: &Self) -> bool {
         let keys = |entries: &[Entry]| entries.iter().map(|entry| entry.key).collect::<Vec<_>>();
-        if let (Self::Ordered { ways, .. }, Self::Ordered { ways: others, .. }) = (self, other) {
-            let mut steps = ways.iter().flatten().zip(others.iter().flatten());
+        if let (Self::Ordered { terms, .. }, Self::Ordered { terms: others, .. }) = (self, other) {
+            let mut steps = terms.iter().flatten().zip(others.iter().flatten());
             return steps.all(|(one, other)| one.as_deref().map(keys) == other.as_deref().map(keys));
         }
         self.len() == other.len() && self.entries().map(|entry| entry.key).eq(other.entries().map(|entry| entry.key))
     }
 
-    /// Returns the next satisfied window that ended before `until_ms`, for conditions that are judged at a window's
-    /// end.
+    /// For closed shapes: returns the next satisfied window that ended before `until_ms`.
     pub(super) fn close(
         &mut self,
         plan: &CorrelationPlan,
         until_ms: u64,
-        drop: &mut dyn FnMut(&Entry),
+        on_drop: &mut dyn FnMut(&Entry),
     ) -> Option<Satisfied> {
         match (self, &plan.shape) {
             (Self::Window(window), Shape::Window { measure, bounds }) => {
-                window.close(plan, (*measure, bounds), until_ms, drop)
+                window.close(plan, (*measure, bounds), until_ms, on_drop)
             }
-            (Self::Absent(absent), Shape::Absent { ways, ordered }) => {
-                absent.close(plan, (ways, *ordered), until_ms, drop)
+            (Self::Absent(absent), Shape::Absent { terms, ordered }) => {
+                absent.close(plan, (terms, *ordered), until_ms, on_drop)
             }
             _ => None,
         }
@@ -232,14 +236,13 @@ impl WindowState {
         match self {
             Self::Count(newest) | Self::Sum { newest, .. } => Box::new(newest.iter()),
             Self::Distinct { newest, .. } => Box::new(newest.values()),
-            Self::Ordered { ways, .. } => Box::new(ways.iter().flatten().flatten().flatten()),
+            Self::Ordered { terms, .. } => Box::new(terms.iter().flatten().flatten().flatten()),
             Self::Either { newest, .. } => Box::new(newest.values()),
             Self::Window(window) => Box::new(window.kept().values()),
             Self::Absent(absent) => Box::new(absent.kept().values()),
         }
     }
 
-    /// Returns a kept entry by its key.
     pub(super) fn entry(&self, key: &OrderKey) -> Option<&Entry> {
         match self {
             Self::Count(newest) | Self::Sum { newest, .. } => {
@@ -260,7 +263,7 @@ impl WindowState {
             Self::Either { newest, .. } => newest.len(),
             Self::Window(window) => window.kept().len(),
             Self::Absent(absent) => absent.kept().len(),
-            Self::Ordered { ways, .. } => ways.iter().flatten().filter(|step| step.is_some()).count(),
+            Self::Ordered { terms, .. } => terms.iter().flatten().filter(|step| step.is_some()).count(),
         }
     }
 
@@ -279,24 +282,24 @@ impl WindowState {
     /// Returns the window that the entry just read has satisfied, with at most `events_max` events.
     pub(super) fn satisfied(&self, key: OrderKey, events_max: usize) -> Satisfied {
         let entries = match self {
-            Self::Ordered { ways, hit } => ways[*hit].last().into_iter().flatten().flatten().collect(),
+            Self::Ordered { terms, hit } => terms[*hit].last().into_iter().flatten().flatten().collect(),
             Self::Either { newest, hit } => hit.iter().filter_map(|slot| newest.get(slot)).collect(),
             all => all.entries().collect(),
         };
-        Satisfied::of_most(key, entries, events_max)
+        Satisfied::with_limit(key, entries, events_max)
     }
 
     /// Returns the part of the state that cannot be derived from the kept entries.
-    pub(super) fn beyond(&self) -> Beyond {
+    pub(super) fn extra_state(&self) -> ExtraState {
         match self {
-            Self::Window(window) => Beyond { count: window.count, sum: window.sum, judged: None },
-            Self::Absent(absent) => Beyond { judged: absent.judged, ..Beyond::default() },
-            _ => Beyond::default(),
+            Self::Window(window) => ExtraState { count: window.count, sum: window.sum, judged: None },
+            Self::Absent(absent) => ExtraState { judged: absent.judged, ..ExtraState::default() },
+            _ => ExtraState::default(),
         }
     }
 
     /// Restores that part after all kept entries were read.
-    pub(super) fn restore(&mut self, beyond: &Beyond) {
+    pub(super) fn restore(&mut self, beyond: &ExtraState) {
         match self {
             Self::Window(window) => (window.count, window.sum) = (beyond.count, beyond.sum),
             Self::Absent(absent) => absent.judged = beyond.judged,
@@ -305,26 +308,27 @@ impl WindowState {
     }
 }
 
-/// Reads the next entry of an ordered rule set. Returns whether the sequence is complete.
-fn follow(
-    best: &mut Best,
-    way: &[u32],
+/// Extends the partial sequences of an ordered term by an entry, longest first, so that the entry is used once in each.
+/// Adds the entries of overwritten sequences to `replaced`. Returns whether the term is complete.
+fn extend_sequence(
+    prefixes: &mut Prefixes,
+    term: &[u32],
     entry: &Entry,
     within: &dyn Fn(&OrderKey) -> bool,
     replaced: &mut BTreeMap<OrderKey, Entry>,
 ) -> bool {
     let mut complete = false;
-    for step in (0..way.len()).rev().filter(|step| way[*step] == entry.key.slot) {
+    for step in (0..term.len()).rev().filter(|step| term[*step] == entry.key.slot) {
         let mut sequence = match step.checked_sub(1) {
-            None => Vec::with_capacity(way.len()),
-            Some(before) => match best[before].clone().filter(|sequence| within(&sequence[0].key)) {
+            None => Vec::with_capacity(term.len()),
+            Some(before) => match prefixes[before].clone().filter(|sequence| within(&sequence[0].key)) {
                 Some(sequence) => sequence,
                 None => continue,
             },
         };
         sequence.push(entry.clone());
-        complete |= step + 1 == way.len();
-        replaced.extend(best[step].replace(sequence).into_iter().flatten().map(|entry| (entry.key, entry)));
+        complete |= step + 1 == term.len();
+        replaced.extend(prefixes[step].replace(sequence).into_iter().flatten().map(|entry| (entry.key, entry)));
     }
     complete
 }

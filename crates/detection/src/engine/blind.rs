@@ -1,6 +1,6 @@
 //! Alerts about lost state. Users of the detector must know when a limit may have caused it to miss something.
 
-use super::{Blind, Detector, Effect};
+use super::{Detector, Effect, Loss};
 use crate::alert::{Alert, RuleReference, Severity};
 use crate::correlation::EvictionCounts;
 use crate::id::{Digest, EventId, SemanticHash};
@@ -9,14 +9,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The interval in which each rule gets at most one such alert.
-const TOLD_EVERY_MS: u64 = 3_600_000;
+const ALERT_EVERY_MS: u64 = 3_600_000;
 
 /// The rule id of these alerts.
 pub const COVERAGE_DEGRADED: &str = "holdfast-coverage-degraded";
 
 impl Detector {
-    /// Records lost state of a rule. Raises an alert at once, unless the last one was raised within the hour.
-    pub(super) fn lose(
+    /// Records lost state of a rule, given by id and title. Alerts at once, unless it did so within the hour.
+    pub(super) fn record_loss(
         &mut self,
         now_ms: u64,
         rule: (Arc<str>, Arc<str>),
@@ -31,35 +31,34 @@ impl Detector {
         self.counts.standing += lost.standing;
         self.counts.rows_lost += lost.rows;
         let (id, title) = rule;
-        match self.blind.get_mut(&id) {
-            Some(blind) => blind.lost.add(lost),
+        match self.losses.get_mut(&id) {
+            Some(loss) => loss.lost.add(lost),
             None => {
-                self.tell_blind(now_ms, &id, &title, lost, effects);
-                self.blind.insert(id, Blind { title, told_ms: now_ms, lost: EvictionCounts::default() });
+                self.raise_loss(now_ms, &id, &title, lost, effects);
+                self.losses.insert(id, Loss { title, told_ms: now_ms, lost: EvictionCounts::default() });
             }
         }
     }
 
-    /// Raises an alert about lost streams and event ids together with the event that caused the loss, so that a
-    /// detector that is restarted afterwards has raised it too.
-    pub(super) fn tell_lost(&mut self, now_ms: u64, effects: &mut Vec<Effect>) {
+    /// Reports evicted streams and event ids. Runs after every event, so that the alert is stored with the loss.
+    pub(super) fn report_stream_loss(&mut self, now_ms: u64, effects: &mut Vec<Effect>) {
         let lost = self.streams.take_lost();
         if !lost.is_none() {
-            self.lose(now_ms, ("streams".into(), "Source streams".into()), lost, effects);
+            self.record_loss(now_ms, ("streams".into(), "Source streams".into()), lost, effects);
         }
     }
 
     /// Raises the alerts that are due an hour after the previous ones, each about everything that was lost since.
-    pub(super) fn tell_rest(&mut self, now_ms: u64, effects: &mut Vec<Effect>) {
-        let is_due = |blind: &Blind| now_ms >= blind.told_ms.saturating_add(TOLD_EVERY_MS);
-        let due: BTreeMap<Arc<str>, Blind> = self.blind.extract_if(.., |_, blind| is_due(blind)).collect();
-        for (id, blind) in due.into_iter().filter(|(_, blind)| !blind.lost.is_none()) {
-            self.tell_blind(now_ms, &id, &blind.title, blind.lost, effects);
-            self.blind.insert(id, Blind { told_ms: now_ms, lost: EvictionCounts::default(), ..blind });
+    pub(super) fn report_due_losses(&mut self, now_ms: u64, effects: &mut Vec<Effect>) {
+        let is_due = |loss: &Loss| now_ms >= loss.told_ms.saturating_add(ALERT_EVERY_MS);
+        let due: BTreeMap<Arc<str>, Loss> = self.losses.extract_if(.., |_, loss| is_due(loss)).collect();
+        for (id, loss) in due.into_iter().filter(|(_, loss)| !loss.lost.is_none()) {
+            self.raise_loss(now_ms, &id, &loss.title, loss.lost, effects);
+            self.losses.insert(id, Loss { told_ms: now_ms, lost: EvictionCounts::default(), ..loss });
         }
     }
 
-    fn tell_blind(&mut self, now_ms: u64, rule: &str, title: &str, lost: EvictionCounts, effects: &mut Vec<Effect>) {
+    fn raise_loss(&mut self, now_ms: u64, rule: &str, title: &str, lost: EvictionCounts, effects: &mut Vec<Effect>) {
         let text = format!("\"{title}\" may miss something: {lost}");
         self.counts.alerts += 1;
         let degraded = coverage_degraded(self.options.tenant.clone(), now_ms, rule, text);
@@ -71,14 +70,14 @@ impl Detector {
         let plans = self.rules.correlations.iter().map(|plan| &plan.header.reference);
         let title = plans.into_iter().find(|reference| reference.id == *rule).map(|reference| reference.title.clone());
         let title = title.unwrap_or_else(|| rule.clone());
-        self.lose(now_ms, (rule.clone(), title), EvictionCounts { late, ..EvictionCounts::default() }, effects);
+        self.record_loss(now_ms, (rule.clone(), title), EvictionCounts { late, ..EvictionCounts::default() }, effects);
     }
 }
 
-/// Returns the alert that detection may have missed something. `of` is the affected rule or part of the detector.
-pub fn coverage_degraded(tenant: Arc<str>, now_ms: u64, of: &str, text: String) -> Alert {
+/// Returns the alert that detection may have missed something. `subject` is the affected rule or part of the detector.
+pub fn coverage_degraded(tenant: Arc<str>, now_ms: u64, subject: &str, text: String) -> Alert {
     let mut hash = Digest::new("holdfast coverage degraded 1");
-    hash.part(of.as_bytes()).part(&now_ms.to_le_bytes());
+    hash.part(subject.as_bytes()).part(&now_ms.to_le_bytes());
     let event = EventSummary {
         id: EventId::of(hash),
         time_ms: now_ms,
@@ -93,6 +92,6 @@ pub fn coverage_degraded(tenant: Arc<str>, now_ms: u64, of: &str, text: String) 
         semantic_hash: SemanticHash::of(Digest::new(COVERAGE_DEGRADED)),
         tags: Vec::new(),
     };
-    let key = BTreeMap::from([("rule".to_owned(), of.to_owned())]);
+    let key = BTreeMap::from([("rule".to_owned(), subject.to_owned())]);
     Alert::new(tenant, reference, Severity::High, key, vec![event])
 }

@@ -3,7 +3,6 @@
 /// Counters of the detector, for metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Processed events.
     pub events: u64,
     /// Matching events that were dropped as duplicates.
     pub duplicates: u64,
@@ -12,19 +11,17 @@ pub struct Counts {
     pub late: u64,
     /// Events whose clock was too far ahead.
     pub ahead: u64,
-    /// Events of streams that arrive too late after their events happened to hold windows of other streams open.
+    /// Events of streams that lag so far behind the clock that other streams' windows do not wait for them.
     pub behind: u64,
     /// Streams whose timestamps stopped advancing.
     pub standing: u64,
     /// Matches of rules on single events.
     pub matches: u64,
-    /// Raised alerts.
     pub alerts: u64,
     /// Alerts that were not raised because a tenant's quota was used up. One alert for each rule and hour reports this.
     pub held: u64,
     /// Alerts that rules in shadow would have raised.
     pub shadowed: u64,
-    /// Superseded alerts.
     pub superseded: u64,
     /// Group keys that were dropped because of a limit. Detection may have missed something from then on.
     pub keys_evicted: u64,

@@ -1,14 +1,11 @@
-//! Reprocessing of late events. Events that arrived after the allowed lateness, when the state could no longer accept
-//! them, are judged again from stored events.
-//!
-//! The detector names the spans that must be read again. The caller reads their events and passes them to
-//! [`judge_again`].
+//! Reprocessing of events that arrived too late for the state of a correlation. The detector names the time spans that
+//! must be read again; the caller reads their stored events and passes them to [`judge_again`].
 
 use super::{Detector, Effect, Input, Options};
 use crate::alert::Alert;
 use crate::correlation::{EvictionCounts, GroupKey};
 use crate::id::{AlertId, EventId};
-use crate::rules::{RuleSet, below};
+use crate::rules::{RuleSet, feeders};
 use events::Event;
 use events::event::HOST_FIELD;
 use serde::{Deserialize, Serialize};
@@ -16,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The maximum number of spans that wait for the caller. Late events beyond it are reported as lost coverage.
-const LANES_MAX: usize = 1_024;
+const SPANS_MAX: usize = 1_024;
 /// The maximum number of late events in one span.
 const LATE_EVENTS_MAX: usize = 256;
 /// Spans begin and end at multiples of this interval, so that events that are late together share a span.
@@ -35,8 +32,8 @@ pub struct ReprocessSpans {
     pub to_ms: u64,
     /// The ids of the late events. These events are among the stored ones.
     pub events: BTreeSet<EventId>,
-    /// Whether all of them were in time for their own streams and late only because other streams had advanced. Alerts
-    /// that need events of a single stream only were then already raised.
+    /// Whether all of them were in time for their own streams and late only for others. Each stream was then evaluated
+    /// separately, so only alerts with events of several streams are new.
     #[serde(default)]
     pub apart: bool,
 }
@@ -45,11 +42,11 @@ impl Detector {
     /// Returns the spans that must be read again, since the last call. The caller must take them together with the
     /// rows, and store both together.
     pub fn take_late(&mut self) -> Vec<ReprocessSpans> {
-        std::mem::take(&mut self.lanes).into_values().collect()
+        std::mem::take(&mut self.spans).into_values().collect()
     }
 
-    /// Requests the reprocessing of an entry that came too late for its group's state.
-    pub(super) fn too_late(
+    /// Requests the reprocessing of an entry that came too late for its group's state; see [`ReprocessSpans::apart`].
+    pub(super) fn request_reprocess(
         &mut self,
         now_ms: u64,
         correlation: usize,
@@ -58,20 +55,20 @@ impl Detector {
         effects: &mut Vec<Effect>,
     ) {
         let reach_ms = self.reaches[correlation];
-        // The two kinds of spans begin at different moments, so that a store with the beginning as its key does not
-        // merge them.
+        // Spans with `apart` begin 1 ms earlier, so that a store keyed by the beginning does not merge the two kinds.
         let from_ms = (time_ms.saturating_sub(reach_ms) / STEP_MS * STEP_MS).saturating_sub(u64::from(apart));
         let to_ms = time_ms.saturating_add(reach_ms) / STEP_MS * STEP_MS + STEP_MS;
         let plan = self.rules.correlations[correlation].clone();
         let key = (correlation, group.clone(), from_ms);
-        let is_full = self.lanes.len() >= LANES_MAX && !self.lanes.contains_key(&key);
+        let is_full = self.spans.len() >= SPANS_MAX && !self.spans.contains_key(&key);
+        // Add the event to its span. If there is no room for the span or in it, report the event as lost instead.
         let events = (!is_full).then(|| {
             let group = plan.group_by.iter().cloned().zip(group.iter().cloned()).collect();
             let rule = plan.header.reference.id.clone();
             let new = || ReprocessSpans { rule, group, from_ms, to_ms, events: BTreeSet::new(), apart };
-            let lane = self.lanes.entry(key).or_insert_with(new);
-            lane.to_ms = lane.to_ms.max(to_ms);
-            &mut lane.events
+            let span = self.spans.entry(key).or_insert_with(new);
+            span.to_ms = span.to_ms.max(to_ms);
+            &mut span.events
         });
         match events.filter(|events| events.len() < LATE_EVENTS_MAX) {
             Some(events) => {
@@ -80,21 +77,21 @@ impl Detector {
             None => {
                 let reference = &plan.header.reference;
                 let lost = EvictionCounts { late: 1, ..EvictionCounts::default() };
-                self.lose(now_ms, (reference.id.clone(), reference.title.clone()), lost, effects);
+                self.record_loss(now_ms, (reference.id.clone(), reference.title.clone()), lost, effects);
             }
         }
     }
 }
 
 /// Returns the correlation that requested the span, and all correlations that it feeds directly or through others.
-fn concerned(rules: &RuleSet, lane: &ReprocessSpans) -> BTreeSet<usize> {
-    let mut concerned = BTreeSet::new();
-    for (place, plan) in rules.correlations.iter().enumerate() {
-        if plan.header.reference.id == lane.rule || below(rules, place).any(|other| concerned.contains(&other)) {
-            concerned.insert(place);
+fn affected(rules: &RuleSet, span: &ReprocessSpans) -> BTreeSet<usize> {
+    let mut affected = BTreeSet::new();
+    for (index, plan) in rules.correlations.iter().enumerate() {
+        if plan.header.reference.id == span.rule || feeders(rules, index).any(|other| affected.contains(&other)) {
+            affected.insert(index);
         }
     }
-    concerned
+    affected
 }
 
 /// Returns what late events change, given all stored events of the span: alerts marked as `late`, and the earlier
@@ -103,42 +100,45 @@ fn concerned(rules: &RuleSet, lane: &ReprocessSpans) -> BTreeSet<usize> {
 /// The events are evaluated with and without the late ones. Both evaluations begin without state, so that the border of
 /// the span has the same effect on both. A window that is judged at its end is reported only if a late event lies in
 /// it.
-pub fn judge_again<'a>(rules: &RuleSet, options: &Options, lane: &ReprocessSpans, events: &'a [Event]) -> Vec<Effect> {
-    let late = || events.iter().filter(|event| lane.events.contains(&event.id));
-    let late_ms: Vec<u64> = late().map(|event| options.believed_ms(event.time_ms, event.received_ms)).collect();
+pub fn judge_again<'a>(rules: &RuleSet, options: &Options, span: &ReprocessSpans, events: &'a [Event]) -> Vec<Effect> {
+    let late = || events.iter().filter(|event| span.events.contains(&event.id));
+    let late_ms: Vec<u64> = late().map(|event| options.trusted_ms(event.time_ms, event.received_ms)).collect();
     let with = evaluate(rules, options, events.iter());
-    let without = evaluate(rules, options, events.iter().filter(|event| !lane.events.contains(&event.id)));
-    let concerned = concerned(rules, lane);
-    // Other groups and correlations processed these events when they arrived, or request spans of their own.
-    let concerns = |alert: &Alert| {
-        let is_group = alert.rule.id != lane.rule || alert.group_key == lane.group;
-        let mut plans = concerned.iter().map(|place| &rules.correlations[*place]).filter(|_| is_group);
+    let without = evaluate(rules, options, events.iter().filter(|event| !span.events.contains(&event.id)));
+    let affected = affected(rules, span);
+    // Other groups and correlations processed these events when they arrived, or request spans of their own. A closed
+    // shape (judged at the window's end) is affected only if a late event lies in the window.
+    let is_affected = |alert: &Alert| {
+        let is_group = alert.rule.id != span.rule || alert.group_key == span.group;
+        let mut plans = affected.iter().map(|index| &rules.correlations[*index]).filter(|_| is_group);
         plans.find(|plan| plan.header.reference == alert.rule).is_some_and(|plan| {
             let end_ms = alert.first_ms.saturating_add(plan.timespan_ms);
             !plan.shape.is_closed() || late_ms.iter().any(|late_ms| (alert.first_ms..=end_ms).contains(late_ms))
         })
     };
-    let streams: BTreeMap<EventId, (&str, &str)> = if lane.apart {
+    let streams: BTreeMap<EventId, (&str, &str)> = if span.apart {
         let pair = |event: &'a Event| (name_of(event), event.text(HOST_FIELD).unwrap_or_default());
         events.iter().map(|event| (event.id, pair(event))).collect()
     } else {
         BTreeMap::new()
     };
-    let is_news = |alert: &Alert| {
-        let of = alert.events.iter().filter_map(|event| streams.get(&event.id)).collect::<BTreeSet<_>>();
-        !lane.apart || of.len() > 1
+    let is_not_yet_raised = |alert: &Alert| {
+        let sources = alert.events.iter().filter_map(|event| streams.get(&event.id)).collect::<BTreeSet<_>>();
+        !span.apart || sources.len() > 1
     };
-    let is_raised = |alert: &Alert| !without.contains_key(&alert.id) && concerns(alert) && is_news(alert);
+    let is_raised = |alert: &Alert| !without.contains_key(&alert.id) && is_affected(alert) && is_not_yet_raised(alert);
     let late = |alert: &Arc<Alert>| Effect::Alert(Arc::new(Alert { late: true, ..alert.as_ref().clone() }));
     let raised = with.values().filter(|alert| is_raised(alert)).map(late);
+    // An alert that holds only without the late events is superseded by the latest one of its rule and group that
+    // begins by its end and that the caller has or gets now.
     let superseded =
-        without.values().filter(|alert| !with.contains_key(&alert.id) && concerns(alert)).filter_map(|old| {
-            let is_told = |by: &&Arc<Alert>| without.contains_key(&by.id) || is_raised(by);
+        without.values().filter(|alert| !with.contains_key(&alert.id) && is_affected(alert)).filter_map(|old| {
+            let is_known = |by: &&Arc<Alert>| without.contains_key(&by.id) || is_raised(by);
             let covers =
                 |by: &&Arc<Alert>| by.rule == old.rule && by.group_key == old.group_key && by.first_ms <= old.last_ms;
-            let by = with.values().filter(covers).filter(is_told).max_by_key(|by| (by.last_ms, by.id));
+            let by = with.values().filter(covers).filter(is_known).max_by_key(|by| (by.last_ms, by.id));
             // If the events were in time for their streams, an alert without a replacement still holds.
-            (by.is_some() || !lane.apart).then(|| Effect::Superseded { old: old.id, by: by.map_or(old.id, |by| by.id) })
+            (by.is_some() || !span.apart).then(|| Effect::Superseded { old: old.id, by: by.map_or(old.id, |by| by.id) })
         });
     raised.chain(superseded).collect()
 }

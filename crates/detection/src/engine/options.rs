@@ -18,8 +18,7 @@ pub struct Options {
     /// The maximum number of group keys of a correlation. Beyond it the least recently used keys are dropped, counted
     /// and reported as an alert.
     pub keys_max: usize,
-    /// The maximum number of entries of all correlations. Beyond it the largest correlation drops its least recently
-    /// used keys.
+    /// The maximum number of entries of all correlations. Beyond it the largest drops its least recently used keys.
     pub entries_max: usize,
     /// The approximate maximum memory of all correlations in bytes, with the same consequence.
     pub bytes_max: usize,
@@ -47,9 +46,8 @@ impl Default for Options {
 }
 
 impl Options {
-    /// Returns the time of an event, or the time of its receipt if its clock was too far ahead. The result depends only
-    /// on stored values.
-    pub fn believed_ms(&self, time_ms: u64, received_ms: u64) -> u64 {
+    /// Returns an event's time, or that of its receipt if its clock was too far ahead. Depends only on stored values.
+    pub fn trusted_ms(&self, time_ms: u64, received_ms: u64) -> u64 {
         if time_ms <= received_ms.saturating_add(self.ahead_max_ms) { time_ms } else { received_ms }
     }
 }

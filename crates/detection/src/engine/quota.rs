@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The maximum number of counters, one for each hour, tenant and rule. The oldest hours are dropped first.
-const USES_MAX: usize = 100_000;
+const COUNTERS_MAX: usize = 100_000;
 
 /// The rule id of the alert about an exceeded quota.
 pub const QUOTA_RULE: &str = "holdfast-tenant-quota-exceeded";
@@ -20,9 +20,8 @@ pub const QUOTA_RULE: &str = "holdfast-tenant-quota-exceeded";
 /// The hour, tenant and rule of a counter, so that the oldest sort first.
 pub(super) type Key = (u64, Arc<str>, Arc<str>);
 
-/// The stored form of a counter.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Use {
+pub(super) struct Counter {
     key: Key,
     alerts: u32,
 }
@@ -35,14 +34,14 @@ pub(super) struct Quotas {
 }
 
 /// The result for an alert beyond the quota.
-pub(super) struct Beyond {
+pub(super) struct Excess {
     /// The alert about the exceeded quota, the first time only.
     pub(super) first: Option<Alert>,
 }
 
 impl Quotas {
     /// Counts an alert. Returns `None` if it is within the quota.
-    pub(super) fn beyond(&mut self, alerts_max: u32, alert: &Alert) -> Option<Beyond> {
+    pub(super) fn charge(&mut self, alerts_max: u32, alert: &Alert) -> Option<Excess> {
         let key: Key = (alert.last_ms / HOUR_MS, alert.tenant.clone(), alert.rule.id.clone());
         let count = self.alerts.entry(key.clone()).or_default();
         let before = *count;
@@ -51,24 +50,23 @@ impl Quotas {
         if before != *count {
             self.changed.insert(key);
         }
-        while self.alerts.len() > USES_MAX {
+        while self.alerts.len() > COUNTERS_MAX {
             if let Some((oldest, _)) = self.alerts.pop_first() {
                 self.changed.insert(oldest);
             }
         }
-        (before >= alerts_max).then(|| Beyond { first: (before == alerts_max).then(|| notice(alerts_max, alert)) })
+        (before >= alerts_max).then(|| Excess { first: (before == alerts_max).then(|| quota_alert(alerts_max, alert)) })
     }
 
     /// Returns the counters that changed since the last call, by name; `None` stands for a dropped one.
-    pub(super) fn take(&mut self) -> Vec<([u8; 16], Option<Use>)> {
+    pub(super) fn take(&mut self) -> Vec<([u8; 16], Option<Counter>)> {
         let changed = std::mem::take(&mut self.changed);
         let row =
-            |key: Key| (name(&key), self.alerts.get(&key).map(|alerts| Use { alerts: *alerts, key: key.clone() }));
+            |key: Key| (name(&key), self.alerts.get(&key).map(|alerts| Counter { alerts: *alerts, key: key.clone() }));
         changed.into_iter().map(row).collect()
     }
 
-    /// Restores a stored counter.
-    pub(super) fn restore(&mut self, stored: Use) {
+    pub(super) fn restore(&mut self, stored: Counter) {
         self.alerts.insert(stored.key, stored.alerts);
     }
 }
@@ -80,7 +78,7 @@ fn name((hour, tenant, rule): &Key) -> [u8; 16] {
 }
 
 /// Returns the only alert about a rule's quota in an hour. It is the same whichever event exceeded the quota.
-fn notice(alerts_max: u32, alert: &Alert) -> Alert {
+fn quota_alert(alerts_max: u32, alert: &Alert) -> Alert {
     let hour = alert.last_ms / HOUR_MS;
     let event = EventSummary {
         id: EventId::from_bytes(name(&(hour, alert.tenant.clone(), alert.rule.id.clone()))),

@@ -20,17 +20,18 @@ pub struct Reloaded {
 }
 
 impl Detector {
-    /// Returns a detector with other rules that runs beside this one on the same events. It copies the state of the
-    /// streams and of the correlations that both have. If the detector `until_now` ran beside this one before, the
-    /// correlations that it shares with the new one continue with its state.
+    /// Returns a detector that evaluates other rules on the same events, for a rollout. It copies the state of the
+    /// streams and of the correlations that both have. `previous` is the detector that it replaces in that role: the
+    /// correlations that those two share continue with its state.
     #[must_use]
-    pub fn beside(&self, rules: impl Into<Arc<RuleSet>>, until_now: Option<&Self>) -> Self {
+    pub fn beside(&self, rules: impl Into<Arc<RuleSet>>, previous: Option<&Self>) -> Self {
         let mut other = Self::new(rules, self.options.clone());
         other.streams = self.streams.clone();
-        other.tuples = None;
+        other.match_records = None;
         other.swept_ms = self.swept_ms;
-        let until_now = until_now.filter(|was| was.streams.numbers_as(&self.streams));
-        let all = self.correlators.iter().chain(until_now.into_iter().flat_map(|was| &was.correlators));
+        // State refers to streams by number, so it carries over only if both number them alike.
+        let previous = previous.filter(|old_shadow| old_shadow.streams.has_same_numbers(&self.streams));
+        let all = self.correlators.iter().chain(previous.into_iter().flat_map(|old_shadow| &old_shadow.correlators));
         let known: BTreeMap<Name, &Correlator> = all.map(|known| (known.name(), known)).collect();
         for own in &mut other.correlators {
             if let Some(known) = known.get(&own.name()) {
@@ -38,29 +39,27 @@ impl Detector {
                 own.replan(plan);
             }
         }
-        other.held = other.correlators.iter().map(Correlator::held).sum();
-        if let Some(was) = until_now {
-            let before: BTreeSet<_> = was.rules.headers().map(key_of).collect();
-            let goes_on = other.rules.headers().map(key_of).filter(|rule| before.contains(rule));
-            let seen = goes_on.filter_map(|(id, _)| was.shadows.get_key_value(id));
+        other.usage = other.correlators.iter().map(Correlator::usage).sum();
+        if let Some(old_shadow) = previous {
+            let before: BTreeSet<_> = old_shadow.rules.headers().map(key_of).collect();
+            let continuing = other.rules.headers().map(key_of).filter(|rule| before.contains(rule));
+            let seen = continuing.filter_map(|(id, _)| old_shadow.shadows.get_key_value(id));
             other.shadows = seen.map(|(id, shadow)| (id.clone(), shadow.clone())).collect();
         }
         other
     }
 
-    /// Replaces the rules. A correlation with the same id and meaning keeps its state, even if its title or level
-    /// changes.
+    /// Replaces the rules. A correlation with the same id and meaning keeps its state, even under a new title or level.
     pub fn reload(&mut self, rules: impl Into<Arc<RuleSet>>) -> Reloaded {
         self.exchange(rules, None)
     }
 
-    /// Replaces the rules as [`Self::reload`] does. Correlations that are new here take over the state that `beside`
-    /// has, a detector that was made by [`Self::beside`].
+    /// Replaces the rules as [`Self::reload`] does. New correlations take their state from `beside` ([`Self::beside`]).
     pub fn exchange(&mut self, rules: impl Into<Arc<RuleSet>>, beside: Option<&Self>) -> Reloaded {
         let rules: Arc<RuleSet> = rules.into();
         // Correlations refer to streams by their numbers.
         let offered: BTreeMap<Name, &Correlator> = beside
-            .filter(|other| other.streams.numbers_as(&self.streams))
+            .filter(|other| other.streams.has_same_numbers(&self.streams))
             .into_iter()
             .flat_map(|other| &other.correlators)
             .map(|correlator| (correlator.name(), correlator))
@@ -70,36 +69,37 @@ impl Detector {
         let ids: Vec<Arc<str>> = before.iter().map(|known| known.plan.header.reference.id.clone()).collect();
         let mut known: BTreeMap<Name, Correlator> =
             before.into_iter().map(|correlator| (correlator.name(), correlator)).collect();
-        let mut places: BTreeMap<Arc<str>, usize> = BTreeMap::new();
-        for (place, plan) in rules.correlations.iter().enumerate() {
-            let fresh = Correlator::new(plan.clone(), self.options.tenant.clone(), self.options.keys_max);
+        let mut indexes: BTreeMap<Arc<str>, usize> = BTreeMap::new();
+        for (index, plan) in rules.correlations.iter().enumerate() {
+            let empty = Correlator::new(plan.clone(), self.options.tenant.clone(), self.options.keys_max);
             let take_over = || {
-                let mut other = (*offered.get(&fresh.name())?).clone();
+                let mut other = (*offered.get(&empty.name())?).clone();
                 other.begin_storing();
                 Some(other)
             };
-            self.correlators.push(match known.remove(&fresh.name()).or_else(take_over) {
+            // `name()` is a hash of id and meaning. Take this detector's state, else that of `beside`, else none.
+            self.correlators.push(match known.remove(&empty.name()).or_else(take_over) {
                 Some(mut old) => {
                     reloaded.carried += 1;
                     reloaded.keys += old.key_count();
-                    places.insert(plan.header.reference.id.clone(), place);
+                    indexes.insert(plan.header.reference.id.clone(), index);
                     old.replan(plan.clone());
                     old
                 }
                 None => {
                     reloaded.begun += 1;
-                    fresh
+                    empty
                 }
             });
         }
         reloaded.dropped = known.len();
-        self.foreign_rows.extend(known.into_values().flat_map(Correlator::into_stored_rows));
+        self.obsolete_rows.extend(known.into_values().flat_map(Correlator::into_stored_rows));
         // Spans that must be read again move with their correlations.
-        let lanes = std::mem::take(&mut self.lanes).into_iter();
-        let moved = lanes
-            .filter_map(|((place, group, from_ms), lane)| Some(((*places.get(&ids[place])?, group, from_ms), lane)));
-        self.lanes = moved.collect();
-        self.held = self.correlators.iter().map(Correlator::held).sum();
+        let spans = std::mem::take(&mut self.spans).into_iter();
+        let moved = spans
+            .filter_map(|((index, group, from_ms), span)| Some(((*indexes.get(&ids[index])?, group, from_ms), span)));
+        self.spans = moved.collect();
+        self.usage = self.correlators.iter().map(Correlator::usage).sum();
         self.feeds = rules.feeds();
         self.reaches = crate::rules::reaches(&rules);
         self.worker = rules.program.worker();

@@ -1,10 +1,10 @@
 //! The detector's state as rows. The caller stores them together with the read position and the effects.
 //!
 //! Only state that cannot be derived is stored: streams, remembered events, and the keys of each correlation with their
-//! entries. Restoring evaluates the entries again and reports nothing twice.
+//! entries. Restoring evaluates the entries again and reports nothing twice. The first byte of a row's key is its kind.
 
 use super::streams::{Remembered, Stream};
-use super::{Blind, Detector, Options};
+use super::{Detector, Loss, Options};
 use crate::correlation::{Correlator, NAME_BYTES, Name, ROW_KIND, Stored};
 use crate::id::EventId;
 use crate::rules::RuleSet;
@@ -29,8 +29,7 @@ pub struct Restored {
     pub carried: usize,
     /// The number of keys of these correlations.
     pub keys: usize,
-    /// The number of rows whose rule no longer exists or has another meaning. The next [`Detector::take_rows`] deletes
-    /// them.
+    /// The number of rows whose rule is gone or has another meaning. The next [`Detector::take_rows`] deletes them.
     pub dropped: usize,
     /// The number of rows that cannot be read or that lack another row, with all other rows of their keys. They are
     /// deleted in the same way, and the next tick reports the loss.
@@ -42,16 +41,13 @@ pub struct Restored {
 pub enum RestoreError {
     /// All rows are damaged.
     #[error("none of the {rows} rows of detection's state can be read")]
-    Unreadable {
-        /// The number of rows.
-        rows: usize,
-    },
+    Unreadable { rows: usize },
 }
 
 /// The reason why a row is not restored.
 enum Refused {
     /// It belongs to no rule.
-    Foreign,
+    Obsolete,
     /// It cannot be read.
     Damaged,
 }
@@ -62,8 +58,8 @@ impl From<CodecError> for Refused {
     }
 }
 
-/// The position of a correlation and the name of one of its keys.
-type KeyPlace = (usize, Name);
+/// Identifies a group key: the index of its correlation and the hash of its values.
+type KeyId = (usize, Name);
 
 /// The part of a correlation's state that a name stands for.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -74,27 +70,27 @@ enum Part {
 
 /// Rows that were decoded but not yet assigned.
 #[derive(Default)]
-struct Reading {
-    places: BTreeMap<Name, (usize, Part)>,
+struct Decoded {
+    by_name: BTreeMap<Name, (usize, Part)>,
     memory: Vec<Remembered>,
-    keys: BTreeMap<KeyPlace, Stored>,
+    keys: BTreeMap<KeyId, Stored>,
 }
 
-impl Reading {
-    /// Returns the key and the part of a correlation that a row belongs to, and the row's place within them.
-    fn place<'a>(&self, place: &'a [u8]) -> Result<(KeyPlace, Part, &'a [u8]), Refused> {
-        let (name, rest) = place.split_first_chunk().ok_or(Refused::Damaged)?;
+impl Decoded {
+    /// Splits a correlation's row key, without its kind, into group key, part and the rest (an entry's order key).
+    fn locate<'a>(&self, suffix: &'a [u8]) -> Result<(KeyId, Part, &'a [u8]), Refused> {
+        let (name, rest) = suffix.split_first_chunk().ok_or(Refused::Damaged)?;
         let (group, rest) = rest.split_first_chunk().ok_or(Refused::Damaged)?;
-        let (correlation, part) = self.places.get(name).ok_or(Refused::Foreign)?;
+        let (correlation, part) = self.by_name.get(name).ok_or(Refused::Obsolete)?;
         Ok(((*correlation, *group), *part, rest))
     }
 }
 
-/// The state that belongs to no stream and no correlation.
+/// The row with the state that belongs to no stream and no correlation. `blind` holds the lost state of each rule.
 #[derive(Debug, Serialize, Deserialize)]
 struct Clock {
     swept_ms: u64,
-    blind: BTreeMap<Arc<str>, Blind>,
+    blind: BTreeMap<Arc<str>, Loss>,
     next_number: u32,
 }
 
@@ -104,10 +100,10 @@ impl Detector {
     /// restore a new one.
     pub fn take_rows(&mut self) -> Vec<Row> {
         let mut rows: BTreeMap<Vec<u8>, Option<Vec<u8>>> =
-            std::mem::take(&mut self.foreign_rows).into_iter().map(|key| (key, None)).collect();
+            std::mem::take(&mut self.obsolete_rows).into_iter().map(|key| (key, None)).collect();
         let clock = encode(&Clock {
             swept_ms: self.swept_ms,
-            blind: self.blind.clone(),
+            blind: self.losses.clone(),
             next_number: self.streams.next_number,
         });
         if clock != self.stored_clock {
@@ -119,8 +115,8 @@ impl Detector {
             |number, stream| {
                 rows.insert([&[STREAM][..], &number.to_be_bytes()].concat(), stream.map(encode));
             },
-            |(number, time_ms, id), is_there| {
-                memory.push((remembered_key((number, time_ms, id)), is_there.then(|| encode(&()))));
+            |(number, time_ms, id), is_added| {
+                memory.push((remembered_key((number, time_ms, id)), is_added.then(|| encode(&()))));
             },
         );
         rows.extend(memory);
@@ -144,53 +140,58 @@ impl Detector {
     ) -> Result<(Self, Restored), RestoreError> {
         let rows: Vec<(Vec<u8>, Vec<u8>)> = rows.into_iter().collect();
         let mut detector = Self::new(rules, options);
-        let places =
-            detector.correlators.iter().enumerate().flat_map(|(place, one)| {
-                [(one.name(), (place, Part::State)), (one.bursts_name(), (place, Part::Bursts))]
+        let by_name =
+            detector.correlators.iter().enumerate().flat_map(|(index, one)| {
+                [(one.name(), (index, Part::State)), (one.bursts_name(), (index, Part::Bursts))]
             });
-        let mut reading = Reading { places: places.collect(), ..Reading::default() };
+        let mut decoded = Decoded { by_name: by_name.collect(), ..Decoded::default() };
         let mut restored = Restored::default();
-        let mut damaged: BTreeSet<KeyPlace> = BTreeSet::new();
+        let mut damaged: BTreeSet<KeyId> = BTreeSet::new();
+        // Decode all rows first; remembered events and group keys wait in `decoded` until their other rows are read. A
+        // damaged row of a correlation (`ROW_KIND`) marks its group key, and any other is discarded alone.
         for (key, bytes) in &rows {
-            match detector.read_row(&mut reading, key, bytes) {
+            match detector.read_row(&mut decoded, key, bytes) {
                 Ok(()) => {}
-                Err(Refused::Foreign) => {
+                Err(Refused::Obsolete) => {
                     restored.dropped += 1;
-                    detector.foreign_rows.push(key.clone());
+                    detector.obsolete_rows.push(key.clone());
                 }
-                Err(Refused::Damaged) => match reading.place(key.get(1..).unwrap_or_default()) {
-                    Ok((place, ..)) if key[0] == ROW_KIND => drop(damaged.insert(place)),
-                    _ => detector.damaged(key, &mut restored),
+                Err(Refused::Damaged) => match decoded.locate(key.get(1..).unwrap_or_default()) {
+                    Ok((id, ..)) if key[0] == ROW_KIND => drop(damaged.insert(id)),
+                    _ => detector.discard(key, &mut restored),
                 },
             }
         }
-        let number = reading.keys.values().filter_map(Stored::highest_stream).max();
+        // New streams must not reuse a number that a key refers to, even if that stream's row is lost.
+        let number = decoded.keys.values().filter_map(Stored::highest_stream).max();
         let number = number.map_or(0, |number| number.saturating_add(1));
         detector.streams.next_number = detector.streams.next_number.max(number);
-        for event in reading.memory.split_off(0) {
+        for event in decoded.memory.split_off(0) {
             if !detector.streams.remember(event) {
-                detector.damaged(&remembered_key(event), &mut restored);
+                detector.discard(&remembered_key(event), &mut restored);
             }
         }
+        // Keys are sorted by correlation, so each change of the index is one more correlation that keeps its state.
         let mut last = None;
-        for (place, stored) in std::mem::take(&mut reading.keys) {
-            if damaged.contains(&place) || detector.correlators[place.0].restore(stored).is_err() {
-                damaged.insert(place);
+        for (id, stored) in std::mem::take(&mut decoded.keys) {
+            if damaged.contains(&id) || detector.correlators[id.0].restore(stored).is_err() {
+                damaged.insert(id);
                 continue;
             }
             restored.keys += 1;
-            restored.carried += usize::from(last.replace(place.0) != Some(place.0));
+            restored.carried += usize::from(last.replace(id.0) != Some(id.0));
         }
+        // One damaged row invalidates all rows of its group key.
         if !damaged.is_empty() {
             let of_damaged = |key: &&(Vec<u8>, Vec<u8>)| {
-                let (kind, place) = key.0.split_first().unwrap_or((&0, &[]));
-                *kind == ROW_KIND && reading.place(place).is_ok_and(|(place, ..)| damaged.contains(&place))
+                let (kind, suffix) = key.0.split_first().unwrap_or((&0, &[]));
+                *kind == ROW_KIND && decoded.locate(suffix).is_ok_and(|(id, ..)| damaged.contains(&id))
             };
             for (key, _) in rows.iter().filter(of_damaged) {
-                detector.damaged(key, &mut restored);
+                detector.discard(key, &mut restored);
             }
         }
-        detector.held = detector.correlators.iter().map(Correlator::held).sum();
+        detector.usage = detector.correlators.iter().map(Correlator::usage).sum();
         detector.streams.tick(detector.swept_ms);
         if restored.damaged == rows.len() && !rows.is_empty() {
             return Err(RestoreError::Unreadable { rows: rows.len() });
@@ -198,28 +199,28 @@ impl Detector {
         Ok((detector, restored))
     }
 
-    fn read_row(&mut self, reading: &mut Reading, key: &[u8], bytes: &[u8]) -> Result<(), Refused> {
-        let (kind, place) = key.split_first().ok_or(Refused::Damaged)?;
+    fn read_row(&mut self, decoded: &mut Decoded, key: &[u8], bytes: &[u8]) -> Result<(), Refused> {
+        let (kind, suffix) = key.split_first().ok_or(Refused::Damaged)?;
         match *kind {
             CLOCK => {
                 let clock: Clock = decode(bytes)?;
                 self.swept_ms = clock.swept_ms;
-                self.blind = clock.blind;
+                self.losses = clock.blind;
                 self.streams.next_number = self.streams.next_number.max(clock.next_number);
                 self.stored_clock = bytes.to_vec();
             }
             STREAM => {
-                let number = place.try_into().map_err(|_| Refused::Damaged)?;
+                let number = suffix.try_into().map_err(|_| Refused::Damaged)?;
                 self.streams.restore(u32::from_be_bytes(number), decode::<Stream>(bytes)?);
             }
             REMEMBERED => {
                 decode::<()>(bytes)?;
-                reading.memory.push(remembered(place).ok_or(Refused::Damaged)?);
+                decoded.memory.push(remembered(suffix).ok_or(Refused::Damaged)?);
             }
             QUOTA => self.quotas.restore(decode(bytes)?),
             ROW_KIND => {
-                let (key, part, rest) = reading.place(place)?;
-                let stored = reading.keys.entry(key).or_default();
+                let (key, part, rest) = decoded.locate(suffix)?;
+                let stored = decoded.keys.entry(key).or_default();
                 match part {
                     Part::State => stored.read(rest, bytes)?,
                     Part::Bursts => stored.read_bursts(bytes)?,
@@ -231,9 +232,9 @@ impl Detector {
     }
 
     /// Counts a damaged row and lists it for deletion and for the next report of lost state.
-    fn damaged(&mut self, key: &[u8], restored: &mut Restored) {
+    fn discard(&mut self, key: &[u8], restored: &mut Restored) {
         restored.damaged += 1;
-        let name = key.get(1..).and_then(|place| place.split_first_chunk::<NAME_BYTES>());
+        let name = key.get(1..).and_then(|suffix| suffix.split_first_chunk::<NAME_BYTES>());
         let name = name.filter(|_| key[0] == ROW_KIND).map(|(name, _)| *name);
         let has = |one: &&Correlator| name.is_some_and(|name| name == one.name() || name == one.bursts_name());
         let of = self.correlators.iter().find(has);
@@ -242,8 +243,8 @@ impl Detector {
             || ("state".into(), "State of the detector".into()),
             |reference| (reference.id.clone(), reference.title.clone()),
         );
-        self.unread.entry(rule).or_default().rows += 1;
-        self.foreign_rows.push(key.to_vec());
+        self.damaged_rows.entry(rule).or_default().rows += 1;
+        self.obsolete_rows.push(key.to_vec());
     }
 
     /// Returns the rules, to be shared with another detector.
@@ -256,8 +257,8 @@ fn remembered_key((number, time_ms, id): Remembered) -> Vec<u8> {
     [&[REMEMBERED][..], &number.to_be_bytes(), &time_ms.to_be_bytes(), id.as_bytes()].concat()
 }
 
-fn remembered(place: &[u8]) -> Option<(u32, u64, EventId)> {
-    let (number, rest) = place.split_first_chunk()?;
+fn remembered(suffix: &[u8]) -> Option<(u32, u64, EventId)> {
+    let (number, rest) = suffix.split_first_chunk()?;
     let (time, rest) = rest.split_first_chunk()?;
     let id: [u8; 16] = rest.try_into().ok()?;
     Some((u32::from_be_bytes(*number), u64::from_be_bytes(*time), EventId::from_bytes(id)))
@@ -282,7 +283,7 @@ mod tests {
     fn rows_are_written_as_they_were() {
         let lost =
             EvictionCounts { keys: 1, entries: 2, early: 3, remembered: 4, streams: 5, late: 6, standing: 7, rows: 8 };
-        let blind = BTreeMap::from([("x".into(), Blind::example(lost))]);
+        let blind = BTreeMap::from([("x".into(), Loss::example(lost))]);
         check(&Clock { swept_ms: 300, blind, next_number: 3 }, "01ac02010178015801010203040506070803");
         check(&Stream::example(), "01096576656e74732f657501689003ac02f403f303020109");
         assert_eq!((CLOCK, STREAM, REMEMBERED, ROW_KIND, QUOTA), (5, 6, 2, 3, 4));

@@ -1,9 +1,9 @@
-//! Evaluation of gathered events that were out of order: all of them at once.
+//! Settling: evaluates in one pass the out-of-order events whose effects [`Detector::gather`] has deferred.
 
 use super::{Detector, Effect, Source};
 
 impl Detector {
-    /// Evaluates gathered events that were out of order. Must be called before the rows are taken.
+    /// Evaluates the deferred events. Must be called before the rows are taken.
     pub fn settle(&mut self, now_ms: u64, effects: &mut Vec<Effect>) {
         if std::mem::replace(&mut self.unsettled_ms, u64::MAX) < u64::MAX {
             // Each correlation comes after those that feed it.
@@ -11,7 +11,8 @@ impl Detector {
         }
     }
 
-    /// Does so before time advances beyond such an event: what follows from it would come too late for other correlations.
+    /// Settles if an event at `time_ms` could move the watermark past a deferred event, whose results would then come
+    /// too late for the correlations that they feed.
     pub(super) fn settle_before(&mut self, time_ms: u64, now_ms: u64, effects: &mut Vec<Effect>) {
         if time_ms >= self.unsettled_ms.saturating_add(self.options.allowed_lateness_ms) {
             self.settle(now_ms, effects);
@@ -21,7 +22,7 @@ impl Detector {
     pub(super) fn settle_one(&mut self, now_ms: u64, correlation: usize, effects: &mut Vec<Effect>) {
         for (group, streams, outcome) in self.correlators[correlation].settle() {
             let source = Source { received_ms: now_ms, streams: &streams, is_late: false };
-            self.pass_on(now_ms, correlation, &group, source, outcome, effects);
+            self.propagate(now_ms, correlation, &group, source, outcome, effects);
         }
     }
 }

@@ -13,7 +13,6 @@ pub const SHADOW_ALERTS_MAX: usize = 8;
 pub struct Shadow {
     /// The number of alerts.
     pub alerts: u64,
-    /// The first alerts.
     pub first: Vec<Arc<Alert>>,
 }
 
@@ -23,8 +22,7 @@ impl Detector {
         &self.shadows
     }
 
-    /// Raises an alert unless its rule is in shadow or silent for the tenant, or a quota is used up. Returns whether
-    /// the alert was raised.
+    /// Raises an alert unless its rule is in shadow, silent for the tenant or over its quota. Returns whether it did.
     pub(super) fn raise(&mut self, is_shadow: bool, alert: Arc<Alert>, effects: &mut Vec<Effect>) -> bool {
         if is_shadow {
             self.counts.shadowed += 1;
@@ -35,17 +33,18 @@ impl Detector {
             }
             return false;
         }
+        // A view holds a tenant's disabled (`silent`) rules and its quota. The platform's own alerts have neither.
         let view = if alert.tenant == self.options.tenant { None } else { self.rules.tenancy.view(&alert.tenant) };
         if view.is_some_and(|view| view.silent.contains(&alert.rule.id)) {
             return false;
         }
         if let Some(view) = view
-            && let Some(beyond) = self.quotas.beyond(view.alerts_max, &alert)
+            && let Some(excess) = self.quotas.charge(view.alerts_max, &alert)
         {
             self.counts.held += 1;
-            if let Some(notice) = beyond.first {
+            if let Some(quota_alert) = excess.first {
                 self.counts.alerts += 1;
-                effects.push(Effect::Alert(Arc::new(notice)));
+                effects.push(Effect::Alert(Arc::new(quota_alert)));
             }
             return false;
         }

@@ -1,11 +1,10 @@
-//! Source streams: their watermarks, and the memory that recognises duplicate events.
+//! Source streams: their watermarks, and the ids of recent events, by which duplicates are recognised.
 //!
-//! An event with a position in a stream is not remembered: a reader continues where it stopped, and a correlation holds
-//! each position once. Only matching events with an identity of their own are remembered, because they may arrive again
-//! at another position.
+//! Only matching events with an identity are remembered (see [`identity`]), because they may arrive again at another
+//! position. Others need not be: a reader continues where it stopped, and a correlation holds each position once.
 //!
-//! All times are times of receipt, except those of events. So the progress of a stream never depends on when it is
-//! read.
+//! The state depends on event times and times of receipt only, never on when a stream is read.
+//! A watermark is the event time up to which a stream counts as complete: its newest time minus the allowed lateness.
 
 use super::Options;
 use crate::correlation::{Delta, EvictionCounts, Pace, Watermark};
@@ -18,7 +17,7 @@ use std::sync::Arc;
 /// The maximum number of streams. Beyond it, those that were silent for the longest time are forgotten.
 pub(super) const STREAMS_MAX: usize = 16_384;
 /// The number of streams that are forgotten at once, so that the search for them is rare.
-const FORGOTTEN_AT_ONCE: usize = 64;
+const EVICTED_AT_ONCE: usize = 64;
 /// The minimum number of consecutive events without a newer timestamp before this is reported.
 const STILL_MIN: u32 = 8;
 
@@ -33,6 +32,7 @@ pub(super) struct Stream {
     /// The host that wrote the events. Each host has its own stream, because clocks and delays differ, and a log
     /// replayed from one host must not be late because others are live.
     pub(super) host: Arc<str>,
+    /// The newest event time.
     newest_ms: u64,
     /// The watermark, which only grows.
     watermark_ms: u64,
@@ -57,8 +57,9 @@ impl Stream {
     }
 }
 
+/// A stream in memory, with the (event time, identity) of its remembered events.
 #[derive(Clone, Debug)]
-struct Known {
+struct Tracked {
     stream: Stream,
     is_stored: bool,
     remembered: BTreeSet<(u64, EventId)>,
@@ -66,7 +67,7 @@ struct Known {
 
 /// The delay of an event, compared with its stream and with the clock.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Coming {
+pub(super) struct Delay {
     /// Whether the event is older than its stream's watermark.
     pub(super) is_late: bool,
     /// Whether all events of its stream arrive long after they happened.
@@ -76,7 +77,6 @@ pub(super) struct Coming {
 /// An entry of the memory: the number of the stream, the event's time and its identity.
 pub(super) type Remembered = (u32, u64, EventId);
 
-/// All streams.
 #[derive(Clone, Debug)]
 pub(super) struct Streams {
     lateness_ms: u64,
@@ -87,15 +87,15 @@ pub(super) struct Streams {
     remembered: usize,
     /// The reader's progress: everything received before this time was read.
     read_ms: u64,
-    /// The earliest watermark of the steady streams, with the number of its stream. `None` if it must be determined
-    /// again.
+    /// A cache of [`Self::floor_ms`], with the number of the stream that determines it; `None` if it is invalid.
     floor: Option<(u64, u32)>,
     pub(super) next_number: u32,
     /// The numbers of streams by source partition and host.
     numbers: BTreeMap<Arc<str>, BTreeMap<Arc<str>, u32>>,
-    known: BTreeMap<u32, Known>,
+    known: BTreeMap<u32, Tracked>,
     changed: BTreeSet<u32>,
     forgotten: BTreeSet<u32>,
+    /// The changes to the remembered events since they were last stored.
     memory: Delta<Remembered>,
     lost: EvictionCounts,
 }
@@ -122,7 +122,7 @@ impl Streams {
     }
 
     /// Returns whether another detector's streams have the same numbers.
-    pub(super) fn numbers_as(&self, other: &Self) -> bool {
+    pub(super) fn has_same_numbers(&self, other: &Self) -> bool {
         self.numbers == other.numbers
     }
 
@@ -133,11 +133,11 @@ impl Streams {
     /// Returns the watermark of a stream, or `None` if the stream was forgotten.
     pub(super) fn watermark(&self, number: u32) -> Option<Watermark> {
         let stream = &self.known.get(&number)?.stream;
-        let on_ms = stream.newest_ms.saturating_add(self.read_ms.saturating_sub(stream.moved_ms));
+        let projected_ms = stream.newest_ms.saturating_add(self.read_ms.saturating_sub(stream.moved_ms));
         Some(Watermark {
             time_ms: stream.watermark_ms,
             pace: self.pace(stream),
-            quiet_ms: on_ms.saturating_sub(self.lateness_ms).max(stream.watermark_ms),
+            quiet_ms: projected_ms.saturating_sub(self.lateness_ms).max(stream.watermark_ms),
             gap_ms: stream.gap_ms,
         })
     }
@@ -160,8 +160,8 @@ impl Streams {
     }
 
     fn pace(&self, stream: &Stream) -> Pace {
-        let is_asleep = self.read_ms > stream.seen_ms.saturating_add(self.idle_after_ms);
-        if is_asleep || self.is_standing(stream) {
+        let is_idle = self.read_ms > stream.seen_ms.saturating_add(self.idle_after_ms);
+        if is_idle || self.is_stalled(stream) {
             Pace::Silent
         } else if is_behind(stream, self.behind_max_ms) {
             Pace::Behind
@@ -171,39 +171,41 @@ impl Streams {
     }
 
     /// Returns whether its timestamps stand still while the clock advances.
-    fn is_standing(&self, stream: &Stream) -> bool {
+    fn is_stalled(&self, stream: &Stream) -> bool {
         let after_ms = self.idle_after_ms.saturating_add(self.lateness_ms);
         self.read_ms > stream.moved_ms.saturating_add(after_ms)
     }
 
     /// Records the arrival of an event. Returns the number of its stream and the event's delay.
-    pub(super) fn arrive(&mut self, received_ms: u64, name: &str, host: &str, time_ms: u64) -> (u32, Coming) {
+    pub(super) fn arrive(&mut self, received_ms: u64, name: &str, host: &str, time_ms: u64) -> (u32, Delay) {
         let number = match self.numbers.get(name).and_then(|hosts| hosts.get(host)) {
             Some(number) => *number,
             None => self.begin(received_ms, name.into(), host.into()),
         };
-        let mut coming = Coming::default();
-        let Some(known) = self.known.get_mut(&number) else { return (number, coming) };
+        let mut delay = Delay::default();
+        let Some(known) = self.known.get_mut(&number) else { return (number, delay) };
         self.changed.insert(number);
         let stream = &mut known.stream;
         stream.seen_ms = stream.seen_ms.max(received_ms);
-        coming.is_late = time_ms < stream.watermark_ms;
+        delay.is_late = time_ms < stream.watermark_ms;
         if time_ms > stream.newest_ms {
             (stream.newest_ms, stream.moved_ms) = (time_ms, stream.seen_ms);
             (stream.still, stream.is_told) = (0, false);
         } else {
             stream.still = stream.still.saturating_add(1);
         }
-        coming.is_behind = is_behind(stream, self.behind_max_ms);
+        delay.is_behind = is_behind(stream, self.behind_max_ms);
         let watermark_ms = stream.newest_ms.saturating_sub(self.lateness_ms).max(stream.watermark_ms);
+        // The cached floor stays valid unless this stream determines it or lies below it.
         self.floor = self.floor.filter(|(floor_ms, by)| *by != number && watermark_ms >= *floor_ms);
-        self.move_on(number, watermark_ms);
-        (number, coming)
+        self.advance_watermark(number, watermark_ms);
+        (number, delay)
     }
 
     /// Remembers a matching event by its own identity, if it has one. Returns whether the event arrived before.
-    pub(super) fn is_again(&mut self, number: u32, event: &Event) -> bool {
+    pub(super) fn is_duplicate(&mut self, number: u32, event: &Event) -> bool {
         let (Some(known), Some(identity)) = (self.known.get_mut(&number), identity(event)) else { return false };
+        // Events this old are no longer remembered.
         if event.time_ms < known.stream.watermark_ms.saturating_sub(self.remembered_for_ms) {
             return false;
         }
@@ -212,17 +214,17 @@ impl Streams {
         }
         self.memory.put((number, event.time_ms, identity));
         self.remembered += 1;
-        // Beyond the limit the allowed lateness shrinks, because an event should rather count as late than be counted
-        // twice.
+        // Beyond the limit, forget this stream's oldest events and move its watermark past them: an event should rather
+        // count as late than be counted twice.
         while self.remembered > self.remembered_max {
             let Some(known) = self.known.get_mut(&number) else { break };
             let Some((time_ms, identity)) = known.remembered.pop_first() else { break };
             let is_early = time_ms >= known.stream.watermark_ms;
-            self.memory.drop((number, time_ms, identity));
+            self.memory.remove((number, time_ms, identity));
             self.remembered -= 1;
             if is_early {
                 self.lost.remembered += 1;
-                self.move_on(number, time_ms + 1);
+                self.advance_watermark(number, time_ms + 1);
             }
         }
         false
@@ -234,7 +236,7 @@ impl Streams {
     }
 
     /// Advances a stream's watermark and forgets events that are far enough behind it.
-    fn move_on(&mut self, number: u32, watermark_ms: u64) {
+    fn advance_watermark(&mut self, number: u32, watermark_ms: u64) {
         let Some(known) = self.known.get_mut(&number) else { return };
         known.stream.watermark_ms = known.stream.watermark_ms.max(watermark_ms);
         let kept_ms = known.stream.watermark_ms.saturating_sub(self.remembered_for_ms);
@@ -243,7 +245,7 @@ impl Streams {
                 break;
             }
             known.remembered.pop_first();
-            self.memory.drop((number, time_ms, id));
+            self.memory.remove((number, time_ms, id));
             self.remembered -= 1;
         }
     }
@@ -253,17 +255,17 @@ impl Streams {
     pub(super) fn tick(&mut self, read_ms: u64) {
         self.read_ms = self.read_ms.max(read_ms);
         self.floor = None;
-        // Events still arrived long after the timestamps had last advanced.
-        let stands_ms = self.idle_after_ms.saturating_add(self.lateness_ms);
-        let is_new = |stream: &Stream| {
+        // Report once a stream that is behind and whose events kept arriving long after its timestamps last advanced.
+        let stall_ms = self.idle_after_ms.saturating_add(self.lateness_ms);
+        let is_newly_stalled = |stream: &Stream| {
             !stream.is_told
                 && stream.still >= STILL_MIN
-                && stream.seen_ms > stream.moved_ms.saturating_add(stands_ms)
+                && stream.seen_ms > stream.moved_ms.saturating_add(stall_ms)
                 && is_behind(stream, self.behind_max_ms)
         };
-        let told: Vec<u32> =
-            self.known.iter().filter(|(_, known)| is_new(&known.stream)).map(|(number, _)| *number).collect();
-        for number in told {
+        let stalled: Vec<u32> =
+            self.known.iter().filter(|(_, known)| is_newly_stalled(&known.stream)).map(|(number, _)| *number).collect();
+        for number in stalled {
             if let Some(known) = self.known.get_mut(&number) {
                 known.stream.is_told = true;
                 self.changed.insert(number);
@@ -285,11 +287,11 @@ impl Streams {
         if self.known.len() >= STREAMS_MAX {
             let mut seen: Vec<(u64, u32)> =
                 self.known.iter().map(|(number, known)| (known.stream.seen_ms, *number)).collect();
-            seen.select_nth_unstable(FORGOTTEN_AT_ONCE);
-            for (_, number) in &seen[..FORGOTTEN_AT_ONCE] {
-                self.forget(*number);
+            seen.select_nth_unstable(EVICTED_AT_ONCE);
+            for (_, number) in &seen[..EVICTED_AT_ONCE] {
+                self.evict(*number);
             }
-            self.lost.streams += FORGOTTEN_AT_ONCE as u64;
+            self.lost.streams += EVICTED_AT_ONCE as u64;
         }
         let number = self.next_number;
         self.next_number = self.next_number.wrapping_add(1);
@@ -310,11 +312,11 @@ impl Streams {
 
     fn put(&mut self, number: u32, stream: Stream, is_stored: bool) {
         self.numbers.entry(stream.name.clone()).or_default().insert(stream.host.clone(), number);
-        self.known.insert(number, Known { stream, is_stored, remembered: BTreeSet::new() });
+        self.known.insert(number, Tracked { stream, is_stored, remembered: BTreeSet::new() });
         self.floor = None;
     }
 
-    fn forget(&mut self, number: u32) {
+    fn evict(&mut self, number: u32) {
         let Some(known) = self.known.remove(&number) else { return };
         self.floor = None;
         if let Some(hosts) = self.numbers.get_mut(&known.stream.name) {
@@ -324,7 +326,7 @@ impl Streams {
             }
         }
         for (time_ms, id) in &known.remembered {
-            self.memory.drop((number, *time_ms, *id));
+            self.memory.remove((number, *time_ms, *id));
         }
         self.remembered -= known.remembered.len();
         self.changed.remove(&number);
@@ -333,8 +335,7 @@ impl Streams {
         }
     }
 
-    /// Passes all changes since the last call to the callbacks: changed and forgotten streams, and changes of the
-    /// memory.
+    /// Passes the changes since the last call to the callbacks: streams (`None` if evicted) and remembered events.
     pub(super) fn take(
         &mut self,
         mut stream: impl FnMut(u32, Option<&Stream>),
@@ -352,7 +353,6 @@ impl Streams {
         self.memory.take(&mut remembered);
     }
 
-    /// Restores a stored stream.
     pub(super) fn restore(&mut self, number: u32, stream: Stream) {
         self.next_number = self.next_number.max(number.saturating_add(1));
         self.put(number, stream, true);
@@ -371,8 +371,7 @@ fn is_behind(stream: &Stream, behind_max_ms: u64) -> bool {
     stream.seen_ms.saturating_sub(stream.newest_ms) > behind_max_ms
 }
 
-/// Returns the identity that an event carries: the one given by its source, or its content if it has no position in a
-/// stream.
+/// Returns an event's identity: the one given by its source, or else its id if it has no position in a stream.
 fn identity(event: &Event) -> Option<EventId> {
     let uid = event.text(IDENTITY_FIELD).filter(|uid| !uid.is_empty());
     match uid {

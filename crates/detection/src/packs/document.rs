@@ -37,7 +37,6 @@ impl Default for Tenants {
     }
 }
 
-/// A pack of rules.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Pack {
@@ -58,15 +57,13 @@ pub(super) struct Pack {
     pub(super) shadow: bool,
 }
 
-/// The settings of a tenant.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Tenant {
     pub(super) name: String,
     /// A file or folder of rules and filters, relative to the file. The default is `tenants/<name>`, if it exists.
     pub(super) rules: Option<PathBuf>,
-    /// The pipelines for the tenant's own rules, as for packs. Its filters use the pipelines of the rules that they
-    /// narrow.
+    /// The pipelines for the tenant's own rules, as for packs. Its filters use those of the rules that they narrow.
     #[serde(default)]
     pub(super) pipelines: Vec<String>,
     /// The ids of pack rules that are disabled for the tenant.
@@ -77,7 +74,6 @@ pub(super) struct Tenant {
     pub(super) alerts_show_text: Option<bool>,
 }
 
-/// Parses the file's text.
 pub(super) fn read(file: &Arc<str>, text: &str) -> Result<Document, RuleError> {
     toml::from_str(text).map_err(|error| {
         let line = line_of(text, error.span().map_or(0, |span| span.start));
@@ -86,8 +82,8 @@ pub(super) fn read(file: &Arc<str>, text: &str) -> Result<Document, RuleError> {
 }
 
 /// Returns the line of a byte position in a text, from 1.
-pub(super) fn line_of(text: &str, place: usize) -> u32 {
-    let before = text.as_bytes().get(..place).unwrap_or_default();
+pub(super) fn line_of(text: &str, offset: usize) -> u32 {
+    let before = text.as_bytes().get(..offset).unwrap_or_default();
     u32::try_from(before.iter().filter(|byte| **byte == b'\n').count()).unwrap_or(u32::MAX - 1) + 1
 }
 

@@ -1,4 +1,6 @@
 //! The fast path for the platform's own audit events. It fills the same fields as [`events::normalise`].
+//! Rules see OCSF names, so each audit key is copied to the fields that rules use. `SlowPath` leaves the event to the
+//! normaliser. A `Kind::Escaped` text still has its JSON escapes; `array` is 0 for a value outside arrays.
 
 use super::intake::{Intake, Origin};
 use super::item::{Item, Kind, SlowPath};
@@ -122,6 +124,7 @@ impl AuditFields {
     }
 }
 
+/// Collects the value of each of [`KEYS`]. The list `fields` goes straight to the slots.
 struct Record<'a> {
     items: [Option<Item>; KEYS.len()],
     slots: &'a mut Slots,
@@ -131,7 +134,7 @@ struct Record<'a> {
 impl Sink for Record<'_> {
     fn scalar(&mut self, path: &str, array: u32, item: Item) -> Result<(), SlowPath> {
         // Keys of later versions are ignored, as in the normaliser.
-        let Some(key) = place_of(path) else { return Ok(()) };
+        let Some(key) = index_of(path) else { return Ok(()) };
         if key == key::FIELDS {
             let is_text = matches!(item.kind, Kind::Text | Kind::Escaped);
             return match self.fields {
@@ -148,7 +151,7 @@ impl Sink for Record<'_> {
     }
 
     fn container(&mut self, path: &str, _: u32, is_object: bool) -> Result<(), SlowPath> {
-        match place_of(path) {
+        match index_of(path) {
             None => Ok(()),
             // Only the list itself may begin here. A nested or a second list takes the slow path.
             Some(key) if key == key::FIELDS && !is_object && self.items[key].is_none() => {
@@ -160,7 +163,7 @@ impl Sink for Record<'_> {
     }
 }
 
-/// Reads an audit event.
+/// Reads an audit event into `slots`, under the OCSF names that the normaliser would give its values.
 pub(crate) fn audit(
     line: &[u8],
     fields: &AuditFields,
@@ -178,11 +181,11 @@ pub(crate) fn audit(
         check(key, *item)?;
     }
     let text = |key: usize| items[key].map(|item| &line[item.start as usize..item.end as usize]);
-    let whole = |key: usize| text(key).map_or(Ok(0_u64), |text| text.parse().map_err(|_| SlowPath));
+    let integer = |key: usize| text(key).map_or(Ok(0_u64), |text| text.parse().map_err(|_| SlowPath));
     let (action, outcome) = (text(key::ACTION).ok_or(SlowPath)?, text(key::OUTCOME).ok_or(SlowPath)?);
     let failed = has_failed(outcome).ok_or(SlowPath)?;
     text(key::TIME_MS).ok_or(SlowPath)?;
-    let (time_ms, group) = (whole(key::TIME_MS)?, whole(key::GROUP)?);
+    let (time_ms, group) = (integer(key::TIME_MS)?, integer(key::GROUP)?);
     for (item, copies) in items.iter().zip(&fields.copies) {
         for field in copies {
             copy(slots, *item, *field)?;
@@ -207,19 +210,21 @@ pub(crate) fn audit(
     if let Some(field) = fields.status {
         slots.push_text(Some(field), if failed { "Failure" } else { "Success" }, Kind::Text);
     }
+    // OCSF: 1 is success, 2 is failure.
     if let Some(field) = fields.status_id {
         slots.push_number(Some(field), if failed { 2 } else { 1 });
     }
     if let Some(field) = fields.database_type {
         slots.push_number(Some(field), ocsf::DATABASE_TYPE.into());
     }
-    let is_said = |key: usize| items[key].is_some_and(|item| item.kind != Kind::Null && item.start != item.end);
-    if let (Some(field), false) = (fields.service_name, is_said(key::ADDRESS)) {
+    let is_set = |key: usize| items[key].is_some_and(|item| item.kind != Kind::Null && item.start != item.end);
+    if let (Some(field), false) = (fields.service_name, is_set(key::ADDRESS)) {
         slots.push_text(Some(field), "Holdfast", Kind::Text);
     }
-    let mut is_named = true;
+    // A login names its user in `user`, an account change at the end of `resource`. Without one the uid is unknown.
+    let mut has_user = true;
     if class_uid == class::AUTHENTICATION {
-        is_named = is_said(key::USER);
+        has_user = is_set(key::USER);
         for (key, field) in [(key::USER, fields.user_name), (key::SESSION, fields.session_uid)] {
             if let Some(field) = field {
                 copy(slots, items[key], field)?;
@@ -233,21 +238,22 @@ pub(crate) fn audit(
         }
         let last = resource.and(text(key::RESOURCE)).and_then(|resource| resource.rsplit('/').next());
         let last = last.filter(|last| !last.is_empty());
-        is_named = last.is_some();
+        has_user = last.is_some();
         if let (Some(field), Some(last)) = (fields.user_name, last) {
             slots.push_text(Some(field), last, Kind::Text);
         }
     }
-    if let (Some(field), false) = (fields.user_uid, is_named) {
+    if let (Some(field), false) = (fields.user_uid, has_user) {
         slots.push_text(Some(field), UNKNOWN, Kind::Text);
     }
+    // The log source key (see `source`): our product, no category, the service `audit`.
     origin.source.clear();
     origin.source.extend(["=", OWN_PRODUCT, "\0\0=audit\0"]);
     Ok(Intake { time_ms })
 }
 
 /// Returns the index of a key in [`KEYS`].
-fn place_of(key: &str) -> Option<usize> {
+fn index_of(key: &str) -> Option<usize> {
     Some(match key {
         "time_ms" => 0,
         "region" => 1,
@@ -293,6 +299,7 @@ fn copy(slots: &mut Slots, item: Option<Item>, field: FieldId) -> Result<(), Slo
     }
 }
 
+/// Fills the numeric OCSF fields. `class` holds the ids of class, activity and severity.
 fn numbers(slots: &mut Slots, fields: &AuditFields, class: [u32; 3], time_ms: u64, group: u64) {
     let [class_uid, activity_id, severity_id] = class.map(u64::from);
     for (field, value) in [
@@ -316,7 +323,7 @@ mod tests {
 
     #[test]
     fn every_key_is_found_at_its_place() {
-        let places: Vec<usize> = KEYS.iter().filter_map(|key| place_of(key)).collect();
-        assert_eq!(places, (0..KEYS.len()).collect::<Vec<_>>());
+        let indexes: Vec<usize> = KEYS.iter().filter_map(|key| index_of(key)).collect();
+        assert_eq!(indexes, (0..KEYS.len()).collect::<Vec<_>>());
     }
 }

@@ -1,6 +1,6 @@
 //! JSON escapes. Literals are escaped when rules are compiled, so that they can be found in raw JSON values.
 
-/// Returns whether a JSON text has escapes that [`shown`] does not write.
+/// Returns whether a JSON text has `\u` or `\/` escapes, which [`json_form`] never writes.
 pub(super) fn is_unusual(mut text: &[u8]) -> bool {
     while let Some(slash) = memchr::memchr(b'\\', text) {
         // The reader has checked that a character follows.
@@ -12,8 +12,8 @@ pub(super) fn is_unusual(mut text: &[u8]) -> bool {
     false
 }
 
-/// Returns a text as JSON writes it, with the usual escapes only.
-pub(super) fn shown(text: &str) -> String {
+/// Returns a text as it appears inside a JSON string, with the short escapes only.
+pub(super) fn json_form(text: &str) -> String {
     escaped(text).unwrap_or_else(|| text.to_owned())
 }
 
@@ -32,14 +32,14 @@ pub(super) fn escaped(text: &str) -> Option<String> {
     if count == 0 {
         return None;
     }
-    let mut shown = String::with_capacity(text.len() + count);
+    let mut json_form = String::with_capacity(text.len() + count);
     for character in text.chars() {
         match u8::try_from(character).ok().and_then(letter) {
-            Some(letter) => shown.extend(['\\', letter]),
-            None => shown.push(character),
+            Some(letter) => json_form.extend(['\\', letter]),
+            None => json_form.push(character),
         }
     }
-    Some(shown)
+    Some(json_form)
 }
 
 #[cfg(test)]
@@ -50,7 +50,7 @@ mod tests {
     fn texts_are_shown_as_in_json() {
         for text in ["", "plain", "C:\\Users\\x", "\"q\"", "a\r\nb\tc\u{8}\u{c}", "é\u{7f}/"] {
             let json = serde_json::to_string(text).unwrap();
-            assert_eq!(shown(text), json[1..json.len() - 1]);
+            assert_eq!(json_form(text), json[1..json.len() - 1]);
         }
     }
 }

@@ -21,8 +21,8 @@ pub(crate) struct Step {
 pub(crate) struct Steps(Vec<Step>);
 
 impl Steps {
-    pub(crate) fn get(&self, place: u32) -> Step {
-        self.0[place as usize]
+    pub(crate) fn get(&self, index: u32) -> Step {
+        self.0[index as usize]
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -36,38 +36,39 @@ impl Steps {
     /// Adds conditions of which one must hold. Returns the first step.
     pub(crate) fn flatten(&mut self, conditions: &[Node], predicates: &mut Predicates) -> u32 {
         conditions.iter().rev().fold(NO, |no, node| {
-            let ready = prepare(node, predicates);
-            self.emit(&ready, YES, no)
+            let condition = prepare(node, predicates);
+            self.emit(&condition, YES, no)
         })
     }
 
-    fn emit(&mut self, ready: &Ready, yes: u32, no: u32) -> u32 {
-        match ready {
-            Ready::Ask(predicate, _) => {
-                let place = u32::try_from(self.0.len()).expect("rule files are bounded, so are their conditions");
+    /// Appends the steps of a condition, which go on to `yes` if it holds and to `no` otherwise. Returns the first.
+    fn emit(&mut self, condition: &Condition, yes: u32, no: u32) -> u32 {
+        match condition {
+            Condition::Leaf(predicate, _) => {
+                let index = u32::try_from(self.0.len()).expect("rule files are bounded, so are their conditions");
                 self.0.push(Step { predicate: *predicate, yes, no });
-                place
+                index
             }
-            Ready::Not(inner) => self.emit(inner, no, yes),
+            Condition::Not(inner) => self.emit(inner, no, yes),
             // Parts are added from last to first, because each needs the position of the next.
-            Ready::All(parts, _) => parts.iter().rev().fold(yes, |yes, part| self.emit(part, yes, no)),
-            Ready::Any(parts, _) => parts.iter().rev().fold(no, |no, part| self.emit(part, yes, no)),
+            Condition::All(parts, _) => parts.iter().rev().fold(yes, |yes, part| self.emit(part, yes, no)),
+            Condition::Any(parts, _) => parts.iter().rev().fold(no, |no, part| self.emit(part, yes, no)),
         }
     }
 }
 
-/// A condition over predicates, with the cheap parts first.
-enum Ready {
-    Ask(u32, u32),
-    Not(Box<Ready>),
-    All(Vec<Ready>, u32),
-    Any(Vec<Ready>, u32),
+/// A condition over predicates, cheap parts first. A leaf begins with its predicate; the last number is a cost.
+enum Condition {
+    Leaf(u32, u32),
+    Not(Box<Condition>),
+    All(Vec<Condition>, u32),
+    Any(Vec<Condition>, u32),
 }
 
-impl Ready {
+impl Condition {
     fn cost(&self) -> u32 {
         match self {
-            Self::Ask(_, cost) | Self::All(_, cost) | Self::Any(_, cost) => *cost,
+            Self::Leaf(_, cost) | Self::All(_, cost) | Self::Any(_, cost) => *cost,
             Self::Not(inner) => inner.cost(),
         }
     }
@@ -86,24 +87,24 @@ impl Ready {
     }
 }
 
-fn prepare(node: &Node, predicates: &mut Predicates) -> Ready {
+fn prepare(node: &Node, predicates: &mut Predicates) -> Condition {
     match node {
-        Node::All(nodes) => Ready::all(nodes.iter().map(|node| prepare(node, predicates)).collect()),
-        Node::Any(nodes) => Ready::any(nodes.iter().map(|node| prepare(node, predicates)).collect()),
-        Node::Not(inner) => Ready::Not(Box::new(prepare(inner, predicates))),
+        Node::All(nodes) => Condition::all(nodes.iter().map(|node| prepare(node, predicates)).collect()),
+        Node::Any(nodes) => Condition::any(nodes.iter().map(|node| prepare(node, predicates)).collect()),
+        Node::Not(inner) => Condition::Not(Box::new(prepare(inner, predicates))),
         Node::Selection(selection) => prepare(&selection.node, predicates),
         Node::Field(test) if test.all => {
             let each = test.matchers.iter().map(|matcher| {
                 let one = Test { field: test.field, all: false, matchers: vec![matcher.clone()] };
-                ask(&one, predicates)
+                leaves(&one, predicates)
             });
-            Ready::all(each.collect())
+            Condition::all(each.collect())
         }
-        Node::Field(test) => ask(test, predicates),
+        Node::Field(test) => leaves(test, predicates),
     }
 }
 
-fn ask(test: &Test, predicates: &mut Predicates) -> Ready {
-    let places = predicates.intern(test);
-    Ready::any(places.into_iter().map(|place| Ready::Ask(place, predicates.get(place).cost())).collect())
+fn leaves(test: &Test, predicates: &mut Predicates) -> Condition {
+    let ids = predicates.intern(test);
+    Condition::any(ids.into_iter().map(|id| Condition::Leaf(id, predicates.get(id).cost())).collect())
 }

@@ -1,7 +1,10 @@
 //! The fast path from a raw event to slots. It gives the fields that rules use the same values as the normaliser.
 //!
 //! It accepts only events that it reads with certainty. All others are refused with `SlowPath` and go through
-//! [`events::normalise`], which alone explains why an event is rejected.
+//! [`events::normalise`], which alone explains why an event is rejected. Whenever two values could get the same name,
+//! as in `{"a.b":1,"a":{"b":2}}`, the normaliser must decide.
+//! Slots hold the values of each field that rules use. `is_present` means that a field has a value; `has` also accepts
+//! an empty list or an object. `array` is the number of the outermost array around a value, or 0 outside arrays.
 
 use super::item::{Item, Kind, SlowPath};
 use super::scan::{self, Sink};
@@ -18,9 +21,9 @@ use rustc_hash::FxHashSet;
 /// The maximum number of objects and arrays in one event. Events with more take the slow path.
 const CONTAINERS_MAX: usize = 64;
 
-/// The maximum number of values that get a second name. Events with more take the slow path. The limit keeps an event
-/// below the maximum number of fields.
-const NAMED_MAX: usize = 100;
+/// The maximum number of aliases: values of a nested Windows event that also get a flat name. Events with more take the
+/// slow path. The limit keeps an event below the maximum number of fields.
+const ALIASES_MAX: usize = 100;
 
 /// Fields that are read even if no rule uses them.
 #[derive(Clone, Debug)]
@@ -64,7 +67,7 @@ impl SystemFields {
             Owner::Nobody => Ok(()),
             Owner::Tenant(tenant) => {
                 // The line does not contain this value.
-                slots.forget_line();
+                slots.mark_line_incomplete();
                 slots.push_text(Some(self.tenant), tenant, Kind::Text);
                 Ok(())
             }
@@ -97,20 +100,22 @@ pub(crate) struct Origin {
 #[derive(Debug, Default)]
 pub(crate) struct Paths {
     text: String,
+    /// The hash of each object's or array's path, with the number of the array that holds it, or 0.
     containers: Vec<(u64, u32)>,
-    /// The paths of scalars that no rule names. They are recorded only if a rule looks at every value.
-    others: FxHashSet<u64>,
+    /// The hashed paths of scalars that no rule names. They are recorded only if a rule looks at every value.
+    scalars: FxHashSet<u64>,
 }
 
+/// Receives the values of a JSON event from [`scan::read`] and puts them into slots.
 struct Json<'a> {
-    /// The name prefix of the values, if this is a nested Windows event. `named` is the number of these values.
+    /// The path prefix of the event data, if this is a nested Windows event. `aliases` counts the values below it.
     data: Option<&'static str>,
-    named: usize,
+    aliases: usize,
     slots: &'a mut Slots,
     index: &'a FieldIndex,
     system: &'a SystemFields,
     containers: &'a mut Vec<(u64, u32)>,
-    others: &'a mut FxHashSet<u64>,
+    scalars: &'a mut FxHashSet<u64>,
 }
 
 fn hash(path: &str) -> u64 {
@@ -121,16 +126,18 @@ fn hash(path: &str) -> u64 {
 impl Sink for Json<'_> {
     fn scalar(&mut self, path: &str, array: u32, item: Item) -> Result<(), SlowPath> {
         if let Some(name) = self.data.and_then(|data| path.strip_prefix(data)) {
-            self.name(name, item)?;
+            self.add_alias(name, item)?;
         }
         let id = self.index.get(path);
+        // No rule names the field, and none searches all values.
         if id.is_none() && !self.index.keeps_all {
             return Ok(());
         }
+        // Refuse a path that a container or another scalar has. `slots.push` finds repeats of fields that rules name.
         if array == 0 && (id.is_none() || !self.containers.is_empty()) {
             let hash = hash(path);
             let is_known = self.containers.iter().any(|(known, _)| *known == hash);
-            if is_known || id.is_none() && !self.others.insert(hash) {
+            if is_known || id.is_none() && !self.scalars.insert(hash) {
                 return Err(SlowPath);
             }
         }
@@ -146,20 +153,21 @@ impl Sink for Json<'_> {
         } else if is_object && array == 0 {
             self.data = windows::DATA.into_iter().find(|data| data.strip_suffix('.') == Some(path));
         }
+        // Refuse a container whose name already has a value, outside arrays, and a list in a system field.
         if let Some(id) = self.index.get(path)
             && (self.slots.is_present(id) && array == 0 || !is_object && self.system.has(id))
         {
             return Err(SlowPath);
         }
-        self.slots.hold(self.index.get(path));
+        self.slots.mark_container(self.index.get(path));
         let hash = hash(path);
-        if array == 0 && self.others.contains(&hash) {
+        if array == 0 && self.scalars.contains(&hash) {
             return Err(SlowPath);
         }
         let known = self.containers.iter().find(|(known, _)| *known == hash);
         match known {
             // Elements of an array have the path of the array.
-            Some((_, of)) if array != 0 && (*of == 0 || *of == array) => Ok(()),
+            Some((_, known_array)) if array != 0 && (*known_array == 0 || *known_array == array) => Ok(()),
             Some(_) => Err(SlowPath),
             None if self.containers.len() >= CONTAINERS_MAX => Err(SlowPath),
             None => {
@@ -172,16 +180,17 @@ impl Sink for Json<'_> {
 
 impl Json<'_> {
     /// Adds a value of a nested Windows event under the name that the normaliser gives it.
-    fn name(&mut self, name: &str, item: Item) -> Result<(), SlowPath> {
+    fn add_alias(&mut self, name: &str, item: Item) -> Result<(), SlowPath> {
         let id = self.index.get(name);
-        let is_whole = id.is_some_and(|id| self.system.source.is_of_windows(id));
-        if windows::is_number(name) || is_whole || self.named >= NAMED_MAX {
+        let is_channel_or_id = id.is_some_and(|id| self.system.source.is_of_windows(id));
+        // The normaliser handles unnamed values (`param1`). It makes no alias of a dotted name or a system field.
+        if windows::is_number(name) || is_channel_or_id || self.aliases >= ALIASES_MAX {
             return Err(SlowPath);
         }
         if name.contains('.') || id.is_some_and(|id| self.system.has(id)) {
             return Ok(());
         }
-        self.named += 1;
+        self.aliases += 1;
         match id {
             // The normaliser decides which of the two values counts.
             Some(id) if self.slots.has(id) => Err(SlowPath),
@@ -191,7 +200,7 @@ impl Json<'_> {
     }
 }
 
-/// Reads an event that is a JSON object.
+/// Reads a JSON object into `slots` and `origin`, and adds the OCSF fields that the normaliser would add.
 pub(crate) fn ndjson(
     line: &[u8],
     received_ms: u64,
@@ -204,12 +213,13 @@ pub(crate) fn ndjson(
     let line = simdutf8::basic::from_utf8(line).map_err(|_| SlowPath)?.trim_end_matches([' ', '\n', '\r']);
     slots.begin(line);
     paths.containers.clear();
-    paths.others.clear();
-    let (containers, others) = (&mut paths.containers, &mut paths.others);
-    let mut sink = Json { data: None, named: 0, slots, index, system, containers, others };
+    paths.scalars.clear();
+    let (containers, scalars) = (&mut paths.containers, &mut paths.scalars);
+    let mut sink = Json { data: None, aliases: 0, slots, index, system, containers, scalars };
     let escapes = scan::read(line, &mut paths.text, &mut sink)?;
-    let data = sink.data.filter(|_| sink.named > 0);
+    let data = sink.data.filter(|_| sink.aliases > 0);
     slots.escaped(escapes);
+    // An entry of systemd's journal is parsed like syslog, on the slow path.
     if system.journal.iter().all(|field| slots.has(*field)) {
         return Err(SlowPath);
     }

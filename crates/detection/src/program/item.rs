@@ -1,4 +1,4 @@
-//! The values of one event: their types and their positions in the arena.
+//! The values of one event: their types, and their byte offsets in the text arena of [`super::slots::Slots`].
 
 use std::ops::Range;
 
@@ -17,8 +17,9 @@ pub(crate) enum Kind {
     Escaped,
     /// A whole number in its usual notation.
     Number,
-    /// A number that has other notations.
+    /// A number that must be reformatted before it is compared: a fraction, `-0`, or one of over 18 digits.
     Fraction,
+    /// `true` or `false`.
     Flag,
     Null,
 }
@@ -37,26 +38,26 @@ pub(crate) struct Item {
     pub(crate) end: u32,
     pub(crate) kind: Kind,
     /// Its text in lower case, once requested.
-    pub(super) folded: Part,
-    /// The same text with JSON escapes, once requested.
-    pub(super) shown: Part,
-    /// The next value of the same field.
+    pub(super) folded: Span,
+    /// Its folded text with JSON escapes, once requested. Probes search this form.
+    pub(super) json_form: Span,
+    /// The index of the next value of the same field, or [`NONE`].
     pub(super) next: u32,
 }
 
 /// A range of the arena.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Part {
+pub(super) struct Span {
     pub(super) start: u32,
     pub(super) end: u32,
 }
 
-impl Part {
+impl Span {
     pub(super) const NONE: Self = Self { start: NONE, end: NONE };
 
     pub(super) fn new(start: usize, end: usize) -> Self {
-        let place = |place| u32::try_from(place).expect("events are far smaller than 4 GiB");
-        Self { start: place(start), end: place(end) }
+        let offset = |offset| u32::try_from(offset).expect("events are far smaller than 4 GiB");
+        Self { start: offset(start), end: offset(end) }
     }
 
     pub(super) fn range(self) -> Range<usize> {
@@ -66,7 +67,7 @@ impl Part {
 
 impl Item {
     pub(crate) fn new(start: usize, end: usize, kind: Kind) -> Self {
-        let Part { start, end } = Part::new(start, end);
-        Self { start, end, kind, folded: Part::NONE, shown: Part::NONE, next: NONE }
+        let Span { start, end } = Span::new(start, end);
+        Self { start, end, kind, folded: Span::NONE, json_form: Span::NONE, next: NONE }
     }
 }

@@ -39,6 +39,7 @@ pub(super) fn of_regex(expression: &str) -> Option<Vec<String>> {
     (useful && literals.len() <= ALTERNATIVES_MAX).then_some(literals)
 }
 
+/// Returns literals of which every match of the expression contains one, or `None` if there are no such literals.
 fn required(hir: &Hir) -> Option<Vec<String>> {
     match hir.kind() {
         HirKind::Empty | HirKind::Look(_) => None,

@@ -6,6 +6,9 @@
 //!
 //! A raw event takes one of two paths. On the fast path its bytes are scanned for the fields that rules test, and no
 //! [`Event`] is built. An event that the scanner cannot read exactly is normalised first, which is the slow path.
+//!
+//! Start at [`Program::run_raw_for`]. `scan`, `intake` and `audit` put an event's values into `slots`; `probe` finds
+//! candidate rules by their `prefilter`; `flat` and `predicate` evaluate them.
 
 mod audit;
 mod escape;
@@ -66,7 +69,6 @@ struct Group {
 /// The size of a program, for reports.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct ProgramSize {
-    /// The number of rules.
     pub rules: usize,
     /// The number of log sources by which they are split.
     pub sources: usize,
@@ -74,7 +76,6 @@ pub struct ProgramSize {
     pub fields: usize,
     /// The number of distinct tests on fields.
     pub predicates: usize,
-    /// The number of steps of all conditions.
     pub steps: usize,
     /// The number of rules without a prefilter. They are evaluated for every event of their log source.
     #[serde(rename = "unwitnessed")]
@@ -99,6 +100,7 @@ pub struct Worker {
     origin: Origin,
     paths: Paths,
     path: String,
+    /// A cache: the indexes into [`Program::groups`] for each log source key (see `source`).
     groups: FxHashMap<Box<str>, Arc<[u32]>>,
     evaluated: u64,
     read_slowly: u64,
@@ -133,8 +135,7 @@ impl Worker {
     pub(crate) fn product(&self) -> Option<&str> {
         self.origin.source.split('\0').next().and_then(|product| product.strip_prefix('='))
     }
-    /// Returns the host that wrote the last raw event, or an empty text if the event names none. Valid only if the
-    /// event took the fast path.
+    /// Returns the host that wrote the last raw event, empty if it names none. Valid only if it took the fast path.
     pub(crate) fn host(&self) -> &str {
         &self.origin.host
     }
@@ -157,6 +158,7 @@ impl Program {
     /// Compiles rules whose fields are numbered by `names`.
     pub fn compile(rules: &[Rule], names: &FieldNames) -> Self {
         let mut names = names.clone();
+        // Fields that rules test have ids below `used`; the system fields that no rule tests follow.
         let used = u32::try_from(names.len()).expect("field names are bounded");
         let system = SystemFields::new(&mut names);
         let mut predicates = Predicates::default();
@@ -171,13 +173,13 @@ impl Program {
         }
         predicates.seal();
         steps.seal();
-        let keeps_all = |rule: &&Rule| rule.conditions.iter().any(tests_all_fields);
-        let own =
+        let has_keywords = |rule: &&Rule| rule.conditions.iter().any(tests_all_fields);
+        let audit_source =
             LogSource { product: Some(OWN_PRODUCT.into()), services: vec!["audit".into()], ..LogSource::default() };
-        let index = FieldIndex::new(names.names(), rules.iter().any(|rule| keeps_all(&rule)));
+        let index = FieldIndex::new(names.names(), rules.iter().any(|rule| has_keywords(&rule)));
         Self {
             audit: AuditFields::new(&index, used),
-            audit_needs_all: rules.iter().filter(keeps_all).any(|rule| rule.source.admits(&own)),
+            audit_needs_all: rules.iter().filter(has_keywords).any(|rule| rule.source.admits(&audit_source)),
             index,
             field_count: names.len(),
             system,
@@ -243,7 +245,7 @@ impl Program {
                     Some(groups) => Arc::clone(groups),
                     None => {
                         let source = source::of_key(&worker.origin.source);
-                        self.remember(worker, &source)
+                        self.cache_groups(worker, &source)
                     }
                 };
                 self.evaluate(worker, &groups);
@@ -281,6 +283,7 @@ impl Program {
         }
     }
 
+    /// Fills `worker.hits`: the probes of the `groups` name candidates, and each candidate is evaluated once.
     fn evaluate(&self, worker: &mut Worker, groups: &[u32]) {
         worker.hits.clear();
         worker.candidates.clear();
@@ -311,8 +314,7 @@ impl Program {
         worker.candidates = candidates;
     }
 
-    /// Follows a rule's steps and returns whether the rule matches. Each step leads to an earlier one, so the loop
-    /// ends.
+    /// Follows a rule's steps to `YES` or `NO`, the two highest numbers. Each leads to an earlier one, so this ends.
     fn holds(&self, worker: &mut Worker, entry: u32) -> bool {
         let mut at = entry;
         while at < NO {
@@ -328,6 +330,7 @@ impl Program {
         at == YES
     }
 
+    /// Returns the groups of rules for a log source, from the cache unless the source has no unambiguous key.
     fn groups_of(&self, worker: &mut Worker, source: &LogSource) -> Arc<[u32]> {
         let Worker { origin: Origin { source: key, .. }, groups, .. } = worker;
         if !source::write_key(source, key) {
@@ -335,11 +338,11 @@ impl Program {
         }
         match groups.get(key.as_str()) {
             Some(groups) => Arc::clone(groups),
-            None => self.remember(worker, source),
+            None => self.cache_groups(worker, source),
         }
     }
 
-    fn remember(&self, worker: &mut Worker, source: &LogSource) -> Arc<[u32]> {
+    fn cache_groups(&self, worker: &mut Worker, source: &LogSource) -> Arc<[u32]> {
         if worker.groups.len() >= SOURCES_MAX {
             worker.groups.clear();
         }

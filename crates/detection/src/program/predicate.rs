@@ -1,4 +1,5 @@
 //! Predicates: tests on one field. Rules with the same test share its predicate.
+//! A folded text is case-folded; `slots.prepare_*` computes that form or the original before `slots.texts` returns it.
 
 use super::literal;
 use super::slots::Slots;
@@ -16,27 +17,26 @@ const AUTOMATON_LITERALS_MIN: usize = 6;
 #[derive(Clone, Debug)]
 pub(crate) struct Predicate {
     field: FieldId,
-    /// Whether a matcher reads the folded text.
-    folds: bool,
-    /// Whether a matcher reads the original text.
-    reads: bool,
+    needs_folded: bool,
+    needs_original: bool,
+    /// The second field of a `fieldref`.
     other: Option<FieldId>,
-    test: Question,
+    test: Check,
 }
 
 #[derive(Clone, Debug)]
-enum Question {
+enum Check {
     Null,
     Exists(bool),
-    /// A comparison with another field of the same event.
+    /// A comparison with another field of the same event; the flag is set if case matters.
     Reference(FieldId, Part, bool),
     /// Some value of the field satisfies one of these matchers.
-    Any(Box<Choices>),
+    Any(Box<Alternatives>),
 }
 
 /// Matchers of which one must hold, grouped by search method.
 #[derive(Clone, Debug, Default)]
-struct Choices {
+struct Alternatives {
     exact: Vec<Box<str>>,
     exact_many: FxHashSet<Box<str>>,
     starts: Vec<Box<str>>,
@@ -52,6 +52,7 @@ struct Choices {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Predicates {
     all: Vec<Predicate>,
+    /// The id of each predicate, by its field and the debug text of its matchers.
     known: FxHashMap<(FieldId, String), u32>,
 }
 
@@ -66,52 +67,52 @@ impl Predicates {
         self.all.shrink_to_fit();
     }
 
-    pub(crate) fn get(&self, place: u32) -> &Predicate {
-        &self.all[place as usize]
+    pub(crate) fn get(&self, id: u32) -> &Predicate {
+        &self.all[id as usize]
     }
 
-    /// Returns the predicates of a test of which one matcher must hold. Usually there is one.
+    /// Returns the ids of predicates that together express a test, as alternatives. Usually there is one.
     pub(crate) fn intern(&mut self, test: &Test) -> Vec<u32> {
         let (alone, together): (Vec<&Matcher>, Vec<&Matcher>) = test.matchers.iter().partition(|matcher| {
             matches!(matcher, Matcher::Null | Matcher::Exists(_) | Matcher::FieldReference { .. })
         });
-        let mut places: Vec<u32> = Vec::new();
+        let mut ids: Vec<u32> = Vec::new();
         for matcher in alone {
-            let question = match matcher {
-                Matcher::Null => Question::Null,
-                Matcher::Exists(wanted) => Question::Exists(*wanted),
-                Matcher::FieldReference { other, part, cased } => Question::Reference(*other, *part, *cased),
+            let check = match matcher {
+                Matcher::Null => Check::Null,
+                Matcher::Exists(wanted) => Check::Exists(*wanted),
+                Matcher::FieldReference { other, part, cased } => Check::Reference(*other, *part, *cased),
                 _ => continue,
             };
-            places.push(self.place(test.field, &[matcher], || question));
+            ids.push(self.intern_one(test.field, &[matcher], || check));
         }
         if !together.is_empty() {
-            places.push(self.place(test.field, &together, || Question::Any(Box::new(Choices::new(&together)))));
+            ids.push(self.intern_one(test.field, &together, || Check::Any(Box::new(Alternatives::new(&together)))));
         }
-        places
+        ids
     }
 
-    fn place(&mut self, field: FieldId, matchers: &[&Matcher], question: impl FnOnce() -> Question) -> u32 {
+    fn intern_one(&mut self, field: FieldId, matchers: &[&Matcher], check: impl FnOnce() -> Check) -> u32 {
         let mut texts: Vec<String> = matchers.iter().map(|matcher| format!("{matcher:?}")).collect();
         texts.sort_unstable();
         texts.dedup();
         let key = (field, texts.join("\n"));
-        if let Some(place) = self.known.get(&key) {
-            return *place;
+        if let Some(id) = self.known.get(&key) {
+            return *id;
         }
-        let place = u32::try_from(self.all.len()).expect("rule files are bounded, so are their predicates");
+        let id = u32::try_from(self.all.len()).expect("rule files are bounded, so are their predicates");
         let other = matchers
             .iter()
             .find_map(|matcher| if let Matcher::FieldReference { other, .. } = matcher { Some(*other) } else { None });
-        let folds = matchers.iter().any(|matcher| matcher.is_folded());
-        let reads = matchers.iter().any(|matcher| !matcher.is_folded());
-        self.all.push(Predicate { field, folds, reads, other, test: question() });
-        self.known.insert(key, place);
-        place
+        let needs_folded = matchers.iter().any(|matcher| matcher.is_folded());
+        let needs_original = matchers.iter().any(|matcher| !matcher.is_folded());
+        self.all.push(Predicate { field, needs_folded, needs_original, other, test: check() });
+        self.known.insert(key, id);
+        id
     }
 }
 
-impl Choices {
+impl Alternatives {
     fn new(matchers: &[&Matcher]) -> Self {
         let mut choices = Self::default();
         for matcher in matchers {
@@ -141,7 +142,7 @@ impl Choices {
         choices
     }
 
-    fn take(&self, text: &str, folded: &str) -> bool {
+    fn accepts(&self, text: &str, folded: &str) -> bool {
         self.exact.iter().any(|exact| **exact == *folded)
             || !self.exact_many.is_empty() && self.exact_many.contains(folded)
             || self.ends.iter().any(|end| folded.ends_with(&**end))
@@ -152,19 +153,18 @@ impl Choices {
                 .globs
                 .iter()
                 .any(|(literal, tokens)| folded.contains(&**literal) && crate::sigma::pattern::glob(tokens, folded))
-            || self.others.iter().any(|matcher| matcher.takes(text, folded))
+            || self.others.iter().any(|matcher| matcher.accepts(text, folded))
     }
 }
 
 impl Predicate {
-    /// Evaluates the predicate on an event.
     pub(crate) fn holds(&self, slots: &mut Slots) -> bool {
         match &self.test {
-            Question::Null => slots.is_null(self.field),
-            Question::Exists(wanted) => slots.has(self.field) == *wanted,
-            Question::Reference(other, part, cased) => {
+            Check::Null => slots.is_null(self.field),
+            Check::Exists(wanted) => slots.has(self.field) == *wanted,
+            Check::Reference(other, part, cased) => {
                 for field in [self.field, *other] {
-                    if *cased { slots.ready(field) } else { slots.ready_folded(field) }
+                    if *cased { slots.prepare_text(field) } else { slots.prepare_folded(field) }
                 }
                 slots.texts(self.field).any(|(text, folded)| {
                     slots.texts(*other).any(|(other_text, other_folded)| {
@@ -172,30 +172,29 @@ impl Predicate {
                     })
                 })
             }
-            Question::Any(choices) => {
+            Check::Any(choices) => {
                 if !slots.is_present(self.field) {
                     return false;
                 }
-                if self.folds {
-                    slots.ready_folded(self.field);
+                if self.needs_folded {
+                    slots.prepare_folded(self.field);
                 }
-                if self.reads {
-                    slots.ready(self.field);
+                if self.needs_original {
+                    slots.prepare_text(self.field);
                 }
-                slots.texts(self.field).any(|(text, folded)| choices.take(text, folded))
+                slots.texts(self.field).any(|(text, folded)| choices.accepts(text, folded))
             }
         }
     }
 
-    /// Returns the tested field.
     pub(crate) fn field(&self) -> FieldId {
         self.field
     }
 
     /// Returns the folded texts that it accepts, or `None` if it also accepts others.
-    pub(crate) fn only(&self) -> Option<Vec<&str>> {
-        let Question::Any(choices) = &self.test else { return None };
-        let Choices { starts, ends, contains, contains_many, globs, others, .. } = choices.as_ref();
+    pub(crate) fn exact_set(&self) -> Option<Vec<&str>> {
+        let Check::Any(choices) = &self.test else { return None };
+        let Alternatives { starts, ends, contains, contains_many, globs, others, .. } = choices.as_ref();
         let is_exact = starts.is_empty()
             && ends.is_empty()
             && contains.is_empty()
@@ -206,31 +205,31 @@ impl Predicate {
     }
 
     /// Returns whether it accepts a folded text, or `None` if that depends on more than the folded text.
-    pub(crate) fn takes(&self, folded: &str) -> Option<bool> {
+    pub(crate) fn accepts(&self, folded: &str) -> Option<bool> {
         match &self.test {
-            Question::Null => Some(false),
-            Question::Exists(wanted) => Some(*wanted),
-            Question::Reference(..) => None,
-            Question::Any(choices) => match choices.take("", folded) {
+            Check::Null => Some(false),
+            Check::Exists(wanted) => Some(*wanted),
+            Check::Reference(..) => None,
+            Check::Any(choices) => match choices.accepts("", folded) {
                 true if choices.others.is_empty() => Some(true),
-                answer => choices.others.is_empty().then_some(answer),
+                accepted => choices.others.is_empty().then_some(accepted),
             },
         }
     }
 
     /// Returns whether it holds only for events in which the field has no value.
     pub(crate) fn needs_absence(&self) -> bool {
-        matches!(self.test, Question::Null | Question::Exists(false))
+        matches!(self.test, Check::Null | Check::Exists(false))
     }
 
-    /// Returns the approximate cost of an evaluation. Cheap predicates are evaluated first.
+    /// Returns a rough relative cost; cheap predicates run first. A keyword is assumed to search 40 values.
     pub(crate) fn cost(&self) -> u32 {
         let fields = if self.field == FieldId::ANY || self.other == Some(FieldId::ANY) { 40 } else { 1 };
         fields
             * match &self.test {
-                Question::Null | Question::Exists(_) => 1,
-                Question::Reference(..) => 6,
-                Question::Any(choices) => {
+                Check::Null | Check::Exists(_) => 1,
+                Check::Reference(..) => 6,
+                Check::Any(choices) => {
                     let lists = choices.exact.len() + choices.ends.len() + choices.starts.len();
                     let searches = choices.contains.len() * 4 + choices.globs.len() * 8;
                     let automata = if choices.contains_many.is_some() { 24 } else { 0 };

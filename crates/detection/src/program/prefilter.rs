@@ -3,7 +3,7 @@
 //!
 //! A prefilter may pass an event that the rule does not match. It must never reject an event that the rule matches.
 
-use super::escape::shown;
+use super::escape::json_form;
 use super::literal;
 use crate::sigma::FieldId;
 use crate::sigma::matcher::{Matcher, Node, Test};
@@ -25,10 +25,10 @@ pub(super) enum LiteralTest {
 
 impl LiteralTest {
     /// Returns the same test for a text with JSON escapes.
-    pub(super) fn shown(self) -> Self {
+    pub(super) fn json_form(self) -> Self {
         match self {
-            Self::Exact(text) => Self::Exact(shown(&text)),
-            Self::Within(text, anchor) => Self::Within(shown(&text), anchor),
+            Self::Exact(text) => Self::Exact(json_form(&text)),
+            Self::Within(text, anchor) => Self::Within(json_form(&text), anchor),
             Self::Present | Self::Network(..) => self,
         }
     }
@@ -45,7 +45,7 @@ pub(super) enum Anchor {
 /// Literal tests of which one must succeed, and the estimated chance that one does.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Prefilter {
-    pub(super) signs: Vec<(FieldId, LiteralTest)>,
+    pub(super) tests: Vec<(FieldId, LiteralTest)>,
     chance: f64,
 }
 
@@ -87,15 +87,17 @@ const COMMON: [&str; 22] = [
 
 /// Returns the rarest prefilter of a condition, or `None` if the condition may hold although no literal test succeeds.
 pub(super) fn of(node: &Node) -> Option<Prefilter> {
-    seek(node, true)
+    build(node, true)
 }
 
-fn seek(node: &Node, positive: bool) -> Option<Prefilter> {
+/// Returns the prefilter of a node, or of its negation unless `positive`. An AND needs the prefilter of only one part,
+/// an OR those of all parts. A negated test has none.
+fn build(node: &Node, positive: bool) -> Option<Prefilter> {
     match (node, positive) {
-        (Node::Not(inner), _) => seek(inner, !positive),
-        (Node::Selection(selection), _) => seek(&selection.node, positive),
-        (Node::All(nodes), true) | (Node::Any(nodes), false) => rarest(nodes.iter().map(|node| seek(node, positive))),
-        (Node::Any(nodes), true) | (Node::All(nodes), false) => union(nodes.iter().map(|node| seek(node, positive))),
+        (Node::Not(inner), _) => build(inner, !positive),
+        (Node::Selection(selection), _) => build(&selection.node, positive),
+        (Node::All(nodes), true) | (Node::Any(nodes), false) => rarest(nodes.iter().map(|node| build(node, positive))),
+        (Node::Any(nodes), true) | (Node::All(nodes), false) => union(nodes.iter().map(|node| build(node, positive))),
         (Node::Field(test), true) => of_test(test),
         (Node::Field(_), false) => None,
     }
@@ -109,7 +111,7 @@ fn union(prefilters: impl Iterator<Item = Option<Prefilter>>) -> Option<Prefilte
     let mut all = Prefilter::default();
     for prefilter in prefilters {
         let prefilter = prefilter?;
-        all.signs.extend(prefilter.signs);
+        all.tests.extend(prefilter.tests);
         all.chance += prefilter.chance;
     }
     Some(all)
@@ -121,7 +123,7 @@ fn of_test(test: &Test) -> Option<Prefilter> {
 }
 
 fn of_matcher(field: FieldId, matcher: &Matcher) -> Option<Prefilter> {
-    let signs = match matcher {
+    let tests = match matcher {
         Matcher::Null | Matcher::Exists(false) => return None,
         Matcher::Folded(pattern) | Matcher::Cased(pattern) => {
             let anchor = match pattern {
@@ -150,13 +152,13 @@ fn of_matcher(field: FieldId, matcher: &Matcher) -> Option<Prefilter> {
             vec![LiteralTest::Present]
         }
     };
-    let penalty = if field == FieldId::ANY && !signs.is_empty() { ANYWHERE_PENALTY } else { 0.0 };
-    let chance = signs.iter().map(chance).sum::<f64>() + penalty;
-    Some(Prefilter { signs: signs.into_iter().map(|sign| (field, sign)).collect(), chance })
+    let penalty = if field == FieldId::ANY && !tests.is_empty() { ANYWHERE_PENALTY } else { 0.0 };
+    let chance = tests.iter().map(chance).sum::<f64>() + penalty;
+    Some(Prefilter { tests: tests.into_iter().map(|test| (field, test)).collect(), chance })
 }
 
-fn chance(sign: &LiteralTest) -> f64 {
-    match sign {
+fn chance(test: &LiteralTest) -> f64 {
+    match test {
         LiteralTest::Present => PRESENT_CHANCE,
         // Each bit would halve the number of addresses, but most addresses in events belong to few networks.
         LiteralTest::Network(_, bits, _) => 0.5 * 0.8_f64.powi(i32::from(*bits)),

@@ -1,7 +1,8 @@
 //! Probes: the combined prefilters of the rules for one log source. They find the rules that may match an event.
 //!
 //! Hash tables find exact values, networks, and literals at the start or end of a text. One automaton finds all other
-//! literals in a single pass over the value.
+//! literals in a single pass over the value. Values are searched folded and with their JSON escapes, and the literals
+//! are escaped to match.
 
 use super::prefilter::{Anchor, LiteralTest, Prefilter, prefix_of};
 use super::slots::Slots;
@@ -14,8 +15,7 @@ use rustc_hash::FxHashMap;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-/// The maximum total length of literals, in bytes, for an automaton that is a full table. Longer lists use an automaton
-/// that takes less memory and more time.
+/// The maximum total length of literals for a DFA, in bytes. Longer lists use an NFA, which is smaller and slower.
 const TABLE_BYTES_MAX: usize = 48 * 1024;
 
 /// The maximum number of literals for the vectorised search that precedes the automaton.
@@ -50,7 +50,7 @@ pub(super) struct Probe {
 #[derive(Clone, Debug, Default)]
 struct Edges(FxHashMap<[u8; EDGE_BYTES], Vec<(Box<str>, Box<[u32]>)>>);
 
-/// Networks by prefix length.
+/// The rules of each network by (is IPv4, prefix length, prefix), and the distinct pairs of the first two.
 #[derive(Clone, Debug, Default)]
 struct Networks {
     lengths: Vec<(bool, u8)>,
@@ -62,12 +62,12 @@ struct Networks {
 struct Literals {
     /// A fast search that rules out texts without any literal, as most texts are.
     skim: Option<packed::Searcher>,
-    table: Option<DFA>,
-    graph: Option<NFA>,
+    dfa: Option<DFA>,
+    nfa: Option<NFA>,
     rules: Vec<Literal>,
     /// The length of the longest literal in bytes.
     longest: usize,
-    /// Whether a JSON line shows each literal unchanged: none has a quote or slash, and none is part of a number.
+    /// Whether each literal appears verbatim in a JSON line: printable ASCII without quotes or slashes, and no number.
     is_plain: bool,
 }
 
@@ -85,7 +85,6 @@ pub(super) struct Probes {
 }
 
 impl Probes {
-    /// Builds the probes from rules and their prefilters.
     pub(super) fn new(rules: Vec<(u32, Option<Prefilter>)>) -> Self {
         let mut always = Vec::new();
         let mut fields: BTreeMap<FieldId, BTreeMap<LiteralTest, Vec<u32>>> = BTreeMap::new();
@@ -93,25 +92,25 @@ impl Probes {
             match prefilter {
                 None => always.push(rule),
                 Some(prefilter) => {
-                    for (field, sign) in prefilter.signs {
-                        fields.entry(field).or_default().entry(sign).or_default().push(rule);
+                    for (field, test) in prefilter.tests {
+                        fields.entry(field).or_default().entry(test).or_default().push(rule);
                     }
                 }
             }
         }
-        Self { probes: fields.into_iter().map(|(field, signs)| Probe::new(field, signs)).collect(), always }
+        Self { probes: fields.into_iter().map(|(field, tests)| Probe::new(field, tests)).collect(), always }
     }
 
     pub(super) fn always(&self) -> usize {
         self.always.len()
     }
 
-    /// Passes each rule that may match the event to `tell`, some more than once.
-    pub(super) fn search(&self, slots: &mut Slots, tell: &mut impl FnMut(u32)) {
-        self.always.iter().copied().for_each(&mut *tell);
+    /// Passes each rule that may match the event to `emit`, some more than once.
+    pub(super) fn search(&self, slots: &mut Slots, emit: &mut impl FnMut(u32)) {
+        self.always.iter().copied().for_each(&mut *emit);
         for probe in &self.probes {
             if slots.has(probe.field) {
-                probe.search(slots, tell);
+                probe.search(slots, emit);
             }
         }
     }
@@ -123,14 +122,14 @@ impl Probes {
 }
 
 impl Probe {
-    fn new(field: FieldId, signs: BTreeMap<LiteralTest, Vec<u32>>) -> Self {
+    fn new(field: FieldId, tests: BTreeMap<LiteralTest, Vec<u32>>) -> Self {
         let (mut present, mut exact, mut networks) = (Vec::new(), FxHashMap::default(), Vec::new());
         let mut literals: BTreeMap<String, Vec<(Anchor, u32)>> = BTreeMap::new();
         let (mut starts, mut ends) = (Edges::default(), Edges::default());
-        for (sign, mut rules) in signs {
+        for (test, mut rules) in tests {
             rules.sort_unstable();
             rules.dedup();
-            match sign.shown() {
+            match test.json_form() {
                 LiteralTest::Present => present = rules,
                 LiteralTest::Exact(text) => {
                     exact.insert(text.into_boxed_str(), rules.into_boxed_slice());
@@ -154,8 +153,7 @@ impl Probe {
         let literals = match Literals::new(&literals) {
             Some(built) => built,
             None => {
-                // The literals need too many states for an automaton, so these rules are evaluated for every event with
-                // the field.
+                // No automaton can hold the literals, so their rules are candidates whenever the field exists.
                 present.extend(literals.values().flatten().map(|(_, rule)| *rule));
                 Literals::default()
             }
@@ -163,33 +161,34 @@ impl Probe {
         Self { field, present, exact, networks, literals, starts, ends }
     }
 
-    fn search(&self, slots: &mut Slots, tell: &mut impl FnMut(u32)) {
-        self.present.iter().copied().for_each(&mut *tell);
-        let asks_edges = !self.starts.0.is_empty() || !self.ends.0.is_empty();
-        let asks_whole = !self.exact.is_empty() || !self.networks.lengths.is_empty() || asks_edges;
-        if !asks_whole && (self.literals.rules.is_empty() || self.is_not_in_line(slots)) {
+    fn search(&self, slots: &mut Slots, emit: &mut impl FnMut(u32)) {
+        self.present.iter().copied().for_each(&mut *emit);
+        let has_edges = !self.starts.0.is_empty() || !self.ends.0.is_empty();
+        let needs_values = !self.exact.is_empty() || !self.networks.lengths.is_empty() || has_edges;
+        // If only the automaton is left, skip the values if it has no literals or the whole line contains none.
+        if !needs_values && (self.literals.rules.is_empty() || self.is_not_in_line(slots)) {
             return;
         }
-        slots.ready_shown(self.field);
-        for shown in slots.shown(self.field) {
+        slots.prepare_json_form(self.field);
+        for json_form in slots.json_form(self.field) {
             if !self.exact.is_empty()
-                && let Some(rules) = self.exact.get(shown)
+                && let Some(rules) = self.exact.get(json_form)
             {
-                rules.iter().copied().for_each(&mut *tell);
+                rules.iter().copied().for_each(&mut *emit);
             }
             if !self.networks.lengths.is_empty() {
-                self.networks.search(shown, tell);
+                self.networks.search(json_form, emit);
             }
-            if asks_edges {
-                let text = shown.as_bytes();
-                self.starts.search(text.first_chunk(), tell, |literal| text.starts_with(literal));
-                self.ends.search(text.last_chunk(), tell, |literal| text.ends_with(literal));
+            if has_edges {
+                let text = json_form.as_bytes();
+                self.starts.search(text.first_chunk(), emit, |literal| text.starts_with(literal));
+                self.ends.search(text.last_chunk(), emit, |literal| text.ends_with(literal));
             }
-            self.literals.search(shown.as_bytes(), tell);
+            self.literals.search(json_form.as_bytes(), emit);
         }
     }
 
-    /// Returns whether no literal occurs anywhere in the event's line, so that no value needs to be searched.
+    /// For keywords (`FieldId::ANY`): returns whether no literal occurs in the event's line. `false` if unknown.
     fn is_not_in_line(&self, slots: &mut Slots) -> bool {
         let Some(skim) = self.literals.skim.as_ref().filter(|_| self.field == FieldId::ANY && self.literals.is_plain)
         else {
@@ -206,16 +205,16 @@ impl Edges {
         }
     }
 
-    fn search(&self, edge: Option<&[u8; EDGE_BYTES]>, tell: &mut impl FnMut(u32), stands: impl Fn(&[u8]) -> bool) {
+    fn search(&self, edge: Option<&[u8; EDGE_BYTES]>, emit: &mut impl FnMut(u32), is_anchored: impl Fn(&[u8]) -> bool) {
         let Some(literals) = edge.and_then(|edge| self.0.get(edge)) else { return };
-        for (_, rules) in literals.iter().filter(|(literal, _)| stands(literal.as_bytes())) {
-            rules.iter().copied().for_each(&mut *tell);
+        for (_, rules) in literals.iter().filter(|(literal, _)| is_anchored(literal.as_bytes())) {
+            rules.iter().copied().for_each(&mut *emit);
         }
     }
 }
 
 impl Networks {
-    fn search(&self, text: &str, tell: &mut impl FnMut(u32)) {
+    fn search(&self, text: &str, emit: &mut impl FnMut(u32)) {
         let Ok(address) = text.parse::<IpAddr>() else { return };
         for (is_v4, bits) in &self.lengths {
             let prefix = match (is_v4, address) {
@@ -228,7 +227,7 @@ impl Networks {
                 (false, IpAddr::V4(_)) => continue,
             };
             if let Some(rules) = self.rules.get(&(*is_v4, *bits, prefix)) {
-                rules.iter().copied().for_each(&mut *tell);
+                rules.iter().copied().for_each(&mut *emit);
             }
         }
     }
@@ -240,12 +239,12 @@ impl Literals {
             return Some(Self::default());
         }
         let size: usize = literals.keys().map(String::len).sum();
-        let (mut table, mut graph) = (None, None);
+        let (mut dfa, mut nfa) = (None, None);
         if size <= TABLE_BYTES_MAX {
-            table = DFA::builder().match_kind(MatchKind::Standard).prefilter(false).build(literals.keys()).ok();
+            dfa = DFA::builder().match_kind(MatchKind::Standard).prefilter(false).build(literals.keys()).ok();
         }
-        if table.is_none() {
-            graph = Some(NFA::builder().match_kind(MatchKind::Standard).prefilter(false).build(literals.keys()).ok()?);
+        if dfa.is_none() {
+            nfa = Some(NFA::builder().match_kind(MatchKind::Standard).prefilter(false).build(literals.keys()).ok()?);
         }
         let rules = literals
             .iter()
@@ -255,25 +254,26 @@ impl Literals {
         let skim = (is_long && literals.len() <= SKIM_LITERALS_MAX)
             .then(|| packed::Config::new().builder().extend(literals.keys()).build())
             .flatten();
+        // A letter other than the exponent `e` rules out numbers, which the line may write differently.
         let is_plain = literals.keys().all(|text| {
-            let is_shown = |byte: u8| (b' '..0x7f).contains(&byte) && !matches!(byte, b'"' | b'\\' | b'/');
-            text.bytes().all(is_shown) && text.bytes().any(|byte| byte.is_ascii_lowercase() && byte != b'e')
+            let is_verbatim = |byte: u8| (b' '..0x7f).contains(&byte) && !matches!(byte, b'"' | b'\\' | b'/');
+            text.bytes().all(is_verbatim) && text.bytes().any(|byte| byte.is_ascii_lowercase() && byte != b'e')
         });
         let longest = literals.keys().map(String::len).max().unwrap_or(0);
-        Some(Self { skim, table, graph, rules, longest, is_plain })
+        Some(Self { skim, dfa, nfa, rules, longest, is_plain })
     }
 
     fn size_bytes(&self) -> usize {
-        self.table.as_ref().map_or(0, Automaton::memory_usage) + self.graph.as_ref().map_or(0, Automaton::memory_usage)
+        self.dfa.as_ref().map_or(0, Automaton::memory_usage) + self.nfa.as_ref().map_or(0, Automaton::memory_usage)
     }
 
-    fn search(&self, text: &[u8], tell: &mut impl FnMut(u32)) {
+    fn search(&self, text: &[u8], emit: &mut impl FnMut(u32)) {
         if text.len() >= SKIM_TEXT_BYTES_MIN && self.skim.as_ref().is_some_and(|skim| skim.find(text).is_none()) {
             return;
         }
-        match (&self.table, &self.graph) {
-            (Some(table), _) => self.walk(table, text, tell),
-            (None, Some(graph)) => self.walk(graph, text, tell),
+        match (&self.dfa, &self.nfa) {
+            (Some(dfa), _) => self.walk(dfa, text, emit),
+            (None, Some(nfa)) => self.walk(nfa, text, emit),
             (None, None) => {}
         }
     }
@@ -283,14 +283,15 @@ impl Literals {
     /// Each step waits for a memory address that the previous step determines. Several parts of a long text are
     /// therefore searched at the same time, so that these waits overlap. Neighbouring parts share some bytes, so that
     /// each literal lies completely in one of them.
-    fn walk(&self, automaton: &impl Automaton, text: &[u8], tell: &mut impl FnMut(u32)) {
+    fn walk(&self, automaton: &impl Automaton, text: &[u8], emit: &mut impl FnMut(u32)) {
         let overlap = self.longest.saturating_sub(1);
         let size = (text.len() + (PARTS - 1) * overlap).div_ceil(PARTS);
+        // Search in one piece if the parts would be short, or overlap so much that each is over half the text.
         if size < PART_BYTES_MIN || size * 2 > text.len() {
-            return self.walk_parts(automaton, text, [0], text.len(), tell);
+            return self.walk_parts(automaton, text, [0], text.len(), emit);
         }
         let begins = std::array::from_fn(|part| (part * (size - overlap)).min(text.len() - size));
-        self.walk_parts::<PARTS>(automaton, text, begins, size, tell);
+        self.walk_parts::<PARTS>(automaton, text, begins, size, emit);
     }
 
     fn walk_parts<const N: usize>(
@@ -299,7 +300,7 @@ impl Literals {
         text: &[u8],
         begins: [usize; N],
         size: usize,
-        tell: &mut impl FnMut(u32),
+        emit: &mut impl FnMut(u32),
     ) {
         let Ok(start) = automaton.start_state(Anchored::No) else { return };
         let parts = begins.map(|begin| &text[begin..begin + size]);
@@ -308,24 +309,24 @@ impl Literals {
             from = step + 1;
             for (begin, state) in begins.iter().zip(states) {
                 if automaton.is_match(state) {
-                    self.ends(automaton, state, begin + step + 1, text.len(), tell);
+                    self.emit_at(automaton, state, begin + step + 1, text.len(), emit);
                 }
             }
         }
     }
 
-    /// Passes the rules of all literals that end at `end` to `tell`, if the literal is at its required position.
-    fn ends(&self, automaton: &impl Automaton, state: StateID, end: usize, size: usize, tell: &mut impl FnMut(u32)) {
+    /// Passes the rules of all literals that end at `end` to `emit`, if the literal is at its required position.
+    fn emit_at(&self, automaton: &impl Automaton, state: StateID, end: usize, size: usize, emit: &mut impl FnMut(u32)) {
         for number in 0..automaton.match_len(state) {
             let literal = &self.rules[automaton.match_pattern(state, number).as_usize()];
             for (anchor, rule) in &literal.rules {
-                let stands = match anchor {
+                let is_anchored = match anchor {
                     Anchor::Anywhere => true,
                     Anchor::Start => end == literal.size,
                     Anchor::End => end == size,
                 };
-                if stands {
-                    tell(*rule);
+                if is_anchored {
+                    emit(*rule);
                 }
             }
         }
@@ -369,17 +370,17 @@ mod tests {
         let of = |text: &str| (text.to_owned(), anchors.to_vec());
         let literals = Literals::new(&BTreeMap::from([of(literal), of("le-of"), of("xx")])).unwrap();
         for size in (literal.len()..300).chain([1_000, 1_001, 4_095]) {
-            for place in 0..=size - literal.len() {
+            for offset in 0..=size - literal.len() {
                 let mut text = ".".repeat(size);
-                text.replace_range(place..place + literal.len(), literal);
-                let mut told = BTreeSet::new();
+                text.replace_range(offset..offset + literal.len(), literal);
+                let mut found = BTreeSet::new();
                 literals.search(text.as_bytes(), &mut |rule| {
-                    told.insert(rule);
+                    found.insert(rule);
                 });
                 let mut expect = BTreeSet::from([0]);
-                expect.extend((place == 0).then_some(1));
-                expect.extend((place + literal.len() == size).then_some(2));
-                assert_eq!(told, expect, "at {place} of {size}");
+                expect.extend((offset == 0).then_some(1));
+                expect.extend((offset + literal.len() == size).then_some(2));
+                assert_eq!(found, expect, "at {offset} of {size}");
             }
         }
     }

@@ -1,7 +1,7 @@
 //! A JSON reader for one object that does not allocate. It reports every scalar with its position in the line.
 //!
-//! It accepts JSON in its usual form and refuses the rest with `SlowPath`, so that the full parser reads it. It must never
-//! accept a text that is not JSON.
+//! It accepts JSON in its usual form and refuses the rest with `SlowPath`, so that the full parser reads it. It must
+//! never accept a text that is not JSON.
 
 use super::item::{Item, Kind, SlowPath};
 use events::source::text::ACCENTS;
@@ -28,6 +28,7 @@ const CHUNK_BYTES: usize = 512;
 fn end_of_run(bytes: &[u8]) -> Option<usize> {
     const ONES: u64 = u64::from_le_bytes([1; 8]);
     const HIGHS: u64 = u64::from_le_bytes([0x80; 8]);
+    // Sets the high bit of each zero byte of a word; after XOR with a byte, these are the occurrences of that byte.
     let zeros = |word: u64| word.wrapping_sub(ONES) & !word & HIGHS;
     let (words, _) = bytes.as_chunks::<8>();
     for (number, word) in words.iter().take(NEAR_WORDS).enumerate() {
@@ -50,12 +51,11 @@ pub(crate) trait Sink {
     fn container(&mut self, path: &str, array: u32, is_object: bool) -> Result<(), SlowPath>;
 }
 
-/// Unnecessary escapes in a line.
+/// The optional JSON escapes that a line uses.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Escapes {
-    /// Whether a character is written as its code.
+    /// Whether the line has a `\u` escape; `slashes` is set for `\/`.
     pub(crate) numbers: bool,
-    /// Whether a slash is escaped.
     pub(crate) slashes: bool,
 }
 
@@ -64,9 +64,9 @@ pub(crate) fn read(line: &str, path: &mut String, sink: &mut impl Sink) -> Resul
     let bytes = line.as_bytes();
     // Control characters are invalid inside strings and unusual between the tokens of one line. Accents that are
     // separate from their letters must first be joined with them, which the slow path does.
-    let is_odd = |byte: u8| (byte < 0x20) | (byte == ACCENTS[0]) | (byte == ACCENTS[1]);
-    let has_odd = |chunk: &[u8]| chunk.iter().fold(false, |found, byte| found | is_odd(*byte));
-    if bytes.chunks(CHUNK_BYTES).any(has_odd) {
+    let is_refused = |byte: u8| (byte < 0x20) | (byte == ACCENTS[0]) | (byte == ACCENTS[1]);
+    let has_refused = |chunk: &[u8]| chunk.iter().fold(false, |found, byte| found | is_refused(*byte));
+    if bytes.chunks(CHUNK_BYTES).any(has_refused) {
         return Err(SlowPath);
     }
     path.clear();
@@ -225,28 +225,28 @@ impl<S: Sink> Reader<'_, S> {
         let mut escaped = false;
         loop {
             let rest = self.bytes.get(self.at..).ok_or(SlowPath)?;
-            let place = end_of_run(rest).ok_or(SlowPath)?;
-            if rest[place] == b'"' {
-                let end = self.at + place;
+            let offset = end_of_run(rest).ok_or(SlowPath)?;
+            if rest[offset] == b'"' {
+                let end = self.at + offset;
                 self.at = end + 1;
                 return Ok((start, end, escaped));
             }
             escaped = true;
-            match rest.get(place + 1) {
-                Some(b'"' | b'\\' | b'b' | b'f' | b'n' | b'r' | b't') => self.at += place + 2,
+            match rest.get(offset + 1) {
+                Some(b'"' | b'\\' | b'b' | b'f' | b'n' | b'r' | b't') => self.at += offset + 2,
                 Some(b'/') => {
                     self.escapes.slashes = true;
-                    self.at += place + 2;
+                    self.at += offset + 2;
                 }
                 Some(b'u') => {
-                    let digits = rest.get(place + 2..place + 6).ok_or(SlowPath)?;
-                    // One half of a surrogate pair is invalid without the other half.
-                    let is_half = digits[0] | 0x20 == b'd' && digits[1] >= b'8';
-                    if is_half || !digits.iter().all(u8::is_ascii_hexdigit) {
+                    let digits = rest.get(offset + 2..offset + 6).ok_or(SlowPath)?;
+                    // Surrogates (`\uD800` to `\uDFFF`) are valid only in pairs, which the slow path checks.
+                    let is_surrogate = digits[0] | 0x20 == b'd' && digits[1] >= b'8';
+                    if is_surrogate || !digits.iter().all(u8::is_ascii_hexdigit) {
                         return Err(SlowPath);
                     }
                     self.escapes.numbers = true;
-                    self.at += place + 6;
+                    self.at += offset + 6;
                 }
                 _ => return Err(SlowPath),
             }
@@ -270,6 +270,7 @@ impl<S: Sink> Reader<'_, S> {
         if whole == 0 || (begins_with_zero && whole > 1) {
             return Err(SlowPath);
         }
+        // More than 18 digits may overflow an i64; these numbers and `-0` are reformatted like fractions.
         let mut kind = if whole > 18 || (is_negative && begins_with_zero) { Kind::Fraction } else { Kind::Number };
         if self.peek() == b'.' {
             self.at += 1;
@@ -296,9 +297,9 @@ mod tests {
             for size in 0..80 {
                 let mut bytes = vec![other; size];
                 assert_eq!(end_of_run(&bytes), None);
-                for place in (0..size).rev() {
-                    bytes[place] = if place % 3 == 0 { b'\\' } else { b'"' };
-                    assert_eq!(end_of_run(&bytes), Some(place), "{other} {size}");
+                for offset in (0..size).rev() {
+                    bytes[offset] = if offset % 3 == 0 { b'\\' } else { b'"' };
+                    assert_eq!(end_of_run(&bytes), Some(offset), "{other} {size}");
                 }
             }
         }

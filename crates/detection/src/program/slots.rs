@@ -2,10 +2,11 @@
 //!
 //! All text lies in one arena that begins with the event's line, so events need no allocation once the arena has grown.
 //! The values must be the same as in [`crate::sigma::View`].
+//! `FieldId::ANY` stands for all values, which keywords search. `whole` gives `4625` for `4625.0`; both forms are kept.
 
 mod forms;
 
-use super::item::{Item, Kind, NONE, Part, SlowPath};
+use super::item::{Item, Kind, NONE, SlowPath, Span};
 use super::scan::Escapes;
 use crate::sigma::FieldId;
 use crate::sigma::view::{raw_line, whole};
@@ -16,6 +17,7 @@ use serde_json::Value;
 use std::fmt::Write as _;
 use std::sync::Arc;
 
+/// The values of one field: a linked list of indexes into `Slots::items`.
 #[derive(Clone, Copy, Debug)]
 struct Slot {
     first: u32,
@@ -25,7 +27,7 @@ struct Slot {
 }
 
 const EMPTY: Slot = Slot { first: NONE, last: NONE, array: 0 };
-/// The last value of a field that is an object or a list without a value of its own.
+/// The marker in `Slot::last` for a field that is an object or a list without a value of its own.
 const CONTAINER: u32 = NONE - 1;
 
 /// The field numbers by name.
@@ -38,8 +40,8 @@ pub(crate) struct FieldIndex {
 
 impl FieldIndex {
     pub(crate) fn new(names: &[Arc<str>], keeps_all: bool) -> Self {
-        let id = |place: usize| FieldId(u32::try_from(place).expect("field names are bounded"));
-        Self { ids: names.iter().enumerate().map(|(place, name)| (name.clone(), id(place))).collect(), keeps_all }
+        let id = |position: usize| FieldId(u32::try_from(position).expect("field names are bounded"));
+        Self { ids: names.iter().enumerate().map(|(position, name)| (name.clone(), id(position))).collect(), keeps_all }
     }
     pub(crate) fn get(&self, name: &str) -> Option<FieldId> {
         self.ids.get(name).copied()
@@ -52,11 +54,12 @@ pub(crate) struct Slots {
     arena: String,
     items: Vec<Item>,
     slots: Vec<Slot>,
-    touched: Vec<u32>,
+    /// The slots that the current event uses; only these are cleared for the next.
+    dirty: Vec<u32>,
     line_end: usize,
     /// Whether the line contains every value.
-    is_line_whole: bool,
-    /// Escapes in the line that [`super::escape::shown`] does not write.
+    is_line_complete: bool,
+    /// The optional escapes that the line uses.
     escapes: Escapes,
     /// The start of the line's lower-case copy, once requested, and whether the line is all ASCII.
     lowered: Option<(usize, bool)>,
@@ -69,23 +72,21 @@ impl Slots {
 
     /// Clears the slots and begins an event with the given line.
     pub(crate) fn begin(&mut self, line: &str) {
-        for slot in self.touched.drain(..) {
+        for slot in self.dirty.drain(..) {
             self.slots[slot as usize] = EMPTY;
         }
         self.items.clear();
         self.arena.clear();
         self.arena.push_str(line);
         self.line_end = line.len();
-        (self.is_line_whole, self.escapes) = (!line.is_empty(), Escapes::default());
+        (self.is_line_complete, self.escapes) = (!line.is_empty(), Escapes::default());
         self.lowered = None;
     }
 
-    /// Records that the line no longer contains every value.
-    pub(crate) fn forget_line(&mut self) {
-        self.is_line_whole = false;
+    pub(crate) fn mark_line_incomplete(&mut self) {
+        self.is_line_complete = false;
     }
 
-    /// Records the unnecessary escapes of the line.
     pub(crate) fn escaped(&mut self, escapes: Escapes) {
         self.escapes = escapes;
     }
@@ -100,15 +101,15 @@ impl Slots {
             }
             match value {
                 Value::Array(values) => {
-                    self.hold(id);
+                    self.mark_container(id);
                     values.iter().for_each(|value| self.push_value(id, value));
                 }
                 value => self.push_value(id, value),
             }
         }
         match &event.containers {
-            Some(known) => known.iter().for_each(|name| self.hold(index.get(name))),
-            None => of_fields(&event.fields).for_each(|name| self.hold(index.get(name))),
+            Some(known) => known.iter().for_each(|name| self.mark_container(index.get(name))),
+            None => of_fields(&event.fields).for_each(|name| self.mark_container(index.get(name))),
         }
         if index.keeps_all
             && let Some(line) = raw_line(&event.raw)
@@ -139,7 +140,6 @@ impl Slots {
         self.link(id, Item::new(start, self.arena.len(), kind), 0);
     }
 
-    /// Adds a whole number.
     pub(crate) fn push_number(&mut self, id: Option<FieldId>, number: u64) {
         let start = self.arena.len();
         let _ = write!(self.arena, "{number}");
@@ -171,27 +171,28 @@ impl Slots {
         Ok(())
     }
 
+    /// Appends an item to its field's list. An item without a field is seen only by keywords.
     fn link(&mut self, id: Option<FieldId>, item: Item, array: u32) {
-        let place = u32::try_from(self.items.len()).expect("values of an event are bounded");
+        let position = u32::try_from(self.items.len()).expect("values of an event are bounded");
         self.items.push(item);
         let Some(FieldId(id)) = id else { return };
         let slot = &mut self.slots[id as usize];
         if slot.first == NONE {
-            *slot = Slot { first: place, last: place, array };
-            self.touched.push(id);
+            *slot = Slot { first: position, last: position, array };
+            self.dirty.push(id);
         } else {
-            self.items[slot.last as usize].next = place;
-            slot.last = place;
+            self.items[slot.last as usize].next = position;
+            slot.last = position;
         }
     }
 
     /// Records that the field is an object or a list. It then exists, whatever it holds.
-    pub(crate) fn hold(&mut self, id: Option<FieldId>) {
+    pub(crate) fn mark_container(&mut self, id: Option<FieldId>) {
         let Some(FieldId(id)) = id else { return };
         let slot = &mut self.slots[id as usize];
         if slot.last == NONE {
             slot.last = CONTAINER;
-            self.touched.push(id);
+            self.dirty.push(id);
         }
     }
 
@@ -236,69 +237,68 @@ impl Slots {
     /// Returns whether the field is missing or null.
     pub(crate) fn is_null(&self, field: FieldId) -> bool {
         match self.is_present(field) {
-            true => self.places(field).all(|place| self.items[place].kind == Kind::Null),
+            true => self.positions(field).all(|position| self.items[position].kind == Kind::Null),
             false => !self.has(field),
         }
     }
 
-    /// Returns the only value of a field. Returns `None` if the field has no value, several values, or a value with
-    /// escapes.
+    /// Returns the only value of a field; `None` if the field has no value, several values, or a value with escapes.
     pub(crate) fn single(&self, field: FieldId) -> Option<(Kind, &str)> {
         let slot = self.slots.get(field.0 as usize).filter(|slot| slot.first != NONE && slot.first == slot.last)?;
         let item = self.items[slot.first as usize];
         (item.kind != Kind::Escaped).then(|| (item.kind, self.range(item)))
     }
 
-    fn places(&self, field: FieldId) -> Places<'_> {
+    fn positions(&self, field: FieldId) -> Positions<'_> {
         if field == FieldId::ANY {
-            return Places { items: &self.items, next: if self.items.is_empty() { NONE } else { 0 }, all: true };
+            return Positions { items: &self.items, next: if self.items.is_empty() { NONE } else { 0 }, all: true };
         }
         let next = self.slots.get(field.0 as usize).map_or(NONE, |slot| slot.first);
-        Places { items: &self.items, next, all: false }
+        Positions { items: &self.items, next, all: false }
     }
 
-    /// Returns the values of a field that are not null, in their original and folded form. A form that was not prepared
-    /// is empty.
+    /// Returns the non-null values of a field, in their original and folded form. A form that is not prepared is empty.
     pub(crate) fn texts(&self, field: FieldId) -> impl Iterator<Item = (&str, &str)> {
-        self.places(field).map(|place| self.items[place]).filter(|item| item.kind != Kind::Null).map(|item| {
+        self.positions(field).map(|position| self.items[position]).filter(|item| item.kind != Kind::Null).map(|item| {
             let text = if item.kind == Kind::Escaped { "" } else { self.range(item) };
-            (text, self.part(item.folded))
+            (text, self.span(item.folded))
         })
     }
 
-    /// Returns the values of a field that are not null, folded and escaped as [`super::escape::shown`] does it. They
-    /// are empty unless they were prepared.
-    pub(crate) fn shown(&self, field: FieldId) -> impl Iterator<Item = &str> {
-        let items = self.places(field).map(|place| self.items[place]).filter(|item| item.kind != Kind::Null);
-        items.map(|item| self.part(item.shown))
+    /// Returns the values of a field that are not null, folded and escaped as [`super::escape::json_form`] does it.
+    /// They are empty unless they were prepared.
+    pub(crate) fn json_form(&self, field: FieldId) -> impl Iterator<Item = &str> {
+        let items = self.positions(field).map(|position| self.items[position]).filter(|item| item.kind != Kind::Null);
+        items.map(|item| self.span(item.json_form))
     }
 
-    fn part(&self, part: Part) -> &str {
-        if part == Part::NONE { "" } else { &self.arena[part.range()] }
+    fn span(&self, span: Span) -> &str {
+        if span == Span::NONE { "" } else { &self.arena[span.range()] }
     }
 }
 
-struct Places<'a> {
+/// Iterates over the items of one field, or over all items if `all` is set.
+struct Positions<'a> {
     items: &'a [Item],
     next: u32,
     all: bool,
 }
 
-impl Iterator for Places<'_> {
+impl Iterator for Positions<'_> {
     type Item = usize;
 
     fn next(&mut self) -> Option<usize> {
         if self.next == NONE {
             return None;
         }
-        let place = self.next as usize;
+        let position = self.next as usize;
         self.next = if !self.all {
-            self.items[place].next
-        } else if place + 1 < self.items.len() {
+            self.items[position].next
+        } else if position + 1 < self.items.len() {
             self.next + 1
         } else {
             NONE
         };
-        Some(place)
+        Some(position)
     }
 }

@@ -3,6 +3,9 @@
 //! A key consists of the product, category and services that an event names, each after a `=` and ended by a zero byte.
 //! If the event names no category, the values that determine it follow: for a Windows event the channel, id and type,
 //! for an OCSF event an empty text, the class and the activity.
+//!
+//! Windows events are flat (`Channel`, `EventID`) or nested in a shipper's layout (`winlog.channel`). In `Slots`, a
+//! field `is_present` if it has a value; `has` also accepts containers; `single` is its only value, if free of escapes.
 
 use super::item::{Kind, SlowPath};
 use super::slots::Slots;
@@ -21,7 +24,7 @@ const AND: char = '\u{1}';
 #[derive(Clone, Debug)]
 pub(super) struct SourceFields {
     /// Product, category and service, each with its nested name first.
-    said: [[FieldId; 2]; 3],
+    declared: [[FieldId; 2]; 3],
     channel: FieldId,
     event_id: FieldId,
     event_type: FieldId,
@@ -31,13 +34,14 @@ pub(super) struct SourceFields {
     /// Fields that hold lists of unnamed values.
     values: [FieldId; field::VALUES.len()],
     /// The field names of all other event layouts.
-    others: Vec<Names>,
+    layouts: Vec<Layout>,
+    /// Pairs of a field of Windows' process creation event and the name that rules use for it.
     of_process: [[FieldId; 2]; windows::OF_PROCESS.len()],
 }
 
 /// The fields that identify a Windows event in another layout.
 #[derive(Clone, Debug)]
-struct Names {
+struct Layout {
     channel: FieldId,
     event_id: Vec<FieldId>,
     /// Pairs of a field in this layout and the name that rules use.
@@ -48,15 +52,15 @@ struct Names {
 impl SourceFields {
     pub(super) fn new(names: &mut FieldNames) -> Self {
         let mut id = |name: &str| names.intern(name);
-        let others = windows::names().map(|names| Names {
+        let layouts = windows::names().map(|names| Layout {
             channel: id(&names.channel),
             event_id: names.event_id.iter().map(|name| id(name)).collect(),
             system: names.system.iter().map(|(from, to)| [id(from), id(to)]).collect(),
             root: names.root,
         });
-        let others = others.collect();
+        let layouts = layouts.collect();
         Self {
-            said: ["product", "category", "service"].map(|name| [id(&format!("logsource.{name}")), id(name)]),
+            declared: ["product", "category", "service"].map(|name| [id(&format!("logsource.{name}")), id(name)]),
             channel: id(field::CHANNEL),
             event_id: id(field::EVENT_ID),
             event_type: id(field::TYPE),
@@ -64,14 +68,14 @@ impl SourceFields {
             providers: field::PROVIDERS.map(&mut id),
             sysmon_time: id(field::SYSMON_TIME),
             values: field::VALUES.map(&mut id),
-            others,
+            layouts,
             of_process: windows::OF_PROCESS.map(|(from, to)| [id(from), id(to)]),
         }
     }
 
     /// Returns whether the field is one in which only the normaliser may interpret a list.
     pub(super) fn has(&self, field: FieldId) -> bool {
-        self.said.as_flattened().contains(&field) || [self.channel, self.event_id].contains(&field)
+        self.declared.as_flattened().contains(&field) || [self.channel, self.event_id].contains(&field)
     }
 
     /// Returns whether the field is the channel or the id of a Windows event.
@@ -92,35 +96,37 @@ impl SourceFields {
     ) -> Result<(), SlowPath> {
         key.clear();
         self.unnest(slots, data)?;
-        let is_windows = self.settle(slots, data.is_some())?;
-        let mut says_category = false;
-        for (place, [nested, plain]) in self.said.into_iter().enumerate() {
+        let is_windows = self.read_windows(slots, data.is_some())?;
+        let mut has_category = false;
+        // Index 0 is the product, 1 the category, 2 the service. The nested name takes precedence.
+        for (index, [nested, plain]) in self.declared.into_iter().enumerate() {
             let field = if slots.is_present(nested) { nested } else { plain };
-            let mut is_said = false;
+            let mut is_declared = false;
             if slots.is_present(field) {
                 let (kind, text) = slots.single(field).filter(|_| !slots.is_array(field)).ok_or(SlowPath)?;
                 if kind == Kind::Text {
+                    // The normaliser handles events that claim to be the platform's. Separators would corrupt the key.
                     if is_own_product(text) || text.contains(['\0', AND]) {
                         return Err(SlowPath);
                     }
                     key.push('=');
                     key.push_str(text);
-                    is_said = true;
+                    is_declared = true;
                 }
             }
-            if place == 0 && !is_said {
+            if index == 0 && !is_declared {
                 let product = if is_windows { Some("windows") } else { ocsf::product(class.os_type_id) };
                 key.extend(product.into_iter().flat_map(|product| ["=", product]));
             }
-            says_category |= place == 1 && is_said;
+            has_category |= index == 1 && is_declared;
             key.push('\0');
         }
-        if is_windows && !says_category {
+        if is_windows && !has_category {
             let text = |field| slots.single(field).map_or("", |(_, text)| text);
             let event_id = text(self.event_id);
             let event_type = if is_id(event_id, windows::KEY_CHANGED) { text(self.event_type) } else { "" };
             key.extend([text(self.channel), "\0", event_id, "\0", event_type]);
-        } else if class.class_uid > 0 && !says_category {
+        } else if class.class_uid > 0 && !has_category {
             let _ = write!(key, "\0{}\0{}", class.class_uid, class.activity_id);
         }
         Ok(())
@@ -128,17 +134,19 @@ impl SourceFields {
 
     /// Copies the fields of a nested event to the names that they have in a flat event.
     fn unnest(&self, slots: &mut Slots, data: Option<&str>) -> Result<(), SlowPath> {
-        let is_there = |field: &FieldId| slots.is_present(*field);
+        let is_present = |field: &FieldId| slots.is_present(*field);
         let mut found =
-            self.others.iter().filter(|names| is_there(&names.channel) && names.event_id.iter().any(is_there));
+            self.layouts.iter().filter(|names| is_present(&names.channel) && names.event_id.iter().any(is_present));
+        // Go on only if the layout has a root and the event's data lies below that root.
         let names = match (found.next(), data) {
             (None, None) => return Ok(()),
             (Some(names), Some(data)) if !names.root.is_empty() && data.starts_with(names.root) => names,
             _ => return Err(SlowPath),
         };
-        let is_odd = |[from, _]: &[FieldId; 2]| slots.has(*from) && !slots.is_present(*from);
-        let is_else = found.next().is_some() || slots.has(self.channel) || slots.has(self.event_id);
-        if is_else || names.system.iter().any(is_odd) {
+        let is_container = |[from, _]: &[FieldId; 2]| slots.has(*from) && !slots.is_present(*from);
+        // A second layout or flat names beside the nested ones leave the choice to the normaliser.
+        let is_ambiguous = found.next().is_some() || slots.has(self.channel) || slots.has(self.event_id);
+        if is_ambiguous || names.system.iter().any(is_container) {
             return Err(SlowPath);
         }
         let event_id = names.event_id.iter().find(|field| slots.is_present(**field));
@@ -149,9 +157,8 @@ impl SourceFields {
         Ok(())
     }
 
-    /// Returns whether this is an event of the Windows log with flat names. If so, copies values to names that are
-    /// missing.
-    fn settle(&self, slots: &mut Slots, is_nested: bool) -> Result<bool, SlowPath> {
+    /// Returns whether this is a Windows event, and if so fills the provider and process fields that rules expect.
+    fn read_windows(&self, slots: &mut Slots, is_nested: bool) -> Result<bool, SlowPath> {
         if !slots.is_present(self.channel) || !slots.is_present(self.event_id) {
             return Ok(false);
         }
@@ -167,24 +174,27 @@ impl SourceFields {
         let is = |name: &str| channel.eq_ignore_ascii_case(name);
         let is_sysmon = is(windows::SYSMON);
         let is_other = is(windows::SYSMON_ON_LINUX) || is(windows::DEFENDER);
+        // The normaliser handles odd ids, the channels of Sysmon on Linux and Defender, and flat Sysmon events without
+        // a time, whose values are only in the message.
         if !is_plain || is_other || is_sysmon && !is_nested && !slots.is_present(self.sysmon_time) {
             return Err(SlowPath);
         }
-        let tells_of_process = is_id(event_id, windows::PROCESS_CREATED) && is("Security");
+        let is_process_creation = is_id(event_id, windows::PROCESS_CREATED) && is("Security");
+        // The category of a registry event depends on its type, which must therefore be a single value.
         let is_unclear = is_id(event_id, windows::KEY_CHANGED)
             && slots.is_present(self.event_type)
             && slots.single(self.event_type).is_none();
         // Only the normaliser may interpret a list or an object without values of its own.
-        let is_odd = |field: &FieldId| slots.has(*field) && !slots.is_present(*field);
-        let of_process = self.of_process.as_flattened().iter().filter(|_| tells_of_process);
+        let is_container = |field: &FieldId| slots.has(*field) && !slots.is_present(*field);
+        let of_process = self.of_process.as_flattened().iter().filter(|_| is_process_creation);
         let mut copied = self.providers.iter().chain([&self.provider]).chain(of_process);
-        if is_unclear || self.values.iter().any(|field| slots.has(*field)) || copied.any(is_odd) {
+        if is_unclear || self.values.iter().any(|field| slots.has(*field)) || copied.any(is_container) {
             return Err(SlowPath);
         }
         for provider in self.providers.into_iter().filter(|_| !is_nested) {
             slots.copy(provider, self.provider);
         }
-        if tells_of_process {
+        if is_process_creation {
             self.of_process.iter().for_each(|[from, to]| slots.copy(*from, *to));
         }
         Ok(true)
@@ -206,8 +216,8 @@ pub(super) fn write_key(source: &LogSource, key: &mut String) -> bool {
     ];
     let mut is_plain = true;
     for part in parts {
-        for (place, text) in part.enumerate() {
-            key.push(if place == 0 { '=' } else { AND });
+        for (index, text) in part.enumerate() {
+            key.push(if index == 0 { '=' } else { AND });
             key.push_str(text);
             is_plain &= !text.contains(['\0', AND]);
         }
@@ -216,14 +226,14 @@ pub(super) fn write_key(source: &LogSource, key: &mut String) -> bool {
     is_plain
 }
 
-/// Returns the log source of a key.
+/// Decodes a key, and derives the categories and services that follow from its Windows or OCSF values.
 pub(super) fn of_key(key: &str) -> LogSource {
     let mut parts = key.split('\0');
-    let mut said = || {
+    let mut declared = || {
         let texts = parts.next().and_then(|part| part.strip_prefix('=')).map(|part| part.split(AND).map(Arc::from));
         texts.into_iter().flatten().collect::<Vec<Arc<str>>>().into_iter()
     };
-    let (mut products, mut categories, services) = (said(), said(), said());
+    let (mut products, mut categories, services) = (declared(), declared(), declared());
     let source = LogSource {
         product: products.next(),
         category: categories.next(),

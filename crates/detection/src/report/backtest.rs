@@ -22,7 +22,6 @@ const SPAN_MIN_MS: u64 = 3_600_000;
 /// The result of a backtest.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct Backtest {
-    /// The number of events.
     pub events: u64,
     /// The number of events that could not be read, by reason.
     pub rejected: BTreeMap<String, u64>,
@@ -39,9 +38,7 @@ pub struct Backtest {
 pub struct RuleHits {
     /// The rule's id.
     pub rule: String,
-    /// The rule's title.
     pub title: String,
-    /// The number of matches.
     pub hits: u64,
     /// The time of the first matching event.
     pub first_ms: u64,
@@ -66,7 +63,7 @@ impl Forecast {
     /// Returns the forecast for a number of alerts in a time span.
     pub fn of(alerts: u64, span_ms: u64) -> Self {
         let days = span_ms.max(SPAN_MIN_MS) as f64 / DAY_MS;
-        // This is the upper bound of a Poisson mean in the approximation of Wilson and Hilferty.
+        // The upper bound of a Poisson mean (Wilson-Hilferty); 2.326 is the 99 % quantile of the normal distribution.
         let count = alerts as f64 + 1.0;
         let root = 1.0 - 1.0 / (9.0 * count) + 2.326 / (3.0 * count.sqrt());
         Self { alerts, per_day: alerts as f64 / days, at_most_per_day: count * root * root * root / days }
@@ -103,7 +100,6 @@ pub struct Run<'a> {
 }
 
 impl<'a> Run<'a> {
-    /// Returns a backtest without events.
     pub fn new(rules: &'a RuleSet) -> Self {
         // The lateness is unlimited, because no past event is late.
         let options = Options { allowed_lateness_ms: u64::MAX / 8, ..Options::default() };
@@ -124,15 +120,15 @@ impl<'a> Run<'a> {
     /// Processes the next event, which belongs to `owner`.
     pub fn take(&mut self, raw: &RawEvent, owner: Owner<'_>) {
         self.report.events += 1;
-        let look = match self.rules.program().run_raw_for(&mut self.worker, raw, owner) {
-            Ok(look) => look,
+        let scanned = match self.rules.program().run_raw_for(&mut self.worker, raw, owner) {
+            Ok(scanned) => scanned,
             Err(reject) => {
                 *self.report.rejected.entry(reject.reason.label().to_owned()).or_default() += 1;
                 return;
             }
         };
         // As in live detection, the time of receipt replaces that of a clock that was too far ahead.
-        let time_ms = self.options.believed_ms(look.time_ms, raw.received_ms);
+        let time_ms = self.options.trusted_ms(scanned.time_ms, raw.received_ms);
         (self.first_ms, self.last_ms) = (self.first_ms.min(time_ms), self.last_ms.max(time_ms));
         for rule in self.worker.hits() {
             let (count, first_ms, last_ms) = self.hits.entry(rule).or_insert((0, u64::MAX, 0));
@@ -145,7 +141,6 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Ends the backtest and returns its result.
     pub fn end(mut self) -> Backtest {
         self.detector.finish(NOW_MS, &mut self.effects);
         self.alerts.take(&mut self.effects);
@@ -155,10 +150,10 @@ impl<'a> Run<'a> {
         }
         let span_ms = self.last_ms.saturating_sub(self.first_ms);
         let alerts = counts.iter().map(|(rule, count)| (rule.to_string(), Forecast::of(*count, span_ms))).collect();
-        let of_rule = |(place, (hits, first_ms, last_ms)): (usize, (u64, u64, u64))| {
-            let reference = &self.rules.rules()[place].header.reference;
+        let of_rule = |(index, (hits, first_ms, last_ms)): (usize, (u64, u64, u64))| {
+            let reference = &self.rules.rules()[index].header.reference;
             let (rule, title) = (reference.id.to_string(), reference.title.to_string());
-            RuleHits { rule, title, hits, first_ms, last_ms, alerts: self.rules.raises_alerts(place) }
+            RuleHits { rule, title, hits, first_ms, last_ms, alerts: self.rules.raises_alerts(index) }
         };
         let mut rules: Vec<RuleHits> = self.hits.into_iter().map(of_rule).collect();
         rules.sort_by(|a, b| b.hits.cmp(&a.hits).then_with(|| a.rule.cmp(&b.rule)));

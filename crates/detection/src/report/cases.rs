@@ -26,14 +26,10 @@ const BEGIN_MS: u64 = 1_795_428_000_000;
 /// The time of receipt of all events. Any time after the last event will do.
 const NOW_MS: u64 = BEGIN_MS + 366 * 86_400_000;
 
-/// The result of the tests.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct TestReport {
-    /// The number of cases that passed.
     pub passed: usize,
-    /// The number of cases that failed.
     pub failed: usize,
-    /// The result of each case.
     pub cases: Vec<CaseResult>,
     /// Rules and correlations that raise alerts and that no case expects.
     pub untested: Vec<String>,
@@ -41,7 +37,6 @@ pub struct TestReport {
     pub unspared: Vec<String>,
 }
 
-/// The result of one case.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct CaseResult {
     pub file: String,
@@ -67,6 +62,8 @@ struct Case {
     events: Vec<Step>,
 }
 
+/// `count` events (default 1) of one kind. They begin `after_s` later than the next free time and are `every_s` apart
+/// (default 1). `{n}` and `{time}` in their text are replaced by their number and time.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Step {
@@ -79,7 +76,7 @@ struct Step {
     json: Option<Value>,
 }
 
-/// The names of rules, or their ids if they have no names. Cases may use either.
+/// Maps each rule's id and name to its canonical name: the name, or the id if it has none. Cases may use either.
 struct Names<'a>(BTreeMap<&'a str, &'a str>);
 
 impl<'a> Names<'a> {
@@ -94,8 +91,8 @@ impl<'a> Names<'a> {
         Self(names)
     }
 
-    /// Returns the name of a rule, and `tenant/rule` for the rule of a tenant.
-    fn call(&self, rule: &str) -> String {
+    /// Returns the canonical name of a rule, also within `tenant/rule`. An unknown name is returned unchanged.
+    fn canonical(&self, rule: &str) -> String {
         if let Some(name) = self.0.get(rule) {
             return (*name).to_owned();
         }
@@ -109,7 +106,7 @@ pub fn test(rules: &RuleSet, files: &[(String, String)]) -> TestReport {
     let mut report = TestReport::default();
     let names = Names::of(rules);
     let alerting = alerting(rules, &names);
-    let (mut tested, mut spared) = (BTreeSet::new(), BTreeSet::new());
+    let (mut tested, mut near_tested) = (BTreeSet::new(), BTreeSet::new());
     for (file, text) in files {
         let cases: Vec<Case> = match read(text) {
             Ok(cases) => cases,
@@ -125,7 +122,7 @@ pub fn test(rules: &RuleSet, files: &[(String, String)]) -> TestReport {
             }
         };
         for mut case in cases {
-            case.expect.iter_mut().chain(&mut case.near).for_each(|rule| *rule = names.call(rule));
+            case.expect.iter_mut().chain(&mut case.near).for_each(|rule| *rule = names.canonical(rule));
             if report.cases.len() >= CASES_MAX {
                 let error = Some(format!("more than {CASES_MAX} cases"));
                 report.cases.push(CaseResult { file: file.clone(), name: case.name, error, ..CaseResult::default() });
@@ -139,14 +136,14 @@ pub fn test(rules: &RuleSet, files: &[(String, String)]) -> TestReport {
             // A tenant's alert is expected as `tenant/rule`.
             tested.extend(case.expect.iter().filter_map(|name| Some(name.split_once('/')?.1.to_owned())));
             tested.extend(case.expect);
-            spared.extend(case.near);
+            near_tested.extend(case.near);
         }
     }
     let is_good = |case: &&CaseResult| case.error.is_none() && case.missing.is_empty() && case.unexpected.is_empty();
     report.passed = report.cases.iter().filter(is_good).count();
     report.failed = report.cases.len() - report.passed;
     let without = |named: &BTreeSet<String>| alerting.iter().filter(|rule| !named.contains(*rule)).cloned().collect();
-    (report.untested, report.unspared) = (without(&tested), without(&spared));
+    (report.untested, report.unspared) = (without(&tested), without(&near_tested));
     report
 }
 
@@ -159,10 +156,10 @@ fn read(text: &str) -> Result<Vec<Case>, String> {
 }
 
 fn alerting(rules: &RuleSet, names: &Names<'_>) -> Vec<String> {
-    let single = rules.rules().iter().enumerate().filter(|(place, _)| rules.raises_alerts(*place));
+    let single = rules.rules().iter().enumerate().filter(|(index, _)| rules.raises_alerts(*index));
     let correlations = rules.correlations().iter().filter(|correlation| correlation.alerts);
     let single = single.map(|(_, rule)| &rule.header);
-    single.chain(correlations.map(|plan| &plan.header)).map(|header| names.call(&header.reference.id)).collect()
+    single.chain(correlations.map(|plan| &plan.header)).map(|header| names.canonical(&header.reference.id)).collect()
 }
 
 fn run(rules: &RuleSet, names: &Names<'_>, file: &str, case: &Case) -> CaseResult {
@@ -185,9 +182,9 @@ fn run(rules: &RuleSet, names: &Names<'_>, file: &str, case: &Case) -> CaseResul
     for effect in effects {
         match effect {
             Effect::Alert(alert) => {
-                let is_platforms = alert.tenant == Options::default().tenant;
-                let rule = names.call(&alert.rule.id);
-                let name = if is_platforms { rule } else { format!("{}/{rule}", alert.tenant) };
+                let is_platform = alert.tenant == Options::default().tenant;
+                let rule = names.canonical(&alert.rule.id);
+                let name = if is_platform { rule } else { format!("{}/{rule}", alert.tenant) };
                 raised.insert((name, alert.id));
             }
             Effect::Superseded { old, .. } => raised.retain(|(_, id)| *id != old),

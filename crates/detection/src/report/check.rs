@@ -14,7 +14,6 @@ use crate::sigma::{Header, Rule, RuleError};
 use serde::Serialize;
 use std::collections::BTreeSet;
 
-/// The result of a check.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct CheckReport {
     /// The number of accepted rules on single events.
@@ -55,7 +54,6 @@ pub struct Finding {
     pub file: String,
     /// The line at which its document begins.
     pub line: u32,
-    /// The kind of problem.
     #[serde(flatten)]
     pub kind: FindingKind,
 }
@@ -73,7 +71,7 @@ pub fn check(rules: &RuleSet, errors: &[RuleError], known: &Known) -> CheckRepor
         .iter()
         .map(|error| Problem { file: error.file.to_string(), line: error.line, reason: error.reason.to_string() })
         .collect();
-    let mut dead = Vec::with_capacity(rules.rules().len());
+    let mut never_matches = Vec::with_capacity(rules.rules().len());
     for rule in rules.rules() {
         let before = report.findings.len();
         let mut find = |kind| report.findings.push(finding(&rule.header, kind));
@@ -85,17 +83,17 @@ pub fn check(rules: &RuleSet, errors: &[RuleError], known: &Known) -> CheckRepor
         }
         let unknown = unknown_fields(rule, rules, known);
         let ids = unknown.iter().filter_map(|name| rules.names().id(name)).collect();
-        let never = !unknown.is_empty() && never::verdict(rule, &ids) != Verdict::Can;
+        let never = !unknown.is_empty() && never::verdict(rule, &ids) != Verdict::CanMatch;
         for field in unknown {
             find(FindingKind::UnknownField { field, never });
         }
         if crate::program::is_evaluated_always(rule) {
             find(FindingKind::EvaluatedAlways);
         }
-        dead.push(report.findings[before..].iter().any(|finding| finding.kind.is_never()));
+        never_matches.push(report.findings[before..].iter().any(|finding| finding.kind.is_never()));
     }
-    for (place, kind) in fed::findings(rules, known, &dead) {
-        report.findings.push(finding(&rules.correlations()[place].header, kind));
+    for (index, kind) in fed::findings(rules, known, &never_matches) {
+        report.findings.push(finding(&rules.correlations()[index].header, kind));
     }
     let idle = rules.filters.iter().filter(|(_, narrowed)| *narrowed == 0);
     report.findings.extend(idle.map(|(header, _)| finding(header, FindingKind::NarrowsNothing)));

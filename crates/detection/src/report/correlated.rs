@@ -1,10 +1,9 @@
-//! Explanations why a correlation fired for some events, or what was missing: the matches of its rules and the result
-//! of each group.
-//!
-//! The detector decides whether the correlation fired. The results of groups are computed here for display only.
+//! Explains why a correlation fired for some events, or what was missing: the matches of its rules, and the closest
+//! that each group came. A real detector decides whether it fired; the results of groups are for display only.
+//! A feed is a rule or correlation whose matches are counted, and a group has the matches with equal group-by values.
 
 use crate::alert::Alert;
-use crate::correlation::{Measure, Shape, number, parts};
+use crate::correlation::{Measure, Shape, from_fixed, to_fixed};
 use crate::engine::{Detector, Effect, Input, Options, text_of};
 use crate::rules::{CorrelationPlan, Feed, Origin, RuleSet};
 use events::Event;
@@ -27,7 +26,6 @@ pub struct CorrelationExplained {
     pub title: String,
     /// Its condition in words.
     pub waits_for: String,
-    /// The timespan in milliseconds.
     pub timespan_ms: u64,
     /// The fields by which it groups.
     pub group_by: Vec<String>,
@@ -67,7 +65,7 @@ pub struct GroupExplained {
     pub best: String,
 }
 
-/// An entry of a group.
+/// A match in a group. `slot` identifies the rule within the correlation.
 #[derive(Clone)]
 struct Entry {
     time_ms: u64,
@@ -88,7 +86,7 @@ pub fn explain_correlations(rules: &RuleSet, key: Option<&str>, events: &[Event]
     let fired = fired(rules, events);
     let hits = hits(rules, events);
     let wanted = rules.correlations.iter().filter(|plan| is_wanted(plan));
-    let explained = wanted.map(|plan| one(rules, plan, events, &hits, &fired));
+    let explained = wanted.map(|plan| explain_one(rules, plan, events, &hits, &fired));
     explained.filter(|one| key.is_some() || one.feeds.iter().any(|feed| feed.matched > 0)).collect()
 }
 
@@ -125,16 +123,16 @@ fn fired(rules: &RuleSet, events: &[Event]) -> BTreeMap<Arc<str>, Vec<Arc<Alert>
 fn hits(rules: &RuleSet, events: &[Event]) -> BTreeMap<usize, Vec<usize>> {
     let mut hits: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
     let mut worker = rules.program.worker();
-    for (place, event) in events.iter().enumerate() {
+    for (index, event) in events.iter().enumerate() {
         rules.program.run(&mut worker, event);
         for rule in worker.hits() {
-            hits.entry(rule).or_default().push(place);
+            hits.entry(rule).or_default().push(index);
         }
     }
     hits
 }
 
-fn one(
+fn explain_one(
     rules: &RuleSet,
     plan: &CorrelationPlan,
     events: &[Event],
@@ -144,29 +142,29 @@ fn one(
     let mut groups: BTreeMap<Vec<String>, Vec<Entry>> = BTreeMap::new();
     let mut feeds = Vec::new();
     for feed in &plan.feeds {
-        let mut take = Taking { feed, groups: &mut groups, left_out: 0, lacking: BTreeSet::new() };
+        let mut grouper = Grouper { feed, groups: &mut groups, left_out: 0, lacking: BTreeSet::new() };
         let (header, matched) = match feed.origin {
             Origin::Rule(rule) => {
-                let places = hits.get(&rule).map_or(&[][..], Vec::as_slice);
-                for event in places.iter().map(|place| &events[*place]) {
-                    take.entry(event.time_ms, &|field| text_of(&event.fields, field));
+                let indexes = hits.get(&rule).map_or(&[][..], Vec::as_slice);
+                for event in indexes.iter().map(|index| &events[*index]) {
+                    grouper.entry(event.time_ms, &|field| text_of(&event.fields, field));
                 }
-                (&rules.rules[rule].header, places.len())
+                (&rules.rules[rule].header, indexes.len())
             }
             Origin::Correlation(other) => {
                 let header = &rules.correlations[other].header;
                 let alerts = fired.get(&header.reference.id).map_or(&[][..], Vec::as_slice);
                 for alert in alerts {
-                    take.entry(alert.last_ms, &|field| alert.group_key.get(field).cloned());
+                    grouper.entry(alert.last_ms, &|field| alert.group_key.get(field).cloned());
                 }
                 (header, alerts.len())
             }
         };
-        let Taking { left_out, lacking, .. } = take;
+        let Grouper { left_out, lacking, .. } = grouper;
         feeds.push(FeedExplained { rule: header.reference.id.to_string(), matched, left_out, lacking });
     }
     let alerts = fired.get(&plan.header.reference.id).map_or(&[][..], Vec::as_slice);
-    let reader = Reader { rules, plan };
+    let describer = Describer { rules, plan };
     let groups_total = groups.len();
     let mut groups: Vec<GroupExplained> = groups
         .into_iter()
@@ -174,7 +172,7 @@ fn one(
             entries.sort_by_key(|entry| entry.time_ms);
             let group: BTreeMap<String, String> = plan.group_by.iter().cloned().zip(group).collect();
             let fired = alerts.iter().filter(|alert| alert.group_key == group).count();
-            GroupExplained { fired, events: entries.len(), best: reader.best(&entries), group }
+            GroupExplained { fired, events: entries.len(), best: describer.best(&entries), group }
         })
         .collect();
     groups.sort_by(|a, b| (b.fired, b.events).cmp(&(a.fired, a.events)).then_with(|| a.group.cmp(&b.group)));
@@ -182,7 +180,7 @@ fn one(
     CorrelationExplained {
         rule: plan.header.reference.id.to_string(),
         title: plan.header.reference.title.to_string(),
-        waits_for: reader.waits_for(),
+        waits_for: describer.waits_for(),
         timespan_ms: plan.timespan_ms,
         group_by: plan.group_by.clone(),
         fired: alerts.len(),
@@ -193,14 +191,14 @@ fn one(
 }
 
 /// Adds the matches of a rule to groups, as the detector does.
-struct Taking<'a> {
+struct Grouper<'a> {
     feed: &'a Feed,
     groups: &'a mut BTreeMap<Vec<String>, Vec<Entry>>,
     left_out: usize,
     lacking: BTreeSet<String>,
 }
 
-impl Taking<'_> {
+impl Grouper<'_> {
     fn entry(&mut self, time_ms: u64, text: &dyn Fn(&str) -> Option<String>) {
         let first = |names: &Vec<String>| names.iter().find_map(|name| text(name)).ok_or_else(|| names.join(" or "));
         let all = |fields: &[Vec<String>]| fields.iter().map(first).collect::<Result<Vec<_>, _>>();
@@ -218,12 +216,12 @@ impl Taking<'_> {
 }
 
 /// Describes the results of a correlation's groups.
-struct Reader<'a> {
+struct Describer<'a> {
     rules: &'a RuleSet,
     plan: &'a CorrelationPlan,
 }
 
-impl Reader<'_> {
+impl Describer<'_> {
     fn name(&self, slot: u32) -> &str {
         let feed = self.plan.feeds.iter().find(|feed| feed.slot == slot);
         feed.map_or("", |feed| match feed.origin {
@@ -241,26 +239,26 @@ impl Reader<'_> {
     }
 
     fn waits_for(&self) -> String {
-        let ways = |ways: &[Vec<u32>]| {
-            let each: Vec<String> = ways.iter().take(GROUPS_MAX).map(|way| self.names(way.iter().copied())).collect();
+        let terms = |terms: &[Vec<u32>]| {
+            let each: Vec<String> = terms.iter().take(GROUPS_MAX).map(|one| self.names(one.iter().copied())).collect();
             each.join("; or ")
         };
         match &self.plan.shape {
             Shape::Count { at_least } => format!("at least {at_least} events"),
             Shape::Distinct { at_least } if self.counts_rules() => format!("at least {at_least} of the rules"),
             Shape::Distinct { at_least } => format!("at least {at_least} different values"),
-            Shape::Sum { at_least } => format!("values that sum up to {}", number(*at_least)),
-            Shape::Ordered { ways: all } => format!("in this order: {}", ways(all)),
-            Shape::Either { ways: all } => format!("all of: {}", ways(all)),
+            Shape::Sum { at_least } => format!("values that sum up to {}", from_fixed(*at_least)),
+            Shape::Ordered { terms: all } => format!("in this order: {}", terms(all)),
+            Shape::Either { terms: all } => format!("all of: {}", terms(all)),
             Shape::Window { measure, bounds } => {
                 let bounds: Vec<String> =
                     bounds.iter().map(|bound| format!("{} {}", bound.comparison.sign(), bound.value)).collect();
                 format!("a window whose {} is {}", measure_name(*measure), bounds.join(" and "))
             }
-            Shape::Absent { ways, ordered } => {
-                let each = ways.iter().take(GROUPS_MAX).map(|way| {
-                    let matching = self.names(way.positive.iter().copied());
-                    format!("{matching} without {}", self.names(way.negative.iter().copied()))
+            Shape::Absent { terms, ordered } => {
+                let each = terms.iter().take(GROUPS_MAX).map(|term| {
+                    let matching = self.names(term.positive.iter().copied());
+                    format!("{matching} without {}", self.names(term.negative.iter().copied()))
                 });
                 let order = if *ordered { "in order: " } else { "" };
                 format!("{order}{}", each.collect::<Vec<_>>().join("; or "))
@@ -294,27 +292,27 @@ impl Reader<'_> {
                 format!("at most {most} of {at_least} different {what} within the timespan")
             }
             Shape::Sum { at_least } => {
-                let positive = |entry: &Entry| entry.value.trim().parse().map_or(0, |value: f64| parts(value)).max(0);
+                let positive = |entry: &Entry| entry.value.trim().parse().map_or(0, |real: f64| to_fixed(real)).max(0);
                 let most = windows().map(|window| window.iter().map(positive).sum::<i128>()).max().unwrap_or(0);
-                format!("at most {} of {} within the timespan", number(most), number(*at_least))
+                format!("at most {} of {} within the timespan", from_fixed(most), from_fixed(*at_least))
             }
-            Shape::Ordered { ways } => self.furthest(windows(), ways, true),
-            Shape::Either { ways } => self.furthest(windows(), ways, false),
+            Shape::Ordered { terms } => self.furthest(windows(), terms, true),
+            Shape::Either { terms } => self.furthest(windows(), terms, false),
             Shape::Window { measure: Measure::Events, .. } => {
                 format!(
                     "from {} to {} events in a window",
-                    least(tiles(entries, self.plan), <[Entry]>::len),
-                    most(tiles(entries, self.plan), <[Entry]>::len)
+                    least(tumbling(entries, self.plan), <[Entry]>::len),
+                    most(tumbling(entries, self.plan), <[Entry]>::len)
                 )
             }
             Shape::Window { measure: Measure::Distinct, .. } => {
                 format!(
                     "from {} to {} different ones in a window",
-                    least(tiles(entries, self.plan), distinct),
-                    most(tiles(entries, self.plan), distinct)
+                    least(tumbling(entries, self.plan), distinct),
+                    most(tumbling(entries, self.plan), distinct)
                 )
             }
-            Shape::Window { .. } => format!("{} windows were judged", tiles(entries, self.plan).count()),
+            Shape::Window { .. } => format!("{} windows were judged", tumbling(entries, self.plan).count()),
             Shape::Absent { .. } => {
                 let seen: BTreeSet<u32> = entries.iter().map(|entry| entry.slot).collect();
                 format!("matched: {}", self.names(seen))
@@ -322,20 +320,20 @@ impl Reader<'_> {
         }
     }
 
-    /// Describes how much of the best rule set matched within one timespan, and what was missing.
-    fn furthest<'e>(&self, windows: impl Iterator<Item = &'e [Entry]>, ways: &[Vec<u32>], ordered: bool) -> String {
+    /// Describes the term (a set of rules that fulfils the condition) that came closest, and what it lacked.
+    fn furthest<'e>(&self, windows: impl Iterator<Item = &'e [Entry]>, terms: &[Vec<u32>], ordered: bool) -> String {
         let mut best: Option<(usize, Vec<u32>)> = None;
         for window in windows {
-            for way in ways {
+            for term in terms {
                 let missing: Vec<u32> = if ordered {
                     let mut rest = window.iter();
-                    let followed = way.iter().take_while(|slot| rest.any(|entry| entry.slot == **slot)).count();
-                    way[followed..].to_vec()
+                    let followed = term.iter().take_while(|slot| rest.any(|entry| entry.slot == **slot)).count();
+                    term[followed..].to_vec()
                 } else {
-                    way.iter().copied().filter(|slot| !window.iter().any(|entry| entry.slot == *slot)).collect()
+                    term.iter().copied().filter(|slot| !window.iter().any(|entry| entry.slot == *slot)).collect()
                 };
                 if best.as_ref().is_none_or(|(_, known)| missing.len() < known.len()) {
-                    best = Some((way.len() - missing.len(), missing));
+                    best = Some((term.len() - missing.len(), missing));
                 }
             }
         }
@@ -350,7 +348,7 @@ impl Reader<'_> {
 }
 
 /// Returns windows that do not overlap. Each begins with the first event after the previous one.
-fn tiles<'e>(entries: &'e [Entry], plan: &CorrelationPlan) -> impl Iterator<Item = &'e [Entry]> {
+fn tumbling<'e>(entries: &'e [Entry], plan: &CorrelationPlan) -> impl Iterator<Item = &'e [Entry]> {
     let timespan_ms = plan.timespan_ms;
     let mut rest = entries;
     std::iter::from_fn(move || {

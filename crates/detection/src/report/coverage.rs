@@ -6,7 +6,6 @@ use crate::sigma::{Header, LogSourceFilter};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The coverage of a rule set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct CoverageReport {
     /// The number of rules and correlations.
@@ -26,23 +25,22 @@ pub struct CoverageReport {
 /// The rules for one tactic or technique.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Covered {
-    /// The number of rules.
     pub rules: usize,
     /// The number of them that raise alerts themselves.
     pub alerting: usize,
     /// The number of rules for each level.
     pub levels: BTreeMap<&'static str, usize>,
-    /// The log sources of the rules. Some of the rules need only one of them.
+    /// The log sources of the rules on single events among them.
     pub sources: BTreeSet<String>,
 }
 
 /// Returns the coverage of rules and correlations according to their tags.
 pub fn coverage(rules: &RuleSet) -> CoverageReport {
     let mut report = CoverageReport::default();
-    for (place, rule) in rules.rules().iter().enumerate() {
+    for (index, rule) in rules.rules().iter().enumerate() {
         let source = name_of(&rule.source);
         *report.sources.entry(source.clone()).or_default() += 1;
-        count(&mut report, &rule.header, Some(source), rules.raises_alerts(place));
+        count(&mut report, &rule.header, Some(source), rules.raises_alerts(index));
     }
     for correlation in rules.correlations() {
         count(&mut report, &correlation.header, None, correlation.alerts);

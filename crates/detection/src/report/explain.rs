@@ -59,7 +59,6 @@ pub struct ConditionExplained {
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct SelectionExplained {
     pub name: String,
-    /// Whether it holds.
     pub holds: bool,
     /// The explanation of the result.
     pub part: Part,
@@ -70,22 +69,13 @@ pub struct SelectionExplained {
 #[serde(rename_all = "snake_case", tag = "kind")]
 pub enum Part {
     /// All parts must hold.
-    All {
-        /// Whether all parts hold.
-        holds: bool,
-        parts: Vec<Part>,
-    },
+    All { holds: bool, parts: Vec<Part> },
     /// One of the parts must hold.
-    Any {
-        /// Whether one of the parts holds.
-        holds: bool,
-        parts: Vec<Part>,
-    },
+    Any { holds: bool, parts: Vec<Part> },
     /// The part must not hold.
     Not {
         /// Whether the negation holds.
         holds: bool,
-        /// The negated part.
         part: Box<Part>,
     },
     /// A field must pass a test.
@@ -95,7 +85,6 @@ pub enum Part {
 /// A test on a field, with the values of the field.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct FieldExplained {
-    /// Whether the test succeeds.
     pub holds: bool,
     /// The field's name in events; `any field` for keywords.
     pub field: String,
@@ -116,7 +105,7 @@ pub struct FieldExplained {
 /// Explains one rule of a set for an event. `rule` is its position in [`RuleSet::rules`].
 pub fn explain(rules: &RuleSet, rule: usize, event: &Event) -> Option<Explanation> {
     let view = View::new(rules.names(), event);
-    rules.rules().get(rule).map(|rule| one(rule, rules.names(), event, &view))
+    rules.rules().get(rule).map(|rule| explain_rule(rule, rules.names(), event, &view))
 }
 
 /// Explains every rule with the given id or name. Without one, explains every rule that matches.
@@ -126,12 +115,12 @@ pub fn explain_all(rules: &RuleSet, key: Option<&str>, event: &Event) -> Vec<Exp
         Some(key) => &*rule.header.reference.id == key || rule.header.name.as_deref() == Some(key),
         None => rule.source.admits(&event.logsource) && rule.matches(&view),
     };
-    rules.rules().iter().filter(wanted).map(|rule| one(rule, rules.names(), event, &view)).collect()
+    rules.rules().iter().filter(wanted).map(|rule| explain_rule(rule, rules.names(), event, &view)).collect()
 }
 
-fn one(rule: &Rule, names: &FieldNames, event: &Event, view: &View<'_>) -> Explanation {
+fn explain_rule(rule: &Rule, names: &FieldNames, event: &Event, view: &View<'_>) -> Explanation {
     let source_fits = rule.source.admits(&event.logsource);
-    let reader = Reader { names, view, taxonomy: &rule.taxonomy };
+    let explainer = Explainer { names, view, taxonomy: &rule.taxonomy };
     let conditions: Vec<ConditionExplained> = rule
         .texts
         .iter()
@@ -144,7 +133,7 @@ fn one(rule: &Rule, names: &FieldNames, event: &Event, view: &View<'_>) -> Expla
         .collect();
     let added = rule.extras.iter().map(|extra| AddedExplained {
         is_filter: extra.kind == ExtraKind::Filter,
-        selection: reader.selection(&extra.selection),
+        selection: explainer.selection(&extra.selection),
     });
     Explanation {
         rule: rule.header.reference.id.to_string(),
@@ -154,19 +143,19 @@ fn one(rule: &Rule, names: &FieldNames, event: &Event, view: &View<'_>) -> Expla
         source: event.logsource.clone(),
         source_fits,
         conditions,
-        selections: rule.selections.iter().map(|selection| reader.selection(selection)).collect(),
+        selections: rule.selections.iter().map(|selection| explainer.selection(selection)).collect(),
         added: added.collect(),
     }
 }
 
 /// The context in which parts of a rule are explained.
-struct Reader<'a, 'e> {
+struct Explainer<'a, 'e> {
     names: &'a FieldNames,
     view: &'a View<'e>,
     taxonomy: &'a Taxonomy,
 }
 
-impl Reader<'_, '_> {
+impl Explainer<'_, '_> {
     fn selection(&self, selection: &Selection) -> SelectionExplained {
         let holds = selection.node.holds(self.view);
         SelectionExplained { name: selection.name.clone(), holds, part: self.part(&selection.node) }
@@ -192,7 +181,7 @@ impl Reader<'_, '_> {
         };
         let items = if test.field == FieldId::ANY { &[][..] } else { self.view.items(test.field) };
         let field = self.names.name(test.field).to_owned();
-        let mut written = if test.field == FieldId::ANY { Vec::new() } else { self.taxonomy.back(&field) };
+        let mut written = if test.field == FieldId::ANY { Vec::new() } else { self.taxonomy.rule_names(&field) };
         written.retain(|name| *name != field);
         FieldExplained {
             holds: test.holds(self.view),

@@ -1,5 +1,6 @@
-//! Detection of correlations that can never fire: too few of their rules match, the fields that they use do not exist,
-//! or no number lies within their bounds.
+//! Finds correlations that can never fire: too few of their rules can match, the fields that they use do not exist, or
+//! no number lies within their bounds.
+//! A feed is a rule that the correlation counts, a slot its number there, a term a set of slots that suffices to fire.
 
 use super::known::{Known, is_known, schema_of};
 use super::never::FindingKind;
@@ -13,9 +14,10 @@ use std::collections::BTreeSet;
 pub(super) fn findings(rules: &RuleSet, known: &Known, dead: &[bool]) -> Vec<(usize, FindingKind)> {
     let mut found = Vec::new();
     let mut dead_correlations: Vec<bool> = Vec::new();
-    for (place, plan) in rules.correlations.iter().enumerate() {
-        found.extend(plan.odd_aliases.iter().map(|why| (place, FindingKind::OddAlias { why: why.clone() })));
-        let mut lacking = BTreeSet::new();
+    for (index, plan) in rules.correlations.iter().enumerate() {
+        found.extend(plan.odd_aliases.iter().map(|why| (index, FindingKind::OddAlias { why: why.clone() })));
+        let mut unknown = BTreeSet::new();
+        // `matching` has the slots of rules that can match; `live` has those whose events also have the fields.
         let (mut live, mut matching) = (BTreeSet::new(), BTreeSet::new());
         for feed in &plan.feeds {
             let matches = match feed.origin {
@@ -25,17 +27,18 @@ pub(super) fn findings(rules: &RuleSet, known: &Known, dead: &[bool]) -> Vec<(us
             matching.extend(matches.then_some(feed.slot));
             let absent = unknown_fields(feed, rules, known);
             live.extend((matches && absent.is_empty()).then_some(feed.slot));
-            lacking.extend(absent);
+            unknown.extend(absent);
         }
-        let is_within =
+        let has_solution =
             !matches!(&plan.shape, Shape::Window { measure, bounds } if !is_possible(plan, *measure, bounds));
-        let can_fire = is_within && is_enough(plan, &live);
+        let can_fire = has_solution && is_enough(plan, &live);
         dead_correlations.push(!can_fire);
-        found.extend((!is_within).then_some((place, FindingKind::EmptyBounds)));
+        found.extend((!has_solution).then_some((index, FindingKind::EmptyBounds)));
         let is_fed = is_enough(plan, &matching);
-        found.extend((is_within && !is_fed).then_some((place, FindingKind::NeverFed)));
-        let never = is_within && is_fed && !can_fire;
-        found.extend(lacking.into_iter().map(|field| (place, FindingKind::UnknownField { field, never })));
+        found.extend((has_solution && !is_fed).then_some((index, FindingKind::NeverFed)));
+        // Unknown fields are to blame only if the correlation could fire with them.
+        let never = has_solution && is_fed && !can_fire;
+        found.extend(unknown.into_iter().map(|field| (index, FindingKind::UnknownField { field, never })));
     }
     found
 }
@@ -52,12 +55,12 @@ fn unknown_fields(feed: &Feed, rules: &RuleSet, known: &Known) -> Vec<String> {
 
 /// Returns whether a correlation can fire if only the `live` rules match.
 fn is_enough(plan: &CorrelationPlan, live: &BTreeSet<u32>) -> bool {
-    let all = |way: &[u32]| way.iter().all(|slot| live.contains(slot));
+    let all = |term: &[u32]| term.iter().all(|slot| live.contains(slot));
     match &plan.shape {
         Shape::Distinct { at_least } if tells_rules_apart(plan) => live.len() >= *at_least as usize,
-        Shape::Ordered { ways } | Shape::Either { ways } => ways.iter().any(|way| all(way)),
+        Shape::Ordered { terms } | Shape::Either { terms } => terms.iter().any(|term| all(term)),
         // At least one rule must match, because a group that was never seen has no window.
-        Shape::Absent { ways, .. } => !live.is_empty() && ways.iter().any(|way| all(&way.positive)),
+        Shape::Absent { terms, .. } => !live.is_empty() && terms.iter().any(|term| all(&term.positive)),
         Shape::Count { .. } | Shape::Distinct { .. } | Shape::Sum { .. } | Shape::Window { .. } => !live.is_empty(),
     }
 }

@@ -96,7 +96,8 @@ impl Known {
     }
 }
 
-/// Returns the fields that a rule's events can have, if anything is known about them.
+/// Returns the fields that a rule's events can have, if known. A schema that covers the rule's log source takes
+/// precedence; otherwise the result is the union of the matching samples and the narrower schemas.
 pub(super) fn schema_of(rule: &Rule, known: &Known) -> Option<Schema> {
     let samples: Vec<_> = known.samples.iter().filter(|(source, _)| rule.source.admits(source)).collect();
     match known.schemas.iter().find(|schema| schema.source.contains(&rule.source)) {

@@ -9,7 +9,6 @@ use std::sync::Arc;
 /// A rule or correlation of a set.
 #[derive(Clone, Debug)]
 pub struct Listed<'a> {
-    /// The properties of the rule.
     pub header: &'a Header,
     /// `rule`, or the type of the correlation.
     pub kind: &'static str,
@@ -41,7 +40,7 @@ pub struct TenantRules {
 pub fn listing<'a>(rules: &'a RuleSet, tenant: Option<&str>) -> Vec<Listed<'a>> {
     let single = rules.rules().iter().enumerate();
     let single =
-        single.map(|(place, rule)| Listed { header: &rule.header, kind: "rule", alerts: rules.raises_alerts(place) });
+        single.map(|(index, rule)| Listed { header: &rule.header, kind: "rule", alerts: rules.raises_alerts(index) });
     let correlations = rules.correlations().iter();
     let correlations =
         correlations.map(|plan| Listed { header: &plan.header, kind: kind(plan), alerts: plan.raises_alerts() });

@@ -1,6 +1,6 @@
-//! Detection of rules that can never match, because every way to fulfil their conditions contains a contradiction.
-//!
-//! The search assumes that every field has one value. In case of doubt it reports that a rule can match.
+//! Finds rules that can never match, by a backtracking search for predicate results that satisfy the condition and do
+//! not contradict each other. It assumes that every field has one value; in doubt it reports that a rule can match.
+//! The condition is compiled to steps: each tests a predicate on one field and goes to another step, `YES` or `NO`.
 
 use crate::program::flat::{NO, Steps, YES};
 use crate::program::predicate::Predicates;
@@ -17,7 +17,7 @@ const DEPTH_MAX: usize = 1_000;
 /// The result of the search for a rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    Can,
+    CanMatch,
     /// Its conditions contradict each other.
     Contradiction,
 }
@@ -28,15 +28,16 @@ pub(super) fn verdict(rule: &Rule, absent: &BTreeSet<FieldId>) -> Verdict {
     let mut steps = Steps::default();
     let entry = steps.flatten(&rule.conditions, &mut predicates);
     let mut search =
-        Search { steps: &steps, predicates: &predicates, absent, answers: BTreeMap::new(), left: STEPS_MAX };
-    if search.reaches(entry, 0) { Verdict::Can } else { Verdict::Contradiction }
+        Search { steps: &steps, predicates: &predicates, absent, assumed: BTreeMap::new(), left: STEPS_MAX };
+    if search.reaches(entry, 0) { Verdict::CanMatch } else { Verdict::Contradiction }
 }
 
 struct Search<'a> {
     steps: &'a Steps,
     predicates: &'a Predicates,
     absent: &'a BTreeSet<FieldId>,
-    answers: BTreeMap<u32, bool>,
+    /// The result assumed for each predicate on the current path.
+    assumed: BTreeMap<u32, bool>,
     left: usize,
 }
 
@@ -51,18 +52,18 @@ impl Search<'_> {
         }
         self.left -= 1;
         let step = self.steps.get(at);
-        if let Some(answer) = self.answers.get(&step.predicate) {
-            return self.reaches(if *answer { step.yes } else { step.no }, depth + 1);
+        if let Some(result) = self.assumed.get(&step.predicate) {
+            return self.reaches(if *result { step.yes } else { step.no }, depth + 1);
         }
-        for (answer, next) in [(true, step.yes), (false, step.no)] {
+        for (result, next) in [(true, step.yes), (false, step.no)] {
             if next == NO {
                 continue;
             }
-            self.answers.insert(step.predicate, answer);
+            self.assumed.insert(step.predicate, result);
             if self.is_consistent(step.predicate) && self.reaches(next, depth + 1) {
                 return true;
             }
-            self.answers.remove(&step.predicate);
+            self.assumed.remove(&step.predicate);
         }
         false
     }
@@ -70,29 +71,31 @@ impl Search<'_> {
     /// Returns whether a single value of the field can give all its results so far.
     fn is_consistent(&self, newest: u32) -> bool {
         let field = self.predicates.get(newest).field();
-        if self.absent.contains(&field) && self.answers[&newest] != self.predicates.get(newest).needs_absence() {
+        // On an absent field exactly the tests for absence hold. Keywords (`ANY`) see many values, so never conflict.
+        if self.absent.contains(&field) && self.assumed[&newest] != self.predicates.get(newest).needs_absence() {
             return false;
         }
         if field == FieldId::ANY {
             return true;
         }
-        let about: Vec<_> = self
-            .answers
+        let known: Vec<_> = self
+            .assumed
             .iter()
-            .map(|(place, answer)| (self.predicates.get(*place), *answer))
+            .map(|(id, result)| (self.predicates.get(*id), *result))
             .filter(|(predicate, _)| predicate.field() == field)
             .collect();
-        let is_absent = about.iter().any(|(predicate, answer)| *answer && predicate.needs_absence());
-        let has_value = about.iter().any(|(predicate, answer)| *answer && predicate.only().is_some());
+        let is_absent = known.iter().any(|(predicate, result)| *result && predicate.needs_absence());
+        let has_value = known.iter().any(|(predicate, result)| *result && predicate.exact_set().is_some());
         if is_absent && has_value {
             return false;
         }
-        let Some(texts) = about.iter().find_map(|(predicate, answer)| predicate.only().filter(|_| *answer)) else {
+        // If a true predicate lists the only texts that it accepts, one of them must give all the assumed results.
+        let Some(texts) = known.iter().find_map(|(predicate, result)| predicate.exact_set().filter(|_| *result)) else {
             return true;
         };
         texts
             .iter()
-            .any(|text| about.iter().all(|(predicate, answer)| predicate.takes(text).is_none_or(|t| t == *answer)))
+            .any(|text| known.iter().all(|(predicate, result)| predicate.accepts(text).is_none_or(|t| t == *result)))
     }
 }
 
@@ -118,10 +121,7 @@ pub enum FindingKind {
     /// No number lies within the bounds of the correlation.
     EmptyBounds,
     /// An alias of the correlation has no effect, or none for some of its rules.
-    OddAlias {
-        /// The problem.
-        why: String,
-    },
+    OddAlias { why: String },
     /// The filter narrows no rule.
     NarrowsNothing,
     /// The rule has no prefilter, so it is evaluated for every event of its log source.

@@ -1,33 +1,29 @@
-//! A set of positions, stored as one bit each.
+//! A set of rule indexes, stored as one bit each.
 
-/// A set of positions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Bitmap(Vec<u64>);
 
 impl Bitmap {
-    /// Returns whether the set contains a position.
-    pub(crate) fn has(&self, place: usize) -> bool {
-        self.0.get(place / 64).is_some_and(|word| word >> (place % 64) & 1 == 1)
+    pub(crate) fn has(&self, index: usize) -> bool {
+        self.0.get(index / 64).is_some_and(|word| word >> (index % 64) & 1 == 1)
     }
 
-    /// Adds or removes a position.
-    pub(crate) fn set(&mut self, place: usize, is_in: bool) {
-        if self.0.len() <= place / 64 {
-            self.0.resize(place / 64 + 1, 0);
+    pub(crate) fn set(&mut self, index: usize, is_in: bool) {
+        if self.0.len() <= index / 64 {
+            self.0.resize(index / 64 + 1, 0);
         }
-        let word = &mut self.0[place / 64];
-        *word = if is_in { *word | 1 << (place % 64) } else { *word & !(1 << (place % 64)) };
+        let word = &mut self.0[index / 64];
+        *word = if is_in { *word | 1 << (index % 64) } else { *word & !(1 << (index % 64)) };
     }
 
-    /// Returns the number of positions in the set.
     pub(crate) fn len(&self) -> usize {
         self.0.iter().map(|word| word.count_ones() as usize).sum()
     }
 
-    /// Copies the marked positions of another set. They are renumbered consecutively from `from` on.
-    pub(crate) fn add(&mut self, from: usize, other: &Self, marks: &[bool]) {
-        for (new, (place, _)) in marks.iter().enumerate().filter(|(_, mark)| **mark).enumerate() {
-            self.set(from + new, other.has(place));
+    /// Copies the bits of `other` whose index is `selected`. They are renumbered consecutively, beginning at `from`.
+    pub(crate) fn add(&mut self, from: usize, other: &Self, selected: &[bool]) {
+        for (new, (index, _)) in selected.iter().enumerate().filter(|(_, is_selected)| **is_selected).enumerate() {
+            self.set(from + new, other.has(index));
         }
     }
 }

@@ -63,8 +63,8 @@ impl Builder {
         let mut taken = Taken::new();
         let others = self.read(files, pipeline, &mut taken, rules_max);
         for filter in &others.filters {
-            let places = self.targets(filter, &taken, rules..self.set.rules.len());
-            self.narrow(filter, pipeline, places);
+            let indexes = self.targets(filter, &taken, rules..self.set.rules.len());
+            self.narrow(filter, pipeline, indexes);
         }
         self.set.rule_alerts.resize(self.set.rules.len(), true);
         resolve(&mut self.set, others.correlations, &mut taken, &mut self.errors);
@@ -72,7 +72,7 @@ impl Builder {
     }
 
     /// Assigns a group to tenants. Each tenant's events are then counted separately.
-    pub(crate) fn give(&mut self, group: &Group, audience: &Audience, owner: &str) {
+    pub(crate) fn assign(&mut self, group: &Group, audience: &Audience, owner: &str) {
         for rule in &mut self.set.rules[group.rules.clone()] {
             rule.header.audience = audience.clone();
         }
@@ -98,86 +98,86 @@ impl Builder {
         plans.iter_mut().for_each(|plan| Arc::make_mut(plan).header.shadow = true);
     }
 
-    /// Adds a tenant's own files. `sees` holds the groups that the tenant has. `view` holds the tenant's rules from
-    /// these groups; on return it holds all rules of the tenant.
+    /// Adds a tenant's own files. `visible` holds the groups of its packs. `view` holds the tenant's rules from these
+    /// groups; on return it holds all rules of the tenant.
     pub(crate) fn add_for_tenant(
         &mut self,
         (files, pipeline): (Vec<(String, String)>, &Arc<Pipeline>),
         tenant: &str,
-        sees: &[&Group],
+        visible: &[&Group],
         view: &mut Bitmap,
         rules_max: usize,
     ) {
         let (rules, correlations) = (self.set.rules.len(), self.set.correlations.len());
-        let mut taken: Taken = sees.iter().flat_map(|group| group.taken.clone()).collect();
+        let mut taken: Taken = visible.iter().flat_map(|group| group.taken.clone()).collect();
         let others = self.read(files, pipeline, &mut taken, rules_max);
+        // Rules below the index `rules` are shared, `own` are the tenant's, and copies are appended after them.
         let own = rules..self.set.rules.len();
         self.set.rule_alerts.resize(self.set.rules.len(), true);
+        // Maps each shared rule that a filter narrows to the tenant's private copy.
         let mut copies: BTreeMap<usize, usize> = BTreeMap::new();
         for filter in &others.filters {
-            let seen: Vec<usize> = (0..rules).filter(|place| view.has(*place)).collect();
+            let shared: Vec<usize> = (0..rules).filter(|index| view.has(*index)).collect();
             let mut narrowed = Vec::new();
-            for place in self.targets(filter, &taken, seen.into_iter().chain(own.clone())) {
-                if own.contains(&place) {
-                    narrowed.push(place);
+            for index in self.targets(filter, &taken, shared.into_iter().chain(own.clone())) {
+                if own.contains(&index) {
+                    narrowed.push(index);
                     continue;
                 }
                 // A rule that the tenant has disabled stays disabled.
-                if !view.has(place) {
+                if !view.has(index) {
                     continue;
                 }
-                if !copies.contains_key(&place) {
+                if !copies.contains_key(&index) {
                     if own.len() + copies.len() >= rules_max {
                         self.errors.push(error_at(&filter.header, Reason::OverQuota { max: rules_max }));
                         break;
                     }
-                    copies.insert(place, self.set.rules.len());
-                    self.set.rules.push(self.set.rules[place].clone());
-                    self.set.rule_alerts.push(self.set.rule_alerts[place]);
+                    copies.insert(index, self.set.rules.len());
+                    self.set.rules.push(self.set.rules[index].clone());
+                    self.set.rule_alerts.push(self.set.rule_alerts[index]);
                 }
-                narrowed.push(copies[&place]);
+                narrowed.push(copies[&index]);
             }
             self.narrow(filter, pipeline, narrowed);
         }
-        self.replace(&copies, &mut taken, sees, view);
-        // The tenant's correlations decide only whether its own rules raise alerts, so the settings of other rules are
-        // restored.
+        self.replace(&copies, &mut taken, visible, view);
+        // Linking silences the rules that feed a correlation. A tenant must not silence shared rules: restore them.
         let alerts: Vec<bool> = self.set.rule_alerts[..rules].to_vec();
-        let told: Vec<bool> = self.set.correlations.iter().map(|plan| plan.alerts).collect();
+        let saved: Vec<bool> = self.set.correlations.iter().map(|plan| plan.alerts).collect();
         resolve(&mut self.set, others.correlations, &mut taken, &mut self.errors);
         self.set.rule_alerts[..rules].copy_from_slice(&alerts);
-        for (plan, told) in self.set.correlations.iter_mut().zip(told).filter(|(plan, told)| plan.alerts != *told) {
-            Arc::make_mut(plan).alerts = told;
+        for (plan, saved) in self.set.correlations.iter_mut().zip(saved).filter(|(plan, saved)| plan.alerts != *saved) {
+            Arc::make_mut(plan).alerts = saved;
         }
-        own.for_each(|place| view.set(place, true));
+        own.for_each(|index| view.set(index, true));
         let group = Group {
             taken,
             rules: rules..self.set.rules.len(),
             correlations: correlations..self.set.correlations.len(),
         };
-        self.give(&group, &Audience::Tenant(tenant.into()), tenant);
+        self.assign(&group, &Audience::Tenant(tenant.into()), tenant);
     }
 
-    /// Replaces rules by the tenant's copies in its view, and adds the copies to the correlations that the originals
-    /// feed.
-    fn replace(&mut self, copies: &BTreeMap<usize, usize>, taken: &mut Taken, sees: &[&Group], view: &mut Bitmap) {
-        for (place, copy) in copies {
-            view.set(*place, false);
+    /// Puts the tenant's copies into its view in place of the originals, and lets them feed the same correlations.
+    fn replace(&mut self, copies: &BTreeMap<usize, usize>, taken: &mut Taken, visible: &[&Group], view: &mut Bitmap) {
+        for (index, copy) in copies {
+            view.set(*index, false);
             view.set(*copy, true);
         }
         let copy_of = |origin| match origin {
-            Origin::Rule(place) => copies.get(&place).map(|copy| Origin::Rule(*copy)),
+            Origin::Rule(index) => copies.get(&index).map(|copy| Origin::Rule(*copy)),
             Origin::Correlation(_) => None,
         };
         for origin in taken.values_mut().flatten() {
             *origin = copy_of(*origin).unwrap_or(*origin);
         }
-        for place in sees.iter().flat_map(|group| group.correlations.clone()) {
-            let feeds = &self.set.correlations[place].feeds;
+        for index in visible.iter().flat_map(|group| group.correlations.clone()) {
+            let feeds = &self.set.correlations[index].feeds;
             let more: Vec<_> =
                 feeds.iter().filter_map(|f| Some(super::Feed { origin: copy_of(f.origin)?, ..f.clone() })).collect();
             if !more.is_empty() {
-                Arc::make_mut(&mut self.set.correlations[place]).feeds.extend(more);
+                Arc::make_mut(&mut self.set.correlations[index]).feeds.extend(more);
             }
         }
     }
@@ -190,34 +190,35 @@ impl Builder {
     }
 
     /// Removes a rule from a tenant's view by its id or name. Returns whether such a rule or correlation exists.
-    pub(crate) fn disable(&self, id: &str, sees: &[&Group], view: &mut Bitmap) -> bool {
-        let origin = sees.iter().find_map(|group| *group.taken.get(id)?);
-        if let Some(Origin::Rule(place)) = origin {
-            view.set(place, false);
+    pub(crate) fn disable(&self, id: &str, visible: &[&Group], view: &mut Bitmap) -> bool {
+        let origin = visible.iter().find_map(|group| *group.taken.get(id)?);
+        if let Some(Origin::Rule(index)) = origin {
+            view.set(index, false);
         }
         origin.is_some()
     }
 
-    /// Adds a filter's condition to rules, compiled with the field names of each rule.
-    fn narrow(&mut self, filter: &Filter, pipeline: &Arc<Pipeline>, places: Vec<usize>) {
+    /// Adds a filter's condition to rules, compiled once for each taxonomy (the log source and pipeline that determine
+    /// a rule's field names). Stops at the first error or exceeded limit.
+    fn narrow(&mut self, filter: &Filter, pipeline: &Arc<Pipeline>, indexes: Vec<usize>) {
         let own = Taxonomy { source: filter.source.clone(), pipeline: Arc::clone(pipeline) };
-        let mut read: Vec<(Taxonomy, Arc<Selection>)> = Vec::new();
+        let mut compiled: Vec<(Taxonomy, Arc<Selection>)> = Vec::new();
         let mut narrowed = 0;
-        let mut places: Vec<Option<usize>> = places.into_iter().map(Some).collect();
-        if places.is_empty() {
+        let mut indexes: Vec<Option<usize>> = indexes.into_iter().map(Some).collect();
+        if indexes.is_empty() {
             // A filter without targets is compiled all the same, so that its errors are reported.
-            places.push(None);
+            indexes.push(None);
         }
-        for place in places {
-            let taxonomy = place.map_or(&own, |place| &self.set.rules[place].taxonomy).clone();
-            let known = read.iter().find(|(known, _)| known.is_same(&taxonomy)).map(|(_, known)| Arc::clone(known));
+        for index in indexes {
+            let taxonomy = index.map_or(&own, |index| &self.set.rules[index].taxonomy).clone();
+            let known = compiled.iter().find(|(known, _)| known.is_same(&taxonomy)).map(|(_, known)| Arc::clone(known));
             let mut budget = Budget::new(FILE_COST_BYTES_MAX.min(COST_BYTES_MAX - self.cost_bytes));
             let before = budget.left();
             let condition = match known {
                 Some(known) => known,
                 None => match filter.condition(&taxonomy, &mut self.set.names, &mut budget) {
                     Ok(condition) => {
-                        read.push((taxonomy, Arc::clone(&condition)));
+                        compiled.push((taxonomy, Arc::clone(&condition)));
                         condition
                     }
                     Err(error) => {
@@ -227,21 +228,22 @@ impl Builder {
                 },
             };
             self.cost_bytes += before - budget.left();
-            let Some(place) = place else { break };
+            let Some(index) = index else { break };
             // The compiled program contains the condition once for each rule.
             let cost_bytes = condition.node.size() * PART_COST_BYTES;
-            let is_full = self.set.rules[place].filters() >= FILTERS_OF_RULE_MAX;
+            let is_full = self.set.rules[index].filters() >= FILTERS_OF_RULE_MAX;
             if is_full || self.cost_bytes + cost_bytes > COST_BYTES_MAX {
                 self.errors.push(error_at(&filter.header, Reason::TooCostly));
                 break;
             }
             self.cost_bytes += cost_bytes;
-            self.set.rules[place].narrow(filter, condition);
+            self.set.rules[index].narrow(filter, condition);
             narrowed += 1;
         }
         self.set.filters.push((filter.header.clone(), narrowed));
     }
 
+    /// Parses files and adds their rules within the limits. Returns the correlations and filters, to be linked later.
     fn read(
         &mut self,
         files: Vec<(String, String)>,
@@ -252,8 +254,8 @@ impl Builder {
         let mut others = Others::default();
         let mut own = 0;
         for (file, text) in files {
-            let (documents, wrong) = parse_with(&file.into(), &text, &mut self.set.names, pipeline);
-            self.errors.extend(wrong);
+            let (documents, errors) = parse_with(&file.into(), &text, &mut self.set.names, pipeline);
+            self.errors.extend(errors);
             for document in documents {
                 self.count += 1;
                 own += 1;
@@ -297,14 +299,14 @@ impl Builder {
 
     /// Returns the rules that a filter targets. Reports an error for each name that refers to no rule on single events.
     fn targets(&mut self, filter: &Filter, taken: &Taken, every: impl Iterator<Item = usize>) -> Vec<usize> {
-        let mut places: Vec<usize> = match &filter.target {
+        let mut indexes: Vec<usize> = match &filter.target {
             FilterTarget::Every => every.collect(),
             FilterTarget::Rules(names) => {
-                let mut places = Vec::new();
+                let mut indexes = Vec::new();
                 for name in names {
                     let reason = match taken.get(name.as_str()) {
-                        Some(Some(Origin::Rule(place))) => {
-                            places.push(*place);
+                        Some(Some(Origin::Rule(index))) => {
+                            indexes.push(*index);
                             continue;
                         }
                         // A correlation can be filtered only through the rules that feed it.
@@ -313,13 +315,13 @@ impl Builder {
                     };
                     self.errors.push(error_at(&filter.header, reason));
                 }
-                places.sort_unstable();
-                places.dedup();
-                places
+                indexes.sort_unstable();
+                indexes.dedup();
+                indexes
             }
         };
-        places.retain(|place| filter.is_for(&self.set.rules[*place]));
-        places
+        indexes.retain(|index| filter.is_for(&self.set.rules[*index]));
+        indexes
     }
 }
 

@@ -30,7 +30,7 @@ fn load(path: &Path, nested: bool, pipeline: &Pipeline) -> (RuleSet, Vec<RuleErr
 /// Returns the rule files of a folder with their relative names, and errors for those that cannot be read.
 pub(crate) fn read_folder(path: &Path, nested: bool) -> (Vec<(String, String)>, Vec<RuleError>) {
     let mut found = Found::default();
-    found.look(path, if nested { FOLDERS_DEEP_MAX } else { 0 }, nested);
+    found.scan(path, if nested { FOLDERS_DEEP_MAX } else { 0 }, nested);
     let Found { mut files, mut errors } = found;
     // The order ensures that every node leaves out the same files.
     files.sort();
@@ -66,7 +66,7 @@ fn error_of(path: &Path, reason: Reason) -> RuleError {
     RuleError { file: path.display().to_string().into(), line: 1, reason }
 }
 
-/// The files and errors that a search through folders has found.
+/// The rule files and the errors found in a folder tree.
 #[derive(Default)]
 struct Found {
     files: Vec<PathBuf>,
@@ -74,7 +74,7 @@ struct Found {
 }
 
 impl Found {
-    fn look(&mut self, folder: &Path, deeper: usize, nested: bool) {
+    fn scan(&mut self, folder: &Path, depth_left: usize, nested: bool) {
         let unreadable = |error: std::io::Error| Reason::Unreadable { cause: error.to_string() };
         let entries = match std::fs::read_dir(folder) {
             Ok(entries) => entries,
@@ -96,10 +96,10 @@ impl Found {
             } else if nested && path.is_dir() {
                 if path.is_symlink() {
                     self.errors.push(error_of(&path, Reason::LinkedFolder));
-                } else if deeper == 0 {
+                } else if depth_left == 0 {
                     self.errors.push(error_of(&path, Reason::TooDeep));
                 } else {
-                    self.look(&path, deeper - 1, nested);
+                    self.scan(&path, depth_left - 1, nested);
                 }
             }
         }

@@ -12,8 +12,8 @@ impl RuleSet {
         fingerprint(self.headers().map(key_of).collect())
     }
 
-    /// Returns a hash of everything on which a detector's effects depend. If two sets have the same fingerprint but
-    /// different identities, one can replace the other at once, because their rules mean the same.
+    /// Returns a hash of everything that affects a detector's output: also titles, levels, quotas and tenants' views.
+    /// If two sets differ only in this and not in their fingerprint, one can replace the other without a rollout.
     pub fn identity(&self) -> SemanticHash {
         let mut hash = Digest::new("holdfast rule set in whole 1");
         hash.part(self.fingerprint().as_bytes());
@@ -27,7 +27,7 @@ impl RuleSet {
             let View { rules, silent, alerts_max, rules_max: _, shows_text } = view;
             hash.part(b"tenant").part(tenant.as_bytes());
             hash.part(&alerts_max.to_le_bytes()).part(&[u8::from(*shows_text)]);
-            hash.part(&places(rules, self.rules.len()));
+            hash.part(&to_bytes(rules, self.rules.len()));
             silent.iter().for_each(|rule| {
                 hash.part(rule.as_bytes());
             });
@@ -44,11 +44,11 @@ impl RuleSet {
         let mut rules: Vec<bool> = self.rules.iter().map(|rule| is_new(&rule.header)).collect();
         let mut correlations: Vec<bool> = self.correlations.iter().map(|plan| is_new(&plan.header)).collect();
         // Each correlation comes after those that feed it.
-        for place in (0..correlations.len()).rev() {
-            if !correlations[place] {
+        for index in (0..correlations.len()).rev() {
+            if !correlations[index] {
                 continue;
             }
-            for feed in &self.correlations[place].feeds {
+            for feed in &self.correlations[index].feeds {
                 match feed.origin {
                     Origin::Rule(rule) => rules[rule] = true,
                     Origin::Correlation(below) => correlations[below] = true,
@@ -112,7 +112,7 @@ fn add_header(hash: &mut Digest, header: &Header) {
 }
 
 /// Returns one bit for each of `count` positions, regardless of the set's length.
-fn places(set: &Bitmap, count: usize) -> Vec<u8> {
+fn to_bytes(set: &Bitmap, count: usize) -> Vec<u8> {
     let byte = |first: usize| (0..8).fold(0, |byte, bit| byte | u8::from(set.has(first + bit)) << bit);
     (0..count).step_by(8).map(byte).collect()
 }

@@ -17,14 +17,12 @@ use std::sync::Arc;
 pub struct Difference {
     /// The ids of its rules and correlations in both sets.
     pub ids: BTreeSet<Arc<str>>,
-    /// Its meaning in this set.
+    /// Its fingerprint in this set; `now` is that in the next set.
     pub before: SemanticHash,
-    /// Its meaning in the next set.
     pub now: SemanticHash,
     /// The meaning of each of its rules in the next set.
     pub meanings: BTreeSet<(Arc<str>, SemanticHash)>,
-    /// The rules that raise alerts in the next set and did not before: they are new, have another meaning, or only fed
-    /// others.
+    /// The rules that raise alerts only in the next set: they are new, have another meaning, or only fed others before.
     pub raises: BTreeSet<Arc<str>>,
 }
 
@@ -43,8 +41,9 @@ impl RuleSet {
             let number = numbers.len();
             numbers.entry(&header.reference.id).or_insert(number);
         }
+        // Union-find over the ids of both sets; each component is a part.
         let mut parents: Vec<usize> = (0..numbers.len()).collect();
-        for (one, other) in self.ties().chain(next.ties()) {
+        for (one, other) in self.links().chain(next.links()) {
             if let (Some(one), Some(other)) = (numbers.get(one), numbers.get(other)) {
                 let (one, other) = (root(&mut parents, *one), root(&mut parents, *other));
                 parents[one.max(other)] = one.min(other);
@@ -59,10 +58,10 @@ impl RuleSet {
             let number = root(&mut parents, numbers[&*header.reference.id]);
             parts.entry(number).or_default().now.push(key_of(header));
         }
-        let (raised, raise) = (self.detecting(), next.detecting());
+        let (alerting_before, alerting_now) = (self.detecting(), next.detecting());
         let difference = |Part { before, now }: Part<'_>| {
-            let known: BTreeSet<_> = before.iter().filter(|rule| raised.contains(rule.0)).collect();
-            let raises = now.iter().filter(|rule| raise.contains(rule.0) && !known.contains(rule));
+            let known: BTreeSet<_> = before.iter().filter(|rule| alerting_before.contains(rule.0)).collect();
+            let raises = now.iter().filter(|rule| alerting_now.contains(rule.0) && !known.contains(rule));
             let difference = Difference {
                 raises: raises.map(|(id, _)| (*id).into()).collect(),
                 ids: before.iter().chain(&now).map(|(id, _)| (*id).into()).collect(),
@@ -76,7 +75,7 @@ impl RuleSet {
     }
 
     /// Returns the pairs of linked rules by their ids.
-    fn ties(&self) -> impl Iterator<Item = (&str, &str)> {
+    fn links(&self) -> impl Iterator<Item = (&str, &str)> {
         let id_of = move |origin: Origin| match origin {
             Origin::Rule(rule) => &*self.rules[rule].header.reference.id,
             Origin::Correlation(correlation) => &*self.correlations[correlation].header.reference.id,
@@ -93,7 +92,7 @@ impl RuleSet {
     /// Returns the rules and correlations with these ids.
     #[must_use]
     pub fn part(&self, ids: &BTreeSet<Arc<str>>) -> Self {
-        let (rules, correlations) = self.marks(|id| ids.contains(id));
+        let (rules, correlations) = self.select(|id| ids.contains(id));
         self.only(&rules, &correlations)
     }
 
@@ -102,17 +101,17 @@ impl RuleSet {
     #[must_use]
     pub fn with(&self, others: &[(&Self, BTreeSet<Arc<str>>)]) -> Self {
         let mut whole = self.settings();
-        let (rules, correlations) = self.marks(|id| !others.iter().any(|(_, ids)| ids.contains(id)));
+        let (rules, correlations) = self.select(|id| !others.iter().any(|(_, ids)| ids.contains(id)));
         whole.add(self, &rules, &correlations);
         for (other, ids) in others {
-            let (rules, correlations) = other.marks(|id| ids.contains(id));
+            let (rules, correlations) = other.select(|id| ids.contains(id));
             whole.add(other, &rules, &correlations);
         }
         whole.program = Arc::new(Program::compile(&whole.rules, &whole.names));
         whole
     }
 
-    fn marks(&self, is_wanted: impl Fn(&str) -> bool) -> (Vec<bool>, Vec<bool>) {
+    fn select(&self, is_wanted: impl Fn(&str) -> bool) -> (Vec<bool>, Vec<bool>) {
         let rules = self.rules.iter().map(|rule| is_wanted(&rule.header.reference.id));
         let correlations = self.correlations.iter().map(|plan| is_wanted(&plan.header.reference.id));
         (rules.collect(), correlations.collect())

@@ -1,9 +1,8 @@
 //! Correlations across the regions of a cluster.
 //!
-//! Such a correlation reads match records instead of events. In every region, the rules that feed it send the necessary
-//! fields of each matching event as a match record ([`events::MatchRecord`]). A region that reads the records has a rule on
-//! match records for each of these rules, which feeds the correlation in its place. So the correlation is judged like
-//! any other, and events stay in their region.
+//! Such a correlation reads match records instead of events, so events stay in their region. In every region, the rules
+//! that feed it send the necessary fields of each match as an [`events::MatchRecord`]. Each such rule gets a twin: a
+//! generated rule that matches its match records and feeds the correlation in its place.
 
 use super::{Origin, RuleSet};
 use crate::program::Program;
@@ -13,26 +12,26 @@ use events::normalise::{MATCH_RECORDS, OWN_PRODUCT};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The suffix that the id of a rule on match records adds to the id of the original rule.
+/// The suffix that a twin's id adds to the id of the original rule.
 pub(super) const TWIN: &str = "@regions";
 
 impl RuleSet {
     /// Returns the rules for a cluster of several regions. Correlations across regions then read match records.
     #[must_use]
     pub fn across_regions(mut self) -> Self {
-        let mut wide: Vec<bool> = self.correlations.iter().map(|plan| plan.header.across_regions).collect();
+        let mut is_global: Vec<bool> = self.correlations.iter().map(|plan| plan.header.across_regions).collect();
         // Correlations that feed such a correlation must also read all regions. They precede it in the list.
-        for place in (0..wide.len()).rev() {
-            let feeds = if wide[place] { &self.correlations[place].feeds[..] } else { &[] };
+        for index in (0..is_global.len()).rev() {
+            let feeds = if is_global[index] { &self.correlations[index].feeds[..] } else { &[] };
             for feed in feeds {
                 if let Origin::Correlation(below) = feed.origin {
-                    wide[below] = true;
+                    is_global[below] = true;
                 }
             }
         }
         let mut twins: BTreeMap<usize, usize> = BTreeMap::new();
-        for place in (0..wide.len()).filter(|place| wide[*place]) {
-            let plan = Arc::make_mut(&mut self.correlations[place]);
+        for index in (0..is_global.len()).filter(|index| is_global[*index]) {
+            let plan = Arc::make_mut(&mut self.correlations[index]);
             for feed in &mut plan.feeds {
                 let Origin::Rule(rule) = feed.origin else { continue };
                 let carried = feed.group_fields.iter().chain(&feed.value_fields).flatten().cloned();
@@ -59,6 +58,7 @@ impl RuleSet {
 fn twin_of(rule: &Rule, names: &mut FieldNames) -> Rule {
     let header = &rule.header;
     let id = &header.reference.id;
+    // Escapes the Sigma wildcards in the id.
     let literal: String =
         id.chars().flat_map(|one| ['\\', one].into_iter().skip(usize::from(!"\\*?".contains(one)))).collect();
     let document = serde_json::json!({

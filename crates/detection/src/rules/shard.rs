@@ -16,60 +16,61 @@ impl RuleSet {
     /// of their smallest id selects it.
     #[must_use]
     pub fn shard(&self, number: u32, of: u32) -> Self {
-        let homes = self.homes(of.max(1));
-        let rules: Vec<bool> = homes[..self.rules.len()].iter().map(|home| *home == number).collect();
-        let correlations: Vec<bool> = homes[self.rules.len()..].iter().map(|home| *home == number).collect();
+        let shards = self.shards(of.max(1));
+        let rules: Vec<bool> = shards[..self.rules.len()].iter().map(|shard| *shard == number).collect();
+        let correlations: Vec<bool> = shards[self.rules.len()..].iter().map(|shard| *shard == number).collect();
         self.only(&rules, &correlations)
     }
 
     /// Returns the shard of each rule, then of each correlation.
-    fn homes(&self, of: u32) -> Vec<u32> {
+    fn shards(&self, of: u32) -> Vec<u32> {
         let components = self.components();
         let ids = self.rules.iter().map(|rule| &rule.header.reference.id);
         let ids: Vec<&str> =
             ids.chain(self.correlations.iter().map(|c| &c.header.reference.id)).map(|i| &**i).collect();
         let mut smallest: Vec<Option<&str>> = vec![None; ids.len()];
-        for (place, component) in components.iter().enumerate() {
+        for (index, component) in components.iter().enumerate() {
             let known = &mut smallest[*component];
-            *known = Some(known.map_or(ids[place], |known| known.min(ids[place])));
+            *known = Some(known.map_or(ids[index], |known| known.min(ids[index])));
         }
-        let home = |component: &usize| shard_of(smallest[*component].unwrap_or_default(), of);
-        components.iter().map(home).collect()
+        let shard = |component: &usize| shard_of(smallest[*component].unwrap_or_default(), of);
+        components.iter().map(shard).collect()
     }
 
     /// Returns for each rule, then for each correlation, a number that it shares with all that are linked to it.
     fn components(&self) -> Vec<usize> {
-        let place = |origin: Origin| match origin {
+        let node = |origin: Origin| match origin {
             Origin::Rule(rule) => rule,
             Origin::Correlation(correlation) => self.rules.len() + correlation,
         };
         let mut parents: Vec<usize> = (0..self.rules.len() + self.correlations.len()).collect();
         for (number, correlation) in self.correlations.iter().enumerate() {
             for feed in &correlation.feeds {
-                let one = root(&mut parents, place(Origin::Correlation(number)));
-                let other = root(&mut parents, place(feed.origin));
+                let one = root(&mut parents, node(Origin::Correlation(number)));
+                let other = root(&mut parents, node(feed.origin));
                 parents[one.max(other)] = one.min(other);
             }
         }
-        (0..parents.len()).map(|place| root(&mut parents, place)).collect()
+        (0..parents.len()).map(|index| root(&mut parents, index)).collect()
     }
 
     /// Returns the rules that apply to a tenant's events, and the correlations that they feed.
     #[must_use]
     pub fn for_tenant(&self, tenant: &str) -> Self {
-        let rules: Vec<bool> = (0..self.rules.len()).map(|place| self.is_for_tenant(place, tenant)).collect();
+        let rules: Vec<bool> = (0..self.rules.len()).map(|index| self.is_for_tenant(index, tenant)).collect();
         let mut correlations: Vec<bool> = Vec::new();
         for plan in &self.correlations {
             let is_fed = plan.feeds.iter().any(|feed| match feed.origin {
                 Origin::Rule(rule) => rules[rule],
                 Origin::Correlation(before) => correlations[before],
             });
+            // `owner` is `None` for a correlation of another tenant.
             correlations.push(is_fed && plan.header.audience.owner(&"".into(), &[tenant.to_owned()]).is_some());
         }
         self.only(&rules, &correlations)
     }
 
-    /// Returns the marked rules and correlations. Feeds of these correlations that are not marked are removed.
+    /// Returns the rules and correlations whose flags are set, compiled. Feeds from all others are removed.
     pub(super) fn only(&self, rules: &[bool], correlations: &[bool]) -> Self {
         let mut part = Self { names: self.names.clone(), ..self.settings() };
         part.add(self, rules, correlations);
@@ -84,17 +85,18 @@ impl RuleSet {
 
     /// Adds the marked rules and correlations of another set without compiling them.
     pub(super) fn add(&mut self, other: &Self, rules: &[bool], correlations: &[bool]) {
-        let new_places = |marks: &[bool], first: usize| -> Vec<usize> {
+        // Maps each old index to the new one: `first` plus the number of marked items before it.
+        let new_indexes = |marks: &[bool], first: usize| -> Vec<usize> {
             let before = marks.iter().scan(first, |count, mark| {
-                let place = *count;
+                let index = *count;
                 *count += usize::from(*mark);
-                Some(place)
+                Some(index)
             });
             before.collect()
         };
         let first = self.rules.len();
         let (new_rules, new_correlations) =
-            (new_places(rules, first), new_places(correlations, self.correlations.len()));
+            (new_indexes(rules, first), new_indexes(correlations, self.correlations.len()));
         let moved = |feed: &Feed| Feed {
             origin: match feed.origin {
                 Origin::Rule(rule) => Origin::Rule(new_rules[rule]),
@@ -108,11 +110,11 @@ impl RuleSet {
             Origin::Correlation(correlation) => correlations[correlation],
         };
         let mut renumbering = Renumbering::new(&other.names, &mut self.names);
-        for (place, rule) in other.rules.iter().enumerate().filter(|(place, _)| rules[*place]) {
+        for (index, rule) in other.rules.iter().enumerate().filter(|(index, _)| rules[*index]) {
             self.rules.push(renumbering.rule(rule));
-            self.rule_alerts.push(other.rule_alerts[place]);
+            self.rule_alerts.push(other.rule_alerts[index]);
         }
-        for (_, plan) in other.correlations.iter().enumerate().filter(|(place, _)| correlations[*place]) {
+        for (_, plan) in other.correlations.iter().enumerate().filter(|(index, _)| correlations[*index]) {
             let mut plan = plan.as_ref().clone();
             plan.feeds = plan.feeds.iter().filter(is_marked).map(moved).collect();
             self.correlations.push(Arc::new(plan));
@@ -120,13 +122,14 @@ impl RuleSet {
     }
 }
 
-pub(super) fn root(parents: &mut [usize], mut place: usize) -> usize {
-    while parents[place] != place {
+/// Returns the root of an element in a union-find forest.
+pub(super) fn root(parents: &mut [usize], mut index: usize) -> usize {
+    while parents[index] != index {
         // Each lookup halves the path to the root.
-        parents[place] = parents[parents[place]];
-        place = parents[place];
+        parents[index] = parents[parents[index]];
+        index = parents[index];
     }
-    place
+    index
 }
 
 fn shard_of(id: &str, of: u32) -> u32 {

@@ -1,8 +1,7 @@
-//! The rules of tenants: which apply to a tenant's events, how many alerts they may raise, and what these alerts
-//! contain.
+//! The rules of tenants: which apply to a tenant's events, how many alerts they may raise, and what these contain.
 //!
-//! Rules are compiled once for all tenants, and each tenant has a set of positions of its rules. A rule for tenants
-//! never applies to an event without a tenant.
+//! Rules are compiled once for all tenants, and each tenant has a [`View`] with the indexes of its rules. A rule for
+//! tenants never applies to an event without a tenant.
 
 use super::RuleSet;
 use super::bitmap::Bitmap;
@@ -50,23 +49,22 @@ impl Tenancy {
     /// Copies the tenants' views of the marked rules of another set. Here these rules have positions from `from` on.
     pub(super) fn add(&mut self, from: usize, other: &Self, marks: &[bool]) {
         for (name, view) in &other.named {
-            let own = self.others.clone().unwrap_or_else(|| View { rules: Bitmap::default(), ..view.clone() });
-            self.named.entry(name.clone()).or_insert(own);
+            let initial = self.others.clone().unwrap_or_else(|| View { rules: Bitmap::default(), ..view.clone() });
+            self.named.entry(name.clone()).or_insert(initial);
         }
         for (name, view) in &mut self.named {
-            if let Some(theirs) = other.view(name) {
-                view.rules.add(from, &theirs.rules, marks);
+            if let Some(other_view) = other.view(name) {
+                view.rules.add(from, &other_view.rules, marks);
             }
         }
-        if let (Some(view), Some(theirs)) = (&mut self.others, &other.others) {
-            view.rules.add(from, &theirs.rules, marks);
+        if let (Some(view), Some(other_view)) = (&mut self.others, &other.others) {
+            view.rules.add(from, &other_view.rules, marks);
         }
     }
 }
 
 impl RuleSet {
-    /// Returns the owner of the alert if a rule matches an event of a tenant. Returns `None` if the rule does not apply
-    /// to that tenant.
+    /// Returns the owner of the alert if a rule matches a tenant's event; `None` if it does not apply to that tenant.
     pub(crate) fn owner(&self, rule: usize, platform: &Arc<str>, tenant: Option<&str>) -> Option<Arc<str>> {
         if self.rules[rule].header.audience == Audience::Platform {
             return Some(platform.clone());

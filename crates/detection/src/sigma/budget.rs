@@ -14,12 +14,10 @@ pub(crate) struct Budget {
 }
 
 impl Budget {
-    /// Returns a budget of that many bytes.
     pub(crate) fn new(bytes: usize) -> Self {
         Self { left: bytes }
     }
 
-    /// Returns the remaining bytes.
     pub(crate) fn left(&self) -> usize {
         self.left
     }

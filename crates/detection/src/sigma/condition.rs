@@ -16,7 +16,7 @@ pub(super) fn read(text: &str, selections: &Selections, budget: &mut Budget) -> 
     if text.contains('|') {
         return Err(Reason::Unsupported { what: "aggregation in a condition (use a correlation)".to_owned() });
     }
-    grammar::read(text, |words| named(words, selections, budget))
+    grammar::read(text, |words| operand(words, selections, budget))
 }
 
 impl Formula for Node {
@@ -32,12 +32,12 @@ impl Formula for Node {
 }
 
 /// Parses the name of a selection, or a quantifier and a pattern for names.
-fn named(words: &mut Words<'_>, selections: &Selections, budget: &mut Budget) -> Result<Node, Reason> {
-    let Some(word) = words.next() else { return Err(words.stuck()) };
+fn operand(words: &mut Words<'_>, selections: &Selections, budget: &mut Budget) -> Result<Node, Reason> {
+    let Some(word) = words.peek() else { return Err(words.unexpected()) };
     if words.ahead(1).is_some_and(|next| next.eq_ignore_ascii_case("of")) {
         let Some(name) = words.ahead(2) else {
-            words.pass(2);
-            return Err(words.stuck());
+            words.advance(2);
+            return Err(words.unexpected());
         };
         let nodes = selected(name, selections)?;
         budget.spend(nodes.len() * PART_COST_BYTES)?;
@@ -46,20 +46,21 @@ fn named(words: &mut Words<'_>, selections: &Selections, budget: &mut Budget) ->
             "1" | "any" => Node::Any(nodes),
             other => match other.parse::<usize>() {
                 Ok(count) => return Err(Reason::Unsupported { what: format!("{count} of") }),
-                Err(_) => return Err(words.stuck()),
+                Err(_) => return Err(words.unexpected()),
             },
         };
-        words.pass(3);
+        words.advance(3);
         return Ok(node);
     }
     let name = words.name()?;
     let selection = selections.iter().find(|selection| selection.name == name);
     let selection = selection.ok_or_else(|| Reason::UnknownSelection { name: name.to_owned() })?;
     budget.spend(PART_COST_BYTES)?;
-    words.pass(1);
+    words.advance(1);
     Ok(Node::Selection(Arc::clone(selection)))
 }
 
+/// Returns the selections that a pattern names. `them` means all whose names do not begin with `_`.
 fn selected(name: &str, selections: &Selections) -> Result<Vec<Node>, Reason> {
     let them = name.eq_ignore_ascii_case("them");
     let pattern = name_pattern(name);

@@ -13,6 +13,7 @@ use std::sync::Arc;
 /// The maximum number of rules in one correlation.
 pub(super) const RULES_MAX: usize = 256;
 
+/// Parses a correlation. `root` is the whole document, and `value` is its key `correlation`.
 pub(super) fn correlation(file: &Arc<str>, line: u32, root: &Mapping, value: &Value) -> Result<Correlation, Failure> {
     let body = value.as_mapping().ok_or_else(|| wrong("correlation", "a mapping"))?;
     let list = |key: &str| match body.get(key) {
@@ -41,7 +42,7 @@ pub(super) fn correlation(file: &Arc<str>, line: u32, root: &Mapping, value: &Va
         None | Some(Value::Null) => BTreeMap::new(),
         Some(aliases) => self::aliases(aliases).ok_or_else(|| wrong("aliases", "fields by alias and rule"))?,
     };
-    // The specification's schema has the key at the top level, its text once had it in the correlation.
+    // The specification's schema has this key at the top level; some rules have it inside `correlation`.
     let generate = flag(root, "generate")? || flag(body, "generate")?;
     let mut hash = Digest::new("holdfast sigma correlation 1");
     hash.part(canonical(Some(value)).as_bytes());
@@ -50,9 +51,9 @@ pub(super) fn correlation(file: &Arc<str>, line: u32, root: &Mapping, value: &Va
 }
 
 fn correlation_kind(kind: &str, condition: Option<&Value>, rules: &[String]) -> Result<CorrelationKind, Failure> {
-    let count = u32::try_from(rules.len()).unwrap_or(THRESHOLD_MAX);
+    let rule_count = u32::try_from(rules.len()).unwrap_or(THRESHOLD_MAX);
     let bounds = condition.and_then(Value::as_mapping).map(bounds).transpose()?;
-    let needed = || bounds.clone().filter(|bounds| !bounds.is_empty()).ok_or_else(|| missing("condition"));
+    let required_bounds = || bounds.clone().filter(|bounds| !bounds.is_empty()).ok_or_else(|| missing("condition"));
     let fields = || {
         let fields = condition.and_then(|condition| condition.get("field")).and_then(strings);
         fields.filter(|fields| !fields.is_empty()).ok_or_else(|| missing("condition.field"))
@@ -61,17 +62,17 @@ fn correlation_kind(kind: &str, condition: Option<&Value>, rules: &[String]) -> 
         [field] => Ok(field.clone()),
         _ => Err(wrong("field", "one field")),
     };
-    let aggregate = |of| Ok(CorrelationKind::Value { of, field: field()?, bounds: needed()? });
+    let aggregate = |of| Ok(CorrelationKind::Value { of, field: field()?, bounds: required_bounds()? });
     match kind {
         "event_count" => {
-            let bounds = needed()?;
+            let bounds = required_bounds()?;
             Ok(match at_least(&bounds)? {
                 Some(at_least) => CorrelationKind::EventCount { at_least },
                 None => CorrelationKind::Count { fields: Vec::new(), bounds },
             })
         }
         "value_count" => {
-            let (fields, bounds) = (fields()?, needed()?);
+            let (fields, bounds) = (fields()?, required_bounds()?);
             Ok(match at_least(&bounds)? {
                 Some(at_least) => CorrelationKind::ValueCount { fields, at_least },
                 None => CorrelationKind::Count { fields, bounds },
@@ -90,15 +91,16 @@ fn correlation_kind(kind: &str, condition: Option<&Value>, rules: &[String]) -> 
             if condition.is_some_and(|condition| !condition.is_mapping()) {
                 return Err(wrong("condition", "bounds, or an expression over rules"));
             }
+            // Without bounds all rules must match. Bounds other than one minimum are judged at the window's end.
             let at_least = match bounds.filter(|bounds| !bounds.is_empty()) {
-                None => count,
+                None => rule_count,
                 Some(bounds) => match at_least(&bounds)? {
                     Some(at_least) => at_least,
                     None => return Ok(CorrelationKind::Rules { ordered, bounds }),
                 },
             };
             match ordered {
-                _ if at_least > count => Err(wrong("condition", "at most the number of rules")),
+                _ if at_least > rule_count => Err(wrong("condition", "at most the number of rules")),
                 false => Ok(CorrelationKind::Temporal { at_least }),
                 true => Ok(CorrelationKind::TemporalOrdered { at_least }),
             }
@@ -142,8 +144,7 @@ fn bounds(condition: &Mapping) -> Result<Vec<Bound>, Failure> {
     Ok(bounds)
 }
 
-/// Returns the threshold if the bounds are a single minimum, which more events cannot violate again. Otherwise returns
-/// `None`.
+/// Returns the threshold if the bounds are a single minimum, which more events cannot violate again.
 fn at_least(bounds: &[Bound]) -> Result<Option<u32>, Failure> {
     let (key, value) = match bounds {
         [Bound { comparison: Comparison::GreaterOrEqual, value }] => ("gte", *value),
@@ -168,7 +169,7 @@ fn expression(text: &str, rules: &[String]) -> Result<RuleExpression, Reason> {
         let name = words.name()?;
         let rule = rules.iter().position(|rule| rule == name);
         let rule = rule.ok_or_else(|| Reason::UnknownSelection { name: name.to_owned() })?;
-        words.pass(1);
+        words.advance(1);
         Ok(RuleExpression::Rule(rule))
     })
 }

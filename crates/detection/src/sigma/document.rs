@@ -1,7 +1,7 @@
 //! Rule files: YAML documents, each of which is a rule on single events, a filter of rules, or a correlation.
 
 use super::budget::{Budget, FILE_COST_BYTES_MAX};
-use super::effect::{Effect, Reading, Taxonomy};
+use super::effect::{Effect, ParseContext, Taxonomy};
 use super::error::{Reason, RuleError};
 use super::keys::{Failure, at, header, missing, wrong};
 use super::matcher::Selection;
@@ -18,9 +18,7 @@ use std::sync::Arc;
 /// A document of a rule file.
 #[derive(Clone, Debug)]
 pub enum Document {
-    /// A rule on single events.
     Rule(Rule),
-    /// A correlation of rules.
     Correlation(Correlation),
     /// A condition added to other rules.
     Filter(Filter),
@@ -87,7 +85,7 @@ fn document(
             file,
             line,
             root,
-            &mut Reading { names, taxonomy, budget, effect: Effect::default() },
+            &mut ParseContext { names, taxonomy, budget, effect: Effect::default() },
         )?)),
     }
 }
@@ -98,8 +96,8 @@ fn source_of(root: &Mapping) -> Result<LogSourceFilter, Failure> {
     log_source(source).map_err(|key| wrong(&key, "a text"))
 }
 
-fn rule(file: &Arc<str>, line: u32, root: &Mapping, reading: &mut Reading<'_>) -> Result<Rule, Failure> {
-    let before = reading.budget.left();
+fn rule(file: &Arc<str>, line: u32, root: &Mapping, ctx: &mut ParseContext<'_>) -> Result<Rule, Failure> {
+    let before = ctx.budget.left();
     for (key, advice) in [("generate", " (use alerts)"), ("across_regions", "")] {
         if root.contains_key(key) {
             let what = format!("{key} in a rule that is no correlation{advice}");
@@ -108,17 +106,17 @@ fn rule(file: &Arc<str>, line: u32, root: &Mapping, reading: &mut Reading<'_>) -
     }
     let detection = root.get("detection").ok_or_else(|| missing("detection"))?;
     let detection = detection.as_mapping().ok_or_else(|| wrong("detection", "a mapping"))?;
-    let taxonomy = reading.taxonomy.clone();
+    let taxonomy = ctx.taxonomy.clone();
     if let Some(why) = taxonomy.pipeline.refusal(&taxonomy.source) {
         return Err(at("logsource")(Reason::Refused { why: why.to_owned() }));
     }
-    let selections = selections("detection", detection, &[], reading)?;
+    let selections = selections("detection", detection, &[], ctx)?;
     let texts = detection.get("condition").ok_or_else(|| missing("condition"))?;
     let texts = strings(texts).filter(|texts| !texts.is_empty());
     let texts = texts.ok_or_else(|| wrong("condition", "a text or a list of texts"))?;
     let conditions = texts
         .iter()
-        .map(|text| condition::read(text, &selections, reading.budget).map_err(at("condition")))
+        .map(|text| condition::read(text, &selections, ctx.budget).map_err(at("condition")))
         .collect::<Result<Vec<_>, _>>()?;
     let source = taxonomy.pipeline.source(&taxonomy.source);
     let mut hash = Digest::new("holdfast sigma rule 1");
@@ -126,20 +124,21 @@ fn rule(file: &Arc<str>, line: u32, root: &Mapping, reading: &mut Reading<'_>) -
         hash.part(part.as_deref().unwrap_or_default().as_bytes());
     }
     hash.part(canonical(root.get("detection")).as_bytes());
+    // The pipeline's conditions are compiled first, because the hash covers all of its changes.
     let mut extras = Vec::new();
     for fields in taxonomy.pipeline.added(&taxonomy.source) {
         let name = "condition of the pipeline";
-        let selection = Arc::new(Selection { name: name.to_owned(), node: mapping(name, fields, reading)? });
-        reading.effect.added(&canonical(Some(&Value::Mapping(fields.clone()))));
+        let selection = Arc::new(Selection { name: name.to_owned(), node: mapping(name, fields, ctx)? });
+        ctx.effect.added(&canonical(Some(&Value::Mapping(fields.clone()))));
         extras.push(Extra { kind: ExtraKind::Pipeline, selection });
     }
-    reading.effect.mix(&mut hash);
+    ctx.effect.add_to_hash(&mut hash);
     let header = header(file, line, root, SemanticHash::of(hash))?;
-    let (extras_yet, carries) = (Vec::new(), None);
+    let (no_extras, carries) = (Vec::new(), None);
     let mut rule =
-        Rule { header, source, conditions, texts, selections, extras: extras_yet, taxonomy, cost_bytes: 0, carries };
+        Rule { header, source, conditions, texts, selections, extras: no_extras, taxonomy, cost_bytes: 0, carries };
     extras.into_iter().for_each(|extra| rule.add(extra));
-    rule.cost_bytes = before - reading.budget.left();
+    rule.cost_bytes = before - ctx.budget.left();
     Ok(rule)
 }
 

@@ -1,5 +1,5 @@
-//! The context in which a rule is parsed, and the changes that a pipeline makes to it. These are part of
-//! the rule's meaning, like its own text.
+//! The context in which a rule is parsed, and the changes that a pipeline makes to the rule. The changes are part of
+//! the rule's semantic hash, like its own text.
 
 use super::LogSourceFilter;
 use super::budget::Budget;
@@ -14,7 +14,7 @@ use std::sync::Arc;
 pub(super) struct Effect(BTreeSet<SemanticHash>);
 
 impl Effect {
-    fn note<'a>(&mut self, kind: &str, of: &str, parts: impl IntoIterator<Item = &'a str>) {
+    fn record<'a>(&mut self, kind: &str, of: &str, parts: impl IntoIterator<Item = &'a str>) {
         let mut hash = Digest::new("holdfast sigma pipeline effect 1");
         hash.part(kind.as_bytes()).part(of.as_bytes());
         for part in parts {
@@ -25,32 +25,32 @@ impl Effect {
 
     /// Records an added condition.
     pub(super) fn added(&mut self, condition: &str) {
-        self.note("added", condition, []);
+        self.record("added", condition, []);
     }
 
     /// Records the values of a placeholder.
     pub(super) fn filled(&mut self, placeholder: &str, by: &Filling<'_>) {
         match by {
-            Filling::Values(values) => self.note("filled", placeholder, values.iter().map(String::as_str)),
-            Filling::Anything => self.note("anything", placeholder, []),
+            Filling::Values(values) => self.record("filled", placeholder, values.iter().map(String::as_str)),
+            Filling::Anything => self.record("anything", placeholder, []),
             Filling::Nothing => {}
         }
     }
 
     /// Adds the changes to the hash of a rule's meaning.
-    pub(super) fn mix(&self, hash: &mut Digest) {
+    pub(super) fn add_to_hash(&self, hash: &mut Digest) {
         for part in &self.0 {
             hash.part(part.as_bytes());
         }
     }
 }
 
-impl Reading<'_> {
+impl ParseContext<'_> {
     /// Returns the names that events use for a field of the rule.
-    pub(super) fn forth(&mut self, field: &str) -> Vec<String> {
-        let names = self.taxonomy.forth(field);
+    pub(super) fn event_names(&mut self, field: &str) -> Vec<String> {
+        let names = self.taxonomy.event_names(field);
         if names != [field] {
-            self.effect.note("named", field, names.iter().map(String::as_str));
+            self.effect.record("named", field, names.iter().map(String::as_str));
         }
         names
     }
@@ -60,7 +60,7 @@ impl Reading<'_> {
         let Some(values) = self.taxonomy.pipeline.values(&self.taxonomy.source, field, &text) else {
             return vec![text];
         };
-        self.effect.note("replaced", &text, values.iter().map(String::as_str));
+        self.effect.record("replaced", &text, values.iter().map(String::as_str));
         values
     }
 
@@ -68,7 +68,7 @@ impl Reading<'_> {
     pub(super) fn drops(&mut self, field: &str) -> bool {
         let drops = self.taxonomy.pipeline.drops(&self.taxonomy.source, field);
         if drops {
-            self.effect.note("dropped", field, []);
+            self.effect.record("dropped", field, []);
         }
         drops
     }
@@ -83,26 +83,25 @@ pub(crate) struct Taxonomy {
 
 impl Taxonomy {
     /// Returns the names that events use for a field of the rule. If there are several, any of them may hold the value.
-    pub(crate) fn forth(&self, field: &str) -> Vec<String> {
-        self.pipeline.forth(&self.source, field)
+    pub(crate) fn event_names(&self, field: &str) -> Vec<String> {
+        self.pipeline.event_names(&self.source, field)
     }
 
     /// Returns the names that the rule uses for a field of events.
-    pub(crate) fn back(&self, field: &str) -> Vec<String> {
-        self.pipeline.back(&self.source, field)
+    pub(crate) fn rule_names(&self, field: &str) -> Vec<String> {
+        self.pipeline.rule_names(&self.source, field)
     }
 
-    /// Returns whether rules are read in the same way under both.
+    /// Returns whether both have the same pipeline and log source, and so translate rules in the same way.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.pipeline, &other.pipeline) && self.source == other.source
     }
 }
 
-/// The context in which a rule is read.
-pub(super) struct Reading<'a> {
+/// The state that all steps of parsing one rule share.
+pub(super) struct ParseContext<'a> {
     pub(super) names: &'a mut FieldNames,
     pub(super) taxonomy: Taxonomy,
     pub(super) budget: &'a mut Budget,
-    /// The changes made by the pipeline.
     pub(super) effect: Effect,
 }

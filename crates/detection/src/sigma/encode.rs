@@ -91,8 +91,8 @@ fn encode(text: &str, encodings: &[Encoding]) -> Vec<Vec<u8>> {
     forms
 }
 
-fn utf16(bytes: &[u8], unit: impl Fn(u16) -> [u8; 2], mark: &[u8]) -> Vec<u8> {
-    let mut wide = mark.to_vec();
+fn utf16(bytes: &[u8], unit: impl Fn(u16) -> [u8; 2], byte_order_mark: &[u8]) -> Vec<u8> {
+    let mut wide = byte_order_mark.to_vec();
     wide.extend(String::from_utf8_lossy(bytes).encode_utf16().flat_map(unit));
     wide
 }
@@ -103,6 +103,7 @@ fn base64_at(bytes: &[u8], offset: usize) -> Vec<u8> {
     let mut shifted = vec![b' '; offset];
     shifted.extend_from_slice(bytes);
     let encoded = STANDARD_NO_PAD.encode(&shifted).into_bytes();
+    // These many leading characters contain bits of the `offset` bytes before.
     let start = [0, 2, 3][offset];
     let end = encoded.len() - usize::from(!shifted.len().is_multiple_of(3));
     encoded.get(start..end).unwrap_or_default().to_vec()

@@ -23,7 +23,6 @@ impl std::error::Error for RuleError {}
 /// The reason why a rule was refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Reason {
-    /// The file could not be read.
     #[error("cannot be read: {cause}")]
     Unreadable {
         /// The error of the operating system.
@@ -35,34 +34,25 @@ pub enum Reason {
     /// A folder is a link, which may lead anywhere and even form a loop.
     #[error("a link to a folder is not followed")]
     LinkedFolder,
-    /// The file is larger than [`super::FILE_SIZE_BYTES_MAX`], or its aliases make it larger than any file of that
-    /// size.
+    /// The file is larger than [`super::FILE_SIZE_BYTES_MAX`], or its YAML aliases expand it too far.
     #[error("the file is too large")]
     TooLarge,
     /// Patterns and conditions need more memory than [`super::budget::FILE_COST_BYTES_MAX`] for one file, or more than
     /// a rule set may need.
     #[error("its patterns and conditions come to too much")]
     TooCostly,
-    /// The text is not YAML.
     #[error("not YAML: {cause}")]
     NotYaml {
         /// The error of the parser.
         cause: String,
     },
-    /// The document is not a mapping.
     #[error("a rule must be a mapping")]
     NotAMapping,
-    /// A required key is missing.
     #[error("{key} is missing")]
     Missing { key: String },
     /// A value has the wrong type or is out of range.
     #[error("{key} must be {expected}")]
-    Wrong {
-        key: String,
-        /// The requirement.
-        expected: &'static str,
-    },
-    /// A modifier does not exist.
+    Wrong { key: String, expected: &'static str },
     #[error("unknown modifier {modifier}")]
     UnknownModifier { modifier: String },
     /// Modifiers cannot be combined.
@@ -107,18 +97,10 @@ pub enum Reason {
     /// A condition or selection is nested deeper than [`super::DEPTH_MAX`].
     #[error("nested too deeply")]
     TooDeep,
-    /// A document has too many opening brackets.
     #[error("more than {max} opening brackets in one document")]
-    TooManyBrackets {
-        /// The maximum number.
-        max: usize,
-    },
-    /// A feature of Sigma is not supported.
+    TooManyBrackets { max: usize },
     #[error("{what} is not supported")]
-    Unsupported {
-        /// The feature.
-        what: String,
-    },
+    Unsupported { what: String },
     /// A pipeline refuses rules for this log source.
     #[error("the pipeline refuses it: {why}")]
     Refused {
@@ -136,16 +118,10 @@ pub enum Reason {
     TooMany,
     /// The tenant has more rules than its quota allows. Copies of rules that its filters narrow count too.
     #[error("more than the {max} rules that the tenant may have")]
-    OverQuota {
-        /// The quota.
-        max: usize,
-    },
+    OverQuota { max: usize },
     /// The configuration of packs and tenants is invalid.
     #[error("{why}")]
-    Configuration {
-        /// The reason.
-        why: String,
-    },
+    Configuration { why: String },
     /// A correlation refers to a rule that is not loaded.
     #[error("refers to {name}, which no rule is called")]
     UnknownRule {
@@ -158,7 +134,7 @@ pub enum Reason {
         /// The id or name.
         name: String,
     },
-    /// Correlations refer to each other in a circle.
+    /// Correlations refer to each other in a cycle.
     #[error("refers to itself through other correlations")]
     Circular,
     /// Another rule already has this id or name.

@@ -14,7 +14,6 @@ pub(super) trait Formula: Sized {
     fn all(parts: Vec<Self>) -> Self;
     /// Combines parts of which at least one must hold.
     fn any(parts: Vec<Self>) -> Self;
-    /// Negates a part.
     fn not(part: Self) -> Self;
 }
 
@@ -24,16 +23,16 @@ pub(super) fn read<F: Formula>(text: &str, leaf: impl FnMut(&mut Words<'_>) -> R
         return Err(Reason::TooLong);
     }
     let words = split(text);
-    let mut parser = Parser { words: Words { words: &words, place: 0 }, leaf };
+    let mut parser = Parser { words: Words { words: &words, position: 0 }, leaf };
     let formula = parser.any(0)?;
-    if parser.words.next().is_none() { Ok(formula) } else { Err(parser.words.stuck()) }
+    if parser.words.peek().is_none() { Ok(formula) } else { Err(parser.words.unexpected()) }
 }
 
 /// Returns the distinct names in a condition, in their order.
 pub(super) fn names(text: &str) -> Vec<String> {
     let mut names: Vec<String> = Vec::new();
     for word in split(text.get(..CONDITION_BYTES_MAX).unwrap_or(text)) {
-        if !is_key(word) && names.len() <= NAMES_MAX && !names.iter().any(|name| name == word) {
+        if !is_keyword(word) && names.len() <= NAMES_MAX && !names.iter().any(|name| name == word) {
             names.push(word.to_owned());
         }
     }
@@ -41,45 +40,44 @@ pub(super) fn names(text: &str) -> Vec<String> {
 }
 
 /// Returns whether a word is a keyword or a parenthesis.
-fn is_key(word: &str) -> bool {
+fn is_keyword(word: &str) -> bool {
     ["and", "or", "not", "of", "(", ")"].iter().any(|key| word.eq_ignore_ascii_case(key))
 }
 
 /// The words of a condition, with the position of the next one.
 pub(super) struct Words<'a> {
     words: &'a [&'a str],
-    place: usize,
+    position: usize,
 }
 
 impl<'a> Words<'a> {
-    /// Returns the next word.
-    pub(super) fn next(&self) -> Option<&'a str> {
+    pub(super) fn peek(&self) -> Option<&'a str> {
         self.ahead(0)
     }
 
     /// Returns the word `count` positions after the next one.
     pub(super) fn ahead(&self, count: usize) -> Option<&'a str> {
-        self.words.get(self.place + count).copied()
+        self.words.get(self.position + count).copied()
     }
 
-    /// Skips `count` words.
-    pub(super) fn pass(&mut self, count: usize) {
-        self.place += count;
+    pub(super) fn advance(&mut self, count: usize) {
+        self.position += count;
     }
 
     /// Returns the next word if it is a name.
     pub(super) fn name(&self) -> Result<&'a str, Reason> {
-        self.next().filter(|word| !is_key(word)).ok_or_else(|| self.stuck())
+        self.peek().filter(|word| !is_keyword(word)).ok_or_else(|| self.unexpected())
     }
 
     /// Returns the error for a next word that does not fit.
-    pub(super) fn stuck(&self) -> Reason {
-        Reason::BadCondition { at: self.next().unwrap_or("its end").to_owned() }
+    pub(super) fn unexpected(&self) -> Reason {
+        Reason::BadCondition { at: self.peek().unwrap_or("its end").to_owned() }
     }
 
-    fn take(&mut self, word: &str) -> bool {
-        let taken = self.next().is_some_and(|next| next.eq_ignore_ascii_case(word));
-        self.place += usize::from(taken);
+    /// Consumes the next word if it is `word`, in any case.
+    fn consume(&mut self, word: &str) -> bool {
+        let taken = self.peek().is_some_and(|next| next.eq_ignore_ascii_case(word));
+        self.position += usize::from(taken);
         taken
     }
 }
@@ -89,12 +87,12 @@ fn split(text: &str) -> Vec<&str> {
     let mut words = Vec::new();
     for word in text.split_whitespace() {
         let mut rest = word;
-        while let Some(place) = rest.find(['(', ')']) {
-            if place > 0 {
-                words.push(&rest[..place]);
+        while let Some(position) = rest.find(['(', ')']) {
+            if position > 0 {
+                words.push(&rest[..position]);
             }
-            words.push(&rest[place..=place]);
-            rest = &rest[place + 1..];
+            words.push(&rest[position..=position]);
+            rest = &rest[position + 1..];
         }
         if !rest.is_empty() {
             words.push(rest);
@@ -103,6 +101,7 @@ fn split(text: &str) -> Vec<&str> {
     words
 }
 
+/// A recursive descent parser: `any` reads `or`, which binds weakest, `all` reads `and`, and `one` reads the rest.
 struct Parser<'a, L> {
     words: Words<'a>,
     leaf: L,
@@ -111,35 +110,35 @@ struct Parser<'a, L> {
 impl<F: Formula, L: FnMut(&mut Words<'_>) -> Result<F, Reason>> Parser<'_, L> {
     fn any(&mut self, depth: usize) -> Result<F, Reason> {
         let mut parts = vec![self.all(depth)?];
-        while self.words.take("or") {
+        while self.words.consume("or") {
             parts.push(self.all(depth)?);
         }
-        Ok(single_or(parts, F::any))
+        Ok(combine(parts, F::any))
     }
 
     fn all(&mut self, depth: usize) -> Result<F, Reason> {
         let mut parts = vec![self.one(depth)?];
-        while self.words.take("and") {
+        while self.words.consume("and") {
             parts.push(self.one(depth)?);
         }
-        Ok(single_or(parts, F::all))
+        Ok(combine(parts, F::all))
     }
 
     fn one(&mut self, depth: usize) -> Result<F, Reason> {
         if depth > DEPTH_MAX {
             return Err(Reason::TooDeep);
         }
-        if self.words.take("not") {
+        if self.words.consume("not") {
             return Ok(F::not(self.one(depth + 1)?));
         }
-        if self.words.take("(") {
+        if self.words.consume("(") {
             let inner = self.any(depth + 1)?;
-            return if self.words.take(")") { Ok(inner) } else { Err(self.words.stuck()) };
+            return if self.words.consume(")") { Ok(inner) } else { Err(self.words.unexpected()) };
         }
         (self.leaf)(&mut self.words)
     }
 }
 
-fn single_or<F>(mut parts: Vec<F>, many: impl Fn(Vec<F>) -> F) -> F {
+fn combine<F>(mut parts: Vec<F>, many: impl Fn(Vec<F>) -> F) -> F {
     if parts.len() == 1 { parts.swap_remove(0) } else { many(parts) }
 }

@@ -18,7 +18,7 @@ fn is_too_long(text: &str) -> bool {
     text.trim().chars().nth(NAME_CHARACTERS_MAX).is_some()
 }
 
-/// An error with the key at which it occurs.
+/// An error with the key at which it occurs, if any. The caller looks the key up to find the line.
 pub(super) type Failure = (Option<String>, Reason);
 
 pub(super) fn at(key: &str) -> impl Fn(Reason) -> Failure + '_ {
@@ -33,6 +33,7 @@ pub(super) fn missing(key: &str) -> Failure {
     (None, Reason::Missing { key: key.to_owned() })
 }
 
+/// Parses the common keys. The id defaults to the name, then to the title; the level defaults to medium.
 pub(super) fn header(
     file: &Arc<str>,
     line: u32,

@@ -23,7 +23,6 @@ pub(crate) enum Node {
     Field(Test),
 }
 
-/// A selection and its name.
 #[derive(Clone, Debug)]
 pub(crate) struct Selection {
     pub(crate) name: String,
@@ -34,6 +33,7 @@ pub(crate) struct Selection {
 #[derive(Clone, Debug)]
 pub(crate) struct Test {
     pub(crate) field: FieldId,
+    /// Whether every matcher must hold (the modifier `all`); otherwise one is enough.
     pub(crate) all: bool,
     pub(crate) matchers: Vec<Matcher>,
 }
@@ -45,7 +45,7 @@ pub(crate) enum Matcher {
     Null,
     /// The field exists (`true`), whatever its value, or does not exist (`false`).
     Exists(bool),
-    /// A pattern that ignores case.
+    /// A pattern that ignores case: it and the value are case-folded.
     Folded(Pattern),
     /// A pattern that respects case.
     Cased(Pattern),
@@ -142,18 +142,18 @@ impl Matcher {
                 let present = |items: &'_ &Item<'_>| !items.is_null;
                 items.iter().filter(present).any(|item| {
                     view.items(*other).iter().filter(present).any(|other| {
-                        let (is, wanted) =
+                        let (value, wanted) =
                             if *cased { (&item.text, &other.text) } else { (&item.folded, &other.folded) };
-                        part.holds(is, wanted)
+                        part.holds(value, wanted)
                     })
                 })
             }
-            matcher => items.iter().any(|item| !item.is_null && matcher.takes(&item.text, &item.folded)),
+            matcher => items.iter().any(|item| !item.is_null && matcher.accepts(&item.text, &item.folded)),
         }
     }
 
     /// Returns whether a value matches, given as original and as folded text.
-    pub(crate) fn takes(&self, text: &str, folded: &str) -> bool {
+    pub(crate) fn accepts(&self, text: &str, folded: &str) -> bool {
         match self {
             Self::Folded(pattern) => pattern.matches(folded),
             Self::Cased(pattern) => pattern.matches(text),
@@ -174,12 +174,12 @@ impl Matcher {
 }
 
 impl Part {
-    pub(crate) fn holds(self, is: &str, wanted: &str) -> bool {
+    pub(crate) fn holds(self, value: &str, wanted: &str) -> bool {
         match self {
-            Self::Whole => is == wanted,
-            Self::Anywhere => is.contains(wanted),
-            Self::Start => is.starts_with(wanted),
-            Self::End => is.ends_with(wanted),
+            Self::Whole => value == wanted,
+            Self::Anywhere => value.contains(wanted),
+            Self::Start => value.starts_with(wanted),
+            Self::End => value.ends_with(wanted),
         }
     }
 }

@@ -2,6 +2,10 @@
 //!
 //! The module is pure: it takes text and returns rules, or errors with file, line and reason. A document with an error
 //! does not affect the other documents of its file.
+//!
+//! Start at `document`, which splits a file into rules, filters and correlations. `selection`, `modifier` and
+//! `condition` compile a rule to the tree of `matcher`; `correlate` parses correlations. A rule's "meaning" is its
+//! semantic hash, which changes only if its logic does.
 
 pub(crate) mod budget;
 mod condition;
@@ -53,13 +57,11 @@ pub struct Header {
     pub reference: RuleReference,
     /// The rule's `name`, by which correlations may refer to it.
     pub name: Option<Arc<str>>,
-    /// The rule's level.
     pub severity: Severity,
     /// Whether the rule raises alerts even if a correlation uses it: `alerts: true` beside the title.
     pub always_alerts: bool,
     /// Whether the rule only counts the alerts that it would raise: `shadow: true` beside the title.
     pub shadow: bool,
-    /// The author's description.
     pub description: Option<Arc<str>>,
     /// The runbook for the rule's alerts: the first of its `references` that is a file and not a URL.
     pub runbook: Option<Arc<str>>,
@@ -69,7 +71,6 @@ pub struct Header {
     pub across_regions: bool,
     /// The owners of the events that the rule reads.
     pub audience: Audience,
-    /// The file of the rule.
     pub file: Arc<str>,
     /// The line at which the rule's document begins.
     pub line: u32,
@@ -83,26 +84,22 @@ pub enum Audience {
     Platform,
     /// All tenants that have the rule. Each tenant's events are evaluated separately.
     Tenants,
-    /// One tenant.
     Tenant(Arc<str>),
 }
 
 /// The log source that a rule is for. A part that is absent admits every value.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub struct LogSourceFilter {
-    /// The required product.
     pub product: Option<Arc<str>>,
-    /// The required category.
     pub category: Option<Arc<str>>,
-    /// The required service.
     pub service: Option<Arc<str>>,
 }
 
 impl LogSourceFilter {
     /// Returns whether the rule is for events of that source. Case and surrounding space of labels do not matter.
     pub fn admits(&self, source: &LogSource) -> bool {
-        let among = |want: &Option<Arc<str>>, mut are: &mut dyn Iterator<Item = &str>| {
-            want.as_deref().is_none_or(|want| Iterator::any(&mut are, |is| is_same(want, is)))
+        let among = |wanted: &Option<Arc<str>>, mut labels: &mut dyn Iterator<Item = &str>| {
+            wanted.as_deref().is_none_or(|wanted| Iterator::any(&mut labels, |label| is_same(wanted, label)))
         };
         among(&self.product, &mut source.product.as_deref().into_iter())
             && among(&self.category, &mut source.categories())
@@ -111,9 +108,9 @@ impl LogSourceFilter {
 
     /// Returns whether every event that `other` admits is also admitted here.
     pub fn contains(&self, other: &Self) -> bool {
-        let holds = |want: &Option<Arc<str>>, is: &Option<Arc<str>>| match (want, is) {
+        let holds = |wanted: &Option<Arc<str>>, label: &Option<Arc<str>>| match (wanted, label) {
             (None, _) => true,
-            (Some(want), Some(is)) => is_same(want, is),
+            (Some(wanted), Some(label)) => is_same(wanted, label),
             (Some(_), None) => false,
         };
         holds(&self.product, &other.product)
@@ -131,27 +128,14 @@ fn is_same(one: &str, other: &str) -> bool {
 #[derive(Clone, Debug, PartialEq)]
 pub enum CorrelationKind {
     /// A minimum number of events.
-    EventCount {
-        /// The minimum.
-        at_least: u32,
-    },
+    EventCount { at_least: u32 },
     /// A minimum number of distinct values of a field, or of several fields together.
-    ValueCount {
-        fields: Vec<String>,
-        /// The minimum.
-        at_least: u32,
-    },
+    ValueCount { fields: Vec<String>, at_least: u32 },
     /// A minimum number of the rules, in any order.
-    Temporal {
-        /// The minimum.
-        at_least: u32,
-    },
+    Temporal { at_least: u32 },
     /// A minimum number of the rules, in their order.
-    TemporalOrdered {
-        /// The minimum.
-        at_least: u32,
-    },
-    /// A number of rules within bounds that further matches may violate again.
+    TemporalOrdered { at_least: u32 },
+    /// The number of matching rules, within bounds that further matches may violate again.
     Rules {
         /// Whether only rules that match in their order count.
         ordered: bool,
@@ -167,7 +151,6 @@ pub enum CorrelationKind {
     },
     /// An aggregate of the values of a field, within bounds.
     Value {
-        /// The aggregate.
         of: Aggregate,
         field: String,
         /// The bounds, all of which must hold.
@@ -201,7 +184,7 @@ impl CorrelationKind {
         }
     }
 
-    /// Returns whether it distinguishes its rules instead of counting the matches of all of them.
+    /// Returns whether it tells its rules apart (the temporal types) instead of pooling their matches.
     pub(crate) fn is_about_rules(&self) -> bool {
         match self {
             Self::Temporal { .. } | Self::TemporalOrdered { .. } | Self::Rules { .. } | Self::Expression { .. } => true,
@@ -223,7 +206,6 @@ impl CorrelationKind {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Aggregate {
     Sum,
-    /// Their mean.
     Average,
     /// The value at this percentile; the median is 50.
     Percentile(f64),
@@ -286,7 +268,6 @@ pub enum RuleExpression {
 /// A parsed correlation rule. It names the rules that it uses; they are resolved when a rule set is built.
 #[derive(Clone, Debug)]
 pub struct Correlation {
-    /// The properties of the rule.
     pub header: Header,
     /// Its type and threshold.
     pub kind: CorrelationKind,

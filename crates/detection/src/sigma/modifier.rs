@@ -1,10 +1,13 @@
-//! Compilation of a field with modifiers and values to matchers.
+//! Compiles one entry of a selection, `field|modifier|…: values`, to matchers.
+//!
+//! A value may expand to several matchers, its `forms` (placeholders, encodings, replacements), of which one must hold.
+//! `groups` holds the forms of each value. A keyword is a value without a field, which may occur in any field.
 
 mod placeholder;
 mod words;
 
 use super::budget::{Budget, PART_COST_BYTES};
-use super::effect::Reading;
+use super::effect::ParseContext;
 use super::error::Reason;
 use super::matcher::{Matcher, Node, Order, Part, Test};
 use super::pattern::{Pattern, Token, read, widen_dashes};
@@ -25,14 +28,14 @@ const REGEX_TEXT_BYTES_MAX: usize = 4 * 1024;
 const GLOB_CHARACTERS_MAX: usize = 2 * 1024;
 
 /// Compiles a key of a selection, `field|modifier|…`, and its values. Returns `None` if the pipeline drops the field.
-pub(super) fn field(key: &str, value: &Value, reading: &mut Reading<'_>) -> Result<Option<Node>, Reason> {
+pub(super) fn field(key: &str, value: &Value, ctx: &mut ParseContext<'_>) -> Result<Option<Node>, Reason> {
     let mut words = key.split('|');
     let field = words.next().unwrap_or_default();
     let modifiers = Modifiers::read(words)?;
     if field.is_empty() && (modifiers.special.is_some() || modifiers.moment.is_some()) {
         return Err(Reason::Wrong { key: key.to_owned(), expected: "the name of a field before its modifiers" });
     }
-    if reading.drops(field) {
+    if ctx.drops(field) {
         return Ok(None);
     }
     let values = match value {
@@ -45,35 +48,35 @@ pub(super) fn field(key: &str, value: &Value, reading: &mut Reading<'_>) -> Resu
     let mut groups = Vec::with_capacity(values.len());
     for value in values {
         let mut forms = Vec::new();
-        matcher(key, value, field.is_empty(), &modifiers, reading, &mut forms)?;
+        compile_value(key, value, field.is_empty(), &modifiers, ctx, &mut forms)?;
         groups.push(forms);
     }
     let node = if field.is_empty() {
         test(FieldId::ANY, modifiers.all, groups)
     } else {
-        let names: Vec<String> = reading.forth(field);
-        let names: Vec<FieldId> = names.iter().map(|name| reading.names.intern(name)).collect();
-        reading.budget.spend(names.len().saturating_sub(1).saturating_mul(groups.len() * PART_COST_BYTES))?;
-        under(&names, modifiers.all, groups)
+        let names: Vec<String> = ctx.event_names(field);
+        let names: Vec<FieldId> = names.iter().map(|name| ctx.names.intern(name)).collect();
+        ctx.budget.spend(names.len().saturating_sub(1).saturating_mul(groups.len() * PART_COST_BYTES))?;
+        test_any_name(&names, modifiers.all, groups)
     };
     Ok(Some(if modifiers.negated { Node::Not(Box::new(node)) } else { node }))
 }
 
 /// Compiles a list of texts without a field, which may occur in any field.
-pub(super) fn keywords(values: &[Value], reading: &mut Reading<'_>) -> Result<Node, Reason> {
+pub(super) fn keywords(values: &[Value], ctx: &mut ParseContext<'_>) -> Result<Node, Reason> {
     if values.len() > VALUES_MAX {
         return Err(Reason::Wrong { key: "keywords".to_owned(), expected: "a list of at most 20000" });
     }
     let mut matchers = Vec::with_capacity(values.len());
     for value in values {
-        matcher("keywords", value, true, &Modifiers::default(), reading, &mut matchers)?;
+        compile_value("keywords", value, true, &Modifiers::default(), ctx, &mut matchers)?;
     }
     Ok(Node::Field(Test { field: FieldId::ANY, all: false, matchers }))
 }
 
 /// Compiles a test on a field that has several names in events. The test holds if any of these fields has a matching
 /// value. The field counts as missing only if all of them are missing.
-fn under(names: &[FieldId], all: bool, groups: Vec<Vec<Matcher>>) -> Node {
+fn test_any_name(names: &[FieldId], all: bool, groups: Vec<Vec<Matcher>>) -> Node {
     let any = |groups: Vec<Vec<Matcher>>| {
         let mut tests: Vec<Node> = names.iter().map(|name| test(*name, all, groups.clone())).collect();
         if tests.len() == 1 { tests.swap_remove(0) } else { Node::Any(tests) }
@@ -102,17 +105,19 @@ fn test(field: FieldId, all: bool, groups: Vec<Vec<Matcher>>) -> Node {
     Node::Field(Test { field, all, matchers: groups.into_iter().flatten().collect() })
 }
 
-fn matcher(
+/// Appends the forms of one value to `matchers`.
+fn compile_value(
     key: &str,
     value: &Value,
-    anywhere: bool,
+    is_keyword: bool,
     modifiers: &Modifiers,
-    reading: &mut Reading<'_>,
+    ctx: &mut ParseContext<'_>,
     matchers: &mut Vec<Matcher>,
 ) -> Result<(), Reason> {
-    reading.budget.spend(PART_COST_BYTES)?;
+    ctx.budget.spend(PART_COST_BYTES)?;
     let wrong = |expected| Reason::Wrong { key: key.to_owned(), expected };
     let bound = || value.as_f64().or_else(|| value.as_str().and_then(|text| text.trim().parse().ok()));
+    // Parts of a time (`hour`), `exists` and comparisons (`gt`) take the value as it is. All others need its text.
     match (modifiers.moment, modifiers.special) {
         (Some(part), order) => {
             let order = if let Some(Special::Compare(order)) = order { order } else { Order::Equal };
@@ -130,7 +135,7 @@ fn matcher(
         _ => {}
     }
     let text = match value {
-        Value::Null if anywhere => return Err(wrong("text")),
+        Value::Null if is_keyword => return Err(wrong("text")),
         Value::Null => {
             matchers.push(Matcher::Null);
             return Ok(());
@@ -140,29 +145,29 @@ fn matcher(
         Value::Number(number) => number.to_string(),
         Value::Sequence(_) | Value::Mapping(_) | Value::Tagged(_) => return Err(wrong("a text, a number or null")),
     };
-    let texts =
-        if modifiers.expand { placeholder::expand(&text, modifiers.regex.is_some(), reading)? } else { vec![text] };
+    // Fill `%placeholders%`, then apply the pipeline's replacements of values, except to regular expressions.
+    let texts = if modifiers.expand { placeholder::expand(&text, modifiers.regex.is_some(), ctx)? } else { vec![text] };
     let texts = match modifiers.regex {
         Some(_) => texts,
         None => {
             let field = key.split('|').next().unwrap_or_default();
-            texts.into_iter().flat_map(|text| reading.values(field, text)).collect()
+            texts.into_iter().flat_map(|text| ctx.values(field, text)).collect()
         }
     };
     // An event may contain the same number without its fraction.
     let whole = value.as_f64().filter(|_| value.is_f64() && modifiers.regex.is_none()).and_then(whole_of);
     for text in texts.into_iter().chain(whole) {
-        of_text(key, text, anywhere, modifiers, reading, matchers)?;
+        compile_text(key, text, is_keyword, modifiers, ctx, matchers)?;
     }
     Ok(())
 }
 
-fn of_text(
+fn compile_text(
     key: &str,
     text: String,
-    anywhere: bool,
+    is_keyword: bool,
     modifiers: &Modifiers,
-    reading: &mut Reading<'_>,
+    ctx: &mut ParseContext<'_>,
     matchers: &mut Vec<Matcher>,
 ) -> Result<(), Reason> {
     match modifiers.special {
@@ -170,15 +175,15 @@ fn of_text(
             matchers.push(Matcher::Cidr(Network::with_prefix(&text).ok_or(Reason::BadCidr { text })?));
         }
         Some(Special::FieldReference) => {
-            for name in reading.forth(&text) {
+            for name in ctx.event_names(&text) {
                 let part = modifiers.part.unwrap_or(Part::Whole);
-                let other = reading.names.intern(&name);
+                let other = ctx.names.intern(&name);
                 matchers.push(Matcher::FieldReference { other, part, cased: modifiers.cased });
             }
         }
         _ => match &modifiers.regex {
-            Some(flags) => matchers.push(regex(&text, flags, reading.budget)?),
-            None => patterns(key, &text, anywhere, modifiers, reading.budget, matchers)?,
+            Some(flags) => matchers.push(regex(&text, flags, ctx.budget)?),
+            None => patterns(key, &text, is_keyword, modifiers, ctx.budget, matchers)?,
         },
     }
     Ok(())
@@ -192,21 +197,22 @@ fn regex(text: &str, flags: &str, budget: &mut Budget) -> Result<Matcher, Reason
     }
     let flags: String = ['i', 'm', 's'].into_iter().filter(|flag| flags.contains(*flag)).collect();
     let text = if flags.is_empty() { text.to_owned() } else { format!("(?{flags}){text}") };
-    let mut last = String::new();
+    let mut last_error = String::new();
     for size_bytes in REGEX_SIZES_BYTES {
         budget.spend(size_bytes)?;
         match RegexBuilder::new(&text).size_limit(size_bytes).build() {
             Ok(regex) => return Ok(Matcher::Regex(Arc::new(regex))),
-            Err(error) => last = error.to_string(),
+            Err(error) => last_error = error.to_string(),
         }
     }
-    Err(bad(last.lines().last().unwrap_or_default().trim()))
+    Err(bad(last_error.lines().last().unwrap_or_default().trim()))
 }
 
+/// Appends the wildcard patterns for a text. A keyword matches as a substring unless a modifier says otherwise.
 fn patterns(
     key: &str,
     text: &str,
-    anywhere: bool,
+    is_keyword: bool,
     modifiers: &Modifiers,
     budget: &mut Budget,
     matchers: &mut Vec<Matcher>,
@@ -224,7 +230,7 @@ fn patterns(
     }
     for mut tokens in forms {
         budget.spend(tokens.len().saturating_mul(size_of::<Token>()))?;
-        let part = if anywhere { Some(modifiers.part.unwrap_or(Part::Anywhere)) } else { modifiers.part };
+        let part = if is_keyword { Some(modifiers.part.unwrap_or(Part::Anywhere)) } else { modifiers.part };
         if matches!(part, Some(Part::Anywhere | Part::End)) && tokens.first() != Some(&Token::Many) {
             tokens.insert(0, Token::Many);
         }

@@ -6,7 +6,6 @@ use std::fmt;
 /// An element of a pattern.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Token {
-    /// This character.
     Literal(char),
     /// Any number of characters, including none.
     Many,
@@ -37,18 +36,17 @@ pub(crate) fn read(text: &str) -> Vec<Token> {
     tokens
 }
 
-/// Replaces each dash that begins an option with a token for all such characters.
+/// Implements `windash`: replaces each `-` or `/` that begins an option with [`Token::Dash`].
 pub(crate) fn widen_dashes(tokens: &mut [Token]) {
     let is_word = |token: Option<&Token>| matches!(token, Some(Token::Literal(c)) if c.is_alphanumeric() || *c == '_');
-    for place in 0..tokens.len() {
-        let before = place.checked_sub(1).and_then(|before| tokens.get(before));
-        if matches!(tokens[place], Token::Literal('-' | '/')) && !is_word(before) && is_word(tokens.get(place + 1)) {
-            tokens[place] = Token::Dash;
+    for index in 0..tokens.len() {
+        let before = index.checked_sub(1).and_then(|before| tokens.get(before));
+        if matches!(tokens[index], Token::Literal('-' | '/')) && !is_word(before) && is_word(tokens.get(index + 1)) {
+            tokens[index] = Token::Dash;
         }
     }
 }
 
-/// A compiled pattern.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Pattern {
     Exact(String),
@@ -133,33 +131,34 @@ fn fold_tokens(tokens: &[Token]) -> Vec<Token> {
 /// Matches a text with a single backtracking position, in time proportional to pattern length times text length.
 pub(crate) fn glob(tokens: &[Token], text: &str) -> bool {
     let mut rest = text;
-    let mut place = 0;
-    let mut back: Option<(usize, &str)> = None;
+    let mut index = 0;
+    let mut last_star: Option<(usize, &str)> = None;
     loop {
         let first = rest.chars().next();
-        match (tokens.get(place), first) {
+        match (tokens.get(index), first) {
             (Some(Token::Many), _) => {
-                place += 1;
-                back = Some((place, rest));
+                index += 1;
+                last_star = Some((index, rest));
                 continue;
             }
-            (Some(token), Some(character)) if takes(*token, character) => {
-                place += 1;
+            (Some(token), Some(character)) if accepts(*token, character) => {
+                index += 1;
                 rest = &rest[character.len_utf8()..];
                 continue;
             }
             (None, None) => return true,
             _ => {}
         }
-        let Some((again, from)) = back else { return false };
+        // On a mismatch the last `*` takes one more character. Fail if there is no `*` or no character left.
+        let Some((after_star, from)) = last_star else { return false };
         let Some(skipped) = from.chars().next() else { return false };
         rest = &from[skipped.len_utf8()..];
-        place = again;
-        back = Some((again, rest));
+        index = after_star;
+        last_star = Some((after_star, rest));
     }
 }
 
-fn takes(token: Token, character: char) -> bool {
+fn accepts(token: Token, character: char) -> bool {
     match token {
         Token::Literal(literal) => literal == character,
         Token::One => true,

@@ -107,7 +107,7 @@ impl Pipeline {
     }
 
     /// Returns the names that events use for a field of a rule. If there are several, any of them may hold the value.
-    pub fn forth(&self, source: &LogSourceFilter, field: &str) -> Vec<String> {
+    pub fn event_names(&self, source: &LogSourceFilter, field: &str) -> Vec<String> {
         let mut names = vec![field.to_owned()];
         for action in self.actions(source) {
             names = match action {
@@ -122,9 +122,9 @@ impl Pipeline {
         names
     }
 
-    /// Returns the names that rules for that log source use for a field of events: all names that [`Self::forth`] maps
-    /// to it.
-    pub fn back(&self, source: &LogSourceFilter, field: &str) -> Vec<String> {
+    /// Returns the names that rules for that log source use for a field of events: the inverse of
+    /// [`Self::event_names`].
+    pub fn rule_names(&self, source: &LogSourceFilter, field: &str) -> Vec<String> {
         let mut names = vec![field.to_owned()];
         let actions: Vec<&Action> = self.actions(source).collect();
         for action in actions.into_iter().rev() {
@@ -164,6 +164,7 @@ impl Pipeline {
         (texts != [text]).then_some(texts)
     }
 
+    /// Returns the log source after `change_logsource`; the last one that applies wins.
     pub(super) fn source(&self, source: &LogSourceFilter) -> LogSourceFilter {
         let replaced = self.actions(source).filter_map(|action| match action {
             Action::Source(replacement) => Some(replacement.clone()),
@@ -185,6 +186,7 @@ impl Pipeline {
         self.actions(source).find_map(|action| if let Action::Refuse(why) = action { Some(why.as_str()) } else { None })
     }
 
+    /// Returns the values of a placeholder. The first transformation that can fill it decides.
     pub(super) fn fill(&self, source: &LogSourceFilter, placeholder: &str) -> Filling<'_> {
         for action in self.actions(source) {
             match (action, self.variables.get(placeholder)) {
@@ -197,7 +199,7 @@ impl Pipeline {
     }
 }
 
-/// Returns the names that a map translates to `name`. Includes `name` itself if the map leaves it unchanged.
+/// Returns the names that a map translates to `name`, or `name` itself if there are none.
 fn renamed_from(map: &BTreeMap<String, Vec<String>>, name: String) -> Vec<String> {
     let mut from: Vec<String> =
         map.iter().filter(|(_, names)| names.contains(&name)).map(|(from, _)| from.clone()).collect();

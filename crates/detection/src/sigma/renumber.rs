@@ -1,4 +1,4 @@
-//! Conversion of rules to the field numbers of another set of names.
+//! Translates the [`FieldId`]s in rules when they move from one rule set to another, which numbers its fields itself.
 
 use super::matcher::{Matcher, Node, Selection};
 use super::{FieldId, FieldNames, Rule};
@@ -9,19 +9,19 @@ use std::sync::Arc;
 pub(crate) struct Renumbering {
     fields: Vec<FieldId>,
     /// Converted selections, which conditions continue to share.
-    done: HashMap<*const Selection, Arc<Selection>>,
+    converted: HashMap<*const Selection, Arc<Selection>>,
 }
 
 impl Renumbering {
     /// Adds the names of one set to another and maps their numbers.
     pub(crate) fn new(from: &FieldNames, to: &mut FieldNames) -> Self {
-        Self { fields: from.names().iter().map(|name| to.intern(name)).collect(), done: HashMap::new() }
+        Self { fields: from.names().iter().map(|name| to.intern(name)).collect(), converted: HashMap::new() }
     }
 
     /// Returns the rule with the new numbers. The rule must use the set of names that this map was made from.
     pub(crate) fn rule(&mut self, rule: &Rule) -> Rule {
         let mut rule = rule.clone();
-        if self.fields.iter().zip(0..).any(|(field, place)| field.0 != place) {
+        if self.fields.iter().zip(0..).any(|(field, old)| field.0 != old) {
             rule.conditions.iter_mut().for_each(|node| self.node(node));
             rule.selections.iter_mut().for_each(|selection| *selection = self.selection(selection));
             rule.extras.iter_mut().for_each(|extra| extra.selection = self.selection(&extra.selection));
@@ -30,14 +30,14 @@ impl Renumbering {
     }
 
     fn selection(&mut self, selection: &Arc<Selection>) -> Arc<Selection> {
-        if let Some(done) = self.done.get(&Arc::as_ptr(selection)) {
-            return Arc::clone(done);
+        if let Some(converted) = self.converted.get(&Arc::as_ptr(selection)) {
+            return Arc::clone(converted);
         }
         let mut node = selection.node.clone();
         self.node(&mut node);
-        let done = Arc::new(Selection { name: selection.name.clone(), node });
-        self.done.insert(Arc::as_ptr(selection), Arc::clone(&done));
-        done
+        let converted = Arc::new(Selection { name: selection.name.clone(), node });
+        self.converted.insert(Arc::as_ptr(selection), Arc::clone(&converted));
+        converted
     }
 
     fn node(&mut self, node: &mut Node) {

@@ -2,7 +2,7 @@
 
 use super::budget::Budget;
 use super::condition::{self, Selections};
-use super::effect::{Effect, Reading, Taxonomy};
+use super::effect::{Effect, ParseContext, Taxonomy};
 use super::error::RuleError;
 use super::keys::{Failure, at, missing, wrong};
 use super::matcher::{Node, Selection};
@@ -17,11 +17,10 @@ use std::sync::Arc;
 /// A rule on single events, compiled.
 #[derive(Clone, Debug)]
 pub struct Rule {
-    /// The properties of the rule.
     pub header: Header,
     /// The log source of the events that it is for.
     pub source: LogSourceFilter,
-    /// The conditions, of which one must hold. They include the additions of pipeline and filters.
+    /// The conditions, of which one must hold. If there are `extras`, each is `All([as written, extras…])`.
     pub(crate) conditions: Vec<Node>,
     /// The conditions as written by the author.
     pub(crate) texts: Vec<String>,
@@ -33,8 +32,7 @@ pub struct Rule {
     pub(crate) taxonomy: Taxonomy,
     /// The approximate memory use in bytes.
     pub(crate) cost_bytes: usize,
-    /// The fields of matching events that are sent to correlations across regions. `None` if no such correlation uses
-    /// the rule.
+    /// The fields of matching events that are sent to correlations across regions; `None` if none uses the rule.
     pub(crate) carries: Option<Arc<BTreeSet<String>>>,
 }
 
@@ -99,11 +97,9 @@ impl Rule {
 /// A filter: an additional condition for the rules that it targets.
 #[derive(Clone, Debug)]
 pub struct Filter {
-    /// The properties of the filter.
     pub header: Header,
     /// The log source of the filter. Only rules whose log source lies within it are filtered.
     pub source: LogSourceFilter,
-    /// The rules that it targets.
     pub target: FilterTarget,
     pub(super) body: Arc<Body>,
 }
@@ -125,8 +121,7 @@ pub(super) struct Body {
 }
 
 impl Filter {
-    /// Returns whether the filter's log source includes that of the rule, either as written by the author or as used
-    /// for events.
+    /// Returns whether the filter's log source includes the rule's, as written by the author or as used for events.
     pub(crate) fn is_for(&self, rule: &Rule) -> bool {
         self.source.contains(&rule.taxonomy.source) || self.source.contains(&rule.source)
     }
@@ -142,7 +137,7 @@ impl Filter {
         budget: &mut Budget,
     ) -> Result<Arc<Selection>, RuleError> {
         let name = self.header.reference.title.to_string();
-        match self.read(&mut Reading { names, taxonomy: taxonomy.clone(), budget, effect: Effect::default() }) {
+        match self.read(&mut ParseContext { names, taxonomy: taxonomy.clone(), budget, effect: Effect::default() }) {
             Ok(node) => Ok(Arc::new(Selection { name, node })),
             Err((key, reason)) => {
                 let line = self.header.line;
@@ -152,10 +147,10 @@ impl Filter {
         }
     }
 
-    fn read(&self, reading: &mut Reading<'_>) -> Result<Node, Failure> {
-        let selections = selections("filter", &self.body.fields, &["rules"], reading)?;
+    fn read(&self, ctx: &mut ParseContext<'_>) -> Result<Node, Failure> {
+        let selections = selections("filter", &self.body.fields, &["rules"], ctx)?;
         let text = self.body.fields.get("condition").ok_or_else(|| missing("condition"))?;
         let text = text.as_str().ok_or_else(|| wrong("condition", "a text"))?;
-        condition::read(text, &selections, reading.budget).map_err(at("condition"))
+        condition::read(text, &selections, ctx.budget).map_err(at("condition"))
     }
 }

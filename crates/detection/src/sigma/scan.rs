@@ -4,19 +4,19 @@
 pub(super) fn documents(text: &str) -> Vec<(u32, &str)> {
     let mut documents = Vec::new();
     let (mut start, mut start_line) = (0, 1);
-    let (mut place, mut line) = (0, 1);
-    for whole in text.split_inclusive('\n') {
-        let next = place + whole.len();
-        let bare = whole.trim_end();
+    let (mut offset, mut line) = (0, 1);
+    for full_line in text.split_inclusive('\n') {
+        let next = offset + full_line.len();
+        let bare = full_line.trim_end();
         if bare == "---" {
-            documents.push((start_line, &text[start..place]));
+            documents.push((start_line, &text[start..offset]));
             (start, start_line) = (next, line + 1);
         } else if bare.starts_with("--- ") {
             // The document begins on the same line.
-            documents.push((start_line, &text[start..place]));
-            (start, start_line) = (place + "--- ".len(), line);
+            documents.push((start_line, &text[start..offset]));
+            (start, start_line) = (offset + "--- ".len(), line);
         }
-        place = next;
+        offset = next;
         line += 1;
     }
     documents.push((start_line, &text[start..]));
@@ -35,16 +35,16 @@ pub(super) fn documents(text: &str) -> Vec<(u32, &str)> {
 pub(super) fn line_of(document: &str, start_line: u32, word: &str) -> u32 {
     let lines = || document.lines().enumerate().filter(|(_, line)| !line.trim_start().starts_with('#'));
     let as_key = lines().find(|(_, line)| stands_as_key(line, word));
-    let place = as_key.or_else(|| lines().find(|(_, line)| line.contains(word))).map(|(place, _)| place);
-    start_line + place.and_then(|place| u32::try_from(place).ok()).unwrap_or(0)
+    let index = as_key.or_else(|| lines().find(|(_, line)| line.contains(word))).map(|(index, _)| index);
+    start_line + index.and_then(|index| u32::try_from(index).ok()).unwrap_or(0)
 }
 
 /// Returns whether a word stands alone at the beginning of a line, or after a bracket or a comma.
 fn stands_as_key(line: &str, word: &str) -> bool {
     !word.is_empty()
-        && line.match_indices(word).any(|(place, _)| {
-            let before = line[..place].trim_end_matches(['"', '\'']).trim_end();
-            let after = line[place + word.len()..].trim_start_matches(['"', '\'']);
+        && line.match_indices(word).any(|(offset, _)| {
+            let before = line[..offset].trim_end_matches(['"', '\'']).trim_end();
+            let after = line[offset + word.len()..].trim_start_matches(['"', '\'']);
             (before.is_empty() || before.ends_with(['-', '{', '[', ',', '?']))
                 && (after.is_empty() || after.starts_with([':', ',', ']', '}']))
         })

@@ -49,11 +49,9 @@ impl FieldNames {
     pub fn names(&self) -> &[Arc<str>] {
         &self.names
     }
-    /// Returns the number of names.
     pub fn len(&self) -> usize {
         self.names.len()
     }
-    /// Returns whether there are no names.
     pub fn is_empty(&self) -> bool {
         self.names.is_empty()
     }
@@ -96,14 +94,14 @@ pub(crate) fn whole(number: &serde_json::Number) -> Option<String> {
     number.as_f64().filter(|_| number.is_f64()).and_then(whole_of)
 }
 
-/// Returns the same for a floating-point number.
+/// Returns a float without a fraction as the text of an integer, if it is small enough to be exact.
 pub(crate) fn whole_of(number: f64) -> Option<String> {
     (number.fract() == 0.0 && number.abs() < WHOLE_MAX).then(|| (number as i64).to_string())
 }
 
 /// Returns the raw bytes as text if they are a line that may hold more than the fields.
 pub(crate) fn raw_line(raw: &[u8]) -> Option<Cow<'_, str>> {
-    // The fields already contain all values of JSON, unescaped.
+    // A JSON object adds nothing: the fields already contain all its values, unescaped.
     let is_line = raw.iter().find(|byte| !byte.is_ascii_whitespace()).is_some_and(|first| *first != b'{');
     is_line.then(|| text::line(raw))
 }
@@ -112,6 +110,7 @@ pub(crate) fn raw_line(raw: &[u8]) -> Option<Cow<'_, str>> {
 #[derive(Debug)]
 pub struct View<'a> {
     event: &'a Event,
+    /// The values of each field, indexed by [`FieldId`].
     slots: Vec<Vec<Item<'a>>>,
     /// Fields that are objects or lists.
     containers: BTreeSet<FieldId>,

@@ -10,8 +10,7 @@ use std::sync::Arc;
 
 pub(crate) use weigh::weigh;
 
-/// The maximum size of a document after its aliases are resolved, as counted by [`weigh`]. No rule file reaches it
-/// without aliases.
+/// The maximum size of a document with its aliases resolved, as [`weigh`] counts. No rule file reaches it without them.
 pub(crate) const WEIGHT_MAX: usize = 16 * 1024 * 1024;
 
 /// The maximum timespan. State is kept for that long.
@@ -21,7 +20,7 @@ const TIMESPAN_MAX_MS: u64 = 366 * 24 * 60 * 60 * 1_000;
 pub(super) fn read(text: &str) -> Result<Value, (u32, Reason)> {
     weigh(text, WEIGHT_MAX).map_err(|reason| (0, reason))?;
     serde_yaml_ng::from_str(text).map_err(|error| {
-        let line = error.location().map_or(0, |place| place.line().saturating_sub(1));
+        let line = error.location().map_or(0, |location| location.line().saturating_sub(1));
         (u32::try_from(line).unwrap_or(0), Reason::NotYaml { cause: error.to_string() })
     })
 }
@@ -64,8 +63,7 @@ pub(super) fn milliseconds(text: &str) -> Option<u64> {
     count.checked_mul(unit_ms).filter(|ms| (1..=TIMESPAN_MAX_MS).contains(ms))
 }
 
-/// Returns the canonical text of a value, which is the same for all notations: keys are sorted and every text is
-/// quoted.
+/// Returns a text that is the same for all YAML notations of a value: keys are sorted and strings are quoted.
 pub(super) fn canonical(value: Option<&Value>) -> String {
     match value {
         None | Some(Value::Null) => "null".to_owned(),

@@ -4,7 +4,7 @@
 use crate::support;
 
 use detection::engine::{COVERAGE_DEGRADED, Detector, Effect, Input, Options};
-use detection::rules::{RuleSet, load_texts};
+use detection::rules::RuleSet;
 use events::Event;
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -22,9 +22,7 @@ fn rules(correlations: &[&str]) -> RuleSet {
     for (place, correlation) in correlations.iter().enumerate() {
         text += &format!("title: x{place}\nname: x{place}\ncorrelation: {{{correlation}}}\n---\n");
     }
-    let (rules, errors) = load_texts(vec![("o.yml".into(), text)]);
-    assert!(errors.is_empty(), "{errors:?}");
-    rules
+    crate::support::rules(&text)
 }
 
 fn event(place: u64, time_ms: u64, kind: &str, user: &str) -> Event {

@@ -6,7 +6,7 @@ use crate::support;
 
 use detection::AlertId;
 use detection::engine::{Detector, Effect, Input, Options};
-use detection::rules::{RuleSet, load_texts};
+use detection::rules::RuleSet;
 use events::{Event, EventId, Position};
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;
@@ -20,11 +20,8 @@ const LATENESS_MS: u64 = 30_000;
 const COPIES: u64 = 1 << 32;
 
 fn rules() -> Arc<RuleSet> {
-    static RULES: LazyLock<Arc<RuleSet>> = LazyLock::new(|| {
-        let (rules, errors) = load_texts(vec![("state.yml".into(), include_str!("support/state.yml").into())]);
-        assert!(errors.is_empty(), "{errors:?}");
-        Arc::new(rules)
-    });
+    static RULES: LazyLock<Arc<RuleSet>> =
+        LazyLock::new(|| Arc::new(crate::support::rules(include_str!("support/state.yml"))));
     Arc::clone(&RULES)
 }
 

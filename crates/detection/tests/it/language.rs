@@ -3,25 +3,14 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
 use crate::support;
+use crate::support::hits;
 
 use detection::engine::{Detector, Options};
 use detection::report::{self, FindingKind, Known};
 use detection::rules::{RuleSet, load_texts_with};
 use detection::sigma::Pipeline;
-use events::{Position, RawEvent, SourceKind};
 use serde_json::{Value, json};
 use support::{NOW_MS, feed, plain};
-
-fn raw(body: &Value) -> RawEvent {
-    let position = Some(Position { stream: "s".into(), sequence: 1 });
-    RawEvent { source: SourceKind::Ndjson, received_ms: NOW_MS, position, bytes: body.to_string().into() }
-}
-
-fn hits(rules: &RuleSet, body: &Value) -> Vec<usize> {
-    let mut worker = rules.program().worker();
-    rules.program().run_raw(&mut worker, &raw(body)).unwrap();
-    worker.hits().collect()
-}
 
 fn load(text: &str, pipeline: &str) -> (RuleSet, Vec<String>) {
     let pipeline = Pipeline::read(&"p.yml".into(), pipeline).unwrap();

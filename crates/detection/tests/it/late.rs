@@ -22,9 +22,7 @@ fn rules(correlation: &str) -> RuleSet {
     }
     text +=
         &format!("title: x\nname: x\ncorrelation: {{rules: [a, b], group-by: user, timespan: 60s, {correlation}}}\n");
-    let (rules, errors) = load_texts(vec![("o.yml".into(), text)]);
-    assert!(errors.is_empty(), "{errors:?}");
-    rules
+    crate::support::rules(&text)
 }
 
 fn event(place: u64, second: u64, kind: &str, user: &str) -> Event {
@@ -164,7 +162,7 @@ fn whether_a_clock_is_ahead_does_not_depend_on_when_the_event_is_read() {
         assert_eq!(detector.counts().ahead, 1, "read {read_s} s after it was received");
     }
     // Reprocessing dates the event in the same way.
-    assert_eq!(options().believed_ms(ahead.time_ms, ahead.received_ms), ahead.received_ms);
+    assert_eq!(options().trusted_ms(ahead.time_ms, ahead.received_ms), ahead.received_ms);
 }
 
 #[test]

@@ -61,9 +61,7 @@ correlation: {type: event_count, rules: [failed], group-by: [user.name], timespa
 ";
 
 fn rules() -> RuleSet {
-    let (rules, errors) = load_texts(vec![("a.yml".to_owned(), RULES.to_owned())]);
-    assert!(errors.is_empty(), "{errors:?}");
-    rules
+    crate::support::rules(RULES)
 }
 
 fn event(number: u64, after_ms: u64, user: u64, is_failed: bool) -> Event {

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
 use crate::support;
+use crate::support::{hits, raw, rules};
 
 use detection::report::{self, FindingKind, Known, Part, backtest, check, coverage, explain, explain_all};
 use detection::rules::{RuleSet, load_dir, load_texts, load_texts_with};
@@ -10,30 +11,13 @@ use detection::sigma::{
     Aggregate, CorrelationKind, Document, FieldNames, LogSourceFilter, Pipeline, Reason, RuleExpression, parse,
 };
 use events::normalise::normalise;
-use events::{Event, LogSource, Position, RawEvent, SourceKind};
+use events::{Event, LogSource, RawEvent};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use support::{NOW_MS, data, pack, unpacked};
 
-fn rules(text: &str) -> RuleSet {
-    let (rules, errors) = load_texts(vec![("r.yml".to_owned(), text.to_owned())]);
-    assert!(errors.is_empty(), "{errors:?}");
-    rules
-}
-
-fn raw(body: &Value) -> RawEvent {
-    let position = Some(Position { stream: "s".into(), sequence: 1 });
-    RawEvent { source: SourceKind::Ndjson, received_ms: NOW_MS, position, bytes: body.to_string().into() }
-}
-
 fn event(body: &Value) -> Event {
     normalise(&raw(body)).unwrap()
-}
-
-fn hits(rules: &RuleSet, body: &Value) -> Vec<usize> {
-    let mut worker = rules.program().worker();
-    rules.program().run_raw(&mut worker, &raw(body)).unwrap();
-    worker.hits().collect()
 }
 
 const SHELL: &str = "title: Shell\nname: shell\nlogsource: {product: p}\ntags: [attack.execution, attack.t1086, attack.g0007]\n\
@@ -197,8 +181,8 @@ fn a_pipeline_renames_fills_adds_and_refuses() {
     let (_, errors) = load(&rule.replace("product: p", "product: macos"), &pipeline);
     assert_eq!(errors[0].to_string(), "r.yml:2: the pipeline refuses it: no macOS here");
     let source = LogSourceFilter { product: Some("p".into()), ..LogSourceFilter::default() };
-    assert_eq!(pipeline.forth(&source, "User"), ["actor.user.name", "user.name"]);
-    assert_eq!(pipeline.back(&source, "user.name"), ["User"]);
+    assert_eq!(pipeline.event_names(&source, "User"), ["actor.user.name", "user.name"]);
+    assert_eq!(pipeline.rule_names(&source, "user.name"), ["User"]);
     let error = Pipeline::read(&"p.yml".into(), "name: x\ntransformations:\n  - type: magic\n").unwrap_err();
     assert_eq!(error.to_string(), "p.yml:3: transformation magic is not supported");
 }
@@ -208,11 +192,11 @@ fn fields_go_to_ocsf_and_back() {
     let pipeline = Pipeline::ocsf();
     let source = LogSourceFilter { category: Some("process_creation".into()), ..LogSourceFilter::default() };
     for field in ["Image", "CommandLine", "ParentImage", "User", "Hashes"] {
-        let there = pipeline.forth(&source, field);
+        let there = pipeline.event_names(&source, field);
         assert_ne!(there, [field]);
-        assert!(there.iter().all(|name| pipeline.back(&source, name) == [field]), "{field} {there:?}");
+        assert!(there.iter().all(|name| pipeline.rule_names(&source, name) == [field]), "{field} {there:?}");
     }
-    assert_eq!(pipeline.forth(&LogSourceFilter::default(), "Image"), ["Image"]);
+    assert_eq!(pipeline.event_names(&LogSourceFilter::default(), "Image"), ["Image"]);
 }
 
 #[test]

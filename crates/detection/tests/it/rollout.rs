@@ -72,9 +72,9 @@ fn a_set_that_behaves_is_promoted_after_its_time_in_shadow_and_settles() {
     let (old, new) = (run.old, run.new);
     assert_eq!(run.propose(0, new, 48), [Effect::Shadow(new)]);
     assert_eq!(run.step(HOUR_MS - 1, seen(2)), []);
-    assert_eq!(run.rollout.in_charge(), old);
+    assert_eq!(run.rollout.active(), old);
     assert_eq!(run.step(HOUR_MS, Input::Tick), [Effect::Promote(new)]);
-    assert_eq!(run.rollout.in_charge(), new);
+    assert_eq!(run.rollout.active(), new);
     assert_eq!(run.step(20 * HOUR_MS, seen(40)), []);
     assert_eq!(run.step(25 * HOUR_MS, Input::Tick), [Effect::Settled(new)]);
     assert_eq!(run.rollout.phase(), &Phase::Steady);
@@ -88,7 +88,7 @@ fn a_rule_beyond_its_forecast_never_gets_in_charge() {
     assert!(
         matches!(&effects[..], [Effect::Discard { set, why: Fault::Volume { alerts: 1_000, .. } }] if *set == run.new)
     );
-    assert_eq!((run.rollout.in_charge(), run.rollout.phase()), (run.old, &Phase::Steady));
+    assert_eq!((run.rollout.active(), run.rollout.phase()), (run.old, &Phase::Steady));
 }
 
 #[test]
@@ -102,7 +102,7 @@ fn a_set_in_charge_is_rolled_back_for_volume_and_for_failure() {
             matches!(&effects[..], [Effect::RollBack { from, to, .. }] if (*from, *to) == (run.new, run.old)),
             "{effects:?}"
         );
-        assert_eq!(run.rollout.in_charge(), run.old);
+        assert_eq!(run.rollout.active(), run.old);
         assert_eq!(run.step(3 * HOUR_MS, seen(5_000)), []);
     }
 }
@@ -128,7 +128,7 @@ fn before_its_forecast_a_set_is_neither_promoted_nor_discarded_for_volume() {
         assert_eq!(run.step(HOUR_MS, seen(1_000)), []);
         assert_eq!(run.step(30 * HOUR_MS, Input::Tick), []);
         assert_eq!(run.step(30 * HOUR_MS, forecast(old, 24_000)), [], "of another set");
-        assert_eq!(run.rollout.in_charge(), old);
+        assert_eq!(run.rollout.active(), old);
         let effects = run.step(30 * HOUR_MS, forecast(new, expected));
         if is_fine {
             assert_eq!(effects, [Effect::Promote(new)], "noisy, as was to be expected");
@@ -158,7 +158,7 @@ fn a_set_without_a_forecast_goes_all_the_same_when_it_fails_or_is_wanted_no_long
         let effects = run.step(1, input);
         assert!(matches!(&effects[..], [Effect::Discard { why, .. }] if why.is_wish() == is_wish), "{effects:?}");
         assert_eq!(run.step(2, forecast(run.new, 10)), [], "it comes too late");
-        assert_eq!((run.rollout.in_charge(), run.rollout.phase()), (run.old, &Phase::Steady));
+        assert_eq!((run.rollout.active(), run.rollout.phase()), (run.old, &Phase::Steady));
     }
 }
 
@@ -196,7 +196,7 @@ fn a_change_that_is_taken_back_leaves_the_shadow_and_the_watch() {
     assert_eq!(run.propose(3 * HOUR_MS, run.new, 10), [], "it is watched");
     let back = Effect::RollBack { from: run.new, to: run.old, why: Fault::TakenBack };
     assert_eq!(run.propose(4 * HOUR_MS, run.old, 10), [back]);
-    assert_eq!((run.rollout.in_charge(), run.rollout.phase()), (run.old, &Phase::Steady));
+    assert_eq!((run.rollout.active(), run.rollout.phase()), (run.old, &Phase::Steady));
 }
 
 #[test]
@@ -241,7 +241,7 @@ proptest! {
     ) {
         let sets: Vec<SetId> = ["login", "denied", "logout"].iter().map(|action| rules(action).fingerprint()).collect();
         let mut rollout = Rollout::new(sets[0], RolloutLimits::default());
-        let (mut now_ms, mut in_charge) = (0, sets[0]);
+        let (mut now_ms, mut active) = (0, sets[0]);
         let mut shadow: Option<SetId> = None;
         let mut before: Option<SetId> = None;
         let mut is_foretold = false;
@@ -262,12 +262,12 @@ proptest! {
             for effect in effects {
                 match effect {
                     Effect::Shadow(set) => {
-                        prop_assert!(shadow.is_none() && set != in_charge);
+                        prop_assert!(shadow.is_none() && set != active);
                         (shadow, is_foretold) = (Some(set), false);
                     }
                     Effect::Promote(set) => {
                         prop_assert_eq!((shadow.take(), is_foretold), (Some(set), true));
-                        before = Some(std::mem::replace(&mut in_charge, set));
+                        before = Some(std::mem::replace(&mut active, set));
                     }
                     Effect::Discard { set, why } => {
                         prop_assert_eq!(shadow.take(), Some(set));
@@ -275,13 +275,13 @@ proptest! {
                         prop_assert!(is_foretold || !is_for_volume);
                     }
                     Effect::RollBack { from, to, .. } => {
-                        prop_assert_eq!((in_charge, before.take()), (from, Some(to)));
-                        in_charge = to;
+                        prop_assert_eq!((active, before.take()), (from, Some(to)));
+                        active = to;
                     }
-                    Effect::Settled(set) => prop_assert!(set == in_charge && before.take().is_some()),
+                    Effect::Settled(set) => prop_assert!(set == active && before.take().is_some()),
                 }
             }
-            prop_assert_eq!(rollout.in_charge(), in_charge);
+            prop_assert_eq!(rollout.active(), active);
         }
     }
 }

@@ -16,11 +16,7 @@ use support::{NOW_MS, plain};
 const RULES: &str = include_str!("support/state.yml");
 
 fn rules() -> Arc<RuleSet> {
-    static RULES_READ: LazyLock<Arc<RuleSet>> = LazyLock::new(|| {
-        let (rules, errors) = load_texts(vec![("state.yml".into(), RULES.into())]);
-        assert!(errors.is_empty(), "{errors:?}");
-        Arc::new(rules)
-    });
+    static RULES_READ: LazyLock<Arc<RuleSet>> = LazyLock::new(|| Arc::new(crate::support::rules(RULES)));
     Arc::clone(&RULES_READ)
 }
 

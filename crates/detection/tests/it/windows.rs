@@ -2,9 +2,9 @@
 //! pipeline.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
-use crate::support::NOW_MS;
+use crate::support::{NOW_MS, rules};
 
-use detection::rules::{RuleSet, load_texts};
+use detection::rules::RuleSet;
 use detection::sigma::View;
 use events::normalise::normalise;
 use events::{LogSource, Position, RawEvent, SourceKind};
@@ -37,12 +37,6 @@ title: sysmon
 logsource: {product: windows, service: sysmon}
 detection: {s: {EventID: 1}, condition: s}
 "#;
-
-fn rules(text: &str) -> RuleSet {
-    let (rules, errors) = load_texts(vec![("r.yml".to_owned(), text.to_owned())]);
-    assert!(errors.is_empty(), "{errors:?}");
-    rules
-}
 
 /// Returns the titles of the matching rules, which must not depend on how the event is read.
 #[track_caller]

@@ -18,19 +18,15 @@ pub const DATABASE_TYPE: u32 = 6;
 /// OCSF's number for activities that it does not define.
 const OTHER: u32 = 99;
 
-/// The number of fields that an audit event can have.
-const COUNT: usize = 37;
+const FIELD_COUNT: usize = 37;
 
-/// The fields of an audit event, borrowed from it and ordered by name. They cost a fraction of
-/// [`crate::Event::fields`]: every request leaves such an event on every node.
+/// The fields of an audit event, borrowed from it and ordered by name. This is much cheaper to build than
+/// [`crate::Event::fields`], which matters because every node processes such an event for every request.
 pub struct AuditFields<'a> {
-    /// The OCSF class.
     pub class_uid: u32,
-    /// The activity within the class.
     pub activity_id: u32,
-    /// The OCSF severity.
     pub severity_id: u32,
-    fields: [(&'static str, Option<Field<'a>>); COUNT],
+    fields: [(&'static str, Option<Field<'a>>); FIELD_COUNT],
 }
 
 #[derive(Clone, Copy, Serialize)]
@@ -39,61 +35,62 @@ enum Field<'a> {
     Text(&'a str),
     Number(u64),
     List(&'a [Text<'a>]),
+    /// A list of one item.
     Only([&'a str; 1]),
 }
 
 impl<'a> AuditFields<'a> {
-    /// Normalises an event.
     pub fn of(event: &'a AuditEvent<'a>) -> Self {
         let failed = audit::has_failed(&event.outcome).unwrap_or(true);
         let ((class_uid, activity_id), severity_id) = (class_of(&event.action), severity_of(&event.action, failed));
         let text = |text: &'a str| (!text.is_empty()).then_some(Field::Text(text));
-        let given = |value: &'a Option<Text<'a>>| value.as_deref().and_then(text);
+        let optional = |value: &'a Option<Text<'a>>| value.as_deref().and_then(text);
         let number = |number: u32| Some(Field::Number(number.into()));
         let listed = (!event.fields.is_empty()).then_some(Field::List(&event.fields));
+        // `None` if the class has no target user; `Some(None)` if it requires one and the event names none.
         let user = match class_uid {
-            class::AUTHENTICATION => Some(given(&event.user)),
+            class::AUTHENTICATION => Some(optional(&event.user)),
             // The last segment of the resource names the account.
             class::ACCOUNT_CHANGE | class::USER_ACCESS => {
                 Some(event.resource.as_deref().and_then(|resource| text(resource.rsplit('/').next()?)))
             }
             _ => None,
         };
-        let (address, own) = (given(&event.address), text("Holdfast"));
+        let (address, product_name) = (optional(&event.address), text("Holdfast"));
         let fields = [
             ("activity_id", number(activity_id)),
-            ("actor.app_name", own),
-            ("actor.session.uid", given(&event.session)),
-            ("actor.user.name", given(&event.user)),
+            ("actor.app_name", product_name),
+            ("actor.session.uid", optional(&event.session)),
+            ("actor.user.name", optional(&event.user)),
             ("api.operation", text(&event.action)),
-            ("api.request.uid", given(&event.request_id)),
+            ("api.request.uid", optional(&event.request_id)),
             ("category_uid", number(category_of(class_uid))),
             ("class_uid", number(class_uid)),
             ("cloud.provider", text(UNKNOWN)),
             ("cloud.region", text(&event.region)),
             ("count", event.count.map(Field::Number)),
-            ("database.name", own),
+            ("database.name", product_name),
             ("database.type_id", number(DATABASE_TYPE)),
             ("metadata.log_name", text(SERVICE)),
-            ("metadata.product.name", own),
-            ("metadata.tenant_uid", given(&event.tenant)),
+            ("metadata.product.name", product_name),
+            ("metadata.tenant_uid", optional(&event.tenant)),
             ("metadata.version", text(OCSF_VERSION)),
             ("privileges", (class_uid == class::USER_ACCESS).then(|| listed.unwrap_or(Field::Only([UNKNOWN])))),
-            ("resources.name", given(&event.resource)),
-            ("service.name", own),
-            ("session.uid", given(&event.session).filter(|_| class_uid == class::AUTHENTICATION)),
+            ("resources.name", optional(&event.resource)),
+            ("service.name", product_name),
+            ("session.uid", optional(&event.session).filter(|_| class_uid == class::AUTHENTICATION)),
             ("severity_id", number(severity_id)),
             ("src_endpoint.ip", address),
-            ("src_endpoint.location.country", given(&event.country)),
+            ("src_endpoint.location.country", optional(&event.country)),
             ("src_endpoint.name", address),
             // Without an address, the platform itself performed the action.
-            ("src_endpoint.svc_name", own.filter(|_| address.is_none())),
+            ("src_endpoint.svc_name", product_name.filter(|_| address.is_none())),
             ("status", text(if failed { "Failure" } else { "Success" })),
-            ("status_detail", given(&event.reason)),
+            ("status_detail", optional(&event.reason)),
             ("status_id", number(if failed { 2 } else { 1 })),
             ("time", Some(Field::Number(event.time_ms))),
             ("type_uid", number(class_uid * 100 + activity_id)),
-            ("unmapped.detail_digest", given(&event.detail_digest)),
+            ("unmapped.detail_digest", optional(&event.detail_digest)),
             ("unmapped.fields", listed),
             ("unmapped.group", Some(Field::Number(event.group))),
             ("unmapped.node", text(&event.node)),
@@ -113,9 +110,9 @@ impl<'a> AuditFields<'a> {
 
     /// Appends the same JSON as [`crate::Event::fields`] has.
     pub fn write_json(&self, json: &mut Vec<u8>) {
-        for (place, (name, field)) in self.present().enumerate() {
+        for (index, (name, field)) in self.present().enumerate() {
             // The names need no escapes.
-            json.extend_from_slice(if place == 0 { b"{\"" } else { b",\"" });
+            json.extend_from_slice(if index == 0 { b"{\"" } else { b",\"" });
             json.extend_from_slice(name.as_bytes());
             json.extend_from_slice(b"\":");
             serde_json::to_writer(&mut *json, &field).expect("fields have a JSON form");
@@ -142,7 +139,7 @@ impl From<Field<'_>> for Value {
 pub(super) fn draft(bytes: &[u8]) -> Result<Draft, RejectReason> {
     let event = audit::parse(bytes)?;
     let flat = AuditFields::of(&event);
-    let mut fields = Vec::with_capacity(COUNT);
+    let mut fields = Vec::with_capacity(FIELD_COUNT);
     fields.extend(flat.present().map(|(name, field)| (name.to_owned(), field.into())));
     Ok(Draft {
         time_ms: event.time_ms,
@@ -155,7 +152,7 @@ pub(super) fn draft(bytes: &[u8]) -> Result<Draft, RejectReason> {
             ..LogSource::default()
         },
         fields: fields.into_iter().collect(),
-        // The fast path for audit events has no containers, and both must agree.
+        // Empty, so that rules give the same result as on the fast path for audit events, which has no containers.
         containers: Some(BTreeSet::new()),
         ..Draft::default()
     })
@@ -170,10 +167,10 @@ pub fn severity_of(action: &str, failed: bool) -> u32 {
     }
 }
 
-/// Returns the OCSF class and activity of an action.
+/// Returns the OCSF class of an action, and the `activity_id` that OCSF defines for it within that class.
 pub fn class_of(action: &str) -> (u32, u32) {
-    let (thing, verb) = action.split_once('.').unwrap_or((action, ""));
-    match (thing, verb) {
+    let (object, verb) = action.split_once('.').unwrap_or((action, ""));
+    match (object, verb) {
         ("login", _) => (class::AUTHENTICATION, 1),
         ("logout", _) => (class::AUTHENTICATION, 2),
         ("session", _) => (class::AUTHENTICATION, OTHER),

@@ -47,14 +47,14 @@ pub(super) fn draft(bytes: &[u8]) -> Result<Draft, RejectReason> {
         draft.text("device.location.region", Some(used.region.as_deref().unwrap_or(UNKNOWN)));
     }
     draft.region(used.region.as_deref());
-    draft.text("unmapped.direction", used.direction.map(word));
+    draft.text("unmapped.direction", used.direction.map(direction_name));
     for (column, value) in &used.other {
         draft.text(&format!("unmapped.{column}"), Some(value));
     }
     Ok(draft)
 }
 
-fn word(direction: Direction) -> &'static str {
+fn direction_name(direction: Direction) -> &'static str {
     match direction {
         Direction::In => "in",
         Direction::Out => "out",
@@ -68,9 +68,9 @@ fn message(used: &BadgeUse) -> String {
         Some(Outcome::Denied) => "denied",
         _ => "used",
     };
-    let place = [used.door.as_deref(), used.site.as_deref(), used.direction.map(word)];
-    let place: Vec<&str> = place.into_iter().flatten().collect();
-    format!("badge of {who} {outcome}: {}", place.join(", "))
+    let location = [used.door.as_deref(), used.site.as_deref(), used.direction.map(direction_name)];
+    let location: Vec<&str> = location.into_iter().flatten().collect();
+    format!("badge of {who} {outcome}: {}", location.join(", "))
 }
 
 #[cfg(test)]

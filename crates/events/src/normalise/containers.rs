@@ -4,8 +4,7 @@ use crate::event::{FIELDS_MAX, Fields, NAME_BYTES_MAX};
 use serde_json::{Map, Value};
 use std::collections::BTreeSet;
 
-/// Returns the containers of an object that has been flattened, under the dotted names that their values have or would
-/// have.
+/// Returns the dotted names of all objects and lists inside an object, including empty ones.
 pub(super) fn of_object(object: &Map<String, Value>) -> BTreeSet<String> {
     let mut found = BTreeSet::new();
     let mut path = String::new();
@@ -13,17 +12,18 @@ pub(super) fn of_object(object: &Map<String, Value>) -> BTreeSet<String> {
     found
 }
 
-fn enter(path: &mut String, name: &str, value: &Value, is_first: bool, found: &mut BTreeSet<String>) {
-    let (outer, is_container) = (path.len(), matches!(value, Value::Object(_) | Value::Array(_)));
-    if !is_container || found.len() >= FIELDS_MAX || outer + name.len() >= NAME_BYTES_MAX {
+/// Records `value` and its descendants under `path.name` if it is a container. Restores `path` afterwards.
+fn enter(path: &mut String, name: &str, value: &Value, is_top_level: bool, found: &mut BTreeSet<String>) {
+    let (parent_len, is_container) = (path.len(), matches!(value, Value::Object(_) | Value::Array(_)));
+    if !is_container || found.len() >= FIELDS_MAX || parent_len + name.len() >= NAME_BYTES_MAX {
         return;
     }
-    if !is_first {
+    if !is_top_level {
         path.push('.');
     }
     path.push_str(name);
     walk(path, value, found);
-    path.truncate(outer);
+    path.truncate(parent_len);
 }
 
 fn walk(path: &mut String, value: &Value, found: &mut BTreeSet<String>) {
@@ -42,14 +42,14 @@ fn walk(path: &mut String, value: &Value, found: &mut BTreeSet<String>) {
 
 /// Returns the containers of fields that were flattened earlier: the parts of their names before each dot.
 pub fn of_fields(fields: &Fields) -> impl Iterator<Item = &str> {
-    let mut last = "";
-    let outer = fields.keys().filter_map(move |name| {
-        let outer = name.rsplit_once('.')?.0;
-        // Related names follow each other, so a comparison with the last one suffices.
-        (std::mem::replace(&mut last, outer) != outer).then_some(outer)
+    let mut previous = "";
+    let parents = fields.keys().filter_map(move |name| {
+        let parent = name.rsplit_once('.')?.0;
+        // The names are sorted, so siblings are mostly adjacent; other duplicates are left to the caller.
+        (std::mem::replace(&mut previous, parent) != parent).then_some(parent)
     });
-    let all = |outer: &'_ str| outer.match_indices('.').map(|(dot, _)| dot).chain([outer.len()]).collect::<Vec<_>>();
-    outer.flat_map(move |outer| all(outer).into_iter().map(move |end| &outer[..end]))
+    let all = |parent: &'_ str| parent.match_indices('.').map(|(dot, _)| dot).chain([parent.len()]).collect::<Vec<_>>();
+    parents.flat_map(move |parent| all(parent).into_iter().map(move |end| &parent[..end]))
 }
 
 #[cfg(test)]

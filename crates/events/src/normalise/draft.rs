@@ -15,7 +15,6 @@ pub struct Unread {
     pub field: bool,
 }
 
-/// An event under construction.
 #[derive(Debug, Default)]
 pub(super) struct Draft {
     pub(super) time_ms: u64,
@@ -58,6 +57,7 @@ impl Draft {
         }
     }
 
+    /// Adds the classification fields and `time` unless they are set, and builds the event.
     pub(super) fn finish(mut self, raw: &RawEvent) -> Result<Event, RejectReason> {
         let category_uid = category_of(self.class_uid);
         for (field, value) in [

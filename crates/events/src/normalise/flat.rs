@@ -9,46 +9,47 @@ use serde_json::{Map, Value};
 /// The maximum nesting depth, and the smaller limits that are tried if an event has too many fields.
 const DEPTHS_MAX: [usize; 6] = [24, 8, 4, 2, 1, 0];
 /// The number of fields that are reserved for those that every event gets.
-const FIELDS_LEFT: usize = 32;
+const FIELDS_RESERVED: usize = 32;
 /// The maximum number of values in one flattened array. The rest is left out.
 const ARRAY_MAX: usize = 256;
 
 /// Flattens an object into fields. Returns whether all of its values fitted.
 pub fn flatten(object: &Map<String, Value>, fields: &mut Fields) -> bool {
-    let fields_max = (FIELDS_MAX - FIELDS_LEFT).saturating_sub(fields.len());
-    let flat = |depth_max| {
-        let mut flat = Flat { fields_max, depth_max, ..Flat::default() };
-        object.iter().for_each(|(name, value)| flat.enter(name, value, false, 0));
-        flat
+    let fields_max = (FIELDS_MAX - FIELDS_RESERVED).saturating_sub(fields.len());
+    let flatten_to = |depth_max| {
+        let mut flattener = Flattener { fields_max, depth_max, ..Flattener::default() };
+        object.iter().for_each(|(name, value)| flattener.enter(name, value, false, 0));
+        flattener
     };
-    let mut found = flat(DEPTHS_MAX[0]);
+    // Starts over with the next smaller depth for as long as the fields do not fit.
+    let mut result = flatten_to(DEPTHS_MAX[0]);
     for depth_max in &DEPTHS_MAX[1..] {
-        if found.is_full {
-            found = Flat { is_cut: true, ..flat(*depth_max) };
+        if result.is_full {
+            result = Flattener { is_truncated: true, ..flatten_to(*depth_max) };
         }
     }
-    fields.append(&mut found.fields);
-    !found.is_cut
+    fields.append(&mut result.fields);
+    !result.is_truncated
 }
 
 #[derive(Default)]
-struct Flat {
+struct Flattener {
     fields: Fields,
     path: String,
     fields_max: usize,
     depth_max: usize,
     /// Whether something was left out.
-    is_cut: bool,
-    /// Whether there were too many fields.
+    is_truncated: bool,
+    /// Whether `fields_max` was exceeded, so that a smaller depth must be tried.
     is_full: bool,
 }
 
-impl Flat {
+impl Flattener {
     /// Flattens a value under a name that is added to the path.
     fn enter(&mut self, name: &str, value: &Value, in_array: bool, depth: usize) {
-        let outer = self.path.len();
-        if depth > self.depth_max || outer + name.len() >= NAME_BYTES_MAX {
-            self.is_cut = true;
+        let parent_len = self.path.len();
+        if depth > self.depth_max || parent_len + name.len() >= NAME_BYTES_MAX {
+            self.is_truncated = true;
             return;
         }
         if depth > 0 {
@@ -56,12 +57,13 @@ impl Flat {
         }
         self.path.push_str(name);
         self.walk(value, in_array, depth);
-        self.path.truncate(outer);
+        self.path.truncate(parent_len);
     }
 
     fn walk(&mut self, value: &Value, in_array: bool, depth: usize) {
+        // Leaves out a value that is too deep, or that needs a new field and has no room; the latter sets `is_full`.
         if depth > self.depth_max || self.fields.len() >= self.fields_max && !self.fields.contains_key(&self.path) {
-            (self.is_cut, self.is_full) = (true, self.is_full || depth <= self.depth_max);
+            (self.is_truncated, self.is_full) = (true, self.is_full || depth <= self.depth_max);
             return;
         }
         match value {
@@ -82,7 +84,7 @@ impl Flat {
             scalar if in_array => {
                 match self.fields.entry(self.path.clone()).or_insert_with(|| Value::Array(Vec::new())) {
                     Value::Array(found) if found.len() < ARRAY_MAX => found.push(scalar.clone()),
-                    Value::Array(_) => self.is_cut = true,
+                    Value::Array(_) => self.is_truncated = true,
                     single => *single = Value::Array(vec![single.clone(), scalar.clone()]),
                 }
             }
@@ -119,7 +121,7 @@ mod tests {
         let deep = json!({"data": {"values": many(10_000)}, "user": {"name": "ann"}, "verb": "create"});
         assert_eq!(flat(&deep), (flat(&json!({"user": {"name": "ann"}, "verb": "create"})).0, false));
         let (fields, is_whole) = flat(&json!(many(10_000)));
-        assert_eq!((fields.len(), is_whole), (FIELDS_MAX - FIELDS_LEFT, false));
+        assert_eq!((fields.len(), is_whole), (FIELDS_MAX - FIELDS_RESERVED, false));
         // A long name is never repeated.
         for long in [json!({"a": 1, "k".repeat(55_000): many(500)}), json!({"a": 1, "k".repeat(NAME_BYTES_MAX): 1})] {
             assert_eq!(flat(&long), (flat(&json!({"a": 1})).0, false));

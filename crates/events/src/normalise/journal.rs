@@ -34,7 +34,7 @@ pub(super) fn line(object: &mut Map<String, Value>) -> Option<Syslog> {
     })
 }
 
-/// Returns the event of a syslog line, with all other fields of the entry.
+/// Normalises `line` as syslog, and adds the fields of the journal entry that the result does not have.
 pub(super) fn entry(entry: Draft, line: &Syslog) -> Draft {
     let mut draft = Draft { unread: entry.unread, ..syslog::of_line(line, entry.time_ms) };
     for (field, value) in entry.fields {

@@ -1,6 +1,6 @@
 //! JSON events. They are flattened, and time, class and log source are read from their fields.
 //!
-//! A field with an invalid value is treated as missing, and this is reported.
+//! A field with an invalid value is treated as missing, and reported in [`super::Unread`].
 
 pub use super::names::TIME_FIELDS;
 
@@ -9,17 +9,18 @@ use super::ocsf::class;
 use super::{containers, flat, journal, source};
 use crate::event::{Fields, RejectReason};
 use crate::source::text;
-use crate::source::time::{self, Around};
+use crate::source::time::{self, TimeContext};
 use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 /// Pairs of separate fields for date and time, which a zone may accompany. All of them are among [`TIME_FIELDS`].
-const COLUMNS: [[&str; 2]; 2] = [["date", "time"], ["Date", "Time"]];
+const DATE_AND_TIME: [[&str; 2]; 2] = [["date", "time"], ["Date", "Time"]];
 /// The names of that zone, used by Fortinet and Sophos.
 const ZONES: [&str; 2] = ["tz", "timezone"];
 
+/// Normalises one JSON object, as syslog if it is a journal entry. For `has_dots` see [`of_object`].
 pub(super) fn draft(bytes: &[u8], received_ms: u64, has_dots: bool) -> Result<Draft, RejectReason> {
     let mut object = parse(bytes)?;
     let line = journal::line(&mut object);
@@ -44,6 +45,7 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Map<String, Value>, RejectReason> {
 }
 
 /// Returns an event with the fields of an object. `has_dots` says that dots in its names stand for nested objects.
+/// `unread` records that values were left out or invalid, or that the time of receipt replaces a missing time.
 pub(super) fn of_object(object: &Map<String, Value>, received_ms: u64, has_dots: bool) -> Result<Draft, RejectReason> {
     let mut draft = Draft::default();
     draft.unread.field = !flat::flatten(object, &mut draft.fields);
@@ -72,12 +74,12 @@ pub(super) fn of_object(object: &Map<String, Value>, received_ms: u64, has_dots:
 
 /// Returns the time of an event, if a field with a known name contains it.
 pub fn when(fields: &Fields, received_ms: u64) -> Option<u64> {
-    let around = Around::from(received_ms);
+    let around = TimeContext::from(received_ms);
     let named = TIME_FIELDS.iter().find_map(|field| time::of_value(fields.get(*field)?, around));
     named.or_else(|| {
         let text = |field: &str| fields.get(field).and_then(Value::as_str);
         let zone = ZONES.iter().find_map(|field| text(field)).unwrap_or_default();
-        COLUMNS
+        DATE_AND_TIME
             .iter()
             .find_map(|[date, time]| time::of_text(&format!("{} {} {zone}", text(date)?, text(time)?), around))
     })
@@ -105,14 +107,14 @@ fn number(draft: &mut Draft, field: &str, default: u32) -> u32 {
 }
 
 /// Returns whether an object contains its own time.
-pub fn says_when(bytes: &[u8]) -> bool {
+pub fn has_timestamp(bytes: &[u8]) -> bool {
     let fields: BTreeMap<Cow<'_, str>, &RawValue> = serde_json::from_slice(bytes).unwrap_or_default();
-    let says = |value: &&RawValue| {
+    let is_time = |value: &&RawValue| {
         let value = serde_json::from_str(value.get()).unwrap_or(Value::Null);
         // A counter distinguishes events as well as a time does.
         value.is_u64() || time::of_value(&value, time::ANY_MS.into()).is_some()
     };
-    TIME_FIELDS.iter().any(|field| fields.get(*field).is_some_and(says))
+    TIME_FIELDS.iter().any(|field| fields.get(*field).is_some_and(is_time))
 }
 
 #[cfg(test)]

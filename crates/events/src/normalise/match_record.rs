@@ -11,20 +11,19 @@ pub const SERVICE: &str = "tuple";
 /// The maximum number of a class or an activity.
 const UID_MAX: u32 = 1_000_000;
 
-/// Returns the event that a match record stands for. In every region it has the same id and the same place among the
-/// events of one moment.
+/// Converts a match record to an event. Its id and sequence come from the record, so all regions order it alike.
 pub(super) fn event(raw: &RawEvent) -> Result<Event, RejectReason> {
     let bad = |field: &str| RejectReason::BadField { field: field.to_owned() };
-    let tuple: MatchRecord = serde_json::from_value(json::parse(&raw.bytes)?.into()).map_err(|_| bad("tuple"))?;
-    for (field, uid) in [("class_uid", tuple.class_uid), ("activity_id", tuple.activity_id)] {
+    let record: MatchRecord = serde_json::from_value(json::parse(&raw.bytes)?.into()).map_err(|_| bad("tuple"))?;
+    for (field, uid) in [("class_uid", record.class_uid), ("activity_id", record.activity_id)] {
         if uid > UID_MAX {
             return Err(bad(field));
         }
     }
     let mut draft = Draft {
-        time_ms: tuple.time_ms,
-        class_uid: tuple.class_uid,
-        activity_id: tuple.activity_id,
+        time_ms: record.time_ms,
+        class_uid: record.class_uid,
+        activity_id: record.activity_id,
         logsource: LogSource {
             product: Some(OWN_PRODUCT.into()),
             services: vec![SERVICE.into()],
@@ -32,11 +31,11 @@ pub(super) fn event(raw: &RawEvent) -> Result<Event, RejectReason> {
         },
         ..Draft::default()
     };
-    for (field, value) in &tuple.fields {
+    for (field, value) in &record.fields {
         draft.set(field, value.as_str());
     }
-    draft.set(RULE_FIELD, &*tuple.rule);
-    let place = |position: &Position| Position { sequence: tuple.sequence, ..position.clone() };
-    let position = raw.position.as_ref().map(place);
-    Ok(Event { id: tuple.event, position, ..draft.finish(raw)? })
+    draft.set(RULE_FIELD, &*record.rule);
+    let with_sequence = |position: &Position| Position { sequence: record.sequence, ..position.clone() };
+    let position = raw.position.as_ref().map(with_sequence);
+    Ok(Event { id: record.event, position, ..draft.finish(raw)? })
 }

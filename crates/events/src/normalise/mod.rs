@@ -1,6 +1,7 @@
 //! Normalisation of raw events to OCSF 1.x, with all fields flattened to dotted names.
 //!
-//! It is pure and total: every raw event becomes an event, or a dead letter with its reason.
+//! Start at [`normalise`]: the module of the event's format fills a `Draft`, which becomes the [`Event`]. It is pure
+//! and total: every raw event becomes an event, or a dead letter with its reason.
 
 pub mod audit;
 mod badge;
@@ -19,7 +20,7 @@ pub mod windows;
 
 pub use draft::Unread;
 pub use flat::flatten;
-pub use json::{says_when, when};
+pub use json::{has_timestamp, when};
 pub use match_record::SERVICE as MATCH_RECORDS;
 pub use ocsf::{OCSF_VERSION, OWN_PRODUCT, UNKNOWN, category_of, class};
 pub use source::is_own_product;
@@ -31,26 +32,24 @@ use crate::event::{Event, Owner, RAW_SIZE_BYTES_MAX, RawEvent, Reject, RejectRea
 /// # Errors
 /// Returns a dead letter if the bytes hold no event.
 pub fn normalise(raw: &RawEvent) -> Result<Event, Reject> {
-    normalise_and_tell(raw).map(|(event, _)| event)
+    normalise_with_report(raw).map(|(event, _)| event)
 }
 
-/// Normalises a raw event and also returns which parts of it could not be read.
-///
-/// # Errors
-/// Returns a dead letter if the bytes hold no event.
-pub fn normalise_and_tell(raw: &RawEvent) -> Result<(Event, Unread), Reject> {
+/// Like [`normalise`], but also returns which parts of the event could not be read.
+pub fn normalise_with_report(raw: &RawEvent) -> Result<(Event, Unread), Reject> {
     if raw.bytes.len() > RAW_SIZE_BYTES_MAX {
         return Err(Reject::of(raw, RejectReason::TooLarge { limit_bytes: RAW_SIZE_BYTES_MAX as u64 }));
     }
-    told(raw).map_err(|reason| Reject::of(raw, reason))
+    normalise_by_source(raw).map_err(|reason| Reject::of(raw, reason))
 }
 
-fn told(raw: &RawEvent) -> Result<(Event, Unread), RejectReason> {
+fn normalise_by_source(raw: &RawEvent) -> Result<(Event, Unread), RejectReason> {
     let draft = match raw.source {
         SourceKind::Audit => audit::draft(&raw.bytes),
         SourceKind::Syslog => syslog::draft(&raw.bytes, raw.received_ms),
         SourceKind::SyslogFrom => syslog::draft_from(raw),
         SourceKind::Ndjson => json::draft(&raw.bytes, raw.received_ms, false),
+        // `true`: a pipeline has flattened the event, so dots in names stand for nested objects.
         SourceKind::Parsed => json::draft(&raw.bytes, raw.received_ms, true),
         SourceKind::Otlp => otlp::draft(&raw.bytes, raw.received_ms),
         SourceKind::Badge => badge::draft(&raw.bytes),
@@ -63,15 +62,12 @@ fn told(raw: &RawEvent) -> Result<(Event, Unread), RejectReason> {
 /// The field for a tenant that the event itself names. It is a tenant of the product that wrote the event.
 pub const NAMED_TENANT_FIELD: &str = "unmapped.metadata.tenant_uid";
 
-/// Normalises a raw event that belongs to `owner`.
-///
-/// # Errors
-/// Returns a dead letter if the bytes hold no event.
+/// Like [`normalise`], but sets the tenant according to `owner`.
 pub fn normalise_for(raw: &RawEvent, owner: Owner<'_>) -> Result<Event, Reject> {
     normalise(raw).map(|event| owned(event, owner))
 }
 
-/// Assigns an event to its owner. A tenant that the event itself names does not count.
+/// Sets the tenant according to `owner`. Another tenant that the event names is moved to [`NAMED_TENANT_FIELD`].
 pub fn owned(mut event: Event, owner: Owner<'_>) -> Event {
     let tenant = match owner {
         Owner::Itself => return event,

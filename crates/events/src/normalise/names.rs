@@ -1,7 +1,6 @@
 //! Field names with a meaning of their own: times, and the labels of a log source.
 
-/// The fields in which products store the time of an event, in order of precedence. The first one with a valid time
-/// counts.
+/// The fields in which products store the time of an event. The first one with a valid time is used.
 pub const TIME_FIELDS: [&str; 79] = [
     "time",
     "time_ms",

@@ -51,19 +51,14 @@ pub mod class {
     pub const BASE: u32 = 0;
     /// Process Activity.
     pub const PROCESS: u32 = 1007;
-    /// Detection Finding.
     pub const DETECTION_FINDING: u32 = 2004;
-    /// Incident Finding.
     pub const INCIDENT_FINDING: u32 = 2005;
-    /// Account Change.
     pub const ACCOUNT_CHANGE: u32 = 3001;
-    /// Authentication.
     pub const AUTHENTICATION: u32 = 3002;
     /// User Access Management.
     pub const USER_ACCESS: u32 = 3005;
     /// Network Activity.
     pub const NETWORK: u32 = 4001;
-    /// API Activity.
     pub const API_ACTIVITY: u32 = 6003;
     /// Datastore Activity.
     pub const DATASTORE: u32 = 6005;

@@ -10,7 +10,7 @@ use crate::event::RejectReason;
 use crate::source::time;
 use serde_json::{Map, Value};
 
-const NANOSECONDS: u64 = 1_000_000;
+const NANOS_PER_MS: u64 = 1_000_000;
 
 /// Names in OpenTelemetry's semantic conventions with the corresponding OCSF names.
 const NAMES: [(&str, &str); 9] = [
@@ -24,7 +24,7 @@ const NAMES: [(&str, &str); 9] = [
     ("process.executable.name", "process.name"),
     ("url.path", "http_request.url.path"),
 ];
-/// The same for names of resources.
+/// Resource attributes with the corresponding OCSF names.
 const RESOURCE_NAMES: [(&str, &str); 2] =
     [("service.name", "metadata.product.name"), ("cloud.provider", "cloud.provider")];
 
@@ -42,52 +42,54 @@ pub(super) fn draft(bytes: &[u8], received_ms: u64) -> Result<Draft, RejectReaso
         Some(body) => Map::from_iter([("message".to_owned(), body)]),
     };
     fields.extend(attributes);
-    // OCSF's `time` is a number. The application's field of that name is not, or the record has a better time.
-    let own = fields.remove("time");
+    // `time` is reserved for OCSF's numeric time. The application's value is used only if the record has no timestamp.
+    let application_time = fields.remove("time");
     let time_ms = ["time_unix_nano", "observed_time_unix_nano"]
         .iter()
         .find_map(|field| record.get(*field).and_then(Value::as_u64).filter(|nanoseconds| *nanoseconds > 0))
-        .map(|nanoseconds| nanoseconds / NANOSECONDS)
-        .or_else(|| time::of_value(&own?, received_ms.into()));
+        .map(|nanoseconds| nanoseconds / NANOS_PER_MS)
+        .or_else(|| time::of_value(&application_time?, received_ms.into()));
     let text = |fields: &Map<String, Value>, name: &str| fields.get(name).and_then(Value::as_str).map(str::to_owned);
-    for (ours, theirs) in [("product", "os.type"), ("service", "service.name")] {
-        if let Some(value) = text(&resource, theirs) {
-            let value = if ours == "product" { source::product_of_system(&value) } else { &value };
-            fields.entry(ours).or_insert_with(|| value.into());
+    // These two fields label the log source for rules. The resource supplies them unless the record does.
+    for (target, otel_name) in [("product", "os.type"), ("service", "service.name")] {
+        if let Some(value) = text(&resource, otel_name) {
+            let value = if target == "product" { source::product_of_system(&value) } else { &value };
+            fields.entry(target).or_insert_with(|| value.into());
         }
     }
     let mut draft = json::of_object(&fields, received_ms, true)?;
-    // Names that are added below also contain dots.
+    // Dots stand for nesting (`true`), also in the names added below, so the list of nested objects is dropped and
+    // rules derive it from the names. From here on, `text`, `device` and `region` never overwrite a field; `set` does.
     draft.containers = None;
     if let Some(time_ms) = time_ms {
         (draft.time_ms, draft.unread.time) = (time_ms, false);
     }
-    for (theirs, ours) in NAMES {
-        let value = text(&fields, theirs);
-        let is_name = ours == "src_endpoint.ip"
+    for (otel_name, target) in NAMES {
+        let value = text(&fields, otel_name);
+        let is_host_name = target == "src_endpoint.ip"
             && value.as_deref().is_some_and(|value| value.parse::<std::net::IpAddr>().is_err());
-        draft.text(if is_name { "src_endpoint.name" } else { ours }, value.as_deref());
+        draft.text(if is_host_name { "src_endpoint.name" } else { target }, value.as_deref());
     }
     let process = draft.fields.get("process.name").and_then(Value::as_str).map(str::to_owned);
     if !draft.fields.contains_key("process.pid") {
         // OCSF requires an identification of the process.
         draft.text("process.uid", process.as_deref());
     }
-    for (theirs, ours) in RESOURCE_NAMES {
-        draft.text(ours, text(&resource, theirs).as_deref());
+    for (otel_name, target) in RESOURCE_NAMES {
+        draft.text(target, text(&resource, otel_name).as_deref());
     }
     draft.region(text(&resource, "cloud.region").as_deref());
     draft.device("device.hostname", text(&resource, "host.name").as_deref());
     if let Some(system) = text(&resource, "os.type") {
         draft.device("device.os.type", Some(&system));
         draft.text("device.os.name", Some(&system));
-        let kind = match system.as_str() {
+        let os_type_id = match system.as_str() {
             "windows" => 100,
             "linux" => 200,
             "darwin" => 300,
             _ => 0,
         };
-        draft.set("device.os.type_id", kind);
+        draft.set("device.os.type_id", os_type_id);
     }
     if draft.severity_id == 0 {
         draft.severity_id = severity_of(record.get("severity_number").and_then(Value::as_u64).unwrap_or(0));
@@ -95,13 +97,13 @@ pub(super) fn draft(bytes: &[u8], received_ms: u64) -> Result<Draft, RejectReaso
     draft.set("metadata.version", OCSF_VERSION);
     draft.text("metadata.product.name", Some(UNKNOWN));
     draft.set("metadata.log_name", "otlp");
-    for (theirs, ours) in [
+    for (otel_name, target) in [
         ("event_name", "metadata.event_code"),
         ("trace_id", "metadata.correlation_uid"),
         ("span_id", "unmapped.span_id"),
         ("severity_text", "severity"),
     ] {
-        draft.text(ours, text(&record, theirs).as_deref());
+        draft.text(target, text(&record, otel_name).as_deref());
     }
     let rest = Map::from_iter([("resource".to_owned(), resource.into()), ("scope".to_owned(), scope.into())]);
     let rest = Map::from_iter([("unmapped".to_owned(), Value::Object(rest))]);

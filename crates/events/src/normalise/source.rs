@@ -10,8 +10,8 @@ use serde_json::{Map, Value};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Categories that belong to a more general one, which the tables of sources leave out beside them.
-const PARTS: [(&str, &str); 4] = [
+/// Pairs of a category and its more general parent. The tables of sources list only the former.
+const PARENT_CATEGORIES: [(&str, &str); 4] = [
     ("registry_add", "registry_event"),
     ("registry_delete", "registry_event"),
     ("registry_rename", "registry_event"),
@@ -20,7 +20,7 @@ const PARTS: [(&str, &str); 4] = [
 
 /// Programs whose lines may report logins. They log to `auth.log`, even if a line has no facility.
 pub(super) const AUTH_PROGRAMS: [&str; 6] = ["sshd", "su", "sudo", "login", "gdm", "ftpd"];
-/// Programs with another name in Sigma's rules.
+/// Pairs of a program and its service name in Sigma's rules.
 const SERVICES: [(&str, &str); 11] = [
     ("anacron", "cron"),
     ("apache2", "apache"),
@@ -35,9 +35,9 @@ const SERVICES: [(&str, &str); 11] = [
     ("httpd", "apache"),
 ];
 /// The syslog facilities for logins and for messages with restricted access.
-const AUTH: [u8; 2] = [4, 10];
+const AUTH_FACILITIES: [u8; 2] = [4, 10];
 /// The syslog facility for scheduled programs.
-const CRON: u8 = 9;
+const CRON_FACILITY: u8 = 9;
 
 /// The field for the operating system of an OCSF event.
 pub const OS_FIELD: &str = "device.os.type_id";
@@ -46,7 +46,6 @@ pub const OS_FIELD: &str = "device.os.type_id";
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Class {
     pub class_uid: u32,
-    /// The activity within the class.
     pub activity_id: u32,
     /// The operating system, from [`OS_FIELD`].
     pub os_type_id: u64,
@@ -64,7 +63,7 @@ pub(super) fn of_object(
     class: Class,
     fields: &mut Fields,
 ) -> LogSource {
-    let text = |name: &str| said(fields, name).and_then(Value::as_str).map(Arc::from);
+    let text = |name: &str| label(fields, name).and_then(Value::as_str).map(Arc::from);
     let mut categories = texts(fields, "category").into_iter();
     let source = LogSource {
         product: text("product"),
@@ -72,23 +71,24 @@ pub(super) fn of_object(
         further_categories: categories.collect(),
         services: texts(fields, "service"),
     };
-    let windows = windows::settle(object, containers, fields);
+    let windows = windows::enrich(object, containers, fields);
     complete(source, windows.as_ref(), class)
 }
 
-/// Returns a label of the event for its log source, under either of its two names.
-fn said<'a>(fields: &'a Fields, name: &str) -> Option<&'a Value> {
+/// Returns the field `logsource.NAME`, or else `NAME`.
+fn label<'a>(fields: &'a Fields, name: &str) -> Option<&'a Value> {
     fields.get(&format!("logsource.{name}")).or_else(|| fields.get(name))
 }
 
-/// Returns one text or several.
+/// Returns the texts of a label, which may be a single text or a list.
 fn texts(fields: &Fields, name: &str) -> Vec<Arc<str>> {
-    let values = said(fields, name).map(|value| value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice));
+    let values = label(fields, name).map(|value| value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice));
     values.unwrap_or_default().iter().filter_map(Value::as_str).map(Arc::from).collect()
 }
 
-/// Adds to a log source what follows from it and from the structure of the event.
+/// Fills in what the labels omit: from the Windows channel, else from the OCSF class. Then adds parent categories.
 pub fn complete(mut source: LogSource, windows: Option<&windows::Known>, class: Class) -> LogSource {
+    // `windows` has the Sigma names for the event's channel. They apply unless its label names another product.
     if let Some(known) = windows
         && source.product.as_deref().is_none_or(|product| fold(product.trim()) == known.product)
     {
@@ -110,11 +110,11 @@ pub fn complete(mut source: LogSource, windows: Option<&windows::Known>, class: 
             source.further_categories = categories.collect();
         }
     }
-    for (part, whole) in PARTS {
+    for (child, parent) in PARENT_CATEGORIES {
         let counts_as =
             |source: &LogSource, name: &str| source.categories().any(|category| fold(category.trim()) == name);
-        if counts_as(&source, part) && !counts_as(&source, whole) {
-            source.further_categories.push(whole.into());
+        if counts_as(&source, child) && !counts_as(&source, parent) {
+            source.further_categories.push(parent.into());
         }
     }
     source
@@ -136,10 +136,10 @@ pub(super) fn of_syslog(program: &str, facility: Option<u8>) -> LogSource {
     add(program);
     let name = fold(program);
     SERVICES.iter().filter(|(program, _)| *program == name).for_each(|(_, service)| add(service));
-    if AUTH_PROGRAMS.contains(&&*name) || facility.is_some_and(|facility| AUTH.contains(&facility)) {
+    if AUTH_PROGRAMS.contains(&&*name) || facility.is_some_and(|facility| AUTH_FACILITIES.contains(&facility)) {
         add("auth");
     }
-    if facility == Some(CRON) {
+    if facility == Some(CRON_FACILITY) {
         add("cron");
     }
     LogSource { product: Some("linux".into()), services, ..LogSource::default() }

@@ -7,6 +7,7 @@ use crate::event::{HOST_FIELD, RawEvent, RejectReason};
 use crate::source::syslog::{self, Syslog};
 use std::net::IpAddr;
 
+// Activities of OCSF's Authentication class.
 const LOGON: u32 = 1;
 const LOGOFF: u32 = 2;
 const OTHER: u32 = 99;
@@ -27,7 +28,7 @@ pub(super) fn draft_from(raw: &RawEvent) -> Result<Draft, RejectReason> {
 pub(super) fn of_line(line: &Syslog, received_ms: u64) -> Draft {
     let mut draft = Draft {
         time_ms: line.time_ms.unwrap_or(received_ms),
-        // Syslog's severities have the reverse order.
+        // Syslog counts from 0 (emergency) to 7 (debug), OCSF from 6 (fatal) down to 1 (informational).
         severity_id: match line.severity {
             Some(0) => 6,
             Some(1 | 2) => 5,
@@ -38,7 +39,7 @@ pub(super) fn of_line(line: &Syslog, received_ms: u64) -> Draft {
             None => 0,
         },
         logsource: source::of_syslog(base_program(line), line.facility),
-        // Lines from files have no priority. An invalid priority stays in the message.
+        // A missing priority is normal for lines from files. An invalid one is still at the start of the message.
         unread: Unread {
             time: line.time_ms.is_none(),
             field: line.facility.is_none() && line.message.starts_with('<'),
@@ -87,8 +88,8 @@ struct Login<'a> {
     activity_id: u32,
     succeeded: Option<bool>,
     user: Option<&'a str>,
-    by: Option<&'a str>,
-    from: Option<&'a str>,
+    actor: Option<&'a str>,
+    origin: Option<&'a str>,
     method: Option<&'a str>,
 }
 
@@ -105,12 +106,12 @@ impl Login<'_> {
         if !draft.fields.contains_key("user.name") {
             draft.text("user.uid", Some(UNKNOWN));
         }
-        draft.text("actor.user.name", self.by);
+        draft.text("actor.user.name", self.actor);
         draft.text("auth_protocol", self.method);
-        if let Some(from) = self.from.filter(|from| !from.is_empty()) {
-            draft.text("src_endpoint.name", Some(from));
-            if from.parse::<IpAddr>().is_ok() {
-                draft.text("src_endpoint.ip", Some(from));
+        if let Some(origin) = self.origin.filter(|origin| !origin.is_empty()) {
+            draft.text("src_endpoint.name", Some(origin));
+            if origin.parse::<IpAddr>().is_ok() {
+                draft.text("src_endpoint.ip", Some(origin));
             }
         }
     }
@@ -124,12 +125,13 @@ fn login(line: &Syslog) -> Option<Login<'_>> {
     let message = line.message.as_str();
     // Solaris adds an id to its messages: `[ID 800047 auth.info] …`.
     let message = message.strip_prefix("[ID ").and_then(|rest| rest.split_once("] ")).map_or(message, |(_, rest)| rest);
-    // Newer lines name the PAM module in the message. In this case sshd also writes a line of its own for each attempt.
-    let (message, told_twice) = match message.strip_prefix("pam_unix(") {
+    // Newer lines name the PAM module in the message. sshd then also logs each attempt itself, so the PAM line is a
+    // duplicate and must not count as a second logon.
+    let (message, is_duplicate) = match message.strip_prefix("pam_unix(") {
         Some(rest) => (rest.split_once("): ")?.1, program == "sshd"),
         None => (message, false),
     };
-    pam(message, told_twice).or_else(|| sshd(message))
+    pam(message, is_duplicate).or_else(|| sshd(message))
 }
 
 /// Returns the user and the command of a sudo line, whether or not the command was allowed:
@@ -140,30 +142,29 @@ fn sudo(line: &Syslog) -> Option<(&str, &str)> {
     (base_program(line) == "sudo").then_some((user, command))
 }
 
-fn pam(message: &str, told_twice: bool) -> Option<Login<'_>> {
-    let none = Login { activity_id: OTHER, succeeded: None, user: None, by: None, from: None, method: None };
+fn pam(message: &str, is_duplicate: bool) -> Option<Login<'_>> {
+    let blank = Login { activity_id: OTHER, succeeded: None, user: None, actor: None, origin: None, method: None };
     if let Some(rest) = message.strip_prefix("authentication failure;") {
         let value = |key: &str| rest.split(' ').find_map(|word| word.strip_prefix(key)).filter(|v| !v.is_empty());
         return Some(Login {
-            activity_id: if told_twice { OTHER } else { LOGON },
+            activity_id: if is_duplicate { OTHER } else { LOGON },
             succeeded: Some(false),
             user: value("user="),
-            by: value("ruser=").or_else(|| value("logname=")),
-            from: value("rhost="),
+            actor: value("ruser=").or_else(|| value("logname=")),
+            origin: value("rhost="),
             method: Some("pam"),
         });
     }
     if let Some(rest) = message.strip_prefix("session opened for user ") {
-        let by = rest.split_once(" by ").and_then(|(_, by)| by.split('(').next());
-        // If sshd writes its own line for the accepted login, the session is not another login.
-        let activity_id = if told_twice { OTHER } else { LOGON };
+        let actor = rest.split_once(" by ").and_then(|(_, actor)| actor.split('(').next());
+        let activity_id = if is_duplicate { OTHER } else { LOGON };
         let user = rest.split([' ', '(']).next();
-        return Some(Login { activity_id, succeeded: Some(true), user, by, ..none });
+        return Some(Login { activity_id, succeeded: Some(true), user, actor, ..blank });
     }
     if let Some(user) = message.strip_prefix("session closed for user ") {
-        return Some(Login { activity_id: LOGOFF, succeeded: Some(true), user: user.split(' ').next(), ..none });
+        return Some(Login { activity_id: LOGOFF, succeeded: Some(true), user: user.split(' ').next(), ..blank });
     }
-    message.starts_with("check pass;").then_some(none)
+    message.starts_with("check pass;").then_some(blank)
 }
 
 /// Parses `Failed password for invalid user ann from 203.0.113.9 port 22 ssh2` and similar lines.
@@ -177,13 +178,13 @@ fn sshd(message: &str) -> Option<Login<'_>> {
     let rest = rest.strip_prefix("invalid user ").unwrap_or(rest);
     // An attacker can choose a user name that contains " from ", so the last one counts.
     let (user, rest) = rest.rsplit_once(" from ")?;
-    let from = rest.split(' ').next();
+    let origin = rest.split(' ').next();
     Some(Login {
         activity_id: LOGON,
         succeeded: Some(succeeded),
         user: Some(user),
-        by: None,
-        from,
+        actor: None,
+        origin,
         method: Some(method),
     })
 }

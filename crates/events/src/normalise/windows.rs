@@ -1,7 +1,7 @@
-//! Events of the Windows event log, from any shipper. Their values also get the names that Sigma's rules use, which are
-//! those of Windows.
+//! Events of the Windows event log, from any shipper. `enrich` detects the shipper's layout and copies the values to
+//! the names that Sigma's rules use, which are those of Windows.
 //!
-//! A value that the event already has under such a name is kept.
+//! An existing field is never overwritten.
 
 mod table;
 mod values;
@@ -14,17 +14,15 @@ use std::collections::BTreeSet;
 use table::THREATS;
 
 /// The number of fields that are reserved for those that every event gets.
-const FIELDS_LEFT: usize = 16;
+const FIELDS_RESERVED: usize = 16;
 
 /// The field names of a flat event, in which nothing is nested or renamed.
 pub mod field {
-    /// The channel.
     pub const CHANNEL: &str = "Channel";
-    /// The event's number.
     pub const EVENT_ID: &str = "EventID";
     /// The provider's name in rules.
     pub const PROVIDER: &str = "Provider_Name";
-    /// Its names in shippers.
+    /// The provider's name in shippers' output.
     pub const PROVIDERS: [&str; 2] = ["ProviderName", "SourceName"];
     /// Lists of values without names.
     pub const VALUES: [&str; 2] = ["StringInserts", "EventData"];
@@ -41,11 +39,11 @@ pub const OF_PROCESS: [(&str, &str); 4] = [
     ("MandatoryLabel", "IntegrityLevel"),
     ("SubjectLogonId", "LogonId"),
 ];
-/// The same for Defender's threats.
+/// Fields of Defender's threat events that have other names in rules.
 const OF_THREAT: [(&str, &str); 2] = [("ThreatName", "Signature"), ("Path", "Filename")];
 
 /// The layout in which a shipper writes an event.
-struct Shape {
+struct Layout {
     /// The prefix of all names below.
     root: &'static str,
     channel: &'static str,
@@ -74,9 +72,9 @@ const XML_SYSTEM: &[(&str, &str)] = &[
 const XML_DATA: &[&str] = &["EventData.", "UserData."];
 
 /// All layouts except the flat one, whose names are in [`field`].
-const SHAPES: [Shape; 6] = [
+const LAYOUTS: [Layout; 6] = [
     // Files of the log as JSON, converted from their XML in any way.
-    Shape {
+    Layout {
         root: "Event.",
         channel: "System.Channel",
         event_id: XML_IDS,
@@ -84,9 +82,9 @@ const SHAPES: [Shape; 6] = [
         data: XML_DATA,
         values: &[],
     },
-    Shape { root: "", channel: "System.Channel", event_id: XML_IDS, system: XML_SYSTEM, data: XML_DATA, values: &[] },
+    Layout { root: "", channel: "System.Channel", event_id: XML_IDS, system: XML_SYSTEM, data: XML_DATA, values: &[] },
     // Winlogbeat 7 and later, Elastic Agent.
-    Shape {
+    Layout {
         root: "winlog.",
         channel: "channel",
         event_id: &["event_id"],
@@ -95,7 +93,7 @@ const SHAPES: [Shape; 6] = [
         values: &[],
     },
     // Older versions of Winlogbeat.
-    Shape {
+    Layout {
         root: "",
         channel: "log_name",
         event_id: &["event_id"],
@@ -104,7 +102,7 @@ const SHAPES: [Shape; 6] = [
         values: &[],
     },
     // OpenTelemetry's Collector, and Fluentd with the older interface of Windows.
-    Shape {
+    Layout {
         root: "",
         channel: "channel",
         event_id: &["event_id.id", "event_id"],
@@ -118,7 +116,7 @@ const SHAPES: [Shape; 6] = [
         values: &["string_inserts"],
     },
     // PowerShell's Get-WinEvent.
-    Shape {
+    Layout {
         root: "",
         channel: "LogName",
         event_id: &["Id"],
@@ -129,7 +127,7 @@ const SHAPES: [Shape; 6] = [
 ];
 
 /// The flat layout of NXLog, Fluent Bit and Fluentd.
-const FLAT: Shape = Shape {
+const FLAT: Layout = Layout {
     root: "",
     channel: field::CHANNEL,
     event_id: &[field::EVENT_ID],
@@ -151,13 +149,13 @@ pub struct Names {
 
 /// Returns the names of each layout.
 pub fn names() -> impl Iterator<Item = Names> {
-    SHAPES.iter().map(|shape| {
-        let whole = |name: &&str| format!("{}{name}", shape.root);
+    LAYOUTS.iter().map(|layout| {
+        let prefixed = |name: &&str| format!("{}{name}", layout.root);
         Names {
-            channel: whole(&shape.channel),
-            event_id: shape.event_id.iter().map(whole).collect(),
-            system: shape.system.iter().map(|(from, to)| (whole(from), *to)).collect(),
-            root: shape.root,
+            channel: prefixed(&layout.channel),
+            event_id: layout.event_id.iter().map(prefixed).collect(),
+            system: layout.system.iter().map(|(from, to)| (prefixed(from), *to)).collect(),
+            root: layout.root,
         }
     })
 }
@@ -168,45 +166,47 @@ pub const DATA: [&str; 2] = ["Event.EventData.", "winlog.event_data."];
 /// The fields that may hold the message, depending on the layout.
 const MESSAGES: [&str; 4] = ["Message", "message", "Description", "description"];
 
-/// Adds the names that rules use for an event's values. Returns its Sigma names if it is an event of the Windows log.
-pub(super) fn settle(object: &Map<String, Value>, containers: &BTreeSet<String>, fields: &mut Fields) -> Option<Known> {
-    let mut found = std::iter::once(&FLAT).chain(&SHAPES).filter_map(|shape| Some((shape, shape.read(fields)?)));
-    let (shape, (channel, event_id)) = found.next()?;
+/// Adds the names that rules use for an event's values, in the first layout that fits. Returns its Sigma product,
+/// services and categories, or `None` if none fits. `fields` is `object` flattened; `containers` names its objects.
+pub(super) fn enrich(object: &Map<String, Value>, containers: &BTreeSet<String>, fields: &mut Fields) -> Option<Known> {
+    let mut found = std::iter::once(&FLAT).chain(&LAYOUTS).filter_map(|layout| Some((layout, layout.read(fields)?)));
+    let (layout, (channel, event_id)) = found.next()?;
     let event_type = fields.get(field::TYPE).and_then(Value::as_str).unwrap_or_default();
     let mut known = known(&channel, event_id, event_type);
-    let mut added = Added::default();
-    added.data(shape, object, containers, fields);
-    added.values(shape, &known, event_id, object, fields);
-    for (from, name) in shape.system {
-        if let Some(value) = fields.get(&format!("{}{from}", shape.root)) {
-            added.put(name, value.clone());
+    // Collected in order of precedence: named values, positional values, system fields, then other names for these.
+    let mut aliases = Aliases::default();
+    aliases.data(layout, object, containers, fields);
+    aliases.values(layout, &known, event_id, object, fields);
+    for (from, name) in layout.system {
+        if let Some(value) = fields.get(&format!("{}{from}", layout.root)) {
+            aliases.put(name, value.clone());
         }
     }
-    added.put(field::CHANNEL, channel.as_str().into());
-    added.put(field::EVENT_ID, event_id.into());
+    aliases.put(field::CHANNEL, channel.as_str().into());
+    aliases.put(field::EVENT_ID, event_id.into());
     let service = known.services.first().copied().unwrap_or_default();
     if service == "windefend" {
-        added.without_spaces(fields);
+        aliases.without_spaces(fields);
     }
     match (service, event_id) {
-        ("security", PROCESS_CREATED) => added.renamed(&OF_PROCESS, fields),
-        ("windefend", _) if THREATS.contains(&event_id) => added.renamed(&OF_THREAT, fields),
+        ("security", PROCESS_CREATED) => aliases.renamed(&OF_PROCESS, fields),
+        ("windefend", _) if THREATS.contains(&event_id) => aliases.renamed(&OF_THREAT, fields),
         ("sysmon", KEY_CHANGED) => {
-            // The type may be among the values that were just named.
-            let event_type = added.0.get(field::TYPE).and_then(Value::as_str);
+            // The type may be among the aliases, in which case the category is looked up again.
+            let event_type = aliases.0.get(field::TYPE).and_then(Value::as_str);
             known = event_type.map_or(known, |event_type| table::known(&channel, event_id, event_type));
         }
         _ => {}
     }
-    for (name, value) in added.0 {
-        if fields.len() + FIELDS_LEFT < FIELDS_MAX {
+    for (name, value) in aliases.0 {
+        if fields.len() + FIELDS_RESERVED < FIELDS_MAX {
             fields.entry(name).or_insert(value);
         }
     }
     Some(known)
 }
 
-impl Shape {
+impl Layout {
     /// Returns the channel and the id of an event in this layout.
     fn read(&self, fields: &Fields) -> Option<(String, u32)> {
         let get = |name: &str| {
@@ -214,9 +214,9 @@ impl Shape {
         };
         let channel = get(self.channel)?.as_str()?;
         let event_id = self.event_id.iter().find_map(|name| event_id(get(name)?))?;
-        // Other products also use these field names.
-        let is_plain = self.root.is_empty() && self.channel != field::CHANNEL;
-        (!is_plain || table::is_channel(channel)).then(|| (channel.to_owned(), event_id))
+        // Other products use these field names too, so the channel must then be one that Windows has.
+        let is_ambiguous = self.root.is_empty() && self.channel != field::CHANNEL;
+        (!is_ambiguous || table::is_channel(channel)).then(|| (channel.to_owned(), event_id))
     }
 }
 
@@ -229,11 +229,11 @@ fn event_id(value: &Value) -> Option<u32> {
     u32::try_from(number).ok()
 }
 
-/// Names that are to be added. The first value of each counts.
+/// The fields to add to an event, by the names that rules use. The first value for each name wins.
 #[derive(Default)]
-struct Added(std::collections::BTreeMap<String, Value>);
+struct Aliases(std::collections::BTreeMap<String, Value>);
 
-impl Added {
+impl Aliases {
     fn put(&mut self, name: &str, value: Value) {
         let is_free = !name.is_empty() && !name.contains('.') && !super::names::is_reserved(name);
         if is_free && !self.0.contains_key(name) {
@@ -241,11 +241,11 @@ impl Added {
         }
     }
 
-    /// Adds values that have names below a common prefix.
-    fn data(&mut self, shape: &Shape, object: &Map<String, Value>, containers: &BTreeSet<String>, fields: &Fields) {
+    /// Adds the values below the layout's data prefixes, without the prefix. Unnamed ones are collected in `Data`.
+    fn data(&mut self, layout: &Layout, object: &Map<String, Value>, containers: &BTreeSet<String>, fields: &Fields) {
         let mut unnamed = Vec::new();
-        for data in shape.data {
-            let prefix = format!("{}{data}", shape.root);
+        for data in layout.data {
+            let prefix = format!("{}{data}", layout.root);
             if !containers.contains(prefix.trim_end_matches('.')) {
                 continue;
             }
@@ -262,6 +262,7 @@ impl Added {
                     Value::Array(values) if values.len() == 1 => self.put(name, values[0].clone()),
                     value => self.put(name, value.clone()),
                 }
+                // Unnamed values: the prefix itself holds the text, or the name is only a position.
                 if name.is_empty() || is_number(name) {
                     unnamed.extend(match value {
                         Value::Array(values) => values.clone(),
@@ -275,14 +276,15 @@ impl Added {
         }
     }
 
-    /// Adds values that arrived without names.
-    fn values(&mut self, shape: &Shape, known: &Known, event_id: u32, object: &Map<String, Value>, fields: &Fields) {
-        let list = shape.values.iter().find_map(|name| match object.get(*name)? {
-            Value::Array(values) => Some(values.iter().map(plain).collect::<Vec<_>>()),
+    /// Adds positional values, named by Sysmon's message or by the table of known events, and all of them as `Data`.
+    fn values(&mut self, layout: &Layout, known: &Known, event_id: u32, object: &Map<String, Value>, fields: &Fields) {
+        let list = layout.values.iter().find_map(|name| match object.get(*name)? {
+            Value::Array(values) => Some(values.iter().map(unwrap_value).collect::<Vec<_>>()),
             _ => None,
         });
         let values = list.unwrap_or_default();
         let service = known.services.first().copied().unwrap_or_default();
+        // Sysmon's values are neither flat fields nor found by `data`, so only the message has their names.
         if service == "sysmon" && !fields.contains_key(field::SYSMON_TIME) && self.0.is_empty() {
             let message = MESSAGES.iter().find_map(|name| fields.get(*name)?.as_str()).unwrap_or_default();
             for (name, value) in values::of_message(message, &values) {
@@ -305,6 +307,7 @@ impl Added {
         found.into_iter().for_each(|(name, value)| self.put(&name, value));
     }
 
+    /// Copies each existing field `from` to `to`.
     fn renamed(&mut self, names: &[(&str, &str)], fields: &Fields) {
         for (from, to) in names {
             if let Some(value) = self.0.get(*from).or_else(|| fields.get(*from)).cloned() {
@@ -320,9 +323,9 @@ pub fn is_number(name: &str) -> bool {
 }
 
 /// Returns a value from PowerShell, which is wrapped in an object.
-fn plain(value: &Value) -> Value {
+fn unwrap_value(value: &Value) -> Value {
     match value {
-        Value::Object(object) => object.get("Value").map_or(Value::Null, plain),
+        Value::Object(object) => object.get("Value").map_or(Value::Null, unwrap_value),
         other => other.clone(),
     }
 }

@@ -9,7 +9,6 @@ use std::ops::Deref;
 #[derive(Debug, Deserialize)]
 #[serde(bound = "'de: 'a")]
 pub struct AuditEvent<'a> {
-    /// The time in milliseconds since 1970.
     pub time_ms: u64,
     /// The region that wrote it.
     #[serde(default)]
@@ -33,7 +32,6 @@ pub struct AuditEvent<'a> {
     /// The actor's login name.
     #[serde(default)]
     pub user: Option<Text<'a>>,
-    /// The actor's session.
     #[serde(default)]
     pub session: Option<Text<'a>>,
     /// The address from which the actor acted.
@@ -72,7 +70,6 @@ impl Deref for Text<'_> {
     }
 }
 
-/// Parses an audit event.
 pub fn parse(bytes: &[u8]) -> Result<AuditEvent<'_>, RejectReason> {
     if bytes.iter().all(u8::is_ascii_whitespace) {
         return Err(RejectReason::Empty);
@@ -101,7 +98,7 @@ pub fn has_failed(outcome: &str) -> Option<bool> {
     }
 }
 
-/// Returns the field that an error names.
+/// Returns the field that serde's error message names in backticks.
 fn field_of(error: &str) -> String {
     error.split('`').nth(1).unwrap_or("value").chars().take(64).collect()
 }

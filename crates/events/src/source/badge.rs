@@ -10,9 +10,7 @@ use std::collections::BTreeMap;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
-    /// The door opened.
     Granted,
-    /// The door did not open.
     Denied,
 }
 
@@ -29,7 +27,6 @@ pub enum Direction {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct BadgeUse {
-    /// The time in milliseconds since 1970.
     pub time_ms: u64,
     /// The badge's number.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -52,7 +49,6 @@ pub struct BadgeUse {
     /// The platform's region in which the site lies.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub region: Option<String>,
-    /// The direction in which the person went.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub direction: Option<Direction>,
     /// Whether the door opened.
@@ -66,7 +62,6 @@ pub struct BadgeUse {
     pub other: BTreeMap<String, String>,
 }
 
-/// Parses a use of a badge.
 pub fn parse(bytes: &[u8]) -> Result<BadgeUse, RejectReason> {
     let badge: BadgeUse = serde_json::from_slice(bytes).map_err(|error| match error.is_data() {
         true => RejectReason::BadField { field: error.to_string().split('`').nth(1).unwrap_or("value").to_owned() },

@@ -14,10 +14,10 @@ const LENGTH_DIGITS_MAX: usize = 7;
 pub struct Framer {
     buffer: BytesMut,
     size_bytes_max: usize,
-    /// The rest of a frame that is too large. It is dropped.
     skipping: Skip,
 }
 
+/// The input that remains to be dropped after an oversized frame was truncated: up to the line end, or a byte count.
 #[derive(Debug, PartialEq, Eq)]
 enum Skip {
     Nothing,
@@ -41,7 +41,7 @@ impl Framer {
             self.buffer.extend_from_slice(now);
             rest = later;
             while let Some(frame) = self.next_frame() {
-                frames.extend(said(frame));
+                frames.extend(trimmed(frame));
             }
         }
     }
@@ -55,9 +55,11 @@ impl Framer {
         if let Length::Of(digits, _) = length(&rest) {
             rest.advance(digits + 1);
         }
-        said(rest)
+        trimmed(rest)
     }
 
+    /// Cuts the next frame off the buffer, or returns `None` if more bytes are needed. An oversized one is truncated,
+    /// and `rest` says how to skip its remainder.
     fn next_frame(&mut self) -> Option<Bytes> {
         if !self.skip() || self.buffer.is_empty() {
             return None;
@@ -113,6 +115,7 @@ enum Length {
     Of(usize, usize),
     /// More bytes are needed to decide.
     Unknown,
+    /// There is no length prefix: the frame ends with its line.
     None,
 }
 
@@ -136,7 +139,7 @@ fn end(bytes: &[u8]) -> Option<usize> {
 }
 
 /// Returns a frame without its line end, or `None` if it is blank.
-fn said(frame: Bytes) -> Option<Bytes> {
+fn trimmed(frame: Bytes) -> Option<Bytes> {
     let end = frame.iter().rposition(|byte| !matches!(byte, b'\n' | b'\r' | 0))? + 1;
     let frame = frame.slice(..end);
     (!frame.iter().all(u8::is_ascii_whitespace)).then_some(frame)

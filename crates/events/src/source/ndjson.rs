@@ -15,9 +15,8 @@ use std::collections::BTreeMap;
 pub const LINES_MAX: usize = 100_000;
 /// The number of failed attempts to read an object over several lines. After them each line is read on its own.
 const TRIES_MAX: u32 = 16;
-/// The keys that may accompany the list in an object that only wraps events. They describe the list or how to get the
-/// rest.
-const BESIDE: [&str; 27] = [
+/// The keys that an envelope, an object that only wraps a list of events, may have beside the list.
+const ENVELOPE_KEYS: [&str; 27] = [
     "kind",
     "apiVersion",
     "etag",
@@ -58,14 +57,13 @@ pub struct Found {
     pub reason: Option<RejectReason>,
 }
 
-/// Returns the content of a body in its order: at most `most` events and invalid lines, and the rest as one invalid
-/// line.
-pub fn read(body: &Bytes, most: usize) -> Vec<Found> {
+/// Returns up to `count_max` events and invalid lines of a body in order, and any rest as one invalid line.
+pub fn read(body: &Bytes, count_max: usize) -> Vec<Found> {
     let body = text::whole(body.clone());
-    let mut reader = Reader { body: &body, at: 0, line: 1, tries: TRIES_MAX, found: Vec::new() };
+    let mut reader = Reader { body: &body, at: 0, line: 1, tries_left: TRIES_MAX, found: Vec::new() };
     while reader.at < body.len() {
-        if reader.found.len() >= most {
-            reader.found(body.len(), Some(RejectReason::TooLarge { limit_bytes: body.len() as u64 }));
+        if reader.found.len() >= count_max {
+            reader.emit(body.len(), Some(RejectReason::TooLarge { limit_bytes: body.len() as u64 }));
             break;
         }
         reader.next();
@@ -77,7 +75,7 @@ struct Reader<'a> {
     body: &'a Bytes,
     at: usize,
     line: u64,
-    tries: u32,
+    tries_left: u32,
     found: Vec<Found>,
 }
 
@@ -90,51 +88,53 @@ impl Reader<'_> {
             // These separate the events of a list; 0x1e is the separator of RFC 7464.
             b' ' | b'\t' | b'\r' | b',' | b']' | 0x1e => self.at += 1,
             b'[' if is_list(&rest[1..]) => self.at += 1,
-            _ => self.no_object(),
+            _ => self.reject_line(),
         }
     }
 
+    /// Reads the object at the cursor: from the current line or, if it does not end there, from several lines.
     fn object(&mut self) {
         let rest = &self.body[self.at..];
-        let line = memchr::memchr(b'\n', rest).unwrap_or(rest.len());
-        let size = match first_value(&rest[..line]) {
-            Err(error) if error.is_eof() && line < rest.len() && self.tries > 0 => {
+        let line_end = memchr::memchr(b'\n', rest).unwrap_or(rest.len());
+        let size = match first_value(&rest[..line_end]) {
+            Err(error) if error.is_eof() && line_end < rest.len() && self.tries_left > 0 => {
                 let whole = first_value(rest);
-                self.tries -= u32::from(whole.is_err());
+                self.tries_left -= u32::from(whole.is_err());
                 whole
             }
             size => size,
         };
-        let Ok(size) = size else { return self.no_object() };
+        let Ok(size) = size else { return self.reject_line() };
         let object = self.body.slice(self.at..self.at + size);
-        if let Some(events) = carried(&object) {
+        if let Some(events) = unwrap_envelope(&object) {
             for event in events {
                 let reason = too_large(event.len());
                 self.found.push(Found { line: self.line, bytes: object.slice_ref(event), reason });
             }
-            self.pass(size);
+            self.advance(size);
         } else {
-            self.found(self.at + size, too_large(size));
+            self.emit(self.at + size, too_large(size));
         }
     }
 
     /// Records the rest of a line that holds no object.
-    fn no_object(&mut self) {
+    fn reject_line(&mut self) {
         let rest = &self.body[self.at..];
         let line = rest[..memchr::memchr(b'\n', rest).unwrap_or(rest.len())].trim_ascii_end();
         let reason = too_large(line.len()).unwrap_or_else(|| match serde_json::from_slice::<IgnoredAny>(line) {
             Ok(_) => RejectReason::NotAnObject,
             Err(error) => RejectReason::NotJson { column: error.column() as u64 },
         });
-        self.found(self.at + line.len(), Some(reason));
+        self.emit(self.at + line.len(), Some(reason));
     }
 
-    fn found(&mut self, end: usize, reason: Option<RejectReason>) {
+    /// Records the bytes from the cursor to `end` and moves past them.
+    fn emit(&mut self, end: usize, reason: Option<RejectReason>) {
         self.found.push(Found { line: self.line, bytes: self.body.slice(self.at..end), reason });
-        self.pass(end - self.at);
+        self.advance(end - self.at);
     }
 
-    fn pass(&mut self, size: usize) {
+    fn advance(&mut self, size: usize) {
         let passed = &self.body[self.at..self.at + size];
         self.line += memchr::memchr_iter(b'\n', passed).count() as u64;
         self.at += size;
@@ -162,10 +162,9 @@ pub fn first_value(bytes: &[u8]) -> serde_json::Result<usize> {
     }
 }
 
-/// Returns the events of an object that only wraps them: CloudTrail's `{"Records":[…]}`, Azure's, Kubernetes'
-/// `EventList`.
-fn carried(object: &Bytes) -> Option<Vec<&[u8]>> {
-    if !may_carry(object) {
+/// Returns the events in an envelope, such as CloudTrail's `{"Records":[…]}` or Kubernetes' `EventList`.
+fn unwrap_envelope(object: &Bytes) -> Option<Vec<&[u8]>> {
+    if !may_be_envelope(object) {
         return None;
     }
     let members: BTreeMap<Cow<'_, str>, &RawValue> = serde_json::from_slice(object).ok()?;
@@ -173,9 +172,10 @@ fn carried(object: &Bytes) -> Option<Vec<&[u8]>> {
         let list = value.get().strip_prefix('[').map(str::trim_start);
         list.is_some_and(|list| list.starts_with('{'))
     };
+    // An envelope has exactly one list of objects, and no other keys than those of `ENVELOPE_KEYS`.
     let mut lists = members.iter().filter(|(_, value)| holds_objects(value));
     let (Some((name, list)), None) = (lists.next(), lists.next()) else { return None };
-    if !members.keys().all(|other| other == name || BESIDE.contains(&&**other)) {
+    if !members.keys().all(|other| other == name || ENVELOPE_KEYS.contains(&&**other)) {
         return None;
     }
     let events: Vec<&RawValue> = serde_json::from_str(list.get()).ok()?;
@@ -185,26 +185,26 @@ fn carried(object: &Bytes) -> Option<Vec<&[u8]>> {
         .then(|| events.iter().map(|event| event.get().as_bytes()).collect())
 }
 
-/// Returns whether an object may wrap events, according to its first member. This quick check excludes nearly all
-/// objects.
-fn may_carry(object: &[u8]) -> bool {
-    let look = || {
+/// Returns whether an object may be an envelope, by its first member. This quick check excludes nearly all objects.
+fn may_be_envelope(object: &[u8]) -> bool {
+    let check = || {
         let key = object.strip_prefix(b"{")?.trim_ascii_start().strip_prefix(b"\"")?;
         let (key, rest) = key.split_at(memchr::memchr(b'"', key)?);
         let value = rest[1..].trim_ascii_start().strip_prefix(b":")?.trim_ascii_start();
         let is_list = value.strip_prefix(b"[").is_some_and(|list| list.trim_ascii_start().starts_with(b"{"));
-        let is_beside = BESIDE.iter().any(|name| name.as_bytes() == key);
+        let is_envelope_key = ENVELOPE_KEYS.iter().any(|name| name.as_bytes() == key);
         // An event of Kubernetes begins with its kind, and one of OCSF with its metadata.
-        Some(is_list || is_beside && key != b"metadata" && !value.starts_with(b"\"Event\""))
+        Some(is_list || is_envelope_key && key != b"metadata" && !value.starts_with(b"\"Event\""))
     };
-    look().unwrap_or(false)
+    check().unwrap_or(false)
 }
 
 /// Passes the events of a line or record to `take`. Nearly always this is the record itself. A record without events is
 /// passed unchanged.
 pub fn split(record: Bytes, mut take: impl FnMut(Bytes)) {
+    // Fast path for a single object: `}{` would be the seam between two.
     let is_one = matches!(record[..], [b'{', .., b'}']) && memchr::memmem::find(&record, b"}{").is_none();
-    if is_one && !may_carry(&record) {
+    if is_one && !may_be_envelope(&record) {
         return take(record);
     }
     read(&record, LINES_MAX).into_iter().for_each(|found| take(found.bytes));

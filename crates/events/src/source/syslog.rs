@@ -14,7 +14,7 @@ const NAMES_BYTES_MAX: usize = 256;
 /// The maximum length of a program's name in bytes.
 const PROGRAM_BYTES_MAX: usize = 128;
 /// The maximum difference from the time of receipt at which the time of an unset clock is accepted.
-const UNSET_MS: u64 = 24 * 60 * 60 * 1_000;
+const UNSET_SKEW_MS: u64 = 24 * 60 * 60 * 1_000;
 /// The severities that some systems write before the program.
 const SEVERITIES: [&str; 10] = ["emerg", "alert", "crit", "err", "error", "warning", "warn", "notice", "info", "debug"];
 
@@ -62,20 +62,20 @@ pub fn parse(line: &[u8], received_ms: u64) -> Result<Syslog, RejectReason> {
     Ok(parsed)
 }
 
-/// Returns the number of events that a line stands for, at most `most`, and whether they repeat the previous line.
-/// rsyslog writes `message repeated 5 times: [ … ]` for equal messages, others write `last message repeated 5 times`.
+/// Returns the number of events that a line stands for, at most `most`, and whether they repeat the previous line,
+/// `last`. rsyslog writes `message repeated 5 times: [ … ]`, others write `last message repeated 5 times`.
 pub fn count(line: &[u8], last: &[u8], most: usize) -> (usize, bool) {
     if memchr::memmem::find(line, b"message repeated ").is_none() {
         return (1, false);
     }
     let Ok(line) = parse(line, time::ANY_MS) else { return (1, false) };
-    let of_last = || {
+    let previous_count = || {
         let times = line.message.trim_matches(['-', ' ']).strip_prefix("last message repeated ")?.split(' ').next()?;
         // One connection may carry lines of several hosts.
-        let is_its = parse(last, time::ANY_MS).is_ok_and(|last| last.host == line.host);
-        times.parse().ok().filter(|_| is_its)
+        let is_same_host = parse(last, time::ANY_MS).is_ok_and(|last| last.host == line.host);
+        times.parse().ok().filter(|_| is_same_host)
     };
-    let (times, is_last) = match (line.repeated, of_last()) {
+    let (times, is_last) = match (line.repeated, previous_count()) {
         (Some(times), _) => (times as usize, false),
         (None, Some(times)) => (times, true),
         (None, None) => (1, false),
@@ -88,7 +88,7 @@ fn repeated(message: &str) -> Option<(u32, &str)> {
     Some((times.parse().ok()?, rest.strip_suffix(']')?.trim()))
 }
 
-/// Returns the priority and the text after it. An invalid priority stays part of the text.
+/// Returns the priority (facility * 8 + severity) and the text after it. An invalid one stays part of the text.
 pub fn priority(text: &str) -> (Option<u8>, &str) {
     let read = || {
         let (digits, rest) = text.strip_prefix('<')?.split_once('>')?;
@@ -107,7 +107,7 @@ fn rfc5424(text: &str, received_ms: u64) -> Option<Syslog> {
     }
     let rest = rest.trim_start();
     let (time_ms, rest) = match time::leading(rest, received_ms.into()) {
-        // Meraki's devices continue in the format of RFC 3164.
+        // Meraki's devices write ten digits of Unix seconds with a fraction, and continue as in RFC 3164.
         Some((time_ms, after)) if rest.find('.') == Some(10) => return Some(after_time(Some(time_ms), after)),
         Some((time_ms, after)) => (Some(time_ms), after.trim_start()),
         None => (None, rest.split_once(' ')?.1),
@@ -115,6 +115,7 @@ fn rfc5424(text: &str, received_ms: u64) -> Option<Syslog> {
     let is_process = |id: &str| id == "-" || id.bytes().all(|byte| byte.is_ascii_digit());
     let words: Vec<&str> = rest.splitn(5, ' ').collect();
     match words[..] {
+        // A full header: structured data or its `-` follows, or at least the time and the process id look right.
         [host, program, process_id, message_id, data]
             if data.starts_with(['-', '[']) || time_ms.is_some() && is_process(process_id) =>
         {
@@ -171,12 +172,13 @@ fn element(text: &str) -> Option<(Parameters, &str)> {
     Some((parameters, rest.strip_prefix(']')?))
 }
 
+/// Unescapes a value up to its closing quotation mark, and returns the text after that.
 fn quoted(text: &str) -> Option<(String, &str)> {
     let mut value = String::new();
     let mut characters = text.char_indices();
-    while let Some((place, character)) = characters.next() {
+    while let Some((offset, character)) = characters.next() {
         match character {
-            '"' => return Some((value, &text[place + 1..])),
+            '"' => return Some((value, &text[offset + 1..])),
             '\\' => match characters.next()? {
                 (_, escaped @ ('"' | '\\' | ']')) => value.push(escaped),
                 (_, other) => value.extend(['\\', other]),
@@ -187,6 +189,7 @@ fn quoted(text: &str) -> Option<(String, &str)> {
     None
 }
 
+/// Parses `TIME HOST PROGRAM[PROCESS]: MESSAGE` and its variants, in which any part may be missing.
 fn rfc3164(text: &str, received_ms: u64) -> Syslog {
     if let Some((time_ms, rest)) = time::leading(text, received_ms.into()) {
         return after_time(Some(time_ms), rest);
@@ -195,22 +198,23 @@ fn rfc3164(text: &str, received_ms: u64) -> Syslog {
     if let Some((time, rest)) = text.strip_prefix('[').and_then(|rest| rest.split_once(']'))
         && let Some(time_ms) = time::of_text(time, received_ms.into())
     {
-        return told(Some(time_ms), None, rest);
+        return after_host(Some(time_ms), None, rest);
     }
-    cisco(text, received_ms).unwrap_or_else(|| told(None, None, text))
+    cisco(text, received_ms).unwrap_or_else(|| after_host(None, None, text))
 }
 
 /// Parses the text after the time: a host, unless the program follows at once, and the message.
 fn after_time(time_ms: Option<u64>, rest: &str) -> Syslog {
     let rest = rest.trim_start();
     if let Some((host, rest)) = rest.strip_prefix("Message forwarded from ").and_then(|rest| rest.split_once(": ")) {
-        return told(time_ms, Some(host), rest);
+        return after_host(time_ms, Some(host), rest);
     }
+    // The first word is the host unless it reads as a program's tag. An IPv6 address, which may read so, is a host.
     match rest.split_once(' ').filter(|_| !rest.starts_with("last message repeated ")) {
         Some((word, after)) if is_host(word) && (word.parse::<IpAddr>().is_ok() || tag(rest).is_none()) => {
-            told(time_ms, Some(word), after)
+            after_host(time_ms, Some(word), after)
         }
-        _ => told(time_ms, None, rest),
+        _ => after_host(time_ms, None, rest),
     }
 }
 
@@ -220,8 +224,7 @@ fn is_host(word: &str) -> bool {
         && word.contains(char::is_alphanumeric)
 }
 
-/// Parses the header that Cisco's devices write before `%`. Its parts are configurable: message numbers, the host, the
-/// time.
+/// Parses the header that Cisco's devices write before `%`: optional message numbers, host and time.
 fn cisco(text: &str, received_ms: u64) -> Option<Syslog> {
     let end = text.find(": %").or_else(|| text.find(": #"))?;
     let (mut time_ms, mut host) = (None, None);
@@ -232,7 +235,7 @@ fn cisco(text: &str, received_ms: u64) -> Option<Syslog> {
         let first = part.split(' ').next().unwrap_or_default();
         match time::leading(part.trim_start_matches(['*', '.']), received_ms.into()) {
             Some((read_ms, "")) => {
-                time_ms = Some(read_ms).filter(|read_ms| !is_unset || read_ms.abs_diff(received_ms) < UNSET_MS);
+                time_ms = Some(read_ms).filter(|read_ms| !is_unset || read_ms.abs_diff(received_ms) < UNSET_SKEW_MS);
             }
             // Files of other receivers name the host before the first number.
             _ if host.is_none() && first.parse::<IpAddr>().is_ok() => host = Some(first),
@@ -242,12 +245,13 @@ fn cisco(text: &str, received_ms: u64) -> Option<Syslog> {
             _ => return None,
         }
     }
-    Some(told(time_ms, host, &text[end + 2..]))
+    Some(after_host(time_ms, host, &text[end + 2..]))
 }
 
 /// Parses the rest of a line: a program with or without its process id, and the message.
-fn told(time_ms: Option<u64>, host: Option<&str>, text: &str) -> Syslog {
+fn after_host(time_ms: Option<u64>, host: Option<&str>, text: &str) -> Syslog {
     let text = text.trim_start().trim_start_matches(": ");
+    // A severity before the program, as in `daemon:info sshd[1]:`, is skipped only if a process id follows.
     let after_severity = || {
         let (word, rest) = text.split_once(' ')?;
         SEVERITIES.contains(&word.rsplit(':').next()?).then_some(())?;
@@ -276,6 +280,7 @@ fn tag(text: &str) -> Option<(&str, Option<&str>, &str)> {
     if program.is_empty() || program.len() > PROGRAM_BYTES_MAX || matches!(program, "CEF" | "LEEF") {
         return None;
     }
+    // Three forms follow: `program[id]`, with an optional colon after a numeric id; `program VERSION:`; `program:`.
     let is_name = program.contains(char::is_alphabetic);
     if let Some((process_id, after)) = rest.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
         let is_number = !process_id.is_empty() && process_id.bytes().all(|byte| byte.is_ascii_digit());

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use std::borrow::Cow;
 use unicode_normalization::UnicodeNormalization;
 
-const MARK: &[u8] = b"\xef\xbb\xbf";
+const BOM: &[u8] = b"\xef\xbb\xbf";
 /// The first bytes of combining accents (U+0300 to U+036F) in UTF-8.
 pub const ACCENTS: [u8; 2] = [0xcc, 0xcd];
 /// The characters of Windows-1252 in the range in which Latin-1 has control characters.
@@ -67,7 +67,7 @@ impl Encoding {
 /// each character are kept.
 pub fn whole(document: Bytes) -> Bytes {
     let decoded = Encoding::of(&document).decode(document);
-    let text = if decoded.starts_with(MARK) { decoded.slice(MARK.len()..) } else { decoded };
+    let text = if decoded.starts_with(BOM) { decoded.slice(BOM.len()..) } else { decoded };
     // Old Macs, and spreadsheets on new ones, end lines with a carriage return.
     if memchr::memchr(b'\n', &text).is_none() && text[..text.len().saturating_sub(1)].contains(&b'\r') {
         return text.iter().map(|byte| if *byte == b'\r' { b'\n' } else { *byte }).collect();
@@ -84,7 +84,7 @@ pub fn document(bytes: Vec<u8>) -> String {
 /// outside ASCII, such bytes are damage and become replacement characters. Combining accents, which macOS writes, are
 /// joined with their letters.
 pub fn line(bytes: &[u8]) -> Cow<'_, str> {
-    let bytes = bytes.strip_prefix(MARK).unwrap_or(bytes);
+    let bytes = bytes.strip_prefix(BOM).unwrap_or(bytes);
     match simdutf8::basic::from_utf8(bytes) {
         Ok(text) if memchr::memchr2(ACCENTS[0], ACCENTS[1], bytes).is_some() => Cow::Owned(text.nfc().collect()),
         Ok(text) => Cow::Borrowed(text),

@@ -1,6 +1,6 @@
 //! Parsing of times as programs, devices and people write them. All sources use it.
 //!
-//! The module is pure. The context supplies what a time omits: the year comes from the time of receipt, the zone from
+//! The module is pure. [`TimeContext`] supplies what a time omits: the year comes from the time of receipt, the zone from
 //! the caller, who knows the sender. Ambiguous dates such as `06/07/2026` are refused. Times before 1973 are refused
 //! too, because such values are durations, counters or clocks that were never set.
 
@@ -12,29 +12,28 @@ use serde_json::Value;
 const EARLIEST_MS: u64 = 100_000_000_000;
 /// A time of receipt for checks whose result does not depend on it.
 pub const ANY_MS: u64 = 1_800_000_000_000;
-/// The maximum time by which a time without a year may be ahead of its receipt. Otherwise it belongs to an earlier
-/// year.
+/// A time without a year that is further ahead of its receipt than this belongs to an earlier year.
 const AHEAD_MAX_MS: u64 = 24 * 60 * 60 * 1_000;
 const DAY_MS: i64 = model::duration::DAY_MS.cast_signed();
 const MINUTE_MS: i64 = model::duration::MINUTE_MS.cast_signed();
 
-/// The context that supplies what a time omits.
+/// The defaults for the parts that a time omits: year and zone.
 #[derive(Clone, Copy, Debug)]
-pub struct Around<'a> {
+pub struct TimeContext<'a> {
     /// The time of receipt in milliseconds since 1970.
     pub received_ms: u64,
     /// The zone of times that name none. The default is UTC.
     pub zone: Option<&'a TimeZone>,
 }
 
-impl From<u64> for Around<'_> {
+impl From<u64> for TimeContext<'_> {
     fn from(received_ms: u64) -> Self {
         Self { received_ms, zone: None }
     }
 }
 
 /// Parses a number, or a text that contains only a time. Returns milliseconds since 1970.
-pub fn of_value(value: &Value, around: Around<'_>) -> Option<u64> {
+pub fn of_value(value: &Value, around: TimeContext<'_>) -> Option<u64> {
     match value {
         Value::Number(number) => number.as_f64().and_then(of_number),
         Value::String(text) => of_text(text, around),
@@ -60,15 +59,16 @@ pub fn of_number(number: f64) -> Option<u64> {
     Some(ms as u64)
 }
 
+/// Converts `YYYYMMDDhhmmss` in UTC.
 fn compact(number: u64) -> Option<u64> {
-    let part = |place: u64, size: u64| number / place % size;
+    let part = |unit: u64, size: u64| number / unit % size;
     let date = Date { year: Some(number / 10_000_000_000), month: part(100_000_000, 100), day: part(1_000_000, 100) };
     let of_day_ms = of_day(part(10_000, 100), part(100, 100), part(1, 100), 0)?;
-    Moment { date, of_day_ms, zone: None, offset: None }.ms(0.into())
+    ParsedTime { date, of_day_ms, zone: None, offset: None }.ms(0.into())
 }
 
 /// Parses a text that contains only a time. Returns milliseconds since 1970.
-pub fn of_text(text: &str, around: Around<'_>) -> Option<u64> {
+pub fn of_text(text: &str, around: TimeContext<'_>) -> Option<u64> {
     let text = text.trim();
     // Apache's access logs have brackets around the time.
     let text = text.strip_prefix('[').and_then(|inner| inner.strip_suffix(']')).unwrap_or(text);
@@ -83,28 +83,28 @@ pub fn of_text(text: &str, around: Around<'_>) -> Option<u64> {
     if let Some((seconds, _)) = text.split_once('-').filter(|(seconds, rest)| seconds.len() == 10 && is_number(rest)) {
         return seconds.parse().ok().and_then(of_number);
     }
-    let mut at = Cursor(text);
-    let moment = Moment::read(&mut at, Place::Alone)?;
+    let mut cursor = Cursor(text);
+    let parsed = ParsedTime::read(&mut cursor, Context::Alone)?;
     // Programs may append `(CEST)`, `[Europe/Berlin]` or Go's `m=+0.01`.
-    let rest = at.0.trim_start();
+    let rest = cursor.0.trim_start();
     let is_all = rest.is_empty() || rest.starts_with(['(', '[']) || rest.starts_with("m=");
-    moment.ms(around).filter(|_| is_all)
+    parsed.ms(around).filter(|_| is_all)
 }
 
 /// Parses the time at the beginning of a line. Returns it with the rest of the line. A number counts as a time only if
 /// it has a fraction.
-pub fn leading<'a>(text: &'a str, around: Around<'_>) -> Option<(u64, &'a str)> {
-    let mut at = Cursor(text);
-    if let Some(moment) = Moment::read(&mut at, Place::Line) {
-        return Some((moment.ms(around)?, at.0));
+pub fn leading<'a>(text: &'a str, around: TimeContext<'_>) -> Option<(u64, &'a str)> {
+    let mut cursor = Cursor(text);
+    if let Some(parsed) = ParsedTime::read(&mut cursor, Context::Line) {
+        return Some((parsed.ms(around)?, cursor.0));
     }
     let (word, rest) = text.split_once(' ').filter(|(word, _)| word.find('.') == Some(10))?;
     Some((word.parse().ok().and_then(of_number)?, rest))
 }
 
-/// The position of a time in its text.
+/// The surroundings of a time, which decide whether a following word can belong to it.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Place {
+enum Context {
     /// The text contains only the time.
     Alone,
     /// The time begins a line. The next word may be a host called `pm` or `MET`.
@@ -120,7 +120,7 @@ struct Date {
 
 /// A time as written.
 #[derive(Clone, Copy)]
-struct Moment<'a> {
+struct ParsedTime<'a> {
     date: Date,
     of_day_ms: i64,
     /// The name of its zone.
@@ -129,25 +129,26 @@ struct Moment<'a> {
     offset: Option<i64>,
 }
 
-impl<'a> Moment<'a> {
+impl<'a> ParsedTime<'a> {
     /// Parses date, time and zone.
-    fn read(at: &mut Cursor<'a>, place: Place) -> Option<Self> {
-        let mut date = Date::read(at)?;
-        at.one_of(b"T t:_,-")?;
-        at.skip(b' ');
-        let of_day_ms = clock(at, place)?;
+    fn read(cursor: &mut Cursor<'a>, context: Context) -> Option<Self> {
+        let mut date = Date::read(cursor)?;
+        cursor.one_of(b"T t:_,-")?;
+        cursor.skip(b' ');
+        let of_day_ms = time_of_day(cursor, context)?;
         let (mut zone, mut offset) = (None, None);
         // Year, offset and zone may follow in any order: `… 02:04:59 UTC 2026`, `… 02:04:59 2026 +0200`.
-        while let Some(next) = at.after_spaces() {
-            let is_sure = place == Place::Alone || next.0.len() == at.0.len();
+        while let Some(next) = cursor.after_spaces() {
+            // In a line, `Z` or `+2` after a space may be the next word instead of an offset.
+            let is_unambiguous = context == Context::Alone || next.0.len() == cursor.0.len();
             // Digits before a colon belong to an address such as `2001:db8::1`.
             let is_year = |rest: &Cursor<'_>| !rest.0.starts_with(':') || rest.0 == ":" || rest.0.starts_with(": ");
             if let Some((year, rest)) = next.year().filter(|(_, rest)| date.year.is_none() && is_year(rest)) {
-                (date.year, *at) = (Some(year), rest);
-            } else if let Some((minutes, rest)) = next.offset(is_sure).filter(|_| offset.is_none()) {
-                (offset, *at) = (Some(minutes), rest);
-            } else if let Some((name, rest)) = next.zone(place).filter(|_| zone.is_none()) {
-                (zone, *at) = (Some(name), rest);
+                (date.year, *cursor) = (Some(year), rest);
+            } else if let Some((minutes, rest)) = next.offset(is_unambiguous).filter(|_| offset.is_none()) {
+                (offset, *cursor) = (Some(minutes), rest);
+            } else if let Some((name, rest)) = next.zone(context).filter(|_| zone.is_none()) {
+                (zone, *cursor) = (Some(name), rest);
             } else {
                 break;
             }
@@ -155,10 +156,12 @@ impl<'a> Moment<'a> {
         Some(Self { date, of_day_ms, zone, offset })
     }
 
-    fn ms(self, around: Around<'_>) -> Option<u64> {
+    /// Converts to milliseconds since 1970. A missing year is the latest one that [`AHEAD_MAX_MS`] allows.
+    fn ms(self, around: TimeContext<'_>) -> Option<u64> {
         if let Some(year) = self.date.year {
             return self.of_year(year, around);
         }
+        // The divisor is the mean length of a year.
         let year = 1970 + around.received_ms / 31_556_952_000;
         // The latest 29th of February may be some years back.
         let latest = around.received_ms.saturating_add(AHEAD_MAX_MS);
@@ -166,17 +169,17 @@ impl<'a> Moment<'a> {
         years.filter_map(|year| self.of_year(year, around)).find(|time_ms| *time_ms <= latest)
     }
 
-    fn of_year(self, year: u64, around: Around<'_>) -> Option<u64> {
+    fn of_year(self, year: u64, around: TimeContext<'_>) -> Option<u64> {
         let days = days_since_1970(year, self.date.month, self.date.day)?;
         let local_ms = days.cast_signed() * DAY_MS + self.of_day_ms;
-        let at = |minutes: i64| u64::try_from(local_ms - minutes * MINUTE_MS).ok();
+        let with_offset = |minutes: i64| u64::try_from(local_ms - minutes * MINUTE_MS).ok();
         let time_ms = match (self.offset, self.zone, around.zone) {
-            (Some(offset), ..) => at(offset)?,
+            (Some(offset), ..) => with_offset(offset)?,
             // Some names stand for several zones. The one that gives the time closest to the receipt is used.
             (None, Some(name), _) => {
-                zones(name).filter_map(at).min_by_key(|time_ms| time_ms.abs_diff(around.received_ms))?
+                zones(name).filter_map(with_offset).min_by_key(|time_ms| time_ms.abs_diff(around.received_ms))?
             }
-            (None, None, None) => at(0)?,
+            (None, None, None) => with_offset(0)?,
             (None, None, Some(zone)) => {
                 let local = TimeZone::UTC.to_datetime(Timestamp::from_millisecond(local_ms).ok()?);
                 u64::try_from(zone.to_timestamp(local).ok()?.as_millisecond()).ok()?
@@ -187,80 +190,80 @@ impl<'a> Moment<'a> {
 }
 
 impl Date {
-    fn read(at: &mut Cursor<'_>) -> Option<Self> {
-        if let Some((_, rest)) = at.word().filter(|(word, _)| is_weekday(word)) {
-            *at = rest;
-            at.one_of(b",");
-            at.skip(b' ');
+    fn read(cursor: &mut Cursor<'_>) -> Option<Self> {
+        if let Some((_, rest)) = cursor.word().filter(|(word, _)| is_weekday(word)) {
+            *cursor = rest;
+            cursor.one_of(b",");
+            cursor.skip(b' ');
         }
-        if !at.is_at_digit() {
+        if !cursor.is_at_digit() {
             // `Jun 15`, `Jun 15 2026`, `June 15, 2026`
-            let month = at.month()?;
-            at.skip(b' ');
-            let (day, 1..=2) = at.digits()? else { return None };
-            let mut next = *at;
+            let month = cursor.month()?;
+            cursor.skip(b' ');
+            let (day, 1..=2) = cursor.digits()? else { return None };
+            let mut next = *cursor;
             next.one_of(b",");
-            return Some(Self { year: at.take_year(next.after_spaces()), month, day });
+            return Some(Self { year: cursor.take_year(next.after_spaces()), month, day });
         }
-        let (first, size) = at.digits()?;
+        let (first, size) = cursor.digits()?;
         if size == 8 {
             return Some(Self { year: Some(first / 10_000), month: first / 100 % 100, day: first % 100 });
         }
-        let between = at.one_of(b"-/. ")?;
-        at.skip(b' ');
-        let is_named = !at.is_at_digit();
-        let month = if is_named { at.month()? } else { at.digits()?.0 };
-        let mut next = *at;
-        next.skip(between);
+        let separator = cursor.one_of(b"-/. ")?;
+        cursor.skip(b' ');
+        let is_named = !cursor.is_at_digit();
+        let month = if is_named { cursor.month()? } else { cursor.digits()?.0 };
+        let mut next = *cursor;
+        next.skip(separator);
         next.skip(b' ');
         match size {
             // `2026-06-15`, `2026/6/15`, `2026 Jun 15`
             4 => {
                 let (day, 1..=2) = next.digits()? else { return None };
-                *at = next;
+                *cursor = next;
                 Some(Self { year: Some(first), month, day })
             }
             // `15/Jun/2026`, `15 Jun 2026`, `15 Jun`
-            1..=2 if is_named => Some(Self { year: at.take_year(Some(next)), month, day: first }),
+            1..=2 if is_named => Some(Self { year: cursor.take_year(Some(next)), month, day: first }),
             // If dots separate the parts, the day comes first.
-            1..=2 if between == b'.' => Some(Self { year: Some(at.take_year(Some(next))?), month, day: first }),
+            1..=2 if separator == b'.' => Some(Self { year: Some(cursor.take_year(Some(next))?), month, day: first }),
             _ => None,
         }
     }
 }
 
 /// Parses a time of day: `02:04:59` with or without a fraction, `2:04 PM`, or `020459`.
-fn clock(at: &mut Cursor<'_>, place: Place) -> Option<i64> {
-    let two = |at: &mut Cursor<'_>| at.digits().filter(|(_, size)| *size == 2).map(|(number, _)| number);
-    let (mut hour, minute, second) = match at.digits()? {
+fn time_of_day(cursor: &mut Cursor<'_>, context: Context) -> Option<i64> {
+    let two = |cursor: &mut Cursor<'_>| cursor.digits().filter(|(_, size)| *size == 2).map(|(number, _)| number);
+    let (mut hour, minute, second) = match cursor.digits()? {
         (all, 6) => (all / 10_000, all / 100 % 100, all % 100),
         (hour, 1..=2) => {
-            at.one_of(b":")?;
-            (hour, two(at)?, if at.one_of(b":").is_some() { two(at)? } else { 0 })
+            cursor.one_of(b":")?;
+            (hour, two(cursor)?, if cursor.one_of(b":").is_some() { two(cursor)? } else { 0 })
         }
         _ => return None,
     };
     let mut fraction_ms = 0;
-    if at.0.starts_with(['.', ',']) && Cursor(&at.0[1..]).is_at_digit() {
-        let size = at.0.bytes().skip(1).take_while(u8::is_ascii_digit).count();
-        let digits = at.0.bytes().skip(1).take(size).chain([b'0'; 3]).take(3);
+    if cursor.0.starts_with(['.', ',']) && Cursor(&cursor.0[1..]).is_at_digit() {
+        let size = cursor.0.bytes().skip(1).take_while(u8::is_ascii_digit).count();
+        let digits = cursor.0.bytes().skip(1).take(size).chain([b'0'; 3]).take(3);
         fraction_ms = digits.fold(0, |sum, digit| sum * 10 + u64::from(digit - b'0'));
-        at.0 = &at.0[1 + size..];
+        cursor.0 = &cursor.0[1 + size..];
     }
-    if let Some((half, rest)) = at.after_spaces().filter(|_| place == Place::Alone).and_then(Cursor::word)
+    if let Some((half, rest)) = cursor.after_spaces().filter(|_| context == Context::Alone).and_then(Cursor::word)
         && (half.eq_ignore_ascii_case("AM") || half.eq_ignore_ascii_case("PM"))
     {
         (1..=12).contains(&hour).then_some(())?;
         hour = hour % 12 + if half.eq_ignore_ascii_case("PM") { 12 } else { 0 };
-        *at = rest;
+        *cursor = rest;
     }
     of_day(hour, minute, second, fraction_ms)
 }
 
 /// Returns milliseconds since midnight. A leap second is valid.
 fn of_day(hour: u64, minute: u64, second: u64, fraction_ms: u64) -> Option<i64> {
-    let is_sound = hour < 24 && minute < 60 && second <= 60;
-    is_sound.then(|| ((hour * 3_600 + minute * 60 + second) * 1_000 + fraction_ms).cast_signed())
+    let is_valid = hour < 24 && minute < 60 && second <= 60;
+    is_valid.then(|| ((hour * 3_600 + minute * 60 + second) * 1_000 + fraction_ms).cast_signed())
 }
 
 /// The names of zones by their offset from UTC in minutes. Some names have several offsets.
@@ -368,18 +371,18 @@ impl<'a> Cursor<'a> {
 
     fn month(&mut self) -> Option<u64> {
         // Most sources write the month in this form.
-        if let Some(place) = ENGLISH.iter().position(|name| self.0.starts_with(name))
+        if let Some(index) = ENGLISH.iter().position(|name| self.0.starts_with(name))
             && let Some(b' ' | b'-' | b'/') = self.0.as_bytes().get(3)
         {
             self.0 = &self.0[3..];
-            return Some(place as u64 + 1);
+            return Some(index as u64 + 1);
         }
         let (word, rest) = self.word()?;
         let word = word.to_lowercase();
-        let place = MONTHS.iter().position(|starts| starts.split(' ').any(|start| word.starts_with(start)))?;
+        let index = MONTHS.iter().position(|starts| starts.split(' ').any(|start| word.starts_with(start)))?;
         *self = rest;
         self.one_of(b".");
-        Some(place as u64 + 1)
+        Some(index as u64 + 1)
     }
 
     /// Returns a year of four digits, if it stands alone, and the text after it.
@@ -396,15 +399,15 @@ impl<'a> Cursor<'a> {
         Some(year)
     }
 
-    /// Returns an offset such as `+02:00` or `-0700` in minutes. `Z` and `+2` are accepted only if `is_sure` is set.
-    fn offset(mut self, is_sure: bool) -> Option<(i64, Self)> {
-        if is_sure && self.one_of(b"Zz").is_some() {
+    /// Returns an offset such as `+02:00` or `-0700` in minutes. `Z` and `+2` are accepted only if `is_unambiguous`.
+    fn offset(mut self, is_unambiguous: bool) -> Option<(i64, Self)> {
+        if is_unambiguous && self.one_of(b"Zz").is_some() {
             return self.is_at_end_of_word().then_some((0, self));
         }
         let sign = if self.one_of(b"+-")? == b'-' { -1 } else { 1 };
         let minutes = match self.digits()? {
             (hours, 1..=2) if self.one_of(b":").is_some() => hours * 60 + self.digits()?.0,
-            (hours, 1..=2) if is_sure => hours * 60,
+            (hours, 1..=2) if is_unambiguous => hours * 60,
             (both, 4) => both / 100 * 60 + both % 100,
             _ => return None,
         };
@@ -413,14 +416,14 @@ impl<'a> Cursor<'a> {
 
     /// Returns the name of a zone. If a host may follow, the name must be `UTC` or `GMT`, or a colon, a year or the end
     /// of the text must follow it.
-    fn zone(self, place: Place) -> Option<(&'a str, Self)> {
+    fn zone(self, context: Context) -> Option<(&'a str, Self)> {
         let (name, rest) = self.word()?;
-        let is_meant = place == Place::Alone
+        let is_zone = context == Context::Alone
             || matches!(name, "UTC" | "GMT")
             || matches!(rest.0.as_bytes(), [] | [b':', ..])
             || rest.after_spaces().is_some_and(|next| next.year().is_some());
         let is_whole = rest.is_at_end_of_word() || rest.offset(true).is_some();
-        (is_meant && is_whole && zones(name).next().is_some()).then_some((name, rest))
+        (is_zone && is_whole && zones(name).next().is_some()).then_some((name, rest))
     }
 }
 
@@ -433,6 +436,7 @@ fn days_since_1970(year: u64, month: u64, day: u64) -> Option<u64> {
         return None;
     }
     let before = year - 1;
+    // There were 477 leap years before 1970.
     let leaps = before / 4 - before / 100 + before / 400 - 477;
     let months: u64 = lengths[..usize::try_from(month).ok()? - 1].iter().sum();
     Some((year - 1970) * 365 + leaps + months + day - 1)

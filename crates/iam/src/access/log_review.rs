@@ -1,13 +1,14 @@
-//! Reviews of logs: lists of failed logins and of access to records, and the signatures under them.
+//! Periodic reviews of the audit log. An auditor reads a summary of the failed logins or the accesses to records since
+//! the last review, and signs its hash with a decision on each item.
 
 use super::Workflow;
 use crate::audit::reader::LogReader;
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::{Caller, LogItem, LogKind as KindView, LogReview, SignLogReview};
+use api::types::{LogItem, LogKind as KindView, LogReview, SignLogReview, Who};
 use audit::{AuditEvent, Outcome};
+use identity::Action;
 use identity::access::LogKind;
-use identity::{Action, Session};
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
 use model::TenantId;
@@ -18,23 +19,21 @@ use std::sync::Arc;
 
 /// The highest number of items of a review.
 const ITEMS_MAX: usize = 500;
-/// The highest number of entries that are looked at.
-const LOOKED_AT_MAX: u64 = 2_000_000;
-/// The number of entries read at once.
+/// The highest number of entries that one review scans. A review that reaches it is `cut`, and cannot be signed.
+const SCANNED_MAX: u64 = 2_000_000;
 const CHUNK: u64 = 1_000;
-/// The time for which a log may be out of order.
-const DISORDER_MS: u64 = 10 * 60 * 1000;
+/// The most by which the times of entries may be out of order. A scan reads this far back beyond its period.
+const OUT_OF_ORDER_MS: u64 = 10 * 60 * 1000;
 /// The time after which all entries of a moment are in the log.
 const SETTLED_MS: u64 = 2_000;
 
-/// The user with an address or a table.
+/// The user, address and table by which entries are grouped. An item has an address or a table, never both.
 type Key = (Option<String>, Option<String>, Option<String>);
 
-/// The findings in the logs.
 #[derive(Default)]
-struct Found {
+struct Summary {
     items: BTreeMap<Key, LogItem>,
-    looked_at: u64,
+    scanned: u64,
     is_cut: bool,
 }
 
@@ -46,20 +45,15 @@ const fn kind_of(kind: KindView) -> LogKind {
 }
 
 impl Workflow {
-    /// Lists what happened since the last review, until a time or now.
-    pub async fn log_review(
-        &self,
-        caller: &Caller,
-        session: &Session,
-        kind: KindView,
-        until_ms: Option<u64>,
-    ) -> ApiResult<LogReview> {
+    /// Summarises the entries since the last review, until a time or now. Goes back two review intervals at most.
+    pub async fn log_review(&self, who: &Who, kind: KindView, until_ms: Option<u64>) -> ApiResult<LogReview> {
         let resource = format!("logs/{}", kind_of(kind).name());
-        self.node.permit(caller, session, Action::AuditRead, session.tenant(), &resource).await?;
-        self.node.viewed(caller, session, &resource).await?;
+        self.node.permit(who, Action::AuditRead, who.session.tenant(), &resource).await?;
+        self.node.viewed(who, &resource).await?;
         let now_ms = self.node.world.clock.wall_ms();
         let settled_ms = now_ms.saturating_sub(SETTLED_MS);
-        let last_ms = self.node.control().access.reviewed_until(session.tenant(), kind_of(kind), self.node.region.id);
+        let last_ms =
+            self.node.control().access.reviewed_until(who.session.tenant(), kind_of(kind), self.node.region.id);
         if until_ms.is_some_and(|until_ms| until_ms > settled_ms || until_ms <= last_ms) {
             return Err(Problem::invalid("until_ms", "must be after the last review, and at least two seconds ago"));
         }
@@ -67,19 +61,19 @@ impl Workflow {
         let until_ms = until_ms.unwrap_or(settled_ms.max(last_ms));
         let from_ms = last_ms.max(until_ms.saturating_sub(2 * kind_of(kind).every_ms()));
         // A tenant's auditor sees the entries of its own tenant; the platform's auditor sees all.
-        let own = (session.tenant() != TenantId::PLATFORM)
-            .then(|| self.node.tenant_name(session.tenant()).unwrap_or_default());
+        let own = (who.session.tenant() != TenantId::PLATFORM)
+            .then(|| self.node.tenant_name(who.session.tenant()).unwrap_or_default());
         let readers = self.auditor.audit_readers();
-        let turn = Arc::clone(&self.auditor.pages).acquire_owned().await;
-        let turn = turn.map_err(|error| internal("nothing closes it", &error))?;
+        let permit = Arc::clone(&self.auditor.pages).acquire_owned().await;
+        let permit = permit.map_err(|error| internal("nothing closes it", &error))?;
         let work = move || {
-            let found = gather(&readers, kind_of(kind), own.as_deref(), (from_ms, until_ms));
-            drop(turn);
-            found
+            let summary = scan(&readers, kind_of(kind), own.as_deref(), (from_ms, until_ms));
+            drop(permit);
+            summary
         };
-        let found = tokio::task::spawn_blocking(work).await;
-        let found = found.map_err(|error| internal("the audit log could not be read", &error))?;
-        let Found { items, is_cut, .. } = found.map_err(|error| internal("the audit log cannot be read", &error))?;
+        let joined = tokio::task::spawn_blocking(work).await;
+        let read = joined.map_err(|error| internal("the audit log could not be read", &error))?;
+        let Summary { items, is_cut, .. } = read.map_err(|error| internal("the audit log cannot be read", &error))?;
         let mut items: Vec<LogItem> = items.into_values().collect();
         items.sort_by_key(|item| std::cmp::Reverse(item.count));
         let others = items.len().saturating_sub(ITEMS_MAX) as u64;
@@ -87,20 +81,15 @@ impl Workflow {
         let region = self.node.region.name.clone();
         let signed = serde_json::json!([kind_of(kind).name(), region, until_ms, items, others, is_cut]);
         let hash = hex::encode(keyring::mac::sha256(signed.to_string().as_bytes()));
-        let due_ms = last_ms.saturating_add(kind_of(kind).every_ms());
+        // Without an access policy or a review, no period has begun.
+        let due_ms = if last_ms == 0 { now_ms } else { last_ms.saturating_add(kind_of(kind).every_ms()) };
         Ok(LogReview { kind, region, from_ms, until_ms, due_ms, items, others, cut: is_cut, hash })
     }
 
     /// Signs a review. Anything that is not fine becomes an alert.
-    pub async fn sign_log_review(
-        &self,
-        caller: &Caller,
-        session: &Session,
-        kind: KindView,
-        request: SignLogReview,
-    ) -> ApiResult<LogReview> {
+    pub async fn sign_log_review(&self, who: &Who, kind: KindView, request: SignLogReview) -> ApiResult<LogReview> {
         self.node.require_upgraded()?;
-        let review = self.log_review(caller, session, kind, Some(request.until_ms)).await?;
+        let review = self.log_review(who, kind, Some(request.until_ms)).await?;
         if review.hash != request.hash {
             return Err(Problem::conflict("the log's entries have changed: read the review again"));
         }
@@ -111,16 +100,16 @@ impl Workflow {
         if review.others > 0 || review.cut {
             return Err(Problem::invalid("until_ms", "too many items for one review: choose a shorter period"));
         }
-        let open = request.decisions.iter().filter(|decision| !decision.fine).count();
+        let objections = request.decisions.iter().filter(|decision| !decision.fine).count();
         let values = serde_json::json!({"items": review.items, "decisions": request.decisions});
         let draft = AuditDraft {
             resource: Some(format!("logs/{}", kind_of(kind).name())),
             fields: vec![format!("sha256:{}", review.hash)],
-            refused: (open > 0).then(|| format!("{open} of {} are not fine", review.items.len())),
+            refused: (objections > 0).then(|| format!("{objections} of {} are not fine", review.items.len())),
             values: Some((None, Some(values.to_string()))),
-            ..self.node.draft(caller, session, ::audit::Action::LogsReview)
+            ..self.node.draft(who, ::audit::Action::LogsReview)
         };
-        let (tenant, until_ms, region) = (session.tenant(), review.until_ms, self.node.region.id);
+        let (tenant, until_ms, region) = (who.session.tenant(), review.until_ms, self.node.region.id);
         let command = ControlCommand::SignLog { tenant, kind: kind_of(kind), region, until_ms, draft };
         match self.node.propose_control(&command).await.map_err(failed_in_control)? {
             ControlOutcome::Noted => Ok(review),
@@ -129,9 +118,9 @@ impl Workflow {
     }
 }
 
-/// Reads the logs backwards, and counts what is in a span of time.
-fn gather(readers: &[LogReader], kind: LogKind, own: Option<&str>, span: (u64, u64)) -> io::Result<Found> {
-    let mut found = Found::default();
+/// Reads each log backwards until a chunk begins before `span`. Counts the entries of the tenant `own`, or else of all.
+fn scan(readers: &[LogReader], kind: LogKind, own: Option<&str>, span: (u64, u64)) -> io::Result<Summary> {
+    let mut summary = Summary::default();
     for reader in readers {
         let mut end = reader.size;
         while end > reader.first {
@@ -140,22 +129,22 @@ fn gather(readers: &[LogReader], kind: LogKind, own: Option<&str>, span: (u64, u
             for event in
                 leaves.iter().filter(|leaf| may_count(kind, leaf)).filter_map(|leaf| AuditEvent::decode(leaf).ok())
             {
-                found.count(kind, own, span, &event);
+                summary.count(kind, own, span, &event);
             }
-            found.looked_at += end - first;
+            summary.scanned += end - first;
             let begins_ms =
                 leaves.first().and_then(|leaf| AuditEvent::decode(leaf).ok()).map_or(0, |event| event.time_ms);
-            if begins_ms.saturating_add(DISORDER_MS) < span.0 {
+            if begins_ms.saturating_add(OUT_OF_ORDER_MS) < span.0 {
                 break;
             }
-            if found.looked_at >= LOOKED_AT_MAX {
-                found.is_cut = true;
-                return Ok(found);
+            if summary.scanned >= SCANNED_MAX {
+                summary.is_cut = true;
+                return Ok(summary);
             }
             end = first;
         }
     }
-    Ok(found)
+    Ok(summary)
 }
 
 /// Returns whether a leaf can be of the kind, without decoding it.
@@ -167,7 +156,7 @@ fn may_count(kind: LogKind, leaf: &[u8]) -> bool {
     leaf.windows(needle.len()).any(|window| window == needle)
 }
 
-impl Found {
+impl Summary {
     fn count(&mut self, kind: LogKind, own: Option<&str>, (from_ms, until_ms): (u64, u64), event: &AuditEvent) {
         let is_own = own.is_none_or(|own| event.tenant.as_deref() == Some(own));
         if !is_own || !(from_ms..until_ms).contains(&event.time_ms) {
@@ -226,11 +215,11 @@ mod tests {
             event(Action::LoginFailed, 11, "acme", None),
         ];
         let look = |kind, own| {
-            let mut found = Found::default();
+            let mut summary = Summary::default();
             for event in events.iter().filter(|event| may_count(kind, &event.encode())) {
-                found.count(kind, own, (5, 50), event);
+                summary.count(kind, own, (5, 50), event);
             }
-            found.items.into_values().collect::<Vec<_>>()
+            summary.items.into_values().collect::<Vec<_>>()
         };
         let own = look(LogKind::AccessLog, Some("acme"));
         assert_eq!(own.len(), 1);

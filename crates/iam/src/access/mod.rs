@@ -1,4 +1,6 @@
-//! The access workflow: policies, requests, approvals, grants and reviews.
+//! The access workflow: policies, requests, approvals, grants and reviews. Its rules are in `identity::access`.
+//!
+//! Start with `requests`, which has the handlers. `notifications`, `reminders` and `uses` are background tasks.
 
 mod log_review;
 pub mod notifications;
@@ -19,7 +21,6 @@ pub struct Workflow {
 }
 
 impl Workflow {
-    /// Creates the topic on a node.
     pub fn new(node: Arc<Node>, auditor: Arc<Auditor>) -> Self {
         Self { node, auditor }
     }

@@ -1,7 +1,7 @@
 //! Notifications to the people who must act on an access: sign, approve, grant or review it.
 //!
-//! They follow from the control plane's state and have keys that do too, so none is lost with a node. A stored one
-//! names people by their logins only, so that no address outlives its account.
+//! Notifications and their keys are derived from the control plane's state, so none is lost with a node. A stored one
+//! names people by their logins only, so that no e-mail address outlives its account.
 
 use api::ApiResult;
 use detection::Severity;
@@ -10,18 +10,18 @@ use machine::command::Condition;
 use machine::control::{Control, platform};
 use machine::draft::AuditDraft;
 use model::UserId;
-use pipeline::sink::{Notice, Sink, Topic};
+use pipeline::sink::{Notification, Sink, Topic};
 use replica::Node;
 use replica::audit_log::record::draft;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The longest and the shortest pause between two looks at all accesses.
-const EVERY: Duration = Duration::from_secs(60);
-const PAUSE: Duration = Duration::from_secs(1);
-/// The time for which each region leaves a notification to the one before it.
-const TURN_MS: u64 = 2 * 60 * 1000;
+/// The longest and the shortest pause between two scans of all accesses.
+const POLL_INTERVAL: Duration = Duration::from_secs(60);
+const MIN_INTERVAL: Duration = Duration::from_secs(1);
+/// Each region waits this much longer than the one before it, so that usually only the first stores a notification.
+const REGION_DELAY_MS: u64 = 2 * 60 * 1000;
 
 /// Stores notifications for the outbox until the node stops. One node of a region does, if a sink wants them.
 pub async fn run(node: Arc<Node>, sinks: Vec<Arc<dyn Sink>>) {
@@ -32,22 +32,24 @@ pub async fn run(node: Arc<Node>, sinks: Vec<Arc<dyn Sink>>) {
         {
             tracing::warn!(%problem, "an access notification could not be stored; retrying in a minute");
         }
-        let _ = tokio::time::timeout(EVERY, changes.changed()).await;
-        tokio::time::sleep(PAUSE).await;
+        let _ = tokio::time::timeout(POLL_INTERVAL, changes.changed()).await;
+        tokio::time::sleep(MIN_INTERVAL).await;
     }
 }
 
 async fn store(node: &Node, sinks: &[Arc<dyn Sink>]) -> ApiResult<()> {
     let (control, now_ms) = (node.control(), node.now_ms());
-    let turn = node.cluster.regions.iter().position(|region| region.id == node.region.id).unwrap_or(0) as u64;
-    let all: Vec<Notice> = control.access.accesses.values().flat_map(|access| due(&control, access, now_ms)).collect();
+    let region_index = node.cluster.regions.iter().position(|region| region.id == node.region.id).unwrap_or(0) as u64;
+    let all: Vec<Notification> =
+        control.access.accesses.values().flat_map(|access| due(&control, access, now_ms)).collect();
     for notice in all {
-        if now_ms < notice.at_ms + turn * TURN_MS
-            || node.json_record::<Notice>(platform::NOTICES, &notice.key)?.is_some()
+        // Skip it until it is this region's turn, and once any region has stored it.
+        if now_ms < notice.at_ms + region_index * REGION_DELAY_MS
+            || node.json_record::<Notification>(platform::NOTICES, &notice.key)?.is_some()
         {
             continue;
         }
-        let sent = Notice { to: node.email_addresses(&notice.to), ..notice.clone() };
+        let sent = Notification { to: node.email_addresses(&notice.to), ..notice.clone() };
         if sinks.iter().any(|sink| sink.wants(&sent)) {
             let draft = draft(node, audit::Action::AccessNotice, notice.key.clone());
             let draft = AuditDraft { tenant: Some(notice.tenant.clone()), user: None, ..draft };
@@ -57,8 +59,8 @@ async fn store(node: &Node, sinks: &[Arc<dyn Sink>]) -> ApiResult<()> {
     Ok(())
 }
 
-/// Returns a notification for each person who can take the next step.
-fn due(control: &Control, access: &Access, now_ms: u64) -> Vec<Notice> {
+/// Returns a notification for each person who can take the next step: of the request, or else a review that is due.
+fn due(control: &Control, access: &Access, now_ms: u64) -> Vec<Notification> {
     let last_ms = access.steps.last().map(|step| step.at_ms);
     let (act, command, since_ms) = match access.stage {
         Stage::Submitted => ("sign", "approve", last_ms),
@@ -66,9 +68,9 @@ fn due(control: &Control, access: &Access, now_ms: u64) -> Vec<Notice> {
         Stage::Approved => ("grant", "grant", last_ms),
         _ => ("review", "review --keep", access.review_due_ms(now_ms).filter(|due_ms| *due_ms <= now_ms)),
     };
-    let (Some(at_ms), Some(asker)) = (since_ms, control.account(access.user)) else { return Vec::new() };
-    let (id, login, group) = (access.id, &asker.login, &access.wish.group);
-    let notice = |to: &str| Notice {
+    let (Some(at_ms), Some(requester)) = (since_ms, control.account(access.user)) else { return Vec::new() };
+    let (id, login, group) = (access.id, &requester.login, &access.wish.group);
+    let notice = |to: &str| Notification {
         key: format!("access/{id}/{act}-{at_ms}/{to}"),
         topic: Topic::Access,
         tenant: control.tenants.get(&access.tenant).map(|tenant| tenant.name.clone()).unwrap_or_default(),
@@ -84,17 +86,21 @@ fn due(control: &Control, access: &Access, now_ms: u64) -> Vec<Notice> {
     people.filter(|account| !account.disabled).map(|account| notice(account.login.as_str())).collect()
 }
 
-/// Returns the people whose turn it is, with their deputies.
+/// Returns the people who can take the next step. The candidates are holders of an office (CIO, CTO), deputies, the
+/// superior and the group's owner. Of these, a waiting request needs its next approver, any other access its reviewer.
 fn deciders(control: &Control, access: &Access, now_ms: u64) -> BTreeSet<UserId> {
-    let concept = control.access.concept(access.tenant);
+    let policy = control.access.concept(access.tenant);
     let superior = control.profile(access.user).superior;
-    let owner = concept.groups.get(&access.wish.group).map(|group| group.owner);
+    let owner = policy.groups.get(&access.wish.group).map(|group| group.owner);
     // An owner's own access is reviewed by the superior.
     let reviewer = owner.filter(|owner| *owner != access.user).or(superior);
-    let terms = concept.offices.values().flatten().chain(concept.deputies.iter().map(|deputy| &deputy.term));
-    let has_turn = |by: &UserId| match access.is_waiting() {
-        true => control.with_circle(access, (*by, false), now_ms, |circle| access.waits_for(&circle)) == Some(true),
-        false => *by != access.user && reviewer.is_some_and(|of| concept.acts_for(*by, of, now_ms)),
+    let terms = policy.offices.values().flatten().chain(policy.deputies.iter().map(|deputy| &deputy.term));
+    let is_decider = |by: &UserId| match access.is_waiting() {
+        true => {
+            control.with_decision_context(access, (*by, false), now_ms, |context| access.waits_for(&context))
+                == Some(true)
+        }
+        false => *by != access.user && reviewer.is_some_and(|of| policy.acts_for(*by, of, now_ms)),
     };
-    terms.map(|term| term.holder).chain(superior).chain(owner).filter(has_turn).collect()
+    terms.map(|term| term.holder).chain(superior).chain(owner).filter(is_decider).collect()
 }

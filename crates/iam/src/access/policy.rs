@@ -1,4 +1,5 @@
-//! Validates access policies, and converts the names of people, tables and fields in them to ids and back.
+//! Validates access policies, and converts the names of people, tables and fields in them to ids. The API calls a
+//! policy `concept`, its separation of duties `apart`, and the role that a custom role narrows `like`.
 
 use super::Workflow;
 use crate::view::parse_grants;
@@ -19,7 +20,6 @@ const ITEMS_MAX: usize = 200;
 const DAYS_MAX: u16 = 366;
 const EMERGENCY_HOURS_MAX: u8 = 24;
 
-/// Collects everything that is wrong with an access policy.
 struct Faults(Vec<Violation>);
 
 impl Faults {
@@ -31,9 +31,9 @@ impl Faults {
 impl Workflow {
     /// Returns a tenant's access policy as it was written.
     pub(super) fn policy_view(&self, tenant: TenantId) -> ConceptView {
-        let concept = self.node.control().access.concept(tenant);
-        let view = serde_json::from_str(&concept.document).unwrap_or_default();
-        ConceptView { version: concept.version, ..view }
+        let policy = self.node.control().access.concept(tenant);
+        let view = serde_json::from_str(&policy.document).unwrap_or_default();
+        ConceptView { version: policy.version, ..view }
     }
 
     /// Checks an access policy and resolves its names. The error lists all faults.
@@ -52,26 +52,26 @@ impl Workflow {
                 groups.insert(name.clone(), group);
             }
         }
-        for (place, apart) in view.apart.iter().enumerate() {
+        for (index, apart) in view.apart.iter().enumerate() {
             let unknown = apart.iter().find(|name| Role::parse(name).is_none() && !view.roles.contains_key(*name));
             if let Some(name) = unknown {
-                faults.add(format!("apart[{place}]"), format!("there is no role '{name}'"));
+                faults.add(format!("apart[{index}]"), format!("there is no role '{name}'"));
             }
         }
         let terms = |faults: &mut Faults, at: &str, terms: &[TermView]| {
-            let resolve = |(place, term): (usize, &TermView)| {
+            let resolve = |(index, term): (usize, &TermView)| {
                 let span = (term.from_ms, term.until_ms);
-                self.term(faults, tenant, format!("{at}[{place}].holder"), &term.holder, span)
+                self.term(faults, tenant, format!("{at}[{index}].holder"), &term.holder, span)
             };
             terms.iter().enumerate().filter_map(resolve).collect::<Vec<_>>()
         };
         let cio = terms(&mut faults, "offices.cio", &view.offices.cio);
         let cto = terms(&mut faults, "offices.cto", &view.offices.cto);
         let mut deputies = Vec::new();
-        for (place, DeputyView { of, deputy, from_ms, until_ms }) in view.deputies.iter().enumerate() {
+        for (index, DeputyView { of, deputy, from_ms, until_ms }) in view.deputies.iter().enumerate() {
             let term =
-                self.term(&mut faults, tenant, format!("deputies[{place}].deputy"), deputy, (*from_ms, *until_ms));
-            let of = self.colleague(&mut faults, tenant, format!("deputies[{place}].of"), of);
+                self.term(&mut faults, tenant, format!("deputies[{index}].deputy"), deputy, (*from_ms, *until_ms));
+            let of = self.find_person(&mut faults, tenant, format!("deputies[{index}].of"), of);
             deputies.extend(of.zip(term).map(|(of, term)| Deputy { of, term }));
         }
         if !faults.0.is_empty() {
@@ -94,7 +94,7 @@ impl Workflow {
         &self,
         faults: &mut Faults,
         tenant: TenantId,
-        concept: &ConceptView,
+        policy: &ConceptView,
         (name, group): (&str, &AccessGroup),
     ) -> Option<Group> {
         let at = format!("groups.{name}");
@@ -111,19 +111,19 @@ impl Workflow {
             faults.add(format!("{at}.roles"), format!("1 to {GRANTS_MAX}"));
         }
         let mut roles = Vec::new();
-        for (place, role) in group.roles.iter().enumerate() {
-            match self.group_role(tenant, concept, role) {
+        for (index, role) in group.roles.iter().enumerate() {
+            match self.group_role(tenant, policy, role) {
                 Ok(role) => roles.push(role),
-                Err(message) => faults.add(format!("{at}.roles[{place}]"), message),
+                Err(message) => faults.add(format!("{at}.roles[{index}]"), message),
             }
         }
         let names: BTreeSet<&str> = roles.iter().map(|role| role.name.as_str()).collect();
         let is_clash = |apart: &&Vec<String>| apart.iter().filter(|name| names.contains(name.as_str())).count() > 1;
-        if concept.apart.iter().any(|apart| is_clash(&apart)) {
+        if policy.apart.iter().any(|apart| is_clash(&apart)) {
             faults.add(format!("{at}.roles"), "the group's roles violate separation of duties");
         }
         Some(Group {
-            owner: self.colleague(faults, tenant, format!("{at}.owner"), &group.owner)?,
+            owner: self.find_person(faults, tenant, format!("{at}.owner"), &group.owner)?,
             roles,
             purposes: group.purposes.iter().cloned().collect(),
             days_max: group.days_max,
@@ -132,19 +132,20 @@ impl Workflow {
         })
     }
 
-    fn group_role(&self, tenant: TenantId, concept: &ConceptView, role: &AccessRole) -> Result<GroupRole, String> {
-        let custom = concept.roles.get(&role.role);
-        let like = Role::parse(custom.map_or(&role.role, |custom| &custom.like));
-        let like = like.ok_or_else(|| format!("there is no role '{}'", role.role))?;
-        if like == Role::PlatformAdmin && tenant != TenantId::PLATFORM {
+    fn group_role(&self, tenant: TenantId, policy: &ConceptView, role: &AccessRole) -> Result<GroupRole, String> {
+        let custom = policy.roles.get(&role.role);
+        let base = Role::parse(custom.map_or(&role.role, |custom| &custom.like));
+        let base = base.ok_or_else(|| format!("there is no role '{}'", role.role))?;
+        if base == Role::PlatformAdmin && tenant != TenantId::PLATFORM {
             return Err("only the platform has this role".into());
         }
+        // A table is given as `TABLE`, or as `TABLE:FIELD,FIELD` to narrow the role to these fields.
         let split = |table: &String| match table.split_once(':') {
             None => (table.clone(), None),
             Some((table, fields)) => (table.to_owned(), Some(fields.split(',').map(str::to_owned).collect())),
         };
         let tables = role.tables.as_ref().map(|tables| tables.iter().map(split).collect());
-        let grant = parse_grants(&self.node, tenant, &[GrantView { role: like.name().into(), tables }]);
+        let grant = parse_grants(&self.node, tenant, &[GrantView { role: base.name().into(), tables }]);
         let grant = grant.map_err(|problem| match problem {
             Problem::Invalid { violations } => {
                 violations.into_iter().map(|fault| fault.message).collect::<Vec<_>>().join(", ")
@@ -171,12 +172,13 @@ impl Workflow {
         login: &str,
         (from_ms, until_ms): (Option<u64>, Option<u64>),
     ) -> Option<Term> {
-        let holder = self.colleague(faults, tenant, at, login)?;
+        let holder = self.find_person(faults, tenant, at, login)?;
         Some(Term { holder, from_ms: from_ms.unwrap_or_default(), until_ms })
     }
 
-    fn colleague(&self, faults: &mut Faults, tenant: TenantId, at: String, login: &str) -> Option<UserId> {
+    fn find_person(&self, faults: &mut Faults, tenant: TenantId, at: String, login: &str) -> Option<UserId> {
         let control = self.node.control();
+        // Only service accounts have an owner.
         let found = control.user(login).filter(|account| {
             account.tenant == tenant && replica::auth::session::owner_of(&control, account).is_none()
         });

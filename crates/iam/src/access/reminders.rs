@@ -3,6 +3,7 @@
 //! The leader of the control group writes them to the audit log once a day, where rules turn them into alerts.
 
 use identity::access::LogKind;
+use machine::compat::since;
 use machine::control::{Control, ControlCommand};
 use machine::draft::AuditDraft;
 use model::duration::DAY_MS;
@@ -12,42 +13,41 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The interval between two looks.
-const EVERY: Duration = Duration::from_secs(60 * 60);
+const POLL_INTERVAL: Duration = Duration::from_secs(60 * 60);
 /// The time between two reminders of the same thing.
-const AGAIN_MS: u64 = DAY_MS;
-/// The time for which a review can be due before it is overdue; of an emergency, a day.
+const REPEAT_MS: u64 = DAY_MS;
+/// The time for which the review of an access can be due before it is overdue. Emergency access has one day.
 const GRACE_MS: u64 = 14 * DAY_MS;
-/// The same for the review of a log.
+/// The time for which the review of a log can be due before it is overdue.
 const LOGS_GRACE_MS: u64 = 3 * DAY_MS;
-/// The time before its end from which on a service account's secret is reported.
-const SOON_MS: u64 = 14 * DAY_MS;
+/// The time before a service account's secret expires in which it is reported.
+const EXPIRY_WARNING_MS: u64 = 14 * DAY_MS;
 
-/// Reminds people until the node stops.
+/// Runs until the node stops. Only the leader writes, and only once the cluster's edition has the access workflow.
 pub async fn run(node: Arc<Node>) {
     let mut reminded: BTreeMap<_, u64> = BTreeMap::new();
     loop {
-        tokio::time::sleep(EVERY).await;
-        if !node.control.group.is_leader() || !node.control.machine.is_past_first().unwrap_or(false) {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        if !node.control.group.is_leader() || node.control.machine.edition().unwrap_or_default() < since::MANAGEMENT {
             continue;
         }
         let now_ms = node.world.clock.wall_ms();
-        reminded.retain(|_, at_ms| now_ms < at_ms.saturating_add(AGAIN_MS));
+        reminded.retain(|_, at_ms| now_ms < at_ms.saturating_add(REPEAT_MS));
         for draft in due(&node.control(), node.local.id, now_ms) {
             // The logs of all tenants have the same names.
-            let what = (draft.tenant.clone(), draft.resource.clone());
-            if reminded.contains_key(&what) {
+            let subject = (draft.tenant.clone(), draft.resource.clone());
+            if reminded.contains_key(&subject) {
                 continue;
             }
-            match node.propose_control(&ControlCommand::Note(draft)).await {
-                Ok(_) => drop(reminded.insert(what, now_ms)),
+            match node.propose_control(&ControlCommand::Audit(draft)).await {
+                Ok(_) => drop(reminded.insert(subject, now_ms)),
                 Err(error) => tracing::warn!(?error, "a reminder could not be recorded; retrying in an hour"),
             }
         }
     }
 }
 
-/// Returns everything of which somebody has to be reminded.
+/// Returns the audit log entries of all reminders that are due. Their text is in the field `refused`.
 fn due(control: &Control, node: NodeId, now_ms: u64) -> Vec<AuditDraft> {
     let name = |tenant: TenantId| control.tenants.get(&tenant).map(|tenant| tenant.name.clone());
     let draft = |action, tenant, resource, why| AuditDraft {
@@ -64,16 +64,17 @@ fn due(control: &Control, node: NodeId, now_ms: u64) -> Vec<AuditDraft> {
         let why = || format!("the review is due since {} days", (now_ms - due_ms) / DAY_MS);
         is_overdue.then(|| draft(audit::Action::AccessOverdue, access.tenant, format!("access/{}", access.id), why()))
     });
-    let ending = control.profiles.iter().filter_map(|(user, profile)| {
+    let expiring = control.profiles.iter().filter_map(|(user, profile)| {
         let account = control.users.get(user).filter(|account| !account.disabled)?;
         let program = profile.program.as_ref()?;
         let ends_ms = program.secrets.first().map_or(program.expires_ms, |secret| secret.expires_ms);
-        let is_soon = now_ms < ends_ms && ends_ms < now_ms.saturating_add(SOON_MS);
+        let is_soon = now_ms < ends_ms && ends_ms < now_ms.saturating_add(EXPIRY_WARNING_MS);
         let why = || format!("the secret ends in {} days", (ends_ms - now_ms) / DAY_MS);
         let resource = || format!("programs/{}", account.login);
         is_soon.then(|| draft(audit::Action::ProgramExpiring, account.tenant, resource(), why()))
     });
-    let mut drafts: Vec<AuditDraft> = overdue.chain(ending).collect();
+    let mut drafts: Vec<AuditDraft> = overdue.chain(expiring).collect();
+    // A tenant with an access policy (`concepts`) must review each kind of log in each of its regions.
     for tenant in control.access.concepts.keys().filter_map(|tenant| control.tenants.get(tenant)) {
         let regions = |kind| tenant.allowed_regions.iter().map(move |region| (kind, *region));
         for (kind, region) in LogKind::ALL.into_iter().flat_map(regions) {
@@ -108,8 +109,8 @@ mod tests {
     fn people_are_reminded_of_reviews_and_of_secrets_that_end() {
         let mut control = Control::default();
         let (user, tenant) = (UserId::new(1), TenantId::PLATFORM);
-        let wish = AccessRequest { group: "g".into(), purpose: "p".into(), why: "w".into(), until_ms: u64::MAX };
-        let access = Access { stage: Stage::Granted(0), ..Access::new(1, tenant, user, wish) };
+        let request = AccessRequest { group: "g".into(), purpose: "p".into(), why: "w".into(), until_ms: u64::MAX };
+        let access = Access { stage: Stage::Granted(0), ..Access::new(1, tenant, user, request) };
         control.access.accesses.insert(1, Arc::new(access.clone()));
         control.access.accesses.insert(2, Arc::new(Access { id: 2, is_emergency: true, ..access }));
         let login = Login::parse("billing").unwrap();
@@ -131,14 +132,14 @@ mod tests {
         };
         control.users.insert(user, Arc::new(account));
         control.profiles.insert(user, Arc::new(Profile { program: Some(program), ..Profile::default() }));
-        let told = |now_ms| {
+        let resources = |now_ms| {
             let drafts = due(&control, NodeId::new(1), now_ms);
             drafts.into_iter().filter_map(|draft| draft.resource).collect::<Vec<_>>()
         };
-        assert_eq!(told(DAY_MS - 1), [""; 0]);
-        assert_eq!(told(DAY_MS), ["access/2"]);
-        assert_eq!(told(SECRET_MS - SOON_MS + 1), ["access/2", "programs/billing"]);
-        assert_eq!(told(REVIEW_MS + GRACE_MS), ["access/1", "access/2"]);
+        assert_eq!(resources(DAY_MS - 1), [""; 0]);
+        assert_eq!(resources(DAY_MS), ["access/2"]);
+        assert_eq!(resources(SECRET_MS - EXPIRY_WARNING_MS + 1), ["access/2", "programs/billing"]);
+        assert_eq!(resources(REVIEW_MS + GRACE_MS), ["access/1", "access/2"]);
 
         let acme = Tenant {
             id: TenantId::new(5),
@@ -148,8 +149,8 @@ mod tests {
             tables: Vec::new(),
         };
         control.tenants.insert(acme.id, Arc::new(acme));
-        let concept = AccessPolicy { version: 1, since_ms: SECRET_MS, ..AccessPolicy::default() };
-        control.access.concepts.insert(TenantId::new(5), Arc::new(concept));
+        let policy = AccessPolicy { version: 1, since_ms: SECRET_MS, ..AccessPolicy::default() };
+        control.access.concepts.insert(TenantId::new(5), Arc::new(policy));
         let week_ms = LogKind::FailedLogins.every_ms();
         let logs = |control: &Control| {
             let drafts = due(control, NodeId::new(1), SECRET_MS + week_ms + LOGS_GRACE_MS);

@@ -1,4 +1,8 @@
 //! Handlers for the access policy, for access requests and their decisions, and for attestations about people.
+//!
+//! Every change of a request is an [`AccessOrder`] that goes through `execute`. In the API's types, `Concept` is the
+//! access policy and `Wish` the content of a request. An attestation is a confirmed fact about a person, which the
+//! policy may require. Only service accounts have an owner (`owner_of`), and `viewed` audits a read.
 
 use super::Workflow;
 use super::uses::used_ms;
@@ -7,7 +11,7 @@ use api::ApiResult;
 use api::problem::{Problem, Unauthenticated};
 use api::types::{
     AccessAct, AccessDecision, AccessList, AccessOf, AccessPeople, AccessPerson, AccessPersonChanges, AccessStep,
-    AccessView, AccessWish, Attestation as AttestationView, Caller, ConceptView,
+    AccessView, AccessWish, Attestation as AttestationView, ConceptView, Who,
 };
 use identity::access::{Access, AccessRequest, Act, Attestation, Refused, Stage};
 use identity::{Account, Action, Profile, ScopeError, Session};
@@ -21,101 +25,80 @@ use std::sync::Arc;
 
 const PURPOSE_BYTES_MAX: usize = 64;
 const HOW_BYTES_MAX: usize = 256;
-/// The highest number of things that are on record of a person.
+/// The highest number of attestations of a person.
 const ATTESTED_MAX: usize = 16;
 
 impl Workflow {
-    /// Returns the access policy.
-    pub async fn access_policy(&self, caller: &Caller, session: &Session) -> ApiResult<ConceptView> {
-        self.person(session)?;
-        self.node.viewed(caller, session, "access/concept").await?;
-        Ok(self.policy_view(session.tenant()))
+    pub async fn access_policy(&self, who: &Who) -> ApiResult<ConceptView> {
+        self.require_person(&who.session)?;
+        self.node.viewed(who, "access/concept").await?;
+        Ok(self.policy_view(who.session.tenant()))
     }
 
     /// Replaces the access policy, if `version` is still that of the current one.
-    pub async fn set_access_policy(
-        &self,
-        caller: &Caller,
-        session: &Session,
-        concept: ConceptView,
-    ) -> ApiResult<ConceptView> {
-        self.node.permit(caller, session, Action::UserManage, session.tenant(), "access/concept").await?;
+    pub async fn set_access_policy(&self, who: &Who, policy: ConceptView) -> ApiResult<ConceptView> {
+        self.node.permit(who, Action::UserManage, who.session.tenant(), "access/concept").await?;
         self.node.require_upgraded()?;
-        let compiled = self.parse_policy(session.tenant(), &concept)?;
-        let draft = self.node.draft(caller, session, audit::Action::AccessConcept);
-        let draft = described(draft, "access/concept".into(), &serde_json::json!(concept));
-        let command = ControlCommand::SetConcept { tenant: session.tenant(), concept: compiled, draft };
+        let compiled = self.parse_policy(who.session.tenant(), &policy)?;
+        let draft = self.node.draft(who, audit::Action::AccessConcept);
+        let draft = described(draft, "access/concept".into(), &serde_json::json!(policy));
+        let command = ControlCommand::SetConcept { tenant: who.session.tenant(), concept: compiled, draft };
         match self.node.propose_control(&command).await.map_err(failed_in_control)? {
-            ControlOutcome::Noted => Ok(self.policy_view(session.tenant())),
+            ControlOutcome::Noted => Ok(self.policy_view(who.session.tenant())),
             _ => Err(Problem::conflict("the access policy has changed: read it again, and send its current version")),
         }
     }
 
-    /// Requests access.
-    pub async fn request_access(&self, caller: &Caller, session: &Session, wish: AccessWish) -> ApiResult<AccessView> {
+    pub async fn request_access(&self, who: &Who, wish: AccessWish) -> ApiResult<AccessView> {
         let (act, action) = match (wish.emergency, wish.draft) {
             (true, true) => return Err(Problem::invalid("draft", "an emergency request cannot be a draft")),
             (true, false) => (Act::Take, audit::Action::AccessEmergency),
             (false, true) => (Act::Draft, audit::Action::AccessDraft),
             (false, false) => (Act::Request, audit::Action::AccessRequest),
         };
-        let wish = Some(checked(wish)?);
-        self.order(caller, session, action, AccessOrder { wish, ..self.empty_order(session, act) }).await
+        let wish = Some(parse_request(wish)?);
+        self.execute(who, action, AccessOrder { wish, ..self.new_order(&who.session, act) }).await
     }
 
-    /// Lists accesses.
-    pub async fn accesses(&self, caller: &Caller, session: &Session, of: AccessOf) -> ApiResult<AccessList> {
-        self.person(session)?;
-        if of == AccessOf::All && !self.sees_all(session) {
-            self.node.permit(caller, session, Action::AuditRead, session.tenant(), "access").await?;
+    pub async fn accesses(&self, who: &Who, of: AccessOf) -> ApiResult<AccessList> {
+        self.require_person(&who.session)?;
+        if of == AccessOf::All && !self.may_see_all(&who.session) {
+            self.node.permit(who, Action::AuditRead, who.session.tenant(), "access").await?;
         }
         let (control, now_ms) = (self.node.control(), self.node.world.clock.wall_ms());
         let is_listed = |access: &&Arc<Access>| {
             let is_due = || access.review_due_ms(now_ms).is_some_and(|due_ms| due_ms <= now_ms);
             let is_unused = || access.is_unused(used_ms(&self.node, access), now_ms);
             match of {
-                AccessOf::Mine => access.user == session.user(),
+                AccessOf::Mine => access.user == who.session.user(),
                 AccessOf::All => access.stage != Stage::Draft,
-                AccessOf::Waiting => self.waits_for(&control, access, session),
-                AccessOf::Review => (is_due() || is_unused()) && self.decides(&control, access, session),
+                AccessOf::Waiting => self.waits_for(&control, access, &who.session),
+                AccessOf::Review => (is_due() || is_unused()) && self.is_approver(&control, access, &who.session),
             }
         };
-        let own = control.access.accesses.values().rev().filter(|access| access.tenant == session.tenant());
-        let accesses = own.filter(is_listed).map(|access| self.access_view(&control, access, session)).collect();
-        self.node.viewed(caller, session, "access").await?;
+        let own = control.access.accesses.values().rev().filter(|access| access.tenant == who.session.tenant());
+        let accesses = own.filter(is_listed).map(|access| self.access_view(&control, access, &who.session)).collect();
+        self.node.viewed(who, "access").await?;
         Ok(AccessList { accesses })
     }
 
     /// Returns an access that the session's user has, decides about, or may audit.
-    pub async fn access(&self, caller: &Caller, session: &Session, id: u64) -> ApiResult<AccessView> {
-        self.person(session)?;
+    pub async fn access(&self, who: &Who, id: u64) -> ApiResult<AccessView> {
+        self.require_person(&who.session)?;
         let control = self.node.control();
-        let access = control.access.accesses.get(&id).filter(|access| self.sees(&control, access, session));
+        let access = control.access.accesses.get(&id).filter(|access| self.may_see(&control, access, &who.session));
         let access = access.ok_or(Problem::not_found("access"))?;
-        self.node.viewed(caller, session, &format!("access/{id}")).await?;
-        Ok(self.access_view(&control, access, session))
+        self.node.viewed(who, &format!("access/{id}")).await?;
+        Ok(self.access_view(&control, access, &who.session))
     }
 
     /// Amends an access request. All approvals are void.
-    pub async fn edit_access(
-        &self,
-        caller: &Caller,
-        session: &Session,
-        id: u64,
-        wish: AccessWish,
-    ) -> ApiResult<AccessView> {
-        let order = AccessOrder { id: Some(id), ..self.empty_order(session, Act::Edit(checked(wish)?)) };
-        self.order(caller, session, audit::Action::AccessEdit, order).await
+    pub async fn edit_access(&self, who: &Who, id: u64, request: AccessWish) -> ApiResult<AccessView> {
+        let order = AccessOrder { id: Some(id), ..self.new_order(&who.session, Act::Edit(parse_request(request)?)) };
+        self.execute(who, audit::Action::AccessEdit, order).await
     }
 
-    /// Decides about an access.
-    pub async fn act_on_access(
-        &self,
-        caller: &Caller,
-        session: &Session,
-        id: u64,
-        request: AccessAct,
-    ) -> ApiResult<AccessView> {
+    pub async fn act_on_access(&self, who: &Who, id: u64, request: AccessAct) -> ApiResult<AccessView> {
         let (act, action) = match request.act {
             AccessDecision::Approve => (Act::Approve, audit::Action::AccessApprove),
             AccessDecision::Grant => (Act::Grant, audit::Action::AccessGrant),
@@ -131,45 +114,44 @@ impl Workflow {
             Some(hash) => Some(read(hash).ok_or_else(|| Problem::invalid("hash", "64 hexadecimal digits"))?),
             None => None,
         };
-        let order = AccessOrder { id: Some(id), seen, why: request.why, ..self.empty_order(session, act) };
-        self.order(caller, session, action, order).await
+        let order = AccessOrder { id: Some(id), seen, why: request.why, ..self.new_order(&who.session, act) };
+        self.execute(who, action, order).await
     }
 
-    /// Lists what the workflow knows of people.
-    pub async fn access_people(&self, caller: &Caller, session: &Session) -> ApiResult<AccessPeople> {
-        if !self.sees_all(session) {
-            self.node.permit(caller, session, Action::AuditRead, session.tenant(), "access/people").await?;
+    /// Lists the people of the tenant with their superiors, attestations and direct roles.
+    pub async fn access_people(&self, who: &Who) -> ApiResult<AccessPeople> {
+        if !self.may_see_all(&who.session) {
+            self.node.permit(who, Action::AuditRead, who.session.tenant(), "access/people").await?;
         }
-        self.person(session)?;
+        self.require_person(&who.session)?;
         let control = self.node.control();
         let is_listed = |account: &&Arc<Account>| {
-            account.tenant == session.tenant() && !account.disabled && owner_of(&control, account).is_none()
+            account.tenant == who.session.tenant() && !account.disabled && owner_of(&control, account).is_none()
         };
         let mut people: Vec<_> =
             control.users.values().filter(is_listed).map(|account| self.access_person(&control, account)).collect();
         people.sort_by(|one, other| one.login.cmp(&other.login));
-        self.node.viewed(caller, session, "access/people").await?;
+        self.node.viewed(who, "access/people").await?;
         Ok(AccessPeople { people })
     }
 
-    /// Changes what the workflow knows of a person.
+    /// Changes a person's superior or attestations, or records a review of their direct roles.
     pub async fn change_access_person(
         &self,
-        caller: &Caller,
-        session: &Session,
+        who: &Who,
         login: &str,
         changes: AccessPersonChanges,
     ) -> ApiResult<AccessPerson> {
         let resource = format!("access/people/{login}");
-        self.node.permit(caller, session, Action::UserManage, session.tenant(), &resource).await?;
+        self.node.permit(who, Action::UserManage, who.session.tenant(), &resource).await?;
         self.node.require_upgraded()?;
         let control = self.node.control();
         let of_tenant = |login: &str| {
-            let found = control.user(login).filter(|account| account.tenant == session.tenant());
+            let found = control.user(login).filter(|account| account.tenant == who.session.tenant());
             found.filter(|account| owner_of(&control, account).is_none())
         };
         let known = of_tenant(login).ok_or(Problem::not_found("user"))?;
-        if known.id == session.user() {
+        if known.id == who.session.user() {
             return Err(Problem::conflict("you cannot change this for your own account: ask another administrator"));
         }
         let profile = control.profile(known.id);
@@ -186,10 +168,11 @@ impl Workflow {
         if let Some(keeps) = changes.keep_direct_roles {
             profile.reviewed_ms = Some(self.node.world.clock.wall_ms());
             if !keeps {
+                // The new epoch ends the person's sessions.
                 account = Account { grants: Vec::new(), epoch: account.epoch + 1, ..account };
             }
         }
-        let draft = self.node.draft(caller, session, audit::Action::AccessPerson);
+        let draft = self.node.draft(who, audit::Action::AccessPerson);
         let draft = described(draft, resource, &serde_json::json!(changes));
         match self.node.propose_control(&ControlCommand::KeepUser { account, profile, draft }).await {
             Ok(ControlOutcome::User(id)) => {
@@ -203,7 +186,7 @@ impl Workflow {
     }
 
     /// Checks that a session is that of a person who may act in the tenant.
-    fn person(&self, session: &Session) -> ApiResult<()> {
+    fn require_person(&self, session: &Session) -> ApiResult<()> {
         match session.scope(session.tenant()) {
             Ok(_) if owner_of(&self.node.control(), session.account()).is_some() => {
                 Err(Problem::forbidden("access requests do not apply to service accounts"))
@@ -215,63 +198,61 @@ impl Workflow {
     }
 
     /// Returns whether a session manages the accounts of its tenant.
-    fn manages(&self, session: &Session) -> bool {
+    fn is_manager(&self, session: &Session) -> bool {
         self.node.capability(session).permits(Action::UserManage, session.tenant()).is_ok()
     }
 
-    fn empty_order(&self, session: &Session, act: Act) -> AccessOrder {
-        let (tenant, by, is_manager) = (session.tenant(), session.user(), self.manages(session));
+    fn new_order(&self, session: &Session, act: Act) -> AccessOrder {
+        let (tenant, by, is_manager) = (session.tenant(), session.user(), self.is_manager(session));
         AccessOrder { tenant, id: None, wish: None, act, by, is_manager, seen: None, why: None }
     }
 
-    async fn order(
-        &self,
-        caller: &Caller,
-        session: &Session,
-        action: audit::Action,
-        order: AccessOrder,
-    ) -> ApiResult<AccessView> {
-        self.person(session)?;
+    /// Checks an order against the local state, so that a refusal has a precise error, and then proposes it.
+    async fn execute(&self, who: &Who, action: audit::Action, order: AccessOrder) -> ApiResult<AccessView> {
+        self.require_person(&who.session)?;
         self.node.require_upgraded()?;
         let control = self.node.control();
         let known = order.id.map(|id| control.access.accesses.get(&id));
-        if known.is_some_and(|known| known.is_none_or(|access| !self.sees(&control, access, session))) {
+        // A new request has no id. Any other order must name an access that exists and that the session may see.
+        if known.is_some_and(|known| known.is_none_or(|access| !self.may_see(&control, access, &who.session))) {
             return Err(Problem::not_found("access"));
         }
         if let Err(refused) = control.decide_access(&order, self.node.world.clock.wall_ms()) {
             let resource = order.id.map_or_else(|| "access".to_owned(), |id| format!("access/{id}"));
             return Err(match refused {
-                Some(Refused::NotYours(why)) => {
-                    self.node.deny(caller, session, resource, why, Problem::forbidden(why)).await
-                }
-                Some(Refused::Concept { at, message }) => Problem::invalid(at, message),
+                Some(Refused::NotYours(why)) => self.node.deny(who, resource, why, Problem::forbidden(why)).await,
+                Some(Refused::Policy { at, message }) => Problem::invalid(at, message),
                 Some(refused) => Problem::conflict(refused.to_string()),
                 None => Problem::not_found("access"),
             });
         }
         let values = serde_json::json!({"wish": order.wish, "act": order.act, "why": order.why});
-        let draft = described(self.node.draft(caller, session, action), String::new(), &values);
+        let draft = described(self.node.draft(who, action), String::new(), &values);
         match self.node.propose_control(&ControlCommand::Access { order, draft }).await.map_err(failed_in_control)? {
-            ControlOutcome::Access(access) => Ok(self.access_view(&self.node.control(), &access, session)),
+            ControlOutcome::Access(access) => Ok(self.access_view(&self.node.control(), &access, &who.session)),
             ControlOutcome::Invalid(reason) => Err(Problem::conflict(reason)),
             _ => Err(Problem::not_found("access")),
         }
     }
 
     /// Returns whether a session may see all accesses of its tenant.
-    fn sees_all(&self, session: &Session) -> bool {
-        self.manages(session) || self.node.capability(session).permits(Action::AuditRead, session.tenant()).is_ok()
+    fn may_see_all(&self, session: &Session) -> bool {
+        self.is_manager(session) || self.node.capability(session).permits(Action::AuditRead, session.tenant()).is_ok()
     }
 
-    fn sees(&self, control: &Control, access: &Access, session: &Session) -> bool {
-        let is_concerned = || self.decides(control, access, session) || self.sees_all(session);
+    /// Returns whether an access is the user's own, or is no draft and the user decides on it or may see all.
+    fn may_see(&self, control: &Control, access: &Access, session: &Session) -> bool {
+        let is_concerned = || self.is_approver(control, access, session) || self.may_see_all(session);
         access.tenant == session.tenant()
             && (access.user == session.user() || access.stage != Stage::Draft && is_concerned())
     }
 
-    fn decides(&self, control: &Control, access: &Access, session: &Session) -> bool {
-        let (by, now_ms) = ((session.user(), self.manages(session)), self.node.world.clock.wall_ms());
-        control.with_circle(access, by, now_ms, |circle| access.position(&circle).is_some()).unwrap_or(false)
+    /// Returns whether the user may decide on an access at some stage; `waits_for` asks about the current stage only.
+    fn is_approver(&self, control: &Control, access: &Access, session: &Session) -> bool {
+        let (by, now_ms) = ((session.user(), self.is_manager(session)), self.node.world.clock.wall_ms());
+        control
+            .with_decision_context(access, by, now_ms, |context| access.position(&context).is_some())
+            .unwrap_or(false)
     }
 
     fn waits_for(&self, control: &Control, access: &Access, session: &Session) -> bool {
@@ -279,7 +260,7 @@ impl Workflow {
             return false;
         }
         let (by, now_ms) = ((session.user(), false), self.node.world.clock.wall_ms());
-        control.with_circle(access, by, now_ms, |circle| access.waits_for(&circle)).unwrap_or(false)
+        control.with_decision_context(access, by, now_ms, |context| access.waits_for(&context)).unwrap_or(false)
     }
 
     /// Returns the number of accesses that wait for a person.
@@ -301,7 +282,7 @@ impl Workflow {
             why: step.why.clone(),
         };
         let AccessRequest { group, purpose, why, until_ms } = access.wish.clone();
-        let concept = control.access.concept(access.tenant);
+        let policy = control.access.concept(access.tenant);
         let roles = self.policy_view(access.tenant).groups.remove(&group).map(|group| group.roles);
         let used_ms = used_ms(&self.node, access);
         AccessView {
@@ -316,7 +297,7 @@ impl Workflow {
             roles: roles.unwrap_or_default(),
             revision: access.revision,
             stage: stage(access, now_ms).into(),
-            hash: hex::encode(access.hash(&concept)),
+            hash: hex::encode(access.hash(&policy)),
             waits_for_you: self.waits_for(control, access, session),
             review_due_ms: access.review_due_ms(now_ms),
             used_ms,
@@ -343,7 +324,6 @@ impl Workflow {
     }
 }
 
-/// Puts something on record of a person.
 fn attest(profile: &mut Profile, name: &str, AttestationView { how, until_ms }: &AttestationView) -> ApiResult<()> {
     let at = format!("attested.{name}");
     model::schema::check_name(name).map_err(|error| Problem::invalid(&at, error.to_string()))?;
@@ -357,7 +337,7 @@ fn attest(profile: &mut Profile, name: &str, AttestationView { how, until_ms }: 
     Ok(())
 }
 
-fn checked(wish: AccessWish) -> ApiResult<AccessRequest> {
+fn parse_request(wish: AccessWish) -> ApiResult<AccessRequest> {
     if !(1..=PURPOSE_BYTES_MAX).contains(&wish.purpose.len()) {
         return Err(Problem::invalid("purpose", format!("1 to {PURPOSE_BYTES_MAX} bytes")));
     }

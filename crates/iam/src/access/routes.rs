@@ -2,13 +2,13 @@
 
 use super::Workflow;
 use api::ApiResult;
-use api::extract::{InUser, Json, NoQuery, Path, Query, State, Who};
+use api::extract::{InUser, Json, NoQuery, Path, Query, State};
 use api::openapi::parameters::{AccessDoc, LogKindDoc, UserDoc};
 use api::problem::Problem;
 use api::response::{check_reason_size, json};
 use api::types::{
     AccessAct, AccessList, AccessOf, AccessPeople, AccessPerson, AccessPersonChanges, AccessView, AccessWish,
-    ConceptView, LogKind, LogReview, SignLogReview,
+    ConceptView, LogKind, LogReview, SignLogReview, Who,
 };
 use axum::response::Response;
 use http::StatusCode;
@@ -18,7 +18,6 @@ use utoipa::IntoParams;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-/// Returns the routes of this file.
 pub fn router() -> OpenApiRouter<Arc<Workflow>> {
     OpenApiRouter::new()
         .routes(routes!(access_concept, set_access_concept))
@@ -46,15 +45,14 @@ pub(crate) struct AccessQuery {
 #[serde(deny_unknown_fields)]
 pub(crate) struct LogQuery {
     /// The end of what is reviewed; two seconds ago by default.
-    #[serde(default, deserialize_with = "api::number::some_moment")]
+    #[serde(default, deserialize_with = "api::number::optional_time")]
     until_ms: Option<u64>,
 }
 
 /// Get the access policy of one's own tenant
-#[utoipa::path(get, path = "/v1/access/concept", tag = "access", security(("session" = [])),
-    responses((status = 200, body = ConceptView)))]
+#[utoipa::path(get, path = "/v1/access/concept", tag = "access", responses((status = 200, body = ConceptView)))]
 async fn access_concept(topic: State<Workflow>, who: Who, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.access_policy(&who.caller, &who.session).await?)
+    json(StatusCode::OK, &topic.access_policy(&who).await?)
 }
 
 /// Replace the access policy of one's own tenant
@@ -62,28 +60,28 @@ async fn access_concept(topic: State<Workflow>, who: Who, _: NoQuery) -> ApiResu
 /// It has groups, custom roles, roles that exclude each other, and the people who decide. `version` must be that of the
 /// current one, 0 for the first.
 #[utoipa::path(put, path = "/v1/access/concept", tag = "access", request_body = ConceptView,
-    security(("session" = [])), responses((status = 200, body = ConceptView)))]
+    responses((status = 200, body = ConceptView)))]
 async fn set_access_concept(
     topic: State<Workflow>,
     who: Who,
     _: NoQuery,
     request: Json<ConceptView>,
 ) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.set_access_policy(&who.caller, &who.session, request.value).await?)
+    json(StatusCode::OK, &topic.set_access_policy(&who, request.value).await?)
 }
 
 /// List accesses, newest first
-#[utoipa::path(get, path = "/v1/access/requests", tag = "access", security(("session" = [])), params(AccessQuery),
+#[utoipa::path(get, path = "/v1/access/requests", tag = "access", params(AccessQuery),
     responses((status = 200, body = AccessList)))]
 async fn accesses(topic: State<Workflow>, who: Who, Query(query): Query<AccessQuery>) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.accesses(&who.caller, &who.session, query.of).await?)
+    json(StatusCode::OK, &topic.accesses(&who, query.of).await?)
 }
 
 /// Request access
 ///
 /// The superior signs it, the CIO or CTO approves it, and the owner of the group grants it.
 #[utoipa::path(post, path = "/v1/access/requests", tag = "access", request_body = AccessWish,
-    security(("session" = [])), responses((status = 201, body = AccessView)))]
+    responses((status = 201, body = AccessView)))]
 async fn request_access(
     topic: State<Workflow>,
     who: Who,
@@ -91,21 +89,21 @@ async fn request_access(
     request: Json<AccessWish>,
 ) -> ApiResult<Response> {
     check_reason_size(Some(&request.value.why))?;
-    json(StatusCode::CREATED, &topic.request_access(&who.caller, &who.session, request.value).await?)
+    json(StatusCode::CREATED, &topic.request_access(&who, request.value).await?)
 }
 
 /// Get an access
-#[utoipa::path(get, path = "/v1/access/requests/{number}", tag = "access", security(("session" = [])),
-    params(AccessDoc), responses((status = 200, body = AccessView)))]
+#[utoipa::path(get, path = "/v1/access/requests/{number}", tag = "access", params(AccessDoc),
+    responses((status = 200, body = AccessView)))]
 async fn access(topic: State<Workflow>, who: Who, Path(id): Path<u64>, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.access(&who.caller, &who.session, id).await?)
+    json(StatusCode::OK, &topic.access(&who, id).await?)
 }
 
 /// Amend an access request
 ///
 /// All approvals are void.
-#[utoipa::path(put, path = "/v1/access/requests/{number}", tag = "access", request_body = AccessWish,
-    security(("session" = [])), params(AccessDoc), responses((status = 200, body = AccessView)))]
+#[utoipa::path(put, path = "/v1/access/requests/{number}", tag = "access", request_body = AccessWish, params(AccessDoc),
+    responses((status = 200, body = AccessView)))]
 async fn edit_access(
     topic: State<Workflow>,
     who: Who,
@@ -114,15 +112,15 @@ async fn edit_access(
     request: Json<AccessWish>,
 ) -> ApiResult<Response> {
     check_reason_size(Some(&request.value.why))?;
-    json(StatusCode::OK, &topic.edit_access(&who.caller, &who.session, id, request.value).await?)
+    json(StatusCode::OK, &topic.edit_access(&who, id, request.value).await?)
 }
 
 /// Decide on an access request
 ///
 /// Nobody decides on their own, but everybody can withdraw it or give it back. Sessions of the person end with the
 /// access.
-#[utoipa::path(post, path = "/v1/access/requests/{number}", tag = "access", request_body = AccessAct,
-    security(("session" = [])), params(AccessDoc), responses((status = 200, body = AccessView)))]
+#[utoipa::path(post, path = "/v1/access/requests/{number}", tag = "access", request_body = AccessAct, params(AccessDoc),
+    responses((status = 200, body = AccessView)))]
 async fn act_on_access(
     topic: State<Workflow>,
     who: Who,
@@ -131,26 +129,26 @@ async fn act_on_access(
     request: Json<AccessAct>,
 ) -> ApiResult<Response> {
     check_reason_size(request.value.why.as_ref())?;
-    json(StatusCode::OK, &topic.act_on_access(&who.caller, &who.session, id, request.value).await?)
+    json(StatusCode::OK, &topic.act_on_access(&who, id, request.value).await?)
 }
 
 /// Get the items of a log review
 ///
 /// Failed logins are reviewed every week, access to records every quarter. Each region has logs of its own.
-#[utoipa::path(get, path = "/v1/access/logs/{kind}", tag = "access", security(("session" = [])),
-    params(LogKindDoc, LogQuery), responses((status = 200, body = LogReview)))]
+#[utoipa::path(get, path = "/v1/access/logs/{kind}", tag = "access", params(LogKindDoc, LogQuery),
+    responses((status = 200, body = LogReview)))]
 async fn log_review(
     topic: State<Workflow>,
     who: Who,
     Path(kind): Path<LogKind>,
     Query(query): Query<LogQuery>,
 ) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.log_review(&who.caller, &who.session, kind, query.until_ms).await?)
+    json(StatusCode::OK, &topic.log_review(&who, kind, query.until_ms).await?)
 }
 
 /// Sign the review of a log
-#[utoipa::path(post, path = "/v1/access/logs/{kind}", tag = "access", request_body = SignLogReview,
-    security(("session" = [])), params(LogKindDoc), responses((status = 200, body = LogReview)))]
+#[utoipa::path(post, path = "/v1/access/logs/{kind}", tag = "access", request_body = SignLogReview, params(LogKindDoc),
+    responses((status = 200, body = LogReview)))]
 async fn sign_log_review(
     topic: State<Workflow>,
     who: Who,
@@ -158,21 +156,20 @@ async fn sign_log_review(
     _: NoQuery,
     request: Json<SignLogReview>,
 ) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.sign_log_review(&who.caller, &who.session, kind, request.value).await?)
+    json(StatusCode::OK, &topic.sign_log_review(&who, kind, request.value).await?)
 }
 
 /// List people's records in the access workflow
-#[utoipa::path(get, path = "/v1/access/people", tag = "access", security(("session" = [])),
-    responses((status = 200, body = AccessPeople)))]
+#[utoipa::path(get, path = "/v1/access/people", tag = "access", responses((status = 200, body = AccessPeople)))]
 async fn access_people(topic: State<Workflow>, who: Who, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.access_people(&who.caller, &who.session).await?)
+    json(StatusCode::OK, &topic.access_people(&who).await?)
 }
 
 /// Change a person's record in the access workflow
 ///
 /// Direct roles are those from before the workflow. They are kept or taken away in a review.
 #[utoipa::path(patch, path = "/v1/access/people/{login}", tag = "access", request_body = AccessPersonChanges,
-    security(("session" = [])), params(UserDoc), responses((status = 200, body = AccessPerson)))]
+    params(UserDoc), responses((status = 200, body = AccessPerson)))]
 async fn change_access_person(
     topic: State<Workflow>,
     who: Who,
@@ -183,5 +180,5 @@ async fn change_access_person(
     if request.value == AccessPersonChanges::default() {
         return Err(Problem::invalid("body", "nothing to change"));
     }
-    json(StatusCode::OK, &topic.change_access_person(&who.caller, &who.session, &login, request.value).await?)
+    json(StatusCode::OK, &topic.change_access_person(&who, &login, request.value).await?)
 }

@@ -1,7 +1,7 @@
 //! The last use of each access, from which reviews propose to end unused ones.
 //!
-//! Requests only add to a set in memory. A task finds the accesses behind it, and stores at most one time a day for
-//! each, which replicates to all regions.
+//! Requests only add the permission that they used to a set in memory. A task finds the accesses that grant it, and
+//! stores at most one time a day for each, which replicates to all regions.
 
 use api::ApiResult;
 use identity::access::{Access, GroupRole};
@@ -16,8 +16,7 @@ use replica::auth::uses::Use;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The pause between two rounds of the task.
-const EVERY: Duration = Duration::from_secs(60);
+const FLUSH_INTERVAL: Duration = Duration::from_secs(60);
 /// The age from which a stored use is replaced.
 const PRECISION_MS: u64 = 24 * 60 * 60 * 1000;
 
@@ -29,7 +28,7 @@ pub(crate) fn used_ms(node: &Node, access: &Access) -> Option<u64> {
 /// Stores uses until the node stops.
 pub async fn run(node: Arc<Node>) {
     loop {
-        tokio::time::sleep(EVERY).await;
+        tokio::time::sleep(FLUSH_INTERVAL).await;
         let mut uses = std::mem::take(&mut *node.auth.uses.0.lock());
         while let Some(&one) = uses.first() {
             if store(&node, one).await.is_err() {
@@ -44,11 +43,11 @@ pub async fn run(node: Arc<Node>) {
 
 async fn store(node: &Node, used: Use) -> ApiResult<()> {
     let (control, now_ms) = (node.control(), node.now_ms());
-    let is_news = |access: &Access| {
+    let needs_update = |access: &Access| {
         let is_stale = || used_ms(node, access).is_none_or(|at_ms| at_ms + PRECISION_MS <= now_ms);
         access.is_active(now_ms) && is_stale() && permits(&control, access, used)
     };
-    let accesses: Vec<Arc<Access>> = control.access.of(used.0).filter(|access| is_news(access)).cloned().collect();
+    let accesses: Vec<Arc<Access>> = control.access.of(used.0).filter(|access| needs_update(access)).cloned().collect();
     for access in accesses {
         let draft = draft(node, audit::Action::AccessUse, format!("access/{}", access.id));
         let draft = AuditDraft { tenant: node.tenant_name(access.tenant), user: None, ..draft };
@@ -57,7 +56,7 @@ async fn store(node: &Node, used: Use) -> ApiResult<()> {
     Ok(())
 }
 
-/// Returns whether an access alone permits a use.
+/// Returns whether the roles of this access alone permit a use, assuming a session with a second factor.
 fn permits(control: &Control, access: &Access, (user, action, resource): Use) -> bool {
     let concept = control.access.concept(access.tenant);
     concept.groups.get(&access.wish.group).zip(control.account(user)).is_some_and(|(group, account)| {

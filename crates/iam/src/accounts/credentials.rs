@@ -1,7 +1,8 @@
 //! Authentication with passwords and one-time codes, and lockout after failures.
 //!
 //! Responses must not reveal which logins exist: an unknown login takes as much time as an existing one and is locked
-//! after as many failures.
+//! after as many failures. Each region counts failures in its own rows of a replicated platform table, which
+//! `Node::keep` writes together with an audit log entry. A lockout considers the rows of all regions.
 
 use super::Accounts;
 use super::hashing::Slot;
@@ -21,7 +22,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The fields of the platform's table of failed logins.
+/// The fields of a row of failures: their total, how many of them are cleared, and the times of the latest one and of
+/// the first one in the current window.
 const FAILED: FieldId = FieldId::new(1);
 const CLEARED: FieldId = FieldId::new(2);
 const LAST_MS: FieldId = FieldId::new(3);
@@ -34,18 +36,17 @@ const STEP: FieldId = FieldId::new(1);
 const SHARED_ROWS: u32 = 1 << 20;
 
 /// An account, login or address whose failures are counted.
-struct Suspect {
+struct LockoutKey {
     key: String,
     policy: LockoutPolicy,
     /// The reason in the audit log for refusing an attempt during a lockout.
     locked: &'static str,
 }
 
-/// A password that somebody chose.
 pub(super) struct NewPassword<'a> {
     pub given: String,
     pub login: &'a str,
-    /// The place of the password in the request, for violations.
+    /// The name of the request's member that has the password, for violations.
     pub at: &'static str,
     /// The current password, if the same person chose it.
     pub current: Option<&'a str>,
@@ -60,13 +61,12 @@ impl<'a> NewPassword<'a> {
     }
 }
 
-/// An attempt to authenticate.
 pub(super) struct Attempt {
     account: Option<Arc<Account>>,
     address: IpAddr,
     draft: AuditDraft,
     /// The account, or the login if there is no such account, and the address.
-    suspects: [Suspect; 2],
+    lockouts: [LockoutKey; 2],
 }
 
 impl Accounts {
@@ -81,34 +81,34 @@ impl Accounts {
         let control = self.node.control();
         // The rows are derived from a secret, so that nobody can find out who shares a row with whom.
         let secret = control.keys.first().ok_or_else(starting)?.secret.derive("holdfast lockout 1");
-        let suspect = |key, policy, locked| Suspect { key, policy, locked };
-        let whose = match &account {
-            Some(account) => suspect(account_key(account.id), LockoutPolicy::ACCOUNT, "account locked"),
-            None => suspect(shared_row(&secret, "login", login), LockoutPolicy::ACCOUNT, "login locked"),
+        let lockout = |key, policy, locked| LockoutKey { key, policy, locked };
+        let by_login = match &account {
+            Some(account) => lockout(account_key(account.id), LockoutPolicy::ACCOUNT, "account locked"),
+            None => lockout(shared_row(&secret, "login", login), LockoutPolicy::ACCOUNT, "login locked"),
         };
-        let from = shared_row(&secret, "address", &subscriber(address).to_string());
-        let from = suspect(from, LockoutPolicy::ADDRESS, "address locked");
-        Ok(Attempt { account, address, draft, suspects: [whose, from] })
+        let row = shared_row(&secret, "address", &subscriber(address).to_string());
+        let by_address = lockout(row, LockoutPolicy::ADDRESS, "address locked");
+        Ok(Attempt { account, address, draft, lockouts: [by_login, by_address] })
     }
 
     /// Returns whether the password is right. Refuses the attempt during a lockout.
     pub(super) async fn is_password(&self, attempt: &Attempt, given: String) -> ApiResult<bool> {
         let account = attempt.account.clone();
         let check = move |cost| password::verify(&given, account.as_ref().map(|account| &account.password), cost);
-        self.turn(attempt).await?.run(check).await
+        self.hashing_slot(attempt).await?.run(check).await
     }
 
     /// Refuses the attempt during a lockout.
-    pub(super) async fn unlocked(&self, attempt: &Attempt) -> ApiResult<()> {
+    pub(super) async fn check_lockout(&self, attempt: &Attempt) -> ApiResult<()> {
         match self.lock_of(attempt)? {
             Some(lock) => Err(self.refuse_locked(attempt, lock).await),
             None => Ok(()),
         }
     }
 
-    /// Waits for permission to hash a password.
-    async fn turn(&self, attempt: &Attempt) -> ApiResult<Slot> {
-        self.unlocked(attempt).await?;
+    /// Waits for a slot in which to hash a password. Refuses the attempt during a lockout.
+    async fn hashing_slot(&self, attempt: &Attempt) -> ApiResult<Slot> {
+        self.check_lockout(attempt).await?;
         let slot = self.hashing.slot().await?;
         // Check again, because other attempts may have failed while this one waited.
         let Some(lock) = self.lock_of(attempt)? else { return Ok(slot) };
@@ -118,47 +118,47 @@ impl Accounts {
 
     fn lock_of(&self, attempt: &Attempt) -> ApiResult<Option<(&'static str, Locked)>> {
         let now_ms = self.node.world.clock.wall_ms();
-        for suspect in &attempt.suspects {
-            if let Err(locked) = self.failures(&suspect.key)?.check(now_ms, &suspect.policy) {
-                return Ok(Some((suspect.locked, locked)));
+        for lockout in &attempt.lockouts {
+            if let Err(locked) = self.failures(&lockout.key)?.check(now_ms, &lockout.policy) {
+                return Ok(Some((lockout.locked, locked)));
             }
         }
         Ok(None)
     }
 
     async fn refuse_locked(&self, attempt: &Attempt, (why, locked): (&str, Locked)) -> Problem {
-        match self.record_unjudged(attempt, why).await {
+        match self.record_uncounted(attempt, why).await {
             Ok(()) => Problem::TooMany { retry_after: Duration::from_millis(locked.retry_after_ms) },
             Err(unrecorded) => unrecorded,
         }
     }
 
     /// Audits an attempt that does not count as a failure. Such attempts can be repeated without limit.
-    async fn record_unjudged(&self, attempt: &Attempt, why: &str) -> ApiResult<()> {
+    async fn record_uncounted(&self, attempt: &Attempt, why: &str) -> ApiResult<()> {
         let draft = AuditDraft { refused: Some(why.into()), ..attempt.draft.clone() };
         let user = attempt.account.as_ref().map(|account| account.id);
         self.node.record_refusal(TenantId::PLATFORM, attempt.address, user, draft).await
     }
 
     /// Counts a failure for the account and for the address. Each count is committed together with its audit log entry.
-    pub(super) async fn refuse(&self, attempt: &Attempt, why: &str, because: Unauthenticated) -> Problem {
+    pub(super) async fn refuse(&self, attempt: &Attempt, why: &str, cause: Unauthenticated) -> Problem {
         let draft = AuditDraft { refused: Some(why.into()), ..attempt.draft.clone() };
-        let [whose, from] = &attempt.suspects;
+        let [by_login, by_address] = &attempt.lockouts;
         // One failure gets only one entry with its own action: the second entry only records that the address was
         // counted too.
         let counted = tokio::join!(
-            self.count_failure(whose, draft.clone()),
-            self.count_failure(from, AuditDraft { action: audit::Action::LoginCounted, ..draft })
+            self.count_failure(by_login, draft.clone()),
+            self.count_failure(by_address, AuditDraft { action: audit::Action::LoginCounted, ..draft })
         );
         match counted {
-            (Ok(()), Ok(())) => Problem::Unauthenticated(because),
+            (Ok(()), Ok(())) => Problem::Unauthenticated(cause),
             (Err(uncounted), _) | (_, Err(uncounted)) => uncounted,
         }
     }
 
-    async fn count_failure(&self, suspect: &Suspect, draft: AuditDraft) -> ApiResult<()> {
-        let known = self.failures(&suspect.key)?.of(self.node.region.id);
-        let next = known.after_failure(self.node.world.clock.wall_ms(), &suspect.policy);
+    async fn count_failure(&self, lockout: &LockoutKey, draft: AuditDraft) -> ApiResult<()> {
+        let known = self.failures(&lockout.key)?.of(self.node.region.id);
+        let next = known.after_failure(self.node.world.clock.wall_ms(), &lockout.policy);
         let changes = [
             (CLEARED, Merge::Max, known.cleared, next.cleared),
             (SINCE_MS, Merge::Lww, known.since_ms, next.since_ms),
@@ -166,22 +166,23 @@ impl Accounts {
         ];
         let changed = changes.into_iter().filter(|(_, _, old, new)| old != new);
         let set = changed.map(|(field, merge, _, new)| (field, merge, Value::Int(new.cast_signed()))).collect();
-        let key = row_of(&suspect.key, self.node.region.id);
+        let key = row_of(&lockout.key, self.node.region.id);
         self.node.keep(platform::FAILURES, key, Condition::Nothing, set, vec![(FAILED, 1)], draft).await
     }
 
     /// Records a login or an unlocking, and clears the account's failures in all regions. Clearing names the number of
     /// known failures, so that concurrent ones remain.
-    pub(super) async fn succeed(&self, account: &Account, draft: AuditDraft) -> ApiResult<()> {
+    pub(super) async fn reset_lockout(&self, account: &Account, draft: AuditDraft) -> ApiResult<()> {
         let key = account_key(account.id);
         let known = self.failures(&key)?;
-        let mut standing: Vec<_> = known.counts().filter(|(_, count)| count.standing() > 0).collect();
-        let last = standing.pop();
+        let mut uncleared: Vec<_> = known.counts().filter(|(_, count)| count.uncleared() > 0).collect();
+        // Each write has an audit log entry, and only the last gets the action of `draft`, so that it appears once.
+        let last = uncleared.pop();
         let clear = |(region, count): (RegionId, Count), draft| {
             let set = vec![(CLEARED, Merge::Max, Value::Int(count.after_success().cleared.cast_signed()))];
             self.node.keep(platform::FAILURES, row_of(&key, region), Condition::Nothing, set, Vec::new(), draft)
         };
-        for one in standing {
+        for one in uncleared {
             clear(one, AuditDraft { action: audit::Action::LoginCounted, ..draft.clone() }).await?;
         }
         match last {
@@ -220,18 +221,19 @@ impl Accounts {
         if !self.node.control().profile(account.id).has_second_factor(account) {
             return Ok(false);
         }
-        if let Some(code) = code.filter(|code| RecoveryCode::is_one(code)) {
-            return self.recover(attempt, account, code).await;
+        if let Some(code) = code.filter(|code| RecoveryCode::is_well_formed(code)) {
+            return self.use_recovery_code(attempt, account, code).await;
         }
+        // No code was given, or the account has only passkeys, which have their own login.
         let (Some(secret), Some(code)) = (&account.totp, code) else {
-            self.record_unjudged(attempt, "second factor missing").await?;
+            self.record_uncounted(attempt, "second factor missing").await?;
             let needed =
                 if account.totp.is_some() { Unauthenticated::MfaRequired } else { Unauthenticated::PasskeyRequired };
             return Err(Problem::Unauthenticated(needed));
         };
         match self.use_code(account.id, secret, code, &attempt.draft).await {
             Ok(()) => Ok(true),
-            Err(Problem::Unauthenticated(because)) => Err(self.refuse(attempt, "second factor", because).await),
+            Err(Problem::Unauthenticated(cause)) => Err(self.refuse(attempt, "second factor", cause).await),
             Err(undecided) => Err(undecided),
         }
     }
@@ -249,22 +251,22 @@ impl Accounts {
         self.second_factor(attempt, session.account(), code).await.map(drop)
     }
 
-    /// Accepts a recovery code in place of a one-time code, and crosses it out.
-    async fn recover(&self, attempt: &Attempt, account: &Account, code: &str) -> ApiResult<bool> {
+    /// Accepts a recovery code in place of a one-time code, and removes it from the profile.
+    async fn use_recovery_code(&self, attempt: &Attempt, account: &Account, code: &str) -> ApiResult<bool> {
         let known = self.node.control().profile(account.id);
-        let Some(slot) = known.recovery.iter().position(|one| one.is(code)) else {
+        let Some(index) = known.recovery.iter().position(|one| one.is(code)) else {
             let now_ms = self.node.world.clock.wall_ms();
             return Err(self.refuse(attempt, "recovery code", Unauthenticated::CodeWrong { now_ms }).await);
         };
         let mut profile = Profile { version: known.version + 1, ..Profile::clone(&known) };
-        profile.recovery.remove(slot);
+        profile.recovery.remove(index);
         let left = profile.recovery.len();
         let draft = AuditDraft {
             resource: Some(format!("users/{}/recovery-codes", account.login)),
             fields: vec![format!("{left} left")],
             ..AuditDraft { action: audit::Action::LoginCode, ..attempt.draft.clone() }
         };
-        // The stored account, which may differ from the one that stands now.
+        // Store the account as it is stored: `account` also has the roles of its groups.
         let stored = self.node.control().users.get(&account.id).map(|stored| Account::clone(stored));
         let account = stored.ok_or(Problem::not_found("user"))?;
         match self.node.propose_control(&ControlCommand::KeepUser { account, profile, draft }).await {
@@ -343,7 +345,6 @@ fn row_of(key: &str, region: RegionId) -> String {
     format!("{key}/{}", region.get())
 }
 
-/// Returns a number from a record of the platform.
 pub(super) fn number(record: &Record, field: FieldId) -> Option<i64> {
     match record.fields.get(&field).map(FieldState::value) {
         Some(Value::Int(number)) => Some(number),

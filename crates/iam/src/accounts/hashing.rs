@@ -14,12 +14,11 @@ const WAITING_PER_SLOT: usize = 32;
 /// The time after which to retry if too many requests wait: about the time that the queue takes.
 const RETRY_AFTER: Duration = Duration::from_secs(2);
 
-/// The slots for hashing passwords.
 pub struct Hashing {
     cost: Cost,
     slots: Arc<Semaphore>,
     /// A permit for each slot and for each request that may wait.
-    seats: Arc<Semaphore>,
+    admissions: Arc<Semaphore>,
 }
 
 /// A slot, occupied until its work is done.
@@ -36,17 +35,17 @@ impl Hashing {
     }
 
     fn with_slots(cost: Cost, slots: usize) -> Self {
-        let seats = slots * (1 + WAITING_PER_SLOT);
-        Self { cost, slots: Arc::new(Semaphore::new(slots)), seats: Arc::new(Semaphore::new(seats)) }
+        let admissions = slots * (1 + WAITING_PER_SLOT);
+        Self { cost, slots: Arc::new(Semaphore::new(slots)), admissions: Arc::new(Semaphore::new(admissions)) }
     }
 
     /// Waits for a slot, or refuses if too many requests wait.
     pub(super) async fn slot(&self) -> ApiResult<Slot> {
         let full = |_| Problem::TooMany { retry_after: RETRY_AFTER };
-        let seat = Arc::clone(&self.seats).try_acquire_owned().map_err(full)?;
+        let admission = Arc::clone(&self.admissions).try_acquire_owned().map_err(full)?;
         let slot = Arc::clone(&self.slots).acquire_owned().await;
         let slot = slot.map_err(|error| internal("nothing closes it", &error))?;
-        Ok(Slot { cost: self.cost, held: [seat, slot] })
+        Ok(Slot { cost: self.cost, held: [admission, slot] })
     }
 }
 
@@ -94,7 +93,7 @@ mod tests {
                 hashing.slot().await?.run(work).await
             });
         }
-        while hashing.seats.available_permits() > 0 || now.load(Ordering::SeqCst) < slots {
+        while hashing.admissions.available_permits() > 0 || now.load(Ordering::SeqCst) < slots {
             tokio::task::yield_now().await;
         }
         assert!(matches!(hashing.slot().await, Err(Problem::TooMany { .. })));

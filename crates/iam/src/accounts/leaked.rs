@@ -1,5 +1,5 @@
 //! The operator's own list of leaked passwords: a file with a SHA-1 hash in each line, sorted, as `Pwned Passwords` is
-//! distributed. It may be larger than the memory, so it is searched where it is.
+//! distributed. It may be larger than the memory, so lookups are binary searches in the file.
 
 use anyhow::{Context as _, bail};
 use std::fs::File;
@@ -12,7 +12,6 @@ const DIGITS: usize = 40;
 /// The size of what is read at once. A line with its hash and count is shorter than half of it.
 const WINDOW_BYTES: usize = 256;
 
-/// A list of leaked passwords.
 #[derive(Debug)]
 pub struct Leaked {
     path: PathBuf,
@@ -20,10 +19,7 @@ pub struct Leaked {
 }
 
 impl Leaked {
-    /// Opens a list.
-    ///
-    /// # Errors
-    /// The file cannot be read, or has something else in its first line.
+    /// Opens a list. Fails if the file cannot be read, or has no hash in its first line.
     pub fn open(path: &Path) -> anyhow::Result<Self> {
         let file = File::open(path).with_context(|| path.display().to_string())?;
         let leaked = Self { path: path.to_owned(), file };
@@ -33,8 +29,8 @@ impl Leaked {
         Ok(leaked)
     }
 
-    /// Returns whether the list has a password. If it cannot be read any more, the list that comes with Holdfast has
-    /// to do, so that people can still change their passwords.
+    /// Returns whether the list has a password. A read error is logged and counts as no, so that people can still
+    /// change their passwords; the built-in list still applies.
     pub fn has(&self, password: &str) -> bool {
         self.search(&hex::encode_upper(keyring::mac::sha1(password.as_bytes()))).unwrap_or_else(|error| {
             tracing::error!(%error, path = %self.path.display(), "the list of leaked passwords cannot be read");
@@ -59,6 +55,7 @@ impl Leaked {
     /// Returns the hash of the first line that begins at this position or later, and the position after it. Returns
     /// `None` at the end of the file, or if the line has no hash.
     fn line_after(&self, position: u64) -> io::Result<Option<(String, u64)>> {
+        // Read from one byte earlier: if that is a line break, a line begins exactly at `position`.
         let before = position.saturating_sub(1);
         let mut window = [0; WINDOW_BYTES];
         let mut filled = 0;

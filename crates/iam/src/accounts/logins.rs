@@ -1,4 +1,4 @@
-//! The parts of logins and sessions that only nodes on real machines have.
+//! The section `[sessions]` of the configuration, and the relying party and identity providers that are built from it.
 
 use super::provider::{Provider, ProviderConfig};
 use anyhow::{Context as _, ensure};
@@ -51,11 +51,9 @@ fn party(config: &Sessions, api_port: u16) -> anyhow::Result<RelyingParty> {
     Ok(RelyingParty { id, origins })
 }
 
-/// Sessions and logins.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields, default, expecting = "a section: [sessions]")]
 pub struct Sessions {
-    /// The lifetime of a session in minutes.
     pub lifetime_minutes: u32,
     /// A list of leaked passwords that nobody may choose: a SHA-1 hash in each line, sorted, as `Pwned Passwords` has
     /// them.

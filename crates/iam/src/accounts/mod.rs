@@ -1,4 +1,6 @@
 //! Accounts: users, service accounts, logins, second factors, single sign-on and provisioning.
+//!
+//! Start with `sessions` (login) and `credentials` (passwords, codes, lockout). `routes` only maps HTTP to handlers.
 
 mod credentials;
 pub mod hashing;
@@ -41,7 +43,6 @@ impl Accounts {
         self.logins.get().ok_or_else(starting)
     }
 
-    /// Creates the topic on a node.
     pub fn new(node: Arc<Node>, workflow: Arc<Workflow>, session_ms: u64, cost: Cost) -> Self {
         Self {
             node,

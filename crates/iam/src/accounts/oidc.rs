@@ -1,4 +1,4 @@
-//! Logins at an identity provider. A provider opens only those accounts of its own tenant that are linked to it.
+//! Logins at an identity provider. A provider can log in only those accounts of its own tenant that are linked to it.
 
 use super::Accounts;
 use super::provider::Provider;
@@ -12,7 +12,7 @@ use replica::problems::{RETRY_AFTER, starting};
 use std::sync::Arc;
 
 impl Accounts {
-    /// Returns the way to a provider's login page.
+    /// Returns the URL of a provider's login page, and a ticket: a signed challenge that the client sends back.
     pub async fn oidc_options(&self, caller: &Caller, request: OidcStart) -> ApiResult<OidcOptions> {
         let OidcStart { provider: name, redirect_uri } = request;
         let provider = self.provider(&name)?;
@@ -22,13 +22,14 @@ impl Accounts {
         }
         let ticket = self.challenge(caller, Purpose::Oidc { provider: name, redirect_uri: redirect_uri.clone() })?;
         let flow = self.flow(&ticket)?;
-        let url = provider.login_page(&flow, &redirect_uri).await.map_err(|error| failing(provider, &error))?;
+        let url = provider.login_page(&flow, &redirect_uri).await.map_err(|error| provider_failed(provider, &error))?;
         Ok(OidcOptions { url, state: flow.state, ticket })
     }
 
-    /// Asks the provider who has logged in, and begins a session. The implementation audits failures.
+    /// Asks the provider who has logged in, and begins a session. Failures are audited.
     pub async fn oidc_login(&self, caller: &Caller, request: OidcLogin) -> ApiResult<LoggedIn> {
-        let ticket = self.node.session_keys().ok_or_else(starting)?.answered(&request.ticket, self.occasion(caller));
+        let ticket =
+            self.node.session_keys().ok_or_else(starting)?.verify_challenge(&request.ticket, self.occasion(caller));
         let (name, redirect_uri) = match ticket.map(|ticket| ticket.purpose) {
             Ok(Purpose::Oidc { provider, redirect_uri }) => (provider, redirect_uri),
             other => {
@@ -36,8 +37,8 @@ impl Accounts {
             }
         };
         let (provider, method) = (self.provider(&name)?, format!("oidc:{name}"));
-        let person = self.identified(provider, &redirect_uri, &request).await?;
-        let (account, person) = match person.and_then(|person| Ok((self.linked(provider, &person)?, person))) {
+        let person = self.identify(provider, &redirect_uri, &request).await?;
+        let (account, person) = match person.and_then(|person| Ok((self.linked_account(provider, &person)?, person))) {
             Ok(both) => both,
             Err(why) => return Err(self.refuse_proof(caller, None, &method, why).await),
         };
@@ -45,26 +46,28 @@ impl Accounts {
             return Err(self.refuse_proof(caller, Some(&account), &method, "the account is disabled").await);
         }
         let draft = self.login_draft(caller, Some(&account), &method);
+        // Unless the provider has checked a second factor, an account that has one here must pass it too.
         let mut second_factor = person.has_second_factor || provider.config.second_factor;
         if !second_factor && self.node.control().profile(account.id).has_second_factor(&account) {
             let attempt =
                 self.attempt(account.login.as_str(), Some(Arc::clone(&account)), caller.address, draft.clone())?;
-            self.unlocked(&attempt).await?;
+            self.check_lockout(&attempt).await?;
             second_factor = self.second_factor(&attempt, &account, request.totp.as_deref()).await?;
         }
-        self.begin(caller, &account, second_factor, draft).await
+        self.begin_session(caller, &account, second_factor, draft).await
     }
 
     fn provider(&self, name: &str) -> ApiResult<&Provider> {
         self.logins()?.providers.get(name).ok_or(Problem::not_found("provider"))
     }
 
+    /// Derives the login's state, nonce and PKCE verifier from its ticket, so that no node has to store them.
     fn flow(&self, ticket: &str) -> ApiResult<Flow> {
         Ok(Flow::of(&self.node.control().keys.first().ok_or_else(starting)?.secret, ticket))
     }
 
     /// Asks the provider who has logged in. The inner error is the reason for a refusal.
-    async fn identified(
+    async fn identify(
         &self,
         provider: &Provider,
         redirect_uri: &str,
@@ -76,7 +79,7 @@ impl Accounts {
             return Ok(Err("the code is not one of this provider's"));
         }
         let redeemed = provider.redeem(&flow, redirect_uri, &request.code).await;
-        let Some((token, keys)) = redeemed.map_err(|error| failing(provider, &error))? else {
+        let Some((token, keys)) = redeemed.map_err(|error| provider_failed(provider, &error))? else {
             return Ok(Err("the provider refuses the code: it was used, has expired, or is of another login"));
         };
         let expected = Expected {
@@ -90,17 +93,17 @@ impl Accounts {
     }
 
     /// Returns the account of a person in the provider's tenant.
-    fn linked(&self, provider: &Provider, person: &Identified) -> Result<Arc<Account>, &'static str> {
+    fn linked_account(&self, provider: &Provider, person: &Identified) -> Result<Arc<Account>, &'static str> {
         let control = self.node.control();
         let tenant = control.tenant(&provider.config.tenant).ok_or("the provider's tenant does not exist")?;
         let found = control.linked(tenant.id).find(|(_, name)| person.is(name));
-        let standing = found.and_then(|(account, _)| control.standing(account.id, self.node.world.clock.wall_ms()));
-        standing.ok_or("no account has this person's sso_name: ask an administrator")
+        let account = found.and_then(|(account, _)| control.standing(account.id, self.node.world.clock.wall_ms()));
+        account.ok_or("no account has this person's sso_name: ask an administrator")
     }
 }
 
-/// Logs why a provider fails, which strangers are not told.
-fn failing(provider: &Provider, error: &anyhow::Error) -> Problem {
+/// Logs why a provider failed, and returns a problem without the details, because the caller is not authenticated.
+fn provider_failed(provider: &Provider, error: &anyhow::Error) -> Problem {
     tracing::warn!(issuer = provider.config.issuer, error = format!("{error:#}"), "an identity provider failed");
     let detail = "the identity provider is unreachable or rejects this cluster: see the node's log";
     Problem::unavailable(Unavailable::Provider, detail, RETRY_AFTER)

@@ -1,4 +1,7 @@
 //! Passkeys: logins with them, their enrolment and their removal.
+//!
+//! Challenges are signed and not stored. Each names its purpose and its `Occasion`: region, client address and time.
+//! `party` verifies WebAuthn responses, and `standing` returns an account with the roles of its groups.
 
 use super::Accounts;
 use super::credentials::number;
@@ -6,11 +9,11 @@ use super::service_accounts::next_profile;
 use api::ApiResult;
 use api::problem::Problem;
 use api::types::{
-    Caller, EnrolledPasskey, LoggedIn, NewPasskey, PasskeyList, PasskeyLogin, PasskeyOptions, PasskeyView,
+    Caller, EnrolledPasskey, LoggedIn, NewPasskey, PasskeyList, PasskeyLogin, PasskeyOptions, PasskeyView, Who,
 };
 use identity::challenge::{Occasion, Purpose};
 use identity::passkey::{PASSKEYS_MAX, Passkey, Verified};
-use identity::{Account, RecoveryCode, Session};
+use identity::{Account, RecoveryCode};
 use machine::command::{Condition, Select};
 use machine::control::{ControlCommand, platform};
 use machine::draft::AuditDraft;
@@ -28,27 +31,26 @@ const USED: &str = "the challenge was used, or a later one: begin again";
 const OTHER_PURPOSE: &str = "the challenge was issued for something else";
 
 impl Accounts {
-    /// Returns the challenge for a login.
     pub async fn passkey_login_options(&self, caller: &Caller) -> ApiResult<PasskeyOptions> {
         let challenge = self.challenge(caller, Purpose::Login)?;
         Ok(PasskeyOptions { public_key: self.logins()?.party.request_options(&challenge) })
     }
 
-    /// Begins a session with a second factor. The implementation audits failures.
+    /// Begins a session with a second factor. Failures are audited.
     pub async fn passkey_login(&self, caller: &Caller, request: PasskeyLogin) -> ApiResult<LoggedIn> {
         let (control, now) = (self.node.control(), self.occasion(caller));
         let keys = self.node.session_keys().ok_or_else(starting)?;
         let account = request.credential.user().and_then(|user| control.standing(user, now.at_ms));
         let profile = account.as_ref().map(|account| control.profile(account.id)).unwrap_or_default();
         let verified = self.logins()?.party.verify(&request.credential, &profile.passkeys);
-        // Anybody can name an account: only a signature makes the attempt one of its own.
+        // Anybody can name an account, so a failure is attributed to it only after the signature is verified.
         let (verified, account) = match verified.and_then(|verified| Ok((verified, account.ok_or("no account")?))) {
             Ok(both) => both,
             Err(why) => return Err(self.refuse_proof(caller, None, "passkey", why).await),
         };
         let method = format!("passkey:{}", verified.passkey.id());
         let draft = self.login_draft(caller, Some(&account), &method);
-        let used = match keys.answered(&verified.challenge, now) {
+        let used = match keys.verify_challenge(&verified.challenge, now) {
             Ok(_) if account.disabled => Err("the account is disabled"),
             Ok(challenge) if challenge.purpose == Purpose::Login => {
                 self.use_passkey(account.id, &verified, challenge.issued.at_ms, &draft).await?
@@ -57,41 +59,34 @@ impl Accounts {
             Err(why) => Err(why),
         };
         match used {
-            Ok(()) => self.begin(caller, &account, true, draft).await,
+            Ok(()) => self.begin_session(caller, &account, true, draft).await,
             Err(why) => Err(self.refuse_proof(caller, Some(&account), &method, why).await),
         }
     }
 
-    /// Returns the challenge for an enrolment.
-    pub async fn passkey_options(&self, caller: &Caller, session: &Session) -> ApiResult<PasskeyOptions> {
-        self.may_change_factors(caller, session).await?;
-        let challenge = self.challenge(caller, Purpose::Enrolment(session.id()))?;
-        let (party, profile) = (&self.logins()?.party, self.node.control().profile(session.user()));
+    pub async fn passkey_options(&self, who: &Who) -> ApiResult<PasskeyOptions> {
+        self.may_change_factors(who).await?;
+        let challenge = self.challenge(&who.caller, Purpose::Enrolment(who.session.id()))?;
+        let (party, profile) = (&self.logins()?.party, self.node.control().profile(who.session.user()));
         let public_key =
-            party.creation_options(&challenge, &self.node.cluster.name, session.account(), &profile.passkeys);
+            party.creation_options(&challenge, &self.node.cluster.name, who.session.account(), &profile.passkeys);
         Ok(PasskeyOptions { public_key })
     }
 
-    /// Enrols a passkey.
-    pub async fn add_passkey(
-        &self,
-        caller: &Caller,
-        session: &Session,
-        request: NewPasskey,
-    ) -> ApiResult<EnrolledPasskey> {
-        self.may_change_factors(caller, session).await?;
+    pub async fn add_passkey(&self, who: &Who, request: NewPasskey) -> ApiResult<EnrolledPasskey> {
+        self.may_change_factors(who).await?;
         let NewPasskey { name, credential } = request;
         if !(1..=NAME_CHARACTERS_MAX).contains(&name.chars().count()) || name.contains(char::is_control) {
             return Err(Problem::invalid("name", format!("1 to {NAME_CHARACTERS_MAX} printable characters")));
         }
-        let (keys, now) = (self.node.session_keys().ok_or_else(starting)?, self.occasion(caller));
+        let (keys, now) = (self.node.session_keys().ok_or_else(starting)?, self.occasion(&who.caller));
         let invalid = |why: &str| Problem::invalid("credential", why);
         let Verified { passkey, challenge, .. } =
             self.logins()?.party.register(credential, name, now.at_ms).map_err(invalid)?;
-        if keys.answered(&challenge, now).map_err(invalid)?.purpose != Purpose::Enrolment(session.id()) {
+        if keys.verify_challenge(&challenge, now).map_err(invalid)?.purpose != Purpose::Enrolment(who.session.id()) {
             return Err(invalid(OTHER_PURPOSE));
         }
-        let mut profile = next_profile(&self.node.control(), session.user());
+        let mut profile = next_profile(&self.node.control(), who.session.user());
         let shown = view(&passkey);
         if profile.passkeys.iter().any(|known| known.id() == shown.id) {
             return Err(Problem::conflict("this passkey is enrolled already"));
@@ -104,28 +99,30 @@ impl Accounts {
         if profile.recovery.is_empty() {
             (recovery_codes, profile.recovery) = RecoveryCode::draw(&*self.node.world.entropy);
         }
-        let draft = self.passkey_draft(caller, session, &shown.id, "added");
-        self.keep_own(&ControlCommand::KeepUser { account: self.stored_account(session)?, profile, draft }).await?;
+        let draft = self.passkey_draft(who, &shown.id, "added");
+        self.update_own(&ControlCommand::KeepUser { account: self.stored_account(&who.session)?, profile, draft })
+            .await?;
         Ok(EnrolledPasskey { passkey: shown, recovery_codes })
     }
 
-    /// Lists the passkeys.
-    pub async fn passkeys(&self, caller: &Caller, session: &Session) -> ApiResult<PasskeyList> {
-        self.node.viewed(caller, session, &format!("users/{}/passkeys", session.account().login)).await?;
-        Ok(PasskeyList { passkeys: self.node.control().profile(session.user()).passkeys.iter().map(view).collect() })
+    pub async fn passkeys(&self, who: &Who) -> ApiResult<PasskeyList> {
+        self.node.viewed(who, &format!("users/{}/passkeys", who.session.account().login)).await?;
+        Ok(PasskeyList {
+            passkeys: self.node.control().profile(who.session.user()).passkeys.iter().map(view).collect(),
+        })
     }
 
     /// Removes a passkey. Earlier sessions become void.
-    pub async fn remove_passkey(&self, caller: &Caller, session: &Session, id: &str) -> ApiResult<()> {
-        self.may_change_factors(caller, session).await?;
-        let mut profile = next_profile(&self.node.control(), session.user());
-        let place = profile.passkeys.iter().position(|known| known.id() == id);
-        profile.passkeys.remove(place.ok_or(Problem::not_found("passkey"))?);
-        if !profile.has_second_factor(session.account()) {
+    pub async fn remove_passkey(&self, who: &Who, id: &str) -> ApiResult<()> {
+        self.may_change_factors(who).await?;
+        let mut profile = next_profile(&self.node.control(), who.session.user());
+        let index = profile.passkeys.iter().position(|known| known.id() == id);
+        profile.passkeys.remove(index.ok_or(Problem::not_found("passkey"))?);
+        if !profile.has_second_factor(who.session.account()) {
             profile.recovery.clear();
         }
-        let draft = self.passkey_draft(caller, session, id, "removed");
-        self.keep_own(&ControlCommand::KeepUser { account: self.next_account(session)?, profile, draft }).await
+        let draft = self.passkey_draft(who, id, "removed");
+        self.update_own(&ControlCommand::KeepUser { account: self.next_account(&who.session)?, profile, draft }).await
     }
 
     pub(super) fn occasion(&self, caller: &Caller) -> Occasion {
@@ -145,21 +142,21 @@ impl Accounts {
     }
 
     /// Checks that a session is a person's, and began a moment ago with all factors of the account.
-    pub(super) async fn may_change_factors(&self, caller: &Caller, session: &Session) -> ApiResult<()> {
+    pub(super) async fn may_change_factors(&self, who: &Who) -> ApiResult<()> {
         self.node.require_upgraded()?;
-        let (control, account): (_, &Account) = (self.node.control(), session.account());
+        let (control, account): (_, &Account) = (self.node.control(), who.session.account());
         let why = if account.must_change {
             return Err(Problem::MustChangePassword);
         } else if owner_of(&control, account).is_some() {
             "service accounts have no second factor"
-        } else if self.node.world.clock.wall_ms() >= session.issued_ms().saturating_add(RECENT_MS) {
+        } else if self.node.world.clock.wall_ms() >= who.session.issued_ms().saturating_add(RECENT_MS) {
             "a login within the last ten minutes is required: log in again"
-        } else if control.profile(account.id).has_second_factor(account) && !session.second_factor() {
+        } else if control.profile(account.id).has_second_factor(account) && !who.session.second_factor() {
             "this needs a login with a second factor: log in again"
         } else {
             return Ok(());
         };
-        Err(self.node.deny(caller, session, format!("users/{}", account.login), why, Problem::forbidden(why)).await)
+        Err(self.node.deny(who, format!("users/{}", account.login), why, Problem::forbidden(why)).await)
     }
 
     /// Marks a challenge as used, together with all earlier ones, so that one record for each passkey is enough. The
@@ -179,6 +176,7 @@ impl Accounts {
         if challenge_ms <= last(CHALLENGE_MS) {
             return Ok(Err(USED));
         }
+        // An authenticator without a signature counter always sends 0.
         if last(COUNTER) > 0 && counter <= last(COUNTER) {
             return Ok(Err("the passkey's counter went back: the authenticator may have been copied"));
         }
@@ -192,11 +190,11 @@ impl Accounts {
         }
     }
 
-    fn passkey_draft(&self, caller: &Caller, session: &Session, id: &str, change: &str) -> AuditDraft {
+    fn passkey_draft(&self, who: &Who, id: &str, change: &str) -> AuditDraft {
         AuditDraft {
-            resource: Some(format!("users/{}/passkeys/{id}", session.account().login)),
+            resource: Some(format!("users/{}/passkeys/{id}", who.session.account().login)),
             fields: vec![change.to_owned()],
-            ..self.node.draft(caller, session, audit::Action::FactorChange)
+            ..self.node.draft(who, audit::Action::FactorChange)
         }
     }
 }

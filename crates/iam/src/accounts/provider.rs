@@ -15,19 +15,19 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 /// The time limit of a call. A login makes up to three.
-const ANSWER_WITHIN: Duration = Duration::from_secs(8);
+const CALL_TIMEOUT: Duration = Duration::from_secs(8);
 /// The size limit of a response. A larger one fails the login.
-const ANSWER_BYTES_MAX: usize = 512 * 1024;
-/// The highest number of simultaneous calls, which strangers can cause. Further ones wait.
+const BODY_BYTES_MAX: usize = 512 * 1024;
+/// The highest number of simultaneous calls, which unauthenticated clients can cause. Further ones wait.
 const CALLS_MAX: usize = 16;
 /// The time for which discovered endpoints are used.
-const DISCOVERY_LASTS: Duration = Duration::from_secs(60 * 60);
+const DISCOVERY_TTL: Duration = Duration::from_secs(60 * 60);
 
 /// An OpenID Connect provider at which the people of one tenant log in.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "a section: [sessions.oidc.NAME]")]
 pub struct ProviderConfig {
-    /// The only tenant whose accounts it opens.
+    /// The only tenant whose accounts can log in with it.
     pub tenant: String,
     /// The issuer, exactly as the provider writes it.
     pub issuer: String,
@@ -52,7 +52,6 @@ fn subject() -> String {
     "sub".into()
 }
 
-/// A provider that can be called.
 pub(crate) struct Provider {
     pub config: ProviderConfig,
     secret: Option<String>,
@@ -86,11 +85,11 @@ impl ProviderConfig {
 impl Provider {
     /// Checks the settings and reads their files. Calls nobody, so that a node starts while its provider is down.
     pub fn open(config: &ProviderConfig) -> anyhow::Result<Self> {
-        private(&config.issuer).context("issuer")?;
-        config.redirect_uris.iter().try_for_each(|uri| private(uri).map(drop)).context("redirect_uris")?;
+        secure_url(&config.issuer).context("issuer")?;
+        config.redirect_uris.iter().try_for_each(|uri| secure_url(uri).map(drop)).context("redirect_uris")?;
         let secret = config.client_secret.as_deref().map(pipeline::resource::secret).transpose();
         let tls = ClientTls { ca: config.ca.clone(), ..ClientTls::default() }.load().context("ca")?;
-        let http = reqwest::Client::builder().tls_backend_preconfigured(tls).no_proxy().timeout(ANSWER_WITHIN);
+        let http = reqwest::Client::builder().tls_backend_preconfigured(tls).no_proxy().timeout(CALL_TIMEOUT);
         Ok(Self {
             config: config.clone(),
             secret: secret.context("client_secret")?,
@@ -100,7 +99,6 @@ impl Provider {
         })
     }
 
-    /// Returns the address of the login page.
     pub async fn login_page(&self, flow: &Flow, redirect_uri: &str) -> anyhow::Result<String> {
         let scope = match self.config.claim.as_str() {
             "sub" => "openid",
@@ -137,25 +135,25 @@ impl Provider {
             Some(secret) => request.basic_auth(client_id, Some(escaped(secret))).body(form),
             None => request.body(format!("{form}&client_id={client_id}")),
         };
-        let (status, answer) = self.call(request).await?;
-        match answer["id_token"].as_str() {
+        let (status, response) = self.call(request).await?;
+        match response["id_token"].as_str() {
             Some(token) if status.is_success() => Ok(Some((token.to_owned(), self.get(keys).await?))),
-            _ if answer["error"] == "invalid_grant" => Ok(None),
-            _ => bail!("the token endpoint returned {status} without an ID token: {}", answer["error"]),
+            _ if response["error"] == "invalid_grant" => Ok(None),
+            _ => bail!("the token endpoint returned {status} without an ID token: {}", response["error"]),
         }
     }
 
     async fn endpoints(&self) -> anyhow::Result<Endpoints> {
         let known = self.discovered.lock().clone();
-        if let Some((_, endpoints)) = known.filter(|(at, _)| at.elapsed() < DISCOVERY_LASTS) {
+        if let Some((_, endpoints)) = known.filter(|(at, _)| at.elapsed() < DISCOVERY_TTL) {
             return Ok(endpoints);
         }
         let issuer = self.config.issuer.as_str();
-        let url = private(&format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/')))?;
+        let url = secure_url(&format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/')))?;
         let document = self.get(url).await?;
         ensure!(document["issuer"] == issuer, "the provider's issuer is {}, not {issuer}", document["issuer"]);
         let named = |name: &'static str| {
-            let url = private(document[name].as_str().unwrap_or_default()).context(name)?;
+            let url = secure_url(document[name].as_str().unwrap_or_default()).context(name)?;
             // A provider elsewhere must not have this node call its own machine.
             ensure!(url.scheme() == "https" || issuer.starts_with("http:"), "{name} is not https");
             Ok(url)
@@ -173,24 +171,24 @@ impl Provider {
     }
 
     async fn call(&self, request: RequestBuilder) -> anyhow::Result<(StatusCode, Value)> {
-        let _turn = self.calls.acquire().await?;
-        let mut answer = request.header(ACCEPT, "application/json").send().await?;
+        let _permit = self.calls.acquire().await?;
+        let mut response = request.header(ACCEPT, "application/json").send().await?;
         let mut body = Vec::new();
-        while let Some(chunk) = answer.chunk().await? {
+        while let Some(chunk) = response.chunk().await? {
             body.extend_from_slice(&chunk);
-            ensure!(body.len() <= ANSWER_BYTES_MAX, "{} returned more than {ANSWER_BYTES_MAX} bytes", answer.url());
+            ensure!(body.len() <= BODY_BYTES_MAX, "{} returned more than {BODY_BYTES_MAX} bytes", response.url());
         }
         let json = serde_json::from_slice(&body);
         Ok((
-            answer.status(),
-            json.with_context(|| format!("{} returned {} without JSON", answer.url(), answer.status()))?,
+            response.status(),
+            json.with_context(|| format!("{} returned {} without JSON", response.url(), response.status()))?,
         ))
     }
 }
 
 /// Reads a URL whose requests are encrypted or stay on this machine.
-fn private(text: &str) -> anyhow::Result<Url> {
-    let is_private =
+fn secure_url(text: &str) -> anyhow::Result<Url> {
+    let is_secure =
         |url: &Url| url.scheme() == "https" || url.scheme() == "http" && url.host_str() == Some("127.0.0.1");
-    Url::parse(text).ok().filter(is_private).with_context(|| format!("'{text}': https only, or http to 127.0.0.1"))
+    Url::parse(text).ok().filter(is_secure).with_context(|| format!("'{text}': https only, or http to 127.0.0.1"))
 }

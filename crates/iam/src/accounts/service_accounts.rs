@@ -1,12 +1,13 @@
-//! Requests on service accounts: accounts of application services, with secrets instead of a password.
+//! Requests on service accounts, which have secrets instead of a password. The API and stored data call them programs.
+//!
+//! A service account is an account whose profile has a `program`; only these have an owner (`owner_of`). A missing
+//! tenant is checked as `ABSENT`, and a missing account as the platform's, so that a refusal does not reveal them.
 
 use super::Accounts;
 use crate::view::{parse_grants, user_view};
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::{
-    Caller, Grant as GrantView, NewProgram, NewSecret, ProgramChanges, ProgramList, ProgramView, UserView,
-};
+use api::types::{Grant as GrantView, NewProgram, NewSecret, ProgramChanges, ProgramList, ProgramView, UserView, Who};
 use identity::password::PasswordHash;
 use identity::service_account::{self, LIFETIME_MS_MAX, NETWORKS_MAX, Network, ServiceAccount};
 use identity::{Account, Action, Grant, Login, Profile, Role, Session};
@@ -21,25 +22,20 @@ use std::sync::Arc;
 
 impl Accounts {
     /// Creates a service account with its first secret.
-    pub async fn create_service_account(
-        &self,
-        caller: &Caller,
-        session: &Session,
-        request: NewProgram,
-    ) -> ApiResult<NewSecret> {
+    pub async fn create_service_account(&self, who: &Who, request: NewProgram) -> ApiResult<NewSecret> {
         let control = self.node.control();
         let tenant = match &request.tenant {
             None => Some(TenantId::PLATFORM),
             Some(name) => control.tenant(name).map(|tenant| tenant.id),
         };
         let resource = format!("programs/{}", request.name);
-        self.node.permit(caller, session, Action::UserManage, tenant.unwrap_or(ABSENT), &resource).await?;
+        self.node.permit(who, Action::UserManage, tenant.unwrap_or(ABSENT), &resource).await?;
         let tenant = tenant.ok_or(Problem::not_found("tenant"))?;
         self.node.require_upgraded()?;
         let login = Login::parse(&request.name).map_err(|error| Problem::invalid("name", error.to_string()))?;
-        let owner = request.owner.as_deref().unwrap_or(session.account().login.as_str());
+        let owner = request.owner.as_deref().unwrap_or(who.session.account().login.as_str());
         let mut program = ServiceAccount {
-            owner: self.owner(session, tenant, owner)?,
+            owner: self.owner(&who.session, tenant, owner)?,
             expires_ms: self.service_account_expiry(request.expires_ms)?,
             networks: networks(&request.networks)?,
             secrets: Vec::new(),
@@ -60,34 +56,33 @@ impl Accounts {
         };
         let values = serde_json::json!({"owner": owner, "tenant": request.tenant, "grants": request.grants,
             "expires_ms": program.expires_ms, "networks": request.networks});
-        let draft = described(self.node.draft(caller, session, audit::Action::ProgramCreate), resource, &values);
+        let draft = described(self.node.draft(who, audit::Action::ProgramCreate), resource, &values);
         let profile = Profile { program: Some(program), ..Profile::default() };
         self.node.command(&ControlCommand::KeepUser { account, profile, draft }, "user or program").await?;
-        self.shown_secret(&request.name, secret)
+        self.secret_view(&request.name, secret)
     }
 
     /// Lists the service accounts that the session may manage.
-    pub async fn service_accounts(&self, caller: &Caller, session: &Session) -> ApiResult<ProgramList> {
-        let (control, capability) = (self.node.control(), self.node.capability(session));
-        let seen = |account: &&Arc<Account>| {
+    pub async fn service_accounts(&self, who: &Who) -> ApiResult<ProgramList> {
+        let (control, capability) = (self.node.control(), self.node.capability(&who.session));
+        let is_visible = |account: &&Arc<Account>| {
             capability.permits(Action::UserManage, account.tenant).is_ok()
-                || owner_of(&control, account) == Some(session.user())
+                || owner_of(&control, account) == Some(who.session.user())
         };
         let mut programs: Vec<_> = control
             .users
             .values()
-            .filter(seen)
+            .filter(is_visible)
             .filter_map(|account| self.service_account_view(&control, account))
             .collect();
         programs.sort_by(|one, other| one.name.cmp(&other.name));
-        self.node.viewed(caller, session, "programs").await?;
+        self.node.viewed(who, "programs").await?;
         Ok(ProgramList { programs })
     }
 
     pub async fn change_service_account(
         &self,
-        caller: &Caller,
-        session: &Session,
+        who: &Who,
         name: &str,
         changes: ProgramChanges,
     ) -> ApiResult<ProgramView> {
@@ -95,13 +90,13 @@ impl Accounts {
         let found = control.user(name).filter(|account| owner_of(&control, account).is_some());
         let resource = format!("programs/{name}");
         let tenant = found.map_or(TenantId::PLATFORM, |account| account.tenant);
-        self.node.permit(caller, session, Action::UserManage, tenant, &resource).await?;
+        self.node.permit(who, Action::UserManage, tenant, &resource).await?;
         let known = found.ok_or(Problem::not_found("program"))?;
         let mut profile = next_profile(&control, known.id);
         let program = profile.program.as_mut().ok_or(Problem::not_found("program"))?;
         let values = serde_json::json!(changes);
         if let Some(owner) = &changes.owner {
-            program.owner = self.owner(session, tenant, owner)?;
+            program.owner = self.owner(&who.session, tenant, owner)?;
         }
         if changes.expires_ms.is_some() {
             program.expires_ms = self.service_account_expiry(changes.expires_ms)?;
@@ -114,8 +109,9 @@ impl Accounts {
             account.grants = self.service_account_grants(tenant, grants)?;
         }
         account.disabled = changes.disabled.unwrap_or(account.disabled);
+        // The epoch is the account's version. Changes of the profile alone leave it as it is.
         account.epoch += u32::from(account != **known);
-        let draft = described(self.node.draft(caller, session, audit::Action::ProgramUpdate), resource, &values);
+        let draft = described(self.node.draft(who, audit::Action::ProgramUpdate), resource, &values);
         self.store_service_account(account, profile, draft).await?;
         let control = self.node.control();
         let changed = control.user(name).and_then(|account| self.service_account_view(&control, account));
@@ -123,18 +119,18 @@ impl Accounts {
     }
 
     /// Gives a service account its next secret. Service accounts may do so for themselves, and owners for theirs.
-    pub async fn rotate_secret(&self, caller: &Caller, session: &Session, name: &str) -> ApiResult<NewSecret> {
+    pub async fn rotate_secret(&self, who: &Who, name: &str) -> ApiResult<NewSecret> {
         let control = self.node.control();
         let found = control.user(name).filter(|account| owner_of(&control, account).is_some());
         let resource = format!("programs/{name}");
-        let is_own = found
-            .is_some_and(|account| account.id == session.user() || owner_of(&control, account) == Some(session.user()));
-        if !is_own || session.account().must_change {
+        let is_own = found.is_some_and(|account| {
+            account.id == who.session.user() || owner_of(&control, account) == Some(who.session.user())
+        });
+        if !is_own || who.session.account().must_change {
             let tenant = found.map_or(TenantId::PLATFORM, |account| account.tenant);
-            self.node.permit(caller, session, Action::UserManage, tenant, &resource).await?;
+            self.node.permit(who, Action::UserManage, tenant, &resource).await?;
         }
-        let draft =
-            AuditDraft { resource: Some(resource), ..self.node.draft(caller, session, audit::Action::ProgramSecret) };
+        let draft = AuditDraft { resource: Some(resource), ..self.node.draft(who, audit::Action::ProgramSecret) };
         self.next_secret(name, draft).await
     }
 
@@ -149,10 +145,10 @@ impl Accounts {
         }
         let secret = program.rotate(&account.login, now_ms, &*self.node.world.entropy);
         self.store_service_account(Account::clone(account), profile, draft).await?;
-        self.shown_secret(name, secret)
+        self.secret_view(name, secret)
     }
 
-    fn shown_secret(&self, name: &str, secret: String) -> ApiResult<NewSecret> {
+    fn secret_view(&self, name: &str, secret: String) -> ApiResult<NewSecret> {
         let control = self.node.control();
         let view = control.user(name).and_then(|account| self.service_account_view(&control, account));
         Ok(NewSecret { program: view.ok_or_else(starting)?, secret })
@@ -170,17 +166,17 @@ impl Accounts {
     fn owner(&self, session: &Session, tenant: TenantId, login: &str) -> ApiResult<UserId> {
         let control = self.node.control();
         let is_person = |account: &&Arc<Account>| {
-            let is_near = account.tenant == tenant || account.id == session.user();
-            is_near && !account.disabled && control.profile(account.id).program.is_none()
+            let is_eligible = account.tenant == tenant || account.id == session.user();
+            is_eligible && !account.disabled && control.profile(account.id).program.is_none()
         };
         let found = control.user(login).filter(is_person);
         found.map(|account| account.id).ok_or_else(|| Problem::invalid("owner", "no such person in the tenant"))
     }
 
-    fn service_account_expiry(&self, asked_ms: Option<u64>) -> ApiResult<u64> {
+    fn service_account_expiry(&self, requested_ms: Option<u64>) -> ApiResult<u64> {
         let now_ms = self.node.world.clock.wall_ms();
         let latest_ms = now_ms + LIFETIME_MS_MAX;
-        let end_ms = asked_ms.unwrap_or(latest_ms);
+        let end_ms = requested_ms.unwrap_or(latest_ms);
         if (now_ms..=latest_ms).contains(&end_ms) {
             return Ok(end_ms);
         }
@@ -194,7 +190,7 @@ impl Accounts {
             return Err(Problem::invalid("grants", "at least one, with the tables that the account needs"));
         }
         for (index, grant) in grants.iter().enumerate() {
-            if !grant.role.is_for_programs() {
+            if !grant.role.is_for_service_accounts() {
                 let message = format!("'{}' cannot be granted to a service account", grant.role);
                 return Err(Problem::invalid(format!("grants[{index}].role"), message));
             }

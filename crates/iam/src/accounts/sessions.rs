@@ -1,12 +1,16 @@
 //! Login and logout, and requests on the current user: description, password and second factor.
+//!
+//! An `attempt` counts failures towards a lockout. `standing` returns an account with the roles of its groups.
 
 use super::Accounts;
 use super::credentials::NewPassword;
 use crate::view::user_view;
 use api::ApiResult;
 use api::problem::{Problem, Unauthenticated};
-use api::types::{Caller, ChangePassword, ChangeSecondFactor, LoggedIn, Login, Me, PasswordChanged, RecoveryCodes};
-use identity::password::is_like;
+use api::types::{
+    Caller, ChangePassword, ChangeSecondFactor, LoggedIn, Login, Me, PasswordChanged, RecoveryCodes, Who,
+};
+use identity::password::is_similar;
 use identity::totp::TotpSecret;
 use identity::{Account, Profile, RecoveryCode, Session};
 use machine::command::Condition;
@@ -28,8 +32,7 @@ fn changed_meanwhile() -> Problem {
 }
 
 impl Accounts {
-    /// Begins a session that is bound to `caller.address`. The implementation audits failures. Refuses attempts during
-    /// a lockout.
+    /// Begins a session that is bound to `caller.address`. Audits failures, and refuses attempts during a lockout.
     pub async fn login(&self, caller: &Caller, request: Login) -> ApiResult<LoggedIn> {
         let control = self.node.control();
         let account = control.user(&request.login);
@@ -48,85 +51,75 @@ impl Accounts {
             return Err(self.refuse(&attempt, why, Unauthenticated::CredentialsRefused).await);
         };
         let second_factor = self.second_factor(&attempt, &account, request.totp.as_deref()).await?;
-        self.begin(caller, &account, second_factor, draft).await
+        self.begin_session(caller, &account, second_factor, draft).await
     }
 
     /// Ends the session: on this node immediately, elsewhere after replication.
-    pub async fn logout(&self, caller: &Caller, session: &Session) -> ApiResult<()> {
-        let set = vec![(UNTIL_MS, Merge::Max, Value::Int(session.expires_ms().cast_signed()))];
-        let draft = self.node.draft(caller, session, audit::Action::Logout);
+    pub async fn logout(&self, who: &Who) -> ApiResult<()> {
+        let set = vec![(UNTIL_MS, Merge::Max, Value::Int(who.session.expires_ms().cast_signed()))];
+        let draft = self.node.draft(who, audit::Action::Logout);
         self.node
-            .keep(platform::REVOCATIONS, session.id().to_string(), Condition::Nothing, set, Vec::new(), draft)
+            .keep(platform::REVOCATIONS, who.session.id().to_string(), Condition::Nothing, set, Vec::new(), draft)
             .await
     }
 
     /// Changes the password of the session's own user. Earlier sessions become void.
-    pub async fn change_password(
-        &self,
-        caller: &Caller,
-        session: &Session,
-        request: ChangePassword,
-    ) -> ApiResult<PasswordChanged> {
-        let account = Arc::clone(session.account());
+    pub async fn change_password(&self, who: &Who, request: ChangePassword) -> ApiResult<PasswordChanged> {
+        let account = Arc::clone(who.session.account());
         let login = account.login.as_str();
-        let draft = self.node.draft(caller, session, audit::Action::PasswordChange);
+        let draft = self.node.draft(who, audit::Action::PasswordChange);
         // Count failures here too, so that a stolen token cannot be used to guess the password.
-        let attempt = self.attempt(login, Some(Arc::clone(&account)), caller.address, draft.clone())?;
+        let attempt = self.attempt(login, Some(Arc::clone(&account)), who.caller.address, draft.clone())?;
         if !self.is_password(&attempt, request.current.clone()).await? {
             return Err(self.refuse(&attempt, "credentials", Unauthenticated::CredentialsRefused).await);
         }
         // Check the new password before the one-time code, which can be used only once.
         let earlier = self.node.control().profile(account.id).earlier.clone();
-        let warnings = Vec::from_iter(is_like(&request.new, &request.current).then(|| SIMILAR.to_owned()));
+        let warnings = Vec::from_iter(is_similar(&request.new, &request.current).then(|| SIMILAR.to_owned()));
         let current = Some(&*request.current);
         let new = NewPassword { given: request.new, login, at: "new", current, earlier };
         let password = self.hash_password(new).await?;
-        self.second_factor_again(&attempt, session, request.totp.as_deref()).await?;
-        let changed = Account { password, must_change: false, ..self.next_account(session)? };
-        self.keep_own(&ControlCommand::UpdateUser { account: changed, draft }).await?;
+        self.second_factor_again(&attempt, &who.session, request.totp.as_deref()).await?;
+        let changed = Account { password, must_change: false, ..self.next_account(&who.session)? };
+        self.update_own(&ControlCommand::UpdateUser { account: changed, draft }).await?;
         Ok(PasswordChanged { warnings })
     }
 
     /// Enrols a second factor for the session's own user, or replaces it. Earlier sessions become void.
-    pub async fn change_second_factor(
-        &self,
-        caller: &Caller,
-        session: &Session,
-        request: ChangeSecondFactor,
-    ) -> ApiResult<RecoveryCodes> {
+    pub async fn change_second_factor(&self, who: &Who, request: ChangeSecondFactor) -> ApiResult<RecoveryCodes> {
         self.node.require_upgraded()?;
-        let account = Arc::clone(session.account());
-        let draft = self.node.draft(caller, session, audit::Action::FactorChange);
+        let account = Arc::clone(who.session.account());
+        let draft = self.node.draft(who, audit::Action::FactorChange);
         let attempt =
-            self.attempt(account.login.as_str(), Some(Arc::clone(&account)), caller.address, draft.clone())?;
+            self.attempt(account.login.as_str(), Some(Arc::clone(&account)), who.caller.address, draft.clone())?;
+        // An account of single sign-on has no password to confirm, so a recent login is required instead.
         if account.password.is_none() {
-            self.may_change_factors(caller, session).await?;
-            self.unlocked(&attempt).await?;
+            self.may_change_factors(who).await?;
+            self.check_lockout(&attempt).await?;
         } else if !self.is_password(&attempt, request.current).await? {
             return Err(self.refuse(&attempt, "credentials", Unauthenticated::CredentialsRefused).await);
         }
         let secret = TotpSecret::from_base32(&request.secret);
         let secret = secret.ok_or_else(|| Problem::invalid("secret", "20 random bytes in base32"))?;
-        let is_shown = secret.check(&request.code, self.node.world.clock.wall_ms(), None);
-        is_shown.map_err(|error| Problem::invalid("code", format!("{error}; it must be one of the new secret")))?;
-        self.second_factor_again(&attempt, session, request.totp.as_deref()).await?;
+        let confirmed = secret.check(&request.code, self.node.world.clock.wall_ms(), None);
+        confirmed.map_err(|error| Problem::invalid("code", format!("{error}; it must be one of the new secret")))?;
+        self.second_factor_again(&attempt, &who.session, request.totp.as_deref()).await?;
         let (recovery_codes, recovery) = RecoveryCode::draw(&*self.node.world.entropy);
         let known = self.node.control().profile(account.id);
         let profile = Profile { version: known.version + 1, recovery, ..Profile::clone(&known) };
-        let changed = Account { totp: Some(secret), ..self.next_account(session)? };
-        self.keep_own(&ControlCommand::KeepUser { account: changed, profile, draft }).await?;
+        let changed = Account { totp: Some(secret), ..self.next_account(&who.session)? };
+        self.update_own(&ControlCommand::KeepUser { account: changed, profile, draft }).await?;
         Ok(RecoveryCodes { recovery_codes })
     }
 
-    /// Describes the session and its user.
-    pub async fn me(&self, caller: &Caller, session: &Session) -> ApiResult<Me> {
+    pub async fn me(&self, who: &Who) -> ApiResult<Me> {
         Ok(Me {
-            user: user_view(&self.node, session.account()),
-            address: caller.address.to_canonical().to_string(),
-            expires_ms: session.expires_ms(),
-            must_change_password: session.account().must_change,
-            access_waiting: self.workflow.waiting_for(session),
-            permissions: self.node.permissions(session),
+            user: user_view(&self.node, who.session.account()),
+            address: who.caller.address.to_canonical().to_string(),
+            expires_ms: who.session.expires_ms(),
+            must_change_password: who.session.account().must_change,
+            access_waiting: self.workflow.waiting_for(&who.session),
+            permissions: self.node.permissions(&who.session),
         })
     }
 
@@ -167,24 +160,25 @@ impl Accounts {
         self.stored_account(session).map(|stored| Account { epoch: stored.epoch + 1, ..stored })
     }
 
-    /// Returns the session's own account as it is stored. The one of the session may differ from it, because it says
-    /// what stands now.
+    /// Returns the session's account as it is stored: without the roles of its groups and the effect of an expired
+    /// password, which the session's copy has. Fails if the account has changed since the session was verified.
     pub(super) fn stored_account(&self, session: &Session) -> ApiResult<Account> {
         let control = self.node.control();
-        let standing = control.standing(session.user(), self.node.world.clock.wall_ms());
-        let is_same = standing.is_some_and(|standing| standing.epoch == session.account().epoch);
+        let effective = control.standing(session.user(), self.node.world.clock.wall_ms());
+        let is_same = effective.is_some_and(|effective| effective.epoch == session.account().epoch);
         let stored = control.users.get(&session.user()).filter(|_| is_same).ok_or_else(changed_meanwhile)?;
         Ok(Account::clone(stored))
     }
 
-    pub(super) async fn keep_own(&self, command: &ControlCommand) -> ApiResult<()> {
+    pub(super) async fn update_own(&self, command: &ControlCommand) -> ApiResult<()> {
         match self.node.propose_control(command).await.map_err(failed_in_control)? {
             ControlOutcome::User(_) => Ok(()),
             _ => Err(changed_meanwhile()),
         }
     }
 
-    pub(super) async fn begin(
+    /// Issues the token after a successful authentication, unless this node is cut off and honours no sessions.
+    pub(super) async fn begin_session(
         &self,
         caller: &Caller,
         account: &Arc<Account>,
@@ -196,10 +190,13 @@ impl Accounts {
         if self.node.honoured() == Honoured::None {
             return Err(self.node.refuse_unconfirmed(caller, account, draft, cut_off()).await);
         }
-        let id = identity::session::draw_id(self.node.region.id, &*self.node.world.entropy);
+        let id = identity::session::generate_id(self.node.region.id, &*self.node.world.entropy);
         let issued = keys.issue(account, caller.address, second_factor, now_ms, self.session_ms, id);
-        self.succeed(account, AuditDraft { action: audit::Action::Login, session: Some(issued.session), ..draft })
-            .await?;
+        self.reset_lockout(
+            account,
+            AuditDraft { action: audit::Action::Login, session: Some(issued.session), ..draft },
+        )
+        .await?;
         Ok(LoggedIn {
             token: issued.token,
             expires_ms: issued.expires_ms,

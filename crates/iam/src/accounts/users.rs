@@ -1,17 +1,20 @@
 //! Requests by administrators to create, list and change users.
+//!
+//! Service accounts, which have an owner (`owner_of`), are left out. A missing tenant is checked as `ABSENT`, and a
+//! missing user as the platform's, so that a refusal does not reveal them.
 
 use super::Accounts;
 use super::credentials::NewPassword;
 use crate::view::{parse_grants, user_view};
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::{Caller, CreatedUser, NewUser, UserChanges, UserList};
+use api::types::{CreatedUser, NewUser, UserChanges, UserList, Who};
 use identity::account::PERSON_BYTES_MAX;
 use identity::password::{self, PasswordHash};
 use identity::profile::{NAME_BYTES_MAX, is_email, is_name};
 use identity::role::GRANTS_MAX;
 use identity::totp::TotpSecret;
-use identity::{Account, AccountError, Action, Login, Profile, Session};
+use identity::{Account, AccountError, Action, Login, Profile};
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
 use model::{TenantId, UserId};
@@ -21,31 +24,25 @@ use replica::auth::session::owner_of;
 use replica::problems::failed_in_control;
 use std::sync::Arc;
 
-/// The size limit of a change request's name, in bytes.
+/// The size limit of the name of a change request (a ticket such as `CHG-1042`), in bytes.
 const CHANGE_BYTES_MAX: usize = 64;
 
 impl Accounts {
-    /// Changes an account, and ends all its sessions.
-    pub async fn change_user(
-        &self,
-        caller: &Caller,
-        session: &Session,
-        login: &str,
-        changes: UserChanges,
-    ) -> ApiResult<CreatedUser> {
+    /// Changes an account, and ends all its sessions by raising its epoch. `changes.left` closes it permanently.
+    pub async fn change_user(&self, who: &Who, login: &str, changes: UserChanges) -> ApiResult<CreatedUser> {
         let control = self.node.control();
         let found = control.user(login).filter(|account| owner_of(&control, account).is_none()).cloned();
         let resource = format!("users/{}", login.chars().take(model::limit::NAME_BYTES_MAX).collect::<String>());
         let tenant = found.as_ref().map_or(TenantId::PLATFORM, |account| account.tenant);
-        self.node.permit(caller, session, Action::UserManage, tenant, &resource).await?;
+        self.node.permit(who, Action::UserManage, tenant, &resource).await?;
         check(login, &changes)?;
         let known = found.ok_or(Problem::not_found("user"))?;
         let before = control.profile(known.id);
         if before.has_left {
             return Err(Problem::conflict("a leaver's account is permanently closed: create a new one"));
         }
-        let is_grave = changes.disabled.is_some() || changes.grants.is_some() || changes.sso_name.is_some();
-        if known.id == session.user() && (is_grave || changes.left || changes.unlock) {
+        let is_sensitive = changes.disabled.is_some() || changes.grants.is_some() || changes.sso_name.is_some();
+        if known.id == who.session.user() && (is_sensitive || changes.left || changes.unlock) {
             return Err(Problem::conflict(
                 "you cannot disable, unlock or link your own account, or grant it roles: ask another administrator",
             ));
@@ -63,27 +60,27 @@ impl Accounts {
             Some(change) => format!("changes/{}/{resource}", crate::accounts::users::change_name(change)?),
             None => resource,
         };
-        let draft = described(self.node.draft(caller, session, action), resource, &values);
+        let draft = described(self.node.draft(who, action), resource, &values);
         let unlock = AuditDraft { action: audit::Action::UserUnlock, values: None, ..draft.clone() };
         let (account, profile) =
             if changes.left { before.left(&known) } else { self.changed_user(&known, &before, &changes).await? };
+        // These changes are in the profile, which only `KeepUser` stores. Nodes of the first edition lack that command.
         let command = if changes.left || changes.email.is_some() || changes.sso_name.is_some() {
             self.node.require_upgraded()?;
             ControlCommand::KeepUser { account: account.clone(), profile, draft }
         } else {
             ControlCommand::UpdateUser { account: account.clone(), draft }
         };
-        self.keep_user(&command).await?;
+        self.propose_user(&command).await?;
         if changes.unlock {
-            self.succeed(&account, unlock).await?;
+            self.reset_lockout(&account, unlock).await?;
         }
         let secret = account.totp.as_ref().filter(|_| account.totp != known.totp);
         let totp_uri = secret.map(|secret| secret.uri(login, &format!("Holdfast {}", self.node.cluster.name)));
         Ok(CreatedUser { user: user_view(&self.node, &account), totp_uri })
     }
 
-    /// Proposes the change of somebody's account.
-    async fn keep_user(&self, command: &ControlCommand) -> ApiResult<()> {
+    async fn propose_user(&self, command: &ControlCommand) -> ApiResult<()> {
         match self.node.propose_control(command).await.map_err(failed_in_control)? {
             ControlOutcome::User(_) => Ok(()),
             ControlOutcome::Invalid(reason) => Err(Problem::conflict(reason)),
@@ -91,7 +88,7 @@ impl Accounts {
         }
     }
 
-    /// Returns an account and its profile after changes.
+    /// Returns an account and its profile after changes. An empty `email` or `sso_name` removes the old one.
     async fn changed_user(
         &self,
         known: &Account,
@@ -111,9 +108,10 @@ impl Accounts {
             account.password = self.hash_password(NewPassword::given(password, known.login.as_str())).await?;
             account.must_change = true;
         } else if sso_name.is_some() && before.sso_name.is_none() {
-            // A password would let in people whom the provider keeps out.
+            // Linking removes the password, which would otherwise bypass the identity provider.
             (account.password, account.must_change) = (PasswordHash::none(), false);
         }
+        // Enrol a one-time code if a role needs a second factor, the user has none, and no identity provider is linked.
         let lacks_code = account.needs_second_factor() && !before.has_second_factor(known) && sso_name.is_none();
         if changes.new_second_factor || lacks_code {
             account.totp = Some(TotpSecret::generate(&*self.node.world.entropy));
@@ -128,13 +126,13 @@ impl Accounts {
 
     /// Creates a user. For roles that need a second factor, the response contains the TOTP enrolment; it is never shown
     /// again.
-    pub async fn create_user(&self, caller: &Caller, session: &Session, request: NewUser) -> ApiResult<CreatedUser> {
+    pub async fn create_user(&self, who: &Who, request: NewUser) -> ApiResult<CreatedUser> {
         let tenant = match &request.tenant {
             None => Some(TenantId::PLATFORM),
             Some(name) => self.node.control().tenant(name).map(|tenant| tenant.id),
         };
         let resource = format!("users/{}", request.login);
-        self.node.permit(caller, session, Action::UserManage, tenant.unwrap_or(ABSENT), &resource).await?;
+        self.node.permit(who, Action::UserManage, tenant.unwrap_or(ABSENT), &resource).await?;
         let tenant = tenant.ok_or(Problem::not_found("tenant"))?;
         let resource = match &request.change {
             Some(change) => format!("changes/{}/{resource}", change_name(change)?),
@@ -168,24 +166,24 @@ impl Accounts {
             let at = if error == AccountError::Person { "person" } else { "grants" };
             Problem::invalid(at, error.to_string())
         })?;
-        let draft = described(self.node.draft(caller, session, audit::Action::UserCreate), resource, &values);
+        let draft = described(self.node.draft(who, audit::Action::UserCreate), resource, &values);
         self.node.command(&ControlCommand::CreateUser { account: account.clone(), draft }, "user").await?;
         Ok(CreatedUser { user: user_view(&self.node, &account), totp_uri })
     }
 
     /// Lists the users that the session may see, by login.
-    pub async fn users(&self, caller: &Caller, session: &Session) -> ApiResult<UserList> {
-        let capability = self.node.capability(session);
+    pub async fn users(&self, who: &Who) -> ApiResult<UserList> {
+        let capability = self.node.capability(&who.session);
         let control = self.node.control();
-        let seen = |account: &&Arc<Account>| {
+        let is_visible = |account: &&Arc<Account>| {
             !control.is_deleted(account.tenant)
                 && capability.permits(Action::UserManage, account.tenant).is_ok()
                 && owner_of(&control, account).is_none()
         };
         let mut users: Vec<_> =
-            control.users.values().filter(seen).map(|account| user_view(&self.node, account)).collect();
+            control.users.values().filter(is_visible).map(|account| user_view(&self.node, account)).collect();
         users.sort_by(|one, other| one.login.cmp(&other.login));
-        self.node.viewed(caller, session, "users").await?;
+        self.node.viewed(who, "users").await?;
         Ok(UserList { users })
     }
 }

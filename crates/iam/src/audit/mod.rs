@@ -1,4 +1,4 @@
-//! Reading and verifying the audit log. It is written by `machine` and `replica::audit_log`.
+//! Reading (`read`) and verifying (`verify`) the audit log. It is written by `machine` and `replica::audit_log`.
 
 pub(crate) mod read;
 pub(crate) mod reader;
@@ -23,7 +23,6 @@ pub struct Auditor {
 }
 
 impl Auditor {
-    /// Creates the topic on a node.
     pub fn new(node: Arc<Node>) -> Self {
         Self { node, pages: Arc::new(Semaphore::new(PAGES_MAX)), verifier: Default::default() }
     }

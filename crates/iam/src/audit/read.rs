@@ -4,7 +4,7 @@ use super::Auditor;
 use super::reader::LogReader;
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::{AuditEntry, AuditFilter, AuditList, AuditLogView, AuditLogs, AuditProof, Caller, LogFile};
+use api::types::{AuditEntry, AuditFilter, AuditList, AuditLogView, AuditLogs, AuditProof, LogFile, Who};
 use audit::checkpoint::NoteSigner;
 use audit::{AuditEvent, Hash, proof, tile};
 use bytes::Bytes;
@@ -23,46 +23,40 @@ use std::time::Duration;
 use storage::StateStore;
 
 /// The highest number of entries examined for one page, so that filters without matches end too.
-const LOOKED_AT_MAX: usize = 20_000;
-/// The size in bytes of values that count as one more examined entry.
-const LOOKED_AT_BYTES: usize = 1024;
+const SCANNED_MAX: usize = 20_000;
+/// Old and new values of this many bytes count as one more examined entry.
+const BYTES_PER_SCAN: usize = 1024;
 /// The time that a page waits for the entries of reads that this node has just answered.
-const VIEWS_WAIT: Duration = Duration::from_secs(1);
-/// The number of entries read at once from each log.
+const READS_WAIT: Duration = Duration::from_secs(1);
 const CHUNK: u64 = 64;
 
 impl Auditor {
     /// Lists entries of the audit log, newest first. `filter.page.after` is the `next` of the previous page.
-    pub async fn audit_entries(
-        &self,
-        caller: &Caller,
-        session: &Session,
-        filter: &AuditFilter,
-    ) -> ApiResult<AuditList> {
-        let own = self.may_audit(caller, session, "audit").await?;
-        let sight = self.sight(session);
+    pub async fn audit_entries(&self, who: &Who, filter: &AuditFilter) -> ApiResult<AuditList> {
+        let own = self.may_audit(who, "audit").await?;
+        let rights = self.value_rights(&who.session);
         if own.is_some() && filter.tenant.is_some() && filter.tenant != own {
             return Ok(AuditList { entries: Vec::new(), next: None });
         }
         let filter = AuditFilter { tenant: own.or_else(|| filter.tenant.clone()), ..filter.clone() };
-        reads::settle(&self.node, VIEWS_WAIT).await;
+        reads::settle(&self.node, READS_WAIT).await;
         let mut readers = self.audit_readers();
         readers.retain(|reader| filter.log.as_ref().is_none_or(|log| *log == reader.name));
         // A page without matches reads thousands of entries. Therefore limit the number of such reads, and run them on
         // blocking threads.
-        let turn = Arc::clone(&self.pages).acquire_owned().await;
-        let turn = turn.map_err(|error| internal("nothing closes it", &error))?;
+        let permit = Arc::clone(&self.pages).acquire_owned().await;
+        let permit = permit.map_err(|error| internal("nothing closes it", &error))?;
         let read = move || {
-            let list = list(&readers, &filter, &sight);
-            drop(turn);
+            let list = list(&readers, &filter, &rights);
+            drop(permit);
             list
         };
         aside(read).await?
     }
 
     /// Lists the audit logs of this region with their sizes and root hashes.
-    pub async fn audit_logs(&self, caller: &Caller, session: &Session) -> ApiResult<AuditLogs> {
-        self.may_audit_platform(caller, session, "audit/logs").await?;
+    pub async fn audit_logs(&self, who: &Who) -> ApiResult<AuditLogs> {
+        self.may_audit_platform(who, "audit/logs").await?;
         let view = |reader: LogReader| {
             let signer = self.signer(&reader.origin)?;
             Ok(AuditLogView {
@@ -78,14 +72,8 @@ impl Auditor {
     }
 
     /// Returns a file of a log: its checkpoint, a hash tile or an entry tile (C2SP tlog-tiles).
-    pub async fn audit_log_file(
-        &self,
-        caller: &Caller,
-        session: &Session,
-        log: &str,
-        file: LogFile,
-    ) -> ApiResult<Bytes> {
-        self.may_audit_platform(caller, session, "audit/files").await?;
+    pub async fn audit_log_file(&self, who: &Who, log: &str, file: LogFile) -> ApiResult<Bytes> {
+        self.may_audit_platform(who, "audit/files").await?;
         let readers = self.audit_readers();
         let reader = readers.iter().find(|reader| reader.name == log).ok_or(Problem::not_found("log"))?;
         let failed = |error: io::Error| internal("the audit log cannot be read", &error);
@@ -97,6 +85,7 @@ impl Auditor {
                     tile::Kind::Hashes { level } => u32::from(level) * u32::from(tile::HEIGHT),
                     tile::Kind::Entries => 0,
                 };
+                // Retention purges entries, not hashes. A tile must end within its level's `size >> height` nodes.
                 let is_removed = tile.kind() == tile::Kind::Entries && first < reader.first;
                 if is_removed || width as u64 > (reader.size >> height.min(63)).saturating_sub(first) {
                     return Err(Problem::not_found("tile"));
@@ -114,17 +103,11 @@ impl Auditor {
     }
 
     /// Proves that an entry which the session may see is in its log.
-    pub async fn audit_proof(
-        &self,
-        caller: &Caller,
-        session: &Session,
-        log: &str,
-        index: u64,
-    ) -> ApiResult<AuditProof> {
-        let own = self.may_audit(caller, session, &format!("audit/logs/{log}/proofs/{index}")).await?;
+    pub async fn audit_proof(&self, who: &Who, log: &str, index: u64) -> ApiResult<AuditProof> {
+        let own = self.may_audit(who, &format!("audit/logs/{log}/proofs/{index}")).await?;
         let has_entry = |reader: &LogReader| reader.name == log && (reader.first..reader.size).contains(&index);
         let reader = self.audit_readers().into_iter().find(has_entry).ok_or(Problem::not_found("entry"))?;
-        let entry = Backwards::new(&reader, index + 1)?.next;
+        let entry = ReverseCursor::new(&reader, index + 1)?.next;
         let visible = entry.filter(|(event, _)| own.is_none() || event.tenant == own);
         let (_, leaf) = visible.ok_or(Problem::not_found("entry"))?;
         let path =
@@ -165,10 +148,11 @@ impl Auditor {
         data.chain([control]).collect()
     }
 
-    fn sight(&self, session: &Session) -> Sight {
+    fn value_rights(&self, session: &Session) -> Rights {
         let capability = self.node.capability(session);
+        // `ABSENT` is the id of no tenant, so only a permission for all tenants covers it.
         let may = |tenant| capability.permits(Action::AuditValues, tenant).is_ok();
-        Sight { own: self.node.tenant_name(session.tenant()), of_own: may(session.tenant()), of_others: may(ABSENT) }
+        Rights { own: self.node.tenant_name(session.tenant()), of_own: may(session.tenant()), of_others: may(ABSENT) }
     }
 
     fn signer(&self, origin: &str) -> ApiResult<NoteSigner> {
@@ -176,39 +160,40 @@ impl Auditor {
             .map_err(|error| internal("the audit log's name cannot be signed for", &error))
     }
 
-    async fn may_audit(&self, caller: &Caller, session: &Session, what: &str) -> ApiResult<Option<String>> {
-        self.node.permit(caller, session, Action::AuditRead, session.tenant(), what).await?;
-        self.node.viewed(caller, session, what).await?;
+    /// Checks and audits access to entries. Returns the only tenant whose entries the session may see, if it has one.
+    async fn may_audit(&self, who: &Who, what: &str) -> ApiResult<Option<String>> {
+        self.node.permit(who, Action::AuditRead, who.session.tenant(), what).await?;
+        self.node.viewed(who, what).await?;
         // A tenant's auditor sees the entries of its own tenant; the platform's auditor sees all.
-        Ok((session.tenant() != TenantId::PLATFORM)
-            .then(|| self.node.tenant_name(session.tenant()).unwrap_or_default()))
+        Ok((who.session.tenant() != TenantId::PLATFORM)
+            .then(|| self.node.tenant_name(who.session.tenant()).unwrap_or_default()))
     }
 
     /// Checks and audits access to whole logs. Entries concern all tenants, so that only the platform's own auditors
     /// have access.
-    pub(super) async fn may_audit_platform(&self, caller: &Caller, session: &Session, what: &str) -> ApiResult<()> {
-        self.node.permit(caller, session, Action::AuditRead, TenantId::PLATFORM, what).await?;
-        self.node.viewed(caller, session, what).await
+    pub(super) async fn may_audit_platform(&self, who: &Who, what: &str) -> ApiResult<()> {
+        self.node.permit(who, Action::AuditRead, TenantId::PLATFORM, what).await?;
+        self.node.viewed(who, what).await
     }
 }
 
-/// The entries whose old and new values a session may see.
-struct Sight {
+/// A session's permission to see the old and new values of entries: those of its own tenant, and those of others.
+struct Rights {
     /// The session's tenant. Entries without a tenant are of the platform.
     own: Option<String>,
     of_own: bool,
     of_others: bool,
 }
 
-impl Sight {
-    fn has(&self, event: &AuditEvent) -> bool {
+impl Rights {
+    fn allows(&self, event: &AuditEvent) -> bool {
         let is_own = event.tenant.is_none() || event.tenant == self.own;
         if is_own { self.of_own } else { self.of_others }
     }
 }
 
 /// A log that is read from its end to its beginning.
-struct Backwards<'a> {
+struct ReverseCursor<'a> {
     reader: &'a LogReader,
     /// The index after the next entry.
     end: u64,
@@ -218,7 +203,7 @@ struct Backwards<'a> {
     leaves: Vec<Vec<u8>>,
 }
 
-impl<'a> Backwards<'a> {
+impl<'a> ReverseCursor<'a> {
     fn new(reader: &'a LogReader, end: u64) -> ApiResult<Self> {
         let mut log = Self { reader, end, next: None, leaves: Vec::new() };
         log.next = log.read(end)?;
@@ -246,9 +231,9 @@ impl<'a> Backwards<'a> {
     }
 }
 
-/// Returns the entries that match a filter, newest first: at most the requested number. The page ends after the entry
-/// that reaches the size limit.
-fn list(readers: &[LogReader], filter: &AuditFilter, sight: &Sight) -> ApiResult<AuditList> {
+/// Merges the logs, newest first, into a page of entries that match a filter. The page ends at the requested number,
+/// after the entry that reaches the size limit, or at [`SCANNED_MAX`].
+fn list(readers: &[LogReader], filter: &AuditFilter, rights: &Rights) -> ApiResult<AuditList> {
     // The position in each log, which decreases from page to page. The page token contains these positions.
     let mut ends: BTreeMap<String, u64> = match &filter.page.after {
         Some(after) => serde_json::from_str(after).map_err(|_| Problem::invalid("page_token", "invalid token"))?,
@@ -257,18 +242,18 @@ fn list(readers: &[LogReader], filter: &AuditFilter, sight: &Sight) -> ApiResult
     let mut logs = Vec::with_capacity(readers.len());
     for reader in readers {
         let end = ends.get(&reader.name).copied().unwrap_or(reader.size);
-        logs.push(Backwards::new(reader, end)?);
+        logs.push(ReverseCursor::new(reader, end)?);
     }
-    let (mut entries, mut looked_at, mut size_bytes) = (Vec::new(), 0, 0);
+    let (mut entries, mut scanned, mut size_bytes) = (Vec::new(), 0, 0);
     let more = loop {
         let newest = logs.iter_mut().filter_map(|log| Some((log.next.as_ref()?.0.time_ms, log)));
         let Some((_, log)) = newest.max_by_key(|(time_ms, _)| *time_ms) else { break false };
-        if entries.len() >= filter.page.limit || size_bytes >= PAGE_BYTES || looked_at >= LOOKED_AT_MAX {
+        if entries.len() >= filter.page.limit || size_bytes >= PAGE_BYTES || scanned >= SCANNED_MAX {
             break true;
         }
         let Some((event, leaf)) = log.take()? else { continue };
-        let (entry, entry_bytes) = entry(log.reader, log.end, (&event, &leaf), filter, sight)?;
-        looked_at += 1 + entry_bytes / LOOKED_AT_BYTES;
+        let (entry, entry_bytes) = entry(log.reader, log.end, (&event, &leaf), filter, rights)?;
+        scanned += 1 + entry_bytes / BYTES_PER_SCAN;
         if let Some(entry) = entry {
             entries.push(entry);
             size_bytes += entry_bytes;
@@ -287,10 +272,11 @@ fn entry(
     index: u64,
     (event, leaf): (&AuditEvent, &[u8]),
     filter: &AuditFilter,
-    sight: &Sight,
+    rights: &Rights,
 ) -> ApiResult<(Option<AuditEntry>, usize)> {
     let is = |wanted: &Option<String>, value: Option<&str>| wanted.as_ref().is_none_or(|wanted| value == Some(wanted));
     let resource = event.resource.as_deref().unwrap_or_default();
+    // A resource is a path of kinds and names, such as `tenants/T/tables/N/records/KEY`. The key may contain slashes.
     let inside = |wanted: &Option<String>, kind: &str| {
         wanted.as_ref().is_none_or(|wanted| {
             let mut parts = resource.splitn(6, '/');
@@ -298,7 +284,7 @@ fn entry(
                 .any(|(name, value)| name == kind && value == wanted)
         })
     };
-    // Queries name their records in their values only.
+    // Queries name their records in their values only. `listed` is the key that must then be found there.
     let is_of_queries = filter.action.as_deref() == Some(audit::Action::RecordQuery.as_str());
     let listed = filter.key.as_deref().filter(|_| is_of_queries && !inside(&filter.key, "records"));
     let matches = is(&filter.tenant, event.tenant.as_deref())
@@ -311,7 +297,7 @@ fn entry(
     if !matches {
         return Ok((None, 0));
     }
-    let detail = if sight.has(event) { reader.detail(index) } else { Ok(None) };
+    let detail = if rights.allows(event) { reader.detail(index) } else { Ok(None) };
     let detail = detail.map_err(|error| internal("an audit detail cannot be read", &error))?;
     let size_bytes = leaf.len() + detail.as_ref().map_or(0, Vec::len);
     let detail = detail.and_then(|bytes| serde_json::from_slice(&bytes).ok());
@@ -361,8 +347,8 @@ mod tests {
         let mut filter = AuditFilter { page: Page { after: None, limit }, ..AuditFilter::default() };
         let mut pages = Vec::new();
         loop {
-            let sight = Sight { own: None, of_own: true, of_others: true };
-            let AuditList { entries, next } = list(logs, &filter, &sight).unwrap();
+            let rights = Rights { own: None, of_own: true, of_others: true };
+            let AuditList { entries, next } = list(logs, &filter, &rights).unwrap();
             pages.push(entries);
             filter.page.after = next;
             if filter.page.after.is_none() {

@@ -15,7 +15,7 @@ pub(crate) struct LogReader {
     pub(super) name: String,
     pub(super) origin: String,
     pub(super) space: Arc<dyn StateStore>,
-    /// The first entry that is left.
+    /// The index of the first entry that is not purged.
     pub(crate) first: u64,
     pub(crate) size: u64,
     pub(super) root: [u8; 32],

@@ -2,13 +2,13 @@
 
 use super::Auditor;
 use api::ApiResult;
-use api::extract::{NoQuery, Path, Query, State, Who};
+use api::extract::{NoQuery, Path, Query, State};
 use api::list::{page, seal_next};
 use api::openapi::parameters::{LogDoc, Octets, TileDoc};
 use api::page::Seal;
 use api::problem::Problem;
 use api::response::{json, raw};
-use api::types::{AuditFilter, AuditList, AuditLogs, AuditProof, AuditVerification, LogFile};
+use api::types::{AuditFilter, AuditList, AuditLogs, AuditProof, AuditVerification, LogFile, Who};
 use axum::response::Response;
 use http::StatusCode;
 use model::limit::{KEY_BYTES_MAX, NAME_BYTES_MAX};
@@ -19,7 +19,6 @@ use utoipa::IntoParams;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-/// Returns the routes of this file.
 pub fn router() -> OpenApiRouter<Arc<Auditor>> {
     OpenApiRouter::new()
         .routes(routes!(entries))
@@ -55,13 +54,13 @@ pub(crate) struct EntryQuery {
     #[param(max_length = 512)]
     log: Option<String>,
     /// Return only entries at or after this time, in Unix milliseconds or RFC 3339.
-    #[serde(default, deserialize_with = "api::number::some_moment")]
+    #[serde(default, deserialize_with = "api::number::optional_time")]
     from_ms: Option<u64>,
     /// Return only entries before this time.
-    #[serde(default, deserialize_with = "api::number::some_moment")]
+    #[serde(default, deserialize_with = "api::number::optional_time")]
     to_ms: Option<u64>,
     /// The highest number of entries to return: 1 to 500, default 100.
-    #[serde(default, deserialize_with = "api::number::some_whole")]
+    #[serde(default, deserialize_with = "api::number::optional_integer")]
     #[param(minimum = 1, maximum = 500)]
     limit: Option<usize>,
     /// The `next_page_token` of the previous page. All other parameters must be the same.
@@ -70,7 +69,7 @@ pub(crate) struct EntryQuery {
 }
 
 /// List entries of the audit log, newest first
-#[utoipa::path(get, path = "/v1/audit/entries", tag = "audit", security(("session" = [])), params(EntryQuery),
+#[utoipa::path(get, path = "/v1/audit/entries", tag = "audit", params(EntryQuery),
     responses((status = 200, body = AuditList)))]
 async fn entries(topic: State<Auditor>, who: Who, Query(query): Query<EntryQuery>) -> ApiResult<Response> {
     let (from, to) = (query.from_ms.map(|ms| ms.to_string()), query.to_ms.map(|ms| ms.to_string()));
@@ -92,23 +91,21 @@ async fn entries(topic: State<Auditor>, who: Who, Query(query): Query<EntryQuery
         to_ms: query.to_ms,
         page,
     };
-    let mut list = topic.audit_entries(&who.caller, &who.session, &filter).await?;
+    let mut list = topic.audit_entries(&who, &filter).await?;
     seal_next(&seal, &mut list.next);
     json(StatusCode::OK, &list)
 }
 
 /// List the audit logs of this region
-#[utoipa::path(get, path = "/v1/audit/logs", tag = "audit", security(("session" = [])),
-    responses((status = 200, body = AuditLogs)))]
+#[utoipa::path(get, path = "/v1/audit/logs", tag = "audit", responses((status = 200, body = AuditLogs)))]
 async fn logs(topic: State<Auditor>, who: Who, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.audit_logs(&who.caller, &who.session).await?)
+    json(StatusCode::OK, &topic.audit_logs(&who).await?)
 }
 
 /// Get the latest checkpoint of a log
 ///
 /// The response is a signed note (C2SP tlog-checkpoint).
-#[utoipa::path(get, path = "/v1/audit/logs/{log}/checkpoint", tag = "audit", security(("session" = [])),
-    params(LogDoc),
+#[utoipa::path(get, path = "/v1/audit/logs/{log}/checkpoint", tag = "audit", params(LogDoc),
     responses((status = 200, body = String, content_type = "text/plain")))]
 async fn checkpoint(topic: State<Auditor>, who: Who, Path(log): Path<String>, _: NoQuery) -> ApiResult<Response> {
     file(&topic, &who, &log, LogFile::Checkpoint, "text/plain; charset=utf-8").await
@@ -118,8 +115,7 @@ async fn checkpoint(topic: State<Auditor>, who: Who, Path(log): Path<String>, _:
 ///
 /// A tile contains hashes (`{level}/{index}`) or entries (`entries/{index}`). Partial tiles end with `.p/{width}`. The
 /// format is C2SP tlog-tiles.
-#[utoipa::path(get, path = "/v1/audit/logs/{log}/tile/{*path}", tag = "audit", security(("session" = [])),
-    params(LogDoc, TileDoc),
+#[utoipa::path(get, path = "/v1/audit/logs/{log}/tile/{*path}", tag = "audit", params(LogDoc, TileDoc),
     responses((status = 200, body = inline(Octets), content_type = "application/octet-stream")))]
 async fn tile(
     topic: State<Auditor>,
@@ -133,14 +129,14 @@ async fn tile(
 
 async fn file(topic: &Auditor, who: &Who, log: &str, file: LogFile, kind: &'static str) -> ApiResult<Response> {
     model::schema::check_name(log).map_err(|_| Problem::not_found("log"))?;
-    let bytes = topic.audit_log_file(&who.caller, &who.session, log, file).await?;
+    let bytes = topic.audit_log_file(who, log, file).await?;
     Ok(raw(StatusCode::OK, kind, bytes))
 }
 
 /// Get the proof that an entry is in its log
 ///
 /// Auditors of a tenant get proofs for its entries only.
-#[utoipa::path(get, path = "/v1/audit/logs/{log}/proofs/{index}", tag = "audit", security(("session" = [])),
+#[utoipa::path(get, path = "/v1/audit/logs/{log}/proofs/{index}", tag = "audit",
     params(LogDoc, ("index" = u64, Path, description = "The index of the entry.")),
     responses((status = 200, body = AuditProof)))]
 async fn proof(
@@ -150,7 +146,7 @@ async fn proof(
     _: NoQuery,
 ) -> ApiResult<Response> {
     model::schema::check_name(&log).map_err(|_| Problem::not_found("log"))?;
-    json(StatusCode::OK, &topic.audit_proof(&who.caller, &who.session, &log, index).await?)
+    json(StatusCode::OK, &topic.audit_proof(&who, &log, index).await?)
 }
 
 /// The parameters of a verification.
@@ -159,7 +155,7 @@ async fn proof(
 #[into_params(parameter_in = Query)]
 struct VerificationQuery {
     /// The time to wait for the end of the verification, in milliseconds: at most 25000, which is the default.
-    #[serde(default, deserialize_with = "api::number::some_whole")]
+    #[serde(default, deserialize_with = "api::number::optional_integer")]
     wait_ms: Option<u64>,
 }
 
@@ -168,11 +164,10 @@ struct VerificationQuery {
 /// Reads all logs from the first entry on and checks their hashes.
 /// If this takes longer than the request waits, the response is 202 with the progress: repeat the request until it is
 /// complete.
-#[utoipa::path(get, path = "/v1/audit/verification", tag = "audit", security(("session" = [])),
-    params(VerificationQuery),
+#[utoipa::path(get, path = "/v1/audit/verification", tag = "audit", params(VerificationQuery),
     responses((status = 200, body = AuditVerification), (status = 202, body = AuditVerification)))]
 async fn verify(topic: State<Auditor>, who: Who, Query(query): Query<VerificationQuery>) -> ApiResult<Response> {
     let wait = query.wait_ms.map(Duration::from_millis);
-    let found = topic.audit_verify(&who.caller, &who.session, wait).await?;
+    let found = topic.audit_verify(&who, wait).await?;
     json(if found.complete { StatusCode::OK } else { StatusCode::ACCEPTED }, &found)
 }

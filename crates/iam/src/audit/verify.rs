@@ -1,7 +1,8 @@
 //! Verification of the region's audit logs: recomputes their hashes from the entries, whatever their length.
 //!
 //! A single run reads all logs in steps, on a thread of its own. A request waits for its end within the time limit of
-//! requests, and must be repeated if the run takes longer.
+//! requests, and must be repeated if the run takes longer. A `Frontier` is the right edge of the Merkle tree over the
+//! entries read so far: it gives their number and their root hash.
 
 use super::reader::LogReader;
 use api::types::LogVerification;
@@ -21,25 +22,22 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// The number of entries in one step.
-const STEP: usize = 512;
+const BATCH_ENTRIES: usize = 512;
 /// The time without requests after which a run stops and its result is discarded.
-pub(super) const WANTED_FOR: Duration = Duration::from_secs(120);
+pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The current or last run.
 #[derive(Default)]
-pub(super) struct Verifier(pub(super) Mutex<Option<Arc<Reading>>>);
+pub(super) struct Verifier(pub(super) Mutex<Option<Arc<Run>>>);
 
-/// A run through all logs.
-pub(super) struct Reading {
+pub(super) struct Run {
     pub(super) progress: watch::Sender<Vec<Progress>>,
     /// The time of the last request for the result.
-    pub(super) wanted: Mutex<Duration>,
+    pub(super) requested_at: Mutex<Duration>,
     /// Whether a request has returned the result.
-    pub(super) is_told: AtomicBool,
+    pub(super) is_reported: AtomicBool,
 }
 
-/// The progress in one log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Progress {
     pub(super) name: String,
@@ -54,13 +52,13 @@ pub(super) fn is_over(logs: &[Progress]) -> bool {
     logs.iter().all(|log| log.end.is_some())
 }
 
-impl Reading {
+impl Run {
     pub(super) fn run(&self, logs: &[LogReader], clock: &dyn Clock, stopping: &AtomicBool) {
         let is_wanted = || {
-            let asked = *self.wanted.lock();
-            !stopping.load(Ordering::Acquire) && clock.monotonic().saturating_sub(asked) < WANTED_FOR
+            let last_request = *self.requested_at.lock();
+            !stopping.load(Ordering::Acquire) && clock.monotonic().saturating_sub(last_request) < IDLE_TIMEOUT
         };
-        for (place, log) in logs.iter().enumerate() {
+        for (index, log) in logs.iter().enumerate() {
             let mut frontier = Frontier::new();
             let end = loop {
                 if !is_wanted() {
@@ -68,7 +66,7 @@ impl Reading {
                 }
                 match step(log, &mut frontier) {
                     Ok(()) if frontier.size() < log.size => {
-                        self.progress.send_modify(|logs| logs[place].read = frontier.size());
+                        self.progress.send_modify(|logs| logs[index].read = frontier.size());
                     }
                     end => break end.and_then(|()| compare(log, &frontier)),
                 }
@@ -76,7 +74,7 @@ impl Reading {
             if let Err(why) = &end {
                 tracing::error!(log = log.name, why, "the audit log failed verification");
             }
-            self.progress.send_modify(|logs| (logs[place].read, logs[place].end) = (frontier.size(), Some(end)));
+            self.progress.send_modify(|logs| (logs[index].read, logs[index].end) = (frontier.size(), Some(end)));
         }
     }
 }
@@ -85,8 +83,8 @@ impl Reading {
 fn step(log: &LogReader, frontier: &mut Frontier) -> Result<(), String> {
     let first = frontier.size();
     if first < log.first {
-        // The entries were removed in their time, and their hashes have to lead to the root.
-        let count = STEP.min(usize::try_from(log.first - first).unwrap_or(STEP));
+        // These entries are purged, so only their stored hashes can be checked against the root.
+        let count = BATCH_ENTRIES.min(usize::try_from(log.first - first).unwrap_or(BATCH_ENTRIES));
         let hashes = log.hashes(0, first, count).map_err(|error| error.to_string())?;
         if hashes.len() < count {
             return Err(format!("the hash of entry {} is missing", first + hashes.len() as u64));
@@ -96,7 +94,7 @@ fn step(log: &LogReader, frontier: &mut Frontier) -> Result<(), String> {
         }
         return Ok(());
     }
-    let leaves = log.leaves(first, STEP).map_err(|error| error.to_string())?;
+    let leaves = log.leaves(first, BATCH_ENTRIES).map_err(|error| error.to_string())?;
     if leaves.is_empty() && first < log.size {
         return Err(format!("entry {first} is missing"));
     }
@@ -118,7 +116,7 @@ fn details(log: &LogReader, first: u64, count: u64) -> Result<BTreeMap<Vec<u8>, 
     let (from, to) = (keys::number(first), keys::number(first + count));
     let (from, to) = (Bound::Included(&from[..]), Bound::Excluded(&to[..]));
     let view = View::new(Arc::clone(&log.space));
-    let rows = view.rows(keys::AUDIT_DETAIL, from, to, STEP);
+    let rows = view.rows(keys::AUDIT_DETAIL, from, to, BATCH_ENTRIES);
     let digest = |row: io::Result<_>| row.map(|(key, detail): (_, Vec<u8>)| (key, DetailDigest::of(&detail)));
     rows.map(digest).collect::<io::Result<_>>().map_err(|error| error.to_string())
 }

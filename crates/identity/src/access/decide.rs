@@ -1,11 +1,17 @@
-//! The rules of the workflow: the people who may do something with an access, and the stage that follows.
+//! The transitions of the access workflow: who may perform each [`Act`], and the [`Stage`] that follows.
+//!
+//! Each act has one method, which returns the position in which the person acted (`superior`, `cio`, `cto`, `owner`,
+//! `administrator`), or `None` for the requester. `wish` is the request's content, `concept` the tenant's access
+//! policy.
+//! The normal path is `Submitted`, `Signed` by the superior, `Approved` by an office (CIO or CTO), `Granted` by the
+//! group's owner. A request is open until it is granted or ends; an access is over once it has expired or is revoked.
 
 use super::{Access, AccessPolicy, AccessRequest, Act, Context, Group, Office, Refused, Stage, Step};
 use model::UserId;
 use model::duration::{DAY_MS, HOUR_MS};
 
 impl Context<'_> {
-    /// Returns whether the person who acts is this one, or acts for them.
+    /// Returns whether the acting person is `of`, or a deputy of `of`.
     fn acts_for(&self, of: Option<UserId>) -> bool {
         of.is_some_and(|of| self.concept.acts_for(self.by, of, self.now_ms))
     }
@@ -17,7 +23,7 @@ impl Context<'_> {
 }
 
 impl Access {
-    /// Does something with the request. `seen` is the hash that the person saw, for acts that sign it.
+    /// Performs an act and appends it to the steps. An approval must give the hash that the approver read as `seen`.
     ///
     /// # Errors
     /// The reason why nothing was done.
@@ -53,8 +59,9 @@ impl Access {
         let hash = self.hash(concept);
         let position = position.map(str::to_owned);
         self.steps.push(Step { act: name.into(), by: Some(by), position, at_ms: now_ms, hash, why });
+        // An automatic group needs no approvals: the system grants an eligible request as soon as it is submitted.
         let is_automatic = concept.groups.get(&self.wish.group).is_some_and(|group| group.is_automatic);
-        if is_automatic && self.stage == Stage::Submitted && self.may_begin(&context).is_ok() {
+        if is_automatic && self.stage == Stage::Submitted && self.check_eligible(&context).is_ok() {
             self.stage = Stage::Granted(now_ms);
             self.steps.push(Step { act: "grant".into(), by: None, position: None, at_ms: now_ms, hash, why: None });
         }
@@ -74,9 +81,9 @@ impl Access {
         Some(act)
     }
 
-    /// Returns the group, if the wish is one that the policy allows.
+    /// Returns the requested group, if the policy allows its purpose, its duration and the resulting set of roles.
     fn group<'a>(&self, context: &Context<'a>) -> Result<&'a Group, Refused> {
-        let refuse = |at, message: String| Refused::Concept { at, message };
+        let refuse = |at, message: String| Refused::Policy { at, message };
         let group = context.concept.groups.get(&self.wish.group);
         let group = group.ok_or_else(|| refuse("group", "the access policy has no such group".into()))?;
         if !group.purposes.is_empty() && !group.purposes.contains(&self.wish.purpose) {
@@ -92,24 +99,25 @@ impl Access {
         }
         let mut held = context.held.clone();
         held.extend(group.roles.iter().map(|role| role.name.as_str()));
-        if let Some((one, other)) = context.concept.clash(&held) {
+        if let Some((one, other)) = context.concept.conflicting_roles(&held) {
             return Err(refuse("group", format!("separation of duties: nobody may be {one} and {other}")));
         }
         Ok(group)
     }
 
-    /// Checks that nothing keeps the person from working in the group now.
-    fn may_begin(&self, context: &Context<'_>) -> Result<(), Refused> {
+    /// Checks that the policy allows the request, and that the requester has all required attestations.
+    fn check_eligible(&self, context: &Context<'_>) -> Result<(), Refused> {
         self.group(context)?;
         match context.concept.needs.iter().find(|name| !context.attested.contains(name.as_str())) {
             None => Ok(()),
             Some(missing) => {
                 let message = format!("'{missing}' of the person is not on record, or has expired");
-                Err(Refused::Concept { at: "user", message })
+                Err(Refused::Policy { at: "user", message })
             }
         }
     }
 
+    /// Validates a new request. Emergency access is granted at once, for at most the group's `emergency_hours`.
     fn begin(&mut self, is_emergency: bool, context: &Context<'_>) -> Result<Option<&'static str>, Refused> {
         if context.by != self.user {
             return Err(Refused::NotYours("only the person who needs the access can request it"));
@@ -118,9 +126,9 @@ impl Access {
         if is_emergency {
             if group.emergency_hours == 0 {
                 let message = "the group cannot be taken in an emergency".to_owned();
-                return Err(Refused::Concept { at: "group", message });
+                return Err(Refused::Policy { at: "group", message });
             }
-            self.may_begin(context)?;
+            self.check_eligible(context)?;
             self.is_emergency = true;
             let latest_ms = context.now_ms.saturating_add(u64::from(group.emergency_hours) * HOUR_MS);
             self.wish.until_ms = self.wish.until_ms.min(latest_ms);
@@ -194,7 +202,7 @@ impl Access {
             return Err(Refused::NotYours("the owner of the group has to grant it"));
         }
         self.must_be_as_approved(context)?;
-        self.may_begin(context)?;
+        self.check_eligible(context)?;
         self.stage = Stage::Granted(context.now_ms);
         Ok(Some("owner"))
     }
@@ -240,7 +248,7 @@ impl Access {
         if !context.acts_for(self.owner(context)) {
             return Err(Refused::NotYours("the owner of the group has to resume it"));
         }
-        self.may_begin(context)?;
+        self.check_eligible(context)?;
         self.stage = Stage::Granted(from_ms);
         Ok(Some("owner"))
     }
@@ -254,7 +262,7 @@ impl Access {
         Ok(Some(position))
     }
 
-    /// Checks that the group has the roles that were approved so far. If not, an edit lets the request begin again.
+    /// Checks that the group's roles have not changed since the approvals. If they have, the request must be edited.
     fn must_be_as_approved(&self, context: &Context<'_>) -> Result<(), Refused> {
         let hash = self.hash(context.concept);
         let mut since_edit = self.steps.iter().rev().take_while(|step| step.act == "approve");
@@ -268,7 +276,7 @@ impl Access {
         if self.is_open() { Ok(()) } else { Err(Refused::Stage("it is decided already")) }
     }
 
-    /// Returns the position in which somebody decides about this access.
+    /// Returns the position in which the acting person may decide on this access; the first that applies wins.
     pub fn position(&self, context: &Context<'_>) -> Option<&'static str> {
         if context.by == self.user || self.stage == Stage::Draft {
             None
@@ -281,12 +289,11 @@ impl Access {
         }
     }
 
-    /// Returns the owner of the group.
     fn owner(&self, context: &Context<'_>) -> Option<UserId> {
         context.concept.groups.get(&self.wish.group).map(|group| group.owner)
     }
 
-    /// Returns whether the next step is up to the person who looks at it.
+    /// Returns whether the acting person is the next approver.
     pub fn waits_for(&self, context: &Context<'_>) -> bool {
         context.by != self.user
             && match self.stage {

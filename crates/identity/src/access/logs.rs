@@ -1,9 +1,9 @@
-//! The logs that people look through regularly.
+//! The logs that auditors must review regularly.
 
 use model::duration::DAY_MS;
 use serde::{Deserialize, Serialize};
 
-/// A log that people look through. New variants go last.
+/// A log that is reviewed. New variants go last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum LogKind {
     FailedLogins,
@@ -12,7 +12,6 @@ pub enum LogKind {
 }
 
 impl LogKind {
-    /// Every kind.
     pub const ALL: [Self; 2] = [Self::FailedLogins, Self::AccessLog];
 
     /// Returns the name, as in the API and in the audit log.

@@ -1,12 +1,10 @@
-//! The access policy of a tenant: its groups and custom roles, roles that exclude each other, and the people who
-//! decide.
+//! The access policy of a tenant: its groups and custom roles, separation of duties, and the approvers.
 
 use crate::role::{Action, Grant};
 use model::UserId;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The access policy of a tenant. Every change of it has a number of its own.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccessPolicy {
     /// The number of the last change.
@@ -33,10 +31,8 @@ pub type Separation = BTreeSet<String>;
 /// An office that approves requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Office {
-    /// The chief information officer.
     #[serde(rename = "cio")]
     Cio,
-    /// The chief technology officer.
     #[serde(rename = "cto")]
     Cto,
 }
@@ -44,7 +40,6 @@ pub enum Office {
 /// The time for which somebody holds an office, in Unix milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Term {
-    /// The person.
     pub holder: UserId,
     /// The first moment.
     pub from_ms: u64,
@@ -61,7 +56,7 @@ pub struct Deputy {
     pub term: Term,
 }
 
-/// People with the same work. They get its roles by an access only.
+/// People with the same work. Membership, and with it the roles, is granted only by an access request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Group {
     /// The owner of the service, who grants access to it.
@@ -71,7 +66,7 @@ pub struct Group {
     pub purposes: BTreeSet<String>,
     /// The longest time of an access, in days.
     pub days_max: u16,
-    /// Whether the system grants it without people, because the risk is low.
+    /// Whether requests are granted without approvals, because the risk is low.
     pub is_automatic: bool,
     /// The hours for which people can take it themselves in an emergency; 0 if they cannot.
     pub emergency_hours: u8,
@@ -87,7 +82,7 @@ pub struct GroupRole {
     pub actions: Option<BTreeSet<Action>>,
 }
 
-/// Something about a person that was seen and is on record, such as a passport or a signed agreement.
+/// A verified fact about a person, such as a checked passport or a signed agreement.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attestation {
     /// The document, and who has seen it.
@@ -107,7 +102,6 @@ impl Office {
 }
 
 impl Term {
-    /// Returns whether the term covers a time.
     pub fn covers(&self, now_ms: u64) -> bool {
         self.from_ms <= now_ms && self.until_ms.is_none_or(|until_ms| now_ms < until_ms)
     }
@@ -134,8 +128,8 @@ impl AccessPolicy {
         self.offices.iter().find(|(_, terms)| holds(terms)).map(|(office, _)| *office)
     }
 
-    /// Returns two names of `held` that must not meet.
-    pub fn clash(&self, held: &BTreeSet<&str>) -> Option<(String, String)> {
+    /// Returns two roles of `held` that violate a separation of duties.
+    pub fn conflicting_roles(&self, held: &BTreeSet<&str>) -> Option<(String, String)> {
         self.apart.iter().find_map(|apart| {
             let mut both = apart.iter().filter(|name| held.contains(name.as_str()));
             Some((both.next()?.clone(), both.next()?.clone()))

@@ -1,4 +1,4 @@
-//! The life of an access: submitted, signed by the superior, approved by an office, granted by the owner, over.
+//! The state of an access request, the acts that change it, and queries on it. `decide` has the transitions.
 
 use super::policy::AccessPolicy;
 use keyring::mac::sha256;
@@ -6,19 +6,18 @@ use model::{TenantId, UserId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// A person's access to what a group has, asked for or granted.
+/// A request for membership of a group, and the grant that follows from it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Access {
     /// The number, never reused.
     pub id: u64,
     pub tenant: TenantId,
-    /// The person who asked, for nobody else.
+    /// The requester. Nobody can request access for somebody else.
     pub user: UserId,
-    /// The request.
+    /// The content of the request.
     pub wish: AccessRequest,
-    /// The number of the wish: an edit makes a new one.
+    /// Increased by every edit of `wish`.
     pub revision: u32,
-    /// How far it has come.
     pub stage: Stage,
     /// Everything that was done with it, oldest first.
     pub steps: Vec<Step>,
@@ -28,19 +27,21 @@ pub struct Access {
     pub reviewed_ms: Option<u64>,
 }
 
-/// A request for access.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccessRequest {
     pub group: String,
     /// The purpose, one of the group's.
     pub purpose: String,
-    /// The reason.
     pub why: String,
     /// The time at which the access ends, in Unix milliseconds.
     pub until_ms: u64,
 }
 
-/// How far a request has come. New variants go last.
+/// The state of a request. New variants go last.
+///
+/// The normal path is (`Draft` →) `Submitted` → `Signed` → `Approved` → `Granted`; emergencies and automatic groups
+/// skip the approvals. Before the grant, an edit voids the approvals, and the request can end as `Refused` or
+/// `Withdrawn`. A grant can be `Suspended` and resumed, and ends as `Revoked`, or expires without a change of state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Stage {
     /// It waits for the superior.
@@ -51,7 +52,6 @@ pub enum Stage {
     Approved,
     /// Access is granted from this time on, in Unix milliseconds, until the end that was asked for.
     Granted(u64),
-    /// Somebody refused it.
     Refused,
     /// It was withdrawn before it was granted.
     Withdrawn,
@@ -63,14 +63,13 @@ pub enum Stage {
     Suspended(u64),
 }
 
-/// Something that is done with a request. New variants go last.
+/// An action on a request. New variants go last.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Act {
-    /// Asks for access.
     Request,
     /// Takes access in an emergency.
     Take,
-    /// Asks for something else. All approvals are void.
+    /// Replaces the content of the request. All approvals are void.
     Edit(AccessRequest),
     /// Signs as the superior, or approves as CIO or CTO, whatever it waits for.
     Approve,
@@ -84,18 +83,15 @@ pub enum Act {
     Keep,
     /// Writes a request without submitting it.
     Draft,
-    /// Submits a draft.
     Submit,
-    /// Lets access rest.
     Suspend,
     /// Gives suspended access back, as the owner of the group.
     Resume,
 }
 
-/// Something that was done.
+/// An entry in the history of a request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Step {
-    /// The name of the act.
     pub act: String,
     /// The person; `None` for the system.
     pub by: Option<UserId>,
@@ -112,7 +108,7 @@ pub struct Step {
 /// The context of a decision, beside the request.
 #[derive(Clone, Copy, Debug)]
 pub struct Context<'a> {
-    /// The access policy.
+    /// The tenant's access policy.
     pub concept: &'a AccessPolicy,
     /// The superior of the person who asked.
     pub superior: Option<UserId>,
@@ -134,7 +130,7 @@ pub enum Refused {
     /// Somebody else has to do this.
     #[error("{0}")]
     NotYours(&'static str),
-    /// The request has come too far, or not far enough.
+    /// The act is not allowed in the request's stage.
     #[error("{0}")]
     Stage(&'static str),
     /// The request has changed since it was looked at.
@@ -142,7 +138,7 @@ pub enum Refused {
     Changed,
     /// The request is against the access policy.
     #[error("{message}")]
-    Concept {
+    Policy {
         /// The part of the request.
         at: &'static str,
         /// The rule.
@@ -186,7 +182,7 @@ impl Access {
         }
     }
 
-    /// Returns the hash of what is asked for, which approvals sign: also of the roles that the group has now.
+    /// Returns the hash that approvals sign. It covers the request and the current roles of its group.
     pub fn hash(&self, concept: &AccessPolicy) -> [u8; 32] {
         let roles = concept.groups.get(&self.wish.group).map(|group| &group.roles);
         let signed = (self.id, self.tenant, self.user, &self.wish, self.revision, self.is_emergency, roles);
@@ -203,12 +199,12 @@ impl Access {
         self.is_waiting() || matches!(self.stage, Stage::Draft)
     }
 
-    /// Returns whether access rests at a time, and can be resumed.
+    /// Returns whether access is suspended at a time, and can be resumed.
     pub const fn is_suspended(&self, now_ms: u64) -> bool {
         matches!(self.stage, Stage::Suspended(_)) && now_ms < self.wish.until_ms
     }
 
-    /// Returns how often the person has lost this access. The number never falls, so sessions that it ended stay ended.
+    /// Counts the suspensions and the end of this access. The count never falls, so sessions that it ended stay ended.
     pub fn losses(&self, now_ms: u64) -> u32 {
         let suspensions = self.steps.iter().filter(|step| step.act == Act::Suspend.name()).count();
         suspensions as u32 + u32::from(self.is_over(now_ms))
@@ -236,10 +232,10 @@ impl Access {
 
     /// Returns the time at which it has to be reviewed, in Unix milliseconds. An emergency is reviewed at once.
     pub fn review_due_ms(&self, now_ms: u64) -> Option<u64> {
-        let is_unseen = self.is_emergency && self.reviewed_ms.is_none();
+        let is_unreviewed = self.is_emergency && self.reviewed_ms.is_none();
         match self.stage {
-            // Giving it back spares nobody the review.
-            Stage::Granted(at_ms) | Stage::Suspended(at_ms) | Stage::Revoked(at_ms) if is_unseen => Some(at_ms),
+            // Emergency access is reviewed even if it was revoked.
+            Stage::Granted(at_ms) | Stage::Suspended(at_ms) | Stage::Revoked(at_ms) if is_unreviewed => Some(at_ms),
             Stage::Granted(from_ms) | Stage::Suspended(from_ms) if now_ms < self.wish.until_ms => {
                 Some(self.reviewed_ms.unwrap_or(from_ms).saturating_add(super::REVIEW_MS))
             }

@@ -1,4 +1,4 @@
-//! Paths to attributes, and their uses: filters, patches, and the choice of attributes in answers.
+//! Paths to attributes, and their uses: filters, patches, and the choice of attributes in responses.
 
 use super::error::{ScimError, refuse};
 use super::schema::{Attribute, CORE, ENTERPRISE, Kind, USER, member};
@@ -14,8 +14,9 @@ pub struct Filter {
 /// The change that an operation makes at its path. Removing is replacing by null.
 #[derive(Clone, Copy)]
 struct Change<'a> {
+    /// Whether the operation is `add`, which appends to a list instead of replacing it.
     adds: bool,
-    /// The choice among the values of a list.
+    /// The filter in the path that selects items of a list, as in `emails[type eq "work"]`.
     filter: Option<&'a Filter>,
     value: &'a Value,
 }
@@ -32,7 +33,6 @@ fn names(path: &str) -> Vec<String> {
 }
 
 impl Filter {
-    /// Reads a filter.
     pub fn parse(text: &str) -> Result<Self, ScimError> {
         let read = || {
             let (path, rest) = text.trim().split_once(' ')?;
@@ -44,7 +44,7 @@ impl Filter {
             .ok_or_else(|| refuse("invalidFilter", "a filter is one comparison with eq, such as userName eq \"carol\""))
     }
 
-    /// Returns whether a resource, or a value of a list, is meant.
+    /// Returns whether a resource, or an item of a list, matches. Texts other than `externalId` match in any case.
     pub fn matches(&self, object: &Value) -> bool {
         self.matches_at(object, &self.names)
     }
@@ -79,10 +79,10 @@ pub(super) fn apply(user: &mut Value, operation: &Value) -> Result<(), ScimError
 
 fn change_at(user: &mut Value, path: &str, adds: bool, value: &Value) -> Result<(), ScimError> {
     let Some((list, rest)) = path.split_once('[') else {
-        return Change { adds, filter: None, value }.make(&USER, user, &names(path));
+        return Change { adds, filter: None, value }.apply_to(&USER, user, &names(path));
     };
     let (filter, part) = rest.rsplit_once(']').ok_or_else(|| refuse("invalidPath", "a [ in a path is not closed"))?;
-    Change { adds, filter: Some(&Filter::parse(filter)?), value }.make(
+    Change { adds, filter: Some(&Filter::parse(filter)?), value }.apply_to(
         &USER,
         user,
         &[names(list), names(part)].concat(),
@@ -90,12 +90,13 @@ fn change_at(user: &mut Value, path: &str, adds: bool, value: &Value) -> Result<
 }
 
 impl Change<'_> {
-    /// Changes a place, or what `names` lead to in it. The place is null or has the type of its attribute.
-    fn make(self, attribute: &Attribute, place: &mut Value, names: &[String]) -> Result<(), ScimError> {
+    /// Changes `target`, or the sub-attribute that `names` lead to. `target` is null or has the type of `attribute`.
+    fn apply_to(self, attribute: &Attribute, target: &mut Value, names: &[String]) -> Result<(), ScimError> {
         match (&attribute.1, names, self.value) {
+            // A path into a list: change the items that the filter selects, or all. `read` checks and drops nulls.
             (Kind::List(parts), ..) if self.filter.is_some() || !names.is_empty() => {
                 let item = Attribute(attribute.0, Kind::Object(parts));
-                let mut values = place.as_array().cloned().unwrap_or_default();
+                let mut values = target.as_array().cloned().unwrap_or_default();
                 let is_chosen = |value: &Value| self.filter.is_none_or(|filter| filter.matches(value));
                 // Directories set emails[type eq "work"].value also before there is such an address.
                 if !self.value.is_null() && !values.iter().any(is_chosen) {
@@ -103,36 +104,39 @@ impl Change<'_> {
                     values.push(item.read(&new.unwrap_or_default())?);
                 }
                 for value in values.iter_mut().filter(|value| is_chosen(value)) {
-                    self.make(&item, value, names)?;
+                    self.apply_to(&item, value, names)?;
                 }
-                *place = attribute.read(&values.into())?;
+                *target = attribute.read(&values.into())?;
             }
+            // `add` to a whole list: append without duplicates. A new primary item demotes the old one.
             (Kind::List(_), ..) if self.adds => {
                 let new = attribute.read(self.value)?.as_array().cloned().unwrap_or_default();
-                let mut values = place.as_array().cloned().unwrap_or_default();
+                let mut values = target.as_array().cloned().unwrap_or_default();
                 values.retain(|value| !new.contains(value));
                 if new.iter().any(|value| value["primary"] == true) {
                     values.iter_mut().for_each(|value| value["primary"] = Value::Null);
                 }
-                *place = attribute.read(&[values, new].concat().into())?;
+                *target = attribute.read(&[values, new].concat().into())?;
             }
+            // The path goes on: descend. An attribute that is not kept is ignored.
             (_, [name, rest @ ..], _) => {
                 if let Some(part) = attribute.part(name) {
-                    self.make(part, &mut place[part.0], rest)?;
+                    self.apply_to(part, &mut target[part.0], rest)?;
                 }
             }
+            // The path ends at an object: change the given members, and leave the others.
             (Kind::Object(_), [], Value::Object(members)) => {
                 for (name, value) in members {
-                    Change { value, ..self }.make(attribute, place, std::slice::from_ref(name))?;
+                    Change { value, ..self }.apply_to(attribute, target, std::slice::from_ref(name))?;
                 }
             }
-            _ => *place = attribute.read(self.value)?,
+            _ => *target = attribute.read(self.value)?,
         }
         Ok(())
     }
 }
 
-/// Leaves the attributes of a resource that a request asks for: `only` these if there are any, and `without` those.
+/// Keeps the attributes in `only`, if there are any, and removes those in `without`. `id` and `schemas` always stay.
 pub fn project(resource: &mut Value, only: &[String], without: &[String]) {
     let always = ["id", "schemas"].map(|name| (name, resource[name].clone()));
     for (paths, keeps) in [(only, true), (without, false)].into_iter().filter(|(paths, _)| !paths.is_empty()) {
@@ -142,6 +146,7 @@ pub fn project(resource: &mut Value, only: &[String], without: &[String]) {
     always.into_iter().for_each(|(name, value)| resource[name] = value);
 }
 
+/// Keeps only the members that the paths name, or removes them if `keeps` is false.
 fn select(value: &mut Value, paths: &[&[String]], keeps: bool) {
     match value {
         Value::Array(values) => values.iter_mut().for_each(|value| select(value, paths, keeps)),
@@ -152,6 +157,7 @@ fn select(value: &mut Value, paths: &[&[String]], keeps: bool) {
                 .filter(|(first, _)| first.eq_ignore_ascii_case(name));
             let below: Vec<&[String]> = named.map(|(_, rest)| rest).collect();
             let is_named = below.iter().any(|rest| rest.is_empty());
+            // Decide here if a path ends at this member or none enters it; otherwise decide among its members.
             if is_named || below.is_empty() {
                 return is_named == keeps;
             }

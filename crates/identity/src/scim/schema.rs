@@ -6,7 +6,7 @@ use serde_json::{Map, Value, json};
 
 pub(super) const CORE: &str = "urn:ietf:params:scim:schemas:core:2.0:User";
 pub(super) const ENTERPRISE: &str = "urn:ietf:params:scim:schemas:extension:enterprise:2.0:User";
-/// The highest number of users in one answer.
+/// The highest number of users in one response.
 pub const PAGE_MAX: usize = 200;
 /// The highest number of values of a list.
 const VALUES_MAX: usize = 16;

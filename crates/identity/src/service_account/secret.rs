@@ -16,12 +16,12 @@ pub const PREFIX: &str = "hfp_";
 
 /// The time for which a secret is valid: a quarter.
 pub const SECRET_MS: u64 = 90 * DAY_MS;
-/// The time for which the secret before stays valid, so that all instances of the service account can get the new one.
+/// The time for which the previous secret stays valid, so that all instances of the application can get the new one.
 pub const OVERLAP_MS: u64 = DAY_MS;
 
 const SECRET_BYTES: usize = 32;
 
-/// A service account that has an account.
+/// The settings and secrets of a service account, stored in its profile.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceAccount {
     /// The person who is responsible for it.
@@ -49,8 +49,8 @@ impl fmt::Debug for ServiceAccountSecret {
 }
 
 impl ServiceAccount {
-    /// Generates a secret. The one before stays valid for a while, and earlier ones end. Returns the token, which is shown
-    /// once. It begins with the service account's name.
+    /// Generates a secret. The previous one stays valid for [`OVERLAP_MS`], and earlier ones end. Returns the token,
+    /// which is shown once and contains the service account's name.
     pub fn rotate(&mut self, name: &Login, now_ms: u64, entropy: &dyn Entropy) -> String {
         let mut bytes = [0; SECRET_BYTES];
         entropy.fill(&mut bytes);

@@ -152,7 +152,7 @@ fn the_concept_limits_what_can_be_asked_for() {
     let refusal = |desk: &Desk, wish: AccessRequest| {
         let mut access = Access::new(7, TenantId::new(5), JOINER, wish);
         match desk.act(&mut access, JOINER, Act::Request) {
-            Err(Refused::Concept { at, .. }) => at,
+            Err(Refused::Policy { at, .. }) => at,
             other => panic!("{other:?}"),
         }
     };
@@ -170,7 +170,7 @@ fn nothing_begins_before_the_identity_is_confirmed() {
     let mut access = desk.asked("readers");
     desk.act(&mut access, SUPERIOR, Act::Approve).unwrap();
     desk.act(&mut access, CTO, Act::Approve).unwrap();
-    assert!(matches!(desk.act(&mut access, OWNER, Act::Grant), Err(Refused::Concept { at: "user", .. })));
+    assert!(matches!(desk.act(&mut access, OWNER, Act::Grant), Err(Refused::Policy { at: "user", .. })));
     assert_eq!(desk.asked("harmless").stage, Stage::Submitted);
     desk.attested = ["identity"].into();
     desk.act(&mut access, OWNER, Act::Grant).unwrap();
@@ -193,7 +193,7 @@ fn the_system_grants_what_is_harmless_and_deputies_act_in_their_time() {
 fn an_emergency_is_short_and_reviewed_by_somebody_else() {
     let desk = Desk::new();
     let mut refused = Access::new(7, TenantId::new(5), JOINER, wish("readers"));
-    assert!(matches!(desk.act(&mut refused, JOINER, Act::Take), Err(Refused::Concept { at: "group", .. })));
+    assert!(matches!(desk.act(&mut refused, JOINER, Act::Take), Err(Refused::Policy { at: "group", .. })));
     let mut access = Access::new(7, TenantId::new(5), JOINER, wish("urgent"));
     desk.act(&mut access, JOINER, Act::Take).unwrap();
     assert!(access.is_active(NOW_MS) && access.is_over(NOW_MS + 4 * HOUR_MS));
@@ -240,7 +240,7 @@ fn suspended_access_comes_back_by_its_owner_and_within_the_concept() {
         assert!(matches!(desk.act(&mut access, by, Act::Resume), Err(Refused::NotYours(_))));
     }
     desk.attested.clear();
-    assert!(matches!(desk.act(&mut access, OWNER, Act::Resume), Err(Refused::Concept { .. })));
+    assert!(matches!(desk.act(&mut access, OWNER, Act::Resume), Err(Refused::Policy { .. })));
     Desk::new().act(&mut access, OWNER, Act::Resume).unwrap();
     assert_eq!((access.is_active(NOW_MS), access.losses(NOW_MS)), (true, 1));
 }

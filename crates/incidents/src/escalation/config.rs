@@ -16,7 +16,6 @@ use std::sync::Arc;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Person {
     pub login: Arc<str>,
-    /// The e-mail address.
     pub email: Option<Arc<str>>,
     /// The name of the webhook that notifies the person.
     pub webhook: Option<Arc<str>>,
@@ -25,7 +24,6 @@ pub struct Person {
 /// A group of people who are notified together.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Team {
-    /// The team's name.
     pub name: Arc<str>,
     /// The members' logins.
     pub members: Vec<Arc<str>>,
@@ -34,7 +32,6 @@ pub struct Team {
 /// A receiver of HTTP requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Webhook {
-    /// The webhook's name.
     pub name: Arc<str>,
     /// The URL: `https://`, or `http://` on the same machine.
     pub url: Arc<str>,
@@ -53,21 +50,12 @@ pub enum Target {
     Webhook(Arc<str>),
 }
 
-/// The channel of a notification.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Channel {
     /// An e-mail.
-    Email {
-        /// The recipient's address.
-        address: Arc<str>,
-    },
+    Email { address: Arc<str> },
     /// An HTTP request.
-    Webhook {
-        /// The webhook's name.
-        name: Arc<str>,
-        /// The webhook's URL.
-        url: Arc<str>,
-    },
+    Webhook { name: Arc<str>, url: Arc<str> },
 }
 
 impl Channel {
@@ -82,7 +70,7 @@ impl Channel {
 
 /// A person or webhook that a target resolves to.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Called {
+pub struct Recipient {
     /// The name, which does not depend on the time, such as `schedule:primary`.
     pub target: String,
     /// The person's login; `None` for a webhook.
@@ -91,7 +79,7 @@ pub struct Called {
     pub channels: Vec<Channel>,
 }
 
-impl Called {
+impl Recipient {
     /// Returns each channel with the name of the target and the person.
     pub(super) fn by_channel(self) -> impl Iterator<Item = (String, Option<Arc<str>>, Channel)> {
         let Self { target, person, channels } = self;
@@ -99,10 +87,8 @@ impl Called {
     }
 }
 
-/// A step of a policy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Step {
-    /// The targets to notify.
     pub notify: Vec<Target>,
     /// The time until the next step, unless someone acknowledges first.
     pub acknowledge_within_ms: u64,
@@ -111,7 +97,6 @@ pub struct Step {
 /// The conditions of a policy besides severity and tenant. A condition that is not set always holds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Conditions {
-    /// The lowest priority.
     pub priority_min: Option<Priority>,
     /// The lowest risk score, in points.
     pub risk_min: u64,
@@ -127,7 +112,7 @@ impl Conditions {
             && self.events_within_ms.is_none_or(is_recent)
     }
 
-    fn is_any(&self) -> bool {
+    fn is_set(&self) -> bool {
         *self != Self::default()
     }
 }
@@ -135,13 +120,11 @@ impl Conditions {
 /// A policy: the steps taken for an incident until someone acknowledges it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Policy {
-    /// The policy's name.
     pub name: Arc<str>,
     /// The lowest severity of incidents that the policy covers.
     pub severity_min: Severity,
     /// The tenants whose incidents the policy covers; empty for all.
     pub tenants: Vec<Arc<str>>,
-    /// The further conditions.
     pub conditions: Conditions,
     /// The number of times that all steps are repeated.
     pub repeats: u32,
@@ -161,13 +144,9 @@ impl Policy {
 /// The content of a policy document.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct EscalationConfig {
-    /// The people by login.
     pub people: BTreeMap<Arc<str>, Person>,
-    /// The teams by name.
     pub teams: BTreeMap<Arc<str>, Team>,
-    /// The webhooks by name.
     pub webhooks: BTreeMap<Arc<str>, Webhook>,
-    /// The schedules by name.
     pub schedules: BTreeMap<Arc<str>, Schedule>,
     /// The policies in the order of the document; the first that matches applies.
     pub policies: Vec<Policy>,
@@ -190,28 +169,28 @@ impl EscalationConfig {
     }
 
     fn policies_of(&self, tenant: &str, severity: Severity) -> impl Iterator<Item = &Policy> {
-        let is_of =
+        let covers_tenant =
             move |policy: &&Policy| policy.tenants.is_empty() || policy.tenants.iter().any(|one| **one == *tenant);
-        self.policies.iter().filter(move |policy| severity >= policy.severity_min).filter(is_of)
+        self.policies.iter().filter(move |policy| severity >= policy.severity_min).filter(covers_tenant)
     }
 
-    /// Returns the policy for an incident and the time from which its steps count: the start of the alarm, but not
-    /// before the policy took effect, nor before the last event if the policy has conditions. Once a policy has
-    /// notified people, it stays in charge of the incident.
-    pub(super) fn call(&self, state: &State, now_ms: u64) -> Option<(&Policy, u64)> {
-        let called = state.called.as_ref();
-        let from_ms = called.map_or(state.begun_ms.max(self.applied_ms), |called| called.from_ms);
-        let is_its = |policy: &&Policy| {
-            called.is_some_and(|called| called.policy == policy.name) || policy.conditions.hold(&state.urgency, from_ms)
+    /// Returns the first matching policy for an incident, and the time from which its steps count: the start of the
+    /// alarm, but not before the document took effect, nor before the last event if the policy has conditions. Once a
+    /// policy has paged, that time is fixed and the policy matches even if its conditions no longer hold.
+    pub(super) fn select_policy(&self, state: &State, now_ms: u64) -> Option<(&Policy, u64)> {
+        let active = state.active.as_ref();
+        let from_ms = active.map_or(state.begun_ms.max(self.applied_ms), |active| active.from_ms);
+        let applies = |policy: &&Policy| {
+            active.is_some_and(|active| active.policy == policy.name) || policy.conditions.hold(&state.urgency, from_ms)
         };
-        let policy = self.policies_of(&state.tenant, state.severity).find(is_its)?;
-        let is_later = called.is_none() && policy.conditions.is_any();
-        Some((policy, if is_later { from_ms.max(state.urgency.last_ms.min(now_ms)) } else { from_ms }))
+        let policy = self.policies_of(&state.tenant, state.severity).find(applies)?;
+        let is_conditional = active.is_none() && policy.conditions.is_set();
+        Some((policy, if is_conditional { from_ms.max(state.urgency.last_ms.min(now_ms)) } else { from_ms }))
     }
 
     /// Returns whether a policy has conditions, so that the urgency of incidents matters.
     pub fn has_conditions(&self) -> bool {
-        self.policies.iter().any(|policy| policy.conditions.is_any())
+        self.policies.iter().any(|policy| policy.conditions.is_set())
     }
 
     /// Returns the policy for a tenant's incidents of critical severity.
@@ -225,17 +204,17 @@ impl EscalationConfig {
         let each = targets.flat_map(|target| match target {
             Target::Schedule(name) => {
                 let people = self.schedules.get(name).map(Schedule::people).unwrap_or_default();
-                people.into_iter().flat_map(|login| self.reach(&Target::Person(login), 0)).collect()
+                people.into_iter().flat_map(|login| self.resolve(&Target::Person(login), 0)).collect()
             }
-            other => self.reach(other, 0),
+            other => self.resolve(other, 0),
         });
-        each.flat_map(Called::by_channel).map(|(target, _, channel)| (target, channel)).collect()
+        each.flat_map(Recipient::by_channel).map(|(target, _, channel)| (target, channel)).collect()
     }
 
     /// Returns warnings about policies that are valid but may leave an incident without notification.
     pub fn warnings(&self) -> Vec<String> {
-        let lonely = self.policies.iter().filter(|policy| policy.fallback.is_empty());
-        lonely
+        let without_fallback = self.policies.iter().filter(|policy| policy.fallback.is_empty());
+        without_fallback
             .map(|policy| {
                 format!("policy {} has no fallback: nobody is paged if its last step is not acknowledged", policy.name)
             })
@@ -243,10 +222,10 @@ impl EscalationConfig {
     }
 
     /// Resolves a target at a time. Returns nothing if nobody is on call.
-    pub fn reach(&self, target: &Target, at_ms: u64) -> Vec<Called> {
+    pub fn resolve(&self, target: &Target, at_ms: u64) -> Vec<Recipient> {
         let person = |target: String, login: &str| {
             let person = self.people.get(login).map(|person| person.login.clone());
-            Called { target, person, channels: self.channels_of(login) }
+            Recipient { target, person, channels: self.channels_of(login) }
         };
         match target {
             Target::Person(login) => vec![person(format!("person:{login}"), login)],
@@ -260,7 +239,7 @@ impl EscalationConfig {
             }
             Target::Webhook(name) => {
                 let channels = self.webhook(name).into_iter().collect();
-                vec![Called { target: format!("webhook:{name}"), person: None, channels }]
+                vec![Recipient { target: format!("webhook:{name}"), person: None, channels }]
             }
         }
     }

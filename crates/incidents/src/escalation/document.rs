@@ -17,7 +17,7 @@ use crate::risk::Criticality;
 use detection::alert::{Entity, Severity};
 use detection::entity;
 use model::duration;
-use raw::{RawAsset, RawBook, RawPerson, RawPolicy, RawStep, RawTeam, RawWebhook};
+use raw::{RawAsset, RawDocument, RawPerson, RawPolicy, RawStep, RawTeam, RawWebhook};
 use std::collections::BTreeMap;
 use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
@@ -32,7 +32,8 @@ const EVENTS_WITHIN_MS: RangeInclusive<u64> = 60_000..=366 * 24 * 3_600_000;
 /// The most characters of the document's text that an error quotes.
 const SHOWN_MAX: usize = 120;
 
-type Place = Range<usize>;
+/// A byte range of the document, from which an error gets its line.
+type Span = Range<usize>;
 type Name = Spanned<String>;
 
 /// Parses a document, or returns its errors.
@@ -44,13 +45,14 @@ pub fn parse(file: &str, bytes: &[u8]) -> Result<EscalationConfig, Vec<PolicyErr
     }
     let text = std::str::from_utf8(bytes).map_err(|_| at_start(Reason::NotUtf8))?;
     let mut reader = Reader { file: Arc::clone(&file), text, errors: Vec::new(), config: EscalationConfig::default() };
-    match toml::from_str::<RawBook>(text) {
+    match toml::from_str::<RawDocument>(text) {
         Ok(raw) => reader.config(raw),
-        Err(error) => reader.fault(error.span().unwrap_or(0..0), Reason::NotToml { cause: shown(error.message()) }),
+        Err(error) => reader.error(error.span().unwrap_or(0..0), Reason::NotToml { cause: shown(error.message()) }),
     }
     if reader.errors.is_empty() { Ok(reader.config) } else { Err(reader.errors) }
 }
 
+/// Validates the raw document item by item, adding each to `config` and each problem to `errors`.
 struct Reader<'a> {
     file: Arc<str>,
     text: &'a str,
@@ -63,7 +65,7 @@ fn shown(text: &str) -> String {
 }
 
 impl Reader<'_> {
-    fn fault(&mut self, at: Place, reason: Reason) {
+    fn error(&mut self, at: Span, reason: Reason) {
         if self.errors.len() >= ERRORS_MAX {
             return;
         }
@@ -72,14 +74,15 @@ impl Reader<'_> {
         self.errors.push(PolicyError { file: Arc::clone(&self.file), line, reason });
     }
 
-    fn config(&mut self, raw: RawBook) {
+    fn config(&mut self, raw: RawDocument) {
         if *raw.version.get_ref() != 1 {
-            return self.fault(raw.version.span(), Reason::Version { found: *raw.version.get_ref() });
+            return self.error(raw.version.span(), Reason::Version { found: *raw.version.get_ref() });
         }
         let counts = [raw.person.len(), raw.team.len(), raw.webhook.len(), raw.schedule.len(), raw.policy.len()];
         if counts.into_iter().chain([raw.asset.len()]).any(|count| count > ITEMS_MAX) {
-            return self.fault(0..0, Reason::TooMany { what: "entries of a kind", max: ITEMS_MAX });
+            return self.error(0..0, Reason::TooMany { what: "entries of a kind", max: ITEMS_MAX });
         }
+        // The order matters: an item can refer only to kinds that were read before it.
         for webhook in raw.webhook {
             self.webhook(webhook);
         }
@@ -96,26 +99,27 @@ impl Reader<'_> {
             self.asset(asset.into_inner());
         }
         if raw.joining.never.len() > ITEMS_MAX {
-            self.fault(0..0, Reason::TooMany { what: "entities that join nothing", max: ITEMS_MAX });
+            self.error(0..0, Reason::TooMany { what: "entities that join nothing", max: ITEMS_MAX });
         }
         for text in &raw.joining.never {
             let entity = self.entity(text);
             self.config.join_never.extend(entity);
         }
         let (window, half_life) = (raw.joining.window.as_ref(), raw.risk.half_life.as_ref());
-        self.config.join_window_ms = window.and_then(|text| self.span(text, "window", &JOIN_WINDOW_MS));
-        self.config.half_life_ms = half_life.and_then(|text| self.span(text, "half_life", &HALF_LIFE_MS));
+        self.config.join_window_ms = window.and_then(|text| self.duration(text, "window", &JOIN_WINDOW_MS));
+        self.config.half_life_ms = half_life.and_then(|text| self.duration(text, "half_life", &HALF_LIFE_MS));
         let mut names = BTreeMap::new();
         for policy in raw.policy {
             if let Some(name) = self.name(&policy.get_ref().name, "the policy's name")
                 && names.insert(name.clone(), ()).is_some()
             {
-                self.fault(policy.get_ref().name.span(), Reason::Duplicate { name: shown(&name) });
+                self.error(policy.get_ref().name.span(), Reason::Duplicate { name: shown(&name) });
             }
             self.policy(policy);
         }
+        // Reported only if it is the sole error, because an invalid policy may be missing from `policies`.
         if self.config.policies.is_empty() && self.errors.is_empty() {
-            self.fault(0..0, Reason::Empty { what: "policy" });
+            self.error(0..0, Reason::Empty { what: "policy" });
         }
     }
 
@@ -123,40 +127,41 @@ impl Reader<'_> {
     fn name(&mut self, name: &Name, what: &'static str) -> Option<Arc<str>> {
         let text = name.get_ref();
         if text.trim().is_empty() || text.len() > NAME_SIZE_BYTES_MAX || text.chars().any(char::is_control) {
-            self.fault(name.span(), Reason::BadText { what });
+            self.error(name.span(), Reason::BadText { what });
             return None;
         }
         Some(text.as_str().into())
     }
 
-    fn within(&mut self, at: Place, count: usize, max: usize, what: &'static str) -> bool {
+    /// Returns whether `count` is from 1 to `max`; else records an error.
+    fn check_count(&mut self, at: Span, count: usize, max: usize, what: &'static str) -> bool {
         if count == 0 {
-            self.fault(at, Reason::Empty { what });
+            self.error(at, Reason::Empty { what });
         } else if count > max {
-            self.fault(at, Reason::TooMany { what, max });
+            self.error(at, Reason::TooMany { what, max });
         } else {
             return true;
         }
         false
     }
 
-    fn twice(&mut self, name: &Name) {
-        self.fault(name.span(), Reason::Duplicate { name: shown(name.get_ref()) });
+    fn duplicate(&mut self, name: &Name) {
+        self.error(name.span(), Reason::Duplicate { name: shown(name.get_ref()) });
     }
 
     fn entity(&mut self, text: &Name) -> Option<Entity> {
         let found = text.get_ref().split_once(':').and_then(|(kind, name)| entity::parse(kind, name));
         if found.is_none() {
-            self.fault(text.span(), Reason::BadEntity { text: shown(text.get_ref()) });
+            self.error(text.span(), Reason::BadEntity { text: shown(text.get_ref()) });
         }
         found
     }
 
-    fn span(&mut self, text: &Name, what: &'static str, range_ms: &RangeInclusive<u64>) -> Option<u64> {
+    fn duration(&mut self, text: &Name, what: &'static str, range_ms: &RangeInclusive<u64>) -> Option<u64> {
         let found = duration::parse(text.get_ref()).ok().filter(|span_ms| range_ms.contains(span_ms));
         if found.is_none() {
             let range = "5m to 24h for a window and 1h to 720h for a half-life, written as 90m or 2h";
-            self.fault(text.span(), Reason::OutOfRange { what, range });
+            self.error(text.span(), Reason::OutOfRange { what, range });
         }
         found
     }
@@ -170,7 +175,7 @@ impl Reader<'_> {
         if let (Some(entity), Some(criticality)) = (found, criticality)
             && self.config.assets.insert(entity, criticality).is_some()
         {
-            self.twice(&raw.entity);
+            self.duplicate(&raw.entity);
         }
     }
 
@@ -180,12 +185,12 @@ impl Reader<'_> {
         else {
             return;
         };
-        let host = url.strip_prefix("https://").or_else(|| url.strip_prefix("http://").filter(|rest| is_here(rest)));
+        let host = url.strip_prefix("https://").or_else(|| url.strip_prefix("http://").filter(|rest| is_local(rest)));
         if host.is_none_or(|host| host.is_empty() || host.starts_with('/')) || url.contains(char::is_whitespace) {
-            self.fault(raw.url.span(), Reason::NotHttps { url: shown(&url) });
+            self.error(raw.url.span(), Reason::NotHttps { url: shown(&url) });
         }
         if self.config.webhooks.insert(name.clone(), Webhook { name, url }).is_some() {
-            self.twice(&raw.name);
+            self.duplicate(&raw.name);
         }
     }
 
@@ -197,7 +202,7 @@ impl Reader<'_> {
             let parts = address.split_once('@');
             let fits = parts.is_some_and(|(user, host)| !user.is_empty() && !host.is_empty() && !host.contains('@'));
             if !fits || address.contains(|c: char| c.is_whitespace() || matches!(c, '<' | '>' | ',' | ';')) {
-                self.fault(email.span(), Reason::BadAddress { address: shown(&address) });
+                self.error(email.span(), Reason::BadAddress { address: shown(&address) });
             }
             Some(address)
         });
@@ -209,19 +214,19 @@ impl Reader<'_> {
             found
         });
         if raw.email.is_none() && raw.webhook.is_none() {
-            self.fault(raw.login.span(), Reason::Unreachable { login: shown(&login) });
+            self.error(raw.login.span(), Reason::Unreachable { login: shown(&login) });
         }
         if self.config.people.insert(login.clone(), Person { login, email, webhook }).is_some() {
-            self.twice(&raw.login);
+            self.duplicate(&raw.login);
         }
     }
 
     fn unknown(&mut self, what: &'static str, name: &Name) {
-        self.fault(name.span(), Reason::Unknown { what, name: shown(name.get_ref()) });
+        self.error(name.span(), Reason::Unknown { what, name: shown(name.get_ref()) });
     }
 
-    fn members(&mut self, at: Place, names: &[Name]) -> Vec<Arc<str>> {
-        if !self.within(at, names.len(), MEMBERS_MAX, "members") {
+    fn members(&mut self, at: Span, names: &[Name]) -> Vec<Arc<str>> {
+        if !self.check_count(at, names.len(), MEMBERS_MAX, "members") {
             return Vec::new();
         }
         let mut members = Vec::new();
@@ -239,7 +244,7 @@ impl Reader<'_> {
         let members = self.members(raw.members.span(), raw.members.get_ref());
         let Some(name) = self.name(&raw.name, "the team's name") else { return };
         if self.config.teams.insert(name.clone(), Team { name, members }).is_some() {
-            self.twice(&raw.name);
+            self.duplicate(&raw.name);
         }
     }
 
@@ -250,20 +255,21 @@ impl Reader<'_> {
             self.unknown("severity", &raw.severity_min);
         }
         if *raw.repeats.get_ref() > REPEATS_MAX {
-            self.fault(raw.repeats.span(), Reason::OutOfRange { what: "repeats", range: "0 to 10" });
+            self.error(raw.repeats.span(), Reason::OutOfRange { what: "repeats", range: "0 to 10" });
         }
         if raw.tenants.len() > ITEMS_MAX {
-            self.fault(at.clone(), Reason::TooMany { what: "tenants", max: ITEMS_MAX });
+            self.error(at.clone(), Reason::TooMany { what: "tenants", max: ITEMS_MAX });
         }
-        if !self.within(at, raw.step.len(), STEPS_MAX, "steps") {
+        if !self.check_count(at, raw.step.len(), STEPS_MAX, "steps") {
             return;
         }
         let steps: Vec<Step> = raw.step.into_iter().filter_map(|step| self.step(step)).collect();
         let fallback = self.targets(&raw.fallback);
+        // A schedule may have nobody on call, so a policy that uses one needs a fallback without schedules.
         let has_gaps = |targets: &[Target]| targets.iter().any(|target| matches!(target, Target::Schedule(_)));
-        let is_certain = !fallback.is_empty() && !has_gaps(&fallback);
-        if !is_certain && (has_gaps(&fallback) || steps.iter().any(|step| has_gaps(&step.notify))) {
-            self.fault(raw.name.span(), Reason::NoFallback { name: shown(raw.name.get_ref()) });
+        let always_reaches = !fallback.is_empty() && !has_gaps(&fallback);
+        if !always_reaches && (has_gaps(&fallback) || steps.iter().any(|step| has_gaps(&step.notify))) {
+            self.error(raw.name.span(), Reason::NoFallback { name: shown(raw.name.get_ref()) });
         }
         let tenants = raw.tenants.iter().filter_map(|tenant| self.name(tenant, "the tenant")).collect();
         let conditions = self.conditions(raw.priority_min, raw.risk_min, raw.events_within);
@@ -285,7 +291,7 @@ impl Reader<'_> {
             let found = duration::parse(text.get_ref()).ok().filter(|span_ms| EVENTS_WITHIN_MS.contains(span_ms));
             if found.is_none() {
                 let range = "1m to 366d, written as 90m, 24h or 7d";
-                self.fault(text.span(), Reason::OutOfRange { what: "events_within", range });
+                self.error(text.span(), Reason::OutOfRange { what: "events_within", range });
             }
             found
         });
@@ -294,7 +300,7 @@ impl Reader<'_> {
 
     fn step(&mut self, raw: Spanned<RawStep>) -> Option<Step> {
         let (at, raw) = (raw.span(), raw.into_inner());
-        if !self.within(at, raw.notify.len(), TARGETS_MAX, "targets") {
+        if !self.check_count(at, raw.notify.len(), TARGETS_MAX, "targets") {
             return None;
         }
         let notify = self.targets(&raw.notify);
@@ -303,7 +309,7 @@ impl Reader<'_> {
             duration::parse(within.get_ref()).ok().filter(|span_ms| ACKNOWLEDGE_MS.contains(span_ms))
         else {
             let range = "5s to 24h, written as 90s, 15m or 1h";
-            self.fault(within.span(), Reason::OutOfRange { what: "acknowledge_within", range });
+            self.error(within.span(), Reason::OutOfRange { what: "acknowledge_within", range });
             return None;
         };
         Some(Step { notify, acknowledge_within_ms })
@@ -312,7 +318,7 @@ impl Reader<'_> {
     fn targets(&mut self, raw: &[Name]) -> Vec<Target> {
         if raw.len() > TARGETS_MAX {
             let at = raw.first().map_or(0..0, Spanned::span);
-            self.fault(at, Reason::TooMany { what: "targets", max: TARGETS_MAX });
+            self.error(at, Reason::TooMany { what: "targets", max: TARGETS_MAX });
             return Vec::new();
         }
         raw.iter().filter_map(|text| self.target(text)).collect()
@@ -332,19 +338,19 @@ impl Reader<'_> {
                 ("webhook", self.config.webhooks.get_key_value(name).map(|(name, _)| Target::Webhook(name.clone())))
             }
             _ => {
-                self.fault(text.span(), Reason::BadTarget { text: shown(text.get_ref()) });
+                self.error(text.span(), Reason::BadTarget { text: shown(text.get_ref()) });
                 return None;
             }
         };
         if found.is_none() {
-            self.fault(text.span(), Reason::Unknown { what, name: shown(name) });
+            self.error(text.span(), Reason::Unknown { what, name: shown(name) });
         }
         found
     }
 }
 
 /// Returns whether a URL without its scheme points to this machine, where plain HTTP cannot be intercepted.
-fn is_here(address: &str) -> bool {
+fn is_local(address: &str) -> bool {
     let authority = address.split(['/', '?', '#']).next().unwrap_or_default();
     let host = match authority.strip_prefix('[') {
         Some(rest) => rest.split(']').next(),

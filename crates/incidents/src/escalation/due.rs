@@ -1,11 +1,11 @@
-//! Due notifications: what to send now, and when to ask again.
+//! Computes the pages that are due for an incident, and the time of the next step.
 //!
-//! A step is due a fixed time after the alarm began, so every caller gets the same ids at any time. The only state is
-//! the list of sent notifications, which the incident records.
+//! A step is due a fixed time after the alarm began (the incident was opened, reopened or became more severe), so every
+//! caller gets the same ids at any time. The only state is the list of sent notifications, which the incident records.
 
-pub use super::state::{Begun, State, Stop};
+pub use super::state::{ActivePolicy, State, Stop};
 
-use super::config::{Called, Channel, EscalationConfig, Policy, Target};
+use super::config::{Channel, EscalationConfig, Policy, Recipient, Target};
 use crate::Cause;
 use detection::id::{Digest, IncidentId, NotificationId};
 use serde::{Deserialize, Serialize};
@@ -14,12 +14,10 @@ use std::sync::Arc;
 
 /// A notification to send.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Notification {
+pub struct DuePage {
     /// The id, which depends neither on the caller nor on the time of the call.
     pub id: NotificationId,
-    /// The incident's id.
     pub incident: IncidentId,
-    /// The policy's name.
     pub policy: Arc<str>,
     /// The round of steps, from 0; the final fallback has the number of repeats plus one.
     pub round: u32,
@@ -37,7 +35,7 @@ pub struct Notification {
     pub acknowledge_by_ms: u64,
 }
 
-/// The state of an incident's escalation.
+/// The state of an incident's escalation. It is recomputed on each call; the first variant that applies wins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Standing {
@@ -66,19 +64,17 @@ pub struct Reached {
     pub acknowledge_by_ms: u64,
 }
 
-/// The result of [`due`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Due {
     /// The notifications to send, the longest due first.
-    pub notifications: Vec<Notification>,
-    /// The latest time to ask again, unless the incident changes.
+    pub notifications: Vec<DuePage>,
+    /// The time at which to call [`due`] again, unless the incident changes earlier.
     pub next_ms: Option<u64>,
-    /// The state of the escalation.
     pub standing: Standing,
     /// The last step that became due; `None` if the escalation stopped, is suppressed or has no policy.
     pub reached: Option<Reached>,
-    /// The policy in charge and the time from which its steps count.
-    pub begun: Option<Begun>,
+    /// The policy that applies and the time from which its steps count.
+    pub begun: Option<ActivePolicy>,
 }
 
 /// A point in time at which a policy notifies people.
@@ -98,7 +94,7 @@ pub fn due(config: &EscalationConfig, state: &State, now_ms: u64) -> Due {
     if let Some(stop) = state.stop {
         return nothing(Standing::Stopped(stop), None);
     }
-    let Some((policy, from_ms)) = config.call(state, now_ms) else {
+    let Some((policy, from_ms)) = config.select_policy(state, now_ms) else {
         return nothing(Standing::NoPolicy, None);
     };
     if let Some(until_ms) = state.quiet_until_ms.filter(|until_ms| now_ms < *until_ms) {
@@ -107,15 +103,16 @@ pub fn due(config: &EscalationConfig, state: &State, now_ms: u64) -> Due {
     let slots = slots(policy, from_ms);
     let next_ms = slots.iter().map(|slot| slot.at_ms).find(|at_ms| *at_ms > now_ms);
     let mut notifications = Vec::new();
-    let mut told: BTreeSet<Channel> = BTreeSet::new();
+    // The slots that have passed, the latest first, so that `paged` keeps earlier steps off a channel.
+    let mut paged: BTreeSet<Channel> = BTreeSet::new();
     for slot in slots.iter().rev().filter(|slot| slot.at_ms <= now_ms) {
-        for (target, person, channel) in reach(config, policy, slot, now_ms) {
-            if !told.insert(channel.clone()) {
+        for (target, person, channel) in recipients(config, policy, slot, now_ms) {
+            if !paged.insert(channel.clone()) {
                 continue;
             }
             let id = id_of(state, slot, &target, &channel);
             if !state.sent.contains(&id) {
-                notifications.push(Notification {
+                notifications.push(DuePage {
                     id,
                     incident: state.incident,
                     policy: policy.name.clone(),
@@ -138,7 +135,7 @@ pub fn due(config: &EscalationConfig, state: &State, now_ms: u64) -> Due {
         at_ms: slot.at_ms,
         acknowledge_by_ms: slot.at_ms.saturating_add(slot.within_ms),
     });
-    let begun = Some(Begun { policy: policy.name.clone(), from_ms });
+    let begun = Some(ActivePolicy { policy: policy.name.clone(), from_ms });
     Due { notifications, next_ms, standing, reached, begun }
 }
 
@@ -146,9 +143,9 @@ pub fn due(config: &EscalationConfig, state: &State, now_ms: u64) -> Due {
 fn slots(policy: &Policy, begun_ms: u64) -> Vec<Slot<'_>> {
     let (mut slots, mut at_ms) = (Vec::new(), begun_ms);
     for round in 0..=policy.repeats {
-        for (step, place) in policy.steps.iter().zip(0..) {
+        for (step, index) in policy.steps.iter().zip(0..) {
             let within_ms = step.acknowledge_within_ms;
-            slots.push(Slot { round, step: place, at_ms, within_ms, notify: &step.notify });
+            slots.push(Slot { round, step: index, at_ms, within_ms, notify: &step.notify });
             at_ms = at_ms.saturating_add(within_ms);
         }
     }
@@ -157,23 +154,23 @@ fn slots(policy: &Policy, begun_ms: u64) -> Vec<Slot<'_>> {
 }
 
 /// Resolves the targets of a slot to the people on call at `now_ms`. Target names do not depend on who that is.
-fn reach(
+fn recipients(
     config: &EscalationConfig,
     policy: &Policy,
     slot: &Slot<'_>,
     now_ms: u64,
 ) -> Vec<(String, Option<Arc<str>>, Channel)> {
-    let mut reached = Vec::new();
+    let mut all = Vec::new();
     let mut somebody_is_missing = false;
     for target in slot.notify {
-        let found = config.reach(target, now_ms);
+        let found = config.resolve(target, now_ms);
         somebody_is_missing |= found.is_empty();
-        reached.extend(found);
+        all.extend(found);
     }
     if somebody_is_missing {
-        reached.extend(policy.fallback.iter().flat_map(|target| config.reach(target, now_ms)));
+        all.extend(policy.fallback.iter().flat_map(|target| config.resolve(target, now_ms)));
     }
-    reached.into_iter().flat_map(Called::by_channel).collect()
+    all.into_iter().flat_map(Recipient::by_channel).collect()
 }
 
 fn id_of(state: &State, slot: &Slot<'_>, target: &str, channel: &Channel) -> NotificationId {

@@ -37,16 +37,12 @@ pub enum Reason {
     },
     /// The document has an unsupported version.
     #[error("version {found} is not known; this program reads version 1")]
-    Version {
-        /// The version found.
-        found: u32,
-    },
+    Version { found: u32 },
     /// The document has too many items of a kind.
     #[error("more than {max} {what}")]
     TooMany {
         /// The kind of item.
         what: &'static str,
-        /// The limit.
         max: usize,
     },
     /// A required list is empty.
@@ -79,10 +75,7 @@ pub enum Reason {
     BadEntity { text: String },
     /// A person has neither e-mail address nor webhook.
     #[error("{login} has neither email nor webhook")]
-    Unreachable {
-        /// The person's login.
-        login: String,
-    },
+    Unreachable { login: String },
     /// A URL is neither `https://` nor `http://` on the same machine.
     #[error("{url} does not begin with https://, or with http:// and an address of the same machine")]
     NotHttps { url: String },

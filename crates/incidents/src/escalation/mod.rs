@@ -1,8 +1,10 @@
 //! Escalation: who is notified of an incident, when, and who is next if nobody acknowledges.
 //!
-//! Pure: due notifications are a function of the policy document, the incident and the time. There are no timers to
-//! lose: the leaseholder asks again, and notification ids depend neither on the caller nor on the time, so that a
-//! failover sends none twice. This module sends nothing itself.
+//! Read [`parse`] first, which turns a policy document into an [`EscalationConfig`], then [`due()`], which computes the
+//! due pages, and [`advance`], which records them in a [`Run`].
+//!
+//! Pure: due pages are a function of the policy document, the incident and the time. There are no timers to lose: the
+//! leaseholder polls, and page ids depend neither on the caller nor on the time, so a failover sends none twice.
 
 mod config;
 mod document;
@@ -14,13 +16,15 @@ mod run;
 mod state;
 pub mod ticket;
 
-pub use config::{Called, Channel, Conditions, EscalationConfig, Person, Policy, Step, Target, Team, Urgency, Webhook};
+pub use config::{
+    Channel, Conditions, EscalationConfig, Person, Policy, Recipient, Step, Target, Team, Urgency, Webhook,
+};
 pub use document::parse;
-pub use due::{Begun, Due, Notification, Reached, Standing, State, Stop, due};
+pub use due::{ActivePolicy, Due, DuePage, Reached, Standing, State, Stop, due};
 pub use error::{PolicyError, Reason};
 pub use remind::{Mark, Reminder, remind};
 pub use rota::{Layer, Override, Schedule};
-pub use run::{AT_ONCE_MAX, Advance, Run, SENT_MAX, TOLD_WITHIN_MS, advance};
+pub use run::{AT_ONCE_MAX, Advance, DELIVERY_TIMEOUT_MS, Run, SENT_MAX, advance};
 pub use ticket::Ticket;
 
 /// The most bytes of a policy document, which is stored in one field.

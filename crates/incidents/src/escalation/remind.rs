@@ -1,10 +1,9 @@
-//! Reminders of reporting obligations: sent when half of the time has passed, when three quarters have, and at the
-//! deadline.
+//! Reminders of reporting deadlines: sent after half of the time, after three quarters, and at the deadline.
 //!
 //! Pure. Only the latest mark that has passed is due. Ids depend neither on the caller nor on the time of the call, so
 //! a caller that stores the sent ids sends each reminder once.
 
-use super::config::{Called, Channel, EscalationConfig};
+use super::config::{Channel, EscalationConfig, Recipient};
 use crate::Incident;
 use crate::breach::{Clock, ClockKind};
 use detection::id::{Digest, IncidentId, NotificationId};
@@ -35,27 +34,22 @@ impl Mark {
         }
     }
 
-    /// Returns the time of the mark.
     fn at_ms(self, clock: &Clock) -> u64 {
         let span_ms = clock.due_ms.saturating_sub(clock.aware_ms);
         clock.aware_ms.saturating_add(span_ms / 4 * self.quarters() + span_ms % 4 * self.quarters() / 4)
     }
 }
 
-/// A reminder to send.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reminder {
     /// The id, which depends neither on the caller nor on the time of the call.
     pub id: NotificationId,
-    /// The incident's id.
     pub incident: IncidentId,
-    /// The kind of obligation.
     pub clock: ClockKind,
     /// The tenant, controller or authority concerned.
     pub subject: String,
     /// The mark that has passed.
     pub mark: Mark,
-    /// The time of the mark.
     pub at_ms: u64,
     /// The deadline of the report.
     pub due_ms: u64,
@@ -69,22 +63,22 @@ pub struct Reminder {
 /// Returns the reminders that are due for an incident, and the time of the next mark.
 pub fn remind(config: &EscalationConfig, incident: &Incident, now_ms: u64) -> (Vec<Reminder>, Option<u64>) {
     let (mut reminders, mut next_ms) = (Vec::new(), None::<u64>);
-    // Reporting obligations do not depend on severity: if no policy covers the incident's, use the one for critical
-    // incidents.
+    // Deadlines do not depend on severity: if no policy covers the incident's, use the one for critical incidents.
     let policy = config.policy(&incident.tenant, incident.severity).or_else(|| config.gravest(&incident.tenant));
     for clock in incident.clocks.iter().filter(|clock| clock.is_open()) {
         let ahead = Mark::ALL.into_iter().map(|mark| mark.at_ms(clock)).find(|at_ms| *at_ms > now_ms);
         next_ms = [next_ms, ahead].into_iter().flatten().min();
         let passed = Mark::ALL.into_iter().rev().find(|mark| mark.at_ms(clock) <= now_ms);
         let (Some(mark), Some(policy)) = (passed, policy) else { continue };
+        // Reminds the targets of the first step, or the fallback if they resolve to nobody; each channel once.
         let first = policy.steps.first().map_or(&[][..], |step| &step.notify);
-        let mut reached: Vec<_> = first.iter().flat_map(|target| config.reach(target, now_ms)).collect();
-        if reached.is_empty() {
-            reached = policy.fallback.iter().flat_map(|target| config.reach(target, now_ms)).collect();
+        let mut recipients: Vec<_> = first.iter().flat_map(|target| config.resolve(target, now_ms)).collect();
+        if recipients.is_empty() {
+            recipients = policy.fallback.iter().flat_map(|target| config.resolve(target, now_ms)).collect();
         }
-        let mut told = BTreeSet::new();
-        let each = reached.into_iter().flat_map(Called::by_channel);
-        for (target, person, channel) in each.filter(|(_, _, channel)| told.insert(channel.clone())) {
+        let mut reminded = BTreeSet::new();
+        let each = recipients.into_iter().flat_map(Recipient::by_channel);
+        for (target, person, channel) in each.filter(|(_, _, channel)| reminded.insert(channel.clone())) {
             let (kind, subject) = (clock.kind, clock.subject.clone());
             let id = id_of(incident.id, clock, mark, &target, &channel);
             let (at_ms, due_ms) = (mark.at_ms(clock), clock.due_ms);

@@ -27,15 +27,13 @@ pub struct Layer {
     /// The days on which someone is on call, from Monday. A shift that passes midnight counts for the day on which it
     /// begins.
     pub days: [bool; 7],
-    /// The begin and end of the shift on these days. It passes midnight if the end is not after the begin. `None` for
-    /// all day.
+    /// The start and end of the shift on these days; `None` for all day. An end before the start is on the next day.
     pub hours: Option<(Time, Time)>,
 }
 
 /// An override: a person is on call instead of the layers' members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Override {
-    /// The person's login.
     pub login: Arc<str>,
     /// The begin, in milliseconds since 1970.
     pub from_ms: u64,
@@ -46,7 +44,6 @@ pub struct Override {
 /// An on-call schedule.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Schedule {
-    /// The schedule's name.
     pub name: Arc<str>,
     /// The time zone of its days and times.
     pub zone: TimeZone,
@@ -59,8 +56,8 @@ pub struct Schedule {
 impl Schedule {
     /// Returns the login of the person on call; `None` if nobody is.
     pub fn on_call(&self, at_ms: u64) -> Option<&str> {
-        let stands_in = self.overrides.iter().rev().find(|one| (one.from_ms..one.to_ms).contains(&at_ms));
-        if let Some(one) = stands_in {
+        let active_override = self.overrides.iter().rev().find(|one| (one.from_ms..one.to_ms).contains(&at_ms));
+        if let Some(one) = active_override {
             return Some(&one.login);
         }
         let at = timestamp(at_ms)?;
@@ -90,8 +87,8 @@ impl Layer {
             return None;
         }
         let turn = self.turn(zone, at)?;
-        let place = usize::try_from(turn).ok()? % self.members.len().max(1);
-        self.members.get(place).map(|login| &**login)
+        let index = usize::try_from(turn).ok()? % self.members.len().max(1);
+        self.members.get(index).map(|login| &**login)
     }
 
     /// Returns the number of turns before the one at a time.
@@ -122,9 +119,9 @@ impl Layer {
         let every = i64::from(self.every_days.max(1));
         let turn = days_between(self.from, today).max(0) / every;
         let turns = (turn..=turn + self.members.len() as i64 + 1).map(|turn| (turn * every, self.hand_over));
-        let turns = turns.filter_map(|(days, time)| Some(plus(self.from, days)?.to_datetime(time)));
+        let turns = turns.filter_map(|(days, time)| Some(add_days(self.from, days)?.to_datetime(time)));
         let times = self.hours.map_or([Time::midnight(); 2], |(from, to)| [from, to]);
-        let days = (0..=DAYS_AHEAD).filter_map(|days| plus(today, days));
+        let days = (0..=DAYS_AHEAD).filter_map(|days| add_days(today, days));
         let days = days.flat_map(|day| times.map(|time| day.to_datetime(time)));
         turns.chain(days).filter_map(|local| millisecond(zone.to_timestamp(local).ok()?)).collect()
     }
@@ -135,7 +132,7 @@ pub(super) fn weekday(date: Date) -> usize {
     usize::try_from(date.weekday().to_monday_zero_offset()).unwrap_or(0) % 7
 }
 
-fn plus(date: Date, days: i64) -> Option<Date> {
+fn add_days(date: Date, days: i64) -> Option<Date> {
     date.checked_add(jiff::SignedDuration::from_hours(days.checked_mul(24)?)).ok()
 }
 

@@ -19,10 +19,9 @@ pub enum Stop {
     Merged,
 }
 
-/// An escalation that has already notified people.
+/// A policy that applies to an incident, with the start of its steps.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Begun {
-    /// The policy's name.
+pub struct ActivePolicy {
     pub policy: Arc<str>,
     /// The time from which the policy's steps count.
     pub from_ms: u64,
@@ -31,29 +30,26 @@ pub struct Begun {
 /// The state of an incident as escalation needs it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct State {
-    /// The incident's id.
     pub incident: IncidentId,
     /// The tenant that owns the incident.
     pub tenant: Arc<str>,
-    /// The reason for the alarm.
     pub cause: Cause,
     /// The start of the alarm.
     pub begun_ms: u64,
     /// The severity at the start of the alarm, which selects the policy.
     pub severity: Severity,
     pub urgency: Urgency,
-    /// The escalation that has already notified people, if there is one.
-    pub called: Option<Begun>,
+    /// The policy that has already paged people, if there is one.
+    pub active: Option<ActivePolicy>,
     /// The reason why the escalation stopped, if it did.
     pub stop: Option<Stop>,
     /// The end of the suppression, if notifications are suppressed.
     pub quiet_until_ms: Option<u64>,
-    /// The ids of sent notifications.
     pub sent: BTreeSet<NotificationId>,
 }
 
 impl State {
-    /// Returns the state of an incident with its risk at `now_ms`.
+    /// Returns the state of an incident with its risk and priority at `now_ms`.
     pub fn at(incident: &Incident, weights: &risk::Weights, now_ms: u64) -> Self {
         let risk = risk::of_incident(incident, weights, now_ms);
         let urgency =
@@ -77,7 +73,7 @@ impl State {
             begun_ms: incident.alarm.begun_ms,
             severity: incident.alarm.severity,
             urgency: Urgency { priority: Priority::Low, risk: 0, last_ms: incident.last_ms },
-            called: None,
+            active: None,
             stop,
             // Time 0 returns the end of the suppression even if it has passed; `due` compares it with the clock.
             quiet_until_ms: incident.quiet_until_ms(0),

@@ -50,27 +50,17 @@ pub enum TicketAct {
         description: String,
     },
     /// The title changed.
-    Titled {
-        /// The new title.
-        title: String,
-    },
+    Titled { title: String },
     /// The state of the work changed.
-    StateSet {
-        /// The new state.
-        to: TicketState,
-    },
+    StateSet { to: TicketState },
     /// A field of the other system was set or removed.
     FieldSet {
-        /// The field's name.
         name: String,
         /// The value; `None` removes the field.
         value: Option<String>,
     },
     /// A person added a comment.
-    Commented {
-        /// The comment.
-        text: String,
-    },
+    Commented { text: String },
     /// A link was added.
     Linked {
         /// An address, or the id of another ticket or incident.
@@ -84,18 +74,9 @@ pub enum TicketAct {
     /// A person asked to send the ticket again to sinks that refused it or have not answered.
     Retried,
     /// A sink accepted a revision.
-    Sent {
-        /// The sink's name.
-        sink: String,
-        revision: u64,
-    },
+    Sent { sink: String, revision: u64 },
     /// A sink finally refused a revision.
-    Failed {
-        /// The sink's name.
-        sink: String,
-        revision: u64,
-        reason: String,
-    },
+    Failed { sink: String, revision: u64, reason: String },
 }
 
 impl TicketAct {
@@ -145,7 +126,6 @@ pub struct TicketChange {
     pub version: u32,
     /// The author: a login, or [`OUTBOX`].
     pub by: String,
-    /// The kind of change.
     pub act: TicketAct,
 }
 
@@ -189,12 +169,9 @@ pub enum Sync {
     Failed,
 }
 
-/// A comment on a ticket.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Comment {
-    /// The time of the comment.
     pub at_ms: u64,
-    /// The author.
     pub by: String,
     pub text: String,
 }
@@ -210,7 +187,6 @@ pub struct Ticket {
     pub queue: String,
     pub title: String,
     pub description: String,
-    /// The state of the work.
     pub state: TicketState,
     /// Fields of the other system.
     pub fields: BTreeMap<String, String>,
@@ -218,7 +194,6 @@ pub struct Ticket {
     pub comments: Vec<Comment>,
     /// The links: addresses, or ids of other tickets and incidents.
     pub links: BTreeSet<String>,
-    /// The time at which the ticket was opened.
     pub opened_ms: u64,
     /// The time of the last change that sinks must receive.
     pub updated_ms: u64,
@@ -268,8 +243,7 @@ impl Ticket {
         ticket
     }
 
-    /// Returns the delivery state of the newest revision, over the `expected` sinks and all others that have answered
-    /// it.
+    /// Returns the delivery state of the newest revision, over the `expected` sinks and all others that responded.
     pub fn sync(&self, expected: &BTreeSet<String>) -> Sync {
         let newest = |state: &SyncState| match state {
             SyncState::Sent { revision, .. } | SyncState::Failed { revision, .. } => *revision >= self.revision,
@@ -308,11 +282,12 @@ impl Ticket {
             TicketAct::Unlinked { to } => changed(self.links.remove(to))?,
             TicketAct::Retried => {}
             TicketAct::Sent { sink, revision } => {
-                return self.heard(sink, SyncState::Sent { revision: *revision, at_ms });
+                return self.record_response(sink, SyncState::Sent { revision: *revision, at_ms });
             }
             TicketAct::Failed { sink, revision, reason } => {
+                // A character has up to four bytes.
                 let reason = reason.chars().take(NAME_SIZE_BYTES_MAX / 4).collect();
-                return self.heard(sink, SyncState::Failed { revision: *revision, at_ms, reason });
+                return self.record_response(sink, SyncState::Failed { revision: *revision, at_ms, reason });
             }
         }
         self.updated_ms = at_ms;
@@ -322,18 +297,18 @@ impl Ticket {
 
     /// Records a sink's answer. The answer about the newest revision counts; for the same revision, acceptance replaces
     /// a refusal.
-    fn heard(&mut self, sink: &str, state: SyncState) -> Result<(), NotDone> {
-        let of = |state: &SyncState| match state {
+    fn record_response(&mut self, sink: &str, state: SyncState) -> Result<(), NotDone> {
+        let revision_of = |state: &SyncState| match state {
             SyncState::Sent { revision, .. } | SyncState::Failed { revision, .. } => *revision,
         };
         if self.sync.len() >= ITEMS_MAX && !self.sync.contains_key(sink) {
             return Err(NotDone::Full);
         }
-        let is_heard = |known: &SyncState| {
-            let took_after_all = matches!((known, &state), (SyncState::Failed { .. }, SyncState::Sent { .. }));
-            of(known) > of(&state) || of(known) == of(&state) && !took_after_all
+        let is_stale = |known: &SyncState| {
+            let is_late_success = matches!((known, &state), (SyncState::Failed { .. }, SyncState::Sent { .. }));
+            revision_of(known) > revision_of(&state) || revision_of(known) == revision_of(&state) && !is_late_success
         };
-        if self.sync.get(sink).is_some_and(is_heard) {
+        if self.sync.get(sink).is_some_and(is_stale) {
             return Err(NotDone::NoEffect);
         }
         self.sync.insert(sink.to_owned(), state);

@@ -79,9 +79,9 @@ fn a_document_says_who_there_is_and_who_is_told() {
     assert_eq!((&*policy.name, policy.repeats, policy.round_ms()), ("grave", 2, 990_000));
     assert_eq!(policy.steps[0].notify[0], Target::Schedule("primary".into()));
     assert_eq!(&*config.policy("other", Severity::Critical).unwrap().name, "all");
-    let ann = &config.reach(&Target::Person("ann".into()), 0)[0];
+    let ann = &config.resolve(&Target::Person("ann".into()), 0)[0];
     assert!(matches!(&ann.channels[..], [Channel::Email { .. }, Channel::Webhook { .. }]));
-    let bob = &config.reach(&Target::Team("soc".into()), 0)[1];
+    let bob = &config.resolve(&Target::Team("soc".into()), 0)[1];
     assert_eq!((bob.target.as_str(), bob.person.as_deref()), ("team:soc/bob", Some("bob")));
     for here in ["http://127.0.0.1:9000/in", "http://localhost", "http://[::1]:80/"] {
         right(&DOCUMENT.replacen("https://pager.example/in", here, 1));

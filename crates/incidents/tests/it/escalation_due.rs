@@ -6,7 +6,7 @@ use model::duration::MINUTE_MS;
 use detection::EntityKind::User;
 use detection::{IncidentId, NotificationId, Severity};
 use incident_support::{HOUR_MS, alert, command, engine, step};
-use incidents::escalation::{Due, EscalationConfig, Notification, Standing, State, Stop, due, parse};
+use incidents::escalation::{Due, DuePage, EscalationConfig, Standing, State, Stop, due, parse};
 use incidents::{Cause, IncidentCommand, IncidentEngine, Input, Status};
 use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};
@@ -111,7 +111,7 @@ fn told(due: &Due) -> Vec<(u32, u32, &str)> {
     due.notifications.iter().map(|one| (one.round, one.step, one.target.as_str())).collect()
 }
 
-fn send(engine: &mut IncidentEngine, now_ms: u64, one: &Notification) {
+fn send(engine: &mut IncidentEngine, now_ms: u64, one: &DuePage) {
     let command = IncidentCommand::Notified { notification: one.id, target: one.target.clone() };
     incident_support::command(engine, now_ms, one.incident, command).expect("not sent before");
 }

@@ -17,7 +17,7 @@ pub enum Outcome {
     Noted,
     /// The command could not be decoded, and changed nothing.
     Malformed,
-    /// The result for changes of other regions, or for events.
+    /// The result of storing changes of other regions, or ingested events.
     Taken {
         /// The number of changes or events that were stored. Events that were stored before do not count.
         applied: u32,
@@ -31,22 +31,21 @@ pub enum Outcome {
     /// Nothing was read, because other reads of the same entry have reached the size limit. The caller reads the local
     /// state after the entry was applied.
     Crowded,
-    /// The transaction is durable in this region. Contains the record of each operation that the transaction left.
+    /// Like `Written`, with each operation's record as it is after the transaction.
     WrittenAs(Written, Vec<Option<Record>>),
-    /// The transaction cannot be judged yet. Nothing was changed or recorded.
+    /// The transaction cannot be decided yet, and must be retried. Nothing was changed or audited.
     Deferred(Deferral),
-    /// The fence stands. Every write that passed before it is among these changes.
+    /// The fence is raised. The vector covers every write that this region accepted before it.
     Reached(VersionVector),
-    /// Stock was handed over with these changes. The flag tells whether it is all that was asked for.
+    /// Stock was handed over by a change that the vector covers. The flag tells whether the request was met in full.
     Handed(VersionVector, bool),
 }
 
 /// Transactions of a report that were refused.
 #[derive(Clone, Debug, PartialEq, Default, Serialize, Deserialize)]
 pub struct Refused {
-    /// The number of refused transactions.
     pub count: u32,
-    /// The first of them: resource and reason.
+    /// The first few of them, each with its resource and reason.
     pub first: Vec<(String, Refusal)>,
 }
 
@@ -64,7 +63,6 @@ pub struct Found {
 /// The result of a durable transaction.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Written {
-    /// The stamp of the transaction.
     pub stamp: Stamp,
     /// The partition's version vector after it.
     pub vector: VersionVector,
@@ -85,7 +83,7 @@ pub enum Refusal {
     PreconditionFailed(u32),
     /// The idempotency key was used for another request.
     IdempotencyReuse,
-    /// The transaction exceeds a limit of what regions exchange.
+    /// The transaction exceeds the limits of a replicated change.
     TooLarge,
     /// The counter in this field would leave its range.
     OutOfRange(u32, FieldId),
@@ -105,7 +103,6 @@ pub const IDEMPOTENCY_KEPT_MS: u64 = 24 * 3600 * 1000;
 pub struct IdempotencyRow {
     /// The digest of the request; `None` if another region executed it.
     pub digest: Option<[u8; 32]>,
-    /// The result.
     pub written: Written,
     /// The time of the transaction.
     pub hlc: Hlc,

@@ -1,4 +1,4 @@
-//! The commands that stop writes to data and remove it.
+//! The commands that stop writes to data (fences, see [`crate::fence`]) and purge it (see [`crate::forget`]).
 
 use crate::draft::AuditDraft;
 use model::{Hlc, NodeId, Origin, PartitionId, TableId, TenantId, VersionVector};
@@ -8,13 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 /// A fence for a tenant's writes. Raising it again changes nothing. New variants go last.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Fence {
-    /// Writes of the table have to know this version of it.
+    /// Writes that were built from an older version of the table than this one are deferred.
     Constraints(TableId, u32),
-    /// Records of the table that were last changed before this time wait until the home region has judged them.
+    /// Writes of records last changed before this time are deferred until the home region has decided on their expiry.
     Expiry(TableId, Hlc),
     /// The tenant takes no more writes.
     Tenant,
-    /// Records are erased, with everything that this region has written to them so far.
+    /// Erases these records, including everything that this region has written to them so far.
     Records(ErasedRecords),
 }
 
@@ -25,40 +25,34 @@ pub struct ErasedRecords {
     pub erasure: u64,
     /// The time of the request, in Unix milliseconds.
     pub at_ms: u64,
-    /// The keys, by table.
     pub keys: BTreeMap<TableId, BTreeSet<String>>,
-    /// The changes that this region had made with its first fence, if the erasure was begun again.
+    /// This region's changes at its first fence for the erasure, if a restore has restarted the erasure.
     pub earlier: Option<VersionVector>,
-    /// The audit draft.
     pub draft: AuditDraft,
 }
 
-/// A command that removes something. New variants go last.
+/// A command that purges data. New variants go last.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub enum ForgetCommand {
-    /// Removes the change log up to these changes.
+pub enum PurgeCommand {
+    /// Truncates the change log of each partition and origin, up to and including this sequence.
     Changes(Vec<(PartitionId, Origin, u64)>),
-    /// Tells the first received event that a node still needs.
-    Needs {
-        node: NodeId,
-        /// The number of the event.
-        event: u64,
-    },
+    /// Records the first received event that a node still needs.
+    Needs { node: NodeId, event: u64 },
     /// Removes received events before this number.
     Events(u64),
-    /// Removes the results of requests whose time is over, by key.
+    /// Removes the expired results of idempotent requests, by row key.
     Requests(Vec<Vec<u8>>),
     /// Removes a tenant's conflicts that were found before this time.
     Conflicts(TenantId, Hlc),
     /// Removes these earlier versions of records.
     Versions(Vec<Vec<u8>>),
-    /// Removes records of which only the deletion is left.
+    /// Removes records of which only the tombstone is left.
     Deletions {
         partition: PartitionId,
         /// The changes that all regions have.
         stable: VersionVector,
-        /// Records that were deleted at this time or later stay. A clock that was ahead by less cannot have stamped the
-        /// deletion later than the next write of the record, which would stay hidden where the deletion is still there.
+        /// Tombstones of this time or later stay. The delay covers clock skew: a tombstone from a fast clock may be
+        /// later than the next write of its record, and would hide that write only in the regions that still have it.
         before: Hlc,
         /// The keys.
         records: Vec<Vec<u8>>,
@@ -69,18 +63,16 @@ pub enum ForgetCommand {
     Erase(EraseCommand),
     /// Removes the entries of the audit log before this one.
     Entries(u64, AuditDraft),
-    /// Deletes records whose time is over, in all regions, and spares writes that come meanwhile. Third edition.
+    /// Deletes expired records in all regions, and spares concurrent writes. Since feature version 3.
     Expire(Expired),
 }
 
-/// Records of a table whose time is over.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Expired {
     pub tenant: TenantId,
     pub table: TableId,
-    /// The version of the table.
     pub schema_version: u32,
-    /// The keys, at most as many as a transaction has operations.
+    /// The keys of the records, at most as many as a transaction has operations.
     pub keys: Vec<String>,
     /// Records that were changed at this time or later stay.
     pub before: Hlc,
@@ -91,11 +83,10 @@ pub struct Expired {
 /// A command that removes what is left of erased data. New variants go last.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum EraseCommand {
-    /// Removes rows of records of which nothing is visible, by key. Unlike a forgotten deletion, the totals of counters go
-    /// too: nobody may use the keys again.
+    /// Removes the rows of deleted records, by row key. Unlike [`PurgeCommand::Deletions`], it also removes the totals
+    /// of counters: nobody may use the keys again.
     Remains(Vec<Vec<u8>>),
-    /// Removes rows beside the records: earlier versions, conflicts, answers to requests, and the old and new values of audit
-    /// log entries.
+    /// Removes rows by keyspace and key: earlier versions, conflicts, results of requests, and values of audit entries.
     Rows(Vec<(u8, Vec<u8>)>),
     /// Removes everything that belongs to a tenant, except for its records.
     Tenant(TenantId),

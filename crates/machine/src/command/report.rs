@@ -8,11 +8,10 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Report {
     pub task: String,
-    /// The epoch of the lease.
     pub epoch: u64,
     /// The number of the report under its lease, starting at 1. A repeated report takes effect once.
     pub number: u64,
-    /// Whether this is the last part. Earlier parts are stored and take effect together with it.
+    /// Whether this is the last part of the report. Earlier parts are stored and take effect together with it.
     pub is_whole: bool,
     /// Changes of the task's own state.
     #[serde(serialize_with = "write_rows", deserialize_with = "read_rows")]
@@ -25,17 +24,17 @@ pub struct Report {
 /// A key with its new value, or `None` to delete it.
 pub type Row = (Vec<u8>, Option<Vec<u8>>);
 
-/// Bytes that are encoded in one piece. Serde would take those of a vector one by one, with the same result.
-struct Piece<'a>(&'a [u8]);
+/// Bytes that are serialised with one call. Serde encodes a `Vec<u8>` byte by byte, with the same result but slower.
+struct ByteString<'a>(&'a [u8]);
 
-impl Serialize for Piece<'_> {
+impl Serialize for ByteString<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_bytes(self.0)
     }
 }
 
 fn write_rows<S: Serializer>(rows: &[Row], serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.collect_seq(rows.iter().map(|(key, value)| (Piece(key), value.as_deref().map(Piece))))
+    serializer.collect_seq(rows.iter().map(|(key, value)| (ByteString(key), value.as_deref().map(ByteString))))
 }
 
 fn read_rows<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Row>, D::Error> {

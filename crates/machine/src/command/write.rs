@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, BTreeSet};
 /// A transaction with the constraints of its tables.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Write {
-    /// The transaction.
     pub transact: Transact,
     /// The tables that it changes.
     pub tables: KnownTables,
@@ -16,18 +15,17 @@ pub struct Write {
     pub home: RegionId,
     /// Whether all other regions were asked for stock just now, so that a lack of it is final.
     pub has_asked: bool,
-    /// The audit draft of reading the records that the transaction leaves, if the caller gets them.
+    /// Set if the response contains the written records: the audit draft of that read.
     pub view: Option<AuditDraft>,
 }
 
 impl Write {
-    /// Returns whether the second edition needs an [`Exact`] for this transaction.
+    /// Returns whether feature version 2 needs an [`Exact`] for this transaction, rather than a plain [`Transact`].
     pub fn is_exact(&self) -> bool {
         self.view.is_some() || self.tables.values().any(|table| !table.floors.is_empty() || !table.evolved.is_empty())
     }
 }
 
-/// The tables of a transaction.
 pub type KnownTables = BTreeMap<TableId, KnownTable>;
 
 /// A table as the node that took the request knows it.
@@ -40,14 +38,14 @@ pub struct KnownTable {
     pub unique: Vec<u16>,
     /// The fields whose type or merge rule was changed.
     pub evolved: EvolvedFields,
-    /// The time before which unchanged records are over; zero if none expire.
+    /// Records last changed before this time have expired; zero if none expire.
     pub expires_before: Hlc,
 }
 
-/// The reason why a transaction cannot be judged yet. New variants go last.
+/// The reason why a transaction cannot be decided yet. New variants go last.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Deferral {
-    /// The node that took the request does not know of a constraint, or of the tenant's end.
+    /// The node that took the request does not know of a constraint, or that the tenant is deleted.
     Outdated,
     /// A unique index does not have all records yet.
     Index,
@@ -57,16 +55,15 @@ pub enum Deferral {
     Stock(Vec<Want>),
 }
 
-/// A transaction of the second edition with further checks, or with an answer that has the records.
+/// The form of [`Write`] in feature version 2: it has floors and changed fields, but no fences or moving stock.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Exact {
-    /// The transaction.
     pub transact: Transact,
     /// The counters that must not fall below zero.
     pub floors: BTreeSet<(TableId, FieldId)>,
     /// The fields whose type or merge rule was changed, as the caller knows them.
     pub evolved: EvolvedTables,
-    /// The audit draft of reading the records that the transaction leaves, if the caller gets them.
+    /// Set if the response contains the written records: the audit draft of that read.
     pub view: Option<AuditDraft>,
 }
 
@@ -77,7 +74,6 @@ pub type EvolvedTables = BTreeMap<TableId, EvolvedFields>;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Want {
     pub table: TableId,
-    /// The key of the record.
     pub key: String,
     /// The counter.
     pub field: FieldId,
@@ -85,7 +81,7 @@ pub struct Want {
     pub amount: i64,
 }
 
-/// The request of another region for stock. Carrying it out twice only moves more.
+/// Another region's request for stock (units of a bounded counter). Executing it twice is safe: it only moves more.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Handover {
     pub tenant: TenantId,
@@ -93,14 +89,12 @@ pub struct Handover {
     pub to: RegionId,
     /// The tenant's home region.
     pub home: RegionId,
-    /// The number of the tenant's regions. A region hands over its share for each of them at least, so that it is not asked
-    /// for every unit.
+    /// The number of the tenant's regions. At least `held / regions` is handed over, so that requests stay rare.
     pub regions: u16,
     /// The stock, at most one counter of each record.
     pub wants: Vec<Want>,
     /// The fields whose type or merge rule was changed.
     pub evolved: EvolvedTables,
-    /// The audit draft.
     pub draft: AuditDraft,
 }
 
@@ -141,13 +135,10 @@ pub fn record(
     }
 }
 
-/// An operation on one record.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct RecordOperation {
     pub table: TableId,
-    /// The key of the record.
     pub key: String,
-    /// The precondition.
     pub condition: Condition,
     /// The fields that the caller may see, which determine the entity tag; `None` for all.
     pub seen: Option<BTreeSet<FieldId>>,
@@ -161,23 +152,20 @@ pub struct RecordOperation {
 /// A change of a record. New variants go last.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum OperationChange {
-    /// Replaces the fields that the caller may see; omitted ones are removed. In the first edition they become null.
+    /// Replaces the fields that the caller may see; omitted ones are removed (set to null in feature version 1).
     Put(Vec<(FieldId, Merge, Value)>),
     /// Changes some fields.
     Patch {
-        /// The new values.
         set: Vec<(FieldId, Merge, Value)>,
         /// The amounts to add to counters.
         increment: Vec<(FieldId, i64)>,
     },
     /// Changes some fields, and creates the record if it does not exist. Used for the platform's own tables.
     Upsert {
-        /// The new values.
         set: Vec<(FieldId, Merge, Value)>,
         /// The amounts to add to counters.
         increment: Vec<(FieldId, i64)>,
     },
-    /// Deletes the record.
     Delete,
     /// Changes nothing; only the precondition is checked.
     Check,
@@ -186,7 +174,6 @@ pub enum OperationChange {
 /// The precondition of an operation. New variants go last.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Condition {
-    /// No precondition.
     Nothing,
     /// For a put without a precondition: it may create the record, but not overwrite it.
     BeAbsentOrStated,
@@ -203,13 +190,11 @@ pub enum Condition {
 /// An idempotency key with the digest of its request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Idempotency {
-    /// The client's key.
     pub key: String,
-    /// The digest of the request.
     pub digest: [u8; 32],
 }
 
-/// For tables of which a command says nothing.
+/// The default for tables that a command does not describe: no constraints.
 pub(crate) static PLAIN: KnownTable = KnownTable {
     version: 0,
     floors: BTreeSet::new(),
@@ -218,11 +203,11 @@ pub(crate) static PLAIN: KnownTable = KnownTable {
     expires_before: Hlc::ZERO,
 };
 
-/// The rules by which a transaction is judged.
+/// The constraints against which a transaction is checked, whatever form its command has.
 #[derive(Default)]
 pub(crate) struct Rules {
     pub(crate) tables: KnownTables,
-    /// The tenant's home region; `None` for commands of earlier editions, and for the platform's own records.
+    /// The tenant's home region; `None` before feature version 3, and for the platform's own records.
     pub(crate) home: Option<RegionId>,
     /// See [`crate::command::Write::has_asked`].
     pub(crate) has_asked: bool,

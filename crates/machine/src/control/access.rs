@@ -1,4 +1,7 @@
-//! Access policies, and people's access under them.
+//! Access policies, and the requests and grants of group membership under them.
+//!
+//! An [`Access`] is one request, with its history and the grant that it leads to. In field names, `concept` is a
+//! tenant's access policy, and `wish` the content of a request.
 
 pub use super::state::AccessBook;
 
@@ -20,11 +23,11 @@ const GRANTS_MAX: usize = 64;
 /// The highest number of requests of one person that are not decided.
 pub const WAITING_MAX: usize = 16;
 
-/// Something that somebody does with an access.
+/// An action on an access, such as requesting, approving or revoking it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccessOrder {
     pub tenant: TenantId,
-    /// The access; `None` to ask for a new one.
+    /// The id of the access; `None` for a new request.
     pub id: Option<u64>,
     /// The request, if it is a new request.
     pub wish: Option<AccessRequest>,
@@ -35,7 +38,6 @@ pub struct AccessOrder {
     pub is_manager: bool,
     /// The hash that the person saw, for acts that sign it.
     pub seen: Option<[u8; 32]>,
-    /// The reason, if one was given.
     pub why: Option<String>,
 }
 
@@ -48,11 +50,11 @@ impl AccessBook {
     pub fn reviewed_until(&self, tenant: TenantId, kind: LogKind, region: RegionId) -> u64 {
         self.reviewed.get(&(tenant, kind, region)).copied().unwrap_or_else(|| self.concept(tenant).since_ms)
     }
-    /// Returns everything that a person ever asked for, oldest first.
+    /// Returns all accesses that a person ever requested, oldest first.
     pub fn of(&self, user: UserId) -> impl Iterator<Item = &Arc<Access>> {
         self.of_user.get(&user).into_iter().flatten().filter_map(|id| self.accesses.get(id))
     }
-    pub(super) fn take(&mut self, access: Access) {
+    pub(super) fn insert(&mut self, access: Access) {
         self.of_user.entry(access.user).or_default().insert(access.id);
         self.accesses.insert(access.id, Arc::new(access));
     }
@@ -60,15 +62,15 @@ impl AccessBook {
 
 impl Control {
     /// Returns the names of the roles that a person holds at a time.
-    fn held<'a>(&'a self, account: &'a Account, concept: &'a AccessPolicy, now_ms: u64) -> BTreeSet<&'a str> {
+    fn held_roles<'a>(&'a self, account: &'a Account, concept: &'a AccessPolicy, now_ms: u64) -> BTreeSet<&'a str> {
         let active = self.access.of(account.id).filter(|access| access.is_active(now_ms));
         let groups = active.filter_map(|access| concept.groups.get(&access.wish.group));
         let named = groups.flat_map(|group| group.roles.iter().map(|role| role.name.as_str()));
         named.chain(account.grants.iter().map(|grant| grant.role.name())).collect()
     }
 
-    /// Calls `work` with what a decision about an access depends on.
-    pub fn with_circle<T>(
+    /// Calls `work` with the context of a decision about an access. Returns `None` if its user does not exist.
+    pub fn with_decision_context<T>(
         &self,
         access: &Access,
         (by, is_manager): (UserId, bool),
@@ -79,13 +81,13 @@ impl Control {
         let account = self.users.get(&access.user)?;
         let profile = self.profile(access.user);
         let attested = profile.attested_at(now_ms);
-        let held = self.held(account, &concept, now_ms);
+        let held = self.held_roles(account, &concept, now_ms);
         let superior = profile.superior;
         let context = Context { concept: &concept, superior, attested: &attested, held: &held, by, is_manager, now_ms };
         Some(work(context))
     }
 
-    /// Decides about an act, and returns the access after it.
+    /// Validates an action, and returns the access as it is afterwards. Stores nothing.
     ///
     /// # Errors
     /// The reason why it is refused; `None` if there is no such access.
@@ -104,39 +106,40 @@ impl Control {
         }
         let mut changed = access.clone();
         let act = |context: Context<'_>| changed.act(order.act.clone(), order.seen, order.why.clone(), context);
-        let done = self.with_circle(access, (order.by, order.is_manager), now_ms, act);
+        let done = self.with_decision_context(access, (order.by, order.is_manager), now_ms, act);
         done.ok_or(None)?.map_err(Some)?;
-        // Groups that are granted without people would undo a suspension.
-        let rests = |other: &Arc<Access>| {
+        // A new request for a group that needs no approval would bypass a suspension.
+        let is_suspended = |other: &Arc<Access>| {
             other.id != changed.id && other.wish.group == changed.wish.group && other.is_suspended(now_ms)
         };
-        if order.by == changed.user && changed.is_active(now_ms) && self.access.of(changed.user).any(rests) {
+        if order.by == changed.user && changed.is_active(now_ms) && self.access.of(changed.user).any(is_suspended) {
             return Err(Some(Refused::Stage("your access to this group is suspended: its owner can resume it")));
         }
         Ok(changed)
     }
 
-    /// Adds what a person's groups give at a time to an account. Every loss of an access increases the epoch, so that
-    /// sessions from before it end.
+    /// Returns the account with the grants of its groups at a time. Every loss of an access increases the epoch, so
+    /// that sessions from before it end. Groups grant nothing while a required attestation is missing.
     pub(super) fn with_groups(&self, account: &Arc<Account>, now_ms: u64) -> Arc<Account> {
         let mut of_user = self.access.of(account.id).peekable();
         if of_user.peek().is_none() {
             return Arc::clone(account);
         }
-        let mut standing = Account::clone(account);
+        let mut effective = Account::clone(account);
         let (concept, profile) = (self.access.concept(account.tenant), self.profile(account.id));
         let attested = profile.attested_at(now_ms);
-        let rests = concept.needs.iter().any(|name| !attested.contains(name.as_str()));
+        // `needs` are the attestations, such as a signed NDA, that the policy demands of everybody.
+        let is_suspended = concept.needs.iter().any(|name| !attested.contains(name.as_str()));
         for access in of_user {
-            standing.epoch += access.losses(now_ms);
-            let group = concept.groups.get(&access.wish.group).filter(|_| access.is_active(now_ms) && !rests);
+            effective.epoch += access.losses(now_ms);
+            let group = concept.groups.get(&access.wish.group).filter(|_| access.is_active(now_ms) && !is_suspended);
             let grants =
                 group.into_iter().flat_map(|group| group.roles.iter().map(identity::access::GroupRole::narrowed));
-            let new: Vec<Grant> = grants.filter(|grant| !standing.grants.contains(grant)).collect();
-            standing.grants.extend(new);
+            let new: Vec<Grant> = grants.filter(|grant| !effective.grants.contains(grant)).collect();
+            effective.grants.extend(new);
         }
-        standing.grants.truncate(GRANTS_MAX);
-        Arc::new(standing)
+        effective.grants.truncate(GRANTS_MAX);
+        Arc::new(effective)
     }
 }
 
@@ -168,7 +171,7 @@ pub(super) fn change_grants(control: &mut Control, view: &mut View, tenant: Tena
     }
 }
 
-/// Removes what a tenant's people asked for, and its access policy. The numbers stay, so that none is used again.
+/// Blanks a tenant's access requests and its access policy. The ids stay, so that none is used again.
 pub(super) fn clear(control: &mut Control, view: &mut View, tenant: TenantId) {
     let version = control.access.concept(tenant).version;
     if version > 0 {
@@ -182,7 +185,7 @@ pub(super) fn clear(control: &mut Control, view: &mut View, tenant: TenantId) {
     }
 }
 
-/// Ends all accesses and requests of a person who has left. Returns what to record about them.
+/// Ends all accesses and requests of a person who has left. Returns their audit drafts.
 pub(super) fn end_all(
     control: &mut Control,
     view: &mut View,
@@ -210,10 +213,10 @@ pub(super) fn end_all(
 
 fn put(control: &mut Control, view: &mut View, access: Access) {
     view.put(keys::DATA, [b"x".as_slice(), &access.id.to_be_bytes()].concat(), encode(&access));
-    control.access.take(access);
+    control.access.insert(access);
 }
 
-/// Records until when a log was reviewed, unless somebody else has done that.
+/// Records up to which time a log was reviewed, unless an earlier review covers that time.
 pub(super) fn sign_log(
     control: &mut Control,
     view: &mut View,
@@ -230,7 +233,7 @@ pub(super) fn sign_log(
     ControlOutcome::Noted
 }
 
-/// Does something with an access. Returns also what to record about roles that somebody got or lost.
+/// Executes an action on an access and completes its `draft`. Also returns the drafts for roles granted or revoked.
 pub(super) fn order(
     control: &mut Control,
     view: &mut View,

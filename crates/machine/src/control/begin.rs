@@ -1,4 +1,4 @@
-//! Beginnings: of the cluster, and of a region that lost its disks.
+//! Bootstrapping the cluster, and new incarnations of regions that lost their disks.
 
 use super::state::Control;
 use super::{ControlOutcome, user};
@@ -8,6 +8,7 @@ use identity::{Account, SessionKey};
 use model::RegionId;
 use model::codec::encode;
 
+/// Creates the first session key (row `k` 0) and the first administrator, once: a cluster with a key is set up.
 pub(super) fn bootstrap(
     control: &mut Control,
     view: &mut View,
@@ -23,16 +24,17 @@ pub(super) fn bootstrap(
     user::create(control, view, account, since)
 }
 
+/// Gives a region an incarnation above both the stored one and the one `described` in the cluster's description.
 pub(super) fn begin_anew(control: &mut Control, view: &mut View, region: RegionId, described: u16) -> ControlOutcome {
     let last = control.incarnations.get(&region).copied().unwrap_or(0).max(described);
     let Some(next) = last.checked_add(1) else {
         return ControlOutcome::Invalid("the region has begun anew too often".into());
     };
-    keep_incarnation(control, view, region, next);
+    put_incarnation(control, view, region, next);
     ControlOutcome::Incarnation(next)
 }
 
-pub(super) fn keep_incarnation(control: &mut Control, view: &mut View, region: RegionId, incarnation: u16) {
+pub(super) fn put_incarnation(control: &mut Control, view: &mut View, region: RegionId, incarnation: u16) {
     view.put(keys::DATA, [b"r".as_slice(), &region.get().to_be_bytes()].concat(), encode(&(region, incarnation)));
     control.incarnations.insert(region, incarnation);
 }

@@ -1,4 +1,4 @@
-//! The commands to the control plane, and their outcomes.
+//! The commands to the control plane. The `draft` of each becomes its entry in the audit log.
 
 use super::access::AccessOrder;
 use super::erasure::ErasureChange;
@@ -19,9 +19,7 @@ pub enum ControlCommand {
     Bootstrap {
         /// The key that signs sessions.
         key: SessionKey,
-        /// The first administrator.
         account: Account,
-        /// The audit draft.
         draft: AuditDraft,
     },
     /// Creates a tenant. Its id is assigned when the command is applied.
@@ -30,7 +28,6 @@ pub enum ControlCommand {
         /// The regions that may store its data.
         allowed_regions: Vec<RegionId>,
         continuity_class: u8,
-        /// The audit draft.
         draft: AuditDraft,
     },
     /// Creates a table of a tenant. Its ids are assigned when the command is applied.
@@ -39,31 +36,27 @@ pub enum ControlCommand {
         name: String,
         /// The fields, in order.
         fields: Vec<(String, FieldKind, Merge)>,
-        /// The audit draft.
         draft: AuditDraft,
     },
     /// Creates a user. The id is assigned when the command is applied.
     CreateUser {
         /// The account; its id is ignored.
         account: Account,
-        /// The audit draft.
         draft: AuditDraft,
     },
     /// Replaces a user if nobody has changed it in the meantime.
     UpdateUser {
         /// The new version, with the epoch increased by one.
         account: Account,
-        /// The audit draft.
         draft: AuditDraft,
     },
     /// An entry for the audit log.
-    Note(AuditDraft),
+    Audit(AuditDraft),
     /// Gives a new incarnation to a region that lost all its disks.
     BeginAnew {
         region: RegionId,
         /// The incarnation in the cluster description.
         described: u16,
-        /// The audit draft.
         draft: AuditDraft,
     },
     /// Changes a table: all changes or none.
@@ -74,40 +67,22 @@ pub enum ControlCommand {
         version: u32,
         /// The changes, in order.
         changes: Vec<TableChange>,
-        /// The audit draft.
         draft: AuditDraft,
     },
-    /// Creates a table that the first release cannot describe.
+    /// Creates a table with features that `CreateTable` cannot describe, such as indexes and field rules.
     MakeTable {
         tenant: TenantId,
         name: String,
         /// The changes that lead from an empty table to it, in order.
         changes: Vec<TableChange>,
-        /// The audit draft.
         draft: AuditDraft,
     },
     /// Hides a table and its records.
-    DropTable {
-        tenant: TenantId,
-        table: TableId,
-        /// The audit draft.
-        draft: AuditDraft,
-    },
-    /// Takes back the table of this name that was dropped last.
-    RestoreTable {
-        tenant: TenantId,
-        name: String,
-        /// The audit draft.
-        draft: AuditDraft,
-    },
+    DropTable { tenant: TenantId, table: TableId, draft: AuditDraft },
+    /// Restores the most recently dropped table of this name.
+    RestoreTable { tenant: TenantId, name: String, draft: AuditDraft },
     /// Replaces the limits on the requests of a tenant's users.
-    SetQuota {
-        tenant: TenantId,
-        /// The limits.
-        quota: Quota,
-        /// The audit draft.
-        draft: AuditDraft,
-    },
+    SetQuota { tenant: TenantId, quota: Quota, draft: AuditDraft },
     /// Begins a copy of a table.
     CopyTable {
         tenant: TenantId,
@@ -115,35 +90,27 @@ pub enum ControlCommand {
         from: TableId,
         /// The name of the new table.
         name: String,
-        /// The audit draft.
         draft: AuditDraft,
     },
-    /// Shows a copy that has all records.
+    /// Makes a completed copy visible.
     FinishCopy {
         tenant: TenantId,
         /// The new table.
         table: TableId,
-        /// The audit draft.
         draft: AuditDraft,
     },
-    /// Changes how long something is kept.
+    /// Changes retention periods or legal holds.
     Retain {
         /// The changes: all or none take effect.
         changes: Vec<RetentionChange>,
-        /// The audit draft.
         draft: AuditDraft,
     },
-    /// Begins an erasure, or goes on with one.
-    Erase {
-        change: ErasureChange,
-        /// The audit draft.
-        draft: AuditDraft,
-    },
+    /// Begins an erasure, or records its progress.
+    Erase { change: ErasureChange, draft: AuditDraft },
     /// Removes the entries of the control plane's audit log before this one.
     Truncate {
-        /// The entry.
+        /// The index of the first entry to keep.
         before: u64,
-        /// The audit draft.
         draft: AuditDraft,
     },
     /// Creates a user with its profile, or replaces both if nobody has changed them in the meantime.
@@ -152,7 +119,6 @@ pub enum ControlCommand {
         account: Account,
         /// The profile, with the version increased by one.
         profile: Profile,
-        /// The audit draft.
         draft: AuditDraft,
     },
     /// Replaces a tenant's access policy if nobody has changed it in the meantime.
@@ -160,56 +126,38 @@ pub enum ControlCommand {
         tenant: TenantId,
         /// The policy, with the version increased by one.
         concept: AccessPolicy,
-        /// The audit draft.
         draft: AuditDraft,
     },
     /// Records until when somebody has reviewed a log.
     SignLog {
         tenant: TenantId,
-        /// The log.
         kind: LogKind,
         /// The region whose log it is.
         region: RegionId,
         /// The end of what was reviewed, in Unix milliseconds.
         until_ms: u64,
-        /// The audit draft.
         draft: AuditDraft,
     },
-    /// Does something with a person's access.
+    /// Executes an action on an access request or grant, such as approving it.
     Access {
-        /// The access and the act.
         order: AccessOrder,
         /// The audit draft. Its resource and the hash of the request are filled in when the command is applied.
         draft: AuditDraft,
     },
     /// Begins a rotation of store keys, or notes its progress.
-    Rotate {
-        change: RotationChange,
-        /// The audit draft.
-        draft: AuditDraft,
-    },
-    /// Decides that data is destroyed, if its time is over. Third edition.
-    Destroy {
-        data: Discarded,
-        /// The audit draft.
-        draft: AuditDraft,
-    },
-    /// Creates a table for the records that another one has in a backup. Third edition.
+    Rotate { change: RotationChange, draft: AuditDraft },
+    /// Commits the decision to destroy a deleted tenant or dropped table that is due. Since feature version 3.
+    Destroy { data: Discarded, draft: AuditDraft },
+    /// Creates the table into which a table from a backup is restored. Since feature version 3.
     MakeRestored {
         tenant: TenantId,
         name: String,
         /// The changes that lead from an empty table to it, in order.
         changes: Vec<TableChange>,
-        /// The other table, and the moment.
+        /// The table in the backup, and the point in time.
         source: Source,
-        /// The audit draft.
         draft: AuditDraft,
     },
-    /// Lets two tables change places. Third edition.
-    SwapTables {
-        tenant: TenantId,
-        tables: [TableId; 2],
-        /// The audit draft.
-        draft: AuditDraft,
-    },
+    /// Swaps the names of two tables. Since feature version 3.
+    SwapTables { tenant: TenantId, tables: [TableId; 2], draft: AuditDraft },
 }

@@ -1,13 +1,13 @@
 //! Copies of tables: a new table stays hidden until it has all records.
 
 use super::state::{Control, Source, TableDetails, put_tenant};
-use super::table::{is_taken, keep_details, next_id};
+use super::table::{is_taken, next_id, put_details};
 use super::{ControlOutcome, source};
-use crate::compat::Edition;
+use crate::compat::since;
 use crate::view::View;
 use model::{Table, TableId, Tenant, TenantId};
 
-/// Describes the copy of a table. A driver copies the records.
+/// Creates the hidden target table of a copy. A background task then copies the records ([`crate::copy`]).
 pub(super) fn begin(
     control: &mut Control,
     view: &mut View,
@@ -42,14 +42,14 @@ pub(super) fn begin(
         copying,
         ..TableDetails::default()
     };
-    keep_details(control, view, tenant, table.id, details);
-    if control.edition >= Edition::Third {
-        source::keep(control, view, (tenant, table.id), Source { table: from, moment_ms: now_ms, is_restored: false });
+    put_details(control, view, tenant, table.id, details);
+    if control.edition >= since::FULL_RESTORES {
+        source::put(control, view, (tenant, table.id), Source { table: from, moment_ms: now_ms, is_restored: false });
     }
     ControlOutcome::Table(table)
 }
 
-/// Shows a copy that has all records.
+/// Makes a completed copy visible as a table of its tenant.
 pub(super) fn finish(control: &mut Control, view: &mut View, tenant: TenantId, table: TableId) -> ControlOutcome {
     let details = control.details(tenant, table).map(|details| TableDetails::clone(&details)).unwrap_or_default();
     let (Some(owner), Some((copy, _))) = (control.tenants.get(&tenant), details.copying.clone()) else {
@@ -59,6 +59,6 @@ pub(super) fn finish(control: &mut Control, view: &mut View, tenant: TenantId, t
     owner.tables.push(copy.clone());
     owner.tables.sort_by_key(|table| table.id);
     put_tenant(control, view, owner);
-    keep_details(control, view, tenant, table, TableDetails { copying: None, ..details });
+    put_details(control, view, tenant, table, TableDetails { copying: None, ..details });
     ControlOutcome::Table(copy)
 }

@@ -1,7 +1,8 @@
 //! Decisions to destroy a deleted tenant or a dropped table.
 //!
-//! No node deletes their records because its own copy of this state says that the time is over. The decision is an entry of
-//! the log: it comes before a restore or a hold, which then fail or are too late, or it is refused after them.
+//! A node's copy of the control plane may be stale, so no node destroys data just because that copy shows it as
+//! expired. The decision is an entry of the log, which orders it against restores and legal holds: those that come
+//! later are refused, and one that came earlier prevents the decision.
 
 pub use super::state::Discarded;
 
@@ -28,17 +29,17 @@ impl Control {
 
     /// Returns whether discarded data can be restored at a time, in Unix milliseconds.
     pub fn is_restorable(&self, data: Discarded, now_ms: u64) -> bool {
-        // Nobody could get at the data of a deleted tenant that a hold keeps.
+        // A held tenant stays restorable after its retention period; otherwise its preserved data would be unreachable.
         let is_held = matches!(data, Discarded::Tenant(tenant) if self.retention.holds.contains_key(&tenant));
         !self.is_destroyed(data) && self.kept_until_ms(data).is_some_and(|until_ms| is_held || now_ms <= until_ms)
     }
 
-    /// Returns whether the data is to be destroyed at a time, and that is not decided yet.
+    /// Returns whether the data has expired, is neither held nor being copied, and its destruction is not decided yet.
     pub fn is_due(&self, data: Discarded, now_ms: u64) -> bool {
         let is_copied =
             matches!(data, Discarded::Table(tenant, table) if self.copies(tenant).any(|(_, of)| of == table));
-        let is_over = self.kept_until_ms(data).is_some_and(|until_ms| now_ms > until_ms);
-        is_over && !is_copied && !self.retention.holds.contains_key(&data.tenant()) && !self.is_destroyed(data)
+        let is_expired = self.kept_until_ms(data).is_some_and(|until_ms| now_ms > until_ms);
+        is_expired && !is_copied && !self.retention.holds.contains_key(&data.tenant()) && !self.is_destroyed(data)
     }
 
     /// Returns all deleted tenants and dropped tables.
@@ -69,11 +70,11 @@ pub(super) fn decide(control: &mut Control, view: &mut View, data: Discarded, no
     if !control.is_due(data, now_ms) {
         return ControlOutcome::Invalid("it was restored, is under a legal hold, or its time is not over".into());
     }
-    keep(control, view, data);
+    put(control, view, data);
     ControlOutcome::Noted
 }
 
-pub(super) fn keep(control: &mut Control, view: &mut View, data: Discarded) {
+pub(super) fn put(control: &mut Control, view: &mut View, data: Discarded) {
     let row = encode(&data);
     view.put(keys::DATA, [b"e".as_slice(), &row].concat(), row);
     control.destroyed.insert(data);

@@ -1,12 +1,14 @@
-//! Erasures: data that has to leave all regions, and what each region has told about it.
+//! Erasures: the removal of a tenant or of records from all regions, and the progress that each region reports.
 //!
-//! A driver in each region does the work. An erasure stays here afterwards: it is the certificate.
+//! A task in each region does the work, and reports with an [`ErasureChange`]: `Fenced` once it accepts no more writes
+//! of the data, `Erased` once nothing is left. The erasure ends when all expected regions have reported `Erased` and
+//! the control plane's audit values are removed (`Values`). It then stays here as the certificate.
 
 pub use super::state::{Cut, Erased, Erasure, Subject};
 
 use super::retention::{self, RetentionChange};
 use super::state::{Control, Discarded, Kept, TableDetails, put_tenant};
-use super::table::keep_details;
+use super::table::put_details;
 use super::{ControlOutcome, access, user};
 use crate::keys;
 use crate::view::View;
@@ -18,26 +20,26 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The most by which the clocks of an erasure and of a backup are taken to differ, in milliseconds.
-const CLOCKS_MS: u64 = 60_000;
+const CLOCK_SKEW_MS: u64 = 60_000;
 
-/// A change of erasures. New variants go last.
+/// A change of erasures. The leading `u64` is the number of the erasure. New variants go last.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ErasureChange {
-    /// Hides a tenant, and erases it once it cannot be taken back any more.
+    /// Hides a tenant, and erases it once it can no longer be restored.
     Tenant(TenantId),
-    /// Takes a deleted tenant back.
+    /// Restores a deleted tenant.
     TakeBack(TenantId),
     /// Erases records of a tenant.
     Records(TenantId, BTreeMap<TableId, BTreeSet<String>>),
-    /// The records are deleted, by changes up to these.
+    /// The records are deleted, by changes that this vector covers.
     Deleted(u64, VersionVector),
-    /// Removes old and new values from the control plane's audit log. The flag tells whether these were the last ones.
+    /// Removes the values of these entries from the control plane's audit log. The flag is set for the last batch.
     Values(u64, Vec<u64>, bool),
     /// Nothing is left in a region.
     Erased(u64, RegionId, Erased),
-    /// A region writes no more of the data. Everything that it wrote is among these changes. Third edition.
+    /// A region accepts no more writes of the data; the vector covers all that it has made. Since feature version 3.
     Fenced(u64, RegionId, VersionVector),
-    /// Begins an erasure again, because a region was restored from backups that have its data. Third edition.
+    /// Restarts an erasure, because a region was restored from backups that have its data. Since feature version 3.
     Again(u64),
 }
 
@@ -50,9 +52,9 @@ impl Erasure {
         Self { deleted, values, has_all_values, regions, ended_ms, ..self.clone() }
     }
 
-    /// Returns whether backups of a region have some of the data, if their full one was made at this time.
+    /// Returns whether a region's backups may contain erased data, given the time of their full backup.
     pub fn is_in_backups(&self, region: RegionId, full_ms: u64) -> bool {
-        self.regions.get(&region).is_some_and(|erased| erased.at_ms + CLOCKS_MS >= full_ms)
+        self.regions.get(&region).is_some_and(|erased| erased.at_ms + CLOCK_SKEW_MS >= full_ms)
     }
 
     /// Returns the row in which the control plane keeps the erasure.
@@ -60,8 +62,8 @@ impl Erasure {
         ([b"g".as_slice(), &id.to_be_bytes()].concat(), encode(&(id, self)))
     }
 
-    /// Returns the regions that have to tell that nothing is left. For a tenant these are all, because the control plane
-    /// with the tenant's users is everywhere.
+    /// Returns the regions that must report `Erased`. For a tenant these are all, because every region stores the
+    /// control plane with the tenant's users.
     pub fn expected<'a>(&'a self, owner: &'a Tenant, all: &'a [RegionId]) -> impl Iterator<Item = RegionId> + 'a {
         all.iter().copied().filter(|region| self.subject == Subject::Tenant || owner.allows(*region))
     }
@@ -75,6 +77,7 @@ pub(super) fn change(
     now_ms: u64,
     regions: &[RegionId],
 ) -> ControlOutcome {
+    // The first four arms return at once. The other changes report the progress of an erasure that has not ended.
     let (id, mut erasure) = match change {
         ErasureChange::Tenant(tenant) => {
             let begins_ms = now_ms.saturating_add(control.retention.time_ms(Kept::DeletedTenants));
@@ -83,8 +86,8 @@ pub(super) fn change(
         ErasureChange::Records(tenant, records) => {
             return begin(control, view, tenant, Subject::Records(records), (now_ms, now_ms));
         }
-        ErasureChange::Again(id) => return again(control, view, id, regions),
-        ErasureChange::TakeBack(tenant) => return take_back(control, view, tenant, now_ms),
+        ErasureChange::Again(id) => return restart(control, view, id, regions),
+        ErasureChange::TakeBack(tenant) => return undelete(control, view, tenant, now_ms),
         ErasureChange::Deleted(id, _)
         | ErasureChange::Values(id, ..)
         | ErasureChange::Erased(id, ..)
@@ -96,7 +99,7 @@ pub(super) fn change(
         }
     };
     match change {
-        // If records were left when this was told before, the regions begin again.
+        // A repeated report means that records were left, so all regions must report `Erased` again.
         ErasureChange::Deleted(_, vector) => (erasure.deleted, erasure.regions) = (Some(vector), BTreeMap::new()),
         ErasureChange::Values(_, entries, is_whole) => {
             erasure.values += entries.len() as u64;
@@ -107,18 +110,19 @@ pub(super) fn change(
         ErasureChange::Fenced(_, region, vector) => {
             view.put(keys::DATA, fence_key(id, region), encode(&((id, region), &vector)));
             control.fenced.insert((id, region), vector);
-            // Each region deletes what it has of records with its fence.
+            // Each region deletes its part of the records when it raises the fence, so all fences cover the deletions.
             if erasure.subject != Subject::Tenant && erasure.deleted.is_none() {
                 erasure.deleted = control.written_before(id);
             }
         }
         _ => {}
     }
+    // End the erasure if this was the last report that it needed.
     let owner = control.tenants.get(&erasure.tenant).cloned();
-    let is_over = owner.as_ref().is_some_and(|owner| {
+    let is_complete = owner.as_ref().is_some_and(|owner| {
         erasure.has_all_values && erasure.expected(owner, regions).all(|region| erasure.regions.contains_key(&region))
     });
-    if let Some(owner) = owner.filter(|_| is_over) {
+    if let Some(owner) = owner.filter(|_| is_complete) {
         erasure.ended_ms = Some(now_ms);
         if erasure.subject == Subject::Tenant {
             clear(control, view, &owner);
@@ -142,7 +146,7 @@ fn begin(
         return ControlOutcome::Invalid(format!("the tenant is under a legal hold ({reason})"));
     }
     let id = control.erasures.last_key_value().map_or(1, |(id, _)| id + 1);
-    // Only what concerns a whole tenant is in the control plane's audit log.
+    // The control plane's audit log has no values of records, so only the erasure of a tenant must remove any.
     let has_all_values = subject != Subject::Tenant;
     let (deleted, regions, ended_ms) = (None, BTreeMap::new(), None);
     let erasure = Erasure { tenant, subject, at_ms, begins_ms, deleted, values: 0, has_all_values, regions, ended_ms };
@@ -154,12 +158,13 @@ fn fence_key(id: u64, region: RegionId) -> Vec<u8> {
     [b"f".as_slice(), &id.to_be_bytes(), &region.get().to_be_bytes()].concat()
 }
 
-/// Begins an erasure again. Its fences name changes that a restored region may never get, so they become its [`Cut`].
-pub(super) fn again(control: &mut Control, view: &mut View, id: u64, regions: &[RegionId]) -> ControlOutcome {
+/// Restarts an erasure. Its fences name changes that a restored region may never get, so they move into its [`Cut`]:
+/// its progress before the first restart, by which regions tell erased records from new ones with the same keys.
+pub(super) fn restart(control: &mut Control, view: &mut View, id: u64, regions: &[RegionId]) -> ControlOutcome {
     let Some(erasure) = control.erasures.get(&id).cloned() else { return ControlOutcome::Missing };
     let cut = control.cuts.entry(id).or_default();
     for region in regions {
-        // Earlier editions had no fences.
+        // Earlier feature versions have no fences.
         if let Some(fence) = control.fenced.remove(&(id, *region)).or_else(|| erasure.deleted.clone()) {
             cut.fences.entry(*region).or_insert(fence);
         }
@@ -171,7 +176,7 @@ pub(super) fn again(control: &mut Control, view: &mut View, id: u64, regions: &[
     ControlOutcome::Noted
 }
 
-fn take_back(control: &mut Control, view: &mut View, tenant: TenantId, now_ms: u64) -> ControlOutcome {
+fn undelete(control: &mut Control, view: &mut View, tenant: TenantId, now_ms: u64) -> ControlOutcome {
     let id = control.deleted.get(&tenant).copied().unwrap_or_default();
     let found = control.erasures.get(&id).filter(|_| control.is_restorable(Discarded::Tenant(tenant), now_ms)).cloned();
     let (Some(erasure), Some(owner)) = (found, control.tenants.get(&tenant)) else { return ControlOutcome::Missing };
@@ -187,7 +192,7 @@ fn clear(control: &mut Control, view: &mut View, owner: &Tenant) {
     let all = control.table_details.range((owner.id, TableId::new(0))..=(owner.id, TableId::new(u32::MAX)));
     let tables: BTreeSet<TableId> = all.map(|((_, table), _)| *table).collect();
     for table in tables {
-        keep_details(control, view, owner.id, table, TableDetails::default());
+        put_details(control, view, owner.id, table, TableDetails::default());
     }
     let timed = control.retention.tables.keys().filter(|(tenant, _)| *tenant == owner.id);
     let timed: Vec<_> = timed.map(|(tenant, table)| RetentionChange::Table(*tenant, *table, None)).collect();
@@ -205,16 +210,16 @@ fn clear(control: &mut Control, view: &mut View, owner: &Tenant) {
 pub(super) fn put(control: &mut Control, view: &mut View, id: u64, erasure: Erasure) {
     let (key, row) = erasure.row(id);
     view.put(keys::DATA, key, row);
-    control.keep_erasure(id, erasure);
+    control.insert_erasure(id, erasure);
 }
 
 impl Control {
-    /// Returns whether a tenant was deleted. It is there until it cannot be taken back any more, but nobody sees it.
+    /// Returns whether a tenant was deleted. It is hidden, and its data stays for as long as it can be restored.
     pub fn is_deleted(&self, tenant: TenantId) -> bool {
         self.deleted.contains_key(&tenant)
     }
 
-    /// Returns the time up to which a record's past is being erased, if a region may still have some of it.
+    /// Returns the time up to which a record's history is being erased, if the region has not finished that erasure.
     pub fn erased_until(&self, region: RegionId, tenant: TenantId, table: TableId, key: &str) -> Option<Hlc> {
         let is_of_record = |erasure: &&Arc<Erasure>| match &erasure.subject {
             Subject::Records(keys) => {
@@ -227,8 +232,8 @@ impl Control {
         open.map(|(_, erasure)| erasure).filter(is_of_record).map(|erasure| Hlc::new(erasure.at_ms, u16::MAX)).max()
     }
 
-    /// Returns whether a legal hold keeps what an erasure has not removed yet. It does not keep what was gone before it, and
-    /// came back with a restore.
+    /// Returns whether a legal hold suspends an erasure. It does not suspend one that had ended before a restore
+    /// brought the data back.
     pub fn is_held(&self, erasure: u64) -> bool {
         let had_ended = self.cuts.get(&erasure).is_some_and(|cut| cut.ended_ms.is_some());
         !had_ended && self.erasures.get(&erasure).is_some_and(|one| self.retention.holds.contains_key(&one.tenant))
@@ -240,12 +245,12 @@ impl Control {
         self.deleted.iter().filter(move |(_, id)| has_ended(id)).map(|(tenant, _)| *tenant)
     }
 
-    /// Returns whether a region has told that it writes no more of an erasure's data.
+    /// Returns whether a region has reported that it accepts no more writes of an erasure's data.
     pub fn is_fenced(&self, erasure: u64, region: RegionId) -> bool {
         self.fenced.contains_key(&(erasure, region))
     }
 
-    /// Returns the changes that have every write of an erasure's data, once all the tenant's regions have told theirs.
+    /// Returns a vector that covers every write of an erasure's data; `None` until all the tenant's regions are fenced.
     pub fn written_before(&self, erasure: u64) -> Option<VersionVector> {
         let mut all = VersionVector::new();
         for region in &self.tenants.get(&self.erasures.get(&erasure)?.tenant)?.allowed_regions {
@@ -254,8 +259,8 @@ impl Control {
         Some(all)
     }
 
-    pub(super) fn keep_erasure(&mut self, id: u64, erasure: Erasure) {
-        // One entry can take a tenant back and give its number to the next erasure. Its effects then show no removal.
+    pub(super) fn insert_erasure(&mut self, id: u64, erasure: Erasure) {
+        // One entry can restore a tenant and reuse its erasure's number. Its effects then show only the new row.
         self.drop_erasure(id);
         if erasure.subject == Subject::Tenant {
             self.deleted.insert(erasure.tenant, id);

@@ -4,11 +4,11 @@ use super::state::TableDetails;
 use super::table::names;
 use model::{Evolved, FieldId, FieldKind, Merge, Table};
 
-/// The highest number of places in records that a field may have had.
+/// The highest number of slots of a field: ids under which records store its values (see [`model::evolve`]).
 const SLOTS_MAX: usize = 16;
 
 impl TableDetails {
-    /// Gives a field another type or merge rule, or says why that is impossible and what to do instead.
+    /// Changes the type or merge rule of the field at index `at`. The error says why that is impossible and what to do.
     pub(super) fn evolve(&mut self, table: &mut Table, at: usize, kind: FieldKind, merge: Merge) -> Result<(), String> {
         let next = self.next_field(table)?;
         let field = &mut table.fields[at];
@@ -27,20 +27,20 @@ impl TableDetails {
             ));
         }
         let evolved = self.evolved.entry(field.id).or_insert_with(|| Evolved::of(field));
-        let stays = (merge, evolved.present().merge) == (Merge::Lww, Merge::Lww);
-        if !stays && evolved.slots.len() >= SLOTS_MAX {
+        let keeps_slot = (merge, evolved.present().merge) == (Merge::Lww, Merge::Lww);
+        if !keeps_slot && evolved.slots.len() >= SLOTS_MAX {
             return Err(format!("'{}' has changed too often: add another field and copy the values", field.name));
         }
         evolved.change(next, kind, merge);
         (field.kind, field.merge) = (kind, merge);
         let id = field.id;
-        // They were about values of the type before. The request has the new ones.
+        // The rules applied to the previous type. The request sets new ones.
         self.rules.remove(&id);
         if let Some(index) = self.indexes.iter().find(|index| index.unique && index.fields.contains(&id)) {
             let fields = names(table, index);
             return Err(format!("the unique index on {fields} is in the way: drop it, and add it again afterwards"));
         }
-        // Values of another type sort in another way, so that each region builds the index anew.
+        // Values of another type sort differently. A new index id makes each region rebuild the index.
         for index in self.indexes.iter_mut().filter(|index| index.fields.contains(&id)) {
             index.id = self.next_index;
             self.next_index = self.next_index.checked_add(1).ok_or("the table has had too many indexes")?;

@@ -1,4 +1,4 @@
-//! The objects of the control plane from their rows (`docs/data-on-disk.md`).
+//! Loads the control plane's state from its rows. The first byte of a key names the kind (`docs/data-on-disk.md`).
 
 use super::state::{Control, Cut, Discarded, Source};
 use super::{platform, table};
@@ -19,9 +19,9 @@ impl Control {
     /// Reads all objects.
     pub fn load(space: &dyn StateStore, cluster: &Cluster) -> io::Result<Self> {
         let mut control = Self::default();
-        control.keep_tenant(platform::tenant(cluster));
+        control.insert_tenant(platform::tenant(cluster));
         for (key, value) in space.scan(keys::DATA, Bound::Unbounded, Bound::Unbounded, false, usize::MAX)? {
-            control.take(&key, &value)?;
+            control.load_row(&key, &value)?;
         }
         control.edition = stored_edition(space)?;
         Ok(control)
@@ -31,19 +31,19 @@ impl Control {
     pub fn history_days(space: &dyn StateStore) -> io::Result<BTreeMap<(TenantId, TableId), u16>> {
         let mut control = Self::default();
         for (_, row) in space.scan(keys::DATA, Bound::Included(b"d"), Bound::Excluded(b"e"), false, usize::MAX)? {
-            table::take_details(&mut control, &row)?;
+            table::load_details(&mut control, &row)?;
         }
         let complete = control.table_details.iter().filter(|(_, details)| details.copying.is_none());
         Ok(complete.map(|(table, details)| (*table, details.history_days)).collect())
     }
 
-    /// Takes an object from its row.
-    pub(super) fn take(&mut self, key: &[u8], value: &[u8]) -> io::Result<()> {
+    /// Decodes a row and inserts its object, replacing an earlier version.
+    pub(super) fn load_row(&mut self, key: &[u8], value: &[u8]) -> io::Result<()> {
         match key.first() {
             Some(b'E') => self.edition = stored(value)?,
-            Some(b'p') => self.retention.take(value)?,
-            Some(b't') => self.keep_tenant(stored(value)?),
-            Some(b'u') => self.keep_user(stored(value)?),
+            Some(b'p') => self.retention.load_row(value)?,
+            Some(b't') => self.insert_tenant(stored(value)?),
+            Some(b'u') => self.insert_user(stored(value)?),
             Some(b'a') => {
                 let (user, profile): (_, Profile) = stored(value)?;
                 self.profiles.insert(user, Arc::new(profile));
@@ -56,20 +56,20 @@ impl Control {
                 let (key, until_ms) = stored(value)?;
                 self.access.reviewed.insert(key, until_ms);
             }
-            Some(b'x') => self.access.take(stored(value)?),
+            Some(b'x') => self.access.insert(stored(value)?),
             Some(b'k') => self.keys.push(stored(value)?),
             Some(b'r') => {
                 let (region, incarnation) = stored(value)?;
                 self.incarnations.insert(region, incarnation);
             }
-            Some(b'd') => table::take_details(self, value)?,
+            Some(b'd') => table::load_details(self, value)?,
             Some(b'q') => {
                 let (tenant, quota) = stored(value)?;
                 self.quotas.insert(tenant, quota);
             }
             Some(b'g') => {
                 let (id, erasure) = stored(value)?;
-                self.keep_erasure(id, erasure);
+                self.insert_erasure(id, erasure);
             }
             Some(b'e') => self.destroyed.extend([stored::<Discarded>(value)?]),
             Some(b'f') => self.fenced.extend([stored::<((u64, RegionId), VersionVector)>(value)?]),

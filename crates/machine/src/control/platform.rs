@@ -25,7 +25,7 @@ pub const POLICIES: TableId = TableId::new(17);
 pub const ESCALATIONS: TableId = TableId::new(18);
 /// Changes of tickets, by ticket and change.
 pub const TICKETS: TableId = TableId::new(19);
-/// Outcomes of calls to people, by the key of their notification.
+/// Outcomes of pages to people, by the key of their notification.
 pub const CALLS: TableId = TableId::new(20);
 /// Notifications that a sink permanently rejected, by sink and key.
 pub const REFUSED: TableId = TableId::new(21);
@@ -39,7 +39,7 @@ pub const BACKUPS: TableId = TableId::new(24);
 pub const PASSKEYS: TableId = TableId::new(25);
 /// The time of the last use of each access, by its number.
 pub const USES: TableId = TableId::new(26);
-/// Saved searches, by the id of their tenant and their own.
+/// Saved searches, by tenant id and search id.
 pub const SEARCHES: TableId = TableId::new(32);
 
 /// Returns the platform's own tenant, which is built in and the same in every region.

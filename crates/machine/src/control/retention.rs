@@ -1,4 +1,4 @@
-//! How long things are kept: a time for each kind of log and each table, and legal holds, which win over all of them.
+//! Retention: a period for each kind of data and for each table, and legal holds, which override all periods.
 
 pub use super::state::{Kept, Retention};
 
@@ -16,7 +16,6 @@ use std::io;
 const AUDIT_LOG_MS_MIN: u64 = 1_096 * DAY_MS;
 
 impl Kept {
-    /// Every kind.
     pub const ALL: [Self; 8] = [
         Self::Changes,
         Self::MissingChanges,
@@ -68,7 +67,7 @@ impl Kept {
     }
 }
 
-/// A change of what is kept. New variants go last.
+/// A change of the retention settings. New variants go last.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RetentionChange {
     /// Sets the time for a kind of data, in milliseconds.
@@ -95,14 +94,14 @@ impl Retention {
         }
     }
 
-    /// Takes a change from its row.
-    pub(super) fn take(&mut self, row: &[u8]) -> io::Result<()> {
+    /// Decodes a stored change and applies it.
+    pub(super) fn load_row(&mut self, row: &[u8]) -> io::Result<()> {
         self.set(stored(row)?);
         Ok(())
     }
 }
 
-/// Makes all changes or none. The row of a change replaces that of the one before for the same thing.
+/// Makes all changes or none. Each setting has one row, which holds its latest change.
 pub(super) fn change(control: &mut Control, view: &mut View, changes: Vec<RetentionChange>) -> ControlOutcome {
     let is_known = |change: &RetentionChange| match change {
         RetentionChange::Time(..) => true,

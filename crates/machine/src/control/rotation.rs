@@ -1,4 +1,4 @@
-//! Rotations of the store keys of all nodes, and what each node has told about them. Keys are never here, only names.
+//! Rotations of the store keys of all nodes, and each node's report of completion. Only names of keys are stored here.
 
 pub use super::state::{Replaced, Rotation};
 
@@ -15,12 +15,11 @@ use std::sync::Arc;
 /// A change of rotations. New variants go last.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RotationChange {
-    /// Begins a rotation.
     Begin {
         /// See [`Rotation::destroys`].
         destroys: bool,
     },
-    /// A node has done its part of all rotations up to this one.
+    /// A node has replaced its key, which completes its part of all rotations up to this number.
     Replaced(u64, NodeId, Replaced),
 }
 

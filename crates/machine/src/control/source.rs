@@ -1,10 +1,10 @@
-//! Tables that have the records of another one: copies, and tables from backups, which can take their source's place.
+//! The lineage of copied and restored tables, and swapping a restored table with its source.
 
 pub use super::state::Source;
 
 use super::retention::{self, RetentionChange};
 use super::state::{Control, TableDetails, put_tenant};
-use super::table::{self, TableChange, keep_details};
+use super::table::{self, TableChange, put_details};
 use super::{ControlOutcome, access, user};
 use crate::keys;
 use crate::view::View;
@@ -22,11 +22,11 @@ impl Control {
         })
     }
 
-    /// Returns a table with all that were copied or restored from it or from which it was, also in several steps.
+    /// Returns all tables that are connected to this one by copies or restores, in either direction, including itself.
     pub fn relatives(&self, tenant: TenantId, table: TableId) -> BTreeSet<TableId> {
         let sources = self.sources.range((tenant, TableId::new(0))..=(tenant, TableId::new(u32::MAX)));
         let mut found = BTreeSet::from([table]);
-        // A source has a lower id than its copy: this goes up to the first one, and then down to all.
+        // A source has a lower id than its copy: the descending pass finds the ancestors, the ascending one the rest.
         for ((_, copy), source) in sources.clone().rev().chain(sources) {
             if found.contains(copy) || found.contains(&source.table) {
                 found.extend([*copy, source.table]);
@@ -36,7 +36,7 @@ impl Control {
     }
 }
 
-pub(super) fn keep(control: &mut Control, view: &mut View, of: (TenantId, TableId), source: Source) {
+pub(super) fn put(control: &mut Control, view: &mut View, of: (TenantId, TableId), source: Source) {
     view.put(keys::DATA, key(b's', of), encode(&(of, source)));
     control.sources.insert(of, source);
 }
@@ -55,12 +55,13 @@ pub(super) fn make_restored(
 ) -> ControlOutcome {
     let outcome = table::make(control, view, tenant, name, changes);
     if let ControlOutcome::Table(table) = &outcome {
-        keep(control, view, (tenant, table.id), source);
+        put(control, view, (tenant, table.id), source);
     }
     outcome
 }
 
-/// Exchanges the names of two tables, and with them the grants, references and times that belong to the names.
+/// Exchanges the names of two tables. Grants and references follow the names, and the second table gets the retention
+/// period of the first.
 pub(super) fn swap(control: &mut Control, view: &mut View, tenant: TenantId, ids: [TableId; 2]) -> ControlOutcome {
     let Some(mut owner) = control.tenants.get(&tenant).map(|owner| Tenant::clone(owner)) else {
         return ControlOutcome::Missing;
@@ -81,13 +82,13 @@ pub(super) fn swap(control: &mut Control, view: &mut View, tenant: TenantId, ids
         }
         if moved > 0 || ids.contains(&table.id) {
             table.version += 1;
-            keep_details(control, view, tenant, table.id, details);
+            put_details(control, view, tenant, table.id, details);
         }
     }
     let swapped = owner.table(&one.name).cloned().expect("the other table has this name now");
     put_tenant(control, view, owner);
     let time = |table: &Table| control.retention.tables.get(&(tenant, table.id)).copied();
-    // The table that steps back keeps its time, so that its records are not kept for longer than before.
+    // The replaced table keeps its retention period, so that its records are not kept for longer than before.
     let times = time(&one).map(|ms| RetentionChange::Table(tenant, other.id, Some(ms))).into_iter().collect();
     retention::change(control, view, times);
     let follow = |grant: &mut Grant| follow_names(grant, pairs);
@@ -102,7 +103,7 @@ pub(super) fn swap(control: &mut Control, view: &mut View, tenant: TenantId, ids
     ControlOutcome::Table(swapped)
 }
 
-/// Lets a grant name the table and the fields that have the names now for which it was given.
+/// Rewrites the table and field ids of a grant, so that it covers the same names as before the swap.
 fn follow_names(grant: &mut Grant, pairs: [(&Table, &Table); 2]) {
     let Some(tables) = &mut grant.tables else { return };
     let moved = pairs.map(|(from, to)| {

@@ -45,17 +45,13 @@ pub enum ControlOutcome {
 /// A version of the control plane's state, on which decisions about requests are based.
 #[derive(Clone, Debug, Default)]
 pub struct Control {
-    /// The tenants, by id.
     pub tenants: BTreeMap<TenantId, Arc<Tenant>>,
-    /// The ids of the tenants, by name.
     pub tenant_ids: BTreeMap<String, TenantId>,
-    /// The users, by id.
     pub users: BTreeMap<UserId, Arc<Account>>,
-    /// The ids of the users, by login.
     pub user_ids: BTreeMap<String, UserId>,
     /// The profiles of users that were created or changed since the first release, by id.
     pub profiles: BTreeMap<UserId, Arc<Profile>>,
-    /// People's access, and the access policys that it follows.
+    /// Access requests and grants, and the access policies.
     pub access: AccessBook,
     /// The keys that sign sessions, the newest last.
     pub keys: Vec<SessionKey>,
@@ -67,11 +63,10 @@ pub struct Control {
     pub quotas: BTreeMap<TenantId, Quota>,
     /// The times for which data is kept.
     pub retention: Retention,
-    /// The erasures, by number.
     pub erasures: BTreeMap<u64, Arc<Erasure>>,
     /// The rotations of store keys, by number.
     pub rotations: BTreeMap<u64, Arc<Rotation>>,
-    /// The erasures of deleted tenants.
+    /// The number of each deleted tenant's erasure.
     pub(super) deleted: BTreeMap<TenantId, u64>,
     /// The tenants and tables whose destruction is decided.
     pub(super) destroyed: BTreeSet<Discarded>,
@@ -79,13 +74,13 @@ pub struct Control {
     pub(super) fenced: BTreeMap<(u64, RegionId), VersionVector>,
     /// The progress that erasures had made before a restore began them again, by number.
     pub cuts: BTreeMap<u64, Cut>,
-    /// The tables that others were copied or restored from, by the other one.
+    /// The source of each copied or restored table.
     pub sources: BTreeMap<(TenantId, TableId), Source>,
     /// The names that tables had before they were swapped. The audit log has their records under these too.
     pub former_names: BTreeMap<(TenantId, TableId), BTreeSet<String>>,
     /// The restores of the cluster.
     pub timeline: Timeline,
-    /// The edition that all nodes of all regions support, for good. Its commands and messages may be sent to any node.
+    /// The feature version that all nodes support; it never decreases. Its commands and messages may go to any node.
     pub edition: Edition,
     /// The version number, increased by every change. Caches of derived values use it as a key.
     pub version: u64,
@@ -129,11 +124,11 @@ impl Control {
     pub fn incarnation(&self, region: &Region) -> u16 {
         self.incarnations.get(&region.id).copied().unwrap_or(region.incarnation)
     }
-    pub(super) fn keep_tenant(&mut self, tenant: Tenant) {
+    pub(super) fn insert_tenant(&mut self, tenant: Tenant) {
         self.tenant_ids.insert(tenant.name.clone(), tenant.id);
         self.tenants.insert(tenant.id, Arc::new(tenant));
     }
-    pub(super) fn keep_user(&mut self, account: Account) {
+    pub(super) fn insert_user(&mut self, account: Account) {
         self.user_ids.insert(account.login.as_str().to_owned(), account.id);
         self.users.insert(account.id, Arc::new(account));
     }
@@ -141,13 +136,13 @@ impl Control {
 
 pub(super) fn put_tenant(control: &mut Control, view: &mut View, tenant: Tenant) {
     view.put(keys::DATA, [b"t".as_slice(), &tenant.id.get().to_be_bytes()].concat(), encode(&tenant));
-    control.keep_tenant(tenant);
+    control.insert_tenant(tenant);
 }
 
-/// The policys and accesses of all tenants.
+/// The access policies, and the access requests and grants (accesses), of all tenants.
 #[derive(Clone, Debug, Default)]
 pub struct AccessBook {
-    /// The access policys, by tenant.
+    /// The access policies, by tenant.
     pub concepts: BTreeMap<TenantId, Arc<AccessPolicy>>,
     /// The end of the last review of each log, in Unix milliseconds, by tenant, log and region.
     pub reviewed: BTreeMap<(TenantId, LogKind, RegionId), u64>,
@@ -160,9 +155,7 @@ pub struct AccessBook {
 /// Data that can be restored for a time, and is destroyed after it. New variants go last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Discarded {
-    /// A deleted tenant.
     Tenant(TenantId),
-    /// A dropped table.
     Table(TenantId, TableId),
 }
 
@@ -180,17 +173,16 @@ pub enum Subject {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Erasure {
     pub tenant: TenantId,
-    /// The data.
     pub subject: Subject,
     /// The time of the request, in Unix milliseconds.
     pub at_ms: u64,
-    /// The time at which the data begins to leave. A deleted tenant can be taken back until then.
+    /// The time at which removal begins. A deleted tenant can be restored until then.
     pub begins_ms: u64,
-    /// The changes of the tenant's partition up to the one that deleted the last record; none before.
+    /// The changes of the tenant's partition up to the one that deleted the last record; `None` until then.
     pub deleted: Option<VersionVector>,
     /// The number of old and new values that were removed from the control plane's audit log.
     pub values: u64,
-    /// Whether these were all.
+    /// Whether all such values are removed.
     pub has_all_values: bool,
     /// The regions in which nothing is left.
     pub regions: BTreeMap<RegionId, Erased>,
@@ -198,31 +190,30 @@ pub struct Erasure {
     pub ended_ms: Option<u64>,
 }
 
-/// The message of a region in which nothing is left.
+/// A region's report that nothing of the erased data is left.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Erased {
     /// The time, in Unix milliseconds.
     pub at_ms: u64,
-    /// The number of old and new values that the node which tells this has removed from the region's audit log.
+    /// The number of old and new values that the reporting node has removed from the region's audit log.
     pub values: u64,
     /// The time at which the last backup with the data expires, in Unix milliseconds; none if the region has no backups.
     pub backups_until_ms: Option<u64>,
 }
 
-/// The progress that an erasure had made before a restore began it again. It tells the erased records from new ones with
-/// the same keys.
+/// The progress of an erasure before a restore restarted it. It tells erased records from new ones with the same keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cut {
-    /// The changes that each region had made with its first fence, as far as it had told.
+    /// The changes that each region had made at its first fence, for the regions that had reported one.
     pub fences: BTreeMap<RegionId, VersionVector>,
     /// The time at which the erasure had ended, in Unix milliseconds.
     pub ended_ms: Option<u64>,
 }
 
-/// A kind of data that is kept for a time. New variants go last.
+/// A kind of data with a retention period. New variants go last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Kept {
-    /// Changes that all regions have, for followers.
+    /// Changes that all regions have, for consumers of change feeds.
     Changes,
     /// Changes that a region lacks. It gets a snapshot instead if it returns later.
     MissingChanges,
@@ -230,11 +221,11 @@ pub enum Kept {
     Events,
     /// Values that lost against concurrent writes.
     Conflicts,
-    /// Dropped tables, which can be taken back until then.
+    /// Dropped tables, which can be restored during the period.
     DroppedTables,
-    /// The remains of deleted records once all regions have deleted them.
+    /// Tombstones, once all regions have them.
     Deletions,
-    /// Deleted tenants, which can be taken back until then.
+    /// Deleted tenants, which can be restored during the period.
     DeletedTenants,
     /// Entries of the audit logs, with old and new values.
     AuditLog,
@@ -250,12 +241,12 @@ pub struct Retention {
     pub holds: BTreeMap<TenantId, String>,
 }
 
-/// A rotation, which is the certificate once all nodes have done their part.
+/// A rotation of store keys. It serves as the certificate once all nodes have replaced their keys.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rotation {
     /// The time of the request, in Unix milliseconds.
     pub at_ms: u64,
-    /// Whether deleted data leaves the files first, so that no key opens it afterwards.
+    /// Whether deleted data is removed from the files first, so that no key decrypts it afterwards.
     pub destroys: bool,
     /// The erasures for which this is the first such rotation since their end.
     pub erasures: BTreeSet<u64>,
@@ -263,7 +254,7 @@ pub struct Rotation {
     pub nodes: BTreeMap<NodeId, Replaced>,
 }
 
-/// The message of a node that has done its part.
+/// A node's report that it has replaced its store key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Replaced {
     /// The time, in Unix milliseconds.
@@ -274,18 +265,17 @@ pub struct Replaced {
     pub destroyed: Vec<String>,
 }
 
-/// The table whose records another one began with.
+/// The table from which another one was copied or restored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Source {
     pub table: TableId,
     /// The moment of the records, in Unix milliseconds.
     pub moment_ms: u64,
-    /// Whether they are from a backup. Otherwise the other table is a copy.
+    /// Whether the records were restored from a backup, rather than copied.
     pub is_restored: bool,
 }
 
-/// A table's properties that the first release does not have. They have a row of their own, so that the rows of tenants
-/// are as before.
+/// The properties of a table that the first release lacks. They have their own row, so tenants' rows keep their format.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct TableDetails {
     /// The fields that it had before.
@@ -303,7 +293,7 @@ pub struct TableDetails {
     pub dropped: Option<(Table, u64)>,
     /// The fields whose type or merge rule was changed.
     pub evolved: EvolvedFields,
-    /// The table and the one that it is a copy of, until it has all records.
+    /// While this table is an unfinished copy: its definition, and the id of its source.
     pub copying: Option<(Table, TableId)>,
     /// Whether a session's reads by key share entries of the audit log. Stored after the others, and only if it is set.
     #[serde(skip)]
@@ -313,7 +303,7 @@ pub struct TableDetails {
 /// The restores that have led to the present state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Timeline {
-    /// The restores, the last one last.
+    /// The restores, oldest first.
     pub restores: Vec<Restore>,
     /// The lowest id of new tenants, tables and users.
     pub ids_from: u32,
@@ -322,18 +312,18 @@ pub struct Timeline {
 /// A restore of the cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Restore {
-    /// The timeline that it has begun, a random number.
+    /// The id of the timeline (the history from this restore on) that it begins, a random number.
     pub id: u64,
-    /// The timeline that it has left.
+    /// The id of the timeline that it branches from.
     pub from: u64,
-    /// The moment at which it has left it, in Unix milliseconds; none for the last backup.
+    /// The point in time that was restored, in Unix milliseconds; none for the last backup.
     pub at_ms: Option<u64>,
-    /// The knowledge of the backups that the control plane has come from.
+    /// The summary of the backups from which the control plane was restored.
     pub knowledge: Knowledge,
 }
 
-/// The knowledge of a region's backups about the cluster. The control plane must come from backups that lack nothing which
-/// those of another region know.
+/// A summary of the control plane in a region's backups, for comparing regions. The control plane must be restored from
+/// backups that lack nothing which those of another region have.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Knowledge {
     /// The number of restores, and of entries in the control plane's audit log, in the last backup.

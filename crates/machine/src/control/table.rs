@@ -1,4 +1,5 @@
-//! Tables: creating and changing them.
+//! Creating, changing, dropping and restoring tables. A table's fields are in the row of its tenant; its indexes, rules
+//! and settings are in a row of their own ([`TableDetails`]).
 
 pub use super::state::TableDetails;
 
@@ -83,7 +84,7 @@ pub(super) fn drop(
         return ControlOutcome::Missing;
     };
     let mut owner = Tenant::clone(found);
-    let Some(place) = owner.tables.iter().position(|known| known.id == table) else { return ControlOutcome::Missing };
+    let Some(at) = owner.tables.iter().position(|known| known.id == table) else { return ControlOutcome::Missing };
     let refers = |other: &&Table| {
         let details = control.details(tenant, other.id);
         other.id != table && details.is_some_and(|details| details.rules.values().any(|r| r.references == Some(table)))
@@ -91,14 +92,14 @@ pub(super) fn drop(
     if let Some(other) = owner.tables.iter().find(refers) {
         return ControlOutcome::Invalid(format!("table '{}' refers to it: change or drop that first", other.name));
     }
-    let dropped = owner.tables.remove(place);
+    let dropped = owner.tables.remove(at);
     put_tenant(control, view, owner);
     let details = control.details(tenant, table).map(|details| TableDetails::clone(&details)).unwrap_or_default();
-    keep_details(control, view, tenant, table, TableDetails { dropped: Some((dropped.clone(), now_ms)), ..details });
+    put_details(control, view, tenant, table, TableDetails { dropped: Some((dropped.clone(), now_ms)), ..details });
     ControlOutcome::Table(dropped)
 }
 
-/// Takes back the table of this name that was dropped last, unless the time for it is over.
+/// Restores the most recently dropped table of this name, unless its retention period has ended.
 pub(super) fn restore(
     control: &mut Control,
     view: &mut View,
@@ -119,7 +120,7 @@ pub(super) fn restore(
     owner.tables.sort_by_key(|table| table.id);
     put_tenant(control, view, owner);
     let details = control.details(tenant, table.id).map(|details| TableDetails::clone(&details)).unwrap_or_default();
-    keep_details(control, view, tenant, table.id, TableDetails { dropped: None, ..details });
+    put_details(control, view, tenant, table.id, TableDetails { dropped: None, ..details });
     ControlOutcome::Table(table)
 }
 
@@ -136,7 +137,7 @@ pub(super) fn next_id(control: &Control, tenant: &Tenant) -> TableId {
     TableId::new(known.chain(hidden).max().map_or(1, |last| last + 1).max(control.timeline.ids_from))
 }
 
-/// Creates a table that consists of changes, for tables that the first release cannot describe.
+/// Creates a table by applying changes to an empty one, for features that [`create`] cannot describe.
 pub(super) fn make(
     control: &mut Control,
     view: &mut View,
@@ -159,7 +160,7 @@ pub(super) fn make(
     }
     owner.tables.push(table.clone());
     put_tenant(control, view, owner);
-    keep_details(control, view, tenant, table.id, details);
+    put_details(control, view, tenant, table.id, details);
     ControlOutcome::Table(table)
 }
 
@@ -193,11 +194,11 @@ pub(super) fn change(
     table.version += 1;
     let table = table.clone();
     put_tenant(control, view, owner);
-    keep_details(control, view, tenant, table.id, details);
+    put_details(control, view, tenant, table.id, details);
     ControlOutcome::Table(table)
 }
 
-pub(super) fn keep_details(
+pub(super) fn put_details(
     control: &mut Control,
     view: &mut View,
     tenant: TenantId,
@@ -210,8 +211,8 @@ pub(super) fn keep_details(
     control.table_details.insert((tenant, table), Arc::new(details));
 }
 
-/// Takes the details of a table from their row.
-pub(super) fn take_details(control: &mut Control, row: &[u8]) -> io::Result<()> {
+/// Decodes a row of [`put_details`], which ends with the flag `combines_reads` only if that is set.
+pub(super) fn load_details(control: &mut Control, row: &[u8]) -> io::Result<()> {
     let ((tenant, table, details), combines_reads) = decode(row).or_else(|_| stored(row).map(|row| (row, false)))?;
     control.table_details.insert((tenant, table), Arc::new(TableDetails { combines_reads, ..details }));
     Ok(())
@@ -233,7 +234,7 @@ impl TableDetails {
     }
 
     fn change(&mut self, table: &mut Table, change: TableChange) -> Result<(), String> {
-        let place = |table: &Table, name: &str| {
+        let position = |table: &Table, name: &str| {
             table
                 .fields
                 .iter()
@@ -249,13 +250,13 @@ impl TableDetails {
                 table.fields.push(Field { id, name, kind, merge });
             }
             TableChange::RenameFields(names) => {
-                let places = names.iter().map(|(from, _)| place(table, from)).collect::<Result<Vec<_>, _>>()?;
-                for (at, (_, to)) in places.into_iter().zip(names) {
+                let positions = names.iter().map(|(from, _)| position(table, from)).collect::<Result<Vec<_>, _>>()?;
+                for (at, (_, to)) in positions.into_iter().zip(names) {
                     table.fields[at].name = to;
                 }
             }
             TableChange::RetireField(name) => {
-                let at = place(table, &name)?;
+                let at = position(table, &name)?;
                 let id = table.fields[at].id;
                 if let Some(index) = self.indexes.iter().find(|index| index.fields.contains(&id)) {
                     return Err(format!("'{name}' is in the index on {}: drop that first", names(table, index)));
@@ -272,8 +273,8 @@ impl TableDetails {
             }
             TableChange::AddUniqueIndex(names) => {
                 let fields = self.index_fields(table, &names)?;
-                let merges = |field: &FieldId| table.field_by_id(*field).is_some_and(|field| field.merge == Merge::Lww);
-                if !fields.iter().all(merges) {
+                let is_lww = |field: &FieldId| table.field_by_id(*field).is_some_and(|field| field.merge == Merge::Lww);
+                if !fields.iter().all(is_lww) {
                     return Err("only fields with merge 'lww' can be unique".into());
                 }
                 self.is_strong = true;
@@ -283,7 +284,7 @@ impl TableDetails {
                 }
             }
             TableChange::SetRule(name, rule) => {
-                let field = &table.fields[place(table, &name)?];
+                let field = &table.fields[position(table, &name)?];
                 rule.suits(field).map_err(|why| format!("field '{name}': {why}"))?;
                 match rule == FieldRule::default() {
                     true => self.rules.remove(&field.id),
@@ -291,7 +292,7 @@ impl TableDetails {
                 };
             }
             TableChange::ChangeField(name, kind, merge) => {
-                let at = place(table, &name)?;
+                let at = position(table, &name)?;
                 self.evolve(table, at, kind, merge)?;
             }
             TableChange::SetStrong(is_strong) => self.is_strong = is_strong,
@@ -332,7 +333,7 @@ impl TableDetails {
     }
 }
 
-/// Returns the names of an index's fields, for people.
+/// Returns the names of an index's fields, for messages.
 pub fn names(table: &Table, index: &Index) -> String {
     let name = |id: &FieldId| table.field_by_id(*id).map_or_else(|| id.to_string(), |field| field.name.clone());
     index.fields.iter().map(name).collect::<Vec<_>>().join(", ")

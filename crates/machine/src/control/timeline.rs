@@ -1,12 +1,14 @@
-//! Restores of the cluster. Each begins a timeline: a history that goes on from a moment of an earlier one.
+//! Restores of the cluster. Each begins a timeline: a history that continues from a moment of an earlier one.
 //!
 //! Some things that happened after that moment must not be undone: erasures, legal holds, and the use of ids.
+//!
+//! Branches on a `Defect` are bugs planted for tests; they are compiled out of the product.
 
 pub use super::state::{Knowledge, Restore, Timeline};
 
 use super::retention::{self, RetentionChange};
 use super::state::{Control, Discarded, Erasure, Subject, TableDetails};
-use super::table::keep_details;
+use super::table::put_details;
 use super::{begin, destroy, erasure};
 use crate::compat::Edition;
 use crate::keys;
@@ -21,11 +23,11 @@ use std::ops::Bound;
 use std::sync::Arc;
 use storage::StateStore;
 
-/// The number of ids that a restore leaves out, because the backups of other regions may have some that it does not know.
+/// The number of ids that a restore skips, because backups of other regions may use ids that this one does not know.
 const IDS_SKIPPED: u32 = 1_000;
 
 impl Knowledge {
-    /// Sums up the control plane at the restored moment, and that of the last backup with the size of its audit log.
+    /// Summarises `control`, the state at the restored moment, and `latest`, the state in the last backup.
     pub fn of(control: &Control, latest: &Control, audit_size: u64) -> Self {
         let versions = |tenant| control.all_tables(tenant).map(|table| (table.id, table.version)).collect::<Vec<_>>();
         let tables: Vec<_> = control.tenants.keys().map(|tenant| (tenant, versions(*tenant))).collect();
@@ -60,11 +62,11 @@ pub struct Beginning<'a> {
     pub key: SessionKey,
     /// The present time, in Unix milliseconds.
     pub now_ms: u64,
-    /// **For tests only.** An artificial defect.
+    /// **For tests only.** A planted bug.
     pub defect: Planted,
 }
 
-/// Changes a restored control plane so that a cluster can go on with it. Its region gets the next incarnation.
+/// Prepares a restored control plane for starting a cluster. The restored region gets the next incarnation.
 pub fn begin(space: &Arc<dyn StateStore>, cluster: &Cluster, beginning: &Beginning<'_>) -> io::Result<Control> {
     let (latest, mut view) = (beginning.latest, View::new(Arc::clone(space)));
     let mut control = Control::load(&**space, cluster)?;
@@ -74,13 +76,14 @@ pub fn begin(space: &Arc<dyn StateStore>, cluster: &Cluster, beginning: &Beginni
     view.put(keys::DATA, b"n", encode(&timeline));
     for region in &cluster.regions {
         let next = u16::from(region.id == beginning.backups.0);
-        begin::keep_incarnation(&mut control, &mut view, region.id, beginning.incarnation + next);
+        begin::put_incarnation(&mut control, &mut view, region.id, beginning.incarnation + next);
     }
+    // Replace all session keys (rows `k`), which ends every session.
     for (key, _) in space.scan(keys::DATA, Bound::Included(b"k"), Bound::Excluded(b"l"), false, usize::MAX)? {
         view.delete(keys::DATA, key);
     }
     view.put(keys::DATA, [b"k".as_slice(), &0_u64.to_be_bytes()].concat(), encode(&beginning.key));
-    // No earlier version starts with the row of the timeline.
+    // Earlier releases cannot load the timeline's row anyway, so the newest feature version is safe.
     view.put(keys::DATA, b"E", encode(&Edition::NEWEST));
     view.put(keys::META, keys::META_EDITION, encode(&Edition::NEWEST));
     drop_copies(&mut control, &mut view);
@@ -97,12 +100,12 @@ fn highest_id(control: &Control) -> u32 {
     u32::try_from(ids.max().unwrap_or(0)).unwrap_or(u32::MAX).max(control.timeline.ids_from)
 }
 
-/// Gives up the copies of tables that were being made. The records that they had set aside are in no backup.
+/// Abandons unfinished copies of tables, as tables dropped at time 0. The pre-images that they need are in no backup.
 fn drop_copies(control: &mut Control, view: &mut View) {
     for ((tenant, table), details) in control.table_details.clone() {
         if let Some((copy, _)) = details.copying.clone() {
             let details = TableDetails { copying: None, dropped: Some((copy, 0)), ..TableDetails::clone(&details) };
-            keep_details(control, view, tenant, table, details);
+            put_details(control, view, tenant, table, details);
         }
     }
 }
@@ -117,36 +120,38 @@ fn carry_holds(control: &mut Control, view: &mut View, latest: &Control) {
     retention::change(control, view, changes);
 }
 
-/// Replaces the erasures by those of the last backup, and begins those again whose data may be back.
+/// Replaces the erasures by those of the last backup, and restarts those whose data the restore may have brought back.
 fn carry_erasures(control: &mut Control, view: &mut View, cluster: &Cluster, beginning: &Beginning<'_>) {
     let (latest, (region, full_ms)) = (beginning.latest, beginning.backups);
     let regions: Vec<RegionId> = cluster.regions.iter().map(|region| region.id).collect();
+    // The rows of fences, erasures and cuts.
     for kind in [b'f', b'g', b'o'] {
         view.delete_range(keys::DATA, vec![kind], vec![kind + 1]);
     }
     (control.fenced, control.cuts) = (latest.fenced.clone(), latest.cuts.clone());
     for data in latest.destroyed.iter().filter(|data| matches!(data, Discarded::Tenant(_))) {
-        destroy::keep(control, view, *data);
+        destroy::put(control, view, *data);
     }
     for (id, known) in &latest.erasures {
         let known = Erasure { subject: subject_in(control, latest, known), ..Erasure::clone(known) };
         erasure::put(control, view, *id, known.clone());
-        erasure::again(control, view, *id, &regions);
+        erasure::restart(control, view, *id, &regions);
         let is_back = known.is_in_backups(region, full_ms) && !beginning.defect.has(Defect::ErasedReturns);
-        // The erasure of a tenant that does not exist here stays known for later restores.
+        // Store it as ended if there is nothing to erase: the tenant did not exist yet, or the erasure had ended and
+        // the backups lack its data. It stays known for later restores.
         if !control.tenants.contains_key(&known.tenant) || known.ended_ms.is_some() && !is_back {
             erasure::put(control, view, *id, Erasure { ended_ms: known.ended_ms.or(Some(beginning.now_ms)), ..known });
         }
     }
 }
 
-/// Returns what an erasure removes in a restored control plane. A table that was restored later stands for its source.
+/// Maps an erasure's tables to a restored control plane: a table that was itself restored later maps to its source.
 fn subject_in(control: &Control, latest: &Control, erasure: &Erasure) -> Subject {
     let Subject::Records(records) = &erasure.subject else { return Subject::Tenant };
     let mut all: BTreeMap<TableId, BTreeSet<String>> = records.clone();
     for (table, keys) in records {
-        let mut line = latest.restored_from(erasure.tenant, *table);
-        let known = line.find(|table| control.all_tables(erasure.tenant).any(|known| known.id == *table));
+        let mut lineage = latest.restored_from(erasure.tenant, *table);
+        let known = lineage.find(|table| control.all_tables(erasure.tenant).any(|known| known.id == *table));
         all.entry(known.unwrap_or(*table)).or_default().extend(keys.iter().cloned());
     }
     Subject::Records(all)

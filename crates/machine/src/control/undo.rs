@@ -1,6 +1,7 @@
-//! The earlier values of the control plane's objects, so that a restore finds them as they were between two backups.
+//! The undo log of the control plane, so that a restore finds its objects as they were between two backups.
 //!
-//! A row has the number of the first audit log entry of its change and the object's key, with the time and the value before.
+//! The rows are in the keyspace `change`. The key is the index of the change's first audit log entry, followed by the
+//! object's key; the value is a [`Before`].
 
 use crate::view::stored;
 use crate::{keys, moment};
@@ -21,9 +22,9 @@ const NUMBER_BYTES: usize = 8;
 /// The time of a change, and the value before it.
 type Before = (u64, Option<Vec<u8>>);
 
-/// Adds to the writes of a log entry what they replace. If the entry ends the erasure of a tenant, the earlier values of its
-/// objects are removed instead.
-pub(super) fn keep(
+/// Adds an undo row for each object that the batch writes, and removes some expired rows. If the entry ends the erasure
+/// of a tenant, removes the undo rows of those objects instead.
+pub(super) fn log(
     space: &dyn StateStore,
     batch: &mut Batch,
     (number, now_ms): (u64, u64),
@@ -51,27 +52,28 @@ pub(super) fn keep(
     Ok(())
 }
 
-/// Passes the rows of the changes with these audit log entries to `keep`.
+/// Passes the undo rows for this range of audit log entries to `emit`, for an incremental backup.
 pub fn news(
     space: &dyn StateStore,
     entries: Range<u64>,
-    mut keep: impl FnMut(Write<'_>) -> io::Result<()>,
+    mut emit: impl FnMut(Write<'_>) -> io::Result<()>,
 ) -> io::Result<()> {
     let (from, to) = (keys::number(entries.start), keys::number(entries.end));
     moment::rows(space, keys::CHANGE, Bound::Included(&from), Bound::Excluded(&to), |key, value| {
-        keep((keys::CHANGE, key, Update::Put(value)))
+        emit((keys::CHANGE, key, Update::Put(value)))
     })
 }
 
 /// Undoes the changes after a time, and removes all rows.
 pub fn back_to(space: &dyn StateStore, at_ms: u64) -> io::Result<()> {
     let mut batch = Batch::default();
+    // Newest first, so that each object ends with its value at `at_ms`. `None` means that it did not exist before.
     for (row, value) in space.scan(keys::CHANGE, Bound::Unbounded, Bound::Unbounded, true, usize::MAX)? {
         let key = &row[NUMBER_BYTES..];
         match stored::<Before>(&value)? {
             (time_ms, _) if time_ms <= at_ms => break,
             (_, Some(before)) => batch.put(keys::DATA, key, before),
-            // By the clock of its region, a tenant's first change can be a little older than the tenant.
+            // Keep a tenant created just afterwards: by its region's clock, its first change may precede its creation.
             (time_ms, None) if key.starts_with(b"t") && time_ms <= at_ms + replication::stamp::SKEW_MS_MAX => {}
             (_, None) => batch.delete(keys::DATA, key),
         }

@@ -9,18 +9,18 @@ use model::codec::encode;
 use model::{TenantId, UserId};
 use std::sync::Arc;
 
-/// The number of the profile of all accounts that have none, because nobody has changed them since the upgrade from the
-/// first release. No account has this id.
-const OTHERS: UserId = UserId::new(0);
+/// The id of the shared profile of accounts that have none, because they are unchanged since the first release. No
+/// account has this id, so in a command it also means "create".
+const FALLBACK: UserId = UserId::new(0);
 
-/// The time from which profiles are written, in Unix milliseconds; `None` while a node of the first release may be left,
-/// which could not read them.
+/// The time of the command in Unix milliseconds, if profiles may be written; `None` while a node of the first release
+/// may be left, which could not read them.
 pub(super) type Since = Option<u64>;
 
-/// Begins to count the age of passwords that are older than profiles.
+/// Creates the shared profile once. Passwords that are older than profiles age from this time on.
 pub(super) fn begin_profiles(control: &mut Control, view: &mut View, since: Since) {
-    if let Some(now_ms) = since.filter(|_| !control.profiles.contains_key(&OTHERS)) {
-        put_profile(control, view, OTHERS, Profile { password_ms: now_ms, ..Profile::default() });
+    if let Some(now_ms) = since.filter(|_| !control.profiles.contains_key(&FALLBACK)) {
+        put_profile(control, view, FALLBACK, Profile { password_ms: now_ms, ..Profile::default() });
     }
 }
 
@@ -64,7 +64,7 @@ pub(super) fn update(control: &mut Control, view: &mut View, account: Account, s
 }
 
 /// Creates or replaces an account with its profile.
-pub(super) fn keep(
+pub(super) fn upsert(
     control: &mut Control,
     view: &mut View,
     account: Account,
@@ -77,7 +77,7 @@ pub(super) fn keep(
     if profile.sso_name.as_ref().is_some_and(is_taken) {
         return ControlOutcome::Invalid("another account has this name at the identity provider".into());
     }
-    if account.id == OTHERS {
+    if account.id == FALLBACK {
         let outcome = create(control, view, account, since);
         if let ControlOutcome::User(id) = outcome {
             let password_ms = control.profile(id).password_ms;
@@ -85,17 +85,19 @@ pub(super) fn keep(
         }
         return outcome;
     }
+    // Compare and set on the profile's version. `Exists` means that somebody has changed it in the meantime.
     if profile.version != control.profile(account.id).version + 1 {
         return ControlOutcome::Exists;
     }
-    let is_as_before = control.users.get(&account.id).is_some_and(|current| **current == account);
+    let is_unchanged = control.users.get(&account.id).is_some_and(|current| **current == account);
     let id = account.id;
-    if !is_as_before {
+    if !is_unchanged {
         let outcome = update(control, view, account, since);
         if !matches!(outcome, ControlOutcome::User(_)) {
             return outcome;
         }
     }
+    // The password's age and the `earlier` passwords are not the caller's to set; a person who left keeps none.
     let known = control.profile(id);
     let earlier = if profile.has_left { Vec::new() } else { known.earlier.clone() };
     let profile = Profile { password_ms: known.password_ms, earlier, ..profile };
@@ -105,7 +107,7 @@ pub(super) fn keep(
 
 pub(super) fn put(control: &mut Control, view: &mut View, account: Account) {
     view.put(keys::DATA, [b"u".as_slice(), &account.id.get().to_be_bytes()].concat(), encode(&account));
-    control.keep_user(account);
+    control.insert_user(account);
 }
 
 pub(super) fn put_profile(control: &mut Control, view: &mut View, user: UserId, profile: Profile) {
@@ -124,22 +126,22 @@ impl Control {
 
     /// Returns an account's profile.
     pub fn profile(&self, user: UserId) -> Arc<Profile> {
-        self.profiles.get(&user).or_else(|| self.profiles.get(&OTHERS)).cloned().unwrap_or_default()
+        self.profiles.get(&user).or_else(|| self.profiles.get(&FALLBACK)).cloned().unwrap_or_default()
     }
 
     /// Returns the time at which an account's password expires, in Unix milliseconds; `None` without one, and while nodes
     /// of the first release are left.
     pub fn password_expires_ms(&self, account: &Account) -> Option<u64> {
         let profile = self.profile(account.id);
-        let is_counted =
-            self.profiles.contains_key(&OTHERS) && profile.program.is_none() && !account.password.is_none();
-        is_counted.then(|| profile.password_expires_ms(account))
+        let can_expire =
+            self.profiles.contains_key(&FALLBACK) && profile.program.is_none() && !account.password.is_none();
+        can_expire.then(|| profile.password_expires_ms(account))
     }
 
-    /// Returns an account as it stands at a time: with the roles of its groups, and an expired password must be changed.
+    /// Returns the effective account at a time: with its groups' roles, and `must_change` set if its password expired.
     pub fn standing(&self, user: UserId, now_ms: u64) -> Option<Arc<Account>> {
         let account = self.account(user)?;
-        // Programs that log in with a password of the first release go on until somebody changes it.
+        // Passwords of the first release, which applications may use, do not expire until their account is changed.
         let is_bound = self.profiles.contains_key(&user);
         let standing = self.with_groups(account, now_ms);
         let is_expired = is_bound && self.password_expires_ms(&standing).is_some_and(|expires_ms| expires_ms <= now_ms);

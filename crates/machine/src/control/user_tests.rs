@@ -68,7 +68,7 @@ fn passwords_of_the_first_release_count_from_the_upgrade() {
     let mut plane = Plane::new();
     plane.run(Edition::First, 1_000, &create("ann", &[Role::Auditor]));
     assert_eq!(plane.expires_ms("ann"), None, "a node that cannot read profiles may be left");
-    plane.run(Edition::Second, 5_000, &ControlCommand::Note(draft()));
+    plane.run(Edition::Second, 5_000, &ControlCommand::Audit(draft()));
     plane.run(Edition::Second, 9_000, &create("bob", &[Role::PlatformAdmin]));
     for _ in 0..2 {
         assert_eq!(plane.expires_ms("ann"), Some(5_000 + PASSWORD_MS_MAX));
@@ -217,6 +217,6 @@ fn a_critical_role_of_a_group_shortens_the_life_of_a_password() {
         AccessRequest { group: "clerks".into(), purpose: "help".into(), why: "I join".into(), until_ms: u64::MAX };
     let mut access = identity::access::Access::new(1, ann.tenant, ann.id, wish);
     access.stage = Stage::Granted(0);
-    control.access.take(access);
+    control.access.insert(access);
     assert!(control.standing(ann.id, LIFE_MS).unwrap().must_change);
 }

@@ -1,4 +1,4 @@
-//! The identities of the events that were stored last.
+//! The identities (hashes) of recently stored events, by which a repeated delivery is recognised.
 
 use crate::command::Identity;
 use crate::keys;
@@ -44,11 +44,11 @@ impl Recent {
         Ok(recent)
     }
 
-    pub(super) fn knows(&self, identity: &Identity) -> bool {
+    pub(super) fn contains(&self, identity: &Identity) -> bool {
         self.all.contains(identity)
     }
 
-    /// Adds new identities, and removes expired ones.
+    /// Adds the identities of one command, whose first event has this `number`, and evicts expired and excess ones.
     pub(super) fn remember(&mut self, view: &mut View, number: u64, wall_ms: u64, identities: Vec<Identity>) {
         let kept = Kept { wall_ms, identities };
         view.put(keys::DUTY, keys::identities(number), encode(&kept));

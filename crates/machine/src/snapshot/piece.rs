@@ -1,4 +1,6 @@
-//! The pieces of a snapshot, and the cursor that says where the next one begins.
+//! The chunks (pieces) in which a partition's snapshot is sent to another region, and the cursor between them.
+//!
+//! A piece covers a key range of one tenant. A record that is larger than a piece is split by ranges of fields.
 
 use crate::command::Written;
 use crate::keys;
@@ -13,7 +15,7 @@ pub(super) const PIECE_ROWS: usize = 1_000;
 /// The first and the last field that a record can have.
 pub(super) const ALL_FIELDS: (FieldId, FieldId) = (FieldId::new(0), FieldId::new(u16::MAX));
 
-/// Sizes that tests lower, so that small records take the ways of large ones. Nodes need not agree on them.
+/// Sizes that tests lower, so that small records take the code paths of large ones. Nodes need not agree on them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sizes {
     /// The stored size at which a piece of a snapshot ends, in bytes: 1 or more. A larger record is sent in several pieces.
@@ -29,15 +31,14 @@ impl Default for Sizes {
 /// The last applied change of each origin.
 pub type Positions = BTreeMap<Origin, Position>;
 
-/// The changes that other regions have, after they can get no more from this region's earlier incarnations.
+/// The version vector of each other region, once it can get no more changes of this region's earlier incarnations.
 pub type Ends = BTreeMap<RegionId, VersionVector>;
 
-/// The place in a snapshot at which its next piece begins.
+/// The position in a snapshot at which its next piece begins.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cursor {
     /// The content of the next piece.
     pub(super) stage: Stage,
-    /// The first key.
     pub(super) key: Vec<u8>,
     /// The first field of the first record.
     pub(super) field: FieldId,
@@ -105,7 +106,7 @@ impl Piece {
         };
         let (first, end) = (&self.keys.0, &self.keys.1);
         let of = |key: &[u8]| key.first_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes));
-        // The end is either a key of the tenant or the beginning of the next one's.
+        // The exclusive end is a key of the tenant, or the bare id (8 bytes) of the next tenant.
         let last = if end.len() > 8 { of(end) } else { of(end).saturating_sub(1) };
         let bounds = (!end.is_empty()).then(|| [of(first), last]).into_iter().flatten();
         bounds.chain(content.into_iter().map(of)).map(TenantId::new).collect::<BTreeSet<_>>().into_iter()
@@ -123,12 +124,8 @@ pub enum SnapshotCommand {
         /// The state of the transfer after the piece.
         transfer: Transfer,
     },
-    /// Continues after these changes, whose effects were joined.
-    Adopt {
-        partition: PartitionId,
-        /// The changes.
-        positions: Positions,
-    },
+    /// Advances the partition to these positions, whose effects were joined.
+    Adopt { partition: PartitionId, positions: Positions },
 }
 
 /// The progress of a snapshot.
@@ -149,7 +146,7 @@ impl Transfer {
     }
 }
 
-/// The facts that a region may tell another one about a partition.
+/// The part of a partition that a region may send to another one.
 #[derive(Clone, Debug, Default)]
 pub struct Scope {
     /// The tenants whose data both may have.

@@ -1,4 +1,9 @@
-//! Reading the pieces of a snapshot. Records change between two pieces, so a place never relies on what was there.
+//! Reading the chunks (pieces) of a partition's snapshot for another region.
+//!
+//! A cursor is a stage (records, then results of requests, then conflicts), a key and a field. Keys begin with the
+//! tenant id. Records change between two pieces, so a cursor never assumes that its record is unchanged or still there.
+//!
+//! Branches on a `Defect` are bugs planted for tests; they are compiled out of the product.
 
 use super::Summary;
 use super::piece::{ALL_FIELDS, Content, Cursor, PIECE_ROWS, Piece, Scope, Stage, after};
@@ -6,7 +11,7 @@ use super::verify::end_of;
 use crate::command::{IdempotencyRow, Written};
 use crate::data::DataMachine;
 use crate::reader::Reader;
-use crate::reads::is_cut;
+use crate::reads::has_more;
 use crate::view::stored;
 use model::codec::encode;
 use model::{Defect, FieldId, Hlc, PartitionId, Record};
@@ -18,8 +23,8 @@ use std::ops::Bound;
 type Rows = Vec<(Vec<u8>, Vec<u8>)>;
 
 impl DataMachine {
-    /// Reads the piece of a snapshot at a place. Returns it with the next place, and with a summary of the records between
-    /// the two places. The last piece is empty.
+    /// Reads the piece at a cursor. Returns it with the next cursor, and with a summary of the records between the two
+    /// cursors, by which the receiver verifies it. The last piece is empty.
     pub fn piece(
         &self,
         partition: PartitionId,
@@ -34,6 +39,7 @@ impl DataMachine {
 
     fn piece_of(&self, reader: &Reader, scope: &Scope, at: &Cursor) -> io::Result<(Piece, Option<Cursor>)> {
         let (partition, positions) = (reader.partition, reader.positions.clone());
+        // A piece covers one tenant. After the last one the next stage begins, or the empty last piece follows.
         let Some(tenant) = scope.tenants.iter().copied().find(|tenant| end_of(*tenant) > at.key) else {
             if let Some(stage) = at.stage.next() {
                 return self.piece_of(reader, scope, &Cursor { stage, ..Cursor::default() });
@@ -49,8 +55,10 @@ impl DataMachine {
             Stage::Requests => Content::Requests(rows.into_iter().filter_map(request).collect()),
             Stage::Conflicts => Content::Conflicts(decoded(rows)?),
             Stage::Records => {
+                // `fields` is the first and last field covered. The cursor's field applies only to its own record.
                 fields.0 = if from == at.key { at.field } else { ALL_FIELDS.0 };
                 let is_large = rows.first().is_some_and(|(_, row)| row.len() > self.sizes.piece_bytes);
+                // A large record is sent alone, in several pieces that each cover a range of its fields.
                 let is_part = is_large || fields.0 > ALL_FIELDS.0;
                 if is_part {
                     // The record may have become small, or be gone.
@@ -59,7 +67,7 @@ impl DataMachine {
                 }
                 let mut records: BTreeMap<Vec<u8>, Record> = decoded(rows)?;
                 if let Some(record) = records.values_mut().next().filter(|_| is_part) {
-                    fields.1 = part(record, fields.0, self.sizes.piece_bytes);
+                    fields.1 = trim_fields(record, fields.0, self.sizes.piece_bytes);
                 }
                 Content::Records(records)
             }
@@ -81,7 +89,7 @@ impl DataMachine {
         if let Some((large, _)) = rows.pop_if(|(key, row)| row.len() > piece_bytes && key.as_slice() != from) {
             return Ok((rows, large));
         }
-        let last = rows.last().filter(|_| is_cut(&rows, PIECE_ROWS, piece_bytes));
+        let last = rows.last().filter(|_| has_more(&rows, PIECE_ROWS, piece_bytes));
         let end = last.map_or(end, |(key, _)| after(key));
         Ok((rows, end))
     }
@@ -91,20 +99,20 @@ fn decoded<T: DeserializeOwned, C: FromIterator<(Vec<u8>, T)>>(rows: Rows) -> io
     rows.into_iter().map(|(key, row)| Ok((key, stored(&row)?))).collect()
 }
 
-/// Leaves the part of a large record that begins with a field. Returns the last field that the part covers.
-fn part(record: &mut Record, from: FieldId, piece_bytes: usize) -> FieldId {
+/// Trims a record to the fields from `from` on that fit into a piece, at least one. Returns the last field id covered.
+fn trim_fields(record: &mut Record, from: FieldId, piece_bytes: usize) -> FieldId {
     record.fields = record.fields.split_off(&from);
     let mut size_bytes = 0;
-    let beyond = record.fields.iter().enumerate().find(|(place, (_, state))| {
+    let beyond = record.fields.iter().enumerate().find(|(index, (_, state))| {
         size_bytes += encode(*state).len();
-        size_bytes > piece_bytes && *place > 0
+        size_bytes > piece_bytes && *index > 0
     });
     let Some(beyond) = beyond.map(|(_, (id, _))| *id) else { return ALL_FIELDS.1 };
     record.fields.split_off(&beyond);
     FieldId::new(beyond.get() - 1)
 }
 
-/// Returns the result of a request. Other rows belong to one, and have a key with a slash.
+/// Decodes the result of a request. Skips its extra rows, whose keys have a slash after the tenant id (8 bytes).
 fn request((key, row): (Vec<u8>, Vec<u8>)) -> Option<(Vec<u8>, Written, Hlc)> {
     let row: IdempotencyRow = stored(&row).ok().filter(|_| !key.get(8..).unwrap_or_default().contains(&b'/'))?;
     Some((key, row.written, row.hlc))

@@ -1,6 +1,7 @@
-//! Verification of a piece before it is joined: it leaves no gap, and has all records that its source passed over.
+//! Verification of a snapshot's chunk (piece) before it is merged: it leaves no gap after the previous piece, and has
+//! all records that its source stores in its range.
 //!
-//! Pieces that pass, one after the other, are the whole partition. Nothing here uses the code that cuts pieces.
+//! So consecutive verified pieces make up the whole partition. Nothing here uses the code that cuts pieces.
 
 use super::piece::{ALL_FIELDS, Content, Cursor, PIECE_ROWS, Piece, Scope, Stage, after};
 use crate::keys;
@@ -41,10 +42,11 @@ pub enum Unsound {
 }
 
 impl Summary {
-    /// Summarises the stored records from one place of a snapshot up to another, or to its end.
+    /// Summarises the stored records from one cursor of a snapshot up to another, or to its end.
     pub(super) fn between(reader: &Reader, scope: &Scope, at: &Cursor, next: Option<&Cursor>) -> io::Result<Self> {
         let (mut summary, view) = (Self::default(), reader.view());
         let next = next.filter(|next| next.stage == Stage::Records);
+        // The exclusive end key. A cursor inside a record (after its first field) puts that record in the range.
         let last = next.map(|next| if next.field > ALL_FIELDS.0 { after(&next.key) } else { next.key.clone() });
         for tenant in scope.tenants.iter().filter(|_| at.stage == Stage::Records) {
             let from = at.key.clone().max(tenant.get().to_be_bytes().to_vec());
@@ -55,7 +57,7 @@ impl Summary {
             for row in view.rows(keys::DATA, Bound::Included(&from), Bound::Excluded(&end), PIECE_ROWS) {
                 let (key, row) = row?;
                 let mut record: Record = stored(&row)?;
-                let is_before = |place: &Cursor, field: FieldId| (&key, field) < (&place.key, place.field);
+                let is_before = |cursor: &Cursor, field: FieldId| (&key, field) < (&cursor.key, cursor.field);
                 record.fields.retain(|id, _| !is_before(at, *id) && next.is_none_or(|next| is_before(next, *id)));
                 summary.add(&key, &record);
             }
@@ -70,7 +72,7 @@ impl Summary {
 }
 
 impl Piece {
-    /// Verifies the piece that was sent for a place, and returns the place after it. Sources before the third edition send
+    /// Verifies the piece sent for the cursor `at`, and returns the next cursor. Sources before feature version 3 send
     /// no summary.
     pub fn verify(&mut self, at: &Cursor, summary: Option<Summary>) -> Result<Option<Cursor>, Unsound> {
         if summary.is_none() {
@@ -79,18 +81,19 @@ impl Piece {
         if !self.continues(at) {
             return Err(Unsound::Gap);
         }
-        let mut own = Summary::default();
+        let mut actual = Summary::default();
         if let Content::Records(records) = &self.content {
-            records.iter().for_each(|(key, record)| own.add(key, record));
+            records.iter().for_each(|(key, record)| actual.add(key, record));
         }
         match summary {
-            Some(theirs) if theirs != own => Err(Unsound::Differs { sent: own.records, stored: theirs.records }),
+            Some(source) if source != actual => Err(Unsound::Differs { sent: actual.records, stored: source.records }),
             _ => Ok(self.next()),
         }
     }
 
-    /// Returns the place after the keys and fields that the piece covers; none after the last piece.
+    /// Returns the cursor after the keys and fields that the piece covers; none after the last piece.
     pub(super) fn next(&self) -> Option<Cursor> {
+        // Unless the last possible field is covered, the next piece continues the same record.
         let (key, field) = match self.fields.1.get().checked_add(1) {
             Some(field) => (&self.keys.0, FieldId::new(field)),
             None => (&self.keys.1, ALL_FIELDS.0),
@@ -106,23 +109,25 @@ impl Piece {
         }
     }
 
+    /// Returns whether the piece is well-formed and begins at `at`. Only the last piece has an empty end key.
     fn continues(&self, at: &Cursor) -> bool {
         let (from, end) = &self.keys;
         if end.is_empty() {
             return self.stage().next().is_none();
         }
-        let (begins, asked) = ((self.stage(), from), (at.stage, &at.key));
-        let is_next = match begins == asked {
+        let (begins, requested) = ((self.stage(), from), (at.stage, &at.key));
+        let is_next = match begins == requested {
             true => self.fields.0 == at.field,
-            // Tenants that only one of the regions may have are left out.
-            false => begins > asked && from.len() == TENANT_BYTES && self.fields.0 == ALL_FIELDS.0,
+            // A piece may skip to the start of a tenant: those that only one of the regions may have are left out.
+            false => begins > requested && from.len() == TENANT_BYTES && self.fields.0 == ALL_FIELDS.0,
         };
+        // A piece with only some of the fields must cover exactly one record.
         let is_part = self.fields.0 <= self.fields.1 && self.stage() == Stage::Records && *end == after(from);
         is_next && from < end && (self.fields == ALL_FIELDS || is_part)
     }
 
-    /// Takes out a record beyond the range. A source before the third edition sends the first record after the place, if
-    /// that is large, as if it were at the place. It is asked for again by its own key.
+    /// Removes a record beyond the piece's range. A source before feature version 3 sends the first record after the
+    /// cursor, if that is large, as if it were at the cursor. It is requested again by its own key.
     fn keep_to_range(&mut self) {
         let Content::Records(records) = &mut self.content else { return };
         let Some((beyond, _)) = records.split_off(&self.keys.1).pop_first() else { return };

@@ -1,4 +1,5 @@
-//! The main metrics of the last hours, in memory. Each node samples all nodes, so the past of a lost one stays visible.
+//! The main metrics of the last six hours, in memory. Each node samples all nodes, so a lost node's history survives.
+//! A [`Reading`] has a node's counters since its start; the difference between two readings gives a [`Point`].
 
 use super::reading::Reading;
 use api::types::{ClusterMetrics, NodeMetrics};
@@ -8,10 +9,10 @@ use replica::telemetry::metrics::SECONDS;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-pub(super) const SAMPLE_EVERY: Duration = Duration::from_secs(10);
+pub(super) const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
 /// The number of samples in six hours. Older ones are dropped.
 const SAMPLES_MAX: usize = 6 * 360;
-/// The highest number of intervals in a response. Longer spans have several samples in each.
+/// The maximum number of intervals in a response. For longer spans, several samples are combined into each.
 const INTERVALS_MAX: usize = 360;
 
 /// The samples of all nodes.
@@ -117,7 +118,7 @@ impl Point {
     }
 }
 
-/// Estimates the response time at a rank by interpolating within its bucket, as Prometheus does.
+/// Estimates the latency at a rank by interpolating in its bucket, as Prometheus does. `within` has cumulative counts.
 fn seconds_at(rank: f64, within: impl Iterator<Item = u64>) -> f64 {
     let (mut lower, mut below) = (0.0, 0.0);
     for (upper, count) in SECONDS.into_iter().zip(within.map(|count| count as f64)) {
@@ -141,7 +142,7 @@ mod tests {
         for (time_ms, requests) in (0..).zip(counts) {
             let within = |requests| SECONDS.map(|bound| if bound > 0.01 { requests } else { 0 });
             let reading = requests.map(|requests| Reading { requests, within: within(requests), ..Reading::default() });
-            history.add(time_ms, SAMPLE_EVERY, reading.into_iter().map(|reading| (NODE, reading)).collect());
+            history.add(time_ms, SAMPLE_INTERVAL, reading.into_iter().map(|reading| (NODE, reading)).collect());
         }
         history
     }

@@ -1,4 +1,4 @@
-//! The status and the metrics of the whole cluster, which any node can report.
+//! The status and the metrics of the whole cluster, which any node can report. Start at `status.rs`.
 
 mod availability;
 pub mod history;

@@ -7,18 +7,18 @@ use replica::telemetry::metrics::SECONDS;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The counters of a node. They begin at 0 with each start.
+/// The counters of a node. They restart at 0 with the process.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Reading {
     /// The number of requests for the data of tenants.
     pub requests: u64,
-    /// The number of them that were answered within each of [`SECONDS`].
+    /// A cumulative histogram: the number of them that took at most each bound of [`SECONDS`].
     pub within: [u64; SECONDS.len()],
     /// The used share of the disk.
     pub disk_used_percent: Option<f64>,
     /// The age of the oldest change that another region has not made durable, in the groups that the node leads.
     pub exposed_ms: BTreeMap<RegionId, u64>,
-    /// The number of changes that arrived from a region, and the sum of their delays in seconds, by its name.
+    /// By name of the source region: the number of changes that arrived, and the sum of their delays in seconds.
     pub arrivals: BTreeMap<String, (u64, f64)>,
 }
 
@@ -47,7 +47,7 @@ impl Reading {
     }
 }
 
-/// Whether a route serves the data of tenants. Following changes is left out, because it waits on purpose.
+/// Whether a route serves the data of tenants. The change feed is left out, because it waits on purpose.
 fn is_for_data(route: &str) -> bool {
     route.starts_with("/v1/tenants/{tenant}/") && !route.ends_with("/changes")
 }

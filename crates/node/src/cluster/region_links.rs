@@ -2,7 +2,7 @@
 
 use super::Overview;
 use super::reading::Reading;
-use super::report::Heard;
+use super::report::Probe;
 use api::types::RegionLink;
 use audit::bia::{Bia, Class, Disruption};
 use backup::schedule::destination::CONTINUITY;
@@ -19,13 +19,13 @@ impl Overview {
     /// Returns a link for each direction between two regions.
     pub(crate) fn region_links(
         &self,
-        heard: &BTreeMap<NodeId, Heard>,
+        peers: &BTreeMap<NodeId, Probe>,
         readings: &BTreeMap<NodeId, Reading>,
     ) -> Vec<RegionLink> {
         let regions = &self.node.cluster.regions;
         let pairs = regions.iter().flat_map(|from| regions.iter().map(move |to| (from, to)));
         let link = |(from, to): (&Region, &Region)| {
-            let (state, behind) = progress(heard, from, to);
+            let (state, behind) = progress(peers, from, to);
             // A follower that lags knows fewer acknowledgements than its leader, so only leaders report exposure.
             let exposed = from.nodes.iter().filter_map(|node| readings.get(&node.id)?.exposed_ms.get(&to.id));
             RegionLink {
@@ -52,12 +52,12 @@ impl Overview {
     }
 }
 
-/// Returns the state of a link over all groups, and the number of changes that its receiver lacks.
-fn progress(heard: &BTreeMap<NodeId, Heard>, from: &Region, to: &Region) -> (&'static str, Option<u64>) {
+/// Returns the first state other than `Live` among the groups' links, and the number of changes that `to` lacks.
+fn progress(peers: &BTreeMap<NodeId, Probe>, from: &Region, to: &Region) -> (&'static str, Option<u64>) {
     let is_silent =
-        |region: &Region| region.nodes.iter().all(|node| matches!(heard.get(&node.id), Some(Heard::Silent)));
-    let reported = to.nodes.iter().filter_map(|node| match heard.get(&node.id) {
-        Some(Heard::Says(report)) => Some(&report.links),
+        |region: &Region| region.nodes.iter().all(|node| matches!(peers.get(&node.id), Some(Probe::Silent)));
+    let reported = to.nodes.iter().filter_map(|node| match peers.get(&node.id) {
+        Some(Probe::Reported(report)) => Some(&report.links),
         _ => None,
     });
     let links: Vec<_> = reported.flatten().filter(|(_, source, _)| *source == from.id).map(|(.., link)| link).collect();

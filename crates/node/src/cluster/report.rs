@@ -9,31 +9,28 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use transport::{LinkError, Service};
 
-/// The time that a node has to respond.
-const ANSWER_WAIT: Duration = Duration::from_secs(1);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The response of another node to a request for its health.
+/// The result of asking another node for its health report.
 #[derive(Clone, Debug)]
-pub enum Heard {
-    /// A report.
-    Says(Report),
+pub enum Probe {
+    Reported(Report),
     /// A response from an older version, which has no reports.
-    Lives,
-    /// No response.
+    Alive,
     Silent,
 }
 
 /// Asks every other node for its health.
-pub async fn ask_all(node: &Node) -> BTreeMap<NodeId, Heard> {
+pub async fn probe_all(node: &Node) -> BTreeMap<NodeId, Probe> {
     let others = node.cluster.nodes().map(|(_, other)| other.id).filter(|id| *id != node.local.id);
-    let asking = others.map(async |id| {
-        let answer = node.world.link.call(id, Service::Status, health_request(), ANSWER_WAIT).await;
-        let heard = match answer {
-            Ok(bytes) => report_of(&bytes).map_or(Heard::Lives, Heard::Says),
-            Err(LinkError::Refused(_)) => Heard::Lives,
-            Err(_) => Heard::Silent,
+    let calls = others.map(async |id| {
+        let response = node.world.link.call(id, Service::Status, health_request(), RESPONSE_TIMEOUT).await;
+        let probe = match response {
+            Ok(bytes) => report_of(&bytes).map_or(Probe::Alive, Probe::Reported),
+            Err(LinkError::Refused(_)) => Probe::Alive,
+            Err(_) => Probe::Silent,
         };
-        (id, heard)
+        (id, probe)
     });
-    join_all(asking).await.into_iter().collect()
+    join_all(calls).await.into_iter().collect()
 }

@@ -2,9 +2,9 @@
 
 use super::Overview;
 use api::ApiResult;
-use api::extract::{NoQuery, Query, State, Who};
+use api::extract::{NoQuery, Query, State};
 use api::response::json;
-use api::types::{ClusterMetrics, ClusterStatus, Convergence, Endpoints, Health};
+use api::types::{ClusterMetrics, ClusterStatus, Convergence, Endpoints, Health, Who};
 use axum::response::Response;
 use http::StatusCode;
 use serde::Deserialize;
@@ -13,7 +13,6 @@ use utoipa::IntoParams;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-/// Returns the routes of this file.
 pub fn router() -> OpenApiRouter<Arc<Overview>> {
     OpenApiRouter::new()
         .routes(routes!(health))
@@ -39,17 +38,15 @@ async fn ready(topic: State<Overview>) -> ApiResult<Response> {
 /// Get the API addresses of all regions
 ///
 /// Clients use them to fail over to another region.
-#[utoipa::path(get, path = "/v1/endpoints", tag = "cluster", security(()),
-    responses((status = 200, body = Endpoints)))]
+#[utoipa::path(get, path = "/v1/endpoints", tag = "cluster", security(()), responses((status = 200, body = Endpoints)))]
 async fn endpoints(topic: State<Overview>, _: NoQuery) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.endpoints().await?)
 }
 
 /// Get the status of the cluster, including everything that is stuck
-#[utoipa::path(get, path = "/v1/cluster/status", tag = "cluster", security(("session" = [])),
-    responses((status = 200, body = ClusterStatus)))]
+#[utoipa::path(get, path = "/v1/cluster/status", tag = "cluster", responses((status = 200, body = ClusterStatus)))]
 async fn status(topic: State<Overview>, who: Who, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.cluster_status(&who.caller, &who.session).await?)
+    json(StatusCode::OK, &topic.cluster_status(&who).await?)
 }
 
 /// The parameters of the cluster's metrics.
@@ -58,22 +55,21 @@ async fn status(topic: State<Overview>, who: Who, _: NoQuery) -> ApiResult<Respo
 #[serde(deny_unknown_fields)]
 struct MetricsQuery {
     /// The length of the time span that ends now: 60 by default. A node keeps 360.
-    #[serde(default, deserialize_with = "api::number::some_whole")]
+    #[serde(default, deserialize_with = "api::number::optional_integer")]
     minutes: Option<u64>,
 }
 
 /// Get throughput, latency, disk use and data at risk of all nodes over the last hours
-#[utoipa::path(get, path = "/v1/cluster/metrics", tag = "cluster", security(("session" = [])), params(MetricsQuery),
+#[utoipa::path(get, path = "/v1/cluster/metrics", tag = "cluster", params(MetricsQuery),
     responses((status = 200, body = ClusterMetrics)))]
 async fn metrics(topic: State<Overview>, who: Who, Query(query): Query<MetricsQuery>) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.cluster_metrics(&who.caller, &who.session, query.minutes.unwrap_or(60)).await?)
+    json(StatusCode::OK, &topic.cluster_metrics(&who, query.minutes.unwrap_or(60)).await?)
 }
 
 /// Get the hash and version vector of each partition
 ///
 /// Regions with equal vectors must have equal hashes.
-#[utoipa::path(get, path = "/v1/cluster/convergence", tag = "cluster", security(("session" = [])),
-    responses((status = 200, body = Convergence)))]
+#[utoipa::path(get, path = "/v1/cluster/convergence", tag = "cluster", responses((status = 200, body = Convergence)))]
 async fn convergence(topic: State<Overview>, who: Who, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.convergence(&who.caller, &who.session).await?)
+    json(StatusCode::OK, &topic.convergence(&who).await?)
 }

@@ -1,7 +1,7 @@
-//! Samples the counters of all nodes, and responds to their requests for those of this one.
+//! Samples the counters of all nodes, and serves this node's counters to the others.
 
 use super::Overview;
-use super::history::SAMPLE_EVERY;
+use super::history::SAMPLE_INTERVAL;
 use super::reading::Reading;
 use bytes::Bytes;
 use futures::future::join_all;
@@ -15,27 +15,27 @@ use tokio::time::{Instant, MissedTickBehavior};
 use transport::Service;
 
 /// The request, with the version of the response. Nodes that do not know it refuse it, and have no reading.
-const QUESTION: &str = "reading 1";
+const REQUEST: &str = "reading 1";
 
-/// The time that a node has to respond.
-const ANSWER_WAIT: Duration = Duration::from_secs(1);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Answers another node, or returns `None` if the request is a different one.
-pub(crate) fn answer(topic: &Overview, question: &[u8]) -> Option<Bytes> {
-    decode::<String>(question).ok().filter(|asked| asked == QUESTION)?;
+/// Responds to another node's request for a reading, or returns `None` if the request is a different one.
+pub(crate) fn answer(topic: &Overview, request: &[u8]) -> Option<Bytes> {
+    decode::<String>(request).ok().filter(|text| text == REQUEST)?;
     Some(encode(&own(topic)).into())
 }
 
-/// Returns the readings of this node and of all others that answer.
+/// Returns the readings of this node and of all others that respond.
 pub(crate) async fn read_all(topic: &Overview) -> BTreeMap<NodeId, Reading> {
     let node = &*topic.node;
     let own = (node.local.id, own(topic));
     let others = node.cluster.nodes().map(|(_, other)| other.id).filter(|id| *id != node.local.id);
-    let asking = others.map(async |id| {
-        let answer = node.world.link.call(id, Service::Status, encode(&QUESTION).into(), ANSWER_WAIT).await.ok()?;
-        Some((id, decode::<Reading>(&answer).ok()?))
+    let calls = others.map(async |id| {
+        let response =
+            node.world.link.call(id, Service::Status, encode(&REQUEST).into(), RESPONSE_TIMEOUT).await.ok()?;
+        Some((id, decode::<Reading>(&response).ok()?))
     });
-    join_all(asking).await.into_iter().flatten().chain([own]).collect()
+    join_all(calls).await.into_iter().flatten().chain([own]).collect()
 }
 
 fn own(topic: &Overview) -> Reading {
@@ -44,7 +44,7 @@ fn own(topic: &Overview) -> Reading {
 
 /// Samples all nodes until this one stops.
 pub(crate) async fn run(topic: Arc<Overview>, data: PathBuf) {
-    let mut ticks = tokio::time::interval(SAMPLE_EVERY);
+    let mut ticks = tokio::time::interval(SAMPLE_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut read_at = Instant::now();
     loop {

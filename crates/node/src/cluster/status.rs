@@ -1,19 +1,18 @@
-//! The status of the whole cluster, from any node, and the comparison of regions. Some facts are known only to leaders,
-//! so that the node asks them.
+//! The status of the whole cluster, and the convergence hashes. Only leaders know some facts, so all nodes are queried.
 
 use super::Overview;
-use super::report::{Heard, ask_all};
+use super::report::{Probe, probe_all};
 use super::sampler::read_all;
 use crate::health::Report;
 use api::ApiResult;
 use api::types::{
-    Caller, ClusterMetrics, ClusterStatus, Convergence, DutyStatus, GroupStatus, LinkStatus, NodeStatus, PartitionHash,
-    Stuck,
+    ClusterMetrics, ClusterStatus, Convergence, DutyStatus, GroupStatus, LinkStatus, NodeStatus, PartitionHash, Stuck,
+    Who,
 };
 use backup::schedule::status::Status;
 use consensus::Role;
 use futures::future::join_all;
-use identity::{Action, Session};
+use identity::Action;
 use machine::command::Lease;
 use model::cluster::Region;
 use model::{GroupId, NodeId, PartitionId, RegionId, TenantId};
@@ -22,32 +21,32 @@ use replication::inbox::State;
 use std::collections::{BTreeMap, BTreeSet};
 use store::replication::links::{LinkView, link_state};
 
-/// The number of missing entries from which on a member of a group is reported.
+/// A member of a group is reported as stuck if it lacks more entries than this.
 const BEHIND_MAX: u64 = 1_000;
-/// The age of changes, in milliseconds, from which on missing durability in another region is reported.
+/// Another region is reported as stuck if it lacks changes that are older than this.
 const EXPOSED_MS_MAX: u64 = 30_000;
 
 impl Overview {
     /// Returns the state of nodes, groups and links, and what makes no progress.
-    pub async fn cluster_status(&self, caller: &Caller, session: &Session) -> ApiResult<ClusterStatus> {
-        self.node.permit(caller, session, Action::ClusterRead, TenantId::PLATFORM, "cluster").await?;
+    pub async fn cluster_status(&self, who: &Who) -> ApiResult<ClusterStatus> {
+        self.node.permit(who, Action::ClusterRead, TenantId::PLATFORM, "cluster").await?;
         self.whole_status().await
     }
 
     /// Returns the main metrics of all nodes for the last minutes.
-    pub async fn cluster_metrics(&self, caller: &Caller, session: &Session, minutes: u64) -> ApiResult<ClusterMetrics> {
-        self.node.permit(caller, session, Action::ClusterRead, TenantId::PLATFORM, "cluster/metrics").await?;
+    pub async fn cluster_metrics(&self, who: &Who, minutes: u64) -> ApiResult<ClusterMetrics> {
+        self.node.permit(who, Action::ClusterRead, TenantId::PLATFORM, "cluster/metrics").await?;
         let from_ms = self.node.world.clock.wall_ms().saturating_sub(minutes.saturating_mul(60_000));
         Ok(self.history.lock().since(&self.node.cluster, from_ms))
     }
 
-    /// Returns the hash and version vector of each partition here, for comparing regions. Equal vectors must have equal
-    /// hashes.
-    pub async fn convergence(&self, caller: &Caller, session: &Session) -> ApiResult<Convergence> {
-        self.node.permit(caller, session, Action::ClusterRead, TenantId::PLATFORM, "convergence").await?;
+    /// Returns the hash and version vector of each partition in this region. Equal vectors must have equal hashes.
+    pub async fn convergence(&self, who: &Who) -> ApiResult<Convergence> {
+        self.node.permit(who, Action::ClusterRead, TenantId::PLATFORM, "convergence").await?;
         let control = self.node.control();
+        // A partition is partial if one of its tenants is not stored in this region, so its hash may differ.
         let elsewhere = control.tenants.values().filter(|tenant| !tenant.allows(self.node.region.id));
-        let in_part: BTreeSet<PartitionId> = elsewhere.map(|tenant| self.node.cluster.partition(tenant.id)).collect();
+        let partial: BTreeSet<PartitionId> = elsewhere.map(|tenant| self.node.cluster.partition(tenant.id)).collect();
         let mut partitions = Vec::new();
         for data in self.node.data.values() {
             for (partition, vector, hash) in
@@ -57,7 +56,7 @@ impl Overview {
                     partition: partition.get(),
                     hash: hex::encode(hash),
                     vector: vector.iter().map(|(origin, sequence)| (origin.to_string(), sequence)).collect(),
-                    whole: !in_part.contains(&partition),
+                    whole: !partial.contains(&partition),
                 });
             }
         }
@@ -65,24 +64,25 @@ impl Overview {
         Ok(Convergence { region: self.node.region.name.clone(), partitions })
     }
 
-    /// Queries all nodes and combines their reports.
+    /// Queries all nodes and combines their reports. A [`Probe`] is a node's report, a response without one, or
+    /// silence. A link pulls one group's changes from another region; `stuck` lists all that makes no progress.
     pub(crate) async fn whole_status(&self) -> ApiResult<ClusterStatus> {
-        let (mut heard, readings) = futures::future::join(ask_all(&self.node), read_all(self)).await;
-        heard.insert(self.node.local.id, Heard::Says(Report::own(&self.node, &self.links)));
+        let (mut peers, readings) = futures::future::join(probe_all(&self.node), read_all(self)).await;
+        peers.insert(self.node.local.id, Probe::Reported(Report::own(&self.node, &self.links)));
         let mut raft: Vec<consensus::GroupStatus> =
             self.node.data.values().map(|data| data.group.status()).chain([self.node.control.group.status()]).collect();
         // A follower does not know whether its leader reaches a majority. Use the leader's own report.
         for status in &mut raft {
-            if let Some(Heard::Says(report)) = status.leader.and_then(|leader| heard.get(&leader)) {
+            if let Some(Probe::Reported(report)) = status.leader.and_then(|leader| peers.get(&leader)) {
                 status.is_led &= report.leads.iter().all(|led| led.group != status.group || led.is_led);
             }
         }
-        let links = self.links_of(&heard);
+        let links = self.links_of(&peers);
         let mut stuck: Vec<Stuck> = raft.iter().filter_map(|status| self.stuck_group(status)).collect();
-        stuck.extend(self.stuck_nodes(&heard));
-        stuck.extend(self.stuck_members(&heard));
-        stuck.extend(self.stuck_backups(&heard).await);
-        let silent = self.silent_regions(&heard);
+        stuck.extend(self.stuck_nodes(&peers));
+        stuck.extend(self.stuck_members(&peers));
+        stuck.extend(self.stuck_backups(&peers).await);
+        let silent = self.silent_regions(&peers);
         // If a whole region does not respond, report it once instead of each of its links.
         stuck.extend(
             links
@@ -106,7 +106,7 @@ impl Overview {
                 .node
                 .cluster
                 .nodes()
-                .map(|(region, node)| node_view(region, node, heard.get(&node.id)))
+                .map(|(region, node)| node_view(region, node, peers.get(&node.id)))
                 .collect(),
             groups: raft.iter().map(|status| self.group_view(status)).collect(),
             duties: self.tasks()?,
@@ -121,7 +121,7 @@ impl Overview {
                     exposed_ms: exposed.get(&(*group, *region)).copied().unwrap_or(0),
                 })
                 .collect(),
-            region_links: self.region_links(&heard, &readings),
+            region_links: self.region_links(&peers, &readings),
             stuck,
         })
     }
@@ -151,12 +151,12 @@ impl Overview {
     }
 
     /// Returns the links from other regions, as reported by the leaders of this region's groups.
-    fn links_of(&self, heard: &BTreeMap<NodeId, Heard>) -> BTreeMap<(GroupId, RegionId), LinkView> {
-        let near = self.node.region.nodes.iter().filter_map(|node| match heard.get(&node.id) {
-            Some(Heard::Says(report)) => Some(&report.links),
+    fn links_of(&self, peers: &BTreeMap<NodeId, Probe>) -> BTreeMap<(GroupId, RegionId), LinkView> {
+        let local = self.node.region.nodes.iter().filter_map(|node| match peers.get(&node.id) {
+            Some(Probe::Reported(report)) => Some(&report.links),
             _ => None,
         });
-        near.flatten().map(|(group, region, link)| ((*group, *region), *link)).collect()
+        local.flatten().map(|(group, region, link)| ((*group, *region), *link)).collect()
     }
 
     /// Returns the age of the oldest change of this region that others have not made durable, by group and region.
@@ -168,8 +168,8 @@ impl Overview {
         self.node.data.iter().flat_map(of).collect()
     }
 
-    fn silent_regions(&self, heard: &BTreeMap<NodeId, Heard>) -> Vec<RegionId> {
-        let is_silent = |id: &NodeId| matches!(heard.get(id), Some(Heard::Silent));
+    fn silent_regions(&self, peers: &BTreeMap<NodeId, Probe>) -> Vec<RegionId> {
+        let is_silent = |id: &NodeId| matches!(peers.get(id), Some(Probe::Silent));
         let regions =
             self.node.cluster.regions.iter().filter(|region| region.nodes.iter().all(|node| is_silent(&node.id)));
         regions.map(|region| region.id).collect()
@@ -193,8 +193,8 @@ impl Overview {
     }
 
     /// Reports nodes that do not respond or take no requests.
-    fn stuck_nodes(&self, heard: &BTreeMap<NodeId, Heard>) -> Vec<Stuck> {
-        let silent = self.silent_regions(heard);
+    fn stuck_nodes(&self, peers: &BTreeMap<NodeId, Probe>) -> Vec<Stuck> {
+        let silent = self.silent_regions(peers);
         let mut stuck: Vec<Stuck> = silent
             .iter()
             .map(|region| Stuck {
@@ -206,11 +206,11 @@ impl Overview {
         let others = self.node.cluster.nodes().filter(|(region, _)| !silent.contains(&region.id));
         stuck.extend(others.filter_map(|(_, node)| {
             let what = format!("node {}", node.name);
-            match heard.get(&node.id) {
-                Some(Heard::Silent) => {
-                    Some(Stuck { what, why: "does not respond".into(), since_ms: self.silent_since_ms(heard, node.id) })
+            match peers.get(&node.id) {
+                Some(Probe::Silent) => {
+                    Some(Stuck { what, why: "does not respond".into(), since_ms: self.silent_since_ms(peers, node.id) })
                 }
-                Some(Heard::Says(Report { not_ready: Some(why), .. })) => {
+                Some(Probe::Reported(Report { not_ready: Some(why), .. })) => {
                     Some(Stuck { what, why: format!("accepts no requests: {why}"), since_ms: None })
                 }
                 _ => None,
@@ -220,26 +220,26 @@ impl Overview {
     }
 
     /// Returns the time at which a leader last received a message from a node.
-    fn silent_since_ms(&self, heard: &BTreeMap<NodeId, Heard>, id: NodeId) -> Option<u64> {
-        let leads = heard.values().filter_map(|heard| match heard {
-            Heard::Says(report) => Some(&report.leads),
+    fn silent_since_ms(&self, peers: &BTreeMap<NodeId, Probe>, id: NodeId) -> Option<u64> {
+        let leads = peers.values().filter_map(|probe| match probe {
+            Probe::Reported(report) => Some(&report.leads),
             _ => None,
         });
         let ages = leads.flatten().filter_map(|status| status.heard_ms.get(&id));
         ages.min().map(|ms| self.node.world.clock.wall_ms().saturating_sub(*ms))
     }
 
-    /// Reports members that answer but lack many log entries, according to the leaders of their groups.
-    fn stuck_members(&self, heard: &BTreeMap<NodeId, Heard>) -> Vec<Stuck> {
+    /// Reports members that respond but lack many log entries, according to the leaders of their groups.
+    fn stuck_members(&self, peers: &BTreeMap<NodeId, Probe>) -> Vec<Stuck> {
         let mut stuck = Vec::new();
-        for (leader, heard_of) in heard {
-            let Heard::Says(report) = heard_of else { continue };
+        for (leader, probe) in peers {
+            let Probe::Reported(report) = probe else { continue };
             for status in &report.leads {
                 let last = status.last_log.unwrap_or(0);
                 for (id, matched) in &status.matched {
                     // A new leader does not know the progress of its followers yet.
                     let Some(matched) = matched.filter(|matched| matched + BEHIND_MAX < last) else { continue };
-                    if matches!(heard.get(id), Some(Heard::Silent)) {
+                    if matches!(peers.get(id), Some(Probe::Silent)) {
                         continue;
                     }
                     let region = self.node.cluster.node(*leader).map_or("", |(region, _)| region.name.as_str());
@@ -269,10 +269,11 @@ impl Overview {
     }
 
     /// Reports the regions whose latest attempt at a backup has failed.
-    pub(super) async fn stuck_backups(&self, heard: &BTreeMap<NodeId, Heard>) -> Vec<Stuck> {
+    pub(super) async fn stuck_backups(&self, peers: &BTreeMap<NodeId, Probe>) -> Vec<Stuck> {
         let stuck = async |region: &Region| {
             let is_ready =
-                |id: &NodeId| matches!(heard.get(id), Some(Heard::Says(report)) if report.not_ready.is_none());
+                |id: &NodeId| matches!(peers.get(id), Some(Probe::Reported(report)) if report.not_ready.is_none());
+            // Another region is asked through its first ready node. No status, or no failure in it, reports nothing.
             let status = match region.id == self.node.region.id {
                 true => Status::of(&self.node).ok().filter(|_| self.backups.destination().is_some())?,
                 false => Status::ask(&self.node, region.nodes.iter().map(|node| node.id).find(is_ready)?).await?,
@@ -284,15 +285,15 @@ impl Overview {
     }
 }
 
-fn node_view(region: &model::cluster::Region, node: &model::cluster::Node, heard: Option<&Heard>) -> NodeStatus {
-    let (not_ready, leads) = match heard {
-        Some(Heard::Says(report)) => (report.not_ready.clone(), &report.leads[..]),
+fn node_view(region: &model::cluster::Region, node: &model::cluster::Node, probe: Option<&Probe>) -> NodeStatus {
+    let (not_ready, leads) = match probe {
+        Some(Probe::Reported(report)) => (report.not_ready.clone(), &report.leads[..]),
         _ => (None, &[][..]),
     };
     NodeStatus {
         node: node.name.clone(),
         region: region.name.clone(),
-        answers: !matches!(heard, Some(Heard::Silent) | None),
+        answers: !matches!(probe, Some(Probe::Silent) | None),
         not_ready,
         leads: leads.iter().filter(|status| status.is_led).map(|status| status.group.name()).collect(),
     }

@@ -1,4 +1,4 @@
-//! This node's certificates: takes renewed ones into use without a restart, and warns of those that expire soon.
+//! This node's certificates: loads renewed ones without a restart, and warns of those that expire soon.
 
 use crate::config::Tls;
 use anyhow::Context;
@@ -21,12 +21,11 @@ use std::time::{Duration, SystemTime};
 use tokio::time::Instant;
 use transport::QuicLink;
 
-/// The interval between checks of the files.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// The interval between warnings about a certificate that expires soon.
-const TELL_EVERY: Duration = Duration::from_secs(12 * 60 * 60);
+const WARN_INTERVAL: Duration = Duration::from_secs(12 * 60 * 60);
 /// The remaining validity below which a certificate is reported. People need time to renew it.
-const SOON_MS: u64 = 30 * DAY_MS;
+const WARN_BEFORE_MS: u64 = 30 * DAY_MS;
 
 /// The API's certificate and key. A replacement is used from the next connection on.
 #[derive(Debug)]
@@ -39,9 +38,8 @@ impl ResolvesServerCert for ApiCertificate {
 }
 
 impl ApiCertificate {
-    /// Reads the certificate and key files.
     pub(crate) fn read(tls: &Tls) -> anyhow::Result<Arc<Self>> {
-        Ok(Arc::new(Self(ArcSwap::from_pointee(certified(tls)?))))
+        Ok(Arc::new(Self(ArcSwap::from_pointee(load_api_key(tls)?))))
     }
 
     /// Returns the TLS configuration of the API.
@@ -52,7 +50,7 @@ impl ApiCertificate {
     }
 }
 
-fn certified(tls: &Tls) -> anyhow::Result<CertifiedKey> {
+fn load_api_key(tls: &Tls) -> anyhow::Result<CertifiedKey> {
     let path = &tls.api_certificate;
     let chain = CertificateDer::pem_file_iter(path).with_context(|| path.display().to_string())?;
     let chain: Vec<_> = chain.collect::<Result<_, _>>().with_context(|| path.display().to_string())?;
@@ -64,8 +62,8 @@ fn certified(tls: &Tls) -> anyhow::Result<CertifiedKey> {
 
 /// Returns the warnings about a node's certificates and keys before it starts, each with its file.
 pub(crate) fn concerns(tls: &Tls, now_ms: u64) -> Vec<String> {
-    let expiring = of(tls).into_iter().filter_map(|(_, path)| {
-        let why = concern(std::fs::read(path).ok().and_then(|pem| transport::expires_ms(&pem)), now_ms)?;
+    let expiring = certificate_files(tls).into_iter().filter_map(|(_, path)| {
+        let why = expiry_warning(std::fs::read(path).ok().and_then(|pem| transport::expires_ms(&pem)), now_ms)?;
         Some(format!("{}: the certificate {why}", path.display()))
     });
     let open = [&tls.key, &tls.api_key].into_iter().filter_map(|path| {
@@ -93,7 +91,7 @@ pub(crate) fn is_signed(certificate: &str, authorities: &str, now_ms: u64) -> bo
 }
 
 /// Returns a node's certificate files, each with its purpose.
-fn of(tls: &Tls) -> [(&'static str, &Path); 3] {
+fn certificate_files(tls: &Tls) -> [(&'static str, &Path); 3] {
     [("link", &tls.certificate), ("api", &tls.api_certificate), ("authority", &tls.authority)]
 }
 
@@ -102,23 +100,23 @@ struct Pair {
     files: [PathBuf; 2],
     seen: [Option<(u64, SystemTime, u64)>; 2],
     /// Whether the files changed and are not in use yet.
-    is_new: bool,
+    is_pending: bool,
 }
 
 impl Pair {
     fn of(certificate: &Path, key: &Path) -> Self {
         let files = [certificate.to_owned(), key.to_owned()];
-        Self { seen: stamps(&files), files, is_new: false }
+        Self { seen: stamps(&files), files, is_pending: false }
     }
 
-    /// Tries to take changed files into use. Returns whether the attempt is over: it succeeded, or it failed although
-    /// the files have stopped changing.
-    fn follow(&mut self, replace: impl FnOnce() -> anyhow::Result<()>) -> bool {
+    /// Calls `replace` if the files have changed. Returns whether the attempt is over: it succeeded, or it failed
+    /// although the files have stopped changing.
+    fn reload_if_changed(&mut self, replace: impl FnOnce() -> anyhow::Result<()>) -> bool {
         let now = stamps(&self.files);
         let has_settled = now == self.seen;
-        self.is_new |= !has_settled;
+        self.is_pending |= !has_settled;
         self.seen = now;
-        if !self.is_new {
+        if !self.is_pending {
             return false;
         }
         let path = self.files[0].display();
@@ -131,7 +129,7 @@ impl Pair {
                 tracing::warn!(%path, error, "a changed certificate cannot be used: the old one stays in use");
             }
         }
-        self.is_new = false;
+        self.is_pending = false;
         true
     }
 }
@@ -146,25 +144,25 @@ fn stamps(files: &[PathBuf; 2]) -> [Option<(u64, SystemTime, u64)>; 2] {
 
 /// Watches the files until the node stops: reloads renewed certificates and records those that expire soon.
 pub(crate) async fn watch(node: Arc<Node>, link: Arc<QuicLink>, api: Arc<ApiCertificate>, tls: Tls) {
-    let mut of_api = Pair::of(&tls.api_certificate, &tls.api_key);
-    let mut of_link = Pair::of(&tls.certificate, &tls.key);
-    let (mut told, mut drafts) = (None::<Instant>, Vec::new());
+    let mut api_pair = Pair::of(&tls.api_certificate, &tls.api_key);
+    let mut link_pair = Pair::of(&tls.certificate, &tls.key);
+    let (mut warned_at, mut drafts) = (None::<Instant>, Vec::new());
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
-        let is_replaced = of_api.follow(|| {
-            api.0.store(Arc::new(certified(&tls)?));
+        tokio::time::sleep(POLL_INTERVAL).await;
+        let is_replaced = api_pair.reload_if_changed(|| {
+            api.0.store(Arc::new(load_api_key(&tls)?));
             Ok(())
-        }) | of_link.follow(|| {
+        }) | link_pair.reload_if_changed(|| {
             let (certificate, key) = (std::fs::read_to_string(&tls.certificate)?, std::fs::read_to_string(&tls.key)?);
             Ok(link.reload(&certificate, &key)?)
         });
-        if is_replaced || told.is_none_or(|told| told.elapsed() >= TELL_EVERY) {
-            told = Some(Instant::now());
+        if is_replaced || warned_at.is_none_or(|warned_at| warned_at.elapsed() >= WARN_INTERVAL) {
+            warned_at = Some(Instant::now());
             drafts = expiring(&node, &tls);
         }
         // Without a leader nothing can be recorded. The next round tries again.
         while let Some(draft) = drafts.last() {
-            if node.propose(node.cluster.home(), &Command::Note(AuditDraft::clone(draft))).await.is_err() {
+            if node.propose(node.cluster.home(), &Command::Audit(AuditDraft::clone(draft))).await.is_err() {
                 break;
             }
             drafts.pop();
@@ -175,11 +173,11 @@ pub(crate) async fn watch(node: Arc<Node>, link: Arc<QuicLink>, api: Arc<ApiCert
 /// Updates the metrics and logs warnings about the certificates. Returns the audit drafts for those that expire soon.
 fn expiring(node: &Node, tls: &Tls) -> Vec<AuditDraft> {
     let now_ms = node.world.clock.wall_ms();
-    let look = |(purpose, path): (&'static str, &Path)| {
+    let check = |(purpose, path): (&'static str, &Path)| {
         let expires_ms = std::fs::read(path).ok().and_then(|pem| transport::expires_ms(&pem));
         let gauge = node.metrics.certificates.with_label_values(&[purpose]);
         gauge.set(expires_ms.map_or(0, |ms| i64::try_from(ms / 1_000).unwrap_or(i64::MAX)));
-        let why = concern(expires_ms, now_ms)?;
+        let why = expiry_warning(expires_ms, now_ms)?;
         tracing::warn!(purpose, path = %path.display(), "the certificate {why}");
         Some(AuditDraft {
             refused: Some(why),
@@ -188,15 +186,15 @@ fn expiring(node: &Node, tls: &Tls) -> Vec<AuditDraft> {
             ..AuditDraft::new(audit::Action::CertificateExpiring)
         })
     };
-    of(tls).into_iter().filter_map(look).collect()
+    certificate_files(tls).into_iter().filter_map(check).collect()
 }
 
 /// Returns the warning about a certificate, if there is one.
-fn concern(expires_ms: Option<u64>, now_ms: u64) -> Option<String> {
+fn expiry_warning(expires_ms: Option<u64>, now_ms: u64) -> Option<String> {
     match expires_ms {
         None => Some("cannot be read".into()),
         Some(expires_ms) if expires_ms <= now_ms => Some("has expired".into()),
-        Some(expires_ms) if expires_ms - now_ms < SOON_MS => {
+        Some(expires_ms) if expires_ms - now_ms < WARN_BEFORE_MS => {
             Some(format!("expires in {} days", (expires_ms - now_ms) / DAY_MS))
         }
         Some(_) => None,
@@ -212,11 +210,11 @@ mod tests {
     #[test]
     fn a_certificate_is_told_of_in_its_last_month_and_when_it_cannot_be_read() {
         let day = |days: u64| days * DAY_MS;
-        assert_eq!(concern(Some(day(400)), day(300)), None);
-        assert_eq!(concern(Some(day(330)), day(300)), None);
-        assert_eq!(concern(Some(day(330) - 1), day(300)).as_deref(), Some("expires in 29 days"));
-        assert_eq!(concern(Some(day(300)), day(300)).as_deref(), Some("has expired"));
-        assert_eq!(concern(None, 0).as_deref(), Some("cannot be read"));
+        assert_eq!(expiry_warning(Some(day(400)), day(300)), None);
+        assert_eq!(expiry_warning(Some(day(330)), day(300)), None);
+        assert_eq!(expiry_warning(Some(day(330) - 1), day(300)).as_deref(), Some("expires in 29 days"));
+        assert_eq!(expiry_warning(Some(day(300)), day(300)).as_deref(), Some("has expired"));
+        assert_eq!(expiry_warning(None, 0).as_deref(), Some("cannot be read"));
     }
 
     #[test]
@@ -245,15 +243,15 @@ mod tests {
             anyhow::ensure!(same, "they do not belong together");
             Ok(())
         };
-        assert!(!pair.follow(fits), "nothing has changed");
+        assert!(!pair.reload_if_changed(fits), "nothing has changed");
         write(&certificate, "22");
-        assert!(!pair.follow(fits), "the key is on its way");
+        assert!(!pair.reload_if_changed(fits), "the key is on its way");
         write(&key, "22");
-        assert!(pair.follow(fits) && !pair.follow(fits));
+        assert!(pair.reload_if_changed(fits) && !pair.reload_if_changed(fits));
         write(&key, "333");
-        assert!(!pair.follow(fits) && pair.follow(fits), "it is told that it does not fit");
-        assert!(!pair.follow(fits), "once");
+        assert!(!pair.reload_if_changed(fits) && pair.reload_if_changed(fits), "it is told that it does not fit");
+        assert!(!pair.reload_if_changed(fits), "once");
         write(&certificate, "333");
-        assert!(pair.follow(fits));
+        assert!(pair.reload_if_changed(fits));
     }
 }

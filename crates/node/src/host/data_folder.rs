@@ -1,7 +1,10 @@
 //! Finds out whether a node's data folder is new, was lost, or holds the data that the node acknowledged.
 //!
 //! An empty folder is ambiguous: a new node may vote at once, but a node that lost its disk must not, because it has
-//! forgotten its earlier votes and entries.
+//! lost its earlier votes and entries. The [`Label`] file names the data's cluster and node; without it
+//! (`Found::Nothing`) the folder counts as empty. Its `catches_up` means that the region started over and still lacks
+//! data of the others. A restore leaves a record (`restore::restored`), which gets the marker `STARTED` at the first
+//! complete start and is removed once it is audited.
 
 use super::files::{can_be_written, contents, make_private, remove};
 use super::label::{Found, Label};
@@ -18,8 +21,7 @@ use std::sync::Arc;
 
 /// A marker file written by `holdfast format`: the folder is empty because it is new.
 const NEW: &str = "new";
-/// A marker file written by `holdfast format --rejoin` and by a start with `--rejoin`: the folder is empty because the
-/// data was lost.
+/// A marker file written by `holdfast format --rejoin` or a start with `--rejoin`: the folder is empty, the data lost.
 const LOST: &str = "lost";
 /// The file with the secrets of a new cluster. It is removed once the cluster is set up.
 const SECRETS: &str = "bootstrap.toml";
@@ -47,23 +49,22 @@ pub(crate) enum StartMode {
     /// No data, because the disk was lost.
     Lost,
     /// No data, and neither an option nor a marker file says why.
-    Unsaid,
+    Unexplained,
 }
 
 /// The state of a data folder before the start.
 pub(crate) struct FolderState {
     data: PathBuf,
-    /// The data in the folder.
-    pub begins: StartMode,
+    pub mode: StartMode,
     /// The file with the secrets of a new cluster.
     pub secrets: Option<PathBuf>,
     /// A message about a command line option that has no effect.
-    pub idle: Option<&'static str>,
+    pub ignored_flag: Option<&'static str>,
 }
 
 impl FolderState {
     /// Inspects the data folder without changing it.
-    pub fn look(config: &Config, cluster: &Cluster, said: StartFlags<'_>) -> anyhow::Result<Self> {
+    pub fn inspect(config: &Config, cluster: &Cluster, flags: StartFlags<'_>) -> anyhow::Result<Self> {
         let data = config.data.clone();
         can_be_written(&data)?;
         if data.join(restore::UNFINISHED).exists() {
@@ -79,39 +80,40 @@ impl FolderState {
             );
         }
         let is_marked = |marker| data.join(marker).exists();
-        let rejoins = said.rejoin || is_marked(LOST);
-        let begins = match (found, restore::restored(&data)) {
+        let rejoins = flags.rejoin || is_marked(LOST);
+        let mode = match (found, restore::restored(&data)) {
             (Found::Nothing, _) if rejoins => StartMode::Lost,
-            (Found::Nothing, _) if said.first || is_marked(NEW) => StartMode::New,
-            (Found::Nothing, _) => StartMode::Unsaid,
+            (Found::Nothing, _) if flags.first || is_marked(NEW) => StartMode::New,
+            (Found::Nothing, _) => StartMode::Unexplained,
+            // Restored data rejoins a cluster, unless an earlier start has already begun the region anew or completed.
             (Found::Label(label), Some(restored)) if rejoins && !label.catches_up && !is_marked(STARTED) => {
                 StartMode::Restored(restored)
             }
             (found, _) => StartMode::Kept(found),
         };
-        let idle = match &begins {
-            StartMode::Kept(_) if said.first => Some("--first is ignored: this node has its data"),
-            StartMode::Kept(_) if said.rejoin => {
+        let ignored_flag = match &mode {
+            StartMode::Kept(_) if flags.first => Some("--first is ignored: this node has its data"),
+            StartMode::Kept(_) if flags.rejoin => {
                 Some("--rejoin is ignored: this node has its data; to discard it, move the folder away first")
             }
             _ => None,
         };
-        let kept = data.join(SECRETS);
-        let secrets = said.secrets.map(Path::to_owned).or_else(|| kept.exists().then_some(kept));
-        Ok(Self { data, begins, secrets, idle })
+        let stored = data.join(SECRETS);
+        let secrets = flags.secrets.map(Path::to_owned).or_else(|| stored.exists().then_some(stored));
+        Ok(Self { data, mode, secrets, ignored_flag })
     }
 
     /// Returns whether the node is the first one of a restored cluster, and has not started yet.
     pub fn is_first_restored(&self) -> bool {
-        let is_whole = matches!(&self.begins, StartMode::Kept(Found::Label(label)) if !label.catches_up);
+        let is_whole = matches!(&self.mode, StartMode::Kept(Found::Label(label)) if !label.catches_up);
         is_whole && restore::restored(&self.data).is_some() && !self.data.join(STARTED).exists()
     }
 
     /// Prepares the folder for a start, or fails if the node must not start.
     pub fn prepare(&self) -> anyhow::Result<()> {
         let data = &self.data;
-        match self.begins {
-            StartMode::Unsaid => bail!(
+        match self.mode {
+            StartMode::Unexplained => bail!(
                 "{}: there is no data. Is its disk mounted? If the cluster is new, prepare every node with `holdfast \
                  format`, or start it with --first. If this node lost its disk, start it with --rejoin: it then \
                  copies the data from the other nodes before it votes again.",
@@ -126,7 +128,7 @@ impl FolderState {
             }
             StartMode::Restored(_) => {
                 std::fs::write(data.join(LOST), "").with_context(|| data.display().to_string())?;
-                restore::give_up_control(data)
+                restore::remove_control(data)
             }
             StartMode::New => {
                 make_private(data)?;
@@ -136,11 +138,10 @@ impl FolderState {
         }
     }
 
-    /// Records that the node has started once and to which cluster and node the data belongs, and removes the marker
-    /// files.
-    pub fn done(&self, cluster: &Cluster, node: &str) -> anyhow::Result<()> {
+    /// Writes the folder's label after a successful start, and removes the marker files.
+    pub fn mark_started(&self, cluster: &Cluster, node: &str) -> anyhow::Result<()> {
         let label = Label::of(cluster, node, false);
-        if self.begins != StartMode::Kept(Found::Label(label.clone())) {
+        if self.mode != StartMode::Kept(Found::Label(label.clone())) {
             label.write(&self.data)?;
         }
         if restore::restored(&self.data).is_some() {
@@ -152,6 +153,7 @@ impl FolderState {
     /// Waits until the cluster is set up, then removes the secrets that `holdfast format` left in the data folder.
     pub async fn delete_secrets(data: PathBuf, node: Arc<Node>) {
         let mut changes = node.control.machine.changes();
+        // The cluster is set up once it has a session key.
         while node.control().keys.is_empty() {
             if changes.changed().await.is_err() {
                 return;
@@ -169,6 +171,7 @@ pub fn format(path: &Path, secrets: Option<&Path>, rejoin: bool) -> anyhow::Resu
     let data = &config.data;
     make_private(data)?;
     let is_restored = restore::restored(data).is_some() && !data.join(STARTED).exists();
+    // The folder must be empty, except for a restore that has never started and is to rejoin.
     if let Some(found) = contents(data)?.first().filter(|_| !(rejoin && is_restored)) {
         bail!("{}: the data folder is not empty; only an empty one is formatted", found.display());
     }
@@ -192,7 +195,7 @@ pub fn format(path: &Path, secrets: Option<&Path>, rejoin: bool) -> anyhow::Resu
     Ok(())
 }
 
-/// Returns a warning if others than the owner can enter an existing data folder, as those of the first release.
+/// Returns a warning if others than the owner can enter a data folder, as with those of the first release.
 pub(crate) fn concern(data: &Path) -> Option<String> {
     let mode = std::fs::metadata(data).ok()?.permissions().mode();
     (mode & 0o077 != 0).then(|| format!("{0}: others on this machine can read it: chmod 700 {0}", data.display()))

@@ -5,8 +5,7 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-/// Creates a data folder if it does not exist, and lets nobody but its owner in. A node without a root key writes
-/// everything to it as it is.
+/// Creates a data folder if necessary, and restricts it to its owner: without a root key its files are not encrypted.
 pub(super) fn make_private(data: &Path) -> anyhow::Result<()> {
     let made = std::fs::create_dir_all(data);
     made.and_then(|()| std::fs::set_permissions(data, Permissions::from_mode(0o700)))
@@ -15,16 +14,16 @@ pub(super) fn make_private(data: &Path) -> anyhow::Result<()> {
 
 /// Checks that the path is a folder, or can be created, and is writable. Creates an unnamed temporary file for that.
 pub(super) fn can_be_written(data: &Path) -> anyhow::Result<()> {
-    let there = data.ancestors().find(|folder| folder.as_os_str().is_empty() || folder.exists());
-    let there = there.filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let reason = || format!("data = {:?}: {} cannot be written", data.display().to_string(), there.display());
-    if !there.is_dir() {
-        bail!("data = {:?}: {} is not a folder", data.display().to_string(), there.display());
+    let existing = data.ancestors().find(|folder| folder.as_os_str().is_empty() || folder.exists());
+    let existing = existing.filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let reason = || format!("data = {:?}: {} cannot be written", data.display().to_string(), existing.display());
+    if !existing.is_dir() {
+        bail!("data = {:?}: {} is not a folder", data.display().to_string(), existing.display());
     }
-    tempfile::tempfile_in(there).map(drop).with_context(reason)
+    tempfile::tempfile_in(existing).map(drop).with_context(reason)
 }
 
-/// Returns the files and folders in a data folder, without the one that a new file system has.
+/// Returns the files and folders in a data folder, except `lost+found`.
 pub(super) fn contents(data: &Path) -> anyhow::Result<Vec<PathBuf>> {
     let entries = data.exists().then(|| std::fs::read_dir(data)?.map(|entry| Ok(entry?.path())).collect());
     let all: std::io::Result<Vec<PathBuf>> = entries.unwrap_or(Ok(Vec::new()));
@@ -35,7 +34,6 @@ pub(super) fn contents(data: &Path) -> anyhow::Result<Vec<PathBuf>> {
         .collect())
 }
 
-/// Removes a file or a folder, if it is there.
 pub(crate) fn remove(path: &Path) -> anyhow::Result<()> {
     match if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) } {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {

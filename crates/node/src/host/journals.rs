@@ -1,4 +1,5 @@
-//! The journals of reads on disk, which keep a read until the audit log has it.
+//! The journals of reads on disk, which keep a read until the audit log has it. Each is a [`Buffer`], the pipeline's
+//! queue of numbered records; `confirm(n)` removes those up to and including `n`.
 
 use encryption::Files;
 use model::GroupId;
@@ -28,7 +29,7 @@ impl Journals for DiskJournals {
 
 struct DiskJournal {
     buffer: Buffer,
-    /// The number of the first record that was not removed.
+    /// The sequence number of the first record that was not removed.
     removed: u64,
 }
 

@@ -21,7 +21,7 @@ pub(crate) struct Label {
     groups: u16,
     /// The incarnation of the region. It increases when the region starts over after losing its disks.
     pub(crate) incarnation: u16,
-    /// Whether the region has started over with this node and still lacks data that the other regions have.
+    /// Whether this node began a new incarnation of the region, and still lacks data that the other regions have.
     #[serde(default)]
     pub(crate) catches_up: bool,
     /// The ids of the regions by name.
@@ -37,12 +37,10 @@ pub(crate) enum Found {
     Nothing,
     /// The name of the node, written by an earlier version.
     Name(String),
-    /// The full label.
     Label(Label),
 }
 
 impl Found {
-    /// Reads the label of a data folder.
     pub(crate) fn read(data: &Path) -> anyhow::Result<Self> {
         let path = data.join(FILE);
         let text = match std::fs::read_to_string(&path) {
@@ -89,13 +87,13 @@ impl Label {
 
     /// Writes the label atomically: a crash leaves either the old or the new one.
     pub(crate) fn write(&self, data: &Path) -> anyhow::Result<()> {
-        let (path, beside) = (data.join(FILE), data.join("born.new"));
+        let (path, temporary) = (data.join(FILE), data.join("born.new"));
         let text = "# What this data belongs to. Written by the node, which refuses to start on it as anything else.\n"
             .to_owned()
             + &toml::to_string(self)?;
-        let written = File::create(&beside)
+        let written = File::create(&temporary)
             .and_then(|mut file| file.write_all(text.as_bytes()).and_then(|()| file.sync_all()))
-            .and_then(|()| std::fs::rename(&beside, &path))
+            .and_then(|()| std::fs::rename(&temporary, &path))
             .and_then(|()| File::open(data)?.sync_all());
         written.with_context(|| path.display().to_string())
     }
@@ -111,6 +109,7 @@ impl Label {
         compare("name", &format!("\"{}\"", now.name), &format!("\"{}\"", self.cluster));
         compare("partitions", &now.partitions, &self.partitions);
         compare("groups", &now.groups, &self.groups);
+        // Reports the name only if it stands for another node id than the data's.
         if now.node_named(node).map(|(_, node)| node.id.get()) != self.nodes.get(&self.node).copied() {
             compare("node", &format!("\"{node}\""), &format!("\"{}\"", self.node));
         }
@@ -154,7 +153,7 @@ mod tests {
         [[regions]]\nid = 2\nname = 'us'\n\
         [[regions.nodes]]\nid = 2\nname = 'us-1'\nlink = '127.0.0.1:4'\napi = '127.0.0.1:5'\nmetrics = '127.0.0.1:6'\n";
 
-    fn said(before: &Label, node: &str, from: &str, to: &str) -> String {
+    fn messages(before: &Label, node: &str, from: &str, to: &str) -> String {
         assert!(TWO.contains(from), "{from}");
         let now = Cluster::parse(&TWO.replace(from, to)).unwrap();
         Found::Label(before.clone()).contradictions(&now, node).join("\n")
@@ -176,23 +175,23 @@ mod tests {
             ("id = 2\nname = 'us-1'", "id = 7\nname = 'us-1'", "node \"us-1\" has id = 7"),
             ("name = 'eu'\n", "name = 'eu'\nincarnation = 1\n", "incarnation = 1; the data is of incarnation 0"),
         ] {
-            let said = said(&before, "eu-1", from, to);
-            assert!(said.starts_with(expect) && said.lines().count() == 1, "{to}: {said}");
+            let message = messages(&before, "eu-1", from, to);
+            assert!(message.starts_with(expect) && message.lines().count() == 1, "{to}: {message}");
         }
-        assert_eq!(said(&before, "us-1", "c", "c"), "node = \"us-1\"; the data was written with node = \"eu-1\"");
+        assert_eq!(messages(&before, "us-1", "c", "c"), "node = \"us-1\"; the data was written with node = \"eu-1\"");
     }
 
     #[test]
     fn addresses_names_of_nodes_and_what_is_added_or_taken_away_may_change() {
         let before = Label::of(&Cluster::parse(TWO).unwrap(), "eu-1", false);
-        assert_eq!(said(&before, "eu-a", "name = 'eu-1'", "name = 'eu-a'"), "");
-        assert_eq!(said(&before, "eu-1", "127.0.0.1:4", "us.example.com:7400"), "");
-        assert_eq!(said(&before, "eu-1", "environment = 'development'", "environment = 'production'"), "");
+        assert_eq!(messages(&before, "eu-a", "name = 'eu-1'", "name = 'eu-a'"), "");
+        assert_eq!(messages(&before, "eu-1", "127.0.0.1:4", "us.example.com:7400"), "");
+        assert_eq!(messages(&before, "eu-1", "environment = 'development'", "environment = 'production'"), "");
         let (without, _) = TWO.split_once("[[regions]]\nid = 2").unwrap();
         let without = Cluster::parse(without).unwrap();
         assert!(Found::Label(before).contradictions(&without, "eu-1").is_empty());
         let fewer = Label::of(&without, "eu-1", false);
-        assert_eq!(said(&fewer, "eu-1", "c", "c"), "");
+        assert_eq!(messages(&fewer, "eu-1", "c", "c"), "");
     }
 
     #[test]

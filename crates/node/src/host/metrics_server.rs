@@ -1,5 +1,5 @@
 //! The endpoint for scrapers and load balancers: `/metrics`, `/healthz` and `/readyz` in plain HTTP, for this machine
-//! or a private network. It answers before the node is ready, and reports that it is not.
+//! or a private network. It responds before the node is ready, and reports that it is not.
 
 use super::pipeline_metrics::PipelineMetrics;
 use crate::cluster::Overview;
@@ -16,7 +16,7 @@ use transport::QuicLink;
 const SCRAPES_MAX: usize = 8;
 /// The maximum size of a request's line and headers in bytes.
 const REQUEST_BYTES_MAX: usize = 8 * 1024;
-const SCRAPE_TIME: Duration = Duration::from_secs(5);
+const SCRAPE_TIMEOUT: Duration = Duration::from_secs(5);
 const UNAVAILABLE: &str = "503 Service Unavailable";
 
 /// The state behind the endpoint.
@@ -24,14 +24,14 @@ pub(crate) struct MetricsServer {
     link: Arc<QuicLink>,
     data: PathBuf,
     /// The response of `/readyz` until the node is ready.
-    until_then: &'static str,
+    starting_message: &'static str,
     node: OnceLock<(Arc<Overview>, PipelineMetrics)>,
 }
 
 impl MetricsServer {
     /// Creates an endpoint for a node that is still starting.
-    pub(crate) fn new(link: Arc<QuicLink>, data: PathBuf, until_then: &'static str) -> Self {
-        Self { link, data, until_then, node: OnceLock::new() }
+    pub(crate) fn new(link: Arc<QuicLink>, data: PathBuf, starting_message: &'static str) -> Self {
+        Self { link, data, starting_message, node: OnceLock::new() }
     }
 
     /// Registers the node once it is ready and its pipeline runs.
@@ -39,7 +39,7 @@ impl MetricsServer {
         assert!(self.node.set((node, pipeline)).is_ok(), "a server is opened once");
     }
 
-    /// Answers requests until the node stops.
+    /// Serves requests until `until` completes.
     pub(crate) async fn serve(self: Arc<Self>, listener: TcpListener, until: impl Future<Output = ()>) {
         let slots = Arc::new(Semaphore::new(SCRAPES_MAX));
         let mut scrapes = JoinSet::new();
@@ -54,13 +54,13 @@ impl MetricsServer {
             let (Ok((stream, _)), Ok(slot)) = (accepted, Arc::clone(&slots).acquire_owned().await) else { continue };
             let server = Arc::clone(&self);
             scrapes.spawn(async move {
-                let _ = tokio::time::timeout(SCRAPE_TIME, server.answer(stream)).await;
+                let _ = tokio::time::timeout(SCRAPE_TIMEOUT, server.respond(stream)).await;
                 drop(slot);
             });
         }
     }
 
-    async fn answer(&self, mut stream: TcpStream) -> std::io::Result<()> {
+    async fn respond(&self, mut stream: TcpStream) -> std::io::Result<()> {
         let mut request = Vec::new();
         while !request.windows(4).any(|window| window == b"\r\n\r\n") && request.len() < REQUEST_BYTES_MAX {
             if stream.read_buf(&mut request).await? == 0 {
@@ -74,7 +74,7 @@ impl MetricsServer {
                     self.observe(overview);
                     ("200 OK", "text/plain; version=0.0.4", overview.node.metrics.render() + &pipeline.render())
                 }
-                None => (UNAVAILABLE, "text/plain", format!("{}\n", self.until_then)),
+                None => (UNAVAILABLE, "text/plain", format!("{}\n", self.starting_message)),
             },
             b"/healthz" => ("200 OK", "text/plain", "ok\n".into()),
             b"/readyz" => match self.ready() {
@@ -92,10 +92,9 @@ impl MetricsServer {
         stream.shutdown().await
     }
 
-    /// Returns a warning about the node's clock, which may be empty, if the node should get traffic; otherwise the
-    /// reason why not.
+    /// Returns why the node should get no traffic, or else a warning about its clock, which may be empty.
     fn ready(&self) -> Result<String, String> {
-        let (overview, pipeline) = self.node.get().ok_or(self.until_then)?;
+        let (overview, pipeline) = self.node.get().ok_or(self.starting_message)?;
         let health = overview.node.readiness().map_err(|problem| problem.to_string())?;
         let down = pipeline.down();
         if !down.is_empty() {
@@ -116,10 +115,9 @@ impl MetricsServer {
         let status = self.link.status();
         metrics.transport.with_label_values(&["refused"]).set(status.refused as f64);
         metrics.transport.with_label_values(&["peers"]).set(status.peers.len() as f64);
-        // The second number of statm is the resident set, in pages.
-        let statm = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
-        let pages: f64 = statm.split(' ').nth(1).and_then(|pages| pages.parse().ok()).unwrap_or(0.0);
-        metrics.resident_bytes.set(pages * 4096.0);
+        let process = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+        let kib = process.lines().find_map(|line| line.strip_prefix("VmRSS:")?.strip_suffix("kB")?.trim().parse().ok());
+        metrics.resident_bytes.set(kib.unwrap_or(0.0) * 1024.0);
         metrics.clock_ahead_seconds.set(node.clock_ahead_ms() as f64 / 1_000.0);
         // Space that is reserved for root does not count, because the node cannot use it.
         if let Ok(disk) = rustix::fs::statvfs(&self.data) {

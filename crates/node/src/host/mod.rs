@@ -1,4 +1,4 @@
-//! A node on a real machine: its data folder, certificates, sockets, signals and logs.
+//! A node on a real machine: its data folder, certificates, sockets, signals and logs. Start at [`run()`].
 
 mod certificates;
 pub mod data_folder;

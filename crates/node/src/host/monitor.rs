@@ -1,5 +1,4 @@
-//! Logs changes that matter to the operator, one line each: leaders of groups, nodes and regions that stop or resume to
-//! answer, and a disk that is nearly full.
+//! Logs changes that matter to the operator: leaders, nodes or regions that stop or resume responding, and a full disk.
 
 use consensus::Group;
 use model::{GroupId, NodeId, RegionId};
@@ -11,41 +10,39 @@ use std::time::Duration;
 use store::replication::links::Links;
 use tokio::time::Instant;
 
-/// The interval between checks.
-const LOOK_EVERY: Duration = Duration::from_millis(600);
+const POLL_INTERVAL: Duration = Duration::from_millis(600);
 /// The time without a heartbeat after which a member counts as silent. Heartbeats come several times a second.
 const QUIET_AFTER: Duration = Duration::from_millis(1_500);
 /// The duration of a silence before it is logged. It is longer than a busy moment or an election.
-const SILENT_AFTER: Duration = Duration::from_secs(4);
-/// The interval between checks of the disk.
-const DISK_EVERY: Duration = Duration::from_secs(60);
+const LOG_AFTER: Duration = Duration::from_secs(4);
+const DISK_INTERVAL: Duration = Duration::from_secs(60);
 /// The share of free disk space, in percent, below which a warning is logged.
 const FREE_PERCENT_MIN: u64 = 10;
 
 /// Watches groups, nodes, regions and the disk until the node stops.
 pub(crate) async fn run(node: Arc<Node>, links: Arc<Links>, data: PathBuf) {
-    let mut groups: Vec<Led> = node
+    let mut groups: Vec<Leadership> = node
         .data
         .values()
         .map(|data| data.group.clone())
         .chain([node.control.group.clone()])
-        .map(|group| Led { name: group.id().name(), group, leads: None, lost: None, is_told: false })
+        .map(|group| Leadership { name: group.id().name(), group, leads: None, lost: None, is_logged: false })
         .collect();
     let (mut nodes, mut regions) = (Silence::default(), Silence::default());
-    let (mut looked, mut is_full) = (None::<Instant>, false);
+    let (mut disk_checked, mut is_full) = (None::<Instant>, false);
     // The counters start at 0, because a first value of 1 would not show as an increase.
     groups.iter().for_each(|led| node.metrics.leader_changes.with_label_values(&[&led.name]).inc_by(0));
     loop {
-        groups.iter_mut().for_each(|led| led.look(&node));
+        groups.iter_mut().for_each(|led| led.check(&node));
         // The leader of the home group sees the nodes of its region. The leader of the control group sees all others.
         for led in groups.iter().filter(|led| [node.cluster.home(), GroupId::CONTROL].contains(&led.group.id())) {
-            let is_near = |id: &NodeId| node.region.nodes.iter().any(|near| near.id == *id);
-            let is_judged = |id: &NodeId| is_near(id) == (led.group.id() != GroupId::CONTROL);
-            nodes.look(led.silent(&node), is_judged, |id| node.node_name(*id), "node");
+            let is_local = |id: &NodeId| node.region.nodes.iter().any(|local| local.id == *id);
+            let is_watched = |id: &NodeId| is_local(id) == (led.group.id() != GroupId::CONTROL);
+            nodes.check(led.silent(&node), is_watched, |id| node.node_name(*id), "node");
         }
-        regions.look(silent_regions(&links), |_| true, |id| node.region_name(*id), "region");
-        if looked.is_none_or(|looked| looked.elapsed() >= DISK_EVERY) {
-            looked = Some(Instant::now());
+        regions.check(silent_regions(&links), |_| true, |id| node.region_name(*id), "region");
+        if disk_checked.is_none_or(|disk_checked| disk_checked.elapsed() >= DISK_INTERVAL) {
+            disk_checked = Some(Instant::now());
             if let Ok(disk) = rustix::fs::statvfs(&data) {
                 let was_full = std::mem::replace(&mut is_full, disk.f_bavail * 100 < disk.f_blocks * FREE_PERCENT_MIN);
                 if is_full && !was_full {
@@ -54,23 +51,23 @@ pub(crate) async fn run(node: Arc<Node>, links: Arc<Links>, data: PathBuf) {
                 }
             }
         }
-        tokio::time::sleep(node.world.until_beat(LOOK_EVERY)).await;
+        tokio::time::sleep(node.world.until_beat(POLL_INTERVAL)).await;
     }
 }
 
 /// The leadership of a group at the last check.
-struct Led {
+struct Leadership {
     name: String,
     group: Group,
     /// The term in which this node leads the group, and when it was first seen to lead.
     leads: Option<(u64, Instant)>,
     /// The time since which the group has no leader.
     lost: Option<Instant>,
-    is_told: bool,
+    is_logged: bool,
 }
 
-impl Led {
-    fn look(&mut self, node: &Node) {
+impl Leadership {
+    fn check(&mut self, node: &Node) {
         let status = self.group.status();
         if !self.group.is_leader() {
             self.leads = None;
@@ -81,21 +78,21 @@ impl Led {
         }
         if !status.is_led {
             let lost = *self.lost.get_or_insert_with(Instant::now);
-            if !self.is_told && lost.elapsed() >= SILENT_AFTER {
-                self.is_told = true;
+            if !self.is_logged && lost.elapsed() >= LOG_AFTER {
+                self.is_logged = true;
                 tracing::warn!(group = self.name, "the group has no leader with a majority");
             }
             return;
         }
         if let Some(lost) = self.lost.take()
-            && std::mem::take(&mut self.is_told)
+            && std::mem::take(&mut self.is_logged)
         {
             let leader = status.leader.map(|id| node.node_name(id));
             tracing::info!(group = self.name, leader, after = ?lost.elapsed(), "the group has a leader again");
         }
     }
 
-    /// Returns the members that do not answer this node as their leader, or `None` if it does not lead.
+    /// Returns the members that do not respond to this node as their leader, or `None` if it does not lead.
     fn silent(&self, node: &Node) -> Option<BTreeSet<NodeId>> {
         let (_, since) = self.leads?;
         let status = self.group.status();
@@ -128,27 +125,27 @@ impl<T> Default for Silence<T> {
 }
 
 impl<T: Ord + Copy> Silence<T> {
-    /// Compares the silent ones with those of the last check, among those that this node judges. Logs changes.
-    fn look(
+    /// Logs the changes since the last check, among those that `is_watched` selects. `None`: this node cannot see them.
+    fn check(
         &mut self,
         silent: Option<BTreeSet<T>>,
-        is_judged: impl Fn(&T) -> bool,
+        is_watched: impl Fn(&T) -> bool,
         name: impl Fn(&T) -> String,
         what: &str,
     ) {
         let Some(silent) = silent else {
             // Another node watches them from now on.
-            self.since.retain(|id, _| !is_judged(id));
+            self.since.retain(|id, _| !is_watched(id));
             return;
         };
-        for id in silent.iter().filter(|id| is_judged(id)) {
-            let (since, is_told) = self.since.entry(*id).or_insert((Instant::now(), false));
-            if !*is_told && since.elapsed() >= SILENT_AFTER {
-                *is_told = true;
+        for id in silent.iter().filter(|id| is_watched(id)) {
+            let (since, is_logged) = self.since.entry(*id).or_insert((Instant::now(), false));
+            if !*is_logged && since.elapsed() >= LOG_AFTER {
+                *is_logged = true;
                 tracing::warn!(name = name(id), "the {what} does not respond");
             }
         }
-        let back: Vec<T> = self.since.keys().filter(|id| is_judged(id) && !silent.contains(id)).copied().collect();
+        let back: Vec<T> = self.since.keys().filter(|id| is_watched(id) && !silent.contains(id)).copied().collect();
         for id in back {
             if let Some((since, true)) = self.since.remove(&id) {
                 tracing::info!(name = name(&id), after = ?since.elapsed(), "the {what} responds again");
@@ -164,17 +161,17 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_silence_is_told_once_it_lasts_and_ends_with_an_answer() {
         let mut silence = Silence::default();
-        let mut look = |silent: Option<&[u64]>| {
-            silence.look(silent.map(|ids| ids.iter().copied().collect()), |_| true, u64::to_string, "node");
-            silence.since.iter().map(|(id, (_, is_told))| (*id, *is_told)).collect::<Vec<_>>()
+        let mut check = |silent: Option<&[u64]>| {
+            silence.check(silent.map(|ids| ids.iter().copied().collect()), |_| true, u64::to_string, "node");
+            silence.since.iter().map(|(id, (_, is_logged))| (*id, *is_logged)).collect::<Vec<_>>()
         };
-        assert_eq!(look(Some(&[1, 2])), [(1, false), (2, false)]);
+        assert_eq!(check(Some(&[1, 2])), [(1, false), (2, false)]);
         tokio::time::advance(Duration::from_secs(1)).await;
-        assert_eq!(look(Some(&[1])), [(1, false)], "a busy moment is not told");
-        tokio::time::advance(SILENT_AFTER).await;
-        assert_eq!(look(Some(&[1])), [(1, true)]);
-        assert_eq!(look(Some(&[])), []);
-        look(Some(&[1]));
-        assert_eq!(look(None), [], "who leads now sees it");
+        assert_eq!(check(Some(&[1])), [(1, false)], "a busy moment is not told");
+        tokio::time::advance(LOG_AFTER).await;
+        assert_eq!(check(Some(&[1])), [(1, true)]);
+        assert_eq!(check(Some(&[])), []);
+        check(Some(&[1]));
+        assert_eq!(check(None), [], "who leads now sees it");
     }
 }

@@ -23,8 +23,7 @@ const GAUGES: [(&str, &str, &str); 3] = [
     ("running", "running", "1 while a component's tasks run, 0 while one has ended unexpectedly."),
 ];
 
-/// The metrics of a running pipeline. The number of time series is small because the configuration defines the
-/// components.
+/// The metrics of a running pipeline. There are few time series, because the configuration defines the components.
 pub struct PipelineMetrics {
     monitor: Monitor,
     registry: Registry,
@@ -36,7 +35,6 @@ pub struct PipelineMetrics {
 }
 
 impl PipelineMetrics {
-    /// Registers the instruments of a pipeline.
     pub fn new(monitor: Monitor) -> Self {
         let registry = Registry::new();
         let options = |name: &str, help: &str| Opts::new(format!("holdfast_pipeline_{name}"), help);
@@ -50,7 +48,7 @@ impl PipelineMetrics {
             registry.register(Box::new(gauge.clone())).expect("every name is registered once");
             gauge
         };
-        let counters = COUNTERS.map(|(what, one, name, help)| (what, one, counter(name, help, &["component"])));
+        let counters = COUNTERS.map(|(what, factor, name, help)| (what, factor, counter(name, help, &["component"])));
         let gauges = GAUGES.map(|(what, name, help)| (what, gauge(name, help, &["component"])));
         let sources = counter("source_total", "Counters specific to a source.", &["component", "what"]);
         let sources_now =
@@ -60,7 +58,7 @@ impl PipelineMetrics {
         Self { monitor, registry, counters, gauges, sources, sources_now, dead_letters }
     }
 
-    /// Returns the components of which a task ended unexpectedly.
+    /// Returns the components with a task that ended unexpectedly.
     pub fn down(&self) -> Vec<std::sync::Arc<str>> {
         self.monitor.down()
     }
@@ -70,8 +68,8 @@ impl PipelineMetrics {
         let Status { components, sources, dead_letters_bytes, dead_letters_files_lost } = self.monitor.status();
         for (component, counts) in &components {
             for (what, value) in counts.named() {
-                if let Some((_, one, counter)) = self.counters.iter().find(|(name, ..)| *name == what) {
-                    catch_up(&counter.with_label_values(&[&**component]), value as f64 * one);
+                if let Some((_, factor, counter)) = self.counters.iter().find(|(name, ..)| *name == what) {
+                    catch_up(&counter.with_label_values(&[&**component]), value as f64 * factor);
                 } else if let Some((_, gauge)) = self.gauges.iter().find(|(name, _)| *name == what) {
                     gauge.with_label_values(&[&**component]).set(value.cast_signed());
                 }

@@ -1,5 +1,5 @@
-//! Everything that a node reads before it starts. `holdfast check-config` reads the same, checks that the data folder
-//! and the addresses are usable, and ends.
+//! Reads and checks all that a node needs to start. `holdfast check-config` does the same, and then
+//! [`Prepared::try_out`].
 
 use super::certificates::{self, ApiCertificate};
 use super::data_folder::{FolderState, StartFlags, StartMode};
@@ -39,7 +39,6 @@ const NOT_ENCRYPTED: &str =
 
 /// The checked inputs of a node's start.
 pub struct Prepared {
-    /// The node's configuration.
     pub config: Config,
     /// The cluster's description, with the incarnation of this node's data.
     pub cluster: Cluster,
@@ -68,9 +67,10 @@ impl Prepared {
     ///
     /// # Errors
     /// The first problem that would prevent the start, with its file.
-    pub fn read(config: Config, mut cluster: Cluster, said: StartFlags<'_>) -> anyhow::Result<Self> {
-        let folder_state = FolderState::look(&config, &cluster, said)?;
-        if let StartMode::Kept(Found::Label(label)) = &folder_state.begins {
+    pub fn read(config: Config, mut cluster: Cluster, flags: StartFlags<'_>) -> anyhow::Result<Self> {
+        let folder_state = FolderState::inspect(&config, &cluster, flags)?;
+        // The incarnation counts how often the region started over. The data folder's label overrides the description.
+        if let StartMode::Kept(Found::Label(label)) = &folder_state.mode {
             let own =
                 cluster.regions.iter_mut().find(|region| region.nodes.iter().any(|node| node.name == config.node));
             own.context("the configuration was checked")?.incarnation = label.incarnation;
@@ -80,19 +80,19 @@ impl Prepared {
         let audit_key =
             SigningKey::from_base64(audit_key.trim()).map_err(|error| config::invalid(&config.keys.audit, &error))?;
         let root_key = data_keys::root_key(&config)?;
-        // A lost disk begins anew, with a new store key.
-        if folder_state.begins != StartMode::Lost {
+        // A node that lost its disk generates a new store key.
+        if folder_state.mode != StartMode::Lost {
             data_keys::look(&config.data, root_key.as_ref(), &entropy())?;
         }
         let mut concerns = certificates::concerns(&config.tls, SystemClock::new().wall_ms());
         concerns.extend(check_link(&config, &cluster)?);
-        if matches!(folder_state.begins, StartMode::Kept(_)) {
+        if matches!(folder_state.mode, StartMode::Kept(_)) {
             concerns.extend(crate::host::data_folder::concern(&config.data));
         }
         let leaked = config.sessions.leaked_passwords.as_deref().map(Leaked::open).transpose();
         let leaked = leaked.context("sessions.leaked_passwords")?;
-        let (region, place) = cluster.node_named(&config.node).context("the configuration was checked")?;
-        let logins = Logins::open(&config.sessions, place.api.port)?;
+        let (region, member) = cluster.node_named(&config.node).context("the configuration was checked")?;
+        let logins = Logins::open(&config.sessions, member.api.port)?;
         if root_key.is_none() {
             concerns.push(NOT_ENCRYPTED.into());
         }
@@ -100,6 +100,7 @@ impl Prepared {
         let backup = config.backup.as_ref().map(destination).transpose()?.map(Arc::new);
         concerns.extend(backup.iter().flat_map(|backup| backup.concerns.clone()));
         let api = ApiCertificate::read(&config.tls)?;
+        // Checks the event pipeline: its sources and sinks, their secrets and certificates, and the webhook.
         let topology = topology::topology(&config.detection)?;
         let file = config.detection.pipeline.as_deref().unwrap_or(Path::new("[detection]"));
         let missing = topology::look(&topology, &file.display().to_string());
@@ -119,7 +120,7 @@ impl Prepared {
         if source.is_some() && reload::is_empty(&rules) {
             concerns.push(reload::NO_RULES.into());
         }
-        concerns.extend(folder_state.idle.map(str::to_owned));
+        concerns.extend(folder_state.ignored_flag.map(str::to_owned));
         Ok(Self {
             config,
             cluster,
@@ -141,23 +142,23 @@ impl Prepared {
         })
     }
 
-    /// Checks that a start would get its data folder and addresses. If the node is running already, it has them.
-    /// Problems that may not exist on the machine that the node is meant for become warnings. Needs a Tokio runtime.
+    /// Checks that a start could open the data folder and bind the addresses, unless the node is running and holds
+    /// them. Problems that may not exist on the node's real machine become warnings. Needs a Tokio runtime.
     ///
     /// # Errors
     /// The first problem that would prevent the start.
     pub fn try_out(&mut self) -> anyhow::Result<()> {
         self.concerns.extend(telemetry::check(&self.config.telemetry)?);
         let files = data_keys::look(&self.config.data, self.root_key.as_ref(), &entropy())?.unwrap_or_default();
-        let looked = storage::rocks::look(&self.config.data, &files);
-        let runs = matches!(looked, Err(OpenError::InUse));
-        if !runs {
-            looked.map_err(|error| unopened(&self.config.data, error))?;
+        let inspected = storage::rocks::look(&self.config.data, &files);
+        let is_running = matches!(inspected, Err(OpenError::InUse));
+        if !is_running {
+            inspected.map_err(|error| open_error(&self.config.data, error))?;
         }
         let unusable = self.backup.as_ref().and_then(|backup| backup.store().err());
         self.concerns.extend(unusable.map(|error| format!("backup.to: {error}")));
-        let is_unsaid = self.folder_state.begins == StartMode::Unsaid;
-        if is_unsaid {
+        let is_unexplained = self.folder_state.mode == StartMode::Unexplained;
+        if is_unexplained {
             self.concerns.push(format!(
                 "{}: there is no data: `holdfast format` prepares a new node, and one that lost its disk with --rejoin",
                 self.config.data.display()
@@ -171,8 +172,9 @@ impl Prepared {
             };
             let Err(error) = bound else { continue };
             match error.kind() {
-                ErrorKind::AddrInUse if runs => {}
-                ErrorKind::AddrNotAvailable if is_unsaid => {
+                ErrorKind::AddrInUse if is_running => {}
+                // Without data or a marker of `holdfast format`, this may not be the node's real machine.
+                ErrorKind::AddrNotAvailable if is_unexplained => {
                     self.concerns.push(format!("{listens}: this machine does not have that address"));
                 }
                 _ => return Err(error).with_context(|| format!("{listens}: the node cannot listen there")),
@@ -188,8 +190,8 @@ fn entropy() -> Arc<dyn Entropy> {
 
 /// Returns all addresses that a node listens on, or an error if two of them clash.
 fn listens(config: &Config, cluster: &Cluster, topology: &Topology) -> anyhow::Result<Vec<Resource>> {
-    let (_, place) = cluster.node_named(&config.node).context("the configuration was checked")?;
-    let Sockets { link, api, metrics } = config.listen.sockets(place);
+    let (_, member) = cluster.node_named(&config.node).context("the configuration was checked")?;
+    let Sockets { link, api, metrics } = config.listen.sockets(member);
     let mut all = vec![Resource::Udp(link), Resource::Tcp(api), Resource::Tcp(metrics)];
     all.extend(topology.sources.iter().flat_map(|source| source.config.resources()));
     for (index, one) in all.iter().enumerate() {
@@ -200,14 +202,13 @@ fn listens(config: &Config, cluster: &Cluster, topology: &Topology) -> anyhow::R
     Ok(all)
 }
 
-/// Checks that the certificate for connections between nodes is this node's. Returns a warning if other nodes would
-/// refuse it.
+/// Checks that the certificate for connections between nodes is this node's. Warns if other nodes would refuse it.
 fn check_link(config: &Config, cluster: &Cluster) -> anyhow::Result<Option<String>> {
     let tls = &config.tls;
     let (certificate, key, roots) =
         (config::read(&tls.certificate)?, config::read(&tls.key)?, config::read(&tls.authority)?);
-    let place = || format!("{}, {} and {}", tls.certificate.display(), tls.key.display(), tls.authority.display());
-    let named = QuicLink::check(&certificate, &key, &roots).with_context(place)?;
+    let files = || format!("{}, {} and {}", tls.certificate.display(), tls.key.display(), tls.authority.display());
+    let named = QuicLink::check(&certificate, &key, &roots).with_context(files)?;
     let (_, node) = cluster.node_named(&config.node).context("the configuration was checked")?;
     let own = Identity::described(cluster, node.id).context("the node is in the description")?;
     if own.node != named.node {
@@ -226,7 +227,7 @@ fn check_link(config: &Config, cluster: &Cluster) -> anyhow::Result<Option<Strin
 }
 
 /// Returns the error for a data folder that does not open, with advice.
-pub(crate) fn unopened(data: &Path, error: OpenError) -> anyhow::Error {
+pub(crate) fn open_error(data: &Path, error: OpenError) -> anyhow::Error {
     let what = advice(&error);
     anyhow::Error::new(error).context(format!("the data folder {}{what}", data.display()))
 }

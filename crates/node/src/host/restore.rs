@@ -1,4 +1,4 @@
-//! The data folder of a node that is restored, from the first file to the node's first start.
+//! Restores a region from backups into a node's data folder, and audits the restore at the node's first start.
 
 use super::files::remove;
 use super::label::Label;
@@ -23,16 +23,15 @@ use std::time::Duration;
 use storage::RocksEngine;
 use storage::rocks::{Options, directory_of};
 
-/// Marks a folder that a restore was writing when it was cut off. Names what it restores, once it can be continued.
+/// Marks a folder during a restore. Its content identifies the backups and the moment, while the restore can resume.
 pub(crate) const UNFINISHED: &str = "restoring";
 /// The file with the [`Restored`] that the node records at its first start.
 const DONE: &str = "restored.json";
-/// Marks a folder whose node has completed a start since, and has not recorded the restore yet.
+/// Marks a restored folder whose node has started, and has not audited the restore yet.
 pub(crate) const STARTED: &str = "started";
-/// The pause before it tries again to record a restore.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// Returns the restore of a folder whose node has not completed a start since.
+/// Returns the description of a folder's restore, until it has been audited.
 pub(crate) fn restored(data: &Path) -> Option<Restored> {
     serde_json::from_slice(&fs::read(data.join(DONE)).ok()?).ok()
 }
@@ -51,19 +50,16 @@ pub(crate) async fn record_restore(node: Arc<Node>, data: PathBuf) {
 }
 
 /// Removes the control plane and the log of a restored node, which gets them from the cluster that it rejoins.
-pub(crate) fn give_up_control(data: &Path) -> anyhow::Result<()> {
+pub(crate) fn remove_control(data: &Path) -> anyhow::Result<()> {
     [data.join("FORMAT"), data.join("log"), directory_of(data, CONTROL)].iter().try_for_each(|path| remove(path))
 }
 
 /// The restore of a node's region.
 pub struct Job<'a> {
-    /// The backups.
     pub source: &'a Source,
-    /// Those that lead to the moment.
+    /// The backups that lead to the restore point.
     pub chain: &'a Chain,
-    /// The configuration of the node.
     pub config: &'a Config,
-    /// The description of the cluster.
     pub cluster: &'a Cluster,
 }
 
@@ -75,18 +71,19 @@ impl Job<'_> {
     }
 
     fn check(&self) -> anyhow::Result<()> {
-        let (Self { config, cluster, .. }, of) = (self, &self.source.catalog);
+        let (Self { config, cluster, .. }, catalog) = (self, &self.source.catalog);
         let (region, _) = cluster.node_named(&config.node).context("the configuration was checked")?;
         ensure!(
-            (&of.cluster, &of.region) == (&cluster.name, &region.name),
+            (&catalog.cluster, &catalog.region) == (&cluster.name, &region.name),
             "{} is a node of {}/{}, and the backups are of {}/{}",
             config.node,
             cluster.name,
             region.name,
-            of.cluster,
-            of.region
+            catalog.cluster,
+            catalog.region
         );
         super::files::can_be_written(&config.data)?;
+        // The folder must be empty, unless it holds an interrupted restore.
         if let Some(found) =
             super::files::contents(&config.data)?.first().filter(|_| !config.data.join(UNFINISHED).exists())
         {
@@ -98,7 +95,7 @@ impl Job<'_> {
         data_keys::root_key(config).map(drop)
     }
 
-    /// Restores the region. A restore of the same backups and moment that was cut off is continued.
+    /// Restores the region. An interrupted restore of the same backups and moment is resumed.
     ///
     /// # Errors
     /// The data folder has data, or the backups cannot be used. The folder then cannot be started.
@@ -115,10 +112,11 @@ impl Job<'_> {
         let (archive, now_ms) = (archive.transpose()?.map(Arc::new), SystemClock::new().wall_ms());
         let target = Target { engine: &engine, archive, cluster: Some(cluster), entropy: &SystemEntropy, now_ms };
         let restored = region::rebuild(source, chain, &target, progress)?;
-        // The marks are removed next, so an attempt that is cut off from here on cannot be continued.
+        // Empties the marker: the progress marks are removed next, so from here on an attempt cannot resume.
         fs::File::create(&marker)?.sync_all()?;
-        let (_, place) = cluster.node_named(&config.node).context("the configuration was checked")?;
-        region::lead(&engine, cluster.groups, place.id, true)?;
+        let (_, member) = cluster.node_named(&config.node).context("the configuration was checked")?;
+        // `true`: the node also becomes the only member of the control group.
+        region::lead(&engine, cluster.groups, member.id, true)?;
         drop(engine);
         fs::write(data.join(DONE), serde_json::to_vec(&restored)?)
             .and_then(|()| fs::File::open(data.join(DONE))?.sync_all())?;
@@ -131,12 +129,12 @@ impl Job<'_> {
     }
 }
 
-/// Prepares an empty folder. Keeps the data groups that an earlier restore of the same subject has left.
+/// Prepares an empty folder. Keeps the data groups of an interrupted restore of the same backups and moment.
 fn clear(data: &Path, subject: &str) -> anyhow::Result<()> {
     super::files::make_private(data)?;
     let marker = data.join(UNFINISHED);
     if fs::read(&marker).is_ok_and(|before| before == subject.as_bytes()) {
-        // The control plane is small, and is changed after it was compared with its backup.
+        // The control plane is restored again: it is small, and is changed after it was compared with its backup.
         return remove(&directory_of(data, CONTROL));
     }
     fs::File::create(&marker).and_then(|emptied| emptied.sync_all()).with_context(|| marker.display().to_string())?;

@@ -1,12 +1,11 @@
-//! Runs a node on a real machine: opens RocksDB, QUIC, HTTPS and sockets according to the configuration, and handles
-//! signals.
+//! Runs a node on a real machine: opens RocksDB, QUIC and HTTPS as configured, starts it, and stops it on a signal.
 
 use super::data_folder::{FolderState, StartMode};
 use super::journals::DiskJournals;
 use super::label::{Found, Label};
 use super::metrics_server::MetricsServer;
 use super::pipeline_metrics::PipelineMetrics;
-use super::prepared::{Prepared, unopened};
+use super::prepared::{Prepared, open_error};
 use super::tasks::{self, Signals};
 use super::{certificates, monitor, restore};
 use crate::config::{self, Config};
@@ -45,10 +44,10 @@ use tokio::task::JoinSet;
 use transport::{QuicLink, QuicOptions};
 
 /// The time that requests in flight and scrapes get to finish when the node stops.
-const SERVED_WITHIN: Duration = Duration::from_secs(3);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 /// The length of the kernel's queue for new client connections. Beyond it, connections are refused.
-const CONNECTIONS_WAITING_MAX: u32 = 1024;
-/// The highest number of open files of a database. Each takes some memory.
+const LISTEN_BACKLOG: u32 = 1024;
+/// The maximum number of open files of a database. Each takes some memory.
 const OPEN_TABLES_MAX: i32 = 8_192;
 
 /// Runs a node until SIGTERM or SIGINT. Work that no client waits for runs on `background`.
@@ -58,6 +57,7 @@ pub fn run(prepared: Prepared, background: Handle) -> futures::future::LocalBoxF
     Box::pin(serve(prepared, background))
 }
 
+/// Opens the disk and the sockets, starts the Raft groups, starts the tasks and the API, serves, and stops in order.
 async fn serve(mut prepared: Prepared, background: Handle) -> anyhow::Result<()> {
     for concern in &prepared.concerns {
         tracing::warn!("{concern}");
@@ -66,40 +66,42 @@ async fn serve(mut prepared: Prepared, background: Handle) -> anyhow::Result<()>
     prepared.folder_state.prepare()?;
     let entropy: Arc<dyn Entropy> = Arc::new(SystemEntropy);
     let files = data_keys::open(&prepared.config, prepared.root_key.as_ref(), &entropy)?;
-    let engine = open(&prepared, &files)?;
+    let engine = open_engine(&prepared, &files)?;
     let rocks = Arc::clone(&engine);
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
+    // The event pipeline. Its sinks are opened now, and its sources start last.
     let mut intake = Intake::load(&prepared.config.detection, prepared.addresses.clone(), &clock)?;
     let cluster = Arc::new(prepared.cluster.clone());
-    let (_, place) = cluster.node_named(&prepared.config.node).context("the configuration was checked")?;
-    let sockets = prepared.config.listen.sockets(place);
+    let (_, member) = cluster.node_named(&prepared.config.node).context("the configuration was checked")?;
+    let sockets = prepared.config.listen.sockets(member);
     // All addresses are bound before anything that other nodes could notice, so that a port in use ends the start here.
-    let of_api = || format!("the API's address {}", sockets.api);
-    let api = take(sockets.api).with_context(of_api)?;
+    let api_context = || format!("the API's address {}", sockets.api);
+    let api = bind_only(sockets.api).with_context(api_context)?;
     let metrics = TcpListener::bind(sockets.metrics)
         .await
         .with_context(|| format!("the metrics' address {}", sockets.metrics))?;
-    let link = link(&prepared.config, &cluster, place.id, &clock)?;
+    let link = bind_link(&prepared.config, &cluster, member.id, &clock)?;
     let world = World { clock, entropy, engine, background, link: Arc::clone(&link) as Arc<dyn transport::Link> };
-    let (tell_rules, rules) = watch::channel(RuleSnapshot::of(std::mem::take(&mut prepared.rules)));
-    let start = start(&mut prepared, &cluster, world, &mut intake, rules, &files)?;
+    let (rules_sender, rules) = watch::channel(RuleSnapshot::of(std::mem::take(&mut prepared.rules)));
+    let start = start_parameters(&mut prepared, &cluster, world, &mut intake, rules, &files)?;
     let sinks = start.settings.sinks.clone();
     let (stop, stopped) = watch::channel(false);
     let until = |mut stopped: watch::Receiver<bool>| async move {
         let _ = stopped.wait_for(|stopped| *stopped).await;
     };
     let Prepared { config, folder_state, api: certificate, leaked, logins, .. } = prepared;
-    let until_then = match folder_state.begins {
+    let starting_message = match folder_state.mode {
         StartMode::Lost => "this node lost its disk and is copying the data from the others: see its log",
         StartMode::Restored(_) => "this node was restored and is rejoining the cluster: see its log for progress",
         _ => "this node is starting",
     };
-    let server = Arc::new(MetricsServer::new(Arc::clone(&link), config.data.clone(), until_then));
+    let server = Arc::new(MetricsServer::new(Arc::clone(&link), config.data.clone(), starting_message));
     let mut serving = JoinSet::new();
     serving.spawn(Arc::clone(&server).serve(metrics, until(stopped.clone())));
+    // `finish_rejoin` waits until a node that lost its disk, or was restored, has its data and its groups again.
     let starting = async {
         let mut running = Running::start(start).await?;
-        running.come_back().await;
+        running.finish_rejoin().await;
         anyhow::Ok(running)
     };
     let running = tokio::select! {
@@ -115,10 +117,12 @@ async fn serve(mut prepared: Prepared, background: Handle) -> anyhow::Result<()>
             running.stop().await;
             return Ok(());
         }
+        // Waits a few seconds at most until the entries in this node's logs are applied.
         () = tasks::recover(&node) => {}
     }
-    folder_state.done(&node.cluster, &config.node)?;
-    open_archive(&topics, &config, &files, folder_state.begins == StartMode::Lost).context("the archive of events")?;
+    // The node has its data: records that in the data folder, and completes the topics before the API opens.
+    folder_state.mark_started(&node.cluster, &config.node)?;
+    open_archive(&topics, &config, &files, folder_state.mode == StartMode::Lost).context("the archive of events")?;
     node.auth.confirmation.get_or_init(|| Confirmation::new(config.sessions.when_cut_off));
     topics.accounts.logins.get_or_init(|| logins);
     if let Some(leaked) = leaked {
@@ -143,7 +147,7 @@ async fn serve(mut prepared: Prepared, background: Handle) -> anyhow::Result<()>
     );
     tasks.spawn(FolderState::delete_secrets(config.data.clone(), Arc::clone(&node)));
     let origins = api::Origins::parse(&config.api.origins).map_err(anyhow::Error::msg)?;
-    let api = api.listen(CONNECTIONS_WAITING_MAX).with_context(of_api)?;
+    let api = api.listen(LISTEN_BACKLOG).with_context(api_context)?;
     let (router, gateway) = crate::http::router(&topics, origins);
     serving.spawn(api::serve(api, certificate.config()?, gateway, router, until(stopped.clone())));
     tasks.spawn(certificates::watch(Arc::clone(&node), link, certificate, config.tls.clone()));
@@ -155,10 +159,10 @@ async fn serve(mut prepared: Prepared, background: Handle) -> anyhow::Result<()>
     tasks.spawn(monitor::run(Arc::clone(&node), Arc::clone(&topics.links), config.data.clone()));
     tasks.spawn(crate::cluster::sampler::run(Arc::clone(&topics.overview), config.data.clone()));
     if let Some(source) = prepared.source {
-        let foretelling =
-            reload::keep_forecasting(tell_rules.clone(), tell_rules.subscribe(), Arc::clone(&topics.search));
-        tasks.spawn_on(foretelling, &node.world.background);
-        tasks.spawn(reload::watch(source, prepared.refused_rules, tell_rules, Arc::clone(&node)));
+        let forecasting =
+            reload::keep_forecasting(rules_sender.clone(), rules_sender.subscribe(), Arc::clone(&topics.search));
+        tasks.spawn_on(forecasting, &node.world.background);
+        tasks.spawn(reload::watch(source, prepared.refused_rules, rules_sender, Arc::clone(&node)));
     }
     if let Some(addresses) = prepared.addresses {
         tasks.spawn(tasks::reload(addresses));
@@ -170,8 +174,7 @@ async fn serve(mut prepared: Prepared, background: Handle) -> anyhow::Result<()>
     tokio::select! {
         biased;
         () = signals.next() => {}
-        // Acknowledged writes are safe on other nodes. This node must not acknowledge any more, so it stops without
-        // notice.
+        // Acknowledged writes are safe on other nodes. This one must acknowledge no more, so it stops at once.
         fault = tasks::fault(&node, &topics.links) => bail!("{fault}; this node stops"),
     }
     let notice = Duration::from_millis(config.stop.notice_ms);
@@ -184,7 +187,7 @@ async fn serve(mut prepared: Prepared, background: Handle) -> anyhow::Result<()>
         tracing::warn!("some events in the pipeline were not delivered: sources resend them, or they are on disk");
     }
     let served = async { while serving.join_next().await.is_some() {} };
-    let _ = tokio::time::timeout(SERVED_WITHIN, served).await;
+    let _ = tokio::time::timeout(DRAIN_TIMEOUT, served).await;
     serving.shutdown().await;
     tasks.shutdown().await;
     running.stop().await;
@@ -193,15 +196,14 @@ async fn serve(mut prepared: Prepared, background: Handle) -> anyhow::Result<()>
 }
 
 /// Binds an address without listening. Until the node listens, clients are refused and try another node.
-fn take(address: SocketAddr) -> std::io::Result<TcpSocket> {
+fn bind_only(address: SocketAddr) -> std::io::Result<TcpSocket> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     socket.set_reuseaddr(true)?;
     socket.bind(address)?;
     Ok(socket)
 }
 
-/// Assembles the parameters of [`Running::start`].
-fn start(
+fn start_parameters(
     prepared: &mut Prepared,
     cluster: &Arc<Cluster>,
     world: World,
@@ -245,39 +247,42 @@ fn start(
 /// Translates the state of the data folder for [`Running::start`].
 fn disk(config: &Config, cluster: &Arc<Cluster>, folder_state: &FolderState) -> Disk {
     let (data, cluster, node) = (config.data.clone(), Arc::clone(cluster), config.node.clone());
+    // Called if the region starts over: stores its new incarnation in the folder's label, marked as catching up.
     let keep = Box::new(move |incarnation| {
         let mut label = Label::of(&cluster, &node, true);
         label.incarnation = incarnation;
         label.write(&data).map_err(|error| std::io::Error::other(format!("{error:#}")))
     });
-    match &folder_state.begins {
+    match &folder_state.mode {
+        // The region began anew, and the node stopped before it had the data of the other regions.
         StartMode::Kept(Found::Label(label)) if label.catches_up => Disk::Begun,
         StartMode::Kept(_) if folder_state.is_first_restored() => Disk::Restored,
-        StartMode::Kept(_) | StartMode::Unsaid => Disk::Kept,
+        StartMode::Kept(_) | StartMode::Unexplained => Disk::Kept,
         StartMode::New => Disk::New,
         StartMode::Lost => Disk::Lost(keep, None),
         StartMode::Restored(restored) => Disk::Lost(keep, Some(Box::new(restored.clone()))),
     }
 }
 
-fn open(prepared: &Prepared, files: &Files) -> anyhow::Result<Arc<RocksEngine>> {
+fn open_engine(prepared: &Prepared, files: &Files) -> anyhow::Result<Arc<RocksEngine>> {
     let data = &prepared.config.data;
     let open_files_max = open_files_max(prepared.cluster.groups);
     let engine = RocksEngine::open(data, Options { files: files.clone(), open_files_max, ..Options::default() })
-        .map_err(|error| unopened(data, error))?;
-    if let StartMode::Kept(Found::Name(_)) = prepared.folder_state.begins {
+        .map_err(|error| open_error(data, error))?;
+    if let StartMode::Kept(Found::Name(_)) = prepared.folder_state.mode {
         check_groups(data, prepared.cluster.groups, &*engine.log())?;
     }
-    if let (StartMode::Restored(_), Some((_, place))) =
-        (&prepared.folder_state.begins, prepared.cluster.node_named(&prepared.config.node))
+    if let (StartMode::Restored(_), Some((_, member))) =
+        (&prepared.folder_state.mode, prepared.cluster.node_named(&prepared.config.node))
     {
-        region::lead(&engine, prepared.cluster.groups, place.id, false)?;
+        // Makes this node the only member of the restored data groups, but not (`false`) of the control group.
+        region::lead(&engine, prepared.cluster.groups, member.id, false)?;
     }
     Ok(Arc::new(engine))
 }
 
-/// Raises the limit on open files as far as it may go, and returns the share of a database. A read opens a table again
-/// if the database had to close it, which takes longer than all else.
+/// Raises the limit on open files to its maximum, and returns the share of one database. A read is slowest when it has
+/// to reopen a table that the database had to close.
 fn open_files_max(groups: u16) -> i32 {
     let maximum = getrlimit(Resource::Nofile).maximum;
     // If this is refused, the limit stays.
@@ -301,14 +306,14 @@ fn check_groups(data: &Path, described: u16, log: &dyn storage::Log) -> anyhow::
 }
 
 /// Binds the connection to the other nodes. It accepts nothing before a handler is registered.
-fn link(
+fn bind_link(
     config: &Config,
     cluster: &Arc<Cluster>,
     node: NodeId,
     clock: &Arc<dyn Clock>,
 ) -> anyhow::Result<Arc<QuicLink>> {
-    let (_, place) = cluster.node(node).context("the node is in the description")?;
-    let address = config.listen.sockets(place).link;
+    let (_, member) = cluster.node(node).context("the node is in the description")?;
+    let address = config.listen.sockets(member).link;
     let described = Arc::clone(cluster);
     let others = cluster.nodes().filter(|(_, peer)| peer.id != node);
     let link = QuicLink::bind(QuicOptions {
@@ -324,7 +329,7 @@ fn link(
     Ok(Arc::new(link.with_context(|| format!("the link's address {address}"))?))
 }
 
-/// Opens the archive of events if it is enabled, and tells searches and backups the outcome.
+/// Opens the archive of events if it is enabled, and hands it to searches and backups.
 fn open_archive(topics: &Topics, config: &Config, files: &Files, has_lost: bool) -> anyhow::Result<()> {
     let open = || archiver::open(&topics.node, &config.archive, config.rule_source(), &config.data, files, has_lost);
     let opened = config.archive.enabled.then(open).transpose()?;

@@ -1,4 +1,4 @@
-//! Tasks of a node on a real machine: the end of the start, changed files, faults and signals.
+//! Background tasks of a node on a real machine: recovery, reloads, metrics, merges of files, faults and signals.
 
 use pipeline::transform::enrich::Addresses;
 use replica::Node;
@@ -7,12 +7,12 @@ use std::time::Duration;
 use store::replication::links::Links;
 use tokio::signal::unix::{self, Signal, SignalKind};
 
-/// The interval between checks of the list of addresses, and of sizes.
-const RELOAD_EVERY: Duration = Duration::from_secs(5);
+/// The interval at which the list of addresses and the sizes of keyspaces are checked.
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// The interval between two searches for small files of audit logs.
-const MERGE_EVERY: Duration = Duration::from_secs(60);
+const MERGE_INTERVAL: Duration = Duration::from_secs(60);
 /// The pause after a merge, as a multiple of its duration. Other compactions catch up in it.
-const MERGE_REST: u32 = 3;
+const MERGE_PAUSE_FACTOR: u32 = 3;
 /// The time that a start waits until the state contains everything that the node's logs had.
 const RECOVERY_WAIT: Duration = Duration::from_secs(5);
 
@@ -29,7 +29,7 @@ pub async fn recover(node: &Node) {
 /// Reloads a list of addresses when it has changed. Runs until the node stops.
 pub(crate) async fn reload(addresses: Arc<Addresses>) {
     loop {
-        tokio::time::sleep(RELOAD_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         let list = Arc::clone(&addresses);
         match tokio::task::spawn_blocking(move || list.reload()).await {
             Ok(Ok(true)) => tracing::info!("detection.addresses was reloaded"),
@@ -45,22 +45,24 @@ pub(crate) async fn measure(engine: Arc<storage::RocksEngine>, node: Arc<Node>) 
         for (keyspace, size_bytes) in engine.keyspace_bytes() {
             node.metrics.keyspace_bytes.with_label_values(&[keyspace]).set(size_bytes as f64);
         }
-        tokio::time::sleep(RELOAD_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Merges small files of the audit logs. Runs until the node stops.
 pub(crate) async fn merge(engine: Arc<storage::RocksEngine>, node: Arc<Node>) {
-    let mut pause = MERGE_EVERY;
+    let mut pause = MERGE_INTERVAL;
     loop {
         tokio::time::sleep(pause).await;
         let (engine, began) = (Arc::clone(&engine), node.world.clock.monotonic());
         pause = match tokio::task::spawn_blocking(move || engine.merge_tables()).await {
-            Ok(Ok(true)) => node.world.clock.monotonic().saturating_sub(began).max(Duration::from_secs(1)) * MERGE_REST,
-            Ok(Ok(false)) | Err(_) => MERGE_EVERY,
+            Ok(Ok(true)) => {
+                node.world.clock.monotonic().saturating_sub(began).max(Duration::from_secs(1)) * MERGE_PAUSE_FACTOR
+            }
+            Ok(Ok(false)) | Err(_) => MERGE_INTERVAL,
             Ok(Err(error)) => {
                 tracing::warn!(%error, "small files of the audit logs were not merged");
-                MERGE_EVERY
+                MERGE_INTERVAL
             }
         };
     }
@@ -101,7 +103,6 @@ pub struct Signals {
 }
 
 impl Signals {
-    /// Starts to listen.
     pub fn listen() -> std::io::Result<Self> {
         Ok(Self {
             terminate: unix::signal(SignalKind::terminate())?,
@@ -109,7 +110,6 @@ impl Signals {
         })
     }
 
-    /// Waits for the next signal.
     pub async fn next(&mut self) {
         tokio::select! {
             biased;

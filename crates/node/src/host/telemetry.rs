@@ -1,4 +1,4 @@
-//! Telemetry of a node: metrics, structured logs and traces.
+//! Sets up the structured logs and the traces of a node.
 
 use crate::config::Telemetry;
 use anyhow::Context;

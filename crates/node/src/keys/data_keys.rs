@@ -1,7 +1,6 @@
-//! The keys of a node's data folder: opens its store key with the operator's root key, and encrypts what was written
-//! before there was one.
+//! Opens the store key of a data folder with the root key, and encrypts data that was written before there was a key.
 
-use crate::config::{Config, RootPlace};
+use crate::config::{Config, RootKeyLocation};
 use anyhow::{Context, bail};
 use archive::Archive;
 use encryption::key_file::{FILE, KeyFile};
@@ -23,13 +22,13 @@ const RETRY: Duration = Duration::from_secs(60);
 /// # Errors
 /// It cannot be read.
 pub fn root_key(config: &Config) -> anyhow::Result<Option<RootKey>> {
-    config.keys.root.as_ref().map(|place| place.source().read()).transpose().context("keys.root")
+    config.keys.root.as_ref().map(|location| location.source().read()).transpose().context("keys.root")
 }
 
 /// Opens the store key of a data folder. If the folder has none and nothing in it is encrypted, returns `None`.
 ///
 /// # Errors
-/// The root key is another one, or the store key is missing or damaged. Nothing is changed.
+/// The root key is wrong, or the store key is missing or damaged. Nothing is changed.
 pub fn look(data: &Path, root: Option<&RootKey>, entropy: &Arc<dyn Entropy>) -> anyhow::Result<Option<Files>> {
     let Some(root) = root else { return Ok(None) };
     if let Some(file) = KeyFile::read(data)? {
@@ -55,7 +54,7 @@ pub(crate) fn open(config: &Config, root: Option<&RootKey>, entropy: &Arc<dyn En
         return Ok(files);
     }
     let (mut file, key) = KeyFile::create(data, root, entropy)?;
-    if let Some(RootPlace::File(path)) = &config.keys.root {
+    if let Some(RootKeyLocation::File(path)) = &config.keys.root {
         file.note_root_key_file(Some(&std::path::absolute(path)?))?;
     }
     tracing::info!(root_key = root.id(), "this node's data is encrypted from now on");
@@ -70,7 +69,7 @@ pub(crate) async fn encrypt_old(engine: Arc<RocksEngine>, node: Arc<Node>, searc
         match encrypt_all(&engine, archive.as_ref(), &node).await {
             Ok(0) if count > 0 => return tracing::info!(files = count, "all data of this node is encrypted"),
             Ok(0) => return,
-            // Compaction may have written a table just before, so the next round looks again.
+            // Compaction may have written a plain table meanwhile, so the next round checks again.
             Ok(more) => count += more,
             Err(error) => {
                 tracing::warn!(%error, again = ?RETRY, "data written before encryption was enabled is unencrypted");
@@ -80,7 +79,7 @@ pub(crate) async fn encrypt_old(engine: Arc<RocksEngine>, node: Arc<Node>, searc
     }
 }
 
-/// Encrypts everything that is not, and returns how many files that were.
+/// Encrypts all plain files, and returns their number.
 async fn encrypt_all(engine: &Arc<RocksEngine>, archive: Option<&Arc<Archive>>, node: &Node) -> anyhow::Result<usize> {
     let same = Arc::clone(engine);
     let tables = blocking(move || same.plain_tables()).await??;
@@ -94,7 +93,7 @@ async fn encrypt_all(engine: &Arc<RocksEngine>, archive: Option<&Arc<Archive>>, 
     if count > 0 {
         tracing::info!(files = count, bytes = left_bytes, "encrypting existing data in the background");
     }
-    // Each file is one piece of work, because a node that stops waits for the piece it has begun.
+    // One blocking call for each file, because a node that stops waits for the current call.
     for table in tables {
         left_bytes -= table.size_bytes;
         let engine = Arc::clone(engine);

@@ -3,8 +3,8 @@
 use super::Rotations;
 use super::rotation::RESOURCE;
 use api::ApiResult;
-use api::types::{Caller, NewRotation, RotatedNode, RotationList, RotationView};
-use identity::{Action, Session};
+use api::types::{NewRotation, RotatedNode, RotationList, RotationView, Who};
+use identity::Action;
 use machine::control::rotation::{Rotation, RotationChange};
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
@@ -13,16 +13,12 @@ use replica::problems::{failed_in_control, internal};
 
 impl Rotations {
     /// Asks all nodes to replace their keys.
-    pub async fn rotate_keys(
-        &self,
-        caller: &Caller,
-        session: &Session,
-        request: NewRotation,
-    ) -> ApiResult<RotationView> {
-        self.node.permit(caller, session, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
+    pub async fn rotate_keys(&self, who: &Who, request: NewRotation) -> ApiResult<RotationView> {
+        self.node.permit(who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
+        // Refuses the request while the cluster has older nodes that could not apply the command.
         self.node.require_upgraded()?;
         let action = if request.destroy { audit::Action::KeyDestroy } else { audit::Action::KeyRotate };
-        let draft = AuditDraft { resource: Some(RESOURCE.into()), ..self.node.draft(caller, session, action) };
+        let draft = AuditDraft { resource: Some(RESOURCE.into()), ..self.node.draft(who, action) };
         let command = ControlCommand::Rotate { change: RotationChange::Begin { destroys: request.destroy }, draft };
         match self.node.propose_control(&command).await.map_err(failed_in_control)? {
             ControlOutcome::Rotation(id) => {
@@ -34,9 +30,9 @@ impl Rotations {
     }
 
     /// Lists the rotations, newest first.
-    pub async fn rotations(&self, caller: &Caller, session: &Session) -> ApiResult<RotationList> {
-        self.node.permit(caller, session, Action::ClusterRead, TenantId::PLATFORM, RESOURCE).await?;
-        self.node.viewed(caller, session, RESOURCE).await?;
+    pub async fn rotations(&self, who: &Who) -> ApiResult<RotationList> {
+        self.node.permit(who, Action::ClusterRead, TenantId::PLATFORM, RESOURCE).await?;
+        self.node.viewed(who, RESOURCE).await?;
         let rotations =
             self.node.control().rotations.iter().rev().map(|(id, one)| self.rotation_view(*id, one)).collect();
         Ok(RotationList { rotations })

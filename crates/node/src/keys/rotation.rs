@@ -1,7 +1,7 @@
-//! Does this node's part of each rotation of store keys, and has the keys of erased data destroyed.
+//! Does this node's part of each rotation of store keys. The control leader also starts rotations after erasures.
 //!
-//! Deleted rows stay in tables, checkpoints and Raft logs. So these are written again without them before the key is
-//! replaced: the old files are deleted by then, and keep the old key, which is destroyed.
+//! Deleted rows stay in tables, checkpoints and Raft logs. A destroying rotation rewrites these without them before it
+//! replaces the key. The old files are deleted by then, and can be read only with the old key, which is destroyed.
 
 use super::data_keys::{blocking, root_key};
 use crate::config::Config;
@@ -27,14 +27,14 @@ use storage::{Engine as _, RocksEngine};
 
 /// The resource in the audit log.
 pub(crate) const RESOURCE: &str = "keys";
-/// The shortest time between two destructions that nobody has asked for, since each writes the databases again.
-const DESTROY_EVERY_MS: u64 = 24 * 3_600_000;
-/// The longest time between two looks at the control plane.
+/// The minimum time between two automatic destroying rotations, since each rewrites the databases.
+const DESTROY_INTERVAL_MS: u64 = 24 * 3_600_000;
+/// The maximum time between two checks of the control plane.
 const PAUSE: Duration = Duration::from_secs(60);
-/// The pause after a failure. It doubles up to the second one.
+/// The pause after a failure. It doubles up to [`RETRY_MAX`].
 const RETRY_MIN: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(600);
-/// The interval at which files are looked for that have to go.
+/// The interval at which the deletion of old files and log entries is checked.
 const POLL: Duration = Duration::from_millis(200);
 /// The keyspaces from which erasures remove nothing.
 const UNTOUCHED: [&str; 3] = ["audit_leaf", "audit_node", "bucket"];
@@ -51,9 +51,9 @@ pub(crate) struct Keys {
 /// The work that is not repeated if a later step fails.
 #[derive(Default)]
 struct Progress {
-    /// The last rotation for which deleted data has left the files.
+    /// The last rotation for which the databases were compacted.
     compacted: u64,
-    /// The keys that were removed since the last message.
+    /// The keys that were destroyed and are not reported yet.
     destroyed: Vec<String>,
 }
 
@@ -63,7 +63,7 @@ impl Keys {
         let (keys, mut progress, mut retry) = (Arc::new(self), Progress::default(), RETRY_MIN);
         let mut changes = keys.node.control.machine.changes();
         loop {
-            if let Err(error) = keys.turn(&mut progress).await {
+            if let Err(error) = keys.run_once(&mut progress).await {
                 tracing::warn!(error = format!("{error:#}"), again = ?retry, "the store key is not replaced yet");
                 tokio::time::sleep(retry).await;
                 retry = RETRY_MAX.min(2 * retry);
@@ -74,10 +74,11 @@ impl Keys {
         }
     }
 
-    async fn turn(self: &Arc<Self>, progress: &mut Progress) -> anyhow::Result<()> {
+    async fn run_once(self: &Arc<Self>, progress: &mut Progress) -> anyhow::Result<()> {
         if self.node.control.group.is_leader() && self.is_destruction_due() {
-            self.tell(RotationChange::Begin { destroys: true }, self.draft(audit::Action::KeyDestroy)).await?;
+            self.propose(RotationChange::Begin { destroys: true }, self.draft(audit::Action::KeyDestroy)).await?;
         }
+        // The rotations that this node has not done, newest first. One new key, reported for `last`, settles them all.
         let due = self.node.control().rotations_due(self.node.local.id);
         let Some((last, _)) = due.first() else { return Ok(()) };
         if due.iter().any(|(id, rotation)| rotation.destroys && *id > progress.compacted) {
@@ -91,15 +92,16 @@ impl Keys {
         let done = Replaced { at_ms: self.node.world.clock.wall_ms(), key, destroyed: progress.destroyed.clone() };
         let new = serde_json::json!({"rotation": last, "key": done.key, "destroyed": done.destroyed}).to_string();
         let draft = AuditDraft { values: Some((None, Some(new))), ..self.draft(audit::Action::KeyReplaced) };
-        self.tell(RotationChange::Replaced(*last, self.node.local.id, done), draft).await?;
+        self.propose(RotationChange::Replaced(*last, self.node.local.id, done), draft).await?;
         progress.destroyed.clear();
         Ok(())
     }
 
+    /// Returns whether the last destroying rotation is old enough, and an erasure has ended that none covers yet.
     fn is_destruction_due(&self) -> bool {
         let control = self.node.control();
         let last = control.rotations.values().rfind(|rotation| rotation.destroys);
-        last.is_none_or(|last| last.at_ms + DESTROY_EVERY_MS <= self.node.world.clock.wall_ms())
+        last.is_none_or(|last| last.at_ms + DESTROY_INTERVAL_MS <= self.node.world.clock.wall_ms())
             && !control.erasures_with_keys().is_empty()
     }
 
@@ -107,8 +109,9 @@ impl Keys {
     async fn compact(self: &Arc<Self>) -> anyhow::Result<()> {
         let control = &self.node.control.group;
         let mut groups = vec![(control, control.applied().unwrap_or(0))];
+        // Once a node has applied its own note, it has also applied every deletion that was committed before.
         for data in self.node.data.values() {
-            let note = encode(&Command::Note(self.draft(audit::Action::DataCompact)));
+            let note = encode(&Command::Audit(self.draft(audit::Action::DataCompact)));
             let index = data.proposer.propose(TenantId::PLATFORM, note.into()).await?.index;
             data.group.wait_applied(index).await?;
             groups.push((&data.group, index));
@@ -116,16 +119,17 @@ impl Keys {
         let keys = Arc::clone(self);
         let spaces = move || keys.engine.compact_spaces(&UNTOUCHED, &|| !keys.node.stopping.load(Ordering::Acquire));
         let outdated = blocking(spaces).await??;
-        while tokio::time::timeout(PAUSE, self.let_go(&groups, &outdated)).await.ok().transpose()?.is_none() {
+        // Starts again after each timeout, until the old files are gone or an error occurs.
+        while tokio::time::timeout(PAUSE, self.release_files(&groups, &outdated)).await.ok().transpose()?.is_none() {
             tracing::info!("keys are destroyed once backups and snapshots that read old files have ended");
         }
         let engine = Arc::clone(&self.engine);
-        gone(&blocking(move || engine.compact_log()).await??).await;
+        wait_deleted(&blocking(move || engine.compact_log()).await??).await;
         Ok(())
     }
 
     /// Replaces the checkpoint of each group and purges its log before an index, then waits until old files are gone.
-    async fn let_go(&self, groups: &[(&Group, u64)], outdated: &[PathBuf]) -> anyhow::Result<()> {
+    async fn release_files(&self, groups: &[(&Group, u64)], outdated: &[PathBuf]) -> anyhow::Result<()> {
         for (group, index) in groups {
             group.checkpoint().await?;
             while self.engine.log().bounds(group.id())?.is_some_and(|(first, _)| first < *index) {
@@ -133,7 +137,7 @@ impl Keys {
                 group.purge(index - 1).await?;
             }
         }
-        gone(outdated).await;
+        wait_deleted(outdated).await;
         Ok(())
     }
 
@@ -163,7 +167,7 @@ impl Keys {
         Ok(Some(key.rotate(&mut file, &root, &folders)?))
     }
 
-    async fn tell(&self, change: RotationChange, draft: AuditDraft) -> anyhow::Result<()> {
+    async fn propose(&self, change: RotationChange, draft: AuditDraft) -> anyhow::Result<()> {
         self.node.propose_control(&ControlCommand::Rotate { change, draft }).await?;
         Ok(())
     }
@@ -174,7 +178,7 @@ impl Keys {
     }
 }
 
-async fn gone(paths: &[PathBuf]) {
+async fn wait_deleted(paths: &[PathBuf]) {
     while paths.iter().any(|path| path.exists()) {
         tokio::time::sleep(POLL).await;
     }

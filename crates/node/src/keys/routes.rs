@@ -2,16 +2,15 @@
 
 use super::Rotations;
 use api::ApiResult;
-use api::extract::{Json, NoQuery, State, Who};
+use api::extract::{Json, NoQuery, State};
 use api::response::json;
-use api::types::{NewRotation, RotationList, RotationView};
+use api::types::{NewRotation, RotationList, RotationView, Who};
 use axum::response::Response;
 use http::StatusCode;
 use std::sync::Arc;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-/// Returns the routes of this file.
 pub fn router() -> OpenApiRouter<Arc<Rotations>> {
     OpenApiRouter::new().routes(routes!(rotate_keys, rotations))
 }
@@ -19,17 +18,16 @@ pub fn router() -> OpenApiRouter<Arc<Rotations>> {
 /// Replace the store keys
 ///
 /// Each node generates a new key and destroys its old one while it serves. A node that is down does so when it is back.
-#[utoipa::path(post, path = "/v1/keys/rotations", tag = "cluster", security(("session" = [])),
-    request_body = NewRotation, responses((status = 202, body = RotationView)))]
+#[utoipa::path(post, path = "/v1/keys/rotations", tag = "cluster", request_body = NewRotation,
+    responses((status = 202, body = RotationView)))]
 async fn rotate_keys(topic: State<Rotations>, who: Who, _: NoQuery, request: Json<NewRotation>) -> ApiResult<Response> {
-    json(StatusCode::ACCEPTED, &topic.rotate_keys(&who.caller, &who.session, request.value).await?)
+    json(StatusCode::ACCEPTED, &topic.rotate_keys(&who, request.value).await?)
 }
 
 /// List rotations of the store keys
 ///
 /// Each one says which node has destroyed which keys.
-#[utoipa::path(get, path = "/v1/keys/rotations", tag = "cluster", security(("session" = [])),
-    responses((status = 200, body = RotationList)))]
+#[utoipa::path(get, path = "/v1/keys/rotations", tag = "cluster", responses((status = 200, body = RotationList)))]
 async fn rotations(topic: State<Rotations>, who: Who, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.rotations(&who.caller, &who.session).await?)
+    json(StatusCode::OK, &topic.rotations(&who).await?)
 }

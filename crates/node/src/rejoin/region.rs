@@ -3,8 +3,8 @@
 //! The control plane assigns a new incarnation to the region's changes. Other regions know the sequence numbers of the
 //! old one, and these must not be used twice. The other nodes then rejoin the first one as in any running region.
 
-use super::way::{Way, way};
-use super::{PAUSE, Patience, Rejoin};
+use super::plan::{Plan, plan};
+use super::{PAUSE, Rejoin, WaitLog};
 use bytes::Bytes;
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
@@ -17,10 +17,9 @@ use tokio::time::Instant;
 
 /// A region that does not respond for this long is no longer waited for, if another one has sent everything it had.
 const SILENT_AFTER: Duration = Duration::from_secs(60);
-/// The interval at which the progress is logged.
-const TOLD_EVERY: Duration = Duration::from_secs(10);
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The state in which a node that lost its disk finds its region.
+/// Whether a node that lost its disk has to begin a new incarnation of its region.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NewIncarnation {
     /// Other nodes have kept their data. The region is in this incarnation.
@@ -33,36 +32,39 @@ impl Rejoin {
     /// Finds out whether the region has kept data. This node must have rejoined the control group before.
     pub async fn region(&self, control: &ControlGroup) -> NewIncarnation {
         // All groups have the same voters, so one stands for all.
-        let (near, group) = (self.near(), GroupId::new(0));
-        let mut patience = Patience::default();
+        let (region_peers, group) = (self.region_peers(), GroupId::new(0));
+        let mut waiting = WaitLog::default();
         loop {
-            let said = self.look(group, &near).await;
-            match way(self.place.id, &near, &said) {
-                Way::Return => {
-                    let known = said.values().filter(|standing| !standing.has_lost).find_map(|one| one.incarnation);
+            let reported = self.poll_states(group, &region_peers).await;
+            match plan(self.member.id, &region_peers, &reported) {
+                // A node that kept its data leads with a majority.
+                Plan::Return => {
+                    let known = reported.values().filter(|standing| !standing.has_lost).find_map(|one| one.incarnation);
                     return NewIncarnation::No(
                         known.unwrap_or_else(|| control.machine.control().incarnation(&self.region)),
                     );
                 }
-                Way::Nothing => match near.first().filter(|first| **first < self.place.id) {
-                    Some(first) => patience.tell(&format!(
+                // No node has kept data. The one with the lowest id begins the region anew.
+                Plan::Nothing => match region_peers.first().filter(|first| **first < self.member.id) {
+                    Some(first) => waiting.log(&format!(
                         "no node of region {} has kept its data; {} begins it anew",
                         self.region.name,
                         self.names(&[*first].into())
                     )),
                     None => {
-                        if let Some(incarnation) = self.begins(control).await {
+                        if let Some(incarnation) = self.new_incarnation(control).await {
                             return NewIncarnation::Yes(incarnation);
                         }
                     }
                 },
-                Way::Ask(silent) => {
-                    patience.tell(&format!("region {} waits for {}", self.region.name, self.names(&silent)));
+                Plan::WaitFor(silent) => {
+                    waiting.log(&format!("region {} waits for {}", self.region.name, self.names(&silent)));
                 }
-                Way::Elect => patience.tell(&format!("region {} has no leader yet", self.region.name)),
-                Way::Spare | Way::Lend => {
-                    let kept = said.iter().filter(|(_, standing)| !standing.has_lost).map(|(id, _)| *id).collect();
-                    patience.tell(&format!(
+                Plan::Elect => waiting.log(&format!("region {} has no leader yet", self.region.name)),
+                // Only a minority has kept data. Unlike the control group, a data group then needs the operator.
+                Plan::Spare | Plan::Lend => {
+                    let kept = reported.iter().filter(|(_, standing)| !standing.has_lost).map(|(id, _)| *id).collect();
+                    waiting.log(&format!(
                         "{} kept its data, which is no majority of region {}: see 'Most disks of a region' in the manual",
                         self.names(&kept),
                         self.region.name
@@ -74,11 +76,11 @@ impl Rejoin {
     }
 
     /// Asks the control plane for an incarnation that the region has never used.
-    async fn begins(&self, control: &ControlGroup) -> Option<u16> {
+    async fn new_incarnation(&self, control: &ControlGroup) -> Option<u16> {
         let draft = AuditDraft {
             resource: Some(format!("regions/{}", self.region.name)),
             values: Some((Some("\"lost all its disks\"".into()), Some("\"begins anew\"".into()))),
-            node: self.place.id,
+            node: self.member.id,
             ..AuditDraft::new(audit::Action::ClusterMember)
         };
         let command = ControlCommand::BeginAnew { region: self.region.id, described: self.region.incarnation, draft };
@@ -100,22 +102,23 @@ impl Rejoin {
 pub async fn catch_up(node: &Node, links: &Links) {
     let others: Vec<RegionId> =
         node.cluster.regions.iter().map(|region| region.id).filter(|id| *id != node.region.id).collect();
-    let (began, mut told) = (Instant::now(), Instant::now());
+    let (began, mut logged_at) = (Instant::now(), Instant::now());
     loop {
         let links = links.views.lock().clone();
         let of = |region: RegionId| links.iter().filter(move |((_, from), _)| *from == region).map(|(_, link)| link);
-        let is_whole = |region: &&RegionId| {
+        let is_caught_up = |region: &&RegionId| {
             of(**region).filter(|link| link.has_caught_up).count() == usize::from(node.cluster.groups)
         };
-        let is_heard = |region: &&RegionId| of(**region).any(|link| link.connected);
-        let missing: Vec<&RegionId> = others.iter().filter(|region| !is_whole(region)).collect();
-        let waits_for_nobody = missing.iter().all(|region| !is_heard(region)) && began.elapsed() >= SILENT_AFTER;
-        if missing.is_empty() || missing.len() < others.len() && waits_for_nobody {
+        let is_connected = |region: &&RegionId| of(**region).any(|link| link.connected);
+        let missing: Vec<&RegionId> = others.iter().filter(|region| !is_caught_up(region)).collect();
+        let are_missing_silent = missing.iter().all(|region| !is_connected(region)) && began.elapsed() >= SILENT_AFTER;
+        // Ends when all regions have sent everything, or when one has and the rest are disconnected after the wait.
+        if missing.is_empty() || missing.len() < others.len() && are_missing_silent {
             tracing::info!(region = node.region.name, "the region has received the data of the other regions");
             return;
         }
-        if told.elapsed() >= TOLD_EVERY {
-            told = Instant::now();
+        if logged_at.elapsed() >= LOG_INTERVAL {
+            logged_at = Instant::now();
             for region in missing {
                 let behind: u64 = of(*region).filter_map(|link| link.behind).sum();
                 tracing::info!(from = node.region_name(*region), behind, "the region catches up");

@@ -1,7 +1,7 @@
 //! Brings a region back with the data of its own backups.
 
 use super::region::NewIncarnation;
-use super::{Answer, Ask, LOOK_WAIT, Rejoin, Step, decide};
+use super::{Rejoin, Request, Response, STATUS_TIMEOUT, Step, propose_until_applied};
 use backup::restore::region::Restored;
 use futures::future::join_all;
 use machine::Defect;
@@ -14,19 +14,21 @@ use model::codec::{decode, encode};
 use replica::ControlGroup;
 use transport::{Link, Service};
 
-/// Returns the name of a node that is in a control group without the node `own`, which must not start a second one.
+/// Returns the name of a node whose control group runs without the node `own`, which then must not start a second one.
 pub async fn other_cluster(cluster: &Cluster, link: &dyn Link, own: &str) -> Option<String> {
-    let (own, request) = (cluster.node_named(own)?.1.id, encode(&Ask { group: GroupId::CONTROL, step: Step::Look }));
-    let asked = cluster.nodes().filter(|(_, node)| node.id != own).map(async |(_, node)| {
-        let response = link.call(node.id, Service::Status, request.clone().into(), LOOK_WAIT).await.ok()?;
-        let Answer::Stands(standing) = decode(&response).ok()? else { return None };
+    let (own, request) =
+        (cluster.node_named(own)?.1.id, encode(&Request { group: GroupId::CONTROL, step: Step::Look }));
+    let calls = cluster.nodes().filter(|(_, node)| node.id != own).map(async |(_, node)| {
+        let response = link.call(node.id, Service::Status, request.clone().into(), STATUS_TIMEOUT).await.ok()?;
+        let Response::Stands(standing) = decode(&response).ok()? else { return None };
+        // The other node has its data, and either leads with a majority or does not list this node as a voter.
         (!standing.has_lost && (standing.is_led || !standing.voters.contains(&own))).then(|| node.name.clone())
     });
-    join_all(asked).await.into_iter().flatten().next()
+    join_all(calls).await.into_iter().flatten().next()
 }
 
 impl Rejoin {
-    /// Rejoins the control group, and returns the incarnation in which the region goes on with its restored data.
+    /// Rejoins the control group, and returns the incarnation in which the region continues with its restored data.
     ///
     /// # Errors
     /// The reason why that data cannot be used.
@@ -36,7 +38,7 @@ impl Rejoin {
         restored: &Restored,
         defect: model::Planted,
     ) -> Result<u16, String> {
-        if let Some(first) = self.near().first().filter(|first| **first < self.place.id) {
+        if let Some(first) = self.region_peers().first().filter(|first| **first < self.member.id) {
             let first = self.names(&[*first].into());
             return Err(format!(
                 "a restored region rejoins with its first node: empty this data folder, and restore on {first}"
@@ -45,6 +47,7 @@ impl Rejoin {
         self.control(control)
             .await
             .map_err(|_| "all nodes were started with --rejoin: one restored node starts without it")?;
+        // Fails if the backups belong to another history of the cluster, or to another restore point than its own.
         restored.misfit(&control.machine.control()).map_or(Ok(()), Err)?;
         let NewIncarnation::Yes(incarnation) = self.region(control).await else {
             return Err(format!(
@@ -54,7 +57,8 @@ impl Rejoin {
         };
         let known = control.machine.control();
         for (id, erasure) in known.erasures.iter().filter(|(_, erasure)| known.tenants.contains_key(&erasure.tenant)) {
-            // The region has done its part, or some of it, after the full backup.
+            // Repeats an erasure if this region had begun it (fenced, not reported as done), or had finished it so late
+            // that the full backup may contain the data. Only tests plant the `Defect`.
             let is_begun = !erasure.regions.contains_key(&self.region.id) && known.is_fenced(*id, self.region.id);
             if is_begun || erasure.is_in_backups(self.region.id, restored.full_ms) && !defect.has(Defect::ErasedReturns)
             {
@@ -66,7 +70,7 @@ impl Rejoin {
 
     async fn erase_again(&self, control: &ControlGroup, id: u64) {
         let draft = AuditDraft::new(audit::Action::BackupRestore);
-        let draft = AuditDraft { resource: Some(format!("erasures/{id}")), node: self.place.id, ..draft };
-        decide(control, &ControlCommand::Erase { change: ErasureChange::Again(id), draft }).await;
+        let draft = AuditDraft { resource: Some(format!("erasures/{id}")), node: self.member.id, ..draft };
+        propose_until_applied(control, &ControlCommand::Erase { change: ErasureChange::Again(id), draft }).await;
     }
 }

@@ -21,7 +21,7 @@ use machine::log_writer::AuditLogWriter;
 use model::cluster::{Cluster, Node as NodeConfig, Region};
 use model::time::Clock;
 use model::{GroupId, NodeId};
-use parameters::Back;
+use parameters::Recovery;
 use replica::audit_log::pending::PendingReads;
 use replica::audit_log::refusals::Refusals;
 use replica::audit_log::{anchor, reads, record};
@@ -42,20 +42,19 @@ use store::retention::{self, erasure};
 use tokio::task::JoinSet;
 
 /// The factor for the Raft timing of the control group, which spans regions.
-const CONTROL_SLOWER: u64 = 4;
+const CONTROL_TIMING_FACTOR: u64 = 4;
 /// The time limit for handing over leadership, and for other last steps, before a node stops.
 const HANDOVER_WAIT: Duration = Duration::from_millis(500);
 
 /// A started node and its background tasks.
 pub struct Running {
-    /// The Raft groups.
     pub node: Arc<Node>,
-    /// The topics on them.
+    /// The topics on the node's Raft groups.
     pub topics: Arc<Topics>,
     gates: Arc<Gates>,
     tasks: JoinSet<()>,
-    back: Back,
-    /// Taken when the leased tasks start, which is once the node is complete.
+    recovery: Recovery,
+    /// Taken when the background tasks start, which is once recovery is complete.
     settings: Option<Settings>,
 }
 
@@ -63,9 +62,9 @@ pub struct Running {
 struct Groups<'a> {
     start: &'a Start,
     region: Region,
-    place: &'a NodeConfig,
+    member: &'a NodeConfig,
     clocks: Arc<Clocks>,
-    /// Whether the next groups have to take this node in again.
+    /// Whether this node has lost the logs of the groups that are created next.
     has_lost_log: bool,
     tasks: &'a mut JoinSet<()>,
 }
@@ -75,13 +74,13 @@ impl Groups<'_> {
         &self,
         id: GroupId,
         machine: Arc<dyn consensus::Machine>,
-        slower: u64,
+        factor: u64,
     ) -> Result<Group, StartError> {
         let timing = self.start.timing;
         let timing = Timing {
-            heartbeat_ms: timing.heartbeat_ms * slower,
-            election_min_ms: timing.election_min_ms * slower,
-            election_max_ms: timing.election_max_ms * slower,
+            heartbeat_ms: timing.heartbeat_ms * factor,
+            election_min_ms: timing.election_min_ms * factor,
+            election_max_ms: timing.election_max_ms * factor,
             ..timing
         };
         let world = &self.start.world;
@@ -91,7 +90,7 @@ impl Groups<'_> {
             has_lost_log: self.has_lost_log,
             syncs_commits: id == GroupId::CONTROL,
             defect: self.start.defect,
-            ..GroupOptions::new(id, self.place.id)
+            ..GroupOptions::new(id, self.member.id)
         };
         Group::start(options, world.engine.log(), Arc::clone(&world.link), machine).await
     }
@@ -104,13 +103,13 @@ impl Groups<'_> {
         control: &Arc<ControlMachine>,
     ) -> Proposer {
         let is_member = |region: &Region| id == GroupId::CONTROL || region.id == self.region.id;
-        let others = self.start.cluster.nodes().filter(|(region, node)| is_member(region) && node.id != self.place.id);
+        let others = self.start.cluster.nodes().filter(|(region, node)| is_member(region) && node.id != self.member.id);
         let sender = BatchSender {
             group: group.clone(),
             id,
             machine,
             control: Arc::clone(control),
-            local: self.place.id,
+            local: self.member.id,
             others: others.map(|(_, node)| node.id).collect(),
             clocks: Arc::clone(&self.clocks),
             world: self.start.world.clone(),
@@ -125,7 +124,7 @@ impl Groups<'_> {
         let log_writer = AuditLogWriter::new(Arc::clone(cluster), "control", GroupId::CONTROL);
         let machine = Arc::new(ControlMachine::open(space, Arc::clone(cluster), log_writer)?);
         let group = self
-            .consensus(GroupId::CONTROL, Arc::clone(&machine) as Arc<dyn consensus::Machine>, CONTROL_SLOWER)
+            .consensus(GroupId::CONTROL, Arc::clone(&machine) as Arc<dyn consensus::Machine>, CONTROL_TIMING_FACTOR)
             .await?;
         let proposer = self.proposer(&group, GroupId::CONTROL, Arc::clone(&machine) as Arc<dyn Prepare>, &machine);
         Ok(ControlGroup { group, machine, proposer })
@@ -144,7 +143,7 @@ impl Groups<'_> {
         let machine = Arc::new(machine.planted(self.start.defect).sized(self.start.sizes));
         let group = self.consensus(id, Arc::clone(&machine) as Arc<dyn consensus::Machine>, 1).await?;
         let proposer = self.proposer(&group, id, Arc::clone(&machine) as Arc<dyn Prepare>, &control.machine);
-        let others = self.region.nodes.iter().map(|node| node.id).filter(|node| *node != self.place.id).collect();
+        let others = self.region.nodes.iter().map(|node| node.id).filter(|node| *node != self.member.id).collect();
         let pending = PendingReads::new(&*self.start.world.entropy, others, self.start.journals.open(id)?)?;
         Ok(DataGroup { group, machine, proposer, reads: pending })
     }
@@ -161,17 +160,19 @@ impl Running {
 
     async fn begin(mut start: Start) -> Result<Self, StartFailed> {
         let described = Arc::clone(&start.cluster);
-        let (region, place) =
+        let (region, member) =
             described.node_named(&start.name).ok_or_else(|| StartFailed::Unknown(start.name.clone()))?;
         let gates = Arc::new(Gates::new(region.id));
         let router = Arc::new(Router { gates: Arc::clone(&gates), topics: Default::default() });
         let link = Arc::clone(&start.world.link);
+        // After a lost disk, `rejoin` closes the gates, which keep Raft messages from a group until it may get them.
         let disk = std::mem::replace(&mut start.disk, Disk::Kept);
-        let comeback = matches!(disk, Disk::Lost(..))
-            .then(|| Rejoin::new(Arc::clone(&described), region, place, Arc::clone(&link), Arc::clone(&gates)));
-        if comeback.is_none() {
-            gates.is_of(region.incarnation);
+        let rejoin = matches!(disk, Disk::Lost(..))
+            .then(|| Rejoin::new(Arc::clone(&described), region, member, Arc::clone(&link), Arc::clone(&gates)));
+        if rejoin.is_none() {
+            gates.set_incarnation(region.incarnation);
         }
+        // From here on the node's clock is the agreed time: the median of all nodes' clocks.
         let clocks = Arc::new(Clocks::new(Arc::clone(&start.world.clock)));
         start.world.clock = Arc::clone(&clocks) as Arc<dyn Clock>;
         link.serve(Arc::clone(&router) as Arc<dyn transport::Handler>);
@@ -182,20 +183,22 @@ impl Running {
         let watcher = Watcher { metrics: of_metrics, clock, log_clock: of_log_clock, cluster: Arc::clone(&described) };
         let watcher = Arc::new(watcher);
         let mut tasks = JoinSet::new();
-        let others = described.nodes().map(|(_, node)| node.id).filter(|node| *node != place.id).collect();
+        let others = described.nodes().map(|(_, node)| node.id).filter(|node| *node != member.id).collect();
         tasks.spawn(Arc::clone(&clocks).run(start.world.clone(), others));
-        let (region, has_lost_log) = (region.clone(), comeback.is_some());
+        let (region, has_lost_log) = (region.clone(), rejoin.is_some());
         let mut groups =
-            Groups { start: &start, region, place, clocks: Arc::clone(&clocks), has_lost_log, tasks: &mut tasks };
+            Groups { start: &start, region, member, clocks: Arc::clone(&clocks), has_lost_log, tasks: &mut tasks };
         let control = groups.control().await?;
         gates.add(control.group.clone());
         let is_first = matches!(disk, Disk::New);
-        let back = disk.back(&start, comeback, &control, &mut groups.region).await?;
+        // After a lost disk this rejoins the control group, and learns the region's incarnation (the number of times
+        // that it started over), which the data groups need. `recovery` is the work left for `finish_rejoin`.
+        let recovery = disk.recover(&start, rejoin, &control, &mut groups.region).await?;
         let region = groups.region.clone();
-        groups.has_lost_log = matches!(back, Back::Returns(_));
-        if matches!(back, Back::Begins) {
+        groups.has_lost_log = matches!(recovery, Recovery::Rejoining(_));
+        if matches!(recovery, Recovery::CatchingUp) {
             // The other nodes of the region rejoin from this node, once it has all data.
-            (0..described.groups).map(GroupId::new).for_each(|group| gates.gate(group, Gate::Closed));
+            (0..described.groups).map(GroupId::new).for_each(|group| gates.set(group, Gate::Closed));
         }
         let mut data = BTreeMap::new();
         for id in (0..described.groups).map(GroupId::new) {
@@ -206,15 +209,15 @@ impl Running {
         if is_first {
             initialize(&described, &region, &control, &data).await;
         }
-        if matches!(back, Back::Begins) {
-            found(&data, &BTreeSet::from([place.id])).await;
+        if matches!(recovery, Recovery::CatchingUp) {
+            initialize_data(&data, &BTreeSet::from([member.id])).await;
         }
-        let cluster = in_incarnation(&described, &region);
+        let cluster = with_incarnation(&described, &region);
         let bootstrap = start.bootstrap.take();
         let node = Arc::new(Node {
             cluster,
             region,
-            local: place.clone(),
+            local: member.clone(),
             world: start.world.clone(),
             control,
             data,
@@ -228,15 +231,16 @@ impl Running {
         });
         let topics = Arc::new(Topics::new(&node, &start.settings));
         router.topics.get_or_init(|| Arc::downgrade(&topics));
-        let mut running = Self { node, topics, gates, tasks, back, settings: Some(start.settings) };
-        running.drive_links(bootstrap);
-        if matches!(running.back, Back::Whole) {
-            running.drive_leased();
+        let mut running = Self { node, topics, gates, tasks, recovery, settings: Some(start.settings) };
+        running.spawn_links(bootstrap);
+        if matches!(running.recovery, Recovery::Complete) {
+            running.spawn_tasks();
         }
         Ok(running)
     }
 
-    fn drive_links(&mut self, bootstrap: Option<(SessionKey, Account)>) {
+    /// Starts the tasks that run during recovery too: pulling from other regions, auditing reads, and cluster setup.
+    fn spawn_links(&mut self, bootstrap: Option<(SessionKey, Account)>) {
         let node = &self.node;
         for group in node.data.keys() {
             for peer in node.cluster.regions.iter().filter(|peer| peer.id != node.region.id) {
@@ -251,7 +255,7 @@ impl Running {
         }
     }
 
-    fn drive_leased(&mut self) {
+    fn spawn_tasks(&mut self) {
         let Some(settings) = self.settings.take() else { return };
         let node = &self.node;
         self.tasks.spawn(anchor::run(Arc::clone(node)));
@@ -266,30 +270,31 @@ impl Running {
         self.tasks.spawn(leases::assign::run(Arc::clone(node), tasks, siem::detection::record::degraded));
     }
 
-    /// Waits until the node is complete: it is a member of every group again, or its region has caught up after
-    /// starting over.
-    pub async fn come_back(&mut self) {
-        match &self.back {
-            Back::Whole => return,
-            Back::Returns(comeback) => {
+    /// Waits until the node is in every group again, or its region has caught up after starting over.
+    pub async fn finish_rejoin(&mut self) {
+        match &self.recovery {
+            Recovery::Complete => return,
+            Recovery::Rejoining(rejoin) => {
                 for data in self.node.data.values() {
-                    comeback.data(&data.group).await;
+                    rejoin.data(&data.group).await;
                 }
             }
-            Back::Restored => erasure::task::raise_fences(&self.node).await,
-            Back::Begins => {
+            // `raise_fences` deletes erased records that the restored or copied data has brought back.
+            Recovery::Restored => erasure::task::raise_fences(&self.node).await,
+            Recovery::CatchingUp => {
                 region::catch_up(&self.node, &self.topics.links).await;
                 erasure::task::raise_fences(&self.node).await;
-                self.node.data.keys().for_each(|group| self.gates.gate(*group, Gate::Open));
+                self.node.data.keys().for_each(|group| self.gates.set(*group, Gate::Open));
             }
         }
-        self.back = Back::Whole;
-        self.drive_leased();
+        self.recovery = Recovery::Complete;
+        self.spawn_tasks();
     }
 
     /// Hands over leadership, then stops all tasks and groups. Acknowledged writes are durable already.
     pub async fn stop(mut self) {
         self.node.stopping.store(true, Ordering::Release);
+        // Writes the pending counts of refusals and the served reads to the audit log while the groups still run.
         let _ = tokio::time::timeout(HANDOVER_WAIT, record::close(&self.node)).await;
         reads::settle(&self.node, HANDOVER_WAIT).await;
         let groups: Vec<Group> =
@@ -310,29 +315,28 @@ impl Running {
     }
 }
 
-/// Initialises all groups at the first start. Every node proposes the same members, so it does not matter which one is
-/// first.
+/// Initialises all groups at the first start. Every node proposes the same members, so any of them may be first.
 async fn initialize(cluster: &Cluster, region: &Region, control: &ControlGroup, data: &BTreeMap<GroupId, DataGroup>) {
     let all: BTreeSet<NodeId> = cluster.nodes().map(|(_, node)| node.id).collect();
-    found(data, &region.nodes.iter().map(|node| node.id).collect()).await;
-    found_one(&control.group, &all).await;
+    initialize_data(data, &region.nodes.iter().map(|node| node.id).collect()).await;
+    initialize_group(&control.group, &all).await;
 }
 
 /// Initialises the data groups of a region with these voters, unless they exist already.
-async fn found(data: &BTreeMap<GroupId, DataGroup>, voters: &BTreeSet<NodeId>) {
+async fn initialize_data(data: &BTreeMap<GroupId, DataGroup>, voters: &BTreeSet<NodeId>) {
     for data in data.values() {
-        found_one(&data.group, voters).await;
+        initialize_group(&data.group, voters).await;
     }
 }
 
-async fn found_one(group: &Group, voters: &BTreeSet<NodeId>) {
+async fn initialize_group(group: &Group, voters: &BTreeSet<NodeId>) {
     if let Err(error) = group.initialize(voters).await {
         tracing::warn!(group = group.id().name(), %error, "the group could not be initialised");
     }
 }
 
 /// Returns the description with the current incarnation of a region.
-fn in_incarnation(described: &Arc<Cluster>, region: &Region) -> Arc<Cluster> {
+fn with_incarnation(described: &Arc<Cluster>, region: &Region) -> Arc<Cluster> {
     let mut cluster = Arc::clone(described);
     if described.region(region.id) != Some(region) {
         let regions = &mut Arc::make_mut(&mut cluster).regions;

@@ -20,9 +20,9 @@ pub enum Disk {
     Kept,
     /// Empty, because the cluster is new.
     New,
-    /// Empty, because the data was lost, or with only the data groups of a restore. Each group must remove the node and add
-    /// it again before it counts as a member. If the node stops before [`crate::start::Running::come_back`] has returned, its next
-    /// start is the same; or [`Disk::Begun`], once [`Keep`] was called.
+    /// Empty, because the data was lost, or with only the data groups of a restore. Each group must remove the node and
+    /// add it again. If the node stops before [`crate::start::Running::finish_rejoin`] has returned, its next start is
+    /// `Lost` again, or [`Disk::Begun`] once [`Keep`] was called.
     Lost(Keep, Option<Box<Restored>>),
     /// Incomplete data of a region that starts over after losing its disks.
     Begun,
@@ -33,83 +33,79 @@ pub enum Disk {
 /// Stores the new incarnation of a region that starts over, before any data is written in it.
 pub type Keep = Box<dyn FnOnce(u16) -> io::Result<()> + Send + Sync>;
 
-/// The steps that a node has left before it can work for others.
-pub(super) enum Back {
-    /// None: the node is complete.
-    Whole,
+/// The recovery that a node has left after its start. `Running::finish_rejoin` does it, and ends in `Complete`.
+pub(super) enum Recovery {
+    /// None.
+    Complete,
     /// The data groups have to add the node again.
-    Returns(Rejoin),
+    Rejoining(Rejoin),
     /// The region starts over with this node and has to fetch its data from the other regions.
-    Begins,
+    CatchingUp,
     /// The cluster starts over with this node, which has to repeat erasures.
     Restored,
 }
 
 impl Disk {
-    /// Returns the steps that a node has left, and rejoins the control group if it lost its disk. Updates the region's
-    /// incarnation.
-    pub(super) async fn back(
+    /// Rejoins the control group if the disk was lost, updates the region's incarnation, and returns the rest.
+    pub(super) async fn recover(
         self,
         start: &Start,
-        comeback: Option<Rejoin>,
+        rejoin: Option<Rejoin>,
         control: &ControlGroup,
         region: &mut Region,
-    ) -> Result<Back, StartFailed> {
-        let (keep, restored, comeback) = match (self, comeback) {
-            (Self::Lost(keep, restored), Some(comeback)) => (keep, restored, comeback),
-            (Self::Begun, _) => return Ok(Back::Begins),
+    ) -> Result<Recovery, StartFailed> {
+        let (keep, restored, rejoin) = match (self, rejoin) {
+            (Self::Lost(keep, restored), Some(rejoin)) => (keep, restored, rejoin),
+            (Self::Begun, _) => return Ok(Recovery::CatchingUp),
             (Self::Restored, _) => {
                 let Some(other) = restored::other_cluster(&start.cluster, &*start.world.link, &start.name).await else {
-                    return Ok(Back::Restored);
+                    return Ok(Recovery::Restored);
                 };
                 let reason = format!("node {other} runs already: start this one with --rejoin");
                 return Err(StartFailed::Restored(reason));
             }
-            _ => return Ok(Back::Whole),
+            _ => return Ok(Recovery::Complete),
         };
+        // `Yes`: the region starts over with this node, in a new incarnation. `No`: other nodes have kept its data.
         let anew = match restored {
             Some(restored) => NewIncarnation::Yes(
-                comeback.restored(control, &restored, start.defect).await.map_err(StartFailed::Restored)?,
+                rejoin.restored(control, &restored, start.defect).await.map_err(StartFailed::Restored)?,
             ),
             None => {
-                comeback.control(control).await?;
-                comeback.region(control).await
+                rejoin.control(control).await?;
+                rejoin.region(control).await
             }
         };
         let (NewIncarnation::No(incarnation) | NewIncarnation::Yes(incarnation)) = anew;
         region.incarnation = incarnation;
-        comeback.gates.is_of(incarnation);
+        rejoin.gates.set_incarnation(incarnation);
         if anew == NewIncarnation::No(incarnation) {
-            return Ok(Back::Returns(comeback));
+            return Ok(Recovery::Rejoining(rejoin));
         }
         keep(incarnation)?;
-        Ok(Back::Begins)
+        Ok(Recovery::CatchingUp)
     }
 }
 
 /// The parameters of a node's start.
 pub struct Start {
-    /// The cluster's description.
     pub cluster: Arc<Cluster>,
     /// The name of this node in the description.
     pub name: String,
-    /// The environment of the node.
     pub world: World,
     /// The Raft timing inside the region.
     pub timing: Timing,
     /// The key that signs this region's audit checkpoints.
     pub audit_key: SigningKey,
-    /// The settings of the topics.
     pub settings: Settings,
-    /// The journals of answered reads.
+    /// The journals of served reads.
     pub journals: Arc<dyn Journals>,
-    /// The state of this node's disk.
     pub disk: Disk,
     /// The first session key and administrator. Only set at the first start of a cluster.
     pub bootstrap: Option<(SessionKey, Account)>,
     /// **For tests only.** A defect that is planted in this node.
     pub defect: model::Planted,
-    /// **For tests only.** Other sizes than the default ones.
+    /// **For tests only.** Overrides of the state machine's size limits.
     pub sizes: machine::Sizes,
 }
 

@@ -1,6 +1,7 @@
 //! Tests of the tasks around access.
 
-use super::soc::{Fixture, Scripted, until};
+use super::fixture::until;
+use super::soc::{Fixture, Scripted};
 use api::types::AccessView;
 use iam::access::{notifications, uses};
 use identity::access::{AccessPolicy, Group, GroupRole};
@@ -39,20 +40,20 @@ impl Fixture {
 
     async fn ask_for(&self, group: &str, emergency: bool) -> AccessView {
         let until_ms = self.node.now_ms() + 86_400_000;
-        let wish = json!({"group": group, "purpose": "p", "why": "w", "until_ms": until_ms, "emergency": emergency});
-        self.topics.workflow.request_access(&self.caller, &self.session, from_value(wish).unwrap()).await.unwrap()
+        let request = json!({"group": group, "purpose": "p", "why": "w", "until_ms": until_ms, "emergency": emergency});
+        self.topics.workflow.request_access(&self.who, from_value(request).unwrap()).await.unwrap()
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn people_who_must_act_are_notified_once() {
     let mail = Scripted::file();
-    let bed = Fixture::start(vec![mail.clone()]).await;
+    let fixture = Fixture::start(vec![mail.clone()]).await;
     let mut tasks = JoinSet::new();
-    tasks.spawn(notifications::run(Arc::clone(&bed.node), vec![mail.clone()]));
-    bed.organise().await;
+    tasks.spawn(notifications::run(Arc::clone(&fixture.node), vec![mail.clone()]));
+    fixture.organise().await;
     for (count, emergency) in [(1, false), (2, true)] {
-        bed.ask_for("reader", emergency).await;
+        fixture.ask_for("reader", emergency).await;
         until("a notification", async || (mail.taken(Topic::Access).len() >= count).then_some(())).await;
     }
     let sent: Vec<_> =
@@ -64,13 +65,13 @@ async fn people_who_must_act_are_notified_once() {
 
 #[tokio::test(start_paused = true)]
 async fn a_use_counts_for_the_access_that_permits_it() {
-    let bed = Fixture::start(Vec::new()).await;
+    let fixture = Fixture::start(Vec::new()).await;
     let mut tasks = JoinSet::new();
-    tasks.spawn(uses::run(Arc::clone(&bed.node)));
-    bed.organise().await;
-    let (reader, soc) = (bed.ask_for("reader", true).await, bed.ask_for("soc", true).await);
-    bed.node.permit(&bed.caller, &bed.session, Action::IncidentRead, TenantId::PLATFORM, "incidents").await.unwrap();
-    let used_ms = async |id| bed.topics.workflow.access(&bed.caller, &bed.session, id).await.unwrap().used_ms;
+    tasks.spawn(uses::run(Arc::clone(&fixture.node)));
+    fixture.organise().await;
+    let (reader, soc) = (fixture.ask_for("reader", true).await, fixture.ask_for("soc", true).await);
+    fixture.node.permit(&fixture.who, Action::IncidentRead, TenantId::PLATFORM, "incidents").await.unwrap();
+    let used_ms = async |id| fixture.topics.workflow.access(&fixture.who, id).await.unwrap().used_ms;
     until("the use is stored", async || used_ms(soc.id).await).await;
     assert_eq!(used_ms(reader.id).await, None);
 }

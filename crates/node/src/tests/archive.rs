@@ -14,10 +14,10 @@ use tokio::sync::Semaphore;
 
 #[tokio::test(start_paused = true)]
 async fn a_full_archive_takes_nothing_more_even_if_that_cannot_be_recorded() {
-    let bed = Fixture::start("", RolloutLimits::default()).await;
-    let node = Arc::clone(&bed.node);
+    let fixture = Fixture::start("", RolloutLimits::default()).await;
+    let node = Arc::clone(&fixture.node);
     // Without its groups, the node cannot write to the audit log.
-    bed.stop().await;
+    fixture.stop().await;
     let folder = tempfile::tempdir().unwrap();
     let archive = Archive::open(folder.path()).unwrap();
     let position = Some(Position { stream: "events/eu".into(), sequence: 0 });

@@ -1,7 +1,7 @@
 //! Tests of nodes that lose their disks, alone or as a whole region, and get their data from others.
 
+use super::fixture::until;
 use super::machines::Machines;
-use super::soc::until;
 use crate::rejoin::NothingKept;
 use crate::start::{Disk, StartFailed};
 use storage::MemoryEngine;
@@ -16,7 +16,7 @@ async fn the_last_region_comes_back(regions: &[u64]) {
     machines.write(all, "stays", "nowhere else").await;
     machines.everywhere(&["of the others", "of the lost region"]).await;
 
-    machines.come_back(&lost).await;
+    machines.finish_rejoin(&lost).await;
     for id in &lost {
         assert!(machines.has(*id, "acme", "of the others") && machines.has(*id, "acme", "of the lost region"));
         assert!(!machines.has(*id, "stays", "nowhere else"), "nobody else had it");
@@ -29,7 +29,7 @@ async fn the_last_region_comes_back(regions: &[u64]) {
     machines.equal().await;
 
     // The restored region behaves like any other, and can lose all its disks again.
-    machines.come_back(&lost).await;
+    machines.finish_rejoin(&lost).await;
     assert_eq!(machines.node(all).region.incarnation, 2);
     machines.everywhere(&["of the others", "of the lost region", "afterwards there"]).await;
     machines.stop().await;
@@ -59,7 +59,7 @@ async fn a_region_comes_back_from_two_others() {
 async fn a_node_that_lost_its_disk_is_taken_in_again_by_its_region() {
     let mut machines = Machines::start(&[3, 1]).await;
     machines.write(1, "acme", "before").await;
-    machines.come_back(&[2]).await;
+    machines.finish_rejoin(&[2]).await;
     assert_eq!(machines.node(2).region.incarnation, 0, "the region lived on");
     machines.write(2, "acme", "after").await;
     machines.everywhere(&["before", "after"]).await;
@@ -108,7 +108,7 @@ async fn a_node_that_restarts_alone_has_the_last_change_of_the_control_plane() {
 async fn nodes_that_come_back_together_are_all_voters() {
     let mut machines = Machines::start(&[5]).await;
     machines.write(1, "acme", "before").await;
-    machines.come_back(&[4, 5]).await;
+    machines.finish_rejoin(&[4, 5]).await;
     let node = machines.node(1);
     for group in node.data.values().map(|data| &data.group).chain([&node.control.group]) {
         until("all five vote", async || (group.status().voters.len() == 5).then_some(())).await;

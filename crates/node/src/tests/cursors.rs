@@ -29,30 +29,25 @@ impl Shop {
         };
         let filter = [("city", "Bern"), ("age", "7")].map(is).into();
         let range = KeyRange { filter, after, limit: 5, ..KeyRange::default() };
-        Ok(self
-            .topics
-            .records
-            .query(&self.caller, &self.session, ACME, PEOPLE, &range, &ReadOptions::default())
-            .await?
-            .value)
+        Ok(self.topics.records.query(&self.who, ACME, PEOPLE, &range, &ReadOptions::default()).await?.value)
     }
 
     /// Follows `people` to the end, and returns the keys of each response.
     async fn answers(&self, mut position: String) -> Vec<Vec<String>> {
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         loop {
             let read = self.follow(Some(&position), 0).await.unwrap();
-            answers.push(read.value.changes.into_iter().map(|change| change.key).collect());
+            responses.push(read.value.changes.into_iter().map(|change| change.key).collect());
             if !read.value.more {
-                return answers;
+                return responses;
             }
             position = read.token;
         }
     }
 }
 
-fn is_refused<T>(answer: &ApiResult<T>) -> bool {
-    matches!(answer, Err(Problem::Invalid { violations }) if violations[0].at == "page_token")
+fn is_refused<T>(response: &ApiResult<T>) -> bool {
+    matches!(response, Err(Problem::Invalid { violations }) if violations[0].at == "page_token")
 }
 
 fn set(field: &str, text: String) -> Change {
@@ -90,17 +85,15 @@ async fn a_list_ends_with_a_refusal_once_its_index_or_a_field_that_it_names_is_a
 #[tokio::test(start_paused = true)]
 async fn no_place_is_applied_to_another_table_of_the_same_name() {
     let shop = Shop::with_people(None).await;
-    let Shop { caller, session, .. } = &shop;
+    let Shop { who, .. } = &shop;
     shop.write(PEOPLE, &names(&["k0"]), set("name", "Ann".into()), None).await.unwrap();
     shop.write(PEOPLE, &names(&["k7", "k8"]), set("city", "Basel".into()), None).await.unwrap();
     let (options, page) = (ReadOptions::default(), |after| Page { after, limit: 1 });
     let at = RecordAt { tenant: ACME.into(), table: PEOPLE.into(), key: "k0".into() };
     let range = |after| KeyRange { after, limit: 1, ..KeyRange::default() };
-    let list = async |after| shop.topics.records.query(caller, session, ACME, PEOPLE, &range(after), &options).await;
-    let versions = async |after| shop.topics.records.versions(caller, session, &at, &page(after), &options).await;
-    let same = async |after| {
-        shop.topics.records.duplicates(caller, session, ACME, PEOPLE, &names(&["city"]), &page(after)).await
-    };
+    let list = async |after| shop.topics.records.query(who, ACME, PEOPLE, &range(after), &options).await;
+    let versions = async |after| shop.topics.records.versions(who, &at, &page(after), &options).await;
+    let same = async |after| shop.topics.records.duplicates(who, ACME, PEOPLE, &names(&["city"]), &page(after)).await;
     let (listed, followed) = (list(None).await.unwrap(), shop.position().await);
     let (older, others) = (versions(None).await.unwrap().value.next, same(None).await.unwrap().next);
     let indexed = shop.page(None).await.unwrap().more;
@@ -113,7 +106,7 @@ async fn no_place_is_applied_to_another_table_of_the_same_name() {
     for position in [listed.token, followed] {
         assert_eq!(shop.follow(Some(&position), 0).await, Err(Problem::ChangesGone));
         let as_session = ReadOptions { token: Some(position), ..ReadOptions::default() };
-        shop.topics.records.query(caller, session, ACME, PEOPLE, &range(None), &as_session).await.unwrap();
+        shop.topics.records.query(who, ACME, PEOPLE, &range(None), &as_session).await.unwrap();
     }
 }
 

@@ -1,8 +1,8 @@
 //! Tests of sessions in a region that is cut off while a person leaves.
 
+use super::fixture::{log_in, until};
 use super::machines::Machines;
-use super::soc::until;
-use api::types::{Caller, Login, Traffic};
+use api::types::Caller;
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
 use model::NodeId;
@@ -24,24 +24,9 @@ async fn after_a_minute(when_cut_off: Honoured) -> [&'static str; 2] {
         node.auth.confirmation.get_or_init(|| Confirmation::new(when_cut_off));
         tasks.spawn(confirm(Arc::clone(node)));
     }
-    let caller = |bearer| Caller {
-        address: [192, 0, 2, 1].into(),
-        request: 7,
-        trace: None,
-        bearer,
-        traffic: Traffic::default(),
-    };
-    let log_in = async |at| {
-        let login = || Login { login: "ada".into(), password: "Unlikely-horse-7-battery".into(), totp: None };
-        caller(Some(
-            until("a login", async || machines.topics(at).accounts.login(&caller(None), login()).await.ok())
-                .await
-                .token,
-        ))
-    };
-    let (foreign, local) = (log_in(1).await, log_in(3).await);
+    let (foreign, local) = (log_in(machines.topics(1), "ada").await, log_in(machines.topics(3), "ada").await);
     let answer = async |at, who: &Caller| {
-        machines.node(at).authenticate(who).await.map_or_else(|problem| problem.kind(), |_| "in")
+        machines.node(at).authenticate(who.clone()).await.map_or_else(|problem| problem.kind(), |_| "in")
     };
     tokio::time::sleep(MINUTE).await;
     assert_eq!(answer(3, &foreign).await, "in", "nothing is cut yet");

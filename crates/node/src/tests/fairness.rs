@@ -24,7 +24,7 @@ impl Conditions for Slow {
 
 /// Commits a command in the turn of a tenant, and returns the time that this took.
 async fn commit(node: &Node, tenant: u64) -> Duration {
-    let (began, command) = (Instant::now(), Command::Note(AuditDraft::new(audit::Action::TableOpen)));
+    let (began, command) = (Instant::now(), Command::Audit(AuditDraft::new(audit::Action::TableOpen)));
     node.propose_for(TenantId::new(tenant), GROUP, &command).await.unwrap();
     began.elapsed()
 }

@@ -2,11 +2,14 @@
 
 use crate::start::{Disk, Running, Start};
 use crate::{Settings, Topics};
+use api::types::{Caller, Login, Who};
 use bytes::Bytes;
 use detection::rollout::RolloutLimits;
 use detection::rules::RuleSet;
 use detection::{Alert, RawEvent, SourceKind};
-use identity::{Account, SessionKey};
+use identity::password::{Cost, PasswordHash};
+use identity::token::KeyId;
+use identity::{Account, Grant, Role, SessionKey};
 use keyring::SigningKey;
 use machine::command::{Command, DedupKey, Ingest, Select};
 use machine::control::platform;
@@ -15,7 +18,7 @@ use model::cluster::Cluster;
 use model::codec::encode;
 use model::entropy::Entropy;
 use model::time::Clock;
-use model::{NodeId, RegionId, TenantId, Value};
+use model::{NodeId, TenantId, UserId, Value};
 use pipeline::sink::Sink;
 use pipeline::transform::enrich::Addresses;
 use replica::Node;
@@ -23,6 +26,7 @@ use replica::audit_log::journal::MemoryJournals;
 use replica::world::World;
 use siem::ingest::event_log::Taken;
 use siem::rules::snapshot::RuleSnapshot;
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -35,6 +39,7 @@ use transport::{MemoryNetwork, Peer};
 pub(crate) const BEGIN_MS: u64 = 1_767_225_600_000;
 /// The longest virtual time that a test waits for a condition.
 const PATIENCE: Duration = Duration::from_secs(120);
+pub(crate) const PASSWORD: &str = "Unlikely-horse-7-battery";
 /// A cluster of one region with one node.
 pub const CLUSTER: &str = r#"
 name = "test"
@@ -84,7 +89,8 @@ pub(crate) struct FixtureOptions {
     pub(crate) limits: RolloutLimits,
     pub(crate) addresses: Option<Arc<Addresses>>,
     pub(crate) sinks: Vec<Arc<dyn Sink>>,
-    pub(crate) bootstrap: Option<(SessionKey, Account)>,
+    /// The first account. Without one the cluster is not set up.
+    pub(crate) first: Option<Account>,
     pub(crate) defect: Option<machine::Defect>,
 }
 
@@ -104,39 +110,11 @@ impl Fixture {
 
     pub(crate) async fn with_options(with: FixtureOptions) -> Self {
         let cluster = Arc::new(Cluster::parse(CLUSTER).unwrap());
-        let zone = cluster.node(NodeId::new(1)).unwrap().1.zone.clone();
-        let entropy = Arc::new(Counted::default());
-        let link = MemoryNetwork::new(7).join(Peer { node: NodeId::new(1), region: RegionId::new(1), zone });
-        let world = World {
-            background: tokio::runtime::Handle::current(),
-            clock: Arc::new(Virtual(Instant::now())),
-            entropy: Arc::clone(&entropy) as _,
-            engine: Arc::new(MemoryEngine::auto_sync()),
-            link,
-        };
+        let mut start = start_of(&cluster, 1, &MemoryNetwork::new(7), Instant::now(), MemoryEngine::auto_sync());
         let rules = watch::channel(RuleSnapshot::of(with.rules)).0;
-        let start = Start {
-            cluster,
-            name: "eu-1".into(),
-            world,
-            timing: consensus::Timing::default(),
-            audit_key: SigningKey::generate(&*entropy),
-            settings: Settings {
-                session_ms: 86_400_000,
-                password_cost: identity::password::Cost::Cheap,
-                rules: rules.subscribe(),
-                limits: with.limits,
-                addresses: with.addresses,
-                sinks: with.sinks,
-                backup: None,
-                pipeline_tasks: Vec::new(),
-            },
-            journals: Arc::new(MemoryJournals::default()),
-            disk: Disk::New,
-            bootstrap: with.bootstrap,
-            defect: with.defect.into(),
-            sizes: machine::Sizes::default(),
-        };
+        let FixtureOptions { limits, addresses, sinks, .. } = with;
+        start.settings = Settings { rules: rules.subscribe(), limits, addresses, sinks, ..start.settings };
+        (start.bootstrap, start.defect) = (with.first.map(bootstrap), with.defect.into());
         let running = Running::start(start).await.unwrap();
         Self { node: Arc::clone(&running.node), topics: Arc::clone(&running.topics), rules, running }
     }
@@ -198,13 +176,19 @@ impl Fixture {
         }
     }
 
+    /// Logs a user in, as soon as the cluster is set up.
+    pub(crate) async fn log_in(&self, login: &str) -> Who {
+        let caller = log_in(&self.topics, login).await;
+        self.node.authenticate(caller).await.unwrap()
+    }
+
     pub(crate) async fn stop(self) {
         self.running.stop().await;
     }
 }
 
 fn ingest() -> Ingest {
-    Ingest { events: Vec::new(), door: DedupKey::Open, draft: AuditDraft::new(audit::Action::Ingest) }
+    Ingest { events: Vec::new(), dedup: DedupKey::Off, draft: AuditDraft::new(audit::Action::Ingest) }
 }
 
 /// Parses the rules of one file.
@@ -212,4 +196,80 @@ pub fn rules_of(text: &str) -> Arc<RuleSet> {
     let (rules, errors) = detection::rules::load_texts(vec![("a.yml".into(), text.to_owned())]);
     assert!(errors.is_empty(), "{errors:?}");
     Arc::new(rules)
+}
+
+/// Returns the parameters of a node with a new disk. Its clock shows [`BEGIN_MS`] at `began`.
+pub(crate) fn start_of(
+    cluster: &Arc<Cluster>,
+    id: u64,
+    network: &MemoryNetwork,
+    began: Instant,
+    disk: MemoryEngine,
+) -> Start {
+    let (region, member) = cluster.node(NodeId::new(id)).unwrap();
+    let link = network.join(Peer { node: member.id, region: region.id, zone: member.zone.clone() });
+    let (background, entropy) = (tokio::runtime::Handle::current(), Arc::new(Counted::default()));
+    Start {
+        cluster: Arc::clone(cluster),
+        name: member.name.clone(),
+        audit_key: SigningKey::generate(&*entropy),
+        world: World { background, clock: Arc::new(Virtual(began)), entropy, engine: Arc::new(disk), link },
+        timing: consensus::Timing::default(),
+        settings: Settings {
+            session_ms: 86_400_000,
+            password_cost: Cost::Cheap,
+            rules: watch::channel(RuleSnapshot::of(Arc::default())).1,
+            limits: RolloutLimits::default(),
+            addresses: None,
+            sinks: Vec::new(),
+            backup: None,
+            pipeline_tasks: Vec::new(),
+        },
+        journals: Arc::new(MemoryJournals::default()),
+        disk: Disk::New,
+        bootstrap: None,
+        defect: model::Planted::NONE,
+        sizes: machine::Sizes::default(),
+    }
+}
+
+pub(crate) fn bootstrap(first: Account) -> (SessionKey, Account) {
+    (SessionKey::generate(KeyId::FIRST, &Counted::default()), first)
+}
+
+/// Returns an account with [`PASSWORD`].
+pub(crate) fn account(login: &str, tenant: TenantId, roles: &[Role]) -> Account {
+    Account {
+        id: UserId::new(0),
+        login: identity::Login::parse(login).unwrap(),
+        person: login.into(),
+        tenant,
+        grants: roles.iter().copied().map(Grant::whole).collect(),
+        password: PasswordHash::new(PASSWORD, Cost::Cheap, &Counted::default()),
+        totp: None,
+        totp_last: None,
+        must_change: false,
+        disabled: false,
+        epoch: 1,
+    }
+}
+
+/// Returns a caller with a new session.
+pub(crate) async fn log_in(topics: &Topics, login: &str) -> Caller {
+    let caller = Caller::new(Ipv4Addr::LOCALHOST.into(), None);
+    let request = || Login { login: login.into(), password: PASSWORD.into(), totp: None };
+    let token = until("a login", async || topics.accounts.login(&caller, request()).await.ok()).await.token;
+    Caller { bearer: Some(token), ..caller }
+}
+
+/// Repeats a check in virtual time until it returns a value.
+pub(crate) async fn until<T>(what: &str, mut check: impl AsyncFnMut() -> Option<T>) -> T {
+    let end = Instant::now() + Duration::from_secs(3_600);
+    loop {
+        if let Some(found) = check().await {
+            return found;
+        }
+        assert!(Instant::now() < end, "never: {what}");
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
 }

@@ -1,6 +1,7 @@
 //! Tests of incidents that are no longer in memory, and of commands that are refused.
 
-use super::soc::{Fixture, until};
+use super::fixture::until;
+use super::soc::Fixture;
 use api::types::{Assign, Close, IncidentAction, IncidentStatus, SetStatus};
 use audit::AuditEvent;
 use detection::engine::COVERAGE_DEGRADED;
@@ -30,29 +31,29 @@ fn close() -> IncidentAction {
 
 #[tokio::test(start_paused = true)]
 async fn an_incident_that_memory_has_forgotten_can_be_opened_again() {
-    let bed = Fixture::start(Vec::new()).await;
-    bed.topics.incidents.cache.reset(1).await;
-    let old = bed.happens(1, "mallory", Severity::High).await;
-    bed.operation(old, close()).await;
-    bed.happens(2, "trudy", Severity::High).await;
-    let is_known = bed.topics.incidents.cache.look(|desk| desk.get(old).is_some()).await.unwrap();
+    let fixture = Fixture::start(Vec::new()).await;
+    fixture.topics.incidents.cache.reset(1).await;
+    let old = fixture.happens(1, "mallory", Severity::High).await;
+    fixture.operation(old, close()).await;
+    fixture.happens(2, "trudy", Severity::High).await;
+    let is_known = fixture.topics.incidents.cache.look(|desk| desk.get(old).is_some()).await.unwrap();
     assert!(!is_known, "it is not in memory");
     let again = SetStatus { status: IncidentStatus::InProgress, why: Some("it was not over".into()) };
-    let view = bed.operation(old, IncidentAction::SetStatus(again)).await;
+    let view = fixture.operation(old, IncidentAction::SetStatus(again)).await;
     assert_eq!((view.summary.status, view.history.len()), (IncidentStatus::InProgress, 3));
-    let is_known = bed.topics.incidents.cache.look(|desk| desk.get(old).is_some()).await.unwrap();
+    let is_known = fixture.topics.incidents.cache.look(|desk| desk.get(old).is_some()).await.unwrap();
     assert!(is_known, "and everybody sees it again");
 }
 
 #[tokio::test(start_paused = true)]
 async fn what_somebody_tried_in_vain_is_in_the_audit_log() {
-    let bed = Fixture::start(Vec::new()).await;
-    let id = bed.happens(1, "mallory", Severity::High).await;
-    bed.operation(id, IncidentAction::Assign(Assign { assignee: "ann".into() })).await;
-    assert!(bed.try_act(id, IncidentAction::Assign(Assign { assignee: "ann".into() })).await.is_err());
+    let fixture = Fixture::start(Vec::new()).await;
+    let id = fixture.happens(1, "mallory", Severity::High).await;
+    fixture.operation(id, IncidentAction::Assign(Assign { assignee: "ann".into() })).await;
+    assert!(fixture.try_act(id, IncidentAction::Assign(Assign { assignee: "ann".into() })).await.is_err());
     let none = IncidentAction::Close(Close::default());
-    assert!(bed.try_act(id, none).await.is_err());
-    let refusals = bed.refusals();
+    assert!(fixture.try_act(id, none).await.is_err());
+    let refusals = fixture.refusals();
     let of_acts: Vec<&str> =
         refusals.iter().filter(|(action, _)| action == "incident.update").map(|(_, why)| why.as_str()).collect();
     assert_eq!(of_acts.len(), 2, "{refusals:?}");
@@ -61,7 +62,7 @@ async fn what_somebody_tried_in_vain_is_in_the_audit_log() {
 
 #[tokio::test(start_paused = true)]
 async fn an_alert_that_no_incident_can_hold_is_told_and_keeps_no_other_from_its_own() {
-    let bed = Fixture::start(Vec::new()).await;
+    let fixture = Fixture::start(Vec::new()).await;
     let rule = RuleReference {
         id: "huge".into(),
         title: "Huge".into(),
@@ -71,8 +72,8 @@ async fn an_alert_that_no_incident_can_hold_is_told_and_keeps_no_other_from_its_
     let tenant = "x".repeat(CHANGE_SIZE_BYTES_MAX).into();
     let huge = Alert::new(tenant, rule, Severity::High, BTreeMap::new(), Vec::<EventSummary>::new());
     let draft = AuditDraft::new(audit::Action::AlertRaised);
-    bed.node.keep_json(platform::ALERTS, huge.id.to_string(), Condition::BeAbsent, &huge, draft).await.unwrap();
-    bed.happens(1, "mallory", Severity::High).await;
+    fixture.node.keep_json(platform::ALERTS, huge.id.to_string(), Condition::BeAbsent, &huge, draft).await.unwrap();
+    fixture.happens(1, "mallory", Severity::High).await;
     let told = |stored: &Stored| &*stored.alert.rule.id == COVERAGE_DEGRADED;
-    until("it is told", async || (stored_alerts(&bed.node, told).unwrap().len() == 1).then_some(())).await;
+    until("it is told", async || (stored_alerts(&fixture.node, told).unwrap().len() == 1).then_some(())).await;
 }

@@ -33,14 +33,14 @@ impl LeasedTask for Flaky {
 
 #[tokio::test(start_paused = true)]
 async fn a_duty_whose_work_ends_is_taken_up_again_and_told() {
-    let bed = Fixture::start("", RolloutLimits::default()).await;
+    let fixture = Fixture::start("", RolloutLimits::default()).await;
     let flaky: Arc<dyn LeasedTask> = Arc::new(Flaky(AtomicUsize::new(0)));
-    let tasks = tokio::spawn(run(Arc::clone(&bed.node), vec![flaky], degraded));
-    bed.until(|bed| !bed.node.home().machine.task_rows("flaky", b"done").unwrap().is_empty()).await;
-    assert_eq!(bed.node.metrics.duties.with_label_values(&["flaky", "taken_up_again"]).get(), 2);
-    assert_eq!(bed.alerts_of(COVERAGE_DEGRADED), 2);
+    let tasks = tokio::spawn(run(Arc::clone(&fixture.node), vec![flaky], degraded));
+    fixture.until(|fixture| !fixture.node.home().machine.task_rows("flaky", b"done").unwrap().is_empty()).await;
+    assert_eq!(fixture.node.metrics.duties.with_label_values(&["flaky", "taken_up_again"]).get(), 2);
+    assert_eq!(fixture.alerts_of(COVERAGE_DEGRADED), 2);
     tasks.abort();
-    bed.stop().await;
+    fixture.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -64,14 +64,14 @@ async fn a_part_of_a_report_that_cannot_be_stored_is_told() {
             std::future::pending().await
         }
     }
-    let bed = Fixture::start("", RolloutLimits::default()).await;
-    let tasks = tokio::spawn(run(Arc::clone(&bed.node), vec![Arc::new(Large) as Arc<dyn LeasedTask>], degraded));
-    bed.until(|bed| bed.alerts_of(COVERAGE_DEGRADED) == 1).await;
-    let rows = bed.node.home().machine.task_rows("large", b"").unwrap();
+    let fixture = Fixture::start("", RolloutLimits::default()).await;
+    let tasks = tokio::spawn(run(Arc::clone(&fixture.node), vec![Arc::new(Large) as Arc<dyn LeasedTask>], degraded));
+    fixture.until(|fixture| fixture.alerts_of(COVERAGE_DEGRADED) == 1).await;
+    let rows = fixture.node.home().machine.task_rows("large", b"").unwrap();
     assert_eq!(rows, [(b"done".to_vec(), vec![1])], "what fits is stored");
     for what in ["left_out", "refused"] {
-        assert_eq!(bed.node.metrics.duties.with_label_values(&["large", what]).get(), 1, "{what}");
+        assert_eq!(fixture.node.metrics.duties.with_label_values(&["large", what]).get(), 1, "{what}");
     }
     tasks.abort();
-    bed.stop().await;
+    fixture.stop().await;
 }

@@ -1,19 +1,19 @@
 //! Tests of failed logins: lockouts, responses and audit log entries.
 
-use super::fixture::Counted;
+use super::fixture::{Counted, account};
 use super::soc::Fixture;
 use api::ApiResult;
 use api::problem::{Problem, Unauthenticated};
-use api::types::{Caller, ChangePassword, ChangeSecondFactor, LoggedIn, Login, NewUser, Traffic};
+use api::types::{Caller, ChangePassword, ChangeSecondFactor, LoggedIn, Login, NewUser, Who};
 use audit::AuditEvent;
 use identity::password::{Cost, PasswordHash};
 use identity::totp::TotpSecret;
-use identity::{Account, Grant, Role, Session};
+use identity::{Account, Role};
 use machine::command::Condition;
 use machine::control::{ControlCommand, ControlOutcome, platform};
 use machine::draft::AuditDraft;
 use machine::keys;
-use model::{FieldId, Merge, TenantId, UserId, Value};
+use model::{FieldId, Merge, TenantId, Value};
 use std::net::{IpAddr, Ipv4Addr};
 use std::ops::Bound;
 use std::time::Duration;
@@ -25,8 +25,8 @@ const WRONG: &str = "Unlikely-horse-8-batterie";
 const QUIET: Duration = Duration::from_secs(16 * 60);
 
 /// Returns the kind of a response, without variable details.
-pub(super) fn kind<T>(answer: &ApiResult<T>) -> &'static str {
-    answer.as_ref().err().map_or("in", Problem::kind)
+pub(super) fn kind<T>(response: &ApiResult<T>) -> &'static str {
+    response.as_ref().err().map_or("in", Problem::kind)
 }
 
 impl Fixture {
@@ -34,19 +34,9 @@ impl Fixture {
     pub(super) async fn person(&self, login: &str) -> TotpSecret {
         let entropy = Counted::default();
         let totp = TotpSecret::generate(&entropy);
-        let account = Account {
-            id: UserId::new(0),
-            login: identity::Login::parse(login).unwrap(),
-            person: login.into(),
-            tenant: TenantId::PLATFORM,
-            grants: vec![Grant::whole(Role::Auditor)],
-            password: PasswordHash::new(RIGHT, Cost::Cheap, &entropy),
-            totp: Some(totp.clone()),
-            totp_last: None,
-            must_change: false,
-            disabled: false,
-            epoch: 1,
-        };
+        let password = PasswordHash::new(RIGHT, Cost::Cheap, &entropy);
+        let account =
+            Account { password, totp: Some(totp.clone()), ..account(login, TenantId::PLATFORM, &[Role::Auditor]) };
         let create = ControlCommand::CreateUser { account, draft: AuditDraft::new(audit::Action::UserCreate) };
         assert!(matches!(self.node.propose_control(&create).await, Ok(ControlOutcome::User(_))));
         totp
@@ -59,17 +49,14 @@ impl Fixture {
         password: &str,
         totp: Option<String>,
     ) -> ApiResult<LoggedIn> {
-        let caller = Caller { address: from, request: 7, trace: None, bearer: None, traffic: Traffic::default() };
+        let caller = Caller::new(from, None);
         self.topics.accounts.login(&caller, Login { login: login.into(), password: password.into(), totp }).await
     }
 
     /// Logs a user in to a new session. A code works only once.
-    async fn session(&self, login: &str, totp: &TotpSecret) -> (Caller, Session) {
+    async fn session(&self, login: &str, totp: &TotpSecret) -> Who {
         let begun = self.log_in(OFFICE, login, RIGHT, Some(totp.code(self.node.now_ms()))).await.unwrap();
-        let caller =
-            Caller { address: OFFICE, request: 7, trace: None, bearer: Some(begun.token), traffic: Traffic::default() };
-        let session = self.node.authenticate(&caller).await.unwrap();
-        (caller, session)
+        self.node.authenticate(Caller::new(OFFICE, Some(begun.token))).await.unwrap()
     }
 
     /// Returns the user and the reason of each audit log entry for an action.
@@ -83,71 +70,72 @@ impl Fixture {
 
 #[tokio::test(start_paused = true)]
 async fn an_office_is_not_locked_out_by_the_typing_errors_of_weeks() {
-    let bed = Fixture::start(Vec::new()).await;
-    let totp = bed.person("ann").await;
+    let fixture = Fixture::start(Vec::new()).await;
+    let totp = fixture.person("ann").await;
     for n in 0..100 {
-        assert_eq!(kind(&bed.log_in(OFFICE, &format!("typo{n}"), WRONG, None).await), "credentials-refused");
+        assert_eq!(kind(&fixture.log_in(OFFICE, &format!("typo{n}"), WRONG, None).await), "credentials-refused");
     }
-    let right = || bed.log_in(OFFICE, "ann", RIGHT, Some(totp.code(bed.node.now_ms())));
+    let right = || fixture.log_in(OFFICE, "ann", RIGHT, Some(totp.code(fixture.node.now_ms())));
     assert_eq!(kind(&right().await), "too-many-requests", "a hundred within minutes");
     tokio::time::sleep(QUIET).await;
-    assert_eq!(kind(&bed.log_in(OFFICE, "typo", WRONG, None).await), "credentials-refused");
+    assert_eq!(kind(&fixture.log_in(OFFICE, "typo", WRONG, None).await), "credentials-refused");
     assert_eq!(kind(&right().await), "in");
 }
 
 #[tokio::test(start_paused = true)]
 async fn nobody_learns_from_refusals_which_logins_exist() {
-    let bed = Fixture::start(Vec::new()).await;
-    bed.person("ann").await;
-    let mut answers = Vec::new();
+    let fixture = Fixture::start(Vec::new()).await;
+    fixture.person("ann").await;
+    let mut responses = Vec::new();
     for login in ["ann", "nobody", "No Login At All"] {
         let mut of_login = Vec::new();
         for host in 0..12 {
             let from = IpAddr::from([198, 51, 100, host]);
-            of_login.push(kind(&bed.log_in(from, login, WRONG, None).await));
+            of_login.push(kind(&fixture.log_in(from, login, WRONG, None).await));
         }
-        answers.push(of_login);
+        responses.push(of_login);
     }
-    assert_eq!(answers[0][9..], ["credentials-refused", "too-many-requests", "too-many-requests"]);
-    assert_eq!((&answers[0], &answers[0]), (&answers[1], &answers[2]));
+    assert_eq!(responses[0][9..], ["credentials-refused", "too-many-requests", "too-many-requests"]);
+    assert_eq!((&responses[0], &responses[0]), (&responses[1], &responses[2]));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_success_clears_failures_of_every_region() {
-    let bed = Fixture::start(Vec::new()).await;
-    let totp = bed.person("ann").await;
-    let user = bed.node.control().user("ann").unwrap().id;
+    let fixture = Fixture::start(Vec::new()).await;
+    let totp = fixture.person("ann").await;
+    let user = fixture.node.control().user("ann").unwrap().id;
     // Simulates failures that another region has counted.
-    let now_ms = i64::try_from(bed.node.now_ms()).unwrap();
+    let now_ms = i64::try_from(fixture.node.now_ms()).unwrap();
     let set =
         [(3, Merge::Max), (4, Merge::Lww)].map(|(id, merge)| (FieldId::new(id), merge, Value::Int(now_ms))).into();
     let (key, nine) = (format!("account/{}/2", user.get()), vec![(FieldId::new(1), 9)]);
-    bed.node
+    fixture
+        .node
         .keep(platform::FAILURES, key, Condition::Nothing, set, nine, AuditDraft::new(audit::Action::OF_EACH_RECORD))
         .await
         .unwrap();
-    bed.session("ann", &totp).await;
+    fixture.session("ann", &totp).await;
     for _ in 0..10 {
-        assert_eq!(kind(&bed.log_in(OFFICE, "ann", WRONG, None).await), "credentials-refused");
+        assert_eq!(kind(&fixture.log_in(OFFICE, "ann", WRONG, None).await), "credentials-refused");
     }
-    assert_eq!(kind(&bed.log_in(OFFICE, "ann", WRONG, None).await), "too-many-requests");
+    assert_eq!(kind(&fixture.log_in(OFFICE, "ann", WRONG, None).await), "too-many-requests");
 }
 
 #[tokio::test(start_paused = true)]
 async fn whoever_has_only_the_token_cannot_guess_password_or_codes() {
-    let bed = Fixture::start(Vec::new()).await;
+    let fixture = Fixture::start(Vec::new()).await;
     for (login, current, refused) in [("ann", WRONG, "credentials-refused"), ("bob", RIGHT, "mfa-required")] {
-        let totp = bed.person(login).await;
-        let (caller, session) = bed.session(login, &totp).await;
+        let totp = fixture.person(login).await;
+        let who = fixture.session(login, &totp).await;
         let change = |current: &str, totp: Option<String>| {
             let request = ChangePassword { current: current.into(), new: "Better-Zebra-9-Stapler".into(), totp };
-            bed.topics.accounts.change_password(&caller, &session, request)
+            fixture.topics.accounts.change_password(&who, request)
         };
         for _ in 0..10 {
             assert_eq!(kind(&change(current, Some("000000".into())).await), refused);
         }
         tokio::time::sleep(Duration::from_secs(60)).await;
-        let code = || Some(totp.code(bed.node.now_ms()));
+        let code = || Some(totp.code(fixture.node.now_ms()));
         assert_eq!(kind(&change(RIGHT, code()).await), "too-many-requests", "{login}");
         tokio::time::sleep(QUIET).await;
         assert_eq!(kind(&change(RIGHT, code()).await), "in", "{login}");
@@ -156,19 +144,19 @@ async fn whoever_has_only_the_token_cannot_guess_password_or_codes() {
 
 #[tokio::test(start_paused = true)]
 async fn what_is_wrong_with_a_code_is_said() {
-    let bed = Fixture::start(Vec::new()).await;
-    let totp = bed.person("ann").await;
-    let now_ms = bed.node.now_ms();
-    let mut answers = Vec::new();
+    let fixture = Fixture::start(Vec::new()).await;
+    let totp = fixture.person("ann").await;
+    let now_ms = fixture.node.now_ms();
+    let mut responses = Vec::new();
     for code in [None, Some(now_ms - 90_000), Some(now_ms + 90_000), Some(now_ms), Some(now_ms)] {
-        let answer = bed.log_in(OFFICE, "ann", RIGHT, code.map(|at| totp.code(at))).await;
-        answers.push(match answer {
+        let response = fixture.log_in(OFFICE, "ann", RIGHT, code.map(|at| totp.code(at))).await;
+        responses.push(match response {
             Err(Problem::Unauthenticated(why)) => Some(why),
             Err(other) => panic!("{other}"),
             Ok(_) => None,
         });
     }
-    let [missing, late, early, right, again] = answers[..] else { panic!("one for each") };
+    let [missing, late, early, right, again] = responses[..] else { panic!("one for each") };
     assert_eq!((missing, right, again), (Some(Unauthenticated::MfaRequired), None, Some(Unauthenticated::CodeUsed)));
     assert!(matches!(late, Some(Unauthenticated::CodeLate { seconds: 60..=90 })), "{late:?}");
     // A code for a later time will become valid, so the response must not confirm it. It has only the node's time.
@@ -177,27 +165,27 @@ async fn what_is_wrong_with_a_code_is_said() {
 
 #[tokio::test(start_paused = true)]
 async fn refusals_that_are_repeated_are_written_once_and_then_counted() {
-    let bed = Fixture::start(Vec::new()).await;
+    let fixture = Fixture::start(Vec::new()).await;
     let refuse = async |from: IpAddr| {
         let bearer = Some("nonsense".to_owned());
-        let caller = Caller { address: from, request: 7, trace: None, bearer, traffic: Traffic::default() };
-        assert_eq!(kind(&bed.node.authenticate(&caller).await), "session-invalid");
+        let caller = Caller::new(from, bearer);
+        assert_eq!(kind(&fixture.node.authenticate(caller).await), "session-invalid");
     };
     for _ in 0..1_000 {
         refuse(OFFICE).await;
     }
     let said = |why: &str| (None, Some(why.to_owned()));
-    assert_eq!(bed.entries("session.refused"), [said("session-malformed")]);
+    assert_eq!(fixture.entries("session.refused"), [said("session-malformed")]);
     refuse(IpAddr::from([198, 51, 100, 1])).await;
     tokio::time::sleep(Duration::from_secs(70)).await;
     let more = said("session-malformed: 999 more within a minute");
-    assert_eq!(bed.entries("session.refused"), [said("session-malformed"), said("session-malformed"), more]);
+    assert_eq!(fixture.entries("session.refused"), [said("session-malformed"), said("session-malformed"), more]);
 
     for _ in 0..50 {
-        assert!(bed.log_in(OFFICE, "carol", WRONG, None).await.is_err());
+        assert!(fixture.log_in(OFFICE, "carol", WRONG, None).await.is_err());
     }
     tokio::time::sleep(Duration::from_secs(70)).await;
-    let entries = bed.entries("login.failed");
+    let entries = fixture.entries("login.failed");
     let of = |why: &str| entries.iter().filter(|(_, reason)| reason.as_deref() == Some(why)).count();
     assert_eq!((of("credentials"), of("account locked"), entries.len()), (10, 1, 12));
     assert_eq!(entries[11], (Some("carol".into()), Some("account locked: 39 more within a minute".into())));
@@ -205,15 +193,15 @@ async fn refusals_that_are_repeated_are_written_once_and_then_counted() {
 
 #[tokio::test(start_paused = true)]
 async fn whoever_may_not_manage_users_learns_of_no_tenant() {
-    let bed = Fixture::start(Vec::new()).await;
-    let (name, allowed_regions) = ("bolt".to_owned(), vec![bed.node.region.id]);
+    let fixture = Fixture::start(Vec::new()).await;
+    let (name, allowed_regions) = ("bolt".to_owned(), vec![fixture.node.region.id]);
     let tenant = ControlCommand::CreateTenant {
         name,
         allowed_regions,
         continuity_class: 0,
         draft: AuditDraft::new(audit::Action::TenantCreate),
     };
-    assert!(matches!(bed.node.propose_control(&tenant).await, Ok(ControlOutcome::Tenant(_))));
+    assert!(matches!(fixture.node.propose_control(&tenant).await, Ok(ControlOutcome::Tenant(_))));
     let create = async |tenant: &str| {
         let request = NewUser {
             login: "zed".into(),
@@ -223,7 +211,7 @@ async fn whoever_may_not_manage_users_learns_of_no_tenant() {
             grants: Vec::new(),
             change: None,
         };
-        bed.topics.accounts.create_user(&bed.caller, &bed.session, request).await.map(|_| ()).unwrap_err()
+        fixture.topics.accounts.create_user(&fixture.who, request).await.map(|_| ()).unwrap_err()
     };
     let refused = create("bolt").await;
     assert_eq!((refused.kind(), create("nope").await), ("forbidden", refused));
@@ -231,38 +219,36 @@ async fn whoever_may_not_manage_users_learns_of_no_tenant() {
 
 #[tokio::test(start_paused = true)]
 async fn everybody_can_have_a_second_factor_and_recover_from_its_loss() {
-    let bed = Fixture::start(Vec::new()).await;
+    let fixture = Fixture::start(Vec::new()).await;
     let (own, carol) = (TotpSecret::generate(&Counted::default()), "Unlikely-horse-7-battery");
     let enrol = |code: String| ChangeSecondFactor { current: carol.into(), secret: own.base32(), code, totp: None };
-    let refused = bed.topics.accounts.change_second_factor(&bed.caller, &bed.session, enrol("000000".into())).await;
+    let refused = fixture.topics.accounts.change_second_factor(&fixture.who, enrol("000000".into())).await;
     assert_eq!(kind(&refused), "invalid", "an authenticator that does not work would lock her out");
     let enrolled =
-        bed.topics.accounts.change_second_factor(&bed.caller, &bed.session, enrol(own.code(bed.node.now_ms()))).await;
+        fixture.topics.accounts.change_second_factor(&fixture.who, enrol(own.code(fixture.node.now_ms()))).await;
     let codes = enrolled.unwrap().recovery_codes;
-    assert_eq!(kind(&bed.node.authenticate(&bed.caller).await), "session-revoked");
-    let log_in = |code: Option<&str>| bed.log_in(OFFICE, "carol", carol, code.map(str::to_owned));
+    assert_eq!(kind(&fixture.node.authenticate(fixture.who.caller.clone()).await), "session-revoked");
+    let log_in = |code: Option<&str>| fixture.log_in(OFFICE, "carol", carol, code.map(str::to_owned));
     assert_eq!(kind(&log_in(None).await), "mfa-required");
     assert_eq!(kind(&log_in(Some("aaaa-bbbb-cccc")).await), "mfa-required");
     assert_eq!(kind(&log_in(Some(&codes[0])).await), "in");
     assert_eq!(kind(&log_in(Some(&codes[0])).await), "mfa-required", "each works once");
     assert_eq!(kind(&log_in(Some(&codes[1])).await), "in");
-    assert_eq!(kind(&log_in(Some(&own.code(bed.node.now_ms()))).await), "in");
+    assert_eq!(kind(&log_in(Some(&own.code(fixture.node.now_ms()))).await), "in");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_new_password_is_neither_the_old_one_nor_an_earlier_one() {
-    let bed = Fixture::start(Vec::new()).await;
-    let totp = bed.person("ann").await;
+    let fixture = Fixture::start(Vec::new()).await;
+    let totp = fixture.person("ann").await;
     let change = async |current: &str, new: &str| {
         tokio::time::sleep(Duration::from_secs(60)).await;
-        let code = || Some(totp.code(bed.node.now_ms()));
-        let begun = bed.log_in(OFFICE, "ann", current, code()).await.unwrap();
-        let caller = Caller { bearer: Some(begun.token), ..bed.caller.clone() };
-        let caller = Caller { address: OFFICE, ..caller };
-        let session = bed.node.authenticate(&caller).await.unwrap();
+        let code = || Some(totp.code(fixture.node.now_ms()));
+        let begun = fixture.log_in(OFFICE, "ann", current, code()).await.unwrap();
+        let who = fixture.node.authenticate(Caller::new(OFFICE, Some(begun.token))).await.unwrap();
         tokio::time::sleep(Duration::from_secs(60)).await;
         let request = ChangePassword { current: current.into(), new: new.into(), totp: code() };
-        kind(&bed.topics.accounts.change_password(&caller, &session, request).await)
+        kind(&fixture.topics.accounts.change_password(&who, request).await)
     };
     let (second, third) = ("Better-Zebra-9-Stapler", "Quiet-Harbour-Lamp-71");
     assert_eq!(change(RIGHT, RIGHT).await, "invalid", "the one that somebody else chose");

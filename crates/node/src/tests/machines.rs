@@ -1,31 +1,22 @@
 //! Regions of several nodes in memory, with virtual time. Tests can remove their processes and disks.
 
-use super::fixture::{Counted, Virtual};
-use super::soc::until;
+use super::fixture::{account, bootstrap, start_of, until};
+use crate::Topics;
 use crate::start::{Disk, Running, Start, StartFailed};
-use crate::{Settings, Topics};
-use detection::rollout::RolloutLimits;
 use futures::future::join_all;
-use identity::password::{Cost, PasswordHash};
-use identity::token::KeyId;
-use identity::{Account, Grant, Role, SessionKey};
-use keyring::SigningKey;
+use identity::Role;
 use machine::command::{Command, Condition, OperationChange, Outcome, RecordOperation, Select, Transact};
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
 use model::cluster::Cluster;
-use model::{FieldId, Merge, NodeId, TableId, TenantId, UserId, Value};
+use model::{FieldId, Merge, NodeId, TableId, TenantId, Value};
 use replica::Node;
-use replica::audit_log::journal::MemoryJournals;
-use replica::world::World;
-use siem::rules::snapshot::RuleSnapshot;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::sync::Arc;
 use storage::MemoryEngine;
-use tokio::sync::watch;
 use tokio::time::Instant;
-use transport::{MemoryNetwork, Peer};
+use transport::MemoryNetwork;
 
 const TABLE: TableId = TableId::new(1);
 
@@ -92,38 +83,9 @@ impl Machines {
     }
 
     fn prepared(&self, id: u64, disk: MemoryEngine, begins: Disk) -> Start {
-        let (region, place) = self.cluster.node(NodeId::new(id)).unwrap();
-        let entropy = Arc::new(Counted::default());
-        let link = self.network.join(Peer { node: place.id, region: region.id, zone: place.zone.clone() });
-        let bootstrap = matches!(begins, Disk::New).then(|| (SessionKey::generate(KeyId::FIRST, &*entropy), account()));
-        Start {
-            cluster: Arc::clone(&self.cluster),
-            name: place.name.clone(),
-            world: World {
-                background: tokio::runtime::Handle::current(),
-                clock: Arc::new(Virtual(self.began)),
-                entropy: entropy.clone(),
-                engine: Arc::new(disk),
-                link,
-            },
-            timing: consensus::Timing::default(),
-            audit_key: SigningKey::generate(&*entropy),
-            settings: Settings {
-                session_ms: 86_400_000,
-                password_cost: Cost::Cheap,
-                rules: watch::channel(RuleSnapshot::of(Arc::default())).1,
-                limits: RolloutLimits::default(),
-                addresses: None,
-                sinks: Vec::new(),
-                backup: None,
-                pipeline_tasks: Vec::new(),
-            },
-            journals: Arc::new(MemoryJournals::default()),
-            disk: begins,
-            bootstrap,
-            defect: model::Planted::NONE,
-            sizes: machine::Sizes::default(),
-        }
+        let first = matches!(begins, Disk::New).then(|| account("ada", TenantId::PLATFORM, &[Role::Soc]));
+        let start = start_of(&self.cluster, id, &self.network, self.began, disk);
+        Start { disk: begins, bootstrap: first.map(bootstrap), ..start }
     }
 
     pub(super) async fn begin(&mut self, id: u64, disk: MemoryEngine, begins: Disk) -> Result<(), StartFailed> {
@@ -141,7 +103,7 @@ impl Machines {
     }
 
     /// Replaces the disks of these nodes by empty ones, and waits until all have rejoined.
-    pub(super) async fn come_back(&mut self, ids: &[u64]) {
+    pub(super) async fn finish_rejoin(&mut self, ids: &[u64]) {
         for id in ids {
             self.kill(*id).await;
         }
@@ -150,7 +112,7 @@ impl Machines {
             let disk = MemoryEngine::auto_sync();
             let start = machines.prepared(*id, disk.clone(), Disk::Lost(Box::new(|_| Ok(())), None));
             let mut running = Running::start(start).await.unwrap();
-            running.come_back().await;
+            running.finish_rejoin().await;
             (*id, Life { running, disk })
         }));
         let back = back.await;
@@ -230,22 +192,5 @@ impl Machines {
         for life in self.lives.into_values() {
             life.running.stop().await;
         }
-    }
-}
-
-fn account() -> Account {
-    let entropy = Counted::default();
-    Account {
-        id: UserId::new(0),
-        login: identity::Login::parse("ada").unwrap(),
-        person: "Ada".into(),
-        tenant: TenantId::PLATFORM,
-        grants: [Role::Soc].map(Grant::whole).into(),
-        password: PasswordHash::new("Unlikely-horse-7-battery", Cost::Cheap, &entropy),
-        totp: None,
-        totp_last: None,
-        must_change: false,
-        disabled: false,
-        epoch: 1,
     }
 }

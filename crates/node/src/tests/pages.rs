@@ -1,12 +1,13 @@
 //! Tests that a page reaches its recipient, or that the failure is recorded.
 
-use super::soc::{Fixture, Scripted, until};
+use super::fixture::until;
+use super::soc::{Fixture, Scripted};
 use api::types::{ChosenNotices, ClockKind, IncidentAction, StartClock};
 use detection::Severity;
 use machine::control::platform;
 use machine::keys;
 use model::TenantId;
-use pipeline::sink::{Notice, Refused, Sink, Topic};
+use pipeline::sink::{Notification, Refused, Sink, Topic};
 use siem::incidents::outbox::rejected::{RejectedNotification, letters};
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,29 +39,29 @@ fn sinks(sinks: &[&Arc<Scripted>]) -> Vec<Arc<dyn Sink>> {
     sinks.iter().map(|sink| Arc::clone(sink) as Arc<dyn Sink>).collect()
 }
 
-fn is_for(notice: &Notice, who: &str) -> bool {
+fn is_for(notice: &Notification, who: &str) -> bool {
     notice.to.iter().any(|to| to.starts_with(who))
 }
 
-fn full(notice: &Notice) -> Result<(), Refused> {
+fn full(notice: &Notification) -> Result<(), Refused> {
     if is_for(notice, "ann") { Err(Refused::Aside("452 mailbox full".into())) } else { Ok(()) }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_full_mailbox_keeps_nobody_else_waiting_and_an_acknowledgement_stops_what_waits() {
     let mail = Scripted::new("mail", full);
-    let bed = Fixture::start(sinks(&[&mail])).await;
-    bed.policy(&policy("low", "\"team:soc\"", "fallback = [\"person:bob\"]\n")).await;
-    let id = bed.happens(1, "mallory", Severity::High).await;
+    let fixture = Fixture::start(sinks(&[&mail])).await;
+    fixture.policy(&policy("low", "\"team:soc\"", "fallback = [\"person:bob\"]\n")).await;
+    let id = fixture.happens(1, "mallory", Severity::High).await;
     until("bob is called", async || mail.called().contains(&"bob@example.org".into()).then_some(())).await;
-    bed.operation(id, IncidentAction::Acknowledge).await;
+    fixture.operation(id, IncidentAction::Acknowledge).await;
     mail.answers(|_| Ok(()));
-    until("ann's call is withdrawn", async || (bed.pages("withdrawn") > 0).then_some(())).await;
+    until("ann's call is withdrawn", async || (fixture.pages("withdrawn") > 0).then_some(())).await;
     tokio::time::sleep(Duration::from_secs(300)).await;
     assert_eq!(mail.called(), ["bob@example.org"]);
-    assert_eq!((bed.pages("queued"), bed.pages("taken"), bed.pages("withdrawn")), (2, 1, 1));
-    let not_told = bed.operations(id, "not_notified").await;
-    assert_eq!(not_told, ["team:soc/ann: somebody has acknowledged in the meantime"]);
+    assert_eq!((fixture.pages("queued"), fixture.pages("taken"), fixture.pages("withdrawn")), (2, 1, 1));
+    let not_sent = fixture.operations(id, "not_notified").await;
+    assert_eq!(not_sent, ["team:soc/ann: somebody has acknowledged in the meantime"]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -69,12 +70,12 @@ async fn calls_wait_for_nothing_else_that_is_told() {
         Topic::Page => Ok(()),
         _ => Err(Refused::Later("busy".into())),
     });
-    let bed = Fixture::start(sinks(&[&mail])).await;
-    bed.policy(&policy("low", "\"person:ann\"", "")).await;
+    let fixture = Fixture::start(sinks(&[&mail])).await;
+    fixture.policy(&policy("low", "\"person:ann\"", "")).await;
     for number in 1..20 {
-        bed.happens(number, &format!("user{number}"), Severity::High).await;
+        fixture.happens(number, &format!("user{number}"), Severity::High).await;
     }
-    until("all calls are made", async || (bed.pages("taken") == 19).then_some(())).await;
+    until("all calls are made", async || (fixture.pages("taken") == 19).then_some(())).await;
     assert!(mail.taken(Topic::Alert).is_empty());
     mail.answers(|_| Ok(()));
     until("the rest is told", async || (mail.taken(Topic::Alert).len() == 19).then_some(())).await;
@@ -83,16 +84,16 @@ async fn calls_wait_for_nothing_else_that_is_told() {
 #[tokio::test(start_paused = true)]
 async fn a_first_policy_calls_once_about_many_incidents_and_names_whom_it_calls() {
     let mail = Scripted::new("mail", |_| Ok(()));
-    let bed = Fixture::start(sinks(&[&mail])).await;
+    let fixture = Fixture::start(sinks(&[&mail])).await;
     for number in 1..=20 {
-        bed.happens(number, &format!("user{number}"), Severity::High).await;
+        fixture.happens(number, &format!("user{number}"), Severity::High).await;
     }
     tokio::time::sleep(Duration::from_secs(7_200)).await;
     let rota = "\n[[schedule]]\nname = \"primary\"\ntime_zone = \"UTC\"\n[[schedule.layer]]\nmembers = [\"ann\"]\n\
                 from = \"2000-01-01\"\nhand_over = \"09:00\"\nevery_days = 7\n";
     let policy = policy("low", "\"schedule:primary\"", "fallback = [\"person:bob\"]\n");
-    bed.policy(&policy.replacen("[[policy]]", &format!("{rota}[[policy]]"), 1)).await;
-    until("all calls are made", async || (bed.pages("taken") == 20).then_some(())).await;
+    fixture.policy(&policy.replacen("[[policy]]", &format!("{rota}[[policy]]"), 1)).await;
+    until("all calls are made", async || (fixture.pages("taken") == 20).then_some(())).await;
     assert_eq!(mail.called(), ["ann@example.org"]);
     let notice = mail.taken(Topic::Page).remove(0);
     let body: serde_json::Value = serde_json::from_str(&notice.body).unwrap();
@@ -109,20 +110,20 @@ async fn a_refused_call_is_kept_stands_in_the_timeline_and_is_told_again_when_so
         Topic::Page => Err(Refused::Never("550 no such user".into())),
         _ => Ok(()),
     });
-    let bed = Fixture::start(sinks(&[&mail])).await;
-    bed.policy(&policy("low", "\"person:ann\"", "")).await;
-    let id = bed.happens(1, "mallory", Severity::High).await;
-    let letters = || letters(&bed.node, Some("mail")).unwrap();
+    let fixture = Fixture::start(sinks(&[&mail])).await;
+    fixture.policy(&policy("low", "\"person:ann\"", "")).await;
+    let id = fixture.happens(1, "mallory", Severity::High).await;
+    let letters = || letters(&fixture.node, Some("mail")).unwrap();
     let letter: RejectedNotification = until("it is refused", async || letters().pop()).await;
     assert_eq!((letter.reason.as_str(), letter.topic), ("550 no such user", Topic::Page));
-    let not_told = bed.operations(id, "not_notified").await;
-    assert_eq!(not_told, ["person:ann: mail: 550 no such user"]);
-    assert_eq!((bed.pages("queued"), bed.pages("refused"), bed.pages("taken")), (1, 1, 0));
+    let not_sent = fixture.operations(id, "not_notified").await;
+    assert_eq!(not_sent, ["person:ann: mail: 550 no such user"]);
+    assert_eq!((fixture.pages("queued"), fixture.pages("refused"), fixture.pages("taken")), (1, 1, 0));
     mail.answers(|_| Ok(()));
     let chosen = |keys| ChosenNotices { sink: "mail".into(), keys };
     let unknown = chosen(Some(vec!["page/none".into()]));
-    assert!(bed.topics.incidents.replay_notices(&bed.caller, &bed.session, unknown).await.is_err());
-    let done = bed.topics.incidents.replay_notices(&bed.caller, &bed.session, chosen(None)).await.unwrap();
+    assert!(fixture.topics.incidents.replay_notices(&fixture.who, unknown).await.is_err());
+    let done = fixture.topics.incidents.replay_notices(&fixture.who, chosen(None)).await.unwrap();
     assert_eq!(done.count, 1);
     until("ann is called", async || (mail.called() == ["ann@example.org"]).then_some(())).await;
     until("the letter is gone", async || letters().is_empty().then_some(())).await;
@@ -132,9 +133,10 @@ async fn a_refused_call_is_kept_stands_in_the_timeline_and_is_told_again_when_so
 #[tokio::test(start_paused = true)]
 async fn what_was_refused_and_cannot_be_kept_yet_is_not_only_in_memory() {
     let mail = Scripted::new("mail", |_| Ok(()));
-    let bed = Fixture::start(sinks(&[&mail])).await;
-    bed.policy(&policy("low", "\"person:ann\"", "")).await;
-    let space = bed.node.world.engine.space(&format!("data-{}", bed.node.cluster.home().get()), &keys::KEYSPACES);
+    let fixture = Fixture::start(sinks(&[&mail])).await;
+    fixture.policy(&policy("low", "\"person:ann\"", "")).await;
+    let space =
+        fixture.node.world.engine.space(&format!("data-{}", fixture.node.cluster.home().get()), &keys::KEYSPACES);
     let space = space.unwrap();
     // The record of a rejected notification, which cannot be decoded.
     let broken = keys::record(TenantId::PLATFORM, platform::REFUSED, "mail/a");
@@ -148,14 +150,14 @@ async fn what_was_refused_and_cannot_be_kept_yet_is_not_only_in_memory() {
         }
         _ => Ok(()),
     });
-    bed.happens(1, "mallory", Severity::High).await;
-    let waiting = || bed.node.home().machine.task_rows("sink/mail/calls", b"w").unwrap();
+    fixture.happens(1, "mallory", Severity::High).await;
+    let waiting = || fixture.node.home().machine.task_rows("sink/mail/calls", b"w").unwrap();
     until("a successor would know of it", async || (waiting().len() == 1).then_some(())).await;
     mail.answers(|_| Err(Refused::Never("550 no such user".into())));
     let mut batch = Batch::default();
     batch.delete(keys::DATA, broken);
     space.write(batch).unwrap();
-    let letters = || letters(&bed.node, Some("mail")).unwrap();
+    let letters = || letters(&fixture.node, Some("mail")).unwrap();
     let is_call = |letter: &RejectedNotification| letter.topic == Topic::Page;
     until("it is kept", async || letters().iter().any(is_call).then_some(())).await;
     until("it waits no longer", async || waiting().is_empty().then_some(())).await;
@@ -164,40 +166,40 @@ async fn what_was_refused_and_cannot_be_kept_yet_is_not_only_in_memory() {
 #[tokio::test(start_paused = true)]
 async fn what_was_refused_can_be_dropped() {
     let hook = Scripted::new("hook", |_| Err(Refused::Never("answer 400".into())));
-    let bed = Fixture::start(sinks(&[&hook])).await;
-    bed.happens(1, "mallory", Severity::High).await;
+    let fixture = Fixture::start(sinks(&[&hook])).await;
+    fixture.happens(1, "mallory", Severity::High).await;
     // One notification is about the alert, the other about its new incident.
-    until("both are refused", async || (letters(&bed.node, None).unwrap().len() == 2).then_some(())).await;
+    until("both are refused", async || (letters(&fixture.node, None).unwrap().len() == 2).then_some(())).await;
     let chosen = ChosenNotices { sink: "hook".into(), keys: None };
-    assert_eq!(bed.topics.incidents.drop_notices(&bed.caller, &bed.session, chosen).await.unwrap().count, 2);
-    assert!(letters(&bed.node, None).unwrap().is_empty());
+    assert_eq!(fixture.topics.incidents.drop_notices(&fixture.who, chosen).await.unwrap().count, 2);
+    assert!(letters(&fixture.node, None).unwrap().is_empty());
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_call_that_no_sink_takes_in_time_is_said_and_so_is_that_nobody_answers_without_a_fallback() {
     let file = Scripted::file();
-    let bed = Fixture::start(sinks(&[&file])).await;
-    let warnings = bed.policy(&policy("low", "\"person:ann\"", "")).await;
+    let fixture = Fixture::start(sinks(&[&file])).await;
+    let warnings = fixture.policy(&policy("low", "\"person:ann\"", "")).await;
     assert_eq!(warnings.len(), 2, "{warnings:?}");
     assert!(warnings[0].contains("no fallback") && warnings[1].contains("person:ann"), "{warnings:?}");
-    let id = bed.happens(1, "mallory", Severity::High).await;
+    let id = fixture.happens(1, "mallory", Severity::High).await;
     until("it is in the file", async || (!file.called().is_empty()).then_some(())).await;
     tokio::time::sleep(Duration::from_secs(301)).await;
-    until("nobody was told", async || (bed.pages("untold") == 1).then_some(())).await;
-    assert_eq!(bed.operations(id, "not_notified").await, ["person:ann: no sink took it in time"]);
-    assert_eq!((bed.pages("taken"), bed.pages("exhausted")), (0, 0));
+    until("nobody was told", async || (fixture.pages("untold") == 1).then_some(())).await;
+    assert_eq!(fixture.operations(id, "not_notified").await, ["person:ann: no sink took it in time"]);
+    assert_eq!((fixture.pages("taken"), fixture.pages("exhausted")), (0, 0));
     tokio::time::sleep(Duration::from_secs(300)).await;
-    until("nobody answers", async || (bed.pages("exhausted") > 0).then_some(())).await;
+    until("nobody answers", async || (fixture.pages("exhausted") > 0).then_some(())).await;
     tokio::time::sleep(Duration::from_secs(60)).await;
-    assert_eq!((bed.pages("exhausted"), bed.pages("untold")), (1, 1));
+    assert_eq!((fixture.pages("exhausted"), fixture.pages("untold")), (1, 1));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_hundred_reminders_and_more_at_once_are_all_told_whatever_the_policy_is_for() {
     let mail = Scripted::new("mail", |_| Ok(()));
-    let bed = Fixture::start(sinks(&[&mail])).await;
-    let id = bed.happens(1, "mallory", Severity::Medium).await;
-    let now_ms = bed.node.now_ms();
+    let fixture = Fixture::start(sinks(&[&mail])).await;
+    let id = fixture.happens(1, "mallory", Severity::Medium).await;
+    let now_ms = fixture.node.now_ms();
     for number in 0..64 {
         let start = StartClock {
             clock: ClockKind::ProcessorNotice,
@@ -206,11 +208,11 @@ async fn a_hundred_reminders_and_more_at_once_are_all_told_whatever_the_policy_i
             limit_hours: None,
             why: None,
         };
-        bed.operation(id, IncidentAction::StartClock(start)).await;
+        fixture.operation(id, IncidentAction::StartClock(start)).await;
     }
     let twice = "\"team:soc\", \"person:carl\", \"person:carl\"";
-    bed.policy(&policy("critical", twice, "fallback = [\"person:bob\"]\n")).await;
+    fixture.policy(&policy("critical", twice, "fallback = [\"person:bob\"]\n")).await;
     until("all are reminded", async || (mail.called().len() == 192).then_some(())).await;
-    let stored = bed.node.json_records::<Notice>(platform::NOTICES, "reminder/").unwrap();
-    assert_eq!((stored.len(), bed.pages("reminded"), bed.pages("queued")), (192, 192, 0));
+    let stored = fixture.node.json_records::<Notification>(platform::NOTICES, "reminder/").unwrap();
+    assert_eq!((stored.len(), fixture.pages("reminded"), fixture.pages("queued")), (192, 192, 0));
 }

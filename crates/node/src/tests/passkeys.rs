@@ -1,14 +1,13 @@
 //! Tests of logins with passkeys, by an authenticator in software.
 
-use super::fixture::Counted;
+use super::fixture::{Counted, PASSWORD};
 use super::logins::kind;
-use super::soc::{Fixture, PASSWORD};
+use super::soc::Fixture;
 use api::ApiResult;
-use api::types::{Caller, EnrolledPasskey, PasskeyLogin};
+use api::types::{Caller, EnrolledPasskey, PasskeyLogin, Who};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use iam::accounts::logins::{Logins, Sessions};
-use identity::Session;
 use keyring::SigningKey;
 use keyring::mac::sha256;
 use serde_json::{Value, from_value, json};
@@ -25,48 +24,48 @@ fn client_data(ceremony: &str, options: &Value) -> String {
 }
 
 impl Fixture {
-    pub(super) async fn enrol(&self, session: &Session) -> ApiResult<EnrolledPasskey> {
+    pub(super) async fn enrol(&self, who: &Who) -> ApiResult<EnrolledPasskey> {
         let _ = self.topics.accounts.logins.set(Logins::open(&Sessions::default(), 1).unwrap());
-        let options = self.topics.accounts.passkey_options(&self.caller, session).await?.public_key;
+        let options = self.topics.accounts.passkey_options(who).await?.public_key;
         let data = [&sha256(b"localhost")[..], &[0x45], &[0; 20], &[0, 16], &ID].concat();
         let response = json!({"clientDataJSON": BASE64.encode(client_data("webauthn.create", &options)),
             "authenticatorData": BASE64.encode(data), "publicKeyAlgorithm": -8,
             "publicKey": BASE64.encode(key().verifying_key().as_bytes())});
         let new = json!({"name": "laptop", "credential": {"id": BASE64.encode(ID), "response": response}});
-        self.topics.accounts.add_passkey(&self.caller, session, from_value(new).unwrap()).await
+        self.topics.accounts.add_passkey(who, from_value(new).unwrap()).await
     }
 
     /// Signs a new challenge, a moment after the last one.
     pub(super) async fn signed(&self, counter: u32) -> PasskeyLogin {
         tokio::time::advance(Duration::from_millis(1)).await;
-        let options = self.topics.accounts.passkey_login_options(&self.caller).await.unwrap().public_key;
+        let options = self.topics.accounts.passkey_login_options(&self.who.caller).await.unwrap().public_key;
         let client = client_data("webauthn.get", &options);
         let data = [&sha256(b"localhost")[..], &[0x05], &counter.to_be_bytes()].concat();
         let signature = key().sign(&[&data[..], &sha256(client.as_bytes())].concat());
         let response = json!({"clientDataJSON": BASE64.encode(client), "authenticatorData": BASE64.encode(data),
             "signature": BASE64.encode(signature.as_bytes()),
-            "userHandle": BASE64.encode(self.session.user().get().to_be_bytes())});
+            "userHandle": BASE64.encode(self.who.session.user().get().to_be_bytes())});
         from_value(json!({"credential": {"id": BASE64.encode(ID), "response": response}})).unwrap()
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_signed_challenge_works_once_from_its_address_for_five_minutes() {
-    let bed = Fixture::start(Vec::new()).await;
-    bed.enrol(&bed.session).await.unwrap();
-    let answer = async |signed| kind(&bed.topics.accounts.passkey_login(&bed.caller, signed).await);
-    let signed = bed.signed(0).await;
-    let elsewhere = Caller { address: [192, 0, 2, 9].into(), ..bed.caller.clone() };
-    assert_eq!(kind(&bed.topics.accounts.passkey_login(&elsewhere, signed.clone()).await), "credentials-refused");
+    let fixture = Fixture::start(Vec::new()).await;
+    fixture.enrol(&fixture.who).await.unwrap();
+    let answer = async |signed| kind(&fixture.topics.accounts.passkey_login(&fixture.who.caller, signed).await);
+    let signed = fixture.signed(0).await;
+    let elsewhere = Caller { address: [192, 0, 2, 9].into(), ..fixture.who.caller.clone() };
+    assert_eq!(kind(&fixture.topics.accounts.passkey_login(&elsewhere, signed.clone()).await), "credentials-refused");
     let mut both: [_; 2] = tokio::join!(answer(signed.clone()), answer(signed.clone())).into();
     both.sort_unstable();
     assert_eq!((both, answer(signed).await), (["credentials-refused", "in"], "credentials-refused"));
-    assert_eq!(answer(bed.signed(5).await).await, "in");
-    assert_eq!(answer(bed.signed(5).await).await, "credentials-refused");
-    let late = bed.signed(6).await;
+    assert_eq!(answer(fixture.signed(5).await).await, "in");
+    assert_eq!(answer(fixture.signed(5).await).await, "credentials-refused");
+    let late = fixture.signed(6).await;
     tokio::time::sleep(Duration::from_secs(5 * 60)).await;
     assert_eq!(answer(late).await, "credentials-refused");
-    let recorded = format!("{:?}", bed.entries("login.failed"));
+    let recorded = format!("{:?}", fixture.entries("login.failed"));
     assert!(
         ["another address", "was used", "copied", "expired"].iter().all(|why| recorded.contains(why)),
         "{recorded}"
@@ -75,10 +74,11 @@ async fn a_signed_challenge_works_once_from_its_address_for_five_minutes() {
 
 #[tokio::test(start_paused = true)]
 async fn a_passkey_is_a_second_factor_that_no_lockout_stops() {
-    let bed = Fixture::start(Vec::new()).await;
-    let enrolled = bed.enrol(&bed.session).await.unwrap();
-    assert_eq!(kind(&bed.enrol(&bed.session).await), "forbidden", "the session has one factor");
-    let by_password = async |password: &str, code| kind(&bed.log_in(bed.caller.address, "carol", password, code).await);
+    let fixture = Fixture::start(Vec::new()).await;
+    let enrolled = fixture.enrol(&fixture.who).await.unwrap();
+    assert_eq!(kind(&fixture.enrol(&fixture.who).await), "forbidden", "the session has one factor");
+    let by_password =
+        async |password: &str, code| kind(&fixture.log_in(fixture.who.caller.address, "carol", password, code).await);
     assert_eq!(by_password(PASSWORD, None).await, "mfa-required");
     assert_eq!(by_password(PASSWORD, enrolled.recovery_codes.first().cloned()).await, "in");
     for _ in 0..10 {
@@ -86,22 +86,18 @@ async fn a_passkey_is_a_second_factor_that_no_lockout_stops() {
     }
     assert_eq!(by_password(PASSWORD, None).await, "too-many-requests");
     let by_passkey = async || {
-        let begun = bed.topics.accounts.passkey_login(&bed.caller, bed.signed(0).await).await?;
-        let caller = Caller { bearer: Some(begun.token), ..bed.caller.clone() };
-        bed.node.authenticate(&caller).await
+        let begun = fixture.topics.accounts.passkey_login(&fixture.who.caller, fixture.signed(0).await).await?;
+        let caller = Caller { bearer: Some(begun.token), ..fixture.who.caller.clone() };
+        fixture.node.authenticate(caller).await
     };
-    let session = by_passkey().await.unwrap();
-    assert!(session.second_factor());
-    assert_eq!(kind(&bed.enrol(&session).await), "conflict");
+    let who = by_passkey().await.unwrap();
+    assert!(who.session.second_factor());
+    assert_eq!(kind(&fixture.enrol(&who).await), "conflict");
 
     tokio::time::sleep(Duration::from_secs(10 * 60)).await;
     let id = &enrolled.passkey.id;
-    assert_eq!(
-        kind(&bed.topics.accounts.remove_passkey(&bed.caller, &session, id).await),
-        "forbidden",
-        "the login is old"
-    );
-    bed.topics.accounts.remove_passkey(&bed.caller, &by_passkey().await.unwrap(), id).await.unwrap();
-    assert_eq!(kind(&bed.node.authenticate(&bed.caller).await), "session-revoked");
+    assert_eq!(kind(&fixture.topics.accounts.remove_passkey(&who, id).await), "forbidden", "the login is old");
+    fixture.topics.accounts.remove_passkey(&by_passkey().await.unwrap(), id).await.unwrap();
+    assert_eq!(kind(&fixture.node.authenticate(fixture.who.caller.clone()).await), "session-revoked");
     assert_eq!(kind(&by_passkey().await), "credentials-refused");
 }

@@ -20,7 +20,7 @@ async fn a_retry_gets_its_result_although_the_request_is_invalid_by_now() {
     let write = async |key: &str| {
         let options = WriteOptions { idempotency_key: Some(key.into()), ..WriteOptions::default() };
         let put = Change::Put([("age".to_owned(), json!(1))].into());
-        shop.topics.records.write_record(&shop.caller, &shop.session, &ann(), put, Precondition::Absent, &options).await
+        shop.topics.records.write_record(&shop.who, &ann(), put, Precondition::Absent, &options).await
     };
     let first = write("one").await.unwrap();
     shop.change(vec![TableChange::RenameFields(vec![("age".into(), "years".into())])]).await;
@@ -36,7 +36,7 @@ async fn versions_of_an_erased_record_are_hidden_before_they_are_removed() {
     let shop = Shop::start(None).await;
     let names = async || {
         let (page, options) = (Page { after: None, limit: 10 }, ReadOptions::default());
-        let read = shop.topics.records.versions(&shop.caller, &shop.session, &ann(), &page, &options).await.unwrap();
+        let read = shop.topics.records.versions(&shop.who, &ann(), &page, &options).await.unwrap();
         let records = read.value.versions.into_iter().filter_map(|version| version.record);
         records.map(|record| record.fields["name"].clone()).collect::<Vec<_>>()
     };

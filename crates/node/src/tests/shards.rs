@@ -33,177 +33,185 @@ fn knock(door: &str, time_ms: u64) -> String {
 
 #[tokio::test(start_paused = true)]
 async fn an_event_of_long_ago_stops_nothing_and_is_told() {
-    let bed = Fixture::start(&rules(2), RolloutLimits::default()).await;
-    bed.ingest([knock("a", BEGIN_MS), knock("old", 631_152_000_000), knock("old", 631_152_000_001)]).await;
-    bed.until(|bed| bed.alerts_of(COVERAGE_DEGRADED) > 0).await;
-    let now_ms = bed.now_ms();
-    bed.ingest([knock("a", now_ms), knock("a", now_ms + 1)]).await;
-    bed.until(|bed| bed.alerts_of("knocks") >= 1).await;
-    bed.stop().await;
+    let fixture = Fixture::start(&rules(2), RolloutLimits::default()).await;
+    fixture.ingest([knock("a", BEGIN_MS), knock("old", 631_152_000_000), knock("old", 631_152_000_001)]).await;
+    fixture.until(|fixture| fixture.alerts_of(COVERAGE_DEGRADED) > 0).await;
+    let now_ms = fixture.now_ms();
+    fixture.ingest([knock("a", now_ms), knock("a", now_ms + 1)]).await;
+    fixture.until(|fixture| fixture.alerts_of("knocks") >= 1).await;
+    fixture.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn what_came_too_late_is_judged_while_new_events_come() {
-    let bed = Fixture::start(&rules(3), RolloutLimits::default()).await;
-    let begin_ms = bed.now_ms();
+    let fixture = Fixture::start(&rules(3), RolloutLimits::default()).await;
+    let begin_ms = fixture.now_ms();
     // Two events of a group come in time. A later event elsewhere advances the stream, and then the third one comes.
-    bed.ingest([knock("a", begin_ms), knock("a", begin_ms + 1)]).await;
-    bed.ingest([knock("b", begin_ms + 30_000)]).await;
+    fixture.ingest([knock("a", begin_ms), knock("a", begin_ms + 1)]).await;
+    fixture.ingest([knock("b", begin_ms + 30_000)]).await;
     tokio::time::sleep(Duration::from_secs(700)).await;
-    let now_ms = bed.now_ms();
-    bed.ingest([knock("c", now_ms), knock("a", begin_ms + 2)]).await;
-    bed.until(|bed| bed.alerts().iter().any(|alert| alert.late && alert.group_key["door"] == "a")).await;
-    bed.stop().await;
+    let now_ms = fixture.now_ms();
+    fixture.ingest([knock("c", now_ms), knock("a", begin_ms + 2)]).await;
+    fixture.until(|fixture| fixture.alerts().iter().any(|alert| alert.late && alert.group_key["door"] == "a")).await;
+    fixture.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn what_was_held_back_for_long_does_not_hide_what_was_stored_before_it() {
-    let bed = Fixture::start(&rules(3), RolloutLimits::default()).await;
-    let begin_ms = bed.now_ms();
-    bed.ingest([knock("a", begin_ms), knock("a", begin_ms + 1)]).await;
+    let fixture = Fixture::start(&rules(3), RolloutLimits::default()).await;
+    let begin_ms = fixture.now_ms();
+    fixture.ingest([knock("a", begin_ms), knock("a", begin_ms + 1)]).await;
     tokio::time::sleep(Duration::from_secs(700)).await;
-    let now_ms = bed.now_ms();
+    let now_ms = fixture.now_ms();
     let other = |time_ms: u64| knock("-", time_ms).replace("doors", "other");
-    bed.ingest_of(begin_ms - 3_600_000, [other(begin_ms - 3_600_000)]).await;
-    bed.ingest((0..TURN as u64).map(|_| other(now_ms))).await;
-    bed.ingest([knock("c", now_ms), knock("a", begin_ms + 2)]).await;
-    bed.until(|bed| bed.alerts().iter().any(|alert| alert.late && alert.group_key["door"] == "a")).await;
-    bed.stop().await;
+    fixture.ingest_of(begin_ms - 3_600_000, [other(begin_ms - 3_600_000)]).await;
+    fixture.ingest((0..TURN as u64).map(|_| other(now_ms))).await;
+    fixture.ingest([knock("c", now_ms), knock("a", begin_ms + 2)]).await;
+    fixture.until(|fixture| fixture.alerts().iter().any(|alert| alert.late && alert.group_key["door"] == "a")).await;
+    fixture.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_next_leaseholder_counts_on_from_segments_or_tells_that_they_are_damaged() {
     for is_damaged in [false, true] {
-        let bed = Fixture::start(&rules(50), RolloutLimits::default()).await;
-        let (task, now_ms) = (task_of(0), bed.now_ms());
-        bed.ingest((0..49).map(|n| knock("a", now_ms + n))).await;
-        let segment = |bed: &Fixture| bed.node.home().machine.task_rows(&task, SEGMENT).unwrap().into_iter().next();
-        bed.until(|bed| segment(bed).is_some()).await;
+        let fixture = Fixture::start(&rules(50), RolloutLimits::default()).await;
+        let (task, now_ms) = (task_of(0), fixture.now_ms());
+        fixture.ingest((0..49).map(|n| knock("a", now_ms + n))).await;
+        let segment =
+            |fixture: &Fixture| fixture.node.home().machine.task_rows(&task, SEGMENT).unwrap().into_iter().next();
+        fixture.until(|fixture| segment(fixture).is_some()).await;
         if is_damaged {
             let mut batch = Batch::default();
-            batch.put(keys::DUTY, keys::duty_row(&task, &segment(&bed).unwrap().0), b"damaged");
-            bed.node.home().machine.read_space().write(batch).unwrap();
+            batch.put(keys::DUTY, keys::duty_row(&task, &segment(&fixture).unwrap().0), b"damaged");
+            fixture.node.home().machine.read_space().write(batch).unwrap();
         }
-        let assign = Command::Assign { task: task.clone(), to: bed.node.local.id };
-        bed.node.propose_and_see(bed.node.cluster.home(), &assign).await.unwrap();
+        let assign = Command::Assign { task: task.clone(), to: fixture.node.local.id };
+        fixture.node.propose_and_apply(fixture.node.cluster.home(), &assign).await.unwrap();
         tokio::time::sleep(Duration::from_secs(5)).await;
-        bed.ingest([knock("a", now_ms + 49)]).await;
+        fixture.ingest([knock("a", now_ms + 49)]).await;
         tokio::time::sleep(Duration::from_secs(5)).await;
-        assert_eq!((bed.alerts_of("knocks") == 1, bed.alerts_of(COVERAGE_DEGRADED) > 0), (!is_damaged, is_damaged));
-        bed.stop().await;
+        assert_eq!(
+            (fixture.alerts_of("knocks") == 1, fixture.alerts_of(COVERAGE_DEGRADED) > 0),
+            (!is_damaged, is_damaged)
+        );
+        fixture.stop().await;
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_alert_about_a_name_that_is_too_long_is_stored() {
-    let bed = Fixture::start(&rules(2), RolloutLimits::default()).await;
-    let (door, now_ms) = ("x".repeat(100_000), bed.now_ms());
-    bed.ingest([knock(&door, now_ms), knock(&door, now_ms + 1)]).await;
-    bed.until(|bed| bed.alerts_of("knocks") == 1).await;
-    bed.stop().await;
+    let fixture = Fixture::start(&rules(2), RolloutLimits::default()).await;
+    let (door, now_ms) = ("x".repeat(100_000), fixture.now_ms());
+    fixture.ingest([knock(&door, now_ms), knock(&door, now_ms + 1)]).await;
+    fixture.until(|fixture| fixture.alerts_of("knocks") == 1).await;
+    fixture.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn rules_change_again_while_those_before_are_watched_and_the_shard_goes_on() {
-    let bed = Fixture::start(&rules(5), RolloutLimits { shadow_ms: 10_000, ..RolloutLimits::default() }).await;
+    let fixture = Fixture::start(&rules(5), RolloutLimits { shadow_ms: 10_000, ..RolloutLimits::default() }).await;
     for threshold in [4, 3] {
         tokio::time::sleep(Duration::from_secs(10)).await;
-        bed.change_rules(&rules(threshold));
+        fixture.change_rules(&rules(threshold));
         tokio::time::sleep(Duration::from_secs(20)).await;
     }
-    let now_ms = bed.now_ms();
-    bed.ingest((0..3).map(|n| knock("a", now_ms + n))).await;
-    bed.until(|bed| bed.alerts_of("knocks") == 1).await;
-    assert_eq!(bed.alerts_of(COVERAGE_DEGRADED), 0);
-    bed.stop().await;
+    let now_ms = fixture.now_ms();
+    fixture.ingest((0..3).map(|n| knock("a", now_ms + n))).await;
+    fixture.until(|fixture| fixture.alerts_of("knocks") == 1).await;
+    assert_eq!(fixture.alerts_of(COVERAGE_DEGRADED), 0);
+    fixture.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_change_of_words_comes_into_charge_at_once_and_counts_go_on() {
-    let bed = Fixture::start(&rules(3), RolloutLimits::default()).await;
-    let now_ms = bed.now_ms();
-    bed.ingest((0..2).map(|n| knock("a", now_ms + n))).await;
+    let fixture = Fixture::start(&rules(3), RolloutLimits::default()).await;
+    let now_ms = fixture.now_ms();
+    fixture.ingest((0..2).map(|n| knock("a", now_ms + n))).await;
     tokio::time::sleep(Duration::from_secs(5)).await;
-    bed.change_rules(&rules(3).replace("name: knocks", "name: knocks\nlevel: critical"));
+    fixture.change_rules(&rules(3).replace("name: knocks", "name: knocks\nlevel: critical"));
     tokio::time::sleep(Duration::from_secs(5)).await;
-    bed.ingest([knock("a", now_ms + 2)]).await;
-    bed.until(|bed| bed.alerts_of("knocks") == 1).await;
-    assert_eq!(bed.alerts()[0].severity, detection::Severity::Critical);
+    fixture.ingest([knock("a", now_ms + 2)]).await;
+    fixture.until(|fixture| fixture.alerts_of("knocks") == 1).await;
+    assert_eq!(fixture.alerts()[0].severity, detection::Severity::Critical);
     tokio::time::sleep(Duration::from_secs(2)).await;
-    let events = bed.node.metrics.detection.with_label_values(&["0", "matches"]);
+    let events = fixture.node.metrics.detection.with_label_values(&["0", "matches"]);
     assert_eq!(events.get(), 3, "a counter takes nothing back when rules change");
-    let keys = bed.node.metrics.detection_state.with_label_values(&["0", "keys"]);
+    let keys = fixture.node.metrics.detection_state.with_label_values(&["0", "keys"]);
     assert_eq!(keys.get(), 1);
-    bed.stop().await;
+    fixture.stop().await;
 }
 
-fn report(bed: &Fixture) -> Option<ShardReport> {
-    bed.topics.detection.detection_status().unwrap().shards.remove(0).report
+fn report(fixture: &Fixture) -> Option<ShardReport> {
+    fixture.topics.detection.detection_status().unwrap().shards.remove(0).report
 }
 
 #[tokio::test(start_paused = true)]
 async fn how_a_shard_does_is_told_with_its_rules_on_trial_and_what_waits() {
-    let bed =
+    let fixture =
         Fixture::start(&rules(3), RolloutLimits { shadow_ms: 60_000, alerts_free: 1, ..RolloutLimits::default() })
             .await;
-    bed.until(|bed| report(bed).is_some_and(|report| report.has_same_rules && report.phase == "steady")).await;
-    let now_ms = bed.now_ms();
-    bed.ingest((0..2).map(|n| knock("a", now_ms + n))).await;
-    bed.until(|bed| report(bed).is_some_and(|report| report.counts["matches"] == 2 && report.keys == 1)).await;
+    fixture
+        .until(|fixture| report(fixture).is_some_and(|report| report.has_same_rules && report.phase == "steady"))
+        .await;
+    let now_ms = fixture.now_ms();
+    fixture.ingest((0..2).map(|n| knock("a", now_ms + n))).await;
+    fixture
+        .until(|fixture| report(fixture).is_some_and(|report| report.counts["matches"] == 2 && report.keys == 1))
+        .await;
     // New rules without a forecast.
-    bed.rules.send_replace(RuleSnapshot::of(rules_of(&rules(1))));
-    let on_trial = |bed: &Fixture| report(bed).and_then(|report| report.trial);
-    bed.until(|bed| on_trial(bed).is_some_and(|trial| trial.new == 1)).await;
-    bed.ingest((0..3).map(|n| knock(&format!("b{n}"), now_ms + 2 + n))).await;
-    bed.until(|bed| on_trial(bed).is_some_and(|trial| trial.events > 0 && trial.rules[0].alerts > 1)).await;
-    bed.until(|bed| !would_raise(&bed.node, 0).unwrap().is_empty()).await;
-    let examples = would_raise(&bed.node, 0).unwrap();
+    fixture.rules.send_replace(RuleSnapshot::of(rules_of(&rules(1))));
+    let on_trial = |fixture: &Fixture| report(fixture).and_then(|report| report.trial);
+    fixture.until(|fixture| on_trial(fixture).is_some_and(|trial| trial.new == 1)).await;
+    fixture.ingest((0..3).map(|n| knock(&format!("b{n}"), now_ms + 2 + n))).await;
+    fixture.until(|fixture| on_trial(fixture).is_some_and(|trial| trial.events > 0 && trial.rules[0].alerts > 1)).await;
+    fixture.until(|fixture| !would_raise(&fixture.node, 0).unwrap().is_empty()).await;
+    let examples = would_raise(&fixture.node, 0).unwrap();
     assert!(examples.len() == 1 && examples["knocks"][0].events == 1, "{examples:?}");
-    let (trial, told) = (on_trial(&bed).unwrap(), bed.topics.detection.detection_status().unwrap());
+    let (trial, told) = (on_trial(&fixture).unwrap(), fixture.topics.detection.detection_status().unwrap());
     assert_eq!((trial.is_foretold, trial.rules[0].rule.as_str(), trial.rules[0].allowed), (false, "knocks", None));
     let shard = &told.shards[0];
     assert_eq!((shard.node.as_deref(), shard.report.as_ref().unwrap().phase.as_str()), (Some("eu-1"), "shadow"));
     let events = shard.streams.iter().find(|stream| stream.stream == "events/eu").unwrap();
     assert_eq!((events.head, events.behind, events.behind_ms), (5, 0, None));
     // The rules raise more alerts than expected.
-    bed.change_rules(&rules(1));
-    bed.until(|bed| report(bed).is_some_and(|report| report.rejected.is_some())).await;
-    let rejected = report(&bed).unwrap().rejected.unwrap();
+    fixture.change_rules(&rules(1));
+    fixture.until(|fixture| report(fixture).is_some_and(|report| report.rejected.is_some())).await;
+    let rejected = report(&fixture).unwrap().rejected.unwrap();
     assert!(rejected.why.contains("knocks") && rejected.rules == ["knocks"], "{rejected:?}");
-    bed.stop().await;
+    fixture.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn rules_are_listed_with_how_each_stands() {
-    let bed = Fixture::start(&rules(3), RolloutLimits { shadow_ms: 60_000, ..RolloutLimits::default() }).await;
-    let standing = |bed: &Fixture| {
+    let fixture = Fixture::start(&rules(3), RolloutLimits { shadow_ms: 60_000, ..RolloutLimits::default() }).await;
+    let standing = |fixture: &Fixture| {
         let filter = RuleFilter { page: api::types::Page { limit: 10, after: None } };
-        let list = bed.topics.detection.rules_listed(None, &filter).unwrap();
+        let list = fixture.topics.detection.rules_listed(None, &filter).unwrap();
         list.rules.into_iter().map(|rule| (rule.id, rule.kind, rule.status)).collect::<Vec<_>>()
     };
     let are = |status: [&str; 2]| {
         let [knock, knocks] = status.map(str::to_owned);
         vec![("knock".to_owned(), "rule".to_owned(), knock), ("knocks".into(), "event_count".into(), knocks)]
     };
-    assert_eq!(standing(&bed), are(["not known to all shards yet"; 2]));
-    bed.until(|bed| standing(bed) == are(["in charge"; 2])).await;
-    bed.change_rules(&rules(4));
-    bed.until(|bed| standing(bed) == are(["in charge", "on trial in shadow"])).await;
-    bed.until(|bed| standing(bed) == are(["in charge", "in charge, and watched"])).await;
-    bed.stop().await;
+    assert_eq!(standing(&fixture), are(["not known to all shards yet"; 2]));
+    fixture.until(|fixture| standing(fixture) == are(["in charge"; 2])).await;
+    fixture.change_rules(&rules(4));
+    fixture.until(|fixture| standing(fixture) == are(["in charge", "on trial in shadow"])).await;
+    fixture.until(|fixture| standing(fixture) == are(["in charge", "in charge, and watched"])).await;
+    fixture.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn where_no_archive_is_kept_nothing_is_expected_and_new_rules_come_into_charge() {
-    let bed = Fixture::start(&rules(5), RolloutLimits { shadow_ms: 10_000, ..RolloutLimits::default() }).await;
-    bed.until(|bed| report(bed).is_some()).await;
-    let (tell, rules_now) = (bed.rules.clone(), bed.rules.subscribe());
+    let fixture = Fixture::start(&rules(5), RolloutLimits { shadow_ms: 10_000, ..RolloutLimits::default() }).await;
+    fixture.until(|fixture| report(fixture).is_some()).await;
+    let (tell, rules_now) = (fixture.rules.clone(), fixture.rules.subscribe());
     let telling =
-        tokio::spawn(siem::detection::reload::keep_forecasting(tell, rules_now, Arc::clone(&bed.topics.search)));
-    bed.rules.send_replace(RuleSnapshot::of(rules_of(&rules(2))));
-    bed.until(|bed| report(bed).is_some_and(|report| report.phase == "watched")).await;
+        tokio::spawn(siem::detection::reload::keep_forecasting(tell, rules_now, Arc::clone(&fixture.topics.search)));
+    fixture.rules.send_replace(RuleSnapshot::of(rules_of(&rules(2))));
+    fixture.until(|fixture| report(fixture).is_some_and(|report| report.phase == "watched")).await;
     telling.abort();
-    bed.stop().await;
+    fixture.stop().await;
 }
 
 /// Returns a rule that raises an alert about an operation in the platform's own audit log.
@@ -215,8 +223,8 @@ fn own(rule: &str, operation: &str) -> String {
 }
 
 /// Returns the entries of the region's audit log that contain the given text.
-fn entries(bed: &Fixture, what: &str) -> Vec<(u64, Vec<u8>)> {
-    let space = bed.node.home().machine.read_space();
+fn entries(fixture: &Fixture, what: &str) -> Vec<(u64, Vec<u8>)> {
+    let space = fixture.node.home().machine.read_space();
     let leaves = space.scan(keys::AUDIT_LEAF, Bound::Unbounded, Bound::Unbounded, false, usize::MAX).unwrap();
     let leaves = leaves.into_iter().map(|(key, leaf)| (u64::from_be_bytes(key.try_into().unwrap()), leaf));
     leaves.filter(|(_, leaf)| String::from_utf8_lossy(leaf).contains(what)).collect()
@@ -224,33 +232,33 @@ fn entries(bed: &Fixture, what: &str) -> Vec<(u64, Vec<u8>)> {
 
 #[tokio::test(start_paused = true)]
 async fn entries_of_an_audit_log_that_are_missing_are_told_once() {
-    let bed = Fixture::start(&rules(2), RolloutLimits::default()).await;
-    bed.ingest([knock("a", bed.now_ms())]).await;
+    let fixture = Fixture::start(&rules(2), RolloutLimits::default()).await;
+    fixture.ingest([knock("a", fixture.now_ms())]).await;
     tokio::time::sleep(Duration::from_secs(5)).await;
-    assert_eq!(entries(&bed, "audit.gap"), []);
+    assert_eq!(entries(&fixture, "audit.gap"), []);
     // Simulates that the entries in between were removed.
-    let (last, leaf) = entries(&bed, "").pop().unwrap();
+    let (last, leaf) = entries(&fixture, "").pop().unwrap();
     let mut batch = Batch::default();
     batch.put(keys::AUDIT_LEAF, keys::number(last + 1_000), leaf);
-    bed.node.home().machine.read_space().write(batch).unwrap();
-    bed.until(|bed| !entries(bed, "audit.gap").is_empty()).await;
+    fixture.node.home().machine.read_space().write(batch).unwrap();
+    fixture.until(|fixture| !entries(fixture, "audit.gap").is_empty()).await;
     tokio::time::sleep(Duration::from_secs(10)).await;
-    assert_eq!(entries(&bed, "audit.gap").len(), 1);
-    bed.stop().await;
+    assert_eq!(entries(&fixture, "audit.gap").len(), 1);
+    fixture.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn that_a_rule_detects_no_more_is_told() {
     let own = own("disabled", "rule.disable");
     let limits = RolloutLimits { shadow_ms: 1_000, ..RolloutLimits::default() };
-    let bed = Fixture::start(&(rules(2) + &own), limits).await;
+    let fixture = Fixture::start(&(rules(2) + &own), limits).await;
     tokio::time::sleep(Duration::from_secs(5)).await;
-    bed.change_rules(&(rules(3) + &own));
+    fixture.change_rules(&(rules(3) + &own));
     tokio::time::sleep(Duration::from_secs(30)).await;
-    assert_eq!(bed.alerts_of("disabled"), 0, "a rule that changes is still there");
-    bed.change_rules(&(rules(3).replace("name: knocks", "name: knocks\nshadow: true") + &own));
-    bed.until(|bed| bed.alerts_of("disabled") == 1).await;
-    bed.stop().await;
+    assert_eq!(fixture.alerts_of("disabled"), 0, "a rule that changes is still there");
+    fixture.change_rules(&(rules(3).replace("name: knocks", "name: knocks\nshadow: true") + &own));
+    fixture.until(|fixture| fixture.alerts_of("disabled") == 1).await;
+    fixture.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -262,7 +270,7 @@ async fn who_logs_in_from_two_countries_or_is_at_a_door_in_another_is_noticed() 
         addresses: Some(Arc::new(Addresses::open(list.path()).unwrap())),
         ..FixtureOptions::default()
     };
-    let bed = Fixture::with_options(furniture).await;
+    let fixture = Fixture::with_options(furniture).await;
     for (user, address) in [
         ("ann", "198.51.100.7"),
         ("bob", "198.51.100.8"),
@@ -274,24 +282,25 @@ async fn who_logs_in_from_two_countries_or_is_at_a_door_in_another_is_noticed() 
         let (user, address) = (Some(user.to_owned()), Some(address.to_owned()));
         let tenant = Some("platform".to_owned());
         let draft =
-            AuditDraft { tenant, user, address, node: bed.node.local.id, ..AuditDraft::new(audit::Action::Login) };
-        bed.node.record(TenantId::PLATFORM, draft).await.unwrap();
+            AuditDraft { tenant, user, address, node: fixture.node.local.id, ..AuditDraft::new(audit::Action::Login) };
+        fixture.node.record(TenantId::PLATFORM, draft).await.unwrap();
     }
-    bed.ingest(["ann", "bob", "eve"].map(|user| {
-        let now_ms = bed.now_ms();
-        format!(
-            "{{\"product\":\"badge\",\"service\":\"access\",\"time\":{now_ms},\"status_id\":1,\
+    fixture
+        .ingest(["ann", "bob", "eve"].map(|user| {
+            let now_ms = fixture.now_ms();
+            format!(
+                "{{\"product\":\"badge\",\"service\":\"access\",\"time\":{now_ms},\"status_id\":1,\
              \"device\":{{\"location\":{{\"country\":\"DE\"}}}},\"user\":{{\"name\":\"{user}\"}}}}"
-        )
-    }))
-    .await;
-    bed.until(|bed| bed.alerts_of("own_impossible_presence") > 0).await;
+            )
+        }))
+        .await;
+    fixture.until(|fixture| fixture.alerts_of("own_impossible_presence") > 0).await;
     let concerned = |rule: &str| {
-        let alerts = bed.alerts().into_iter().filter(|alert| &*alert.rule.id == rule);
+        let alerts = fixture.alerts().into_iter().filter(|alert| &*alert.rule.id == rule);
         alerts.map(|alert| alert.group_key["user.name"].clone()).collect::<BTreeSet<_>>()
     };
     assert_eq!(concerned("impossible_travel"), BTreeSet::from(["ann".to_owned()]));
     assert_eq!(concerned("own_impossible_presence"), BTreeSet::from(["ann".to_owned()]));
     assert_eq!(concerned("impossible_presence"), BTreeSet::new());
-    bed.stop().await;
+    fixture.stop().await;
 }

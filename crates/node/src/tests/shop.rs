@@ -1,25 +1,19 @@
 //! A test environment for reads: one node in memory, with a tenant, its table `people`, and an agent who is logged in.
 
-use super::fixture::{Counted, Fixture, FixtureOptions};
-use super::soc::{PASSWORD, until};
+use super::fixture::{Fixture, FixtureOptions, account, until};
 use crate::Topics;
 use api::ApiResult;
-use api::types::{
-    Caller, Change, ChangeList, Follow, Login, Operation, Precondition, Read, ReadOptions, Traffic, WriteOptions,
-};
-use identity::password::{Cost, PasswordHash};
-use identity::token::KeyId;
-use identity::{Account, Grant, Role, Session, SessionKey};
+use api::types::{Change, ChangeList, Follow, Operation, Precondition, Read, ReadOptions, Who, WriteOptions};
+use identity::Role;
 use machine::Defect;
+use machine::compat::Edition;
 use machine::control::table::TableChange;
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
-use machine::entry::Edition;
 use machine::index::Phase;
-use model::{FieldKind, Index, Merge, Table, TenantId, UserId};
+use model::{FieldKind, Index, Merge, Table, TenantId};
 use replica::Node;
 use serde_json::Value;
-use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -30,9 +24,8 @@ pub(super) struct Shop {
     pub(super) node: Arc<Node>,
     pub(super) topics: Arc<Topics>,
     pub(super) tenant: TenantId,
-    pub(super) caller: Caller,
-    pub(super) session: Session,
-    _bed: Fixture,
+    pub(super) who: Who,
+    _fixture: Fixture,
 }
 
 pub(super) fn draft() -> AuditDraft {
@@ -47,28 +40,11 @@ pub(super) fn names(names: &[&str]) -> Vec<String> {
     names.iter().map(|name| (*name).to_owned()).collect()
 }
 
-fn account(login: &str, tenant: TenantId, role: Role) -> Account {
-    Account {
-        id: UserId::new(0),
-        login: identity::Login::parse(login).unwrap(),
-        person: login.into(),
-        tenant,
-        grants: [Grant::whole(role)].into(),
-        password: PasswordHash::new(PASSWORD, Cost::Cheap, &Counted::default()),
-        totp: None,
-        totp_last: None,
-        must_change: false,
-        disabled: false,
-        epoch: 1,
-    }
-}
-
 impl Shop {
     pub(super) async fn start(defect: Option<Defect>) -> Self {
-        let key = SessionKey::generate(KeyId::FIRST, &Counted::default());
-        let bootstrap = Some((key, account("carol", TenantId::PLATFORM, Role::Soc)));
-        let bed = Fixture::with_options(FixtureOptions { bootstrap, defect, ..FixtureOptions::default() }).await;
-        let node = Arc::clone(&bed.node);
+        let first = Some(account("carol", TenantId::PLATFORM, &[Role::Soc]));
+        let fixture = Fixture::with_options(FixtureOptions { first, defect, ..FixtureOptions::default() }).await;
+        let node = Arc::clone(&fixture.node);
         until("the cluster is set up", async || {
             let control = node.control();
             (!control.keys.is_empty() && control.edition == Edition::NEWEST).then_some(())
@@ -78,15 +54,10 @@ impl Shop {
         let create = ControlCommand::CreateTenant { name, allowed_regions, continuity_class: 1, draft: draft() };
         node.propose_control(&create).await.unwrap();
         let tenant = node.control().tenant(ACME).unwrap().id;
-        let account = account("ann", tenant, Role::Agent);
+        let account = account("ann", tenant, &[Role::Agent]);
         node.propose_control(&ControlCommand::CreateUser { account, draft: draft() }).await.unwrap();
-        let address = Ipv4Addr::LOCALHOST.into();
-        let mut caller = Caller { address, request: 7, trace: None, bearer: None, traffic: Traffic::default() };
-        let login = || Login { login: "ann".into(), password: PASSWORD.into(), totp: None };
-        let token = until("ann logs in", async || bed.topics.accounts.login(&caller, login()).await.ok()).await.token;
-        caller.bearer = Some(token);
-        let session = node.authenticate(&caller).await.unwrap();
-        let shop = Self { node, topics: Arc::clone(&bed.topics), tenant, caller, session, _bed: bed };
+        let who = fixture.log_in("ann").await;
+        let shop = Self { node, topics: Arc::clone(&fixture.topics), tenant, who, _fixture: fixture };
         shop.create(PEOPLE).await;
         shop
     }
@@ -146,7 +117,7 @@ impl Shop {
         };
         let (operations, options) =
             (keys.iter().map(operation).collect(), WriteOptions { token, ..Default::default() });
-        Ok(self.topics.records.transact(&self.caller, &self.session, ACME, operations, &options).await?.token)
+        Ok(self.topics.records.transact(&self.who, ACME, operations, &options).await?.token)
     }
 
     pub(super) async fn put(&self, table: &str, key: &str, fields: Value) -> String {
@@ -157,7 +128,7 @@ impl Shop {
     pub(super) async fn follow(&self, token: Option<&str>, wait_s: u64) -> ApiResult<Read<ChangeList>> {
         let follow = Follow { wait: Duration::from_secs(wait_s), limit: 100 };
         let options = ReadOptions { token: token.map(str::to_owned), ..ReadOptions::default() };
-        self.topics.records.changes(&self.caller, &self.session, ACME, PEOPLE, &follow, &options).await
+        self.topics.records.changes(&self.who, ACME, PEOPLE, &follow, &options).await
     }
 
     pub(super) async fn position(&self) -> String {

@@ -1,7 +1,7 @@
 //! Tests of the cluster status that each node reports when something is wrong.
 
+use super::fixture::until;
 use super::machines::Machines;
-use super::soc::until;
 use api::types::ClusterStatus;
 
 /// Returns the problems that a node reports.

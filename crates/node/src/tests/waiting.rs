@@ -19,7 +19,8 @@ impl Shop {
         let mut transact = record(TableId::new(1), "ann".into(), Condition::Nothing, Vec::new(), draft());
         transact.tenant = self.tenant;
         transact.operations[0].change = OperationChange::Upsert { set, increment: Vec::new() };
-        let done = self.node.propose_and_see(self.node.cluster.group(self.tenant), &Command::Transact(transact)).await;
+        let done =
+            self.node.propose_and_apply(self.node.cluster.group(self.tenant), &Command::Transact(transact)).await;
         assert!(matches!(done, Ok(Outcome::Written(_))), "{done:?}");
     }
 
@@ -56,7 +57,7 @@ async fn a_field_that_arrives_before_its_description_is_waited_for() {
     let (position, at, options) = (shop.position().await, ann(), ReadOptions::default());
     shop.write_elsewhere(4).await;
     assert!(matches!(shop.follow(Some(&position), 0).await, Err(Problem::Unavailable { .. })));
-    let read = shop.topics.records.get_record(&shop.caller, &shop.session, &at, &options);
+    let read = shop.topics.records.get_record(&shop.who, &at, &options);
     let (followed, read, ()) =
         tokio::join!(biased; shop.follow(Some(&position), 0), read, shop.change(vec![text_field("email")]));
     assert_eq!(followed.unwrap().value.changes[0].changed, ["email"]);
@@ -75,15 +76,15 @@ async fn a_waiting_follower_is_told_that_its_table_is_gone() {
 async fn nothing_is_shown_or_written_after_a_wait_in_which_the_session_has_ended() {
     for end in ["logout", "account", "tenant"] {
         let shop = Shop::start(None).await;
-        let Shop { node, caller, session, .. } = &shop;
+        let Shop { node, who, .. } = &shop;
         let (position, at, keys) = (shop.position().await, ann(), ["bob".to_owned()]);
         let options = ReadOptions { token: shop.ahead(), ..ReadOptions::default() };
         let meanwhile = async {
-            let epoch = session.account().epoch + 1;
-            let account = Account { disabled: true, epoch, ..Account::clone(session.account()) };
+            let epoch = who.session.account().epoch + 1;
+            let account = Account { disabled: true, epoch, ..Account::clone(who.session.account()) };
             let erase = ControlCommand::Erase { change: ErasureChange::Tenant(shop.tenant), draft: draft() };
             match end {
-                "logout" => shop.topics.accounts.logout(caller, session).await.unwrap(),
+                "logout" => shop.topics.accounts.logout(who).await.unwrap(),
                 "account" => drop(node.propose_control(&ControlCommand::UpdateUser { account, draft: draft() }).await),
                 _ => drop(node.propose_control(&erase).await),
             }
@@ -93,7 +94,7 @@ async fn nothing_is_shown_or_written_after_a_wait_in_which_the_session_has_ended
         let (followed, read, written, ()) = tokio::join!(
             biased;
             shop.follow(Some(&position), 20),
-            shop.topics.records.get_record(caller, session, &at, &options),
+            shop.topics.records.get_record(who, &at, &options),
             shop.write(PEOPLE, &keys, put, shop.ahead()),
             meanwhile
         );
@@ -111,7 +112,7 @@ async fn a_field_that_is_retired_during_a_wait_is_neither_shown_nor_written() {
     let put = Change::Put([("age".to_owned(), json!(1))].into());
     let (read, written, ()) = tokio::join!(
         biased;
-        shop.topics.records.get_record(&shop.caller, &shop.session, &at, &options),
+        shop.topics.records.get_record(&shop.who, &at, &options),
         shop.write(PEOPLE, &keys, put, shop.ahead()),
         async {
             shop.change(vec![TableChange::RetireField("age".into())]).await;

@@ -31,8 +31,8 @@ async fn an_alert_is_found_by_its_id_and_a_wrong_question_is_told() {
         assert_eq!(client.get(&format!("/v1/alerts/{unknown}")).await.status, 404);
     }
     for wrong in ["entity=ann", "severity=grave", "from_ms=yesterday", "superseded=maybe", "what=ever", "limit=501"] {
-        let answer = client.get(&format!("/v1/alerts?{wrong}")).await;
-        assert!(answer.status == 400 || answer.status == 422, "{wrong}: {}", answer.status);
+        let response = client.get(&format!("/v1/alerts?{wrong}")).await;
+        assert!(response.status == 400 || response.status == 422, "{wrong}: {}", response.status);
     }
     let long = "x".repeat(600);
     assert_eq!(client.get(&format!("/v1/alerts?rule={long}")).await.status, 422);
@@ -48,8 +48,8 @@ async fn rules_are_listed_page_by_page() {
     assert_eq!((last["rules"][0]["id"].as_str(), last["next_page_token"].is_null()), (Some("r2"), true));
     assert_eq!(client.get(&format!("/v1/alerts?limit=2&page_token={token}")).await.status, 422, "of another list");
     for wrong in ["limit=0", "limit=501", "tenant=acme"] {
-        let answer = client.get(&format!("/v1/detection/rules?{wrong}")).await;
-        assert!(answer.status == 400 || answer.status == 422, "{wrong}: {}", answer.status);
+        let response = client.get(&format!("/v1/detection/rules?{wrong}")).await;
+        assert!(response.status == 400 || response.status == 422, "{wrong}: {}", response.status);
     }
 }
 
@@ -89,8 +89,8 @@ async fn dead_letters_are_chosen_or_all_are_and_never_by_saying_nothing() {
         (json!({"node": "eu-1", "ids": []}), 422, None),
         (json!({"node": "", "all": true}), 422, None),
     ] {
-        let answer = client.post("/v1/pipeline/dead-letters/replay", body.clone()).await;
-        assert_eq!((answer.status.as_u16(), answer.json()["stay"].as_u64()), (status, chosen), "{body}");
+        let response = client.post("/v1/pipeline/dead-letters/replay", body.clone()).await;
+        assert_eq!((response.status.as_u16(), response.json()["stay"].as_u64()), (status, chosen), "{body}");
     }
     let page = client.get("/v1/pipeline/dead-letters?limit=2&component=fields").await.json();
     let token = page["next_page_token"].as_str().unwrap();

@@ -9,9 +9,9 @@ async fn the_page_and_the_files_that_it_names_need_no_session_and_allow_no_inlin
     let named: Vec<&str> = page.split('"').filter(|part| part.starts_with('/')).collect();
     assert_eq!(named.len(), 3, "{page}");
     for path in named.into_iter().chain(["/console"]) {
-        let answer = client.get(path).await;
-        assert_eq!(answer.status, 200, "{path}");
-        let policy = answer.header("content-security-policy");
+        let response = client.get(path).await;
+        assert_eq!(response.status, 200, "{path}");
+        let policy = response.header("content-security-policy");
         assert!(policy.starts_with("default-src 'none'; script-src 'self';") && !policy.contains("unsafe"), "{policy}");
     }
     assert_eq!(client.get("/console/").await.header("location"), "/console");

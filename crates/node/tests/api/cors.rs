@@ -16,17 +16,17 @@ async fn preflight(client: &Client, path: &str, origin: &str) -> Answer {
 #[tokio::test(start_paused = true)]
 async fn a_page_of_a_known_origin_may_call() {
     let mut client = Client::start("alice").await.allowing(&["https://APP.example.com/", "http://localhost:5173"]);
-    let answer = client.send("GET", "/v1/me", &[("origin", APP)], "").await;
-    assert_eq!((answer.status.as_u16(), answer.header("access-control-allow-origin")), (200, APP));
-    assert!(answer.header("access-control-expose-headers").contains("etag"));
-    assert_eq!(answer.header("vary"), "origin");
+    let response = client.send("GET", "/v1/me", &[("origin", APP)], "").await;
+    assert_eq!((response.status.as_u16(), response.header("access-control-allow-origin")), (200, APP));
+    assert!(response.header("access-control-expose-headers").contains("etag"));
+    assert_eq!(response.header("vary"), "origin");
     client.bearer = None;
     for path in ["/v1/me", "/v1/tenants/acme/tables/calls/records/k"] {
-        let answer = preflight(&client, path, APP).await;
-        assert_eq!((answer.status.as_u16(), answer.bytes.len()), (204, 0));
-        assert_eq!(answer.header("access-control-allow-origin"), APP);
-        assert!(answer.header("access-control-allow-methods").contains("PUT"));
-        assert_eq!(answer.header("access-control-allow-headers"), "authorization,content-type,if-match");
+        let response = preflight(&client, path, APP).await;
+        assert_eq!((response.status.as_u16(), response.bytes.len()), (204, 0));
+        assert_eq!(response.header("access-control-allow-origin"), APP);
+        assert!(response.header("access-control-allow-methods").contains("PUT"));
+        assert_eq!(response.header("access-control-allow-headers"), "authorization,content-type,if-match");
     }
     let refused = client.send("GET", "/v1/me", &[("origin", APP)], "").await;
     assert_eq!((refused.status.as_u16(), refused.header("access-control-allow-origin")), (401, APP), "it may know why");
@@ -36,12 +36,12 @@ async fn a_page_of_a_known_origin_may_call() {
 async fn other_pages_may_not_and_hear_why() {
     let client = Client::start("alice").await;
     for client in [client.clone(), client.allowing(&[APP])] {
-        let answer = preflight(&client, "/v1/me", "https://evil.example").await;
-        assert_eq!(answer.kind(), "forbidden");
-        assert!(answer.json()["detail"].as_str().unwrap().contains("api.origins"));
-        assert!(!answer.headers.contains_key("access-control-allow-origin"));
-        let answer = client.send("GET", "/v1/me", &[("origin", "https://evil.example")], "").await;
-        assert!(!answer.headers.contains_key("access-control-allow-origin"));
+        let response = preflight(&client, "/v1/me", "https://evil.example").await;
+        assert_eq!(response.kind(), "forbidden");
+        assert!(response.json()["detail"].as_str().unwrap().contains("api.origins"));
+        assert!(!response.headers.contains_key("access-control-allow-origin"));
+        let response = client.send("GET", "/v1/me", &[("origin", "https://evil.example")], "").await;
+        assert!(!response.headers.contains_key("access-control-allow-origin"));
     }
     let plain = client.send("OPTIONS", "/v1/me", &[], "").await;
     assert_eq!(plain.kind(), "method-not-allowed", "a question of no browser");

@@ -10,10 +10,10 @@ async fn events_are_taken_all_or_none() {
     let send = async |body: &str| {
         client.send("POST", "/v1/events?source=fw", &[("content-type", "application/x-ndjson")], body.to_owned()).await
     };
-    let answer = send("{\"a\":1}\r\n\n {\"b\": [2]} \n").await;
-    assert_eq!((answer.status.as_u16(), answer.json()["accepted"].clone()), (202, json!(2)));
-    let answer = send("{\"a\":1}\n{broken\n[1]\n").await;
-    let violations = answer.json()["violations"].clone();
+    let response = send("{\"a\":1}\r\n\n {\"b\": [2]} \n").await;
+    assert_eq!((response.status.as_u16(), response.json()["accepted"].clone()), (202, json!(2)));
+    let response = send("{\"a\":1}\n{broken\n[1]\n").await;
+    let violations = response.json()["violations"].clone();
     assert_eq!((violations[0]["at"].clone(), violations[1]["at"].clone()), (json!("line 2"), json!("line 3")));
     assert_eq!(send("\n \n").await.kind(), "invalid");
     let stored = siem::ingest::streams::turn(&client.node, None, "events/eu", 0).events;
@@ -21,8 +21,8 @@ async fn events_are_taken_all_or_none() {
     assert_eq!(stored, ["{\"a\":1}", "{\"b\": [2]}"]);
     for (key, expected) in [("a", json!(0)), ("a", json!(2)), ("with space", json!(null))] {
         let headers = [("content-type", "application/x-ndjson"), ("idempotency-key", key)];
-        let answer = client.send("POST", "/v1/events", &headers, "{\"c\":1}\n{\"d\":2}").await;
-        assert_eq!(answer.json()["repeated"], expected, "{key}");
+        let response = client.send("POST", "/v1/events", &headers, "{\"c\":1}\n{\"d\":2}").await;
+        assert_eq!(response.json()["repeated"], expected, "{key}");
     }
     assert_eq!(send(&"{}\n".repeat(api::limit::EVENTS_MAX + 1)).await.kind(), "invalid");
 }
@@ -54,7 +54,7 @@ async fn files_of_a_log_have_one_address_each() {
     assert_eq!(verify("").await.status, 200);
     // Another thread verifies, and may be done before the response is made.
     let unfinished =
-        until(async || Some(verify("?wait_ms=0").await).filter(|answer| answer.json()["complete"] != true)).await;
+        until(async || Some(verify("?wait_ms=0").await).filter(|response| response.json()["complete"] != true)).await;
     assert_eq!((unfinished.status.as_u16(), unfinished.json()["complete"].clone()), (202, json!(false)));
 }
 

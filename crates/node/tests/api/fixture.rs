@@ -124,8 +124,8 @@ impl Client {
     }
 
     async fn start_node(cluster: &Arc<Cluster>, network: &MemoryNetwork, clock: Arc<dyn Clock>, name: String) -> Self {
-        let (region, place) = cluster.node_named(&name).unwrap();
-        let link = network.join(transport::Peer { node: place.id, region: region.id, zone: place.zone.clone() });
+        let (region, member) = cluster.node_named(&name).unwrap();
+        let link = network.join(transport::Peer { node: member.id, region: region.id, zone: member.zone.clone() });
         let (background, engine) = (tokio::runtime::Handle::current(), Arc::new(storage::MemoryEngine::auto_sync()));
         let (rules, errors) = detection::rules::load_texts(vec![("rules.yml".into(), RULES.to_owned())]);
         assert!(errors.is_empty(), "{errors:?}");
@@ -168,7 +168,7 @@ impl Client {
     }
 
     async fn populate(&self) {
-        let is_current = || self.node.control().edition == machine::entry::Edition::NEWEST;
+        let is_current = || self.node.control().edition == machine::compat::Edition::NEWEST;
         until(async || (is_current() && self.node.session_keys().is_some()).then_some(())).await;
         let created = self.of("carol").post("/v1/tenants", json!({"name": "acme", "continuity_class": 3})).await;
         assert_eq!(created.status, 201, "{}", created.text());
@@ -193,7 +193,7 @@ impl Client {
     pub fn of(&self, login: &str) -> Self {
         let (control, now_ms) = (self.node.control(), self.node.now_ms());
         let account = control.standing(control.user(login).unwrap().id, now_ms).unwrap();
-        let id = identity::session::draw_id(self.node.region.id, &SystemEntropy);
+        let id = identity::session::generate_id(self.node.region.id, &SystemEntropy);
         let issued = self.node.session_keys().unwrap().issue(&account, self.address, true, now_ms, SESSION_MS, id);
         Self { bearer: Some(issued.token), ..self.clone() }
     }

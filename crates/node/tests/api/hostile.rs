@@ -89,10 +89,10 @@ fn json() -> impl Strategy<Value = serde_json::Value> {
 /// Sends a request as a user who may, and checks that the response is a success or a client's problem.
 async fn check(client: &Client, request: Builder, body: impl Into<Body>) {
     let request = request.body(body.into()).unwrap();
-    let answer = client.permitted(request.uri().path()).request(request).await;
-    assert!(answer.status.as_u16() < 500, "{} {}", answer.status, answer.text());
-    if answer.status.is_client_error() {
-        answer.kind();
+    let response = client.permitted(request.uri().path()).request(request).await;
+    assert!(response.status.as_u16() < 500, "{} {}", response.status, response.text());
+    if response.status.is_client_error() {
+        response.kind();
     }
 }
 

@@ -83,12 +83,16 @@ async fn every_operation_but_the_open_ones_refuses_callers_without_a_session() {
     let client = Client::start("alice").await.anonymous();
     for (method, path, _) in operations() {
         let place = path.replace("{path}", "0/000").replace(['{', '}'], "");
-        let answer = client.send(&method.to_uppercase(), &place, &[], "").await;
+        let response = client.send(&method.to_uppercase(), &place, &[], "").await;
         if OPEN.contains(&(method.as_str(), path.as_str())) {
-            assert_ne!(answer.status, 401, "{method} {path}");
+            assert_ne!(response.status, 401, "{method} {path}");
         } else {
-            assert_eq!((answer.status.as_u16(), answer.kind().as_str()), (401, "session-missing"), "{method} {path}");
-            assert_eq!(answer.header("www-authenticate"), "Bearer");
+            assert_eq!(
+                (response.status.as_u16(), response.kind().as_str()),
+                (401, "session-missing"),
+                "{method} {path}"
+            );
+            assert_eq!(response.header("www-authenticate"), "Bearer");
         }
     }
 }
@@ -96,6 +100,6 @@ async fn every_operation_but_the_open_ones_refuses_callers_without_a_session() {
 #[tokio::test(start_paused = true)]
 async fn the_document_is_served() {
     let client = Client::start("alice").await.anonymous();
-    let answer = client.get("/v1/openapi.json").await;
-    assert_eq!(answer.json(), *DOCUMENT);
+    let response = client.get("/v1/openapi.json").await;
+    assert_eq!(response.json(), *DOCUMENT);
 }

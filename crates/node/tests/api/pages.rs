@@ -59,8 +59,8 @@ async fn a_token_is_of_its_user_its_list_and_its_parameters() {
     changed[10] = if changed[10] == b'A' { b'B' } else { b'A' };
     let changed = String::from_utf8(changed).unwrap();
     assert_eq!(next(format!("{RECORDS}?prefix=s&page_token={changed}")).await, 422);
-    let answer = client.of("bob").get(&format!("{RECORDS}?limit=1&prefix=s&page_token={token}")).await;
-    assert_eq!(answer.json()["violations"][0]["at"], "page_token");
+    let response = client.of("bob").get(&format!("{RECORDS}?limit=1&prefix=s&page_token={token}")).await;
+    assert_eq!(response.json()["violations"][0]["at"], "page_token");
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,6 +1,6 @@
 //! Tests that wrong sessions, paths, parameters and bodies are refused with the right problem.
 
-use crate::fixture::{Client, HOME, PASSWORD, RECORD};
+use crate::fixture::{Answer, BEGIN_MS, Client, HOME, PASSWORD, RECORD};
 use serde_json::json;
 
 #[tokio::test(start_paused = true)]
@@ -19,13 +19,13 @@ async fn a_session_is_of_its_address() {
 async fn a_login_gives_a_token_that_works() {
     let mut client = Client::start("alice").await.anonymous();
     let login = |password: &str| json!({"login": "bob", "password": password});
-    let endless = "x".repeat(api::limit::STRANGERS_BODY_BYTES_MAX);
+    let endless = "x".repeat(api::limit::ANONYMOUS_BODY_BYTES_MAX);
     assert_eq!(client.post("/v1/sessions", login(&endless)).await.kind(), "too-large");
     let refused = client.post("/v1/sessions", login("wrong")).await;
     assert_eq!(refused.kind(), "credentials-refused");
-    let answer = client.post("/v1/sessions", login(PASSWORD)).await;
-    assert_eq!(answer.status, 201);
-    client.bearer = answer.json()["token"].as_str().map(str::to_owned);
+    let response = client.post("/v1/sessions", login(PASSWORD)).await;
+    assert_eq!(response.status, 201);
+    client.bearer = response.json()["token"].as_str().map(str::to_owned);
     assert_eq!(client.get("/v1/me").await.json()["user"]["login"], "bob");
     assert_eq!(client.send("DELETE", "/v1/sessions/current", &[], "").await.status, 204);
 }
@@ -36,9 +36,9 @@ async fn what_is_not_there_is_a_problem_too() {
     for path in ["/", "/v1", "/v1/nothing", "/v1/tenants/", "/v1/tenants/acme/tables/calls/records/"] {
         assert_eq!(client.get(path).await.kind(), "not-found", "{path}");
     }
-    let answer = client.send("DELETE", "/v1/tenants", &[], "").await;
-    assert_eq!((answer.status.as_u16(), answer.kind().as_str()), (405, "method-not-allowed"));
-    assert!(answer.header("allow").contains("POST"));
+    let response = client.send("DELETE", "/v1/tenants", &[], "").await;
+    assert_eq!((response.status.as_u16(), response.kind().as_str()), (405, "method-not-allowed"));
+    assert!(response.header("allow").contains("POST"));
     let impossible = client.get("/v1/tenants/NO%20NAME").await.json();
     let unknown = client.get("/v1/tenants/globex").await.json();
     assert_eq!(impossible["detail"], unknown["detail"]);
@@ -67,8 +67,8 @@ async fn bodies_of_another_type_shape_or_size_are_refused() {
     assert_eq!(put("application/json", exact(api::limit::BODY_BYTES_MAX + 1)).await.kind(), "too-large");
     let endless = futures::stream::repeat_with(|| Ok::<_, std::io::Error>(bytes::Bytes::from_static(&[b' '; 65536])));
     let body = axum::body::Body::from_stream(endless);
-    let answer = client.send("PUT", RECORD, &[("content-type", "application/json")], body).await;
-    assert_eq!(answer.kind(), "too-large", "not believed, but counted");
+    let response = client.send("PUT", RECORD, &[("content-type", "application/json")], body).await;
+    assert_eq!(response.kind(), "too-large", "not believed, but counted");
 }
 
 #[tokio::test(start_paused = true)]
@@ -94,4 +94,25 @@ async fn the_metric_knows_templates_not_paths() {
     let metrics = client.node.metrics.render();
     let series = metrics.lines().filter_map(|line| line.strip_prefix("holdfast_api_requests_total"));
     assert_eq!(series.collect::<Vec<_>>(), wanted);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refusal_names_the_role_and_no_account() {
+    let bob = Client::start("bob").await;
+    let detail = |response: Answer| response.json()["detail"].as_str().unwrap().to_owned();
+    assert!(detail(bob.get("/v1/incidents").await).ends_with("it needs the role `soc` in the tenant `platform`"));
+    let disable = async |client: &Client, login: &str| {
+        detail(client.json("PATCH", &format!("/v1/users/{login}"), &[], serde_json::json!({"disabled": true})).await)
+    };
+    for login in ["carol", "nobody"] {
+        assert!(disable(&bob.of("alice"), login).await.ends_with("only the accounts of your own tenant"));
+        assert_eq!(disable(&bob, login).await, disable(&bob, "alice").await);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_log_without_a_policy_or_a_review_is_due_now() {
+    let carol = Client::start("carol").await;
+    let review = carol.get("/v1/access/logs/failed-logins").await.json();
+    assert!((BEGIN_MS..=carol.node.now_ms()).contains(&review["due_ms"].as_u64().unwrap()), "{review}");
 }

@@ -78,11 +78,11 @@ async fn the_options_of_a_write_reach_the_core() {
     assert_eq!(client.put(RECORD, &[("holdfast-durability", "remote:1")]).await.status, 201);
     let headers = [("holdfast-durability", "remote:2"), ("if-match", "*"), ("idempotency-key", "again")];
     assert!(!client.put(RECORD, &headers).await.headers.contains_key("idempotency-replayed"));
-    let answer = client.put(RECORD, &headers).await;
-    assert_eq!((answer.status.as_u16(), answer.json()["durable"].clone()), (202, json!("locally")));
-    assert_eq!(answer.header("location"), "/v1/tenants/acme/durability");
-    assert_eq!(answer.header("idempotency-replayed"), "true");
-    let seen = [("holdfast-session", answer.header("holdfast-session"))];
+    let response = client.put(RECORD, &headers).await;
+    assert_eq!((response.status.as_u16(), response.json()["durable"].clone()), (202, json!("locally")));
+    assert_eq!(response.header("location"), "/v1/tenants/acme/durability");
+    assert_eq!(response.header("idempotency-replayed"), "true");
+    let seen = [("holdfast-session", response.header("holdfast-session"))];
     let poll = client.send("GET", "/v1/tenants/acme/durability", &seen, "").await;
     assert_eq!(poll.json(), json!({"durable_in": ["us"], "pending_in": ["ap"]}));
     assert_eq!(client.get("/v1/tenants/acme/durability").await.kind(), "invalid");
@@ -125,9 +125,9 @@ async fn wrong_headers_and_parameters_are_named() {
         ("holdfast-session", ""),
     ];
     for (name, value) in wrong {
-        let answer = client.put(RECORD, &[(name, value)]).await;
-        let at = answer.json()["violations"][0]["at"].as_str().unwrap().to_lowercase();
-        assert_eq!((answer.status.as_u16(), at.as_str()), (422, name), "{value}");
+        let response = client.put(RECORD, &[(name, value)]).await;
+        let at = response.json()["violations"][0]["at"].as_str().unwrap().to_lowercase();
+        assert_eq!((response.status.as_u16(), at.as_str()), (422, name), "{value}");
     }
     let both = [("if-match", "*"), ("if-none-match", "*")];
     assert_eq!(client.put(RECORD, &both).await.status, 412, "there and not there");
@@ -138,8 +138,8 @@ async fn wrong_headers_and_parameters_are_named() {
     assert_eq!(client.put(&long, &[]).await.kind(), "invalid");
     assert_eq!(client.get(&format!("{RECORDS}/%ff")).await.kind(), "malformed");
     for patch in [json!({}), json!({"set": {"a": 1}, "increment": {"a": 1}}), json!({"increment": {"a": 1.5}})] {
-        let answer = client.json("PATCH", RECORD, &[("if-match", "*")], patch.clone()).await;
-        assert_eq!(answer.kind(), "invalid", "{patch}");
+        let response = client.json("PATCH", RECORD, &[("if-match", "*")], patch.clone()).await;
+        assert_eq!(response.kind(), "invalid", "{patch}");
     }
 }
 
@@ -173,15 +173,15 @@ async fn a_transaction_keeps_its_operations_in_order() {
         let refused = client.post(TRANSACTIONS, body).await;
         assert_eq!((refused.status.as_u16(), &refused.json()["operation"]), (412, &json!(operation)));
     }
-    let answer = client.json("POST", TRANSACTIONS, &[("idempotency-key", "t1")], body).await;
-    assert_eq!(answer.status, 200);
-    let seen = [("holdfast-session", answer.header("holdfast-session"))];
+    let response = client.json("POST", TRANSACTIONS, &[("idempotency-key", "t1")], body).await;
+    assert_eq!(response.status, 200);
+    let seen = [("holdfast-session", response.header("holdfast-session"))];
     let list = client.send("GET", &format!("{RECORDS}?level=session&to=e"), &seen, "").await.json();
     let records = list["records"].as_array().unwrap();
     let stored: Value = records.iter().map(|record| json!([record["key"], record["fields"]["a"]])).collect();
     assert_eq!(stored, json!([["a", 7], ["b", -1], ["d", 1]]));
     let results = [&records[0]["etag"], &records[1]["etag"], &Value::Null, &tags[2]].map(|tag| json!({"etag": tag}));
-    assert_eq!(answer.json()["results"], json!(results));
+    assert_eq!(response.json()["results"], json!(results));
     let other = json!({"operations": [{"op": "delete", "table": "calls", "key": "d"}]});
     let reused = client.json("POST", TRANSACTIONS, &[("idempotency-key", "t1")], other).await;
     assert_eq!(reused.kind(), "idempotency-reuse");
@@ -202,12 +202,12 @@ async fn wrong_transactions_say_which_operation() {
         json!([{"op": "put", "table": "calls", "key": "c", "fields": {"a": 1}, "if_match": "\"v1\""}]),
     ];
     for operations in wrong {
-        let answer = client.post(TRANSACTIONS, json!({ "operations": operations })).await;
-        assert_eq!(answer.kind(), "invalid", "{operations}");
+        let response = client.post(TRANSACTIONS, json!({ "operations": operations })).await;
+        assert_eq!(response.kind(), "invalid", "{operations}");
     }
     let late = json!({"operations": [delete, {"op": "check", "table": "calls", "key": "c"}]});
-    let answer = client.post(TRANSACTIONS, late).await;
-    assert_eq!(answer.json()["violations"][0]["at"], "operations[1]");
+    let response = client.post(TRANSACTIONS, late).await;
+    assert_eq!(response.json()["violations"][0]["at"], "operations[1]");
 }
 
 #[tokio::test(start_paused = true)]

@@ -15,9 +15,9 @@ fn gzip(text: &str) -> Vec<u8> {
 
 /// Returns the position and the message of the first violation.
 async fn refusal(client: &Client, path: &str) -> (String, String) {
-    let answer = client.get(path).await;
-    assert_eq!(answer.kind(), "invalid", "{path}");
-    let violation = answer.json()["violations"][0].clone();
+    let response = client.get(path).await;
+    assert_eq!(response.kind(), "invalid", "{path}");
+    let violation = response.json()["violations"][0].clone();
     (violation["at"].as_str().unwrap().to_owned(), violation["message"].as_str().unwrap().to_owned())
 }
 
@@ -72,9 +72,9 @@ async fn a_wrong_parameter_is_named_with_its_reason() {
 async fn what_is_not_there_is_not_said_to_exist() {
     let client = Client::start("alice").await;
     for (method, body) in [("DELETE", Value::Null), ("PATCH", json!({"set": {"a": 1}}))] {
-        let answer = client.json(method, RECORD, &[], body.clone()).await;
-        assert_eq!(answer.kind(), "precondition-required");
-        let detail = answer.json()["detail"].as_str().unwrap().to_owned();
+        let response = client.json(method, RECORD, &[], body.clone()).await;
+        assert_eq!(response.kind(), "precondition-required");
+        let detail = response.json()["detail"].as_str().unwrap().to_owned();
         assert!(detail.contains("If-Match") && !detail.contains("exists"), "{detail}");
         assert_eq!(client.json(method, RECORD, &[("if-none-match", "*")], body).await.kind(), "not-found");
     }

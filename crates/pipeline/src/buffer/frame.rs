@@ -8,14 +8,15 @@ use encryption::Records;
 /// The first bytes of a segment.
 pub(super) const MAGIC: [u8; 8] = *b"HFSEG\x00\x01\n";
 /// The first bytes of a record.
-const MARK: [u8; 4] = [0xA7, 0x5E, 0xC0, 0x1D];
-/// The size of a header: marker, length, sequence number, checksum of the content, checksum of the header.
-pub(super) const HEAD_BYTES: usize = 4 + 4 + 8 + 4 + 4;
+const MARKER: [u8; 4] = [0xA7, 0x5E, 0xC0, 0x1D];
+/// The size of a header: marker, length, sequence number, CRC32C of the content, CRC32C of the preceding header bytes.
+/// Numbers are little-endian.
+pub(super) const HEADER_BYTES: usize = 4 + 4 + 8 + 4 + 4;
 /// The maximum size of a record's content, in bytes.
 pub const RECORD_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// The maximum size of a record's content on the disk.
 const STORED_BYTES_MAX: usize = RECORD_BYTES_MAX + Records::OVERHEAD_BYTES;
-/// Set in the length of a record whose content is sealed.
+/// Set in the length of a record whose content is sealed: encrypted with the key of its segment, a [`Records`].
 const SEALED: u32 = 1 << 31;
 
 /// Appends a record. With a key, its content is sealed.
@@ -24,22 +25,21 @@ pub(super) fn write(out: &mut Vec<u8>, sequence: u64, content: &[u8], key: Optio
     let bytes = sealed.as_deref().unwrap_or(content);
     let start = out.len();
     let length = u32::try_from(bytes.len()).expect("records are bounded") | if key.is_some() { SEALED } else { 0 };
-    out.reserve(HEAD_BYTES + bytes.len());
-    out.extend_from_slice(&MARK);
+    out.reserve(HEADER_BYTES + bytes.len());
+    out.extend_from_slice(&MARKER);
     out.extend_from_slice(&length.to_le_bytes());
     out.extend_from_slice(&sequence.to_le_bytes());
     out.extend_from_slice(&crc32c::crc32c(bytes).to_le_bytes());
-    let check = crc32c::crc32c(&out[start..]);
-    out.extend_from_slice(&check.to_le_bytes());
+    let checksum = crc32c::crc32c(&out[start..]);
+    out.extend_from_slice(&checksum.to_le_bytes());
     out.extend_from_slice(bytes);
 }
 
 /// A record found in a segment.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Found<'a> {
-    /// The offset of its first byte.
+    /// Its byte range in the segment, including the header.
     pub(super) start: usize,
-    /// The offset after its last byte.
     pub(super) end: usize,
     pub(super) sequence: u64,
     pub(super) is_sealed: bool,
@@ -60,46 +60,47 @@ pub(super) fn next(segment: &[u8], from: usize, below: u64) -> Option<Found<'_>>
     let mut at = from;
     loop {
         let rest = segment.get(at..)?;
-        at += memchr::memmem::find(rest, &MARK)?;
+        at += memchr::memmem::find(rest, &MARKER)?;
         // An impossible sequence number means that these bytes are part of another record's content.
-        if let Some(found) = whole(segment, at).filter(|found| found.sequence < below) {
+        if let Some(found) = decode_at(segment, at).filter(|found| found.sequence < below) {
             return Some(found);
         }
         at += 1;
     }
 }
 
-fn whole(segment: &[u8], start: usize) -> Option<Found<'_>> {
-    let head = segment.get(start..start + HEAD_BYTES)?;
-    let number = |from: usize| u32::from_le_bytes(head[from..from + 4].try_into().expect("four bytes are four bytes"));
-    if crc32c::crc32c(&head[..HEAD_BYTES - 4]) != number(HEAD_BYTES - 4) {
+/// Decodes the record at offset `start`. Returns `None` if it is incomplete or a checksum is wrong.
+fn decode_at(segment: &[u8], start: usize) -> Option<Found<'_>> {
+    let head = segment.get(start..start + HEADER_BYTES)?;
+    let u32_at = |from: usize| u32::from_le_bytes(head[from..from + 4].try_into().expect("four bytes are four bytes"));
+    if crc32c::crc32c(&head[..HEADER_BYTES - 4]) != u32_at(HEADER_BYTES - 4) {
         return None;
     }
-    let length = (number(4) & !SEALED) as usize;
+    let length = (u32_at(4) & !SEALED) as usize;
     let sequence = u64::from_le_bytes(head[8..16].try_into().expect("eight bytes are eight bytes"));
-    let (begin, end) = (start + HEAD_BYTES, start + HEAD_BYTES + length);
+    let (begin, end) = (start + HEADER_BYTES, start + HEADER_BYTES + length);
     let bytes = segment.get(begin..end).filter(|_| length <= STORED_BYTES_MAX)?;
-    let is_sealed = number(4) & SEALED != 0;
-    (crc32c::crc32c(bytes) == number(16)).then_some(Found { start, end, sequence, is_sealed, bytes })
+    let is_sealed = u32_at(4) & SEALED != 0;
+    (crc32c::crc32c(bytes) == u32_at(16)).then_some(Found { start, end, sequence, is_sealed, bytes })
 }
 
 /// The fuzzing entry point: writes a segment, damages some bytes, and checks that every undamaged record is found.
 #[cfg(fuzzing)]
 pub fn fuzz(records: &[&[u8]], damage: &[(u16, u8)]) {
     // Skips content with a marker: it could be a valid record inside a damaged one.
-    if records.iter().any(|bytes| memchr::memmem::find(bytes, &MARK).is_some()) {
+    if records.iter().any(|bytes| memchr::memmem::find(bytes, &MARKER).is_some()) {
         return;
     }
-    let (mut segment, mut places) = (Vec::new(), Vec::new());
+    let (mut segment, mut ranges) = (Vec::new(), Vec::new());
     for (sequence, bytes) in (0..).zip(records) {
         let start = segment.len();
         write(&mut segment, sequence, bytes, None);
-        places.push(start..segment.len());
+        ranges.push(start..segment.len());
     }
-    let sound = segment.clone();
-    for (place, with) in damage {
-        if let Some(byte) = segment.get_mut(usize::from(*place)) {
-            *byte ^= with;
+    let original = segment.clone();
+    for (offset, mask) in damage {
+        if let Some(byte) = segment.get_mut(usize::from(*offset)) {
+            *byte ^= mask;
         }
     }
     let (mut at, mut found) = (0, Vec::new());
@@ -108,8 +109,8 @@ pub fn fuzz(records: &[&[u8]], damage: &[(u16, u8)]) {
         at = record.end;
         found.push(record.start..record.end);
     }
-    let mut whole = places.into_iter().filter(|place| segment[place.clone()] == sound[place.clone()]);
-    assert!(whole.all(|place| found.contains(&place)), "whole records are found");
+    let mut intact = ranges.into_iter().filter(|range| segment[range.clone()] == original[range.clone()]);
+    assert!(intact.all(|range| found.contains(&range)), "whole records are found");
 }
 
 #[cfg(test)]

@@ -1,8 +1,9 @@
 //! Disk buffers: queues of records in files between producers and consumers.
 //!
-//! Segment files hold records with checksums; a cursor file holds the confirmed position. The size is limited. Damaged
-//! records are skipped and reported. An incomplete end was never acknowledged and is truncated. Records that were
-//! read but not confirmed are read again after a crash: delivery is at least once, in order.
+//! Records are numbered in sequence. Segment files hold them with checksums, each from its record `first` on; a cursor
+//! file holds the confirmed position. The size is limited. Damaged records are skipped and reported. An incomplete end
+//! was never acknowledged and is truncated. Records that were read but not confirmed are read again after a crash:
+//! delivery is at least once, in order.
 
 mod frame;
 mod segment;
@@ -34,10 +35,8 @@ const CURSOR: &str = "cursor";
 pub struct BufferConfig {
     /// The maximum size on disk, in bytes.
     pub max_bytes: u64,
-    /// The behaviour of a full buffer.
     #[serde(default)]
     pub when_full: WhenFull,
-    /// The time at which writes are synced to disk.
     #[serde(default)]
     pub sync: Sync,
 }
@@ -86,7 +85,6 @@ pub enum Next {
     Record {
         /// The sequence number, for [`Buffer::confirm`].
         sequence: u64,
-        /// The content.
         bytes: Vec<u8>,
     },
     /// A damaged part was skipped. The next call continues after it.
@@ -113,18 +111,17 @@ pub struct Buffer {
     files: Files,
     /// The sequence number of the next record to append.
     next_sequence: u64,
-    /// The position before which all records are confirmed.
+    /// The sequence number of the first unconfirmed record.
     confirmed: u64,
-    reading: Reading,
+    reader: ReadState,
     torn_bytes: u64,
 }
 
-/// The read position.
+/// The position of the consumer. `at` is an offset in `bytes`, the part of a segment that is loaded.
 #[derive(Debug, Default)]
-struct Reading {
+struct ReadState {
     /// The segment whose content is in `bytes`, identified by its first record.
     first: Option<u64>,
-    /// The key for its records.
     key: Option<Records>,
     bytes: Vec<u8>,
     at: usize,
@@ -134,17 +131,11 @@ struct Reading {
 
 impl Buffer {
     /// Opens a buffer that is not encrypted; see [`Self::open_with`].
-    ///
-    /// # Errors
-    /// An I/O error.
     pub fn open(folder: &Path, config: BufferConfig) -> io::Result<Self> {
         Self::open_with(folder, config, &Files::plain())
     }
 
-    /// Opens or creates the buffer of a folder. Truncates an incomplete end, and encrypts records from before.
-    ///
-    /// # Errors
-    /// An I/O error.
+    /// Opens or creates the buffer of a folder. Truncates an incomplete end, and encrypts plaintext records.
     pub fn open_with(folder: &Path, config: BufferConfig, files: &Files) -> io::Result<Self> {
         std::fs::create_dir_all(folder)?;
         let mut segments: VecDeque<Segment> = Segment::list(folder)?.into();
@@ -152,7 +143,7 @@ impl Buffer {
         let mut next_sequence = 0;
         let confirmed = read_cursor(folder)?;
         if let Some(last) = segments.back_mut() {
-            (next_sequence, torn_bytes) = last.mend(folder)?;
+            (next_sequence, torn_bytes) = last.truncate_torn_end(folder)?;
         }
         for segment in &mut segments {
             if let Some(key) = segment.key(folder, files) {
@@ -161,12 +152,12 @@ impl Buffer {
         }
         // The end of the buffer was lost after it had been confirmed. Sequence numbers within a segment have gaps only
         // if records are damaged, so the next record starts a new segment.
-        let is_ahead = confirmed > next_sequence;
+        let is_cursor_ahead = confirmed > next_sequence;
         next_sequence = next_sequence.max(confirmed);
-        let tail = match segments.back().filter(|_| !is_ahead) {
-            Some(last) => last.append(folder)?,
+        let tail = match segments.back().filter(|_| !is_cursor_ahead) {
+            Some(last) => last.open_append(folder)?,
             None => {
-                let (segment, tail) = Segment::begin(folder, next_sequence)?;
+                let (segment, tail) = Segment::create(folder, next_sequence)?;
                 segments.push_back(segment);
                 tail
             }
@@ -176,7 +167,7 @@ impl Buffer {
         let segment_bytes_max = (max_bytes / SEGMENTS).min(SEGMENT_BYTES_MAX);
         let config = BufferConfig { max_bytes, ..config };
         let oldest = segments.front().map_or(next_sequence, |segment| segment.first);
-        let reading = Reading { expected: confirmed.max(oldest), ..Reading::default() };
+        let reader = ReadState { expected: confirmed.max(oldest), ..ReadState::default() };
         let mut buffer = Self {
             folder: folder.to_owned(),
             config,
@@ -187,10 +178,10 @@ impl Buffer {
             files: files.clone(),
             next_sequence,
             confirmed,
-            reading,
+            reader,
             torn_bytes,
         };
-        buffer.give_back()?;
+        buffer.delete_confirmed()?;
         Ok(buffer)
     }
 
@@ -223,14 +214,16 @@ impl Buffer {
     pub fn append(&mut self, records: &[Vec<u8>]) -> Result<usize, NotAppended> {
         let mut appended = 0;
         let mut refused = None;
+        // `framed` collects `pending` encoded records for one write. It is written before the segments change.
         let (mut framed, mut pending) = (Vec::new(), 0);
         for bytes in records {
-            let sealing = self.tail_key.as_ref().map_or(0, |_| Records::OVERHEAD_BYTES);
-            let size = (frame::HEAD_BYTES + bytes.len() + sealing) as u64;
+            let overhead = self.tail_key.as_ref().map_or(0, |_| Records::OVERHEAD_BYTES);
+            let size = (frame::HEADER_BYTES + bytes.len() + overhead) as u64;
             if bytes.len() > RECORD_BYTES_MAX || size + frame::MAGIC.len() as u64 > self.config.max_bytes {
                 refused = Some(NotAppended::TooLarge);
                 break;
             }
+            // The record would exceed the limit of the whole buffer.
             if self.size_bytes() + framed.len() as u64 + size > self.config.max_bytes {
                 self.write(&mut framed, &mut pending)?;
                 if !self.make_room(size)? {
@@ -238,9 +231,10 @@ impl Buffer {
                     break;
                 }
             }
-            let last = self.segments.back().expect("one is always written to").size_bytes;
-            let is_begun = last + framed.len() as u64 > frame::MAGIC.len() as u64;
-            if is_begun && last + framed.len() as u64 + size > self.segment_bytes_max {
+            // A full segment is closed. One that has only its leading `MAGIC` takes a record of any size.
+            let tail_bytes = self.segments.back().expect("one is always written to").size_bytes;
+            let has_records = tail_bytes + framed.len() as u64 > frame::MAGIC.len() as u64;
+            if has_records && tail_bytes + framed.len() as u64 + size > self.segment_bytes_max {
                 self.write(&mut framed, &mut pending)?;
                 self.roll()?;
             }
@@ -256,7 +250,7 @@ impl Buffer {
         }
     }
 
-    /// Writes the framed records to the last segment.
+    /// Writes the `pending` records in `framed` to the last segment, and resets both.
     fn write(&mut self, framed: &mut Vec<u8>, pending: &mut u64) -> io::Result<()> {
         if framed.is_empty() {
             return Ok(());
@@ -282,17 +276,18 @@ impl Buffer {
     fn make_room(&mut self, size: u64) -> io::Result<bool> {
         if self.confirmed == self.next_sequence {
             self.roll()?;
-            self.give_back()?;
+            self.delete_confirmed()?;
         }
         Ok(self.size_bytes() + size <= self.config.max_bytes)
     }
 
+    /// Starts a new segment, unless the last one is still empty.
     fn roll(&mut self) -> io::Result<()> {
         if self.segments.back().is_some_and(|last| last.first == self.next_sequence) {
             return Ok(());
         }
         self.tail.sync_data()?;
-        let (segment, tail) = Segment::begin(&self.folder, self.next_sequence)?;
+        let (segment, tail) = Segment::create(&self.folder, self.next_sequence)?;
         self.tail_key = segment.key(&self.folder, &self.files);
         self.segments.push_back(segment);
         self.tail = tail;
@@ -305,56 +300,60 @@ impl Buffer {
     /// An I/O error. The next call retries the same position.
     pub fn read(&mut self) -> io::Result<Next> {
         loop {
-            let Some(place) = self.place() else { return Ok(Next::Nothing) };
-            let is_last = place + 1 == self.segments.len();
-            let (first, size_bytes) = (self.segments[place].first, self.segments[place].size_bytes);
-            if self.reading.first != Some(first) {
-                (self.reading.first, self.reading.at) = (Some(first), frame::MAGIC.len());
-                self.reading.key = self.segments[place].key(&self.folder, &self.files);
-                self.reading.bytes.clear();
+            let Some(index) = self.segment_to_read() else { return Ok(Next::Nothing) };
+            let is_last = index + 1 == self.segments.len();
+            let (first, size_bytes) = (self.segments[index].first, self.segments[index].size_bytes);
+            if self.reader.first != Some(first) {
+                (self.reader.first, self.reader.at) = (Some(first), frame::MAGIC.len());
+                self.reader.key = self.segments[index].key(&self.folder, &self.files);
+                self.reader.bytes.clear();
             }
-            if (self.reading.bytes.len() as u64) < size_bytes {
-                self.segments[place].read_on(&self.folder, &mut self.reading.bytes)?;
+            if (self.reader.bytes.len() as u64) < size_bytes {
+                self.segments[index].read_rest(&self.folder, &mut self.reader.bytes)?;
             }
-            let end = self.segments.get(place + 1).map_or(self.next_sequence, |next| next.first);
-            let (at, expected) = (self.reading.at, self.reading.expected);
-            match frame::next(&self.reading.bytes, at, end) {
+            let end = self.segments.get(index + 1).map_or(self.next_sequence, |next| next.first);
+            let (at, expected) = (self.reader.at, self.reader.expected);
+            // Finds the next intact record with a number below `end`, the first number after this segment.
+            match frame::next(&self.reader.bytes, at, end) {
                 Some(found) if found.sequence < expected => {
                     // Already confirmed.
-                    self.reading.at = found.end;
+                    self.reader.at = found.end;
                 }
+                // Records or bytes before it are damaged. The record itself is read in the next round or call.
                 Some(found) if found.sequence > expected || found.start > at => {
                     let records = found.sequence - expected;
                     let bytes = (found.start - at) as u64;
-                    (self.reading.at, self.reading.expected) = (found.start, found.sequence);
+                    (self.reader.at, self.reader.expected) = (found.start, found.sequence);
                     // Without missing records, the damage is in confirmed ones only and is not reported.
                     if records > 0 {
                         return Ok(Next::Damaged { bytes, records });
                     }
                 }
+                // The expected record. It counts as damaged if it cannot be decrypted.
                 Some(found) => {
                     let (sequence, size) = (found.sequence, (found.end - found.start) as u64);
-                    let content = found.content(self.reading.key.as_ref());
-                    (self.reading.at, self.reading.expected) = (found.end, sequence + 1);
+                    let content = found.content(self.reader.key.as_ref());
+                    (self.reader.at, self.reader.expected) = (found.end, sequence + 1);
                     return Ok(match content {
                         Some(bytes) => Next::Record { sequence, bytes },
                         None => Next::Damaged { bytes: size, records: 1 },
                     });
                 }
+                // The records at the end of this segment are missing.
                 None if expected < end => {
-                    let bytes = (self.reading.bytes.len().saturating_sub(at)) as u64;
-                    (self.reading.at, self.reading.expected) = (self.reading.bytes.len(), end);
+                    let bytes = (self.reader.bytes.len().saturating_sub(at)) as u64;
+                    (self.reader.at, self.reader.expected) = (self.reader.bytes.len(), end);
                     return Ok(Next::Damaged { bytes, records: end - expected });
                 }
                 None if is_last => return Ok(Next::Nothing),
-                None => self.reading.first = None,
+                None => self.reader.first = None,
             }
         }
     }
 
     /// Returns the index of the segment that contains the next record.
-    fn place(&self) -> Option<usize> {
-        let expected = self.reading.expected;
+    fn segment_to_read(&self) -> Option<usize> {
+        let expected = self.reader.expected;
         if expected >= self.next_sequence {
             return None;
         }
@@ -371,23 +370,23 @@ impl Buffer {
         }
         self.confirmed = sequence + 1;
         write_cursor(&self.folder, self.confirmed)?;
-        self.give_back()
+        self.delete_confirmed()
     }
 
     /// Returns the position before which everything has been read, including skipped damage, for use with
     /// [`Self::confirm`].
     pub fn read_until(&self) -> u64 {
-        self.reading.expected
+        self.reader.expected
     }
 
     /// Moves the read position back to the first unconfirmed record.
     pub fn rewind(&mut self) {
         let oldest = self.segments.front().map_or(self.next_sequence, |segment| segment.first);
-        self.reading = Reading { expected: self.confirmed.max(oldest), ..Reading::default() };
+        self.reader = ReadState { expected: self.confirmed.max(oldest), ..ReadState::default() };
     }
 
     /// Deletes segments whose records are all confirmed, except the last segment.
-    fn give_back(&mut self) -> io::Result<()> {
+    fn delete_confirmed(&mut self) -> io::Result<()> {
         while self.segments.get(1).is_some_and(|next| next.first <= self.confirmed) {
             let segment = &self.segments[0];
             segment.delete(&self.folder)?;
@@ -404,20 +403,20 @@ fn read_cursor(folder: &Path) -> io::Result<u64> {
         Err(error) => return Err(error),
     };
     let text = std::str::from_utf8(&bytes).unwrap_or_default();
-    let whole = text.trim_end().split_once(' ').and_then(|(number, check)| {
-        let is_right = u32::from_str_radix(check, 16).is_ok_and(|check| check == crc32c::crc32c(number.as_bytes()));
-        number.parse().ok().filter(|_| is_right)
+    let confirmed = text.trim_end().split_once(' ').and_then(|(number, check)| {
+        let is_valid = u32::from_str_radix(check, 16).is_ok_and(|check| check == crc32c::crc32c(number.as_bytes()));
+        number.parse().ok().filter(|_| is_valid)
     });
     // If the cursor is damaged, all remaining records are read again: receivers can detect duplicates by key, but not a
     // loss.
-    Ok(whole.unwrap_or(0))
+    Ok(confirmed.unwrap_or(0))
 }
 
 fn write_cursor(folder: &Path, confirmed: u64) -> io::Result<()> {
     let number = confirmed.to_string();
     let text = format!("{number} {:08x}\n", crc32c::crc32c(number.as_bytes()));
-    // Not synced, and not replaced by renaming, for which ext4 starts a write to the disk: after a power failure an older
-    // or torn cursor only causes confirmed records to be read again.
+    // Not synced, and not replaced by renaming, for which ext4 starts a write to the disk: after a power failure an
+    // older or torn cursor only causes confirmed records to be read again.
     let mut file = std::fs::File::options().write(true).create(true).truncate(false).open(folder.join(CURSOR))?;
     file.write_all(text.as_bytes())?;
     if file.metadata()?.len() > text.len() as u64 { file.set_len(text.len() as u64) } else { Ok(()) }

@@ -6,10 +6,8 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, Read as _, Seek as _, Write as _};
 use std::path::{Path, PathBuf};
 
-/// The file extension of segments.
-const ENDING: &str = "segment";
+const EXTENSION: &str = "segment";
 
-/// A segment on disk.
 #[derive(Debug)]
 pub(super) struct Segment {
     /// The sequence number of its first record.
@@ -25,7 +23,7 @@ impl Segment {
             let entry = entry?;
             let path = entry.path();
             let name = path.file_stem().and_then(|name| name.to_str()).unwrap_or_default();
-            let is_segment = path.extension().is_some_and(|ending| ending == ENDING) && name.len() == 16;
+            let is_segment = path.extension().is_some_and(|extension| extension == EXTENSION) && name.len() == 16;
             if let Some(first) = u64::from_str_radix(name, 16).ok().filter(|_| is_segment) {
                 segments.push(Self { first, size_bytes: entry.metadata()?.len() });
             }
@@ -35,13 +33,13 @@ impl Segment {
     }
 
     /// Creates a segment. Its directory entry is synced to disk when this returns.
-    pub(super) fn begin(folder: &Path, first: u64) -> io::Result<(Self, File)> {
+    pub(super) fn create(folder: &Path, first: u64) -> io::Result<(Self, File)> {
         let segment = Self { first, size_bytes: frame::MAGIC.len() as u64 };
         let mut file = OpenOptions::new().create(true).write(true).truncate(true).open(segment.path(folder))?;
         file.write_all(&frame::MAGIC)?;
         file.sync_all()?;
         File::open(folder)?.sync_all()?;
-        Ok((segment, append(&segment_path(folder, first))?))
+        Ok((segment, open_append(&segment_path(folder, first))?))
     }
 
     /// Returns the key for the segment's records, if they are encrypted.
@@ -50,44 +48,44 @@ impl Segment {
         files.records(&format!("buffer {name} {}", self.first))
     }
 
-    /// Rewrites a segment from before the encryption. Its records keep their sequence numbers.
+    /// Encrypts a segment that was written in plaintext. Its records keep their sequence numbers.
     pub(super) fn encrypt(&mut self, folder: &Path, key: &Records) -> io::Result<()> {
         let mut bytes = Vec::new();
-        self.read_on(folder, &mut bytes)?;
-        // Records are encrypted from some moment on, so the first one tells.
+        self.read_rest(folder, &mut bytes)?;
+        // Plaintext records never follow sealed ones, so checking the first record is enough.
         if frame::next(&bytes, frame::MAGIC.len(), u64::MAX).is_none_or(|found| found.is_sealed) {
             return Ok(());
         }
-        let (mut fresh, mut at) = (frame::MAGIC.to_vec(), frame::MAGIC.len());
+        let (mut encrypted, mut at) = (frame::MAGIC.to_vec(), frame::MAGIC.len());
         while let Some(found) = frame::next(&bytes, at, u64::MAX) {
             at = found.end;
             if let Some(content) = found.content(Some(key)) {
-                frame::write(&mut fresh, found.sequence, &content, Some(key));
+                frame::write(&mut encrypted, found.sequence, &content, Some(key));
             }
         }
         let path = self.path(folder).with_extension("new");
         let mut file = File::create(&path)?;
-        file.write_all(&fresh)?;
+        file.write_all(&encrypted)?;
         file.sync_all()?;
         std::fs::rename(path, self.path(folder))?;
-        self.size_bytes = fresh.len() as u64;
+        self.size_bytes = encrypted.len() as u64;
         File::open(folder)?.sync_all()
     }
 
-    /// Opens the segment for appending.
-    pub(super) fn append(&self, folder: &Path) -> io::Result<File> {
-        append(&self.path(folder))
+    pub(super) fn open_append(&self, folder: &Path) -> io::Result<File> {
+        open_append(&self.path(folder))
     }
 
     /// Truncates everything after the last whole record. Returns the next sequence number and the number of truncated
     /// bytes.
-    pub(super) fn mend(&mut self, folder: &Path) -> io::Result<(u64, u64)> {
+    pub(super) fn truncate_torn_end(&mut self, folder: &Path) -> io::Result<(u64, u64)> {
         let mut bytes = Vec::new();
-        self.read_on(folder, &mut bytes)?;
+        self.read_rest(folder, &mut bytes)?;
+        // `next` and `end` follow the record with the highest number; `frame::next` skips damaged bytes.
         let (mut next, mut end) = (self.first, frame::MAGIC.len());
         let mut at = frame::MAGIC.len();
         // An upper bound for sequence numbers: a segment cannot contain more records than fit into its bytes.
-        let below = self.first.saturating_add((bytes.len() / frame::HEAD_BYTES) as u64 + 1);
+        let below = self.first.saturating_add((bytes.len() / frame::HEADER_BYTES) as u64 + 1);
         while let Some(found) = frame::next(&bytes, at, below) {
             at = found.end;
             if found.sequence >= next {
@@ -95,6 +93,7 @@ impl Segment {
             }
         }
         let torn = bytes.len().saturating_sub(end) as u64;
+        // A file that is shorter than its leading `MAGIC` was torn while it was created.
         if torn > 0 || bytes.len() < frame::MAGIC.len() {
             let mut file = OpenOptions::new().write(true).open(self.path(folder))?;
             file.set_len(end as u64)?;
@@ -107,11 +106,11 @@ impl Segment {
         Ok((next, torn))
     }
 
-    /// Reads the rest of the file into `held`, which has the bytes read so far.
-    pub(super) fn read_on(&self, folder: &Path, held: &mut Vec<u8>) -> io::Result<()> {
+    /// Reads the rest of the file into `bytes`, which has the bytes read so far.
+    pub(super) fn read_rest(&self, folder: &Path, bytes: &mut Vec<u8>) -> io::Result<()> {
         let mut file = File::open(self.path(folder))?;
-        file.seek(io::SeekFrom::Start(held.len() as u64))?;
-        file.read_to_end(held).map(|_| ())
+        file.seek(io::SeekFrom::Start(bytes.len() as u64))?;
+        file.read_to_end(bytes).map(|_| ())
     }
 
     pub(super) fn delete(&self, folder: &Path) -> io::Result<()> {
@@ -127,9 +126,9 @@ impl Segment {
 }
 
 fn segment_path(folder: &Path, first: u64) -> PathBuf {
-    folder.join(format!("{first:016x}.{ENDING}"))
+    folder.join(format!("{first:016x}.{EXTENSION}"))
 }
 
-fn append(path: &Path) -> io::Result<File> {
+fn open_append(path: &Path) -> io::Result<File> {
     OpenOptions::new().append(true).open(path)
 }

@@ -8,12 +8,11 @@ use events::Position;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The contribution of a step's output to a path.
+/// One hop of a path: the hash of a transform's output.
 #[derive(Clone, Copy)]
-pub(super) struct Mark(u64);
+pub(super) struct Hop(u64);
 
-impl Mark {
-    /// Hashes the names of the step and of its output.
+impl Hop {
     pub(super) fn new(step: &str, output: &str) -> Self {
         let hash = blake3::hash(format!("{step}.{output}").as_bytes());
         Self(u64::from_le_bytes(*hash.as_bytes().first_chunk().expect("a hash has 32 bytes")))
@@ -22,29 +21,29 @@ impl Mark {
 
 /// A hash of the outputs that a record has passed, in order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Way(u64);
+pub(super) struct PathId(u64);
 
-impl Way {
-    pub(super) const BEGIN: Self = Self(0);
+impl PathId {
+    pub(super) const START: Self = Self(0);
 
-    pub(super) fn through(self, Mark(mark): Mark) -> Self {
-        // The rotation makes the order count. The odd multiplier makes the step reversible, so that no information is
-        // lost.
-        Self((self.0.rotate_left(23) ^ mark).wrapping_mul(0x9E37_79B9_7F4A_7C15))
+    /// Returns the path extended by one hop.
+    pub(super) fn through(self, Hop(hop): Hop) -> Self {
+        // The rotation makes the order of hops count. Multiplying by an odd number is reversible, so it loses nothing.
+        Self((self.0.rotate_left(23) ^ hop).wrapping_mul(0x9E37_79B9_7F4A_7C15))
     }
 }
 
 /// Stream names by path and original stream.
 #[derive(Default)]
-pub(super) struct Streams(BTreeMap<(Way, Arc<str>), Arc<str>>);
+pub(super) struct Streams(BTreeMap<(PathId, Arc<str>), Arc<str>>);
 
 impl Streams {
     /// Renames the record's stream, so that each path has its own.
-    pub(super) fn by(&mut self, way: Way, mut record: Record) -> Record {
+    pub(super) fn rename(&mut self, path: PathId, mut record: Record) -> Record {
         if let Some(Position { stream, .. }) = &mut record.position {
-            let own = self.0.entry((way, Arc::clone(stream)));
-            let own = own.or_insert_with_key(|(Way(way), stream)| format!("{stream}#{way:016x}").into());
-            *stream = Arc::clone(own);
+            let renamed = self.0.entry((path, Arc::clone(stream)));
+            let renamed = renamed.or_insert_with_key(|(PathId(path), stream)| format!("{stream}#{path:016x}").into());
+            *stream = Arc::clone(renamed);
         }
         record
     }

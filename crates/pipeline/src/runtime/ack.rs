@@ -8,26 +8,27 @@ use tokio::sync::oneshot;
 /// A reference to a batch in the pipeline. When the last reference is dropped, the source learns whether the batch is
 /// durable.
 #[derive(Clone)]
-pub(super) struct Ticket(Arc<Batch>);
+pub(super) struct BatchAck(Arc<State>);
 
-struct Batch {
+struct State {
+    /// Notified on drop unless `lost` is set. The source then sees a closed channel instead.
     done: Mutex<Option<oneshot::Sender<()>>>,
     lost: AtomicBool,
 }
 
-impl Ticket {
+impl BatchAck {
     /// Creates the first reference to a batch. The source waits for `done`.
     pub(super) fn new(done: Option<oneshot::Sender<()>>) -> Self {
-        Self(Arc::new(Batch { done: Mutex::new(done), lost: AtomicBool::new(false) }))
+        Self(Arc::new(State { done: Mutex::new(done), lost: AtomicBool::new(false) }))
     }
 
     /// Marks the batch as lost, because a branch will never be durable. The source must send it again.
-    pub(super) fn lost(&self) {
+    pub(super) fn mark_lost(&self) {
         self.0.lost.store(true, Ordering::Release);
     }
 }
 
-impl Drop for Batch {
+impl Drop for State {
     fn drop(&mut self) {
         if !*self.lost.get_mut()
             && let Some(done) = self.done.get_mut().take()
@@ -38,24 +39,23 @@ impl Drop for Batch {
     }
 }
 
-/// The part of a batch that goes to one sink. It counts as lost if it is dropped without a call of [`Self::durable`].
-pub(super) struct Branch(Option<Ticket>);
+/// The part of a batch that goes to one sink. It counts as lost if it is dropped without [`Self::mark_durable`].
+pub(super) struct Branch(Option<BatchAck>);
 
 impl Branch {
-    pub(super) fn of(ticket: &Ticket) -> Self {
-        Self(Some(ticket.clone()))
+    pub(super) fn of(ack: &BatchAck) -> Self {
+        Self(Some(ack.clone()))
     }
 
-    /// Marks the branch as durable.
-    pub(super) fn durable(mut self) {
+    pub(super) fn mark_durable(mut self) {
         self.0 = None;
     }
 }
 
 impl Drop for Branch {
     fn drop(&mut self) {
-        if let Some(ticket) = &self.0 {
-            ticket.lost();
+        if let Some(ack) = &self.0 {
+            ack.mark_lost();
         }
     }
 }
@@ -66,24 +66,24 @@ mod tests {
 
     #[test]
     fn a_batch_is_done_when_every_branch_is_durable() {
-        let (done, mut told) = oneshot::channel();
-        let ticket = Ticket::new(Some(done));
-        let (one, other) = (Branch::of(&ticket), Branch::of(&ticket));
-        drop(ticket);
-        one.durable();
-        assert_eq!(told.try_recv(), Err(oneshot::error::TryRecvError::Empty));
-        other.durable();
-        assert_eq!(told.try_recv(), Ok(()));
+        let (done, mut acked) = oneshot::channel();
+        let ack = BatchAck::new(Some(done));
+        let (one, other) = (Branch::of(&ack), Branch::of(&ack));
+        drop(ack);
+        one.mark_durable();
+        assert_eq!(acked.try_recv(), Err(oneshot::error::TryRecvError::Empty));
+        other.mark_durable();
+        assert_eq!(acked.try_recv(), Ok(()));
     }
 
     #[test]
     fn a_batch_of_which_a_branch_was_lost_is_never_done() {
-        let (done, mut told) = oneshot::channel();
-        let ticket = Ticket::new(Some(done));
-        let (one, other) = (Branch::of(&ticket), Branch::of(&ticket));
-        drop(ticket);
+        let (done, mut acked) = oneshot::channel();
+        let ack = BatchAck::new(Some(done));
+        let (one, other) = (Branch::of(&ack), Branch::of(&ack));
+        drop(ack);
         drop(one);
-        other.durable();
-        assert_eq!(told.try_recv(), Err(oneshot::error::TryRecvError::Closed));
+        other.mark_durable();
+        assert_eq!(acked.try_recv(), Err(oneshot::error::TryRecvError::Closed));
     }
 }

@@ -1,6 +1,6 @@
 //! Background tasks: reloading the lists of transforms, replaying dead letters, and auditing operations on them.
 
-use super::pump::Works;
+use super::pump::Shared;
 use crate::dead::{self, Act};
 use crate::plan::Plan;
 use crate::record::Record;
@@ -13,9 +13,9 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 /// The interval between checks for changed lists.
-const RELOAD_EVERY: Duration = Duration::from_secs(5);
+const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 /// The interval between checks for operations on dead letters.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A writer that records operations on dead letters in the audit log.
 #[async_trait]
@@ -27,8 +27,8 @@ pub trait Witness: Send + Sync + 'static {
 /// Reloads changed lists of transforms at intervals.
 pub(super) async fn reload(plan: Arc<Plan>) {
     loop {
-        tokio::time::sleep(RELOAD_EVERY).await;
-        let (plan, again) = (Arc::clone(&plan), RELOAD_EVERY);
+        tokio::time::sleep(RELOAD_INTERVAL).await;
+        let (plan, again) = (Arc::clone(&plan), RELOAD_INTERVAL);
         let found = tokio::task::spawn_blocking(move || {
             plan.reload()
                 .into_iter()
@@ -44,14 +44,15 @@ pub(super) async fn reload(plan: Arc<Plan>) {
     }
 }
 
-/// Processes operations on dead letters at intervals: records them in the audit log, and replays letters.
-pub(super) async fn attend(works: Works, (letters, keys): (PathBuf, Files), witness: Option<Arc<dyn Witness>>) {
+/// Polls the folder of dead letters, `root`, in which operators' commands leave a file for each operation ([`Act`]) and
+/// files of letters to replay. Audits the former and replays the latter; a file stays until that has succeeded.
+pub(super) async fn poll_letters(shared: Shared, (root, keys): (PathBuf, Files), witness: Option<Arc<dyn Witness>>) {
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         if let Some(witness) = &witness {
-            record(&**witness, &letters, &keys).await;
+            audit_acts(&**witness, &root, &keys).await;
         }
-        let (folder, keys) = (letters.clone(), keys.clone());
+        let (folder, keys) = (root.clone(), keys.clone());
         let found = tokio::task::spawn_blocking(move || dead::replays(&folder, &keys)).await;
         let files = match found {
             Ok(Ok(files)) => files,
@@ -62,7 +63,7 @@ pub(super) async fn attend(works: Works, (letters, keys): (PathBuf, Files), witn
             Err(_) => return,
         };
         for (path, replay) in files {
-            if !replay_all(&works, replay.letters).await {
+            if !replay_all(&shared, replay.letters).await {
                 continue;
             }
             tracing::info!(path = %path.display(), "dead letters were replayed");
@@ -80,8 +81,9 @@ pub(super) async fn attend(works: Works, (letters, keys): (PathBuf, Files), witn
     }
 }
 
-async fn record(witness: &dyn Witness, letters: &Path, keys: &Files) {
-    let acts = match dead::acts(letters, keys) {
+/// Writes pending operations to the audit log, and deletes the file of each one that was written.
+async fn audit_acts(witness: &dyn Witness, folder: &Path, keys: &Files) {
+    let acts = match dead::acts(folder, keys) {
         Ok(acts) => acts,
         Err(error) => return tracing::warn!(%error, "operations on dead letters cannot be read"),
     };
@@ -95,26 +97,27 @@ async fn record(witness: &dyn Witness, letters: &Path, keys: &Files) {
 }
 
 /// Replays letters. Returns whether all of them are durable, in a sink or as dead letters again.
-async fn replay_all(works: &Works, letters: Vec<dead::DeadLetter>) -> bool {
+async fn replay_all(shared: &Shared, letters: Vec<dead::DeadLetter>) -> bool {
     let mut by_component: BTreeMap<Arc<str>, Vec<Record>> = BTreeMap::new();
     for letter in letters {
-        if works.plan.entry(&letter.component).is_none() {
+        if shared.plan.entry(&letter.component).is_none() {
             tracing::warn!(component = %letter.component, "kept a dead letter whose component is gone");
-            works.dead_letters.keep(letter).await;
+            shared.dead_letters.append_again(letter).await;
         } else if let Ok(record) = Record::try_from(letter.event.clone()) {
             // Removes the old position: sinks would take the event for a duplicate.
             let record = Record { position: None, ..record };
             by_component.entry(letter.component).or_default().push(record);
         } else {
             tracing::warn!(component = %letter.component, "kept a dead letter that cannot be decoded");
-            works.dead_letters.keep(letter).await;
+            shared.dead_letters.append_again(letter).await;
         }
     }
     for (component, records) in by_component {
-        let Some(entry) = works.plan.entry(&component) else { continue };
-        let (done, told) = oneshot::channel();
-        works.run(&entry, records, Some(done)).await;
-        if told.await.is_err() {
+        let Some(entry) = shared.plan.entry(&component) else { continue };
+        // The records enter at the component that failed. `done` is dropped unsent if any of them is lost.
+        let (done, acked) = oneshot::channel();
+        shared.run(&entry, records, Some(done)).await;
+        if acked.await.is_err() {
             return false;
         }
     }

@@ -5,7 +5,7 @@
 
 use super::counters::Counters;
 use super::dead_letters::DeadLetterQueue;
-use super::deliver::{Delivery, Outlet, PAUSE_MAX, PAUSE_MIN};
+use super::deliver::{Delivery, Destination, PAUSE_MAX, PAUSE_MIN};
 use super::disk::Disk;
 use super::queue::{self, QueuedBatch};
 use crate::record::Record;
@@ -22,39 +22,39 @@ use tokio::time::Instant;
 
 /// The worker of a sink, which delivers immediately or collects events first.
 pub(super) enum Worker {
-    Tells(Delivery),
-    Gathers(Gathering),
+    Immediate(Delivery),
+    Bulk(BulkDelivery),
 }
 
 impl Worker {
     pub(super) fn new(delivery: Delivery) -> Self {
         match delivery {
-            Delivery { name, outlet: Outlet::Outside(sink, platform), counters, dead_letters }
+            Delivery { name, destination: Destination::External(sink, platform), counters, dead_letters }
                 if sink.bulk().is_some() =>
             {
-                Self::Gathers(Gathering { name, sink, platform, counters, dead_letters })
+                Self::Bulk(BulkDelivery { name, sink, platform, counters, dead_letters })
             }
-            delivery => Self::Tells(delivery),
+            delivery => Self::Immediate(delivery),
         }
     }
 
-    pub(super) async fn empty_queue(&self, queue: &mut UnboundedReceiver<QueuedBatch>) {
+    pub(super) async fn drain_queue(&self, queue: &mut UnboundedReceiver<QueuedBatch>) {
         match self {
-            Self::Tells(delivery) => delivery.empty_queue(queue).await,
-            Self::Gathers(gathering) => gathering.empty_queue(queue).await,
+            Self::Immediate(delivery) => delivery.drain_queue(queue).await,
+            Self::Bulk(delivery) => delivery.drain_queue(queue).await,
         }
     }
 
-    pub(super) async fn empty_disk(&self, disk: &Arc<Disk>, ending: watch::Receiver<bool>) {
+    pub(super) async fn drain_disk(&self, disk: &Arc<Disk>, stop: watch::Receiver<bool>) {
         match self {
-            Self::Tells(delivery) => delivery.empty_disk(disk, ending).await,
-            Self::Gathers(gathering) => gathering.empty_disk(disk, ending).await,
+            Self::Immediate(delivery) => delivery.drain_disk(disk, stop).await,
+            Self::Bulk(delivery) => delivery.drain_disk(disk, stop).await,
         }
     }
 }
 
 /// The worker of a sink that takes many events at once.
-pub(super) struct Gathering {
+pub(super) struct BulkDelivery {
     name: Arc<str>,
     sink: Arc<dyn Sink>,
     /// The tenant of events whose source has none.
@@ -63,9 +63,10 @@ pub(super) struct Gathering {
     dead_letters: Arc<DeadLetterQueue>,
 }
 
-/// The events collected so far, sorted by outcome.
+/// The events collected so far. `rows[i]` is made from `records[i]`, which is kept for a possible dead letter. `count`
+/// and `bytes` include refused and left-out events.
 #[derive(Default)]
-struct Heap {
+struct Collected {
     records: Vec<Record>,
     rows: Vec<Row>,
     refused: Vec<(Record, Refusal)>,
@@ -74,108 +75,111 @@ struct Heap {
     bytes: usize,
 }
 
-impl Gathering {
+impl BulkDelivery {
     fn roll(&self) -> Roll {
         self.sink.bulk().map(|bulk| bulk.roll()).unwrap_or_default()
     }
 
     /// Delivers from the queue in memory. Collected events still occupy the queue, so a batch is at most half of it.
-    pub(super) async fn empty_queue(&self, queue: &mut UnboundedReceiver<QueuedBatch>) {
+    pub(super) async fn drain_queue(&self, queue: &mut UnboundedReceiver<QueuedBatch>) {
         let Roll { events, bytes, time } = self.roll();
         let (events, bytes) = (events.min(queue::EVENTS_MAX as usize / 2), bytes.min(queue::BYTES_MAX as usize / 2));
         while let Some(first) = queue.recv().await {
             let deadline = Instant::now() + time;
-            let (mut heap, mut held) = (Heap::default(), Vec::new());
+            let (mut batch, mut held) = (Collected::default(), Vec::new());
             let mut next = Some(first);
-            while let Some(QueuedBatch { records, branch, room }) = next {
-                self.gather(records, &mut heap);
-                held.push((branch, room));
-                next = match heap.count >= events || heap.bytes >= bytes {
+            // Collects until a limit of `roll` is reached or the queue is closed. `held` keeps each batch's
+            // acknowledgement (`branch`) and its room in the queue (`permit`) until the delivery.
+            while let Some(QueuedBatch { records, branch, permit }) = next {
+                self.add_records(records, &mut batch);
+                held.push((branch, permit));
+                next = match batch.count >= events || batch.bytes >= bytes {
                     true => None,
                     false => tokio::time::timeout_at(deadline, queue.recv()).await.ok().flatten(),
                 };
             }
-            self.tell(heap).await;
-            for (branch, room) in held {
-                branch.durable();
-                drop(room);
+            self.deliver_all(batch).await;
+            for (branch, permit) in held {
+                branch.mark_durable();
+                drop(permit);
             }
         }
     }
 
     /// Delivers from the disk buffer until the pipeline stops. Events collected by then are read again after the next
     /// start.
-    pub(super) async fn empty_disk(&self, disk: &Arc<Disk>, mut ending: watch::Receiver<bool>) {
+    pub(super) async fn drain_disk(&self, disk: &Arc<Disk>, mut stop: watch::Receiver<bool>) {
         // After a crash of this task, reads unconfirmed records again.
         disk.rewind();
         let Roll { events, bytes, time } = self.roll();
-        // Reading continues across the time limit. What it returns then belongs to the next batch.
+        // A pending read is kept when the time limit ends a batch: dropping it would skip the records that it read.
         let mut next = Box::pin(disk.take());
         loop {
-            let (mut heap, mut last, mut deadline) = (Heap::default(), None, None);
-            while heap.count < events && heap.bytes < bytes {
+            // The deadline starts with the first read. Confirming the `last` read confirms all before it.
+            let (mut batch, mut last, mut deadline) = (Collected::default(), None, None);
+            while batch.count < events && batch.bytes < bytes {
                 let until = deadline.unwrap_or_else(Instant::now);
                 let mut taken = tokio::select! {
                     biased;
-                    _ = ending.wait_for(|ending| *ending) => return,
+                    _ = stop.wait_for(|stop| *stop) => return,
                     taken = &mut next => taken,
                     () = tokio::time::sleep_until(until), if deadline.is_some() => break,
                 };
                 deadline.get_or_insert_with(|| Instant::now() + time);
-                self.gather(std::mem::take(&mut taken.records), &mut heap);
+                self.add_records(std::mem::take(&mut taken.records), &mut batch);
                 last = Some(taken);
                 next = Box::pin(disk.take());
             }
-            self.tell(heap).await;
+            self.deliver_all(batch).await;
             if let Some(last) = last {
                 disk.confirm(&last).await;
             }
         }
     }
 
-    /// Adds records to the collected events.
-    fn gather(&self, records: Vec<Record>, heap: &mut Heap) {
-        heap.count += records.len();
+    fn add_records(&self, records: Vec<Record>, batch: &mut Collected) {
+        batch.count += records.len();
         for record in records {
-            heap.bytes += record.size_bytes();
+            batch.bytes += record.size_bytes();
             match self.row(&record) {
                 Ok(Some(row)) => {
-                    heap.rows.push(row);
-                    heap.records.push(record);
+                    batch.rows.push(row);
+                    batch.records.push(record);
                 }
-                Ok(None) => heap.left_out += 1,
-                Err(refusal) => heap.refused.push((record, refusal)),
+                Ok(None) => batch.left_out += 1,
+                Err(refusal) => batch.refused.push((record, refusal)),
             }
         }
     }
 
     /// Converts a record into a row. Returns `None` if the sink does not want it.
     fn row(&self, record: &Record) -> Result<Option<Row>, Refusal> {
-        let notice = record.notice(&self.platform);
-        if !self.sink.wants(&notice) {
+        let notification = record.to_notification(&self.platform);
+        if !self.sink.wants(&notification) {
             return Ok(None);
         }
-        if !export::is_name(&notice.tenant) {
+        // The tenant's name becomes the name of a folder.
+        if !export::is_name(&notification.tenant) {
             return Err(RejectReason::BadField { field: "metadata.tenant_uid".to_owned() }.into());
         }
         let event = owned(record.event()?.1, record.owner());
         let line = (!record.raw.is_empty()).then(|| record.raw.clone());
-        let entry = Entry { tenant: notice.tenant.into(), source: record.source, event };
+        let entry = Entry { tenant: notification.tenant.into(), source: record.source, event };
         Ok(Some(Row { entry, line }))
     }
 
-    /// Returns when every record was delivered, became a dead letter or was left out.
-    async fn tell(&self, heap: Heap) {
-        self.counters.leave_out(heap.left_out);
-        self.dead_letters.bury_records(&self.name, &heap.refused).await;
-        let Some(bulk) = self.sink.bulk().filter(|_| !heap.rows.is_empty()) else { return };
-        let (rows, mut pause) = (Arc::new(heap.rows), PAUSE_MIN);
+    /// Returns when every record was delivered, became a dead letter or was left out. Retries all errors but `Never`.
+    async fn deliver_all(&self, batch: Collected) {
+        self.counters.leave_out(batch.left_out);
+        self.dead_letters.append_records(&self.name, &batch.refused).await;
+        let Some(bulk) = self.sink.bulk().filter(|_| !batch.rows.is_empty()) else { return };
+        let (rows, mut pause) = (Arc::new(batch.rows), PAUSE_MIN);
         loop {
             match bulk.put(Arc::clone(&rows)).await {
-                Ok(()) => return self.counters.send(heap.records.len() as u64),
+                Ok(()) => return self.counters.send(batch.records.len() as u64),
                 Err(Refused::Never(why)) => {
-                    let letters = heap.records.into_iter().map(|record| (record, Refusal::Sink(why.clone())));
-                    return self.dead_letters.bury_records(&self.name, &letters.collect::<Vec<_>>()).await;
+                    let letters = batch.records.into_iter().map(|record| (record, Refusal::Sink(why.clone())));
+                    return self.dead_letters.append_records(&self.name, &letters.collect::<Vec<_>>()).await;
                 }
                 Err(refused) => {
                     self.counters.retry();

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// The counters of one component.
 #[derive(Debug, Default)]
 pub struct Counters {
     received: AtomicU64,
@@ -15,12 +14,14 @@ pub struct Counters {
     dead_lettered: AtomicU64,
     untimed: AtomicU64,
     unread: AtomicU64,
+    /// The content of the queue in memory. [`Counts`] adds that of the disk buffer.
     buffered_events: AtomicU64,
     buffered_bytes: AtomicU64,
     disk_events: AtomicU64,
     disk_bytes: AtomicU64,
     waited_us: AtomicU64,
     retries: AtomicU64,
+    /// The number of failed tasks that have not been restarted.
     down: AtomicU64,
     restarts: AtomicU64,
 }
@@ -28,7 +29,6 @@ pub struct Counters {
 /// A snapshot of a component's counters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize)]
 pub struct Counts {
-    /// Events received.
     pub received: u64,
     /// Events passed on.
     pub sent: u64,
@@ -72,7 +72,7 @@ impl Counters {
     pub(super) fn dead_letter(&self, count: u64) {
         self.dead_lettered.fetch_add(count, Ordering::Relaxed);
     }
-    pub(super) fn miss(&self, untimed: u64, unread: u64) {
+    pub(super) fn count_unread(&self, untimed: u64, unread: u64) {
         self.untimed.fetch_add(untimed, Ordering::Relaxed);
         self.unread.fetch_add(unread, Ordering::Relaxed);
     }
@@ -82,10 +82,10 @@ impl Counters {
     pub(super) fn retry(&self) {
         self.retries.fetch_add(1, Ordering::Relaxed);
     }
-    pub(super) fn goes_down(&self) {
+    pub(super) fn task_failed(&self) {
         self.down.fetch_add(1, Ordering::Relaxed);
     }
-    pub(super) fn comes_up(&self) {
+    pub(super) fn task_restarted(&self) {
         self.down.fetch_sub(1, Ordering::Relaxed);
         self.restarts.fetch_add(1, Ordering::Relaxed);
     }
@@ -97,28 +97,27 @@ impl Counters {
         self.buffered_events.fetch_sub(events, Ordering::Relaxed);
         self.buffered_bytes.fetch_sub(bytes, Ordering::Relaxed);
     }
-    pub(super) fn holds_on_disk(&self, events: u64, bytes: u64) {
+    pub(super) fn set_on_disk(&self, events: u64, bytes: u64) {
         self.disk_events.store(events, Ordering::Relaxed);
         self.disk_bytes.store(bytes, Ordering::Relaxed);
     }
 
-    /// Returns a snapshot.
     pub fn read(&self) -> Counts {
-        let of = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+        let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         Counts {
-            received: of(&self.received),
-            sent: of(&self.sent),
-            left_out: of(&self.left_out),
-            dropped: of(&self.dropped),
-            dead_lettered: of(&self.dead_lettered),
-            untimed: of(&self.untimed),
-            unread: of(&self.unread),
-            buffered_events: of(&self.buffered_events) + of(&self.disk_events),
-            buffered_bytes: of(&self.buffered_bytes) + of(&self.disk_bytes),
-            waited_us: of(&self.waited_us),
-            retries: of(&self.retries),
-            running: u64::from(of(&self.down) == 0),
-            restarts: of(&self.restarts),
+            received: load(&self.received),
+            sent: load(&self.sent),
+            left_out: load(&self.left_out),
+            dropped: load(&self.dropped),
+            dead_lettered: load(&self.dead_lettered),
+            untimed: load(&self.untimed),
+            unread: load(&self.unread),
+            buffered_events: load(&self.buffered_events) + load(&self.disk_events),
+            buffered_bytes: load(&self.buffered_bytes) + load(&self.disk_bytes),
+            waited_us: load(&self.waited_us),
+            retries: load(&self.retries),
+            running: u64::from(load(&self.down) == 0),
+            restarts: load(&self.restarts),
         }
     }
 }

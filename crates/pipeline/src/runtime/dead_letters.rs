@@ -15,13 +15,13 @@ const DISK_PAUSE: Duration = Duration::from_secs(1);
 
 pub(super) struct DeadLetterQueue {
     letters: Mutex<DeadLetters>,
-    board: ComponentCounters,
+    metrics: ComponentCounters,
     clock: Arc<dyn Clock>,
 }
 
 impl DeadLetterQueue {
-    pub(super) fn new(letters: DeadLetters, board: ComponentCounters, clock: Arc<dyn Clock>) -> Self {
-        Self { letters: Mutex::new(letters), board, clock }
+    pub(super) fn new(letters: DeadLetters, metrics: ComponentCounters, clock: Arc<dyn Clock>) -> Self {
+        Self { letters: Mutex::new(letters), metrics, clock }
     }
 
     pub(super) fn now_ms(&self) -> u64 {
@@ -29,7 +29,7 @@ impl DeadLetterQueue {
     }
 
     /// Appends records that could not be processed, and counts them.
-    pub(super) async fn bury_records(self: &Arc<Self>, component: &Arc<str>, records: &[(Record, Refusal)]) {
+    pub(super) async fn append_records(self: &Arc<Self>, component: &Arc<str>, records: &[(Record, Refusal)]) {
         let now_ms = self.now_ms();
         let letters = records.iter().map(|(record, refusal)| DeadLetter::of(now_ms, component, record, refusal));
         self.append(component, letters.collect()).await;
@@ -41,12 +41,12 @@ impl DeadLetterQueue {
         if letters.is_empty() {
             return;
         }
-        self.board.of(component).dead_letter(letters.len() as u64);
+        self.metrics.of(component).dead_letter(letters.len() as u64);
         self.write(Arc::new(letters)).await;
     }
 
     /// Appends a letter again that could not be replayed, without counting it twice.
-    pub(super) async fn keep(self: &Arc<Self>, letter: DeadLetter) {
+    pub(super) async fn append_again(self: &Arc<Self>, letter: DeadLetter) {
         self.write(Arc::new(vec![letter])).await;
     }
 
@@ -56,7 +56,7 @@ impl DeadLetterQueue {
             match tokio::task::spawn_blocking(move || dead_letters.letters.lock().append(&batch)).await {
                 Ok(Ok(())) => return,
                 Ok(Err(error)) => tracing::error!(%error, "dead letters cannot be written"),
-                // The process stops, and this task with it.
+                // The runtime is shutting down, or the write panicked.
                 Err(_) => return,
             }
             tokio::time::sleep(DISK_PAUSE).await;
@@ -64,7 +64,7 @@ impl DeadLetterQueue {
     }
 
     /// Returns the number of files deleted at the size limit, and the size on disk in bytes.
-    pub(super) fn kept(&self) -> (u64, u64) {
+    pub(super) fn usage(&self) -> (u64, u64) {
         let letters = self.letters.lock();
         (letters.lost_files(), letters.size_bytes())
     }

@@ -1,5 +1,6 @@
-//! Delivery from a queue or disk buffer to a sink, in order. Temporary errors are retried; permanent ones lead to dead
-//! letters.
+//! Delivery from a queue or disk buffer to a sink, in order. Temporary errors (`Later`, `After`, and `Aside` for one
+//! record only) are retried; permanent ones (`Never`) lead to dead letters. A queued batch has a `branch`, which
+//! acknowledges it to its source, and a `permit` for its room in the queue.
 
 use super::ack::Branch;
 use super::counters::Counters;
@@ -7,7 +8,7 @@ use super::dead_letters::DeadLetterQueue;
 use super::disk::Disk;
 use super::queue::QueuedBatch;
 use crate::record::Record;
-use crate::sink::{Notice, Refused, Sink};
+use crate::sink::{Notification, Refused, Sink};
 use crate::transform::Refusal;
 use crate::validate::validate;
 use async_trait::async_trait;
@@ -18,7 +19,7 @@ use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::watch;
 
 /// The maximum number of records in one delivery.
-const TOLD_MAX: usize = 512;
+const RECORDS_MAX: usize = 512;
 /// The time that a built-in sink waits for more records. Each delivery to it writes an entry to a log.
 const LINGER: Duration = Duration::from_millis(50);
 /// The pause after the first temporary error. It doubles with each further one.
@@ -37,22 +38,22 @@ pub trait Inlet: Send + Sync + 'static {
 }
 
 /// A built-in or external sink, with the tenant of events whose source has none.
-pub(super) enum Outlet {
-    Own(Arc<dyn Inlet>, Arc<str>),
-    Outside(Arc<dyn Sink>, Arc<str>),
+pub(super) enum Destination {
+    Builtin(Arc<dyn Inlet>, Arc<str>),
+    External(Arc<dyn Sink>, Arc<str>),
 }
 
 /// Records in the form that the sink takes.
-enum Load {
+enum Payload {
     Events(Vec<RawEvent>),
-    Notices(Vec<Notice>),
+    Notifications(Vec<Notification>),
 }
 
-/// Records sorted by what the sink does with them.
-struct Sorted {
+/// Records split by outcome and converted for the sink. Item `i` of `payload` is made from `records[i]`.
+struct Prepared {
     /// The records to deliver, in order.
     records: Vec<Record>,
-    load: Load,
+    payload: Payload,
     /// The records that the sink will never take.
     refused: Vec<(Record, Refusal)>,
     /// The number of records that the sink does not want.
@@ -62,16 +63,17 @@ struct Sorted {
     unread: u64,
 }
 
-impl Outlet {
-    fn sort(&self, mut records: Vec<Record>) -> Sorted {
+impl Destination {
+    fn prepare(&self, mut records: Vec<Record>) -> Prepared {
         let (mut kept, mut refused, mut left_out) = (Vec::with_capacity(records.len()), Vec::new(), 0);
         let (mut untimed, mut unread) = (0, 0);
-        let load = match self {
-            Self::Own(..) => {
+        let payload = match self {
+            Self::Builtin(..) => {
                 // Each delivery has one tenant. The sort is stable, so it keeps the order within each stream.
                 records.sort_by(|one, other| one.tenant.cmp(&other.tenant));
                 let mut events = Vec::with_capacity(records.len());
                 for record in records {
+                    // Parses the event as detection will, while a failure can still become a dead letter.
                     match validate(&record) {
                         Ok((event, missing)) => {
                             untimed += u64::from(missing.time);
@@ -82,41 +84,41 @@ impl Outlet {
                         Err(refusal) => refused.push((record, refusal)),
                     }
                 }
-                Load::Events(events)
+                Payload::Events(events)
             }
-            Self::Outside(sink, tenant) => {
-                let mut notices = Vec::with_capacity(records.len());
+            Self::External(sink, tenant) => {
+                let mut notifications = Vec::with_capacity(records.len());
                 for record in records {
-                    let notice = record.notice(tenant);
-                    if sink.wants(&notice) {
-                        notices.push(notice);
+                    let notification = record.to_notification(tenant);
+                    if sink.wants(&notification) {
+                        notifications.push(notification);
                         kept.push(record);
                     } else {
                         left_out += 1;
                     }
                 }
-                Load::Notices(notices)
+                Payload::Notifications(notifications)
             }
         };
-        Sorted { records: kept, load, refused, left_out, untimed, unread }
+        Prepared { records: kept, payload, refused, left_out, untimed, unread }
     }
 
     /// Delivers records from index `at` on. Returns how many were taken, how many were offered, and the error.
-    async fn deliver(&self, sorted: &Sorted, at: usize) -> (usize, usize, Result<(), Refused>) {
-        let end = sorted.records.len().min(at + TOLD_MAX);
-        match (self, &sorted.load) {
-            (Self::Own(inlet, platform), Load::Events(events)) => {
-                let tenant = &sorted.records[at].tenant;
-                let run = sorted.records[at..end].iter().take_while(|record| record.tenant == *tenant).count();
+    async fn deliver(&self, prepared: &Prepared, at: usize) -> (usize, usize, Result<(), Refused>) {
+        let end = prepared.records.len().min(at + RECORDS_MAX);
+        match (self, &prepared.payload) {
+            (Self::Builtin(inlet, platform), Payload::Events(events)) => {
+                let tenant = &prepared.records[at].tenant;
+                let count = prepared.records[at..end].iter().take_while(|record| record.tenant == *tenant).count();
                 let tenant = tenant.as_ref().unwrap_or(platform);
-                match inlet.take(tenant, events[at..at + run].to_vec()).await {
-                    Ok(()) => (run, run, Ok(())),
-                    Err(refused) => (0, run, Err(refused)),
+                match inlet.take(tenant, events[at..at + count].to_vec()).await {
+                    Ok(()) => (count, count, Ok(())),
+                    Err(refused) => (0, count, Err(refused)),
                 }
             }
-            (Self::Outside(sink, _), Load::Notices(notices)) => {
-                let (taken, answer) = sink.deliver(&notices[at..end]).await;
-                (taken.min(end - at), end - at, answer)
+            (Self::External(sink, _), Payload::Notifications(notifications)) => {
+                let (taken, result) = sink.deliver(&notifications[at..end]).await;
+                (taken.min(end - at), end - at, result)
             }
             _ => unreachable!("a sink sorts records into its own form"),
         }
@@ -126,40 +128,40 @@ impl Outlet {
 /// The worker of a sink.
 pub(super) struct Delivery {
     pub(super) name: Arc<str>,
-    pub(super) outlet: Outlet,
+    pub(super) destination: Destination,
     pub(super) counters: Arc<Counters>,
     pub(super) dead_letters: Arc<DeadLetterQueue>,
 }
 
 impl Delivery {
-    /// Delivers from the queue in memory. A batch is durable when the sink has taken it. Returns when the queue is
-    /// closed.
-    pub(super) async fn empty_queue(&self, queue: &mut UnboundedReceiver<QueuedBatch>) {
+    /// Delivers from the queue in memory until it is closed. A batch is durable when the sink has taken it.
+    pub(super) async fn drain_queue(&self, queue: &mut UnboundedReceiver<QueuedBatch>) {
         while let Some(first) = queue.recv().await {
             let mut queued = vec![first];
-            self.gather(queue, &mut queued).await;
+            self.fill_batch(queue, &mut queued).await;
             let mut records = Vec::new();
             let mut done: Vec<(Branch, _)> = Vec::new();
             for queued in queued {
-                let QueuedBatch { records: some, branch, room } = queued;
-                records.extend(some);
-                done.push((branch, room));
+                let QueuedBatch { records: more, branch, permit } = queued;
+                records.extend(more);
+                done.push((branch, permit));
             }
-            self.tell(records).await;
-            for (branch, room) in done {
-                branch.durable();
-                drop(room);
+            self.deliver_all(records).await;
+            for (branch, permit) in done {
+                branch.mark_durable();
+                drop(permit);
             }
         }
     }
 
-    async fn gather(&self, queue: &mut UnboundedReceiver<QueuedBatch>, batches: &mut Vec<QueuedBatch>) {
+    /// Adds queued batches until there are [`RECORDS_MAX`] records. Only a built-in sink waits for more to arrive.
+    async fn fill_batch(&self, queue: &mut UnboundedReceiver<QueuedBatch>, batches: &mut Vec<QueuedBatch>) {
         let deadline = tokio::time::Instant::now() + LINGER;
         let mut count = batches[0].records.len();
-        while count < TOLD_MAX {
-            let next = match &self.outlet {
-                Outlet::Own(..) => tokio::time::timeout_at(deadline, queue.recv()).await.ok().flatten(),
-                Outlet::Outside(..) => queue.try_recv().ok(),
+        while count < RECORDS_MAX {
+            let next = match &self.destination {
+                Destination::Builtin(..) => tokio::time::timeout_at(deadline, queue.recv()).await.ok().flatten(),
+                Destination::External(..) => queue.try_recv().ok(),
             };
             let Some(queued) = next else { return };
             count += queued.records.len();
@@ -168,49 +170,48 @@ impl Delivery {
     }
 
     /// Delivers from the disk buffer until the pipeline stops. The remaining records stay on disk.
-    pub(super) async fn empty_disk(&self, disk: &Arc<Disk>, mut ending: watch::Receiver<bool>) {
+    pub(super) async fn drain_disk(&self, disk: &Arc<Disk>, mut stop: watch::Receiver<bool>) {
         // After a crash of this task, reads unconfirmed records again.
         disk.rewind();
         loop {
             let mut taken = tokio::select! {
                 biased;
                 taken = disk.take() => taken,
-                _ = ending.wait_for(|ending| *ending) => return,
+                _ = stop.wait_for(|stop| *stop) => return,
             };
-            self.tell(std::mem::take(&mut taken.records)).await;
+            self.deliver_all(std::mem::take(&mut taken.records)).await;
             disk.confirm(&taken).await;
         }
     }
 
     /// Returns when every record was delivered, became a dead letter or was left out.
-    async fn tell(&self, records: Vec<Record>) {
-        let mut sorted = self.outlet.sort(records);
-        self.counters.leave_out(sorted.left_out);
-        self.counters.miss(sorted.untimed, sorted.unread);
-        self.dead_letters.bury_records(&self.name, &std::mem::take(&mut sorted.refused)).await;
+    async fn deliver_all(&self, records: Vec<Record>) {
+        let mut prepared = self.destination.prepare(records);
+        self.counters.leave_out(prepared.left_out);
+        self.counters.count_unread(prepared.untimed, prepared.unread);
+        self.dead_letters.append_records(&self.name, &std::mem::take(&mut prepared.refused)).await;
         let (mut at, mut pause) = (0, PAUSE_MIN);
-        while at < sorted.records.len() {
-            let (taken, told, refused) = self.outlet.deliver(&sorted, at).await;
+        while at < prepared.records.len() {
+            let (taken, offered, result) = self.destination.deliver(&prepared, at).await;
             at += taken;
             self.counters.send(taken as u64);
             if taken > 0 {
                 pause = PAUSE_MIN;
             }
-            let (wait, why) = match refused {
+            let (wait, why) = match result {
                 Ok(()) if taken > 0 => continue,
                 Ok(()) => (Duration::ZERO, "it took nothing".to_owned()),
                 Err(Refused::Later(why)) => (Duration::ZERO, why),
                 Err(Refused::After(wait, why)) => (wait, why),
-                // Retried only until the pause reaches its maximum, so that one record does not block the others for
-                // ever.
+                // Retried only until the pause is at its maximum, so that one record cannot block the others for ever.
                 Err(Refused::Aside(why)) if pause < PAUSE_MAX => (Duration::ZERO, why),
                 Err(Refused::Never(why) | Refused::Aside(why)) => {
                     // A built-in sink takes all offered records or none, so all of them are refused.
-                    let refused = if matches!(self.outlet, Outlet::Own(..)) { told } else { 1 };
-                    let end = (at + refused).min(sorted.records.len());
-                    let dead = sorted.records[at..end].iter();
+                    let count = if matches!(self.destination, Destination::Builtin(..)) { offered } else { 1 };
+                    let end = (at + count).min(prepared.records.len());
+                    let dead = prepared.records[at..end].iter();
                     let dead: Vec<_> = dead.map(|record| (record.clone(), Refusal::Sink(why.clone()))).collect();
-                    self.dead_letters.bury_records(&self.name, &dead).await;
+                    self.dead_letters.append_records(&self.name, &dead).await;
                     at = end;
                     continue;
                 }
@@ -226,10 +227,10 @@ impl Delivery {
 
 /// Moves batches from a queue to a disk buffer. A batch is durable when it is written.
 pub(super) async fn to_disk(queue: &mut UnboundedReceiver<QueuedBatch>, disk: &Arc<Disk>) {
-    while let Some(QueuedBatch { records, branch, room }) = queue.recv().await {
+    while let Some(QueuedBatch { records, branch, permit }) = queue.recv().await {
         if disk.append(&records).await {
-            branch.durable();
+            branch.mark_durable();
         }
-        drop(room);
+        drop(permit);
     }
 }

@@ -33,14 +33,14 @@ pub(super) struct Disk {
     freed: Notify,
 }
 
-/// Records read from the buffer, and the position to confirm when they are processed.
+/// Records read from the buffer. Confirming them confirms all sequence numbers less than `until`.
 pub(super) struct Taken {
     pub(super) records: Vec<Record>,
     until: u64,
 }
 
 /// Converts the error of a disk operation whose thread ended because the process stops.
-fn ended(_: tokio::task::JoinError) -> io::Error {
+fn stopped(_: tokio::task::JoinError) -> io::Error {
     io::Error::other("the pipeline stops")
 }
 
@@ -56,14 +56,14 @@ impl Disk {
         if buffer.torn_bytes() > 0 {
             tracing::warn!(component = %name, bytes = buffer.torn_bytes(), "a buffer's incomplete end was cut off");
         }
-        counters.holds_on_disk(buffer.waiting(), buffer.size_bytes());
+        counters.set_on_disk(buffer.waiting(), buffer.size_bytes());
         let (appended, freed) = (Notify::new(), Notify::new());
         let (name, when_full) = (Arc::clone(name), config.when_full);
         Ok(Arc::new(Self { name, buffer: Mutex::new(buffer), when_full, counters, dead_letters, appended, freed }))
     }
 
-    fn count(&self, buffer: &Buffer) {
-        self.counters.holds_on_disk(buffer.waiting(), buffer.size_bytes());
+    fn update_gauges(&self, buffer: &Buffer) {
+        self.counters.set_on_disk(buffer.waiting(), buffer.size_bytes());
     }
 
     /// Appends records. If the buffer is full, waits for room or drops the records and counts them, as configured.
@@ -73,6 +73,7 @@ impl Disk {
         lines.extend(records.iter().map(|record| {
             serde_json::to_vec(&Stored::from(record)).expect("records have texts as keys, so they have a JSON form")
         }));
+        // `lines` is a suffix of the encoded records, and its first `at` items are done.
         let mut at = 0;
         while at < lines.len() {
             // Created before the attempt, so that it also notices room freed in the meantime.
@@ -83,11 +84,11 @@ impl Disk {
             let attempt = tokio::task::spawn_blocking(move || {
                 let mut buffer = disk.buffer.lock();
                 let appended = buffer.append(&lines);
-                disk.count(&buffer);
+                disk.update_gauges(&buffer);
                 (appended, lines)
             });
-            let Ok((appended, back)) = attempt.await else { return false };
-            lines = back;
+            let Ok((appended, returned)) = attempt.await else { return false };
+            lines = returned;
             match appended {
                 Ok(count) => {
                     at = count;
@@ -98,16 +99,16 @@ impl Disk {
                     return true;
                 }
                 Err(NotAppended::Full) => {
-                    let began = tokio::time::Instant::now();
+                    let started = tokio::time::Instant::now();
                     freed.await;
-                    self.counters.wait(began.elapsed());
+                    self.counters.wait(started.elapsed());
                 }
                 Err(NotAppended::TooLarge) => {
                     let refusal = Refusal::Rejected(events::RejectReason::TooLarge {
                         limit_bytes: crate::buffer::RECORD_BYTES_MAX as u64,
                     });
-                    let place = records.len() - lines.len();
-                    self.dead_letters.bury_records(&self.name, &[(records[place].clone(), refusal)]).await;
+                    let index = records.len() - lines.len();
+                    self.dead_letters.append_records(&self.name, &[(records[index].clone(), refusal)]).await;
                     at = 1;
                 }
                 Err(NotAppended::Disk(error)) => {
@@ -124,14 +125,15 @@ impl Disk {
         loop {
             let appended = self.appended.notified();
             let disk = Arc::clone(self);
-            let read = tokio::task::spawn_blocking(move || disk.read()).await.map_err(ended).and_then(|read| read);
+            let read = tokio::task::spawn_blocking(move || disk.read()).await.map_err(stopped).and_then(|read| read);
             match read {
                 Ok((taken, damage)) => {
-                    self.reject(damage).await;
+                    self.report_damage(damage).await;
                     if !taken.records.is_empty() {
                         return taken;
                     }
-                    if taken.until > 0 && self.behind(taken.until) {
+                    // Confirms everything read so far, so that skipped damage is freed and not reported again.
+                    if taken.until > 0 && self.has_unconfirmed_before(taken.until) {
                         self.confirm(&taken).await;
                     }
                     appended.await;
@@ -144,7 +146,7 @@ impl Disk {
         }
     }
 
-    fn behind(&self, until: u64) -> bool {
+    fn has_unconfirmed_before(&self, until: u64) -> bool {
         let buffer = self.buffer.lock();
         buffer.next_sequence() - buffer.waiting() < until
     }
@@ -169,7 +171,7 @@ impl Disk {
         Ok((Taken { records, until: buffer.read_until() }, damage))
     }
 
-    async fn reject(&self, damage: Vec<Refusal>) {
+    async fn report_damage(&self, damage: Vec<Refusal>) {
         for refusal in damage {
             let letter = DeadLetter::of_damage(self.dead_letters.now_ms(), &self.name, &refusal);
             self.dead_letters.append(&self.name, vec![letter]).await;
@@ -182,10 +184,10 @@ impl Disk {
         let done = tokio::task::spawn_blocking(move || {
             let mut buffer = disk.buffer.lock();
             let done = until.checked_sub(1).map_or(Ok(()), |last| buffer.confirm(last));
-            disk.count(&buffer);
+            disk.update_gauges(&buffer);
             done
         });
-        if let Err(error) = done.await.map_err(ended).and_then(|done| done) {
+        if let Err(error) = done.await.map_err(stopped).and_then(|done| done) {
             tracing::warn!(component = %self.name, %error, "a buffer's cursor cannot be written");
         }
         self.freed.notify_one();

@@ -1,7 +1,8 @@
 //! The running pipeline: sources, the plan and sinks, with separate tasks for each source and sink.
 //!
-//! A batch passes all transforms in one step and then enters a bounded queue for each sink. A full queue blocks the
-//! source; nothing is dropped. A batch is acknowledged when each of its sinks has taken it or has it on disk.
+//! Start at [`Pipeline::start`]. `pump` passes each batch of a source through all transforms and into a bounded `queue`
+//! for each sink, from which `deliver` or `bulk` sends it. A full queue blocks the source; nothing is dropped. A batch
+//! is acknowledged (`ack`) when each of its sinks has taken it or has it on `disk`. `supervise` restarts failed tasks.
 
 mod ack;
 mod background;
@@ -19,25 +20,25 @@ pub use counters::{ComponentCounters, Counters, Counts};
 pub use deliver::Inlet;
 
 use crate::dead::DeadLetters;
-use crate::plan::{NoPlan, Plan};
+use crate::plan::{Plan, PlanError};
 use crate::resource::OpenError;
 use crate::sink::Sink;
-use crate::source::{self, Source, Surroundings};
-use crate::topology::parts::{OWN_SINKS, Topology};
+use crate::source::{self, Context, Source};
+use crate::topology::parts::{BUILTIN_SINKS, Topology};
 use bulk::Worker;
 use dead_letters::DeadLetterQueue;
-use deliver::{Delivery, Outlet};
+use deliver::{Delivery, Destination};
 use disk::Disk;
 use encryption::Files;
 use futures::future::BoxFuture;
 use model::time::Clock;
-use pump::Works;
+use pump::Shared;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-use supervise::{Standing, kept};
+use supervise::{Supervisor, supervised};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -50,7 +51,7 @@ pub struct Host {
     pub clock: Arc<dyn Clock>,
     /// The folder for buffers, dead letters and the read positions of sources.
     pub folder: PathBuf,
-    /// The way to files in that folder.
+    /// The encryption of the files in that folder.
     pub files: Files,
     /// The name of this node. Names of streams begin with it, so that positions are unique across nodes.
     pub node: Arc<str>,
@@ -58,11 +59,10 @@ pub struct Host {
     pub tenant: Arc<str>,
     /// The maximum size of all dead letters, in bytes.
     pub dead_letters_bytes_max: u64,
-    /// The built-in sinks of this node, by name.
+    /// The built-in sinks of this node, by name: `detector`, the event log that detection reads.
     pub inlets: BTreeMap<Arc<str>, Arc<dyn Inlet>>,
-    /// The built-in sources that run on this node, by name.
+    /// The built-in sources that run on this node, by name: `audit`, the audit log.
     pub own_sources: BTreeMap<Arc<str>, Box<dyn Source>>,
-    /// The opened sinks of the topology.
     pub sinks: Sinks,
     /// The writer that records operations on dead letters in the audit log.
     pub witness: Option<Arc<dyn Witness>>,
@@ -81,24 +81,15 @@ pub fn dead_letters_folder(folder: &Path) -> PathBuf {
 pub enum NotStarted {
     /// The topology has errors.
     #[error(transparent)]
-    Plan(#[from] NoPlan),
+    Plan(#[from] PlanError),
     /// A source or sink cannot be opened.
     #[error("{name}: {why}")]
-    Component {
-        name: Arc<str>,
-        /// The reason.
-        why: OpenError,
-    },
+    Component { name: Arc<str>, why: OpenError },
     /// This node does not have a sink that the topology uses.
     #[error("{name}: this node has no such sink")]
     NoInlet { name: Arc<str> },
-    /// An I/O error.
     #[error("{path}: {error}", path = path.display())]
-    Disk {
-        /// The file or folder.
-        path: PathBuf,
-        error: io::Error,
-    },
+    Disk { path: PathBuf, error: io::Error },
 }
 
 /// A running topology. Dropping it stops it immediately.
@@ -106,17 +97,18 @@ pub struct Pipeline {
     monitor: Monitor,
     /// The addresses that sources listen on, by source.
     addresses: BTreeMap<Arc<str>, Vec<std::net::SocketAddr>>,
+    /// The tasks: sources; reloads and replays; transfers from sources to queues; deliveries from queues to sinks.
     sources: JoinSet<()>,
-    sides: JoinSet<()>,
+    periodic: JoinSet<()>,
     pumps: JoinSet<()>,
     deliveries: JoinSet<()>,
-    ending: watch::Sender<bool>,
+    stop: watch::Sender<bool>,
 }
 
 /// Access to the counters of a running topology, also while it stops.
 #[derive(Clone)]
 pub struct Monitor {
-    board: ComponentCounters,
+    metrics: ComponentCounters,
     dead_letters: Arc<DeadLetterQueue>,
     sources: Arc<BTreeMap<Arc<str>, Arc<source::Counters>>>,
 }
@@ -124,18 +116,17 @@ pub struct Monitor {
 impl Monitor {
     /// Returns the components with a failed task.
     pub fn down(&self) -> Vec<Arc<str>> {
-        let all = self.board.read().into_iter();
+        let all = self.metrics.read().into_iter();
         all.filter(|(_, counts)| counts.running == 0).map(|(name, _)| name).collect()
     }
 
-    /// Returns the current counters.
     pub fn status(&self) -> Status {
-        let (dead_letters_files_lost, dead_letters_bytes) = self.dead_letters.kept();
+        let (dead_letters_files_lost, dead_letters_bytes) = self.dead_letters.usage();
         let sources = self.sources.iter().map(|(name, counters)| {
             let counts = counters.read().into_iter().collect();
             (Arc::clone(name), counts)
         });
-        let (components, sources) = (self.board.read(), sources.collect());
+        let (components, sources) = (self.metrics.read(), sources.collect());
         Status { components, sources, dead_letters_bytes, dead_letters_files_lost }
     }
 }
@@ -159,13 +150,13 @@ type Reopen = Box<dyn Fn() -> BoxFuture<'static, Result<Box<dyn Source>, OpenErr
 type Opened = (Arc<str>, Box<dyn Source>, Option<Reopen>);
 
 /// The parts of a topology that is being started.
-struct Starting<'a> {
+struct Startup<'a> {
     topology: &'a Topology,
     folder: PathBuf,
     files: Files,
-    board: ComponentCounters,
+    metrics: ComponentCounters,
     dead_letters: Arc<DeadLetterQueue>,
-    ending: watch::Sender<bool>,
+    stop: watch::Sender<bool>,
 }
 
 impl Pipeline {
@@ -175,29 +166,30 @@ impl Pipeline {
     /// A component or folder cannot be opened. Then nothing runs.
     pub async fn start(topology: &Topology, host: Host) -> Result<Self, NotStarted> {
         let plan = Arc::new(Plan::new(topology)?);
-        let names = topology.voices().map(|(name, _)| name.split('.').next().unwrap_or_default().into());
-        let board = ComponentCounters::new(names.chain(topology.sinks.iter().map(|sink| Arc::clone(&sink.name))));
+        // Every component gets counters. An output is named `component` or `component.output`.
+        let names = topology.outputs().map(|(name, _)| name.split('.').next().unwrap_or_default().into());
+        let metrics = ComponentCounters::new(names.chain(topology.sinks.iter().map(|sink| Arc::clone(&sink.name))));
         let letters = dead_letters_folder(&host.folder);
         let opened = DeadLetters::open(&letters, &host.files, host.dead_letters_bytes_max);
         let opened = opened.map_err(|error| NotStarted::Disk { path: letters.clone(), error })?;
-        let dead_letters = Arc::new(DeadLetterQueue::new(opened, board.clone(), Arc::clone(&host.clock)));
-        let (ending, _) = watch::channel(false);
+        let dead_letters = Arc::new(DeadLetterQueue::new(opened, metrics.clone(), Arc::clone(&host.clock)));
+        let (stop, _) = watch::channel(false);
         let (folder, files) = (host.folder.clone(), host.files.clone());
-        let starting = Starting {
+        let startup = Startup {
             topology,
             folder,
             files: files.clone(),
-            board: board.clone(),
+            metrics: metrics.clone(),
             dead_letters: Arc::clone(&dead_letters),
-            ending,
+            stop,
         };
         let mut deliveries = JoinSet::new();
-        let queues = starting.sinks(&plan, &host, &mut deliveries)?;
+        let queues = startup.start_sinks(&plan, &host, &mut deliveries)?;
         let tenants = topology.sources.iter().filter_map(|entry| Some((entry.name.clone(), entry.tenant.clone()?)));
         let tenants = Arc::new(tenants.collect());
-        let works = Works {
+        let shared = Shared {
             plan,
-            board: board.clone(),
+            metrics: metrics.clone(),
             dead_letters: Arc::clone(&dead_letters),
             queues: Arc::new(queues),
             tenants,
@@ -205,21 +197,20 @@ impl Pipeline {
         let (mut sources, mut pumps, mut addresses) = (JoinSet::new(), JoinSet::new(), BTreeMap::new());
         let mut counters = BTreeMap::new();
         let witness = host.witness.clone();
-        for opened in starting.open_sources(host).await? {
+        for opened in startup.open_sources(host).await? {
             let (name, source, _) = &opened;
             addresses.insert(Arc::clone(name), source.addresses());
             counters.insert(Arc::clone(name), source.counters());
-            starting.source(opened, &works, &mut sources, &mut pumps)?;
+            startup.start_source(opened, &shared, &mut sources, &mut pumps)?;
         }
-        let mut sides = JoinSet::new();
-        sides.spawn(background::reload(Arc::clone(&works.plan)));
-        sides.spawn(background::attend(works, (letters, files), witness));
-        let ending = starting.ending;
-        let monitor = Monitor { board, dead_letters, sources: Arc::new(counters) };
-        Ok(Self { monitor, addresses, sources, sides, pumps, deliveries, ending })
+        let mut periodic = JoinSet::new();
+        periodic.spawn(background::reload(Arc::clone(&shared.plan)));
+        periodic.spawn(background::poll_letters(shared, (letters, files), witness));
+        let stop = startup.stop;
+        let monitor = Monitor { metrics, dead_letters, sources: Arc::new(counters) };
+        Ok(Self { monitor, addresses, sources, periodic, pumps, deliveries, stop })
     }
 
-    /// Returns access to the counters.
     pub fn monitor(&self) -> Monitor {
         self.monitor.clone()
     }
@@ -232,10 +223,10 @@ impl Pipeline {
     /// Stops the sources, waits up to [`DRAIN_MAX`] for queued events, and stops the rest. Events that are not
     /// acknowledged by then stay on disk or are sent again by their source. Returns whether all queues were emptied.
     pub async fn stop(mut self) -> bool {
-        self.sides.shutdown().await;
+        self.periodic.shutdown().await;
         self.sources.shutdown().await;
         // Workers that read from a disk buffer stop after their current batch; the rest stays on disk.
-        let _ = self.ending.send(true);
+        let _ = self.stop.send(true);
         let drained = async {
             while self.pumps.join_next().await.is_some() {}
             while self.deliveries.join_next().await.is_some() {}
@@ -247,50 +238,51 @@ impl Pipeline {
     }
 }
 
-impl Starting<'_> {
-    fn disk(&self, name: &Arc<str>, config: &crate::buffer::BufferConfig) -> Result<Arc<Disk>, NotStarted> {
+impl Startup<'_> {
+    fn open_disk(&self, name: &Arc<str>, config: &crate::buffer::BufferConfig) -> Result<Arc<Disk>, NotStarted> {
         let path = self.folder.join("buffers").join(&**name);
         let opened =
-            Disk::open(name, (&path, &self.files), config, self.board.of(name), Arc::clone(&self.dead_letters));
+            Disk::open(name, (&path, &self.files), config, self.metrics.of(name), Arc::clone(&self.dead_letters));
         opened.map_err(|error| NotStarted::Disk { path, error })
     }
 
     /// Starts the sinks that events can reach. Returns the queue of each.
-    fn sinks(
+    fn start_sinks(
         &self,
         plan: &Plan,
         host: &Host,
         deliveries: &mut JoinSet<()>,
     ) -> Result<BTreeMap<Arc<str>, queue::Sender>, NotStarted> {
-        let described = self.topology.sources.iter().map(|source| &source.name);
-        let from: Vec<&Arc<str>> = described.chain(host.own_sources.keys()).collect();
+        let configured = self.topology.sources.iter().map(|source| &source.name);
+        let from: Vec<&Arc<str>> = configured.chain(host.own_sources.keys()).collect();
         let reached: std::collections::BTreeSet<Arc<str>> =
             from.into_iter().flat_map(|source| plan.reached_from(source)).collect();
         let mut queues = BTreeMap::new();
         for sink in self.topology.sinks.iter().filter(|sink| reached.contains(&sink.name)) {
             let name = &sink.name;
-            let outlet = if OWN_SINKS.contains(&&**name) {
+            let destination = if BUILTIN_SINKS.contains(&&**name) {
                 let inlet = host.inlets.get(name).cloned();
                 let inlet = inlet.ok_or_else(|| NotStarted::NoInlet { name: name.clone() })?;
-                Outlet::Own(inlet, Arc::clone(&host.tenant))
+                Destination::Builtin(inlet, Arc::clone(&host.tenant))
             } else {
                 let sink = host.sinks.get(name).cloned().ok_or_else(|| NotStarted::NoInlet { name: name.clone() })?;
-                Outlet::Outside(sink, Arc::clone(&host.tenant))
+                Destination::External(sink, Arc::clone(&host.tenant))
             };
-            let counters = self.board.of(name);
+            let counters = self.metrics.of(name);
             let (sender, mut queue) = queue::queue(&counters);
-            let (delivering, filling) = (Standing::new(name, &counters), Standing::new(name, &counters));
+            let (delivering, filling) = (Supervisor::new(name, &counters), Supervisor::new(name, &counters));
             let dead_letters = Arc::clone(&self.dead_letters);
-            let worker = Worker::new(Delivery { name: Arc::clone(name), outlet, counters, dead_letters });
+            let worker = Worker::new(Delivery { name: Arc::clone(name), destination, counters, dead_letters });
+            // With a disk buffer, one task moves the queue to the disk, and another delivers from there.
             match &sink.buffer {
                 None => {
-                    deliveries.spawn(kept!(delivering, worker.empty_queue(&mut queue)));
+                    deliveries.spawn(supervised!(delivering, worker.drain_queue(&mut queue)));
                 }
                 Some(config) => {
-                    let (disk, ending) = (self.disk(name, config)?, self.ending.subscribe());
-                    let same = Arc::clone(&disk);
-                    deliveries.spawn(kept!(filling, deliver::to_disk(&mut queue, &same)));
-                    deliveries.spawn(kept!(delivering, worker.empty_disk(&disk, ending.clone())));
+                    let (disk, stop) = (self.open_disk(name, config)?, self.stop.subscribe());
+                    let disk_copy = Arc::clone(&disk);
+                    deliveries.spawn(supervised!(filling, deliver::to_disk(&mut queue, &disk_copy)));
+                    deliveries.spawn(supervised!(delivering, worker.drain_disk(&disk, stop.clone())));
                 }
             }
             queues.insert(Arc::clone(name), sender);
@@ -305,15 +297,13 @@ impl Starting<'_> {
         for entry in &self.topology.sources {
             let name: Arc<str> = format!("{}.{}", host.node, entry.name).into();
             let (clock, counters) = (Arc::clone(&host.clock), Arc::default());
-            let (config, around) = (
-                entry.config.clone(),
-                Surroundings { clock, folder: folder.clone(), files: host.files.clone(), counters },
-            );
-            let source = config.open(&name, &around).await;
+            let (config, ctx) =
+                (entry.config.clone(), Context { clock, folder: folder.clone(), files: host.files.clone(), counters });
+            let source = config.open(&name, &ctx).await;
             let source = source.map_err(|why| NotStarted::Component { name: Arc::clone(&entry.name), why })?;
             let reopen: Reopen = Box::new(move || {
-                let (name, config, around) = (Arc::clone(&name), config.clone(), around.clone());
-                Box::pin(async move { config.open(&name, &around).await })
+                let (name, config, ctx) = (Arc::clone(&name), config.clone(), ctx.clone());
+                Box::pin(async move { config.open(&name, &ctx).await })
             });
             opened.push((Arc::clone(&entry.name), source, Some(reopen)));
         }
@@ -321,34 +311,35 @@ impl Starting<'_> {
         Ok(opened)
     }
 
-    fn source(
+    /// Starts a source and the tasks that move its batches to the queues, through its disk buffer if it has one.
+    fn start_source(
         &self,
         (name, source, reopen): Opened,
-        works: &Works,
+        shared: &Shared,
         sources: &mut JoinSet<()>,
         pumps: &mut JoinSet<()>,
     ) -> Result<(), NotStarted> {
         let (out, mut batches) = source::channel();
-        let counters = self.board.of(&name);
-        let standing = || Standing::new(&name, &counters);
-        let (pumping, filling, running) = (standing(), standing(), standing());
-        let (works, same) = (works.clone(), works.clone());
-        let (source_name, same_name) = (Arc::clone(&name), Arc::clone(&name));
+        let counters = self.metrics.of(&name);
+        let supervise_task = || Supervisor::new(&name, &counters);
+        let (pumping, filling, running) = (supervise_task(), supervise_task(), supervise_task());
+        let (shared, shared_copy) = (shared.clone(), shared.clone());
+        let (source_name, name_copy) = (Arc::clone(&name), Arc::clone(&name));
         let entry = self.topology.sources.iter().find(|entry| entry.name == name);
         match entry.and_then(|entry| entry.buffer.as_ref()) {
             None => {
-                pumps.spawn(kept!(pumping, pump::straight(&works, &source_name, &mut batches)));
+                pumps.spawn(supervised!(pumping, pump::direct(&shared, &source_name, &mut batches)));
             }
             Some(config) => {
-                let (disk, ending) = (self.disk(&name, config)?, self.ending.subscribe());
-                let same_disk = Arc::clone(&disk);
-                pumps.spawn(kept!(filling, pump::to_disk(&same, &same_name, &mut batches, &same_disk)));
-                pumps.spawn(kept!(pumping, pump::from_disk(&works, &source_name, &disk, ending.clone())));
+                let (disk, stop) = (self.open_disk(&name, config)?, self.stop.subscribe());
+                let disk_copy = Arc::clone(&disk);
+                pumps.spawn(supervised!(filling, pump::to_disk(&shared_copy, &name_copy, &mut batches, &disk_copy)));
+                pumps.spawn(supervised!(pumping, pump::from_disk(&shared, &source_name, &disk, stop.clone())));
             }
         }
         match reopen {
-            Some(reopen) => sources.spawn(supervise::described(running, source, reopen, out)),
-            None => sources.spawn(supervise::own(running, source, out)),
+            Some(reopen) => sources.spawn(supervise::run_configured(running, source, reopen, out)),
+            None => sources.spawn(supervise::run_builtin(running, source, out)),
         };
         Ok(())
     }

@@ -15,11 +15,11 @@ pub const BYTES_MAX: u32 = 16 * 1024 * 1024;
 pub(super) struct QueuedBatch {
     pub(super) records: Vec<Record>,
     pub(super) branch: Branch,
-    pub(super) room: Room,
+    pub(super) permit: Permit,
 }
 
-/// The room that a queued batch occupies, freed on drop.
-pub(super) struct Room {
+/// The capacity that a queued batch occupies, released on drop.
+pub(super) struct Permit {
     _events: OwnedSemaphorePermit,
     _bytes: OwnedSemaphorePermit,
     counters: Arc<Counters>,
@@ -27,7 +27,7 @@ pub(super) struct Room {
     bytes: u64,
 }
 
-impl Drop for Room {
+impl Drop for Permit {
     fn drop(&mut self) {
         self.counters.release(self.events, self.bytes);
     }
@@ -49,39 +49,39 @@ pub(super) struct Closed;
 /// Creates the queue in front of a sink.
 pub(super) fn queue(counters: &Arc<Counters>) -> (Sender, mpsc::UnboundedReceiver<QueuedBatch>) {
     // The channel itself is unbounded: the semaphores limit it.
-    let (out, from) = mpsc::unbounded_channel();
+    let (out, receiver) = mpsc::unbounded_channel();
     let sender = Sender {
         out,
         events: Arc::new(Semaphore::new(EVENTS_MAX as usize)),
         bytes: Arc::new(Semaphore::new(BYTES_MAX as usize)),
         counters: Arc::clone(counters),
     };
-    (sender, from)
+    (sender, receiver)
 }
 
 impl Sender {
     /// Waits for room and enqueues a batch. One that exceeds the limits waits until the queue is empty.
     pub(super) async fn send(&self, records: Vec<Record>, branch: Branch) -> Result<(), Closed> {
-        let began = tokio::time::Instant::now();
+        let started = tokio::time::Instant::now();
         let bytes: u64 = records.iter().map(|record| record.size_bytes() as u64).sum();
         let events = records.len() as u64;
-        let share = |wanted: u64, most: u32| u32::try_from(wanted).unwrap_or(most).min(most);
-        let room = Arc::clone(&self.events).acquire_many_owned(share(events, EVENTS_MAX));
-        let events_room = room.await.map_err(|_| Closed)?;
-        let room = Arc::clone(&self.bytes).acquire_many_owned(share(bytes, BYTES_MAX));
-        let bytes_room = room.await.map_err(|_| Closed)?;
-        self.counters.wait(began.elapsed());
+        let clamp = |wanted: u64, max: u32| u32::try_from(wanted).unwrap_or(max).min(max);
+        let permit = Arc::clone(&self.events).acquire_many_owned(clamp(events, EVENTS_MAX));
+        let events_permit = permit.await.map_err(|_| Closed)?;
+        let permit = Arc::clone(&self.bytes).acquire_many_owned(clamp(bytes, BYTES_MAX));
+        let bytes_permit = permit.await.map_err(|_| Closed)?;
+        self.counters.wait(started.elapsed());
         self.counters.receive(events);
         self.counters.hold(events, bytes);
         let counters = Arc::clone(&self.counters);
-        let room = Room { _events: events_room, _bytes: bytes_room, counters, events, bytes };
-        self.out.send(QueuedBatch { records, branch, room }).map_err(|_| Closed)
+        let permit = Permit { _events: events_permit, _bytes: bytes_permit, counters, events, bytes };
+        self.out.send(QueuedBatch { records, branch, permit }).map_err(|_| Closed)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::ack::Ticket;
+    use super::super::ack::BatchAck;
     use super::*;
     use events::SourceKind;
     use futures::FutureExt as _;
@@ -99,7 +99,7 @@ mod tests {
         for (count, bytes) in [(EVENTS_MAX as usize / 2, 0), (4, BYTES_MAX as usize / 8)] {
             let counters = Arc::default();
             let (sender, mut from) = queue(&counters);
-            let send = || sender.send(records(count, bytes), Branch::of(&Ticket::new(None)));
+            let send = || sender.send(records(count, bytes), Branch::of(&BatchAck::new(None)));
             send().await.unwrap();
             send().now_or_never().map_or_else(|| (), |sent| sent.unwrap());
             assert!(send().now_or_never().is_none(), "the queue is full");
@@ -112,7 +112,7 @@ mod tests {
     #[tokio::test]
     async fn what_is_larger_than_the_queue_passes_alone() {
         let (sender, mut from) = queue(&Arc::default());
-        let branch = Branch::of(&Ticket::new(None));
+        let branch = Branch::of(&BatchAck::new(None));
         sender.send(records(EVENTS_MAX as usize + 1, 0), branch).await.unwrap();
         assert_eq!(from.recv().await.unwrap().records.len(), EVENTS_MAX as usize + 1);
     }

@@ -17,8 +17,8 @@ const PAUSE_MIN: Duration = Duration::from_millis(200);
 /// The maximum pause. A task that ran for longer starts again with the minimum pause.
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 
-/// The state of a component's task.
-pub(super) struct Standing {
+/// The state of one task of a component: up or down, the time of its last start, and the next pause.
+pub(super) struct Supervisor {
     name: Arc<str>,
     counters: Arc<Counters>,
     is_up: bool,
@@ -26,69 +26,68 @@ pub(super) struct Standing {
     pause: Duration,
 }
 
-impl Standing {
+impl Supervisor {
     pub(super) fn new(name: &Arc<str>, counters: &Arc<Counters>) -> Self {
         let (name, counters) = (Arc::clone(name), Arc::clone(counters));
         Self { name, counters, is_up: true, since: Instant::now(), pause: PAUSE_MIN }
     }
 
-    /// Marks the task as running.
-    pub(super) fn up(&mut self) {
+    pub(super) fn mark_up(&mut self) {
         self.since = Instant::now();
         if !self.is_up {
-            self.counters.comes_up();
+            self.counters.task_restarted();
         }
         self.is_up = true;
     }
 
     /// Marks the task as failed. Returns when it is time for a restart.
-    pub(super) async fn fell(&mut self, why: &str) {
+    pub(super) async fn fail_and_wait(&mut self, why: &str) {
         if self.is_up && self.since.elapsed() > PAUSE_MAX {
             self.pause = PAUSE_MIN;
         }
         let waits_ms = self.pause.as_millis();
         tracing::error!(component = %self.name, why, waits_ms, "a task has failed and will be restarted");
-        self.down();
+        self.mark_down();
         tokio::time::sleep(self.pause).await;
         self.pause = (self.pause * 2).min(PAUSE_MAX);
     }
 
-    fn down(&mut self) {
+    fn mark_down(&mut self) {
         if self.is_up {
-            self.counters.goes_down();
+            self.counters.task_failed();
         }
         self.is_up = false;
     }
 }
 
 /// Runs a task and converts a panic into an error.
-pub(super) async fn caught<T>(task: impl Future<Output = T>) -> Result<T, String> {
+pub(super) async fn catch_panic<T>(task: impl Future<Output = T>) -> Result<T, String> {
     AssertUnwindSafe(task).catch_unwind().await.map_err(|panic| {
         let text = panic.downcast_ref::<String>().map(String::as_str).or_else(|| panic.downcast_ref().copied());
         format!("it panicked: {}", text.unwrap_or("without a word"))
     })
 }
 
-/// Runs a task, and restarts it after a panic until it returns.
-macro_rules! kept {
-    ($standing:expr, $task:expr) => {{
-        let mut standing = $standing;
+/// Runs a task until it returns, and restarts it after a panic. `$task` is evaluated again for each restart.
+macro_rules! supervised {
+    ($supervisor:expr, $task:expr) => {{
+        let mut supervisor = $supervisor;
         async move {
             loop {
-                standing.up();
-                match $crate::runtime::supervise::caught($task).await {
+                supervisor.mark_up();
+                match $crate::runtime::supervise::catch_panic($task).await {
                     Ok(()) => return,
-                    Err(why) => standing.fell(&why).await,
+                    Err(why) => supervisor.fail_and_wait(&why).await,
                 }
             }
         }
     }};
 }
-pub(super) use kept;
+pub(super) use supervised;
 
 /// Runs a source, and reopens it whenever it ends while the pipeline still reads from it.
-pub(super) async fn described(
-    mut standing: Standing,
+pub(super) async fn run_configured(
+    mut supervisor: Supervisor,
     first: Box<dyn Source>,
     reopen: impl Fn() -> BoxFuture<'static, Result<Box<dyn Source>, OpenError>> + Send,
     out: mpsc::Sender<Batch>,
@@ -97,15 +96,15 @@ pub(super) async fn described(
     while !out.is_closed() {
         let why = match open.take() {
             Some(source) => {
-                standing.up();
-                match caught(source.run(out.clone())).await {
+                supervisor.mark_up();
+                match catch_panic(source.run(out.clone())).await {
                     _ if out.is_closed() => return,
                     Ok(Ok(())) => "its input has ended".to_owned(),
                     Ok(Err(error)) => error.to_string(),
                     Err(panic) => panic,
                 }
             }
-            None => match caught(reopen()).await {
+            None => match catch_panic(reopen()).await {
                 Ok(Ok(source)) => {
                     open = Some(source);
                     continue;
@@ -114,19 +113,19 @@ pub(super) async fn described(
                 Err(panic) => panic,
             },
         };
-        standing.fell(&why).await;
+        supervisor.fail_and_wait(&why).await;
     }
 }
 
 /// Runs a built-in source, which cannot be reopened here.
-pub(super) async fn own(mut standing: Standing, source: Box<dyn Source>, out: mpsc::Sender<Batch>) {
-    let why = match caught(source.run(out)).await {
+pub(super) async fn run_builtin(mut supervisor: Supervisor, source: Box<dyn Source>, out: mpsc::Sender<Batch>) {
+    let why = match catch_panic(source.run(out)).await {
         Ok(Ok(())) => return,
         Ok(Err(error)) => error.to_string(),
         Err(panic) => panic,
     };
-    standing.down();
-    tracing::error!(component = %standing.name, why, "a source has ended");
+    supervisor.mark_down();
+    tracing::error!(component = %supervisor.name, why, "a source has ended");
 }
 
 #[cfg(test)]
@@ -171,8 +170,8 @@ mod tests {
                 })
             }
         };
-        let standing = Standing::new(&"source".into(), &counters);
-        let task = tokio::spawn(described(standing, Box::new(Ends("error")), reopen, out));
+        let supervisor = Supervisor::new(&"source".into(), &counters);
+        let task = tokio::spawn(run_configured(supervisor, Box::new(Ends("error")), reopen, out));
         let stays = async {
             while !turns.lock().is_empty() {
                 let counts = counters.read();
@@ -191,9 +190,9 @@ mod tests {
     async fn an_own_source_that_breaks_is_seen_to_be_down() {
         let counters = Arc::<Counters>::default();
         let (out, _listens) = mpsc::channel(1);
-        own(Standing::new(&"audit".into(), &counters), Box::new(Ends("well")), out.clone()).await;
+        run_builtin(Supervisor::new(&"audit".into(), &counters), Box::new(Ends("well")), out.clone()).await;
         assert_eq!(counters.read().running, 1, "it came to its end");
-        own(Standing::new(&"audit".into(), &counters), Box::new(Ends("panic")), out).await;
+        run_builtin(Supervisor::new(&"audit".into(), &counters), Box::new(Ends("panic")), out).await;
         assert_eq!(counters.read().running, 0);
     }
 }

@@ -65,10 +65,10 @@ impl SinkConfig {
     ///
     /// # Errors
     /// The first file that is missing or invalid.
-    pub fn look(&self, clock: &Arc<dyn Clock>) -> Result<(), OpenError> {
+    pub fn check_secrets(&self, clock: &Arc<dyn Clock>) -> Result<(), OpenError> {
         match self {
             Self::Directory(_) => Ok(()),
-            Self::Parquet(config) => config.look(),
+            Self::Parquet(config) => config.check_secrets(),
             Self::Webhook(_) | Self::Syslog(_) | Self::Smtp(_) | Self::Otlp(_) => self.open("look", clock).map(drop),
         }
     }

@@ -3,7 +3,7 @@
 //! A notification is accepted when its line is synced to disk. An incomplete line after a crash is removed before the
 //! next write. If a notification is written twice, both lines have the same key.
 
-use super::{Notice, Refused, Sink, Wants, message};
+use super::{Notification, Refused, Sink, Wants, message};
 use crate::resource::{Invalid, OpenError};
 use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
@@ -49,13 +49,12 @@ impl DirectoryConfig {
     }
 }
 
-/// A sink that writes to a folder.
 pub struct Directory {
     name: String,
     folder: PathBuf,
     segment_size_bytes_max: u64,
     /// The lock that admits one writer at a time. A delivery that timed out may still be writing.
-    turn: Arc<Mutex<()>>,
+    write_lock: Arc<Mutex<()>>,
     wants: Wants,
 }
 
@@ -66,7 +65,7 @@ impl Directory {
         std::fs::create_dir_all(&folder).map_err(|error| OpenError::File { path: folder.clone(), error })?;
         let (name, wants) = (name.to_owned(), config.wants.clone());
         let segment_size_bytes_max = config.segment_size_bytes_max;
-        Ok(Self { name, folder, segment_size_bytes_max, turn: Arc::default(), wants })
+        Ok(Self { name, folder, segment_size_bytes_max, write_lock: Arc::default(), wants })
     }
 }
 
@@ -75,17 +74,17 @@ impl Sink for Directory {
     fn name(&self) -> &str {
         &self.name
     }
-    fn wants(&self, notice: &Notice) -> bool {
-        self.wants.admit(notice)
+    fn wants(&self, notification: &Notification) -> bool {
+        self.wants.admit(notification)
     }
-    async fn deliver(&self, notices: &[Notice]) -> (usize, Result<(), Refused>) {
+    async fn deliver(&self, notifications: &[Notification]) -> (usize, Result<(), Refused>) {
         let mut lines: BTreeMap<(PathBuf, String), String> = BTreeMap::new();
         let mut refused = Ok(());
         let mut taken = 0;
-        for notice in notices {
-            match message::json(notice) {
+        for notification in notifications {
+            match message::json(notification) {
                 Ok(json) => {
-                    let segment = (self.folder.join(notice.topic.name()), day(notice.at_ms));
+                    let segment = (self.folder.join(notification.topic.name()), day(notification.at_ms));
                     let text = lines.entry(segment).or_default();
                     text.push_str(&json);
                     text.push('\n');
@@ -97,9 +96,9 @@ impl Sink for Directory {
                 }
             }
         }
-        let (turn, limit) = (Arc::clone(&self.turn).lock_owned().await, self.segment_size_bytes_max);
+        let (guard, limit) = (Arc::clone(&self.write_lock).lock_owned().await, self.segment_size_bytes_max);
         let written = tokio::task::spawn_blocking(move || {
-            let _turn = turn;
+            let _guard = guard;
             lines.iter().try_for_each(|((folder, day), text)| append(folder, day, text.as_bytes(), limit))
         });
         match written.await.unwrap_or_else(|error| Err(io::Error::other(error))) {
@@ -125,13 +124,13 @@ fn append(folder: &Path, day: &str, lines: &[u8], size_bytes_max: u64) -> io::Re
     }
     let mut file = File::options().read(true).append(true).create(true).open(path(number))?;
     let size = file.metadata()?.len();
-    let whole = whole_lines(&file, size)?;
-    if whole < size {
-        file.set_len(whole)?;
+    let complete = complete_lines_bytes(&file, size)?;
+    if complete < size {
+        file.set_len(complete)?;
     }
     if let Err(error) = file.write_all(lines).and_then(|()| file.sync_all()) {
         // Removes a partly written batch, which would otherwise be duplicated by the retry.
-        let _ = file.set_len(whole);
+        let _ = file.set_len(complete);
         return Err(error);
     }
     File::open(folder)?.sync_all()
@@ -148,7 +147,7 @@ fn last_number(folder: &Path, day: &str) -> io::Result<u32> {
 }
 
 /// Returns the size of a file up to and including its last newline.
-fn whole_lines(file: &File, size: u64) -> io::Result<u64> {
+fn complete_lines_bytes(file: &File, size: u64) -> io::Result<u64> {
     let mut end = size;
     while end > 0 {
         let start = end.saturating_sub(BLOCK_SIZE_BYTES);

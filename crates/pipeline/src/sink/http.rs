@@ -11,7 +11,7 @@ pub const ATTEMPT_SECONDS: u64 = 10;
 /// The longest time limit that the topology file may set, in seconds.
 pub const ATTEMPT_SECONDS_MAX: u64 = 300;
 /// The maximum number of bytes read from a response.
-pub const ANSWER_SIZE_BYTES_MAX: usize = 64 * 1024;
+pub const RESPONSE_SIZE_BYTES_MAX: usize = 64 * 1024;
 /// The maximum length of a receiver's error message, in characters.
 const REASON_CHARACTERS_MAX: usize = 200;
 /// The longest pause that a receiver can request.
@@ -57,7 +57,7 @@ pub(super) fn client(tls: &ClientTls, timeout_seconds: u64) -> Result<reqwest::C
 }
 
 /// Converts a transport error. The request may have arrived, so it is sent again with the same key.
-pub(super) fn later(error: &reqwest::Error) -> Refused {
+pub(super) fn transport_error(error: &reqwest::Error) -> Refused {
     // Only the innermost cause: outer errors contain the address, which may be confidential.
     let mut cause: &dyn std::error::Error = error;
     while let Some(deeper) = cause.source() {
@@ -66,13 +66,13 @@ pub(super) fn later(error: &reqwest::Error) -> Refused {
     Refused::Later(cause.to_string())
 }
 
-/// Reads the body of a response, up to [`ANSWER_SIZE_BYTES_MAX`].
-pub(super) async fn body(mut answer: reqwest::Response) -> Result<Vec<u8>, reqwest::Error> {
+/// Reads the body of a response, up to [`RESPONSE_SIZE_BYTES_MAX`].
+pub(super) async fn body(mut response: reqwest::Response) -> Result<Vec<u8>, reqwest::Error> {
     let mut body = Vec::new();
-    while let Some(chunk) = answer.chunk().await? {
-        let room = ANSWER_SIZE_BYTES_MAX - body.len();
+    while let Some(chunk) = response.chunk().await? {
+        let room = RESPONSE_SIZE_BYTES_MAX - body.len();
         body.extend_from_slice(&chunk[..chunk.len().min(room)]);
-        if body.len() == ANSWER_SIZE_BYTES_MAX {
+        if body.len() == RESPONSE_SIZE_BYTES_MAX {
             break;
         }
     }
@@ -85,10 +85,10 @@ pub(super) async fn body(mut answer: reqwest::Response) -> Result<Vec<u8>, reqwe
 /// - All other errors are retried, after the time in `Retry-After` at the earliest. They include a wrong login or
 ///   address, which is not the notification's fault, and a conflict with an earlier attempt that is still being
 ///   processed.
-pub(super) async fn taken(answer: reqwest::Response) -> Result<Vec<u8>, Refused> {
-    let (status, wait) = (answer.status(), wait(answer.headers()));
+pub(super) async fn check_response(response: reqwest::Response) -> Result<Vec<u8>, Refused> {
+    let (status, wait) = (response.status(), retry_after(response.headers()));
     // Reads the whole body, so that the connection can be reused.
-    let body = body(answer).await.unwrap_or_default();
+    let body = body(response).await.unwrap_or_default();
     if status.is_success() {
         return Ok(body);
     }
@@ -96,24 +96,25 @@ pub(super) async fn taken(answer: reqwest::Response) -> Result<Vec<u8>, Refused>
         true => format!("status {status}: redirects are not followed"),
         false => format!("answer {status}{}", reason(&body)),
     };
-    match (is_final(status.as_u16()), wait) {
+    match (is_permanent(status.as_u16()), wait) {
         (true, _) => Err(Refused::Never(why)),
         (false, None) => Err(Refused::Later(why)),
         (false, Some(wait)) => Err(Refused::After(wait, why)),
     }
 }
 
-const fn is_final(status: u16) -> bool {
+/// Returns whether a status blames the request itself: 4xx, except for authentication, routing, timing and conflicts.
+const fn is_permanent(status: u16) -> bool {
     matches!(status, 400..=499) && !matches!(status, 401 | 403 | 404 | 405 | 407 | 408 | 409 | 410 | 423 | 425 | 429)
 }
 
 /// Returns the requested pause (RFC 9110, 10.2.3), which is given in seconds or as a time by the receiver's clock.
-fn wait(headers: &HeaderMap) -> Option<Duration> {
+fn retry_after(headers: &HeaderMap) -> Option<Duration> {
     let text = |name| headers.get(name).and_then(|value| value.to_str().ok()).map(str::trim);
-    let moment = |text: &str| jiff::fmt::rfc2822::parse(text).ok().map(|at| at.timestamp());
+    let parse_date = |text: &str| jiff::fmt::rfc2822::parse(text).ok().map(|at| at.timestamp());
     let after = text(RETRY_AFTER)?;
     let seconds = after.parse::<u64>().ok().or_else(|| {
-        let seconds = moment(after)?.as_second() - moment(text(DATE)?)?.as_second();
+        let seconds = parse_date(after)?.as_second() - parse_date(text(DATE)?)?.as_second();
         u64::try_from(seconds).ok()
     })?;
     Some(Duration::from_secs(seconds).min(WAIT_MAX))
@@ -124,13 +125,13 @@ fn wait(headers: &HeaderMap) -> Option<Duration> {
 fn reason(body: &[u8]) -> String {
     let Ok(text) = std::str::from_utf8(body) else { return String::new() };
     let element = |name: &str| text.split_once(&format!("<{name}>"))?.1.split_once(&format!("</{name}>"));
-    let told = element("Code").map(|(code, _)| match element("Message") {
+    let xml_error = element("Code").map(|(code, _)| match element("Message") {
         Some((message, _)) => format!("{code}: {message}"),
         None => code.to_owned(),
     });
-    let text = told.as_deref().unwrap_or(text);
+    let text = xml_error.as_deref().unwrap_or(text);
     let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
-    let text: String = text.chars().filter(|one| !one.is_control()).take(REASON_CHARACTERS_MAX).collect();
+    let text: String = text.chars().filter(|character| !character.is_control()).take(REASON_CHARACTERS_MAX).collect();
     if text.is_empty() { text } else { format!(": {text}") }
 }
 
@@ -141,15 +142,15 @@ mod tests {
 
     #[test]
     fn a_wrong_secret_or_route_does_not_lose_a_notice_and_a_wrong_request_is_not_repeated() {
-        assert!([301, 401, 403, 404, 409, 410, 423, 429, 500, 503].into_iter().all(|status| !is_final(status)));
-        assert!([400, 413, 415, 422].into_iter().all(is_final));
+        assert!([301, 401, 403, 404, 409, 410, 423, 429, 500, 503].into_iter().all(|status| !is_permanent(status)));
+        assert!([400, 413, 415, 422].into_iter().all(is_permanent));
     }
 
     #[test]
     fn a_receiver_says_how_long_it_wants_to_be_left_alone() {
         let of = |pairs: &[(reqwest::header::HeaderName, &'static str)]| {
             let headers = pairs.iter().map(|(name, value)| (name.clone(), HeaderValue::from_static(value)));
-            wait(&headers.collect()).map(|wait| wait.as_secs())
+            retry_after(&headers.collect()).map(|wait| wait.as_secs())
         };
         let now = (DATE, "Tue, 24 Nov 2026 08:15:00 GMT");
         assert_eq!(of(&[(RETRY_AFTER, "300")]), Some(300));

@@ -3,7 +3,7 @@
 //! If the server's reply is lost, the mail is sent again with the same `Message-ID`. If the server refuses some
 //! recipients, the others still receive the mail. The content of a notification cannot add headers or SMTP commands.
 
-use super::{Notice, Refused, Sink, Topic, Wants};
+use super::{Notification, Refused, Sink, Topic, Wants};
 use crate::resource::{Invalid, OpenError, resolve, secret};
 use async_trait::async_trait;
 use lettre::message::header::{ContentType, Header, HeaderName, HeaderValue};
@@ -21,7 +21,7 @@ use std::time::{Duration, SystemTime};
 pub const RECIPIENTS_MAX: usize = 32;
 /// The maximum number of partly delivered notifications whose recipients are remembered. Beyond it, a retry sends the
 /// mail to all recipients again.
-const PARTLY_TOLD_MAX: usize = 1_024;
+const PARTIAL_MAX: usize = 1_024;
 /// The maximum length of a subject, in characters.
 pub const SUBJECT_CHARACTERS_MAX: usize = 200;
 /// The maximum length of a mail's text, in characters; the rest is cut off.
@@ -49,19 +49,16 @@ pub struct SmtpConfig {
     /// The host name, which the certificate must match.
     pub host: String,
     pub port: u16,
-    /// The encryption of the connection.
     #[serde(default)]
     pub security: Security,
     /// The authority that must have issued the server's certificate, in PEM; the system's CA certificates by default.
     #[serde(default)]
     pub ca: Option<PathBuf>,
-    /// The login name.
     #[serde(default)]
     pub username: Option<String>,
     /// The file with the password.
     #[serde(default)]
     pub password: Option<PathBuf>,
-    /// The sender.
     pub from: String,
     /// The recipients of notifications that name none.
     #[serde(default)]
@@ -90,8 +87,8 @@ impl SmtpConfig {
             problems.push(Invalid::new("port", "name the server's port: by custom 465 with TLS, 587 with STARTTLS"));
         }
         let address = self.host.parse::<std::net::IpAddr>();
-        let is_here = self.host == "localhost" || address.is_ok_and(|address| address.is_loopback());
-        if self.security == Security::None && !is_here {
+        let is_local = self.host == "localhost" || address.is_ok_and(|address| address.is_loopback());
+        if self.security == Security::None && !is_local {
             problems.push(Invalid::new("security", "mail to other machines needs \"tls\" or \"starttls\""));
         }
         if self.username.is_some() != self.password.is_some() {
@@ -112,16 +109,16 @@ pub struct Mail {
     from: Mailbox,
     to: Vec<Mailbox>,
     transport: AsyncSmtpTransport<Tokio1Executor>,
-    limit: Duration,
+    timeout: Duration,
     wants: Wants,
     /// For each partly delivered notification, by key, the addresses that have received it.
-    told: Mutex<BTreeMap<String, BTreeSet<String>>>,
+    delivered: Mutex<BTreeMap<String, BTreeSet<String>>>,
 }
 
-/// A failed attempt. `is_answer` tells whether the server refused a recipient.
+/// A failed attempt. `is_rejection` is set if the server refused the mail or a recipient, not the login or connection.
 struct Failure {
     refused: Refused,
-    is_answer: bool,
+    is_rejection: bool,
 }
 
 impl Mail {
@@ -133,11 +130,11 @@ impl Mail {
             Security::Tls => Tls::Wrapper(parameters(config)?),
             Security::Starttls => Tls::Required(parameters(config)?),
         };
-        let limit = Duration::from_secs(config.timeout_seconds);
+        let timeout = Duration::from_secs(config.timeout_seconds);
         let mut builder = AsyncSmtpTransport::<Tokio1Executor>::builder_dangerous(&config.host)
             .port(config.port)
             .tls(tls)
-            .timeout(Some(limit));
+            .timeout(Some(timeout));
         if let (Some(username), Some(password)) = (&config.username, &config.password) {
             builder = builder.credentials(Credentials::new(username.clone(), secret(password)?));
         }
@@ -146,42 +143,45 @@ impl Mail {
             from: address("from", &config.from)?,
             to: config.to.iter().map(|to| address("to", to)).collect::<Result<_, _>>()?,
             transport: builder.build(),
-            limit,
+            timeout,
             wants: config.wants.clone(),
-            told: Mutex::default(),
+            delivered: Mutex::default(),
         })
     }
 
-    async fn mail(&self, notice: &Notice) -> Result<(), Refused> {
-        let told = self.told.lock().get(&notice.key).cloned().unwrap_or_default();
-        let mut to = self.recipients(notice)?;
-        to.retain(|to| !told.contains(&to.email.to_string()));
-        let outcome = match self.send(notice, &to).await {
-            Err(Failure { is_answer: true, .. }) if to.len() > 1 => self.one_by_one(notice, &to).await,
+    /// Sends a notification to the recipients that have not received it in an earlier attempt.
+    async fn mail(&self, notification: &Notification) -> Result<(), Refused> {
+        let delivered = self.delivered.lock().get(&notification.key).cloned().unwrap_or_default();
+        let mut to = self.recipients(notification)?;
+        to.retain(|to| !delivered.contains(&to.email.to_string()));
+        let outcome = match self.send(notification, &to).await {
+            Err(Failure { is_rejection: true, .. }) if to.len() > 1 => self.send_separately(notification, &to).await,
             outcome => outcome.map_err(|failure| failure.refused),
         };
         match outcome {
+            // `wait` is `Some` for temporary errors. `self.delivered` keeps its entry for the retry.
             Err(refused) if refused.wait().is_some() => Err(refused),
             outcome => {
-                self.told.lock().remove(&notice.key);
+                self.delivered.lock().remove(&notification.key);
                 // A permanent error for the remaining recipients does not undo the delivery to the others.
-                if told.is_empty() { outcome } else { Ok(()) }
+                if delivered.is_empty() { outcome } else { Ok(()) }
             }
         }
     }
 
     /// Sends a separate mail to each recipient, because a server rejects a whole mail at the first recipient that it
     /// refuses. Only recipients that were refused temporarily are tried again.
-    async fn one_by_one(&self, notice: &Notice, to: &[Mailbox]) -> Result<(), Refused> {
-        let (mut is_told, mut outcome) = (BTreeSet::new(), Ok(()));
+    async fn send_separately(&self, notification: &Notification, to: &[Mailbox]) -> Result<(), Refused> {
+        let (mut accepted, mut outcome) = (BTreeSet::new(), Ok(()));
         for to in to {
-            match self.send(notice, std::slice::from_ref(to)).await {
-                Ok(()) => drop(is_told.insert(to.email.to_string())),
+            match self.send(notification, std::slice::from_ref(to)).await {
+                Ok(()) => drop(accepted.insert(to.email.to_string())),
                 Err(Failure { refused, .. }) => {
                     tracing::warn!(sink = self.name, to = %to.email, %refused, "a recipient was refused");
-                    let is_later =
-                        |outcome: &Result<(), Refused>| outcome.as_ref().is_err_and(|one| one.wait().is_some());
-                    if !is_later(&outcome) {
+                    let is_temporary =
+                        |outcome: &Result<(), Refused>| outcome.as_ref().is_err_and(|error| error.wait().is_some());
+                    // A temporary error takes precedence over a permanent one, so that the notification is retried.
+                    if !is_temporary(&outcome) {
                         outcome = Err(refused);
                     }
                 }
@@ -189,27 +189,28 @@ impl Mail {
         }
         match outcome {
             Err(refused) if refused.wait().is_some() => {
-                let mut told = self.told.lock();
-                if told.len() < PARTLY_TOLD_MAX || told.contains_key(&notice.key) {
-                    told.entry(notice.key.clone()).or_default().extend(is_told);
+                let mut delivered = self.delivered.lock();
+                if delivered.len() < PARTIAL_MAX || delivered.contains_key(&notification.key) {
+                    delivered.entry(notification.key.clone()).or_default().extend(accepted);
                 }
                 Err(refused)
             }
-            Err(refused) if is_told.is_empty() => Err(refused),
+            // A permanent error counts only if no recipient has the mail.
+            Err(refused) if accepted.is_empty() => Err(refused),
             _ => Ok(()),
         }
     }
 
     /// Returns the recipients of a notification, or the configured ones if it names none.
-    fn recipients(&self, notice: &Notice) -> Result<Vec<Mailbox>, Refused> {
-        if notice.to.is_empty() {
+    fn recipients(&self, notification: &Notification) -> Result<Vec<Mailbox>, Refused> {
+        if notification.to.is_empty() {
             return match self.to.is_empty() {
                 true => Err(Refused::Never("the notification has no recipient".to_owned())),
                 false => Ok(self.to.clone()),
             };
         }
         let mut to = Vec::new();
-        for text in notice.to.iter().take(RECIPIENTS_MAX) {
+        for text in notification.to.iter().take(RECIPIENTS_MAX) {
             match text.parse::<Mailbox>() {
                 Ok(mailbox) => to.push(mailbox),
                 Err(error) => tracing::warn!(sink = self.name, %error, "an e-mail address is invalid"),
@@ -218,13 +219,13 @@ impl Mail {
         if to.is_empty() { Err(Refused::Never("none of its recipient addresses is valid".to_owned())) } else { Ok(to) }
     }
 
-    async fn send(&self, notice: &Notice, to: &[Mailbox]) -> Result<(), Failure> {
-        let unanswered = |refused| Failure { refused, is_answer: false };
-        let message = message(notice, &self.from, to).map_err(unanswered)?;
-        match tokio::time::timeout(self.limit, self.transport.send(message)).await {
+    async fn send(&self, notification: &Notification, to: &[Mailbox]) -> Result<(), Failure> {
+        let other_failure = |refused| Failure { refused, is_rejection: false };
+        let message = message(notification, &self.from, to).map_err(other_failure)?;
+        match tokio::time::timeout(self.timeout, self.transport.send(message)).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(error)) => Err(failure(&error)),
-            Err(_) => Err(unanswered(Refused::Later(format!("nothing within {} seconds", self.limit.as_secs())))),
+            Err(_) => Err(other_failure(Refused::Later(format!("nothing within {} seconds", self.timeout.as_secs())))),
         }
     }
 }
@@ -242,18 +243,20 @@ fn parameters(config: &SmtpConfig) -> Result<TlsParameters, OpenError> {
     builder.build_rustls().map_err(|error| OpenError::File { path: named, error: std::io::Error::other(error) })
 }
 
-/// Converts an SMTP error. A refused login is a configuration error, so the notification is tried again.
+/// Converts an SMTP error: `Never` is permanent, `Aside` delays only this mail, and `Later` all of them. A refused
+/// login is a configuration error, so the notification is tried again.
 fn failure(error: &lettre::transport::smtp::Error) -> Failure {
     let code = error.status().map(|code| code.to_string());
+    // The replies for missing or failed authentication (RFC 4954).
     let is_login = code.as_deref().is_some_and(|code| matches!(code, "530" | "534" | "535" | "538"));
     // 421 refers to the whole connection.
-    let is_answer = code.is_some_and(|code| !is_login && code != "421");
-    let refused = match (error.is_permanent() && !is_login, is_answer) {
+    let is_rejection = code.is_some_and(|code| !is_login && code != "421");
+    let refused = match (error.is_permanent() && !is_login, is_rejection) {
         (true, _) => Refused::Never(error.to_string()),
         (false, true) => Refused::Aside(error.to_string()),
         (false, false) => Refused::Later(error.to_string()),
     };
-    Failure { refused, is_answer }
+    Failure { refused, is_rejection }
 }
 
 /// The header that marks a mail as sent by a machine and so prevents automatic replies (RFC 3834).
@@ -274,20 +277,20 @@ impl Header for AutoSubmitted {
 
 /// Converts a notification into a mail. The `Message-ID` depends only on the key, so that mail programs recognise
 /// duplicates.
-pub fn message(notice: &Notice, from: &Mailbox, to: &[Mailbox]) -> Result<Message, Refused> {
-    let id = hex::encode(&blake3::hash(notice.key.as_bytes()).as_bytes()[..16]);
-    let subject = plain(&format!("[{}] {}", notice.severity.name(), notice.subject));
+pub fn message(notification: &Notification, from: &Mailbox, to: &[Mailbox]) -> Result<Message, Refused> {
+    let id = hex::encode(&blake3::hash(notification.key.as_bytes()).as_bytes()[..16]);
+    let subject = plain(&format!("[{}] {}", notification.severity.name(), notification.subject));
     let mut builder = Message::builder()
         .from(from.clone())
         .subject(subject.chars().take(SUBJECT_CHARACTERS_MAX).collect::<String>())
-        .date(SystemTime::UNIX_EPOCH + Duration::from_millis(notice.at_ms.min(TIME_MS_MAX)))
+        .date(SystemTime::UNIX_EPOCH + Duration::from_millis(notification.at_ms.min(TIME_MS_MAX)))
         .message_id(Some(format!("<{id}@{}>", from.email.domain())))
         .header(AutoSubmitted)
         .header(ContentType::TEXT_PLAIN);
     for to in to {
         builder = builder.to(to.clone());
     }
-    builder.body(text(notice)).map_err(|error| Refused::Never(error.to_string()))
+    builder.body(text(notification)).map_err(|error| Refused::Never(error.to_string()))
 }
 
 /// Replaces control characters, so that the text stays on one line.
@@ -296,13 +299,13 @@ fn plain(text: &str) -> String {
 }
 
 /// Returns the text of a mail: the subject, the main facts and the full JSON object.
-fn text(notice: &Notice) -> String {
-    let time = i64::try_from(notice.at_ms).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
+fn text(notification: &Notification) -> String {
+    let time = i64::try_from(notification.at_ms).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
     let time = time.map(|time| format!("{time:.0}")).unwrap_or_default();
-    let object = serde_json::from_str::<serde_json::Value>(&notice.body);
+    let object = serde_json::from_str::<serde_json::Value>(&notification.body);
     let object = object.and_then(|object| serde_json::to_string_pretty(&object)).unwrap_or_default();
-    let (subject, tenant, key) = (plain(&notice.subject), plain(&notice.tenant), plain(&notice.key));
-    let severity = notice.severity.name();
+    let (subject, tenant, key) = (plain(&notification.subject), plain(&notification.tenant), plain(&notification.key));
+    let severity = notification.severity.name();
     let text =
         format!("{subject}\n\nseverity: {severity}\ntenant: {tenant}\ntime: {time}\nreference: {key}\n\n{object}\n");
     text.chars().filter(|c| *c == '\n' || !c.is_control()).take(TEXT_CHARACTERS_MAX).collect()
@@ -313,21 +316,21 @@ impl Sink for Mail {
     fn name(&self) -> &str {
         &self.name
     }
-    fn wants(&self, notice: &Notice) -> bool {
+    fn wants(&self, notification: &Notification) -> bool {
         // A page without addresses is meant for a webhook, not for the default recipients.
-        let is_for_mail = !matches!(notice.topic, Topic::Page | Topic::Access) || !notice.to.is_empty();
-        is_for_mail && self.wants.admit(notice)
+        let is_for_mail = !matches!(notification.topic, Topic::Page | Topic::Access) || !notification.to.is_empty();
+        is_for_mail && self.wants.admit(notification)
     }
-    fn calls_people(&self) -> bool {
+    fn can_page(&self) -> bool {
         true
     }
-    async fn deliver(&self, notices: &[Notice]) -> (usize, Result<(), Refused>) {
-        for (taken, notice) in notices.iter().enumerate() {
-            if let Err(refused) = self.mail(notice).await {
+    async fn deliver(&self, notifications: &[Notification]) -> (usize, Result<(), Refused>) {
+        for (taken, notification) in notifications.iter().enumerate() {
+            if let Err(refused) = self.mail(notification).await {
                 return (taken, Err(refused));
             }
         }
-        (notices.len(), Ok(()))
+        (notifications.len(), Ok(()))
     }
 }
 
@@ -337,8 +340,8 @@ mod tests {
     use detection::Severity;
     use proptest::prelude::*;
 
-    fn notice(subject: &str, key: &str) -> Notice {
-        Notice {
+    fn notice(subject: &str, key: &str) -> Notification {
+        Notification {
             key: key.to_owned(),
             topic: Topic::Page,
             tenant: "acme".to_owned(),
@@ -351,7 +354,7 @@ mod tests {
     }
 
     /// Returns the names of a mail's headers, in order.
-    fn headers(notice: &Notice) -> Vec<String> {
+    fn headers(notice: &Notification) -> Vec<String> {
         let from: Mailbox = "Holdfast <soc@example.org>".parse().unwrap();
         let to: Mailbox = "ann@example.org".parse().unwrap();
         let mail = String::from_utf8(message(notice, &from, &[to]).unwrap().formatted()).unwrap();
@@ -388,8 +391,8 @@ mod tests {
         let mail = Mail::open("mail", &config).unwrap();
         let page = notice("s", "k");
         assert!(!mail.wants(&page));
-        assert!(mail.wants(&Notice { to: vec!["ann@example.org".to_owned()], ..page.clone() }));
-        assert!(mail.wants(&Notice { topic: Topic::Incident, ..page }));
+        assert!(mail.wants(&Notification { to: vec!["ann@example.org".to_owned()], ..page.clone() }));
+        assert!(mail.wants(&Notification { topic: Topic::Incident, ..page }));
     }
 
     #[test]

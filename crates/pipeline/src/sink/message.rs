@@ -2,7 +2,7 @@
 //!
 //! Pure. The notification's own object is included unchanged as `body`.
 
-use super::{Notice, Refused, Topic};
+use super::{Notification, Refused, Topic};
 use detection::Severity;
 use serde::Serialize;
 use serde_json::value::RawValue;
@@ -23,15 +23,15 @@ struct Message<'a> {
 }
 
 /// Returns the JSON object on one line. A notification whose body is not JSON is rejected permanently.
-pub(super) fn json(notice: &Notice) -> Result<String, Refused> {
+pub(super) fn json(notification: &Notification) -> Result<String, Refused> {
     let refused = |error: serde_json::Error| Refused::Never(format!("the body is not JSON: {error}"));
     // A body with line breaks would break files of JSON lines.
-    let compact = match notice.body.contains(['\n', '\r']) {
+    let compact = match notification.body.contains(['\n', '\r']) {
         false => None,
-        true => Some(serde_json::from_str::<serde_json::Value>(&notice.body).map_err(refused)?.to_string()),
+        true => Some(serde_json::from_str::<serde_json::Value>(&notification.body).map_err(refused)?.to_string()),
     };
-    let body: &RawValue = serde_json::from_str(compact.as_ref().unwrap_or(&notice.body)).map_err(refused)?;
-    let Notice { key, topic, tenant, at_ms, severity, subject, .. } = notice;
+    let body: &RawValue = serde_json::from_str(compact.as_ref().unwrap_or(&notification.body)).map_err(refused)?;
+    let Notification { key, topic, tenant, at_ms, severity, subject, .. } = notification;
     let message =
         Message { version: VERSION, key, topic: *topic, tenant, at_ms: *at_ms, severity: *severity, subject, body };
     serde_json::to_string(&message).map_err(refused)

@@ -1,6 +1,7 @@
 //! Sinks: external receivers of notifications.
 //!
-//! A notification is sent again under the same key until the sink accepts it or rejects it permanently.
+//! Start at [`Sink`]; [`SinkConfig`] lists the implementations. A notification is sent again under the same key until
+//! the sink accepts it or rejects it permanently.
 
 pub mod config;
 pub mod directory;
@@ -23,7 +24,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The subject of a notification.
+/// The kind of a notification.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Topic {
@@ -32,11 +33,11 @@ pub enum Topic {
     Alert,
     /// A change of an incident.
     Incident,
-    /// A page that calls a person.
+    /// A page to a person on call.
     Page,
     /// A change of a ticket.
     Ticket,
-    /// An access that waits for a person.
+    /// A matter of access that needs a person's attention, such as an access request.
     Access,
 }
 
@@ -56,10 +57,9 @@ impl Topic {
 
 /// A notification to external receivers.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub struct Notice {
+pub struct Notification {
     /// The deduplication key, which is the same for every attempt.
     pub key: String,
-    /// The subject.
     pub topic: Topic,
     /// The tenant that the notification is about.
     pub tenant: String,
@@ -108,13 +108,13 @@ pub trait Sink: Send + Sync + 'static {
     /// Returns the name, which is unique among sinks.
     fn name(&self) -> &str;
     /// Returns whether the sink accepts notifications like this one.
-    fn wants(&self, notice: &Notice) -> bool;
+    fn wants(&self, notification: &Notification) -> bool;
     /// Returns whether a page to this sink reaches a person. A file or a log does not.
-    fn calls_people(&self) -> bool {
+    fn can_page(&self) -> bool {
         false
     }
     /// Delivers notifications in order. Returns how many were accepted, and the error of the next one.
-    async fn deliver(&self, notices: &[Notice]) -> (usize, Result<(), Refused>);
+    async fn deliver(&self, notifications: &[Notification]) -> (usize, Result<(), Refused>);
     /// Returns the interface for events if the sink takes whole batches of them instead of notifications.
     fn bulk(&self) -> Option<&dyn Bulk> {
         None
@@ -161,10 +161,10 @@ pub struct Wants {
 
 impl Wants {
     /// Returns whether a notification matches.
-    pub fn admit(&self, notice: &Notice) -> bool {
-        // Sinks of the SOC must not begin to write to tenants' people unasked.
-        (self.topics.is_empty() && notice.topic != Topic::Access || self.topics.contains(&notice.topic))
-            && notice.severity >= self.severity_min
-            && (self.tenants.is_empty() || self.tenants.contains(&notice.tenant))
+    pub fn admit(&self, notification: &Notification) -> bool {
+        // Notifications about access go to tenants' users, so a sink gets them only if it lists that topic.
+        (self.topics.is_empty() && notification.topic != Topic::Access || self.topics.contains(&notification.topic))
+            && notification.severity >= self.severity_min
+            && (self.tenants.is_empty() || self.tenants.contains(&notification.tenant))
     }
 }

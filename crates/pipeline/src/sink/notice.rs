@@ -2,7 +2,7 @@
 //!
 //! Pure: the same change always gives the same notification, including its key.
 
-use super::{Notice, Topic};
+use super::{Notification, Topic};
 use detection::{Alert, Entity, EntityKind, EventSummary, Severity};
 use events::normalise::OCSF_VERSION;
 use incidents::{AlertLine, Entry, Incident, Status};
@@ -12,7 +12,6 @@ use std::sync::Arc;
 /// The maximum number of events in a notification. The total count is included.
 pub const EVENTS_LISTED_MAX: usize = 50;
 
-/// Returns the OCSF id of a severity.
 pub const fn severity_id(severity: Severity) -> u32 {
     match severity {
         Severity::Informational => 1,
@@ -23,8 +22,7 @@ pub const fn severity_id(severity: Severity) -> u32 {
     }
 }
 
-impl Notice {
-    /// Creates the notification of an alert.
+impl Notification {
     pub fn of_alert(alert: &Alert) -> Self {
         let listed = &alert.events[..alert.events.len().min(EVENTS_LISTED_MAX)];
         let mut body = finding(2004, 1, alert.last_ms, alert.severity, &alert.tenant);
@@ -52,9 +50,9 @@ impl Notice {
         }
     }
 
-    /// Creates the notification of a change of an incident.
     pub fn of_incident(incident: &Incident, change: &Entry) -> Self {
         let at_ms = change.change.at_ms();
+        // OCSF activities: 1 is Create, 2 Update, 3 Close.
         let activity_id = match (change.revision, incident.status) {
             (1, _) => 1,
             (_, Status::Closed) => 3,
@@ -141,7 +139,7 @@ fn evidences(events: &[Arc<EventSummary>]) -> Value {
     events.iter().map(evidence).collect()
 }
 
-/// Converts an entity into an OCSF observable.
+/// Converts an entity into an OCSF observable. Types: 1 is Hostname, 2 IP Address, 4 User Name, 99 Other.
 fn observable(entity: &Entity) -> Value {
     let (type_id, name) = match entity.kind {
         EntityKind::User => (4, "user.name"),

@@ -3,7 +3,7 @@
 //! Repeated records have the same attribute `holdfast.key`. If a receiver accepts only some records of a request, the
 //! request is not repeated. The protocol demands this, because the receiver does not say which records it accepted.
 
-use super::{Notice, Refused, Sink, Wants, http};
+use super::{Notification, Refused, Sink, Wants, http};
 use crate::resource::{Invalid, OpenError, resolve, secret};
 use crate::tls::ClientTls;
 use async_trait::async_trait;
@@ -26,7 +26,6 @@ pub struct OtlpConfig {
     /// The file with the value of the header `Authorization`, such as `Bearer …`.
     #[serde(default)]
     pub authorization: Option<PathBuf>,
-    /// The TLS settings.
     #[serde(default)]
     pub tls: ClientTls,
     /// The time limit for one attempt, in seconds.
@@ -77,18 +76,18 @@ impl Otlp {
     }
 
     /// Sends notifications in one request. Returns the receiver's message if it accepted only some of them.
-    async fn send(&self, notices: &[Notice]) -> Result<Option<String>, Refused> {
-        let body = request(notices).encode_to_vec();
+    async fn send(&self, notifications: &[Notification]) -> Result<Option<String>, Refused> {
+        let body = request(notifications).encode_to_vec();
         let mut request = self.client.post(&self.url).header(CONTENT_TYPE, "application/x-protobuf").body(body);
         if let Some(authorization) = &self.authorization {
             request = request.header(AUTHORIZATION, authorization.clone());
         }
-        let answer = request.send().await.map_err(|error| http::later(&error))?;
-        let body = http::taken(answer).await?;
+        let response = request.send().await.map_err(|error| http::transport_error(&error))?;
+        let body = http::check_response(response).await?;
         // A success status counts even if the body is not a valid response.
         let partial = ExportLogsServiceResponse::decode(body.as_slice()).unwrap_or_default().partial_success;
         let partial = partial.filter(|partial| partial.rejected_log_records > 0);
-        Ok(partial.map(|partial| rejection(partial.rejected_log_records, notices.len(), &partial.error_message)))
+        Ok(partial.map(|partial| rejection(partial.rejected_log_records, notifications.len(), &partial.error_message)))
     }
 }
 
@@ -99,37 +98,37 @@ fn rejection(rejected: i64, sent: usize, why: &str) -> String {
 }
 
 /// Converts notifications into one request.
-pub fn request(notices: &[Notice]) -> ExportLogsServiceRequest {
+pub fn request(notifications: &[Notification]) -> ExportLogsServiceRequest {
     let resource = Resource { attributes: vec![attribute("service.name", "holdfast")], ..Resource::default() };
     let scope = InstrumentationScope { name: "holdfast.notices".to_owned(), ..InstrumentationScope::default() };
-    let log_records = notices.iter().map(record).collect();
+    let log_records = notifications.iter().map(record).collect();
     let scope_logs = vec![ScopeLogs { scope: Some(scope), log_records, schema_url: String::new() }];
     let resource_logs = vec![ResourceLogs { resource: Some(resource), scope_logs, schema_url: String::new() }];
     ExportLogsServiceRequest { resource_logs }
 }
 
-fn record(notice: &Notice) -> LogRecord {
+fn record(notification: &Notification) -> LogRecord {
     // The specification's numbers for INFO, INFO2, WARN, ERROR and FATAL.
-    let severity_number = match notice.severity {
+    let severity_number = match notification.severity {
         Severity::Informational => 9,
         Severity::Low => 10,
         Severity::Medium => 13,
         Severity::High => 17,
         Severity::Critical => 21,
     };
-    let time_unix_nano = notice.at_ms.saturating_mul(1_000_000);
+    let time_unix_nano = notification.at_ms.saturating_mul(1_000_000);
     LogRecord {
         time_unix_nano,
         observed_time_unix_nano: time_unix_nano,
         severity_number,
-        severity_text: notice.severity.name().to_owned(),
-        body: Some(text(&notice.subject)),
+        severity_text: notification.severity.name().to_owned(),
+        body: Some(text(&notification.subject)),
         attributes: vec![
-            attribute("holdfast.key", &notice.key),
-            attribute("holdfast.tenant", &notice.tenant),
-            attribute("holdfast.body", &notice.body),
+            attribute("holdfast.key", &notification.key),
+            attribute("holdfast.tenant", &notification.tenant),
+            attribute("holdfast.body", &notification.body),
         ],
-        event_name: format!("holdfast.{}", notice.topic.name()),
+        event_name: format!("holdfast.{}", notification.topic.name()),
         ..LogRecord::default()
     }
 }
@@ -147,25 +146,25 @@ impl Sink for Otlp {
     fn name(&self) -> &str {
         &self.name
     }
-    fn wants(&self, notice: &Notice) -> bool {
-        self.wants.admit(notice)
+    fn wants(&self, notification: &Notification) -> bool {
+        self.wants.admit(notification)
     }
-    async fn deliver(&self, notices: &[Notice]) -> (usize, Result<(), Refused>) {
-        match self.send(notices).await {
-            Ok(None) => return (notices.len(), Ok(())),
+    async fn deliver(&self, notifications: &[Notification]) -> (usize, Result<(), Refused>) {
+        match self.send(notifications).await {
+            Ok(None) => return (notifications.len(), Ok(())),
             // Rejects the last notification, so that the receiver's message is kept.
-            Ok(Some(why)) => return (notices.len().saturating_sub(1), Err(Refused::Never(why))),
+            Ok(Some(why)) => return (notifications.len().saturating_sub(1), Err(Refused::Never(why))),
             // The receiver rejected the whole request. Separate requests show which notification is wrong.
-            Err(Refused::Never(_)) if notices.len() > 1 => {}
+            Err(Refused::Never(_)) if notifications.len() > 1 => {}
             Err(refused) => return (0, Err(refused)),
         }
-        for (taken, notice) in notices.iter().enumerate() {
-            match self.send(std::slice::from_ref(notice)).await {
+        for (taken, notification) in notifications.iter().enumerate() {
+            match self.send(std::slice::from_ref(notification)).await {
                 Ok(None) => {}
                 Ok(Some(why)) => return (taken, Err(Refused::Never(why))),
                 Err(refused) => return (taken, Err(refused)),
             }
         }
-        (notices.len(), Ok(()))
+        (notifications.len(), Ok(()))
     }
 }

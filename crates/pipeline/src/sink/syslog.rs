@@ -4,7 +4,7 @@
 //! lines in transit are lost if the connection then breaks. Use a webhook if that matters. The sink checks before each
 //! write whether the receiver has closed the connection.
 
-use super::{Notice, Refused, Sink, Wants};
+use super::{Notification, Refused, Sink, Wants};
 use crate::resource::{Invalid, OpenError};
 use crate::tls::ClientTls;
 use async_trait::async_trait;
@@ -114,11 +114,11 @@ impl Syslog {
     }
 
     async fn send(&self, frames: &[u8]) -> io::Result<()> {
-        let mut kept = self.connection.lock().await;
+        let mut cached = self.connection.lock().await;
         // Lets the runtime update the state of its sockets, so that the check below detects a closed connection.
         tokio::task::yield_now().await;
         // Removed during the write, so that a connection is not reused after an error or a timeout within a line.
-        let open = kept.take().and_then(|mut connection| is_open(&mut connection).then_some(connection));
+        let open = cached.take().and_then(|mut connection| is_open(&mut connection).then_some(connection));
         let mut connection = match open {
             Some(connection) => connection,
             None => self.connect().await?,
@@ -128,16 +128,16 @@ impl Syslog {
         if !is_open(&mut connection) {
             return Err(io::ErrorKind::ConnectionReset.into());
         }
-        *kept = Some(connection);
+        *cached = Some(connection);
         Ok(())
     }
 }
 
 /// Returns whether the receiver has kept the connection open. Discards data from it, which syslog does not expect.
 fn is_open(connection: &mut Box<dyn Connection>) -> bool {
-    let mut said = [0; 64];
+    let mut discarded = [0; 64];
     loop {
-        match connection.read(&mut said).now_or_never() {
+        match connection.read(&mut discarded).now_or_never() {
             None => return true,
             Some(Ok(1..)) => {}
             Some(Ok(0) | Err(_)) => return false,
@@ -146,37 +146,40 @@ fn is_open(connection: &mut Box<dyn Connection>) -> bool {
 }
 
 /// Formats a notification as an RFC 5424 line of at most [`LINE_SIZE_BYTES_MAX`].
-pub fn line(notice: &Notice, facility: u8, hostname: &str) -> String {
-    let severity = match notice.severity {
+pub fn line(notification: &Notification, facility: u8, hostname: &str) -> String {
+    // Syslog's severities, from 2 (critical) to 6 (informational).
+    let severity = match notification.severity {
         Severity::Critical => 2,
         Severity::High => 3,
         Severity::Medium => 4,
         Severity::Low => 5,
         Severity::Informational => 6,
     };
-    let time = i64::try_from(notice.at_ms).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
+    let time = i64::try_from(notification.at_ms).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
     let time = time.map_or_else(|| "-".to_owned(), |time| format!("{time:.3}"));
     let mut line =
-        format!("<{}>1 {time} {hostname} holdfast - {} [{ELEMENT}", facility * 8 + severity, notice.topic.name());
-    let parameters = [("key", &notice.key), ("tenant", &notice.tenant)];
+        format!("<{}>1 {time} {hostname} holdfast - {} [{ELEMENT}", facility * 8 + severity, notification.topic.name());
+    let parameters = [("key", &notification.key), ("tenant", &notification.tenant)];
     for (name, value) in parameters {
         parameter(&mut line, name, &text(value));
     }
-    parameter(&mut line, "severity", notice.severity.name());
-    let message = format!("] {}", text(&notice.subject));
+    parameter(&mut line, "severity", notification.severity.name());
+    let message = format!("] {}", text(&notification.subject));
     let before = line.len();
-    if notice.body.len() <= LINE_SIZE_BYTES_MAX {
-        parameter(&mut line, "body", &without_controls(&notice.body).collect::<String>());
+    if notification.body.len() <= LINE_SIZE_BYTES_MAX {
+        parameter(&mut line, "body", &without_controls(&notification.body).collect::<String>());
     }
+    // The body was too large to be added, or leaves no room for the subject.
     if line.len() == before || line.len() + message.len() > LINE_SIZE_BYTES_MAX {
         line.truncate(before);
-        parameter(&mut line, "body_size_bytes", &notice.body.len().to_string());
+        parameter(&mut line, "body_size_bytes", &notification.body.len().to_string());
     }
     line.push_str(&message);
     line.truncate(line.floor_char_boundary(LINE_SIZE_BYTES_MAX));
     line
 }
 
+/// Appends a parameter of the structured data, escaped as in RFC 5424, 6.3.3.
 fn parameter(line: &mut String, name: &str, value: &str) {
     line.push_str(&format!(" {name}=\""));
     for character in value.chars() {
@@ -202,18 +205,18 @@ impl Sink for Syslog {
     fn name(&self) -> &str {
         &self.name
     }
-    fn wants(&self, notice: &Notice) -> bool {
-        self.config.wants.admit(notice)
+    fn wants(&self, notification: &Notification) -> bool {
+        self.config.wants.admit(notification)
     }
-    async fn deliver(&self, notices: &[Notice]) -> (usize, Result<(), Refused>) {
+    async fn deliver(&self, notifications: &[Notification]) -> (usize, Result<(), Refused>) {
         let mut frames = String::new();
-        for notice in notices {
-            let line = line(notice, self.config.facility, &self.config.hostname);
+        for notification in notifications {
+            let line = line(notification, self.config.facility, &self.config.hostname);
             write!(frames, "{} {line}", line.len()).expect("a string takes all that is written");
         }
         let limit = Duration::from_secs(self.config.timeout_seconds);
         match tokio::time::timeout(limit, self.send(frames.as_bytes())).await {
-            Ok(Ok(())) => (notices.len(), Ok(())),
+            Ok(Ok(())) => (notifications.len(), Ok(())),
             Ok(Err(error)) => (0, Err(Refused::Later(error.to_string()))),
             Err(_) => (0, Err(Refused::Later(format!("nothing within {} seconds", limit.as_secs())))),
         }
@@ -226,8 +229,8 @@ mod tests {
     use crate::sink::Topic;
     use proptest::prelude::*;
 
-    fn notice(subject: &str, key: &str, body: &str) -> Notice {
-        Notice {
+    fn notice(subject: &str, key: &str, body: &str) -> Notification {
+        Notification {
             key: key.to_owned(),
             topic: Topic::Incident,
             tenant: "acme".to_owned(),
@@ -248,7 +251,7 @@ mod tests {
 
     #[test]
     fn a_line_fits_its_receiver_whole_however_much_is_escaped() {
-        let check = |notice: &Notice, has_body: bool| {
+        let check = |notice: &Notification, has_body: bool| {
             let line = line(notice, 13, &"h".repeat(255));
             assert!(line.len() <= LINE_SIZE_BYTES_MAX, "{}", line.len());
             let parsed = events::source::syslog::parse(line.as_bytes(), 0).unwrap();

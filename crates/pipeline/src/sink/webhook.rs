@@ -6,7 +6,7 @@
 //! notification; the time is not. If `quoted_key` is set, the key is in quotes, as in
 //! draft-ietf-httpapi-idempotency-key-header.
 
-use super::{Notice, Refused, Sink, Wants, http, message};
+use super::{Notification, Refused, Sink, Wants, http, message};
 use crate::resource::{Invalid, OpenError, resolve, secret};
 use crate::tls::ClientTls;
 use async_trait::async_trait;
@@ -17,7 +17,6 @@ use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The header with the signature.
 pub const SIGNATURE_HEADER: &str = "holdfast-signature";
 /// The header with the deduplication key.
 pub const KEY_HEADER: &str = "idempotency-key";
@@ -32,7 +31,6 @@ pub struct WebhookConfig {
     pub url: String,
     /// The file with the secret for signatures.
     pub secret: PathBuf,
-    /// The TLS settings.
     #[serde(default)]
     pub tls: ClientTls,
     /// The time limit for one attempt, in seconds.
@@ -59,7 +57,6 @@ impl WebhookConfig {
     }
 }
 
-/// A sink that sends to one webhook.
 pub struct Webhook {
     name: String,
     url: String,
@@ -89,11 +86,11 @@ impl Webhook {
         })
     }
 
-    async fn post(&self, notice: &Notice) -> Result<(), Refused> {
-        let key = if self.quoted_key { quoted(&notice.key) } else { notice.key.clone() };
+    async fn post(&self, notification: &Notification) -> Result<(), Refused> {
+        let key = if self.quoted_key { quoted(&notification.key) } else { notification.key.clone() };
         let key = HeaderValue::from_str(&key)
             .map_err(|_| Refused::Never("the key has characters that no header may have".to_owned()))?;
-        let body = message::json(notice)?;
+        let body = message::json(notification)?;
         let request = self
             .client
             .post(&self.url)
@@ -101,8 +98,8 @@ impl Webhook {
             .header(KEY_HEADER, key)
             .header(SIGNATURE_HEADER, signature(&self.key, self.clock.wall_ms() / 1_000, body.as_bytes()))
             .body(body);
-        let answer = request.send().await.map_err(|error| http::later(&error))?;
-        http::taken(answer).await.map(drop)
+        let response = request.send().await.map_err(|error| http::transport_error(&error))?;
+        http::check_response(response).await.map(drop)
     }
 }
 
@@ -122,18 +119,18 @@ impl Sink for Webhook {
     fn name(&self) -> &str {
         &self.name
     }
-    fn wants(&self, notice: &Notice) -> bool {
-        self.wants.admit(notice)
+    fn wants(&self, notification: &Notification) -> bool {
+        self.wants.admit(notification)
     }
-    fn calls_people(&self) -> bool {
+    fn can_page(&self) -> bool {
         true
     }
-    async fn deliver(&self, notices: &[Notice]) -> (usize, Result<(), Refused>) {
-        for (taken, notice) in notices.iter().enumerate() {
-            if let Err(refused) = self.post(notice).await {
+    async fn deliver(&self, notifications: &[Notification]) -> (usize, Result<(), Refused>) {
+        for (taken, notification) in notifications.iter().enumerate() {
+            if let Err(refused) = self.post(notification).await {
                 return (taken, Err(refused));
             }
         }
-        (notices.len(), Ok(()))
+        (notifications.len(), Ok(()))
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! This module validates settings and opens sources. Each type of source is documented in its own module.
 
-use super::{Source, Surroundings, badge, file, http, otlp, syslog};
+use super::{Context, Source, badge, file, http, otlp, syslog};
 use crate::resource::{Invalid, OpenError, Resource};
 use serde::{Deserialize, Serialize};
 use std::path::Path;
@@ -60,27 +60,27 @@ impl SourceConfig {
     ///
     /// # Errors
     /// The first file that is missing or invalid.
-    pub fn look(&self) -> Result<(), OpenError> {
+    pub fn check_secrets(&self) -> Result<(), OpenError> {
         let tls = match self {
             Self::Syslog(config) => &config.tls,
             Self::Otlp(config) => &config.tls,
-            Self::Http(config) => return config.look(),
+            Self::Http(config) => return config.check_secrets(),
             Self::File(_) | Self::BadgeCsv(_) => &None,
         };
         tls.iter().try_for_each(|tls| tls.load(&[]).map(drop))
     }
 
     /// Opens sockets and checkpoints, but reads no events yet. `name` must stay the same across restarts.
-    pub async fn open(&self, name: &str, surroundings: &Surroundings) -> Result<Box<dyn Source>, OpenError> {
+    pub async fn open(&self, name: &str, ctx: &Context) -> Result<Box<dyn Source>, OpenError> {
         if let Some(problem) = self.problems().into_iter().next() {
             return Err(problem.into());
         }
         match self {
-            Self::Syslog(config) => config.open(name, surroundings).await,
-            Self::File(config) => config.open(name, surroundings),
-            Self::Otlp(config) => config.open(name, surroundings).await,
-            Self::Http(config) => config.open(name, surroundings).await,
-            Self::BadgeCsv(config) => config.open(name, surroundings),
+            Self::Syslog(config) => config.open(name, ctx).await,
+            Self::File(config) => config.open(name, ctx),
+            Self::Otlp(config) => config.open(name, ctx).await,
+            Self::Http(config) => config.open(name, ctx).await,
+            Self::BadgeCsv(config) => config.open(name, ctx),
         }
     }
 }

@@ -7,7 +7,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// The names of the counters that can also shrink.
 pub const GAUGES: [&str; 2] = ["open", "files"];
 
-/// The counters of one source.
 #[derive(Debug, Default)]
 pub struct Counters {
     /// Events passed to the pipeline.

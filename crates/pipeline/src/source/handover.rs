@@ -1,4 +1,5 @@
-//! Conversion of input into batches: assigns positions, counts events and limits the size of batches.
+//! The [`Batcher`], which hands a listener's events to the pipeline in batches of limited size. It gives each event a
+//! position, the name of a stream and a sequence number; events with equal positions count as duplicates.
 
 use super::counters::add;
 use super::{BATCH_BYTES_MAX, BATCH_EVENTS_MAX, Batch, Counters};
@@ -26,16 +27,16 @@ pub(super) struct Closed;
 pub(super) struct NotDurable;
 
 /// The bytes of an event, or input that cannot be an event.
-pub(super) type Framed = Result<Bytes, Spoiled>;
+pub(super) type Framed = Result<Bytes, BadFrame>;
 
 /// Invalid input: the reason and the beginning of its bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Spoiled {
+pub(super) struct BadFrame {
     pub(super) reason: RejectReason,
     sample: Bytes,
 }
 
-impl Spoiled {
+impl BadFrame {
     /// Copies the beginning of the input, so that the rest can be freed.
     pub(super) fn of(reason: RejectReason, bytes: &Bytes) -> Self {
         let sample = Bytes::copy_from_slice(&bytes[..bytes.len().min(REJECT_SAMPLE_BYTES_MAX)]);
@@ -43,15 +44,16 @@ impl Spoiled {
     }
 }
 
-impl From<RejectReason> for Spoiled {
+impl From<RejectReason> for BadFrame {
     fn from(reason: RejectReason) -> Self {
         Self { reason, sample: Bytes::new() }
     }
 }
 
-/// The sending end of a source that cannot read its events again. Assigns their positions.
+/// The sending end of a source that cannot read its events again. Streams are named `NODE.SOURCE@START_MS`, with
+/// `/PEER` appended for a single peer, or `request:SOURCE@HASH`. Clones share the sequence numbers.
 #[derive(Clone)]
-pub(super) struct Handover {
+pub(super) struct Batcher {
     kind: SourceKind,
     stream: Arc<str>,
     sequence: Arc<AtomicU64>,
@@ -60,7 +62,7 @@ pub(super) struct Handover {
     pub(super) out: Sender<Batch>,
 }
 
-impl Handover {
+impl Batcher {
     /// Creates a new stream, named after the start time. Positions therefore never repeat, although they begin at 0
     /// again.
     pub(super) fn new(
@@ -79,15 +81,15 @@ impl Handover {
         format!("{}/{}", self.stream, peer.to_canonical()).into()
     }
 
-    /// Returns a handover for the requests of one peer.
-    pub(super) fn of_peer(self, peer: Option<IpAddr>) -> Self {
+    /// Returns a batcher that writes to the stream of one peer.
+    pub(super) fn for_peer(self, peer: Option<IpAddr>) -> Self {
         let stream = peer.map(|peer| self.stream_of(peer));
         Self { stream: stream.unwrap_or_else(|| Arc::clone(&self.stream)), ..self }
     }
 
-    /// Returns a handover for a request that the client may repeat. The stream's name is a hash of `parts`, so that a
+    /// Returns a batcher for a request that the client may repeat. The stream's name is a hash of `parts`, so that a
     /// repeated request gets the same positions.
-    pub(super) fn of_request(&self, parts: &[&[u8]]) -> Self {
+    pub(super) fn for_request(&self, parts: &[&[u8]]) -> Self {
         // The client may repeat the request at another node, so the node's name is left out. The colon prevents clashes
         // with the names of other sources.
         let source = self.stream.split('@').next().unwrap_or_default();
@@ -102,17 +104,17 @@ impl Handover {
 
     /// Assigns positions to events and groups them into batches.
     pub(super) fn batches(&self, frames: impl IntoIterator<Item = Framed>) -> Vec<Batch> {
-        self.batches_of(frames.into_iter().map(|frame| (Arc::clone(&self.stream), frame)))
+        self.batches_each(frames.into_iter().map(|frame| (Arc::clone(&self.stream), frame)))
     }
 
-    /// Does the same for events of several streams.
-    fn batches_of(&self, frames: impl Iterator<Item = (Arc<str>, Framed)>) -> Vec<Batch> {
+    /// Like [`Self::batches`], for events that each name their stream.
+    fn batches_each(&self, frames: impl Iterator<Item = (Arc<str>, Framed)>) -> Vec<Batch> {
         let received_ms = self.clock.wall_ms();
         let (mut batches, mut batch, mut size) = (Vec::new(), Batch::default(), 0);
         for (stream, frame) in frames {
             let (bytes, reason) = match frame {
                 Ok(bytes) => (bytes, None),
-                Err(Spoiled { reason, sample }) => (sample, Some(reason)),
+                Err(BadFrame { reason, sample }) => (sample, Some(reason)),
             };
             if batch.events.len() + batch.rejects.len() >= BATCH_EVENTS_MAX || size + bytes.len() > BATCH_BYTES_MAX {
                 batches.push(std::mem::take(&mut batch));
@@ -133,20 +135,20 @@ impl Handover {
     }
 
     /// Sends events without waiting until they are durable. Waits while the channel is full.
-    pub(super) async fn give(&self, frames: impl IntoIterator<Item = Bytes>) -> Result<(), Closed> {
-        self.give_of(frames.into_iter().map(|frame| (Arc::clone(&self.stream), frame))).await
+    pub(super) async fn submit(&self, frames: impl IntoIterator<Item = Bytes>) -> Result<(), Closed> {
+        self.submit_each(frames.into_iter().map(|frame| (Arc::clone(&self.stream), frame))).await
     }
 
-    /// Does the same for events of several streams.
-    pub(super) async fn give_of(&self, frames: impl IntoIterator<Item = (Arc<str>, Bytes)>) -> Result<(), Closed> {
-        for batch in self.batches_of(frames.into_iter().map(|(stream, frame)| (stream, Ok(frame)))) {
+    /// Like [`Self::submit`], for events that each name their stream.
+    pub(super) async fn submit_each(&self, frames: impl IntoIterator<Item = (Arc<str>, Bytes)>) -> Result<(), Closed> {
+        for batch in self.batches_each(frames.into_iter().map(|(stream, frame)| (stream, Ok(frame)))) {
             send(&self.out, &self.counters, batch).await?;
         }
         Ok(())
     }
 
     /// Sends batches and waits until all of them are durable, for at most [`DURABLE_TIME_MAX`].
-    pub(super) async fn give_durably(&self, batches: Vec<Batch>) -> Result<(), NotDurable> {
+    pub(super) async fn submit_durably(&self, batches: Vec<Batch>) -> Result<(), NotDurable> {
         let all = async {
             let mut waiting = Vec::new();
             for mut batch in batches {
@@ -164,7 +166,7 @@ impl Handover {
     }
 }
 
-/// Returns the sender's address from a stream's name, if it contains one.
+/// Returns the sender's address from a stream's name, if it contains one. Ignores a plan's `#PATH` suffix.
 pub(crate) fn sender(stream: &str) -> Option<&str> {
     let (_, last) = stream.split('#').next()?.rsplit_once('/')?;
     last.parse::<IpAddr>().is_ok().then_some(last)

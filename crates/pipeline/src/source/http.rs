@@ -1,20 +1,20 @@
 //! Events over HTTP: `POST /v1/events` with JSON, as one object a line (NDJSON) or in lists, optionally compressed with
 //! gzip.
 //!
-//! Each line is judged separately, so that a bad line does not affect others. Lines that are not objects become dead
+//! Each line is checked separately, so that a bad line does not affect others. Lines that are not objects become dead
 //! letters and are listed in the response. The response is sent when all other lines are durable. If the response is
 //! lost and the client repeats the request, its events count once. Equal lines within one request count separately.
 
 use super::counters::add;
-use super::handover::{Framed, Handover, NotDurable, Spoiled};
+use super::handover::{BadFrame, Batcher, Framed, NotDurable};
 use super::net::{Listener, Peer, peer_connections_max, peer_problem};
-use super::web::{Broken, Budget, Versions, body_problem, body_size_bytes_max, connection, read};
-use super::{Batch, Counters, Source, Surroundings};
+use super::web::{BadBody, Budget, Versions, body_problem, body_size_bytes_max, connection, read};
+use super::{Batch, Context, Counters, Source};
 use crate::resource::{self, Invalid, OpenError, secret};
 use crate::tls::ServerTls;
 use bytes::Bytes;
 use events::SourceKind;
-use events::normalise::says_when;
+use events::normalise::has_timestamp;
 use events::source::ndjson;
 use futures::future::BoxFuture;
 use http_body_util::Full;
@@ -35,7 +35,7 @@ use tokio::sync::mpsc::Sender;
 use tonic::body::Body;
 
 /// The maximum number of bad lines in a response. The total count is included.
-pub const VERDICTS_MAX: usize = 1_000;
+pub const BAD_LINES_MAX: usize = 1_000;
 /// The minimum length of a token, in bytes.
 pub const TOKEN_SIZE_BYTES_MIN: usize = 16;
 /// The memory limit for all requests that are being read or made durable, as a multiple of the maximum body size. One
@@ -43,12 +43,11 @@ pub const TOKEN_SIZE_BYTES_MIN: usize = 16;
 const IN_FLIGHT_MAX: usize = 48;
 /// The memory of a line in addition to its bytes.
 const LINE_BYTES: usize = 128;
-/// The only path.
 const PATH: &str = "/v1/events";
 /// The accepted content types. All of them may contain one object a line.
-const FORMS: [&str; 4] = ["application/x-ndjson", "application/ndjson", "application/jsonl", "application/json"];
+const FORMATS: [&str; 4] = ["application/x-ndjson", "application/ndjson", "application/jsonl", "application/json"];
 /// The header that identifies a repeated request whose events have no timestamps.
-const KEY: &str = "idempotency-key";
+const KEY_HEADER: &str = "idempotency-key";
 /// The pause before a retry that a temporary error asks for, in seconds.
 const RETRY_SECONDS: &str = "5";
 
@@ -56,7 +55,6 @@ const RETRY_SECONDS: &str = "5";
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct HttpConfig {
-    /// The address to listen on.
     pub address: SocketAddr,
     /// The certificate. With `client_ca`, clients also need a certificate of that authority.
     #[serde(default)]
@@ -92,7 +90,7 @@ impl HttpConfig {
     }
 
     /// Reads the secret and the certificates to check them.
-    pub(super) fn look(&self) -> Result<(), OpenError> {
+    pub(super) fn check_secrets(&self) -> Result<(), OpenError> {
         self.token()?;
         self.tls.iter().try_for_each(|tls| tls.load(&[]).map(drop))
     }
@@ -108,8 +106,8 @@ impl HttpConfig {
     }
 
     /// Reads the secret and binds the address.
-    pub(super) async fn open(&self, name: &str, around: &Surroundings) -> Result<Box<dyn Source>, OpenError> {
-        let (clock, counters) = (Arc::clone(&around.clock), Arc::clone(&around.counters));
+    pub(super) async fn open(&self, name: &str, ctx: &Context) -> Result<Box<dyn Source>, OpenError> {
+        let (clock, counters) = (Arc::clone(&ctx.clock), Arc::clone(&ctx.counters));
         let protocols: &[&[u8]] = &[b"h2", b"http/1.1"];
         let token = self.token()?;
         let bound = Listener::bind(self.address, self.tls.as_ref(), protocols, Arc::clone(&clock), counters.clone());
@@ -120,7 +118,6 @@ impl HttpConfig {
     }
 }
 
-/// An HTTP listener.
 struct Http {
     name: String,
     listener: Listener,
@@ -140,11 +137,11 @@ impl Source for Http {
     fn run(self: Box<Self>, out: Sender<Batch>) -> BoxFuture<'static, io::Result<()>> {
         Box::pin(async move {
             let Self { name, listener, token, limit, clock, counters } = *self;
-            let handover = Handover::new(SourceKind::Ndjson, &name, clock, counters, out.clone());
-            let intake = Intake { handover, token, limit, budget: Budget::new(IN_FLIGHT_MAX * limit) };
+            let batcher = Batcher::new(SourceKind::Ndjson, &name, clock, counters, out.clone());
+            let intake = Intake { batcher, token, limit, budget: Budget::new(IN_FLIGHT_MAX * limit) };
             let serve = move |stream, peer| {
                 let intake = intake.clone();
-                let service = service_fn(move |request| answer(intake.clone(), peer, request));
+                let service = service_fn(move |request| respond(intake.clone(), peer, request));
                 connection(Versions::Both, stream, service)
             };
             listener.run(out.closed(), serve).await;
@@ -163,11 +160,11 @@ enum Refusal {
     #[error("Authorization: Bearer with this source's token is needed")]
     Token,
     #[error("only application/x-ndjson and application/json")]
-    Form,
+    Format,
     #[error("only gzip and identity")]
     Encoding,
     #[error(transparent)]
-    Broken(#[from] Broken),
+    BadBody(#[from] BadBody),
     #[error(transparent)]
     NotDurable(#[from] NotDurable),
 }
@@ -178,11 +175,11 @@ impl Refusal {
             Self::Path => StatusCode::NOT_FOUND,
             Self::Method => StatusCode::METHOD_NOT_ALLOWED,
             Self::Token => StatusCode::UNAUTHORIZED,
-            Self::Form | Self::Encoding => StatusCode::UNSUPPORTED_MEDIA_TYPE,
-            Self::Broken(Broken::TooLarge(_)) => StatusCode::PAYLOAD_TOO_LARGE,
-            Self::Broken(Broken::Slow) => StatusCode::REQUEST_TIMEOUT,
-            Self::Broken(Broken::BrokeOff | Broken::NotGzip) => StatusCode::BAD_REQUEST,
-            Self::Broken(Broken::Busy) | Self::NotDurable(_) => StatusCode::SERVICE_UNAVAILABLE,
+            Self::Format | Self::Encoding => StatusCode::UNSUPPORTED_MEDIA_TYPE,
+            Self::BadBody(BadBody::TooLarge(_)) => StatusCode::PAYLOAD_TOO_LARGE,
+            Self::BadBody(BadBody::Slow) => StatusCode::REQUEST_TIMEOUT,
+            Self::BadBody(BadBody::Aborted | BadBody::NotGzip) => StatusCode::BAD_REQUEST,
+            Self::BadBody(BadBody::Busy) | Self::NotDurable(_) => StatusCode::SERVICE_UNAVAILABLE,
         }
     }
 }
@@ -190,38 +187,38 @@ impl Refusal {
 /// The shared state of all requests.
 #[derive(Clone)]
 struct Intake {
-    handover: Handover,
+    batcher: Batcher,
     token: Option<blake3::Hash>,
     limit: usize,
     budget: Arc<Budget>,
 }
 
-/// The result of a request.
+/// The body of a successful response.
 #[derive(Debug, Default, PartialEq, Eq, Serialize)]
-struct Verdicts {
+struct Summary {
     /// The number of accepted events, which are durable when the response is sent.
     taken: usize,
     /// The number of lines that became dead letters.
     rejected: usize,
     /// The first of these lines, by line number.
-    lines: Vec<Verdict>,
+    lines: Vec<BadLine>,
 }
 
 #[derive(Debug, PartialEq, Eq, Serialize)]
-struct Verdict {
+struct BadLine {
     line: u64,
     reason: String,
 }
 
-async fn answer(intake: Intake, peer: Peer, request: Request<Incoming>) -> Result<Response<Body>, Infallible> {
-    Ok(match taken(&intake, peer, request).await {
-        Ok(verdicts) => written(StatusCode::OK, "application/json", &verdicts),
+async fn respond(intake: Intake, peer: Peer, request: Request<Incoming>) -> Result<Response<Body>, Infallible> {
+    Ok(match handle(&intake, peer, request).await {
+        Ok(summary) => build_response(StatusCode::OK, "application/json", &summary),
         Err(refusal) => {
-            add(&intake.handover.counters.refused, 1);
+            add(&intake.batcher.counters.refused, 1);
             let status = refusal.status();
             let problem = json!({ "type": "about:blank", "status": status.as_u16(), "title": refusal.to_string() });
-            let mut answer = written(status, "application/problem+json", &problem);
-            let headers = answer.headers_mut();
+            let mut response = build_response(status, "application/problem+json", &problem);
+            let headers = response.headers_mut();
             match status {
                 StatusCode::METHOD_NOT_ALLOWED => drop(headers.insert(ALLOW, HeaderValue::from_static("POST"))),
                 StatusCode::UNAUTHORIZED => {
@@ -232,12 +229,12 @@ async fn answer(intake: Intake, peer: Peer, request: Request<Incoming>) -> Resul
                 }
                 _ => {}
             }
-            answer
+            response
         }
     })
 }
 
-fn written(status: StatusCode, kind: &'static str, body: &impl Serialize) -> Response<Body> {
+fn build_response(status: StatusCode, kind: &'static str, body: &impl Serialize) -> Response<Body> {
     let body = serde_json::to_vec(body).unwrap_or_default();
     let mut response = Response::new(Body::new(Full::new(Bytes::from(body))));
     *response.status_mut() = status;
@@ -246,16 +243,16 @@ fn written(status: StatusCode, kind: &'static str, body: &impl Serialize) -> Res
 }
 
 /// Returns whether a request has the token. The comparison takes constant time.
-fn is_let_in(token: Option<&blake3::Hash>, headers: &HeaderMap) -> bool {
+fn is_authorized(token: Option<&blake3::Hash>, headers: &HeaderMap) -> bool {
     let Some(token) = token else { return true };
     let sent = headers.get(AUTHORIZATION).and_then(|value| value.as_bytes().strip_prefix(b"Bearer "));
     sent.is_some_and(|sent| blake3::hash(sent) == *token)
 }
 
-async fn taken(intake: &Intake, peer: Peer, request: Request<Incoming>) -> Result<Verdicts, Refusal> {
+async fn handle(intake: &Intake, peer: Peer, request: Request<Incoming>) -> Result<Summary, Refusal> {
     let headers = request.headers();
     // First, so that clients without the token learn nothing else.
-    if !is_let_in(intake.token.as_ref(), headers) {
+    if !is_authorized(intake.token.as_ref(), headers) {
         return Err(Refusal::Token);
     }
     if request.uri().path() != PATH {
@@ -265,47 +262,49 @@ async fn taken(intake: &Intake, peer: Peer, request: Request<Incoming>) -> Resul
         return Err(Refusal::Method);
     }
     let kind = headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok()).unwrap_or_default();
-    if !FORMS.iter().any(|form| kind.split(';').next().is_some_and(|kind| kind.trim().eq_ignore_ascii_case(form))) {
-        return Err(Refusal::Form);
+    if !FORMATS.iter().any(|name| kind.split(';').next().is_some_and(|kind| kind.trim().eq_ignore_ascii_case(name))) {
+        return Err(Refusal::Format);
     }
     let is_gzip = match headers.get(CONTENT_ENCODING).map(HeaderValue::as_bytes) {
         None | Some(b"identity") => false,
         Some(b"gzip") => true,
         Some(_) => return Err(Refusal::Encoding),
     };
-    let key = headers.get(KEY).map(|key| key.as_bytes().to_vec());
-    let share = Arc::new(Mutex::new(intake.budget.share(peer).map_err(Broken::from)?));
-    let body = read(request.into_body(), is_gzip, intake.limit, &share).await?;
-    let (frames, verdicts) = judged(&body);
-    share.lock().grow(frames.len() * LINE_BYTES).map_err(Broken::from)?;
-    // Without a key or a timestamp, equal requests may report separate events, so they are not deduplicated.
-    let is_timed = || frames.iter().flatten().any(|line| says_when(line));
-    let client = key.or_else(|| is_timed().then(|| format!("{peer:?}").into_bytes()));
-    let handover = match client {
-        Some(client) => intake.handover.of_request(&[&client, &body]),
-        None => intake.handover.clone(),
+    let key = headers.get(KEY_HEADER).map(|key| key.as_bytes().to_vec());
+    // The body and its lines are charged to the peer's memory budget; exceeding it gives a 503.
+    let reservation = Arc::new(Mutex::new(intake.budget.reserve(peer).map_err(BadBody::from)?));
+    let body = read(request.into_body(), is_gzip, intake.limit, &reservation).await?;
+    let (frames, summary) = split_body(&body);
+    reservation.lock().grow(frames.len() * LINE_BYTES).map_err(BadBody::from)?;
+    // `for_request` derives event ids from key and body, so that a repeated request counts once. Without a key, the
+    // peer serves as one if a line has a timestamp; otherwise equal requests may report separate events.
+    let is_timed = || frames.iter().flatten().any(|line| has_timestamp(line));
+    let request_key = key.or_else(|| is_timed().then(|| format!("{peer:?}").into_bytes()));
+    let batcher = match request_key {
+        Some(request_key) => intake.batcher.for_request(&[&request_key, &body]),
+        None => intake.batcher.clone(),
     };
-    handover.give_durably(handover.batches(frames)).await?;
-    Ok(verdicts)
+    batcher.submit_durably(batcher.batches(frames)).await?;
+    Ok(summary)
 }
 
 /// Splits a body into events and bad lines.
-fn judged(body: &Bytes) -> (Vec<Framed>, Verdicts) {
-    let mut verdicts = Verdicts::default();
+fn split_body(body: &Bytes) -> (Vec<Framed>, Summary) {
+    let mut summary = Summary::default();
     let mut frames: Vec<Framed> = Vec::new();
     for ndjson::Found { line, bytes, reason } in ndjson::read(body, ndjson::LINES_MAX) {
         let Some(reason) = reason else {
-            verdicts.taken += 1;
+            summary.taken += 1;
             frames.push(Ok(bytes));
             continue;
         };
-        verdicts.rejected += 1;
-        if verdicts.lines.len() < VERDICTS_MAX {
-            verdicts.lines.push(Verdict { line, reason: reason.to_string() });
+        summary.rejected += 1;
+        if summary.lines.len() < BAD_LINES_MAX {
+            summary.lines.push(BadLine { line, reason: reason.to_string() });
         }
-        frames.push(Err(Spoiled::of(reason, &bytes)));
+        frames.push(Err(BadFrame::of(reason, &bytes)));
     }
-    (frames, verdicts)
+    (frames, summary)
 }
 
 #[cfg(test)]
@@ -315,24 +314,24 @@ mod tests {
     #[test]
     fn each_line_has_its_verdict_and_the_dead_ones_their_beginning() {
         let body = Bytes::from_static(b"{\"n\":1}\r\n\nno json\n[7]\n{\"n\":2}");
-        let (frames, verdicts) = judged(&body);
-        assert_eq!((verdicts.taken, verdicts.rejected), (2, 2));
-        assert_eq!(verdicts.lines.iter().map(|verdict| verdict.line).collect::<Vec<_>>(), [3, 4]);
-        assert_eq!(verdicts.lines[1].reason, "not a JSON object");
+        let (frames, summary) = split_body(&body);
+        assert_eq!((summary.taken, summary.rejected), (2, 2));
+        assert_eq!(summary.lines.iter().map(|bad_line| bad_line.line).collect::<Vec<_>>(), [3, 4]);
+        assert_eq!(summary.lines[1].reason, "not a JSON object");
         assert_eq!(frames.iter().flatten().count(), 2);
         let spoiled = frames[1].clone().unwrap_err();
-        assert_eq!(spoiled, Spoiled::of(spoiled.reason.clone(), &Bytes::from_static(b"no json")));
+        assert_eq!(spoiled, BadFrame::of(spoiled.reason.clone(), &Bytes::from_static(b"no json")));
     }
 
     #[test]
     fn only_the_whole_token_lets_in() {
         let token = blake3::hash(b"sixteen bytes or more");
         let sent = |text: &'static str| HeaderMap::from_iter([(AUTHORIZATION, HeaderValue::from_static(text))]);
-        assert!(is_let_in(Some(&token), &sent("Bearer sixteen bytes or more")));
+        assert!(is_authorized(Some(&token), &sent("Bearer sixteen bytes or more")));
         for wrong in ["Bearer sixteen bytes or mor", "Bearer ", "sixteen bytes or more", "Basic sixteen bytes or more"]
         {
-            assert!(!is_let_in(Some(&token), &sent(wrong)), "{wrong}");
+            assert!(!is_authorized(Some(&token), &sent(wrong)), "{wrong}");
         }
-        assert!(!is_let_in(Some(&token), &HeaderMap::new()) && is_let_in(None, &HeaderMap::new()));
+        assert!(!is_authorized(Some(&token), &HeaderMap::new()) && is_authorized(None, &HeaderMap::new()));
     }
 }

@@ -1,7 +1,8 @@
 //! Sources of raw events.
 //!
-//! A source only splits its input into events and assigns positions. Parsing is pure and happens later
-//! (`events::source`, `events::normalise`). When the channel is full, a source waits, and so does its peer.
+//! Start at [`Source`]; [`SourceConfig`] lists the implementations. A source only splits its input into events and
+//! assigns positions. Parsing is pure and happens later (`events::source`, `events::normalise`). When the channel is
+//! full, a source waits, and so does its peer.
 
 pub mod badge;
 pub mod config;
@@ -18,7 +19,7 @@ mod web;
 
 pub use config::SourceConfig;
 pub use counters::{Counters, GAUGES};
-pub(crate) use file::{Cut, DELIMITERS, line_count};
+pub(crate) use file::{DELIMITERS, Framing, line_count};
 pub(crate) use handover::sender;
 pub use net::{CONNECTIONS_MAX, HANDSHAKE_TIME_MAX, PEER_CONNECTIONS_MAX};
 pub use web::{BODY_SIZE_BYTES, BODY_SIZE_BYTES_MAX};
@@ -51,9 +52,10 @@ pub struct Last(Bytes);
 const LAST_BYTES_MAX: usize = 1024;
 
 impl Last {
-    /// Returns a syslog line as often as it was logged.
+    /// Expands a syslog line into the lines that it stands for: itself, or copies of itself or of the previous line.
     pub fn said(&mut self, line: Bytes) -> RepeatN<Bytes> {
         match count(&line, &self.0, REPEATED_MAX.min(line.len())) {
+            // `true`: the line reports repetitions of the previous one.
             (times, true) => repeat_n(self.0.clone(), times),
             (times, false) => {
                 // A copy, because the slice would keep the whole input buffer in memory.
@@ -77,7 +79,6 @@ impl Last {
 /// A batch of events, in the order of their positions.
 #[derive(Debug, Default)]
 pub struct Batch {
-    /// The raw events.
     pub events: Vec<RawEvent>,
     /// Inputs that could not be split into events.
     pub rejects: Vec<Reject>,
@@ -105,18 +106,18 @@ pub trait Source: Send + 'static {
 
 /// The environment of a source.
 #[derive(Clone)]
-pub struct Surroundings {
+pub struct Context {
     /// The clock for times of receipt.
     pub clock: Arc<dyn Clock>,
     /// The folder for checkpoints, one file per source.
     pub folder: PathBuf,
-    /// The way to those files.
+    /// The encryption of those files.
     pub files: Files,
     /// The counters of the source, which continue when it is reopened.
     pub counters: Arc<Counters>,
 }
 
-impl Surroundings {
+impl Context {
     /// Returns the path of a source's checkpoint file.
     pub fn checkpoint(&self, name: &str) -> PathBuf {
         self.folder.join(format!("{name}.checkpoint.json"))

@@ -6,7 +6,7 @@
 use super::Counters;
 use super::counters::add;
 use crate::resource::{Invalid, OpenError};
-use crate::tls::{LOOK_EVERY, Reloading, ServerTls};
+use crate::tls::{RELOAD_INTERVAL, Reloading, ServerTls};
 use model::time::Clock;
 use parking_lot::Mutex;
 use socket2::{SockRef, TcpKeepalive};
@@ -34,7 +34,7 @@ pub const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(10);
 /// The pause after a connection could not be accepted.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// The interval at which a full listener looks for idle connections to close.
-const ROOM_EVERY: Duration = Duration::from_secs(5);
+const EVICT_INTERVAL: Duration = Duration::from_secs(5);
 /// The TCP keep-alive settings: idle time, interval and number of probes.
 const ALIVE: (Duration, Duration, u32) = (Duration::from_secs(60), Duration::from_secs(15), 4);
 
@@ -67,11 +67,11 @@ pub(super) struct Listener {
     socket: TcpListener,
     pub(super) address: SocketAddr,
     tls: Option<Arc<Reloading>>,
-    look_every: Duration,
+    reload_interval: Duration,
     connections_max: usize,
     peer_connections_max: usize,
-    /// The idle time after which a full listener may close a connection to make room.
-    room_after: Duration,
+    /// The idle time after which a full listener may close a connection to make room; never by default.
+    evict_after: Duration,
     clock: Arc<dyn Clock>,
     counters: Arc<Counters>,
 }
@@ -93,31 +93,29 @@ impl Listener {
             socket,
             address,
             tls,
-            look_every: LOOK_EVERY,
+            reload_interval: RELOAD_INTERVAL,
             connections_max: CONNECTIONS_MAX,
             peer_connections_max: PEER_CONNECTIONS_MAX,
-            room_after: Duration::MAX,
+            evict_after: Duration::MAX,
             clock,
             counters,
         })
     }
 
     /// Sets the minimum interval between checks for changed certificates.
-    pub(super) fn look_every(&mut self, every: Duration) {
-        self.look_every = every;
+    pub(super) fn reload_interval(&mut self, interval: Duration) {
+        self.reload_interval = interval;
     }
 
-    /// Sets the maximum number of connections.
     pub(super) fn connections_max(&mut self, count: usize) {
         self.connections_max = count;
     }
 
     /// Sets the idle time after which a full listener may close a connection to make room.
-    pub(super) fn make_room_after(&mut self, silence: Duration) {
-        self.room_after = silence;
+    pub(super) fn evict_after(&mut self, idle: Duration) {
+        self.evict_after = idle;
     }
 
-    /// Sets the maximum number of connections of one peer.
     pub(super) fn peer_connections_max(&mut self, count: usize) {
         self.peer_connections_max = count;
     }
@@ -130,43 +128,45 @@ impl Listener {
     {
         let mut connections: JoinSet<()> = JoinSet::new();
         let peers = Arc::<Peers>::default();
-        let mut heard: BTreeMap<Id, (AbortHandle, Heard)> = BTreeMap::new();
+        // For each connection's task, the handle that closes it and the time of its last read.
+        let mut activity: BTreeMap<Id, (AbortHandle, LastRead)> = BTreeMap::new();
         tokio::pin!(until);
         loop {
             let is_full = connections.len() >= self.connections_max;
-            let silent = if is_full { self.silent(&heard) } else { None };
+            // A full listener accepts a connection only if it can close an idle one instead.
+            let victim = if is_full { self.evictable(&activity) } else { None };
             tokio::select! {
                 biased;
                 () = &mut until => return,
                 Some(ended) = connections.join_next_with_id(), if !connections.is_empty() => {
-                    heard.remove(&ended.map_or_else(|error| error.id(), |(id, ())| id));
+                    activity.remove(&ended.map_or_else(|error| error.id(), |(id, ())| id));
                 }
-                () = tokio::time::sleep(ROOM_EVERY), if is_full && silent.is_none() => {}
-                accepted = self.socket.accept(), if !is_full || silent.is_some() => {
+                () = tokio::time::sleep(EVICT_INTERVAL), if is_full && victim.is_none() => {}
+                accepted = self.socket.accept(), if !is_full || victim.is_some() => {
                     let Ok((tcp, peer)) = accepted else {
                         // The peer has left, or there are no file handles. An immediate retry would not help.
                         tokio::time::sleep(ACCEPT_PAUSE).await;
                         continue;
                     };
-                    if let Some((silent, _)) = silent.and_then(|silent| heard.remove(&silent)) {
-                        silent.abort();
+                    if let Some((task, _)) = victim.and_then(|id| activity.remove(&id)) {
+                        task.abort();
                     }
                     let alive = TcpKeepalive::new().with_time(ALIVE.0).with_interval(ALIVE.1).with_retries(ALIVE.2);
                     // Connections without keep-alive are served too.
                     let _ = SockRef::from(&tcp).set_tcp_keepalive(&alive);
                     let peer = Peer::of(peer.ip());
-                    let Some(seat) = Seat::take(&peers, peer, self.peer_connections_max) else {
+                    let Some(slot) = PeerSlot::take(&peers, peer, self.peer_connections_max) else {
                         add(&self.counters.turned_away, 1);
                         continue;
                     };
-                    let tls = self.tls.as_ref().map(|tls| tls.config(self.clock.monotonic(), self.look_every));
-                    let (open, serve) = (Open::new(&self.counters), serve.clone());
-                    let last = Heard::now(&self.clock);
-                    let its_last = last.clone();
+                    let tls = self.tls.as_ref().map(|tls| tls.config(self.clock.monotonic(), self.reload_interval));
+                    let (open, serve) = (OpenGuard::new(&self.counters), serve.clone());
+                    let last = LastRead::now(&self.clock);
+                    let last_copy = last.clone();
                     let connection = connections.spawn(async move {
-                        let _seat = seat;
+                        let _slot = slot;
                         let stream = match handshake(tcp, tls.map(TlsAcceptor::from)).await {
-                            Ok(inner) => Stream { inner, last: its_last },
+                            Ok(inner) => Stream { inner, last: last_copy },
                             Err(error) => {
                                 add(&open.0.handshakes_failed, 1);
                                 tracing::debug!(?peer, %error, "a TLS handshake failed");
@@ -178,35 +178,35 @@ impl Listener {
                             tracing::debug!(?peer, %error, "a connection broke");
                         }
                     });
-                    heard.insert(connection.id(), (connection, last));
+                    activity.insert(connection.id(), (connection, last));
                 }
             }
         }
     }
 
     /// Returns the connection that has been idle for longest, if a full listener may close it.
-    fn silent(&self, heard: &BTreeMap<Id, (AbortHandle, Heard)>) -> Option<Id> {
-        let (id, (_, last)) = heard.iter().min_by_key(|(_, (_, last))| last.at_ms.load(Ordering::Relaxed))?;
+    fn evictable(&self, activity: &BTreeMap<Id, (AbortHandle, LastRead)>) -> Option<Id> {
+        let (id, (_, last)) = activity.iter().min_by_key(|(_, (_, last))| last.at_ms.load(Ordering::Relaxed))?;
         let at = Duration::from_millis(last.at_ms.load(Ordering::Relaxed));
-        (self.clock.monotonic().saturating_sub(at) >= self.room_after).then_some(*id)
+        (self.clock.monotonic().saturating_sub(at) >= self.evict_after).then_some(*id)
     }
 }
 
 /// The time of the last data received on a connection.
 #[derive(Clone)]
-struct Heard {
+struct LastRead {
     at_ms: Arc<AtomicU64>,
     clock: Arc<dyn Clock>,
 }
 
-impl Heard {
+impl LastRead {
     fn now(clock: &Arc<dyn Clock>) -> Self {
-        let heard = Self { at_ms: Arc::default(), clock: Arc::clone(clock) };
-        heard.again();
-        heard
+        let last = Self { at_ms: Arc::default(), clock: Arc::clone(clock) };
+        last.touch();
+        last
     }
 
-    fn again(&self) {
+    fn touch(&self) {
         let now_ms = u64::try_from(self.clock.monotonic().as_millis()).unwrap_or(u64::MAX);
         self.at_ms.store(now_ms, Ordering::Relaxed);
     }
@@ -216,23 +216,23 @@ impl Heard {
 type Peers = Mutex<BTreeMap<Peer, usize>>;
 
 /// A connection that counts towards its peer's limit until this is dropped.
-struct Seat {
+struct PeerSlot {
     peers: Arc<Peers>,
     peer: Peer,
 }
 
-impl Seat {
-    fn take(peers: &Arc<Peers>, peer: Peer, most: usize) -> Option<Self> {
+impl PeerSlot {
+    fn take(peers: &Arc<Peers>, peer: Peer, max: usize) -> Option<Self> {
         let mut all = peers.lock();
         let count = all.entry(peer).or_default();
-        let has_room = *count < most;
+        let has_room = *count < max;
         *count += usize::from(has_room);
         drop(all);
         has_room.then(|| Self { peers: Arc::clone(peers), peer })
     }
 }
 
-impl Drop for Seat {
+impl Drop for PeerSlot {
     fn drop(&mut self) {
         let mut all = self.peers.lock();
         if let Some(count) = all.get_mut(&self.peer) {
@@ -245,9 +245,9 @@ impl Drop for Seat {
 }
 
 /// A connection that counts as open until this is dropped.
-struct Open(Arc<Counters>);
+struct OpenGuard(Arc<Counters>);
 
-impl Open {
+impl OpenGuard {
     fn new(counters: &Arc<Counters>) -> Self {
         add(&counters.connections, 1);
         add(&counters.open, 1);
@@ -255,7 +255,7 @@ impl Open {
     }
 }
 
-impl Drop for Open {
+impl Drop for OpenGuard {
     fn drop(&mut self) {
         self.0.open.fetch_sub(1, Ordering::Relaxed);
     }
@@ -272,7 +272,7 @@ async fn handshake(tcp: TcpStream, tls: Option<TlsAcceptor>) -> io::Result<Inner
 /// A connection with or without TLS.
 pub(super) struct Stream {
     inner: Inner,
-    last: Heard,
+    last: LastRead,
 }
 
 enum Inner {
@@ -281,7 +281,6 @@ enum Inner {
 }
 
 impl Stream {
-    /// Returns the remote address.
     pub(super) fn peer(&self) -> Option<IpAddr> {
         let tcp = match &self.inner {
             Inner::Plain(tcp) => tcp,
@@ -299,7 +298,7 @@ impl AsyncRead for Stream {
             Inner::Tls(stream) => Pin::new(stream).poll_read(cx, buffer),
         };
         if read.is_ready() {
-            this.last.again();
+            this.last.touch();
         }
         read
     }

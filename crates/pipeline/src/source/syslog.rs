@@ -2,12 +2,12 @@
 //!
 //! Syslog has no acknowledgements, so lost lines cannot be requested again. When the channel is full, the source stops
 //! reading. TCP peers then wait, but the kernel drops datagrams; the source counts them. By default, an idle connection
-//! is closed only if others need the room, because a sender notices that only after it has lost a line.
+//! is closed only if others need the room, because a sender detects that only after it has lost a line.
 
 use super::counters::add;
-use super::handover::Handover;
+use super::handover::Batcher;
 use super::net::{CONNECTIONS_MAX, Listener, Stream, peer_connections_max, peer_problem};
-use super::{BATCH_EVENTS_MAX, Batch, Counters, Last, Source, Surroundings};
+use super::{BATCH_EVENTS_MAX, Batch, Context, Counters, Last, Source};
 use crate::resource::{Invalid, OpenError, Resource};
 use crate::tls::ServerTls;
 use bytes::Bytes;
@@ -37,9 +37,8 @@ const SENDERS_MAX: usize = 4096;
 /// The number of bytes read at once.
 const CHUNK_SIZE_BYTES: usize = 16 * 1024;
 /// The minimum interval between queries for datagrams dropped by the kernel.
-const DROPS_EVERY: Duration = Duration::from_secs(1);
+const DROPS_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The transport.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Mode {
@@ -47,7 +46,7 @@ pub enum Mode {
     Udp,
     /// TCP, with octet-counted or newline-terminated lines.
     Tcp,
-    /// The same over TLS.
+    /// TLS, framed like TCP.
     Tls,
 }
 
@@ -55,9 +54,7 @@ pub enum Mode {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SyslogConfig {
-    /// The transport.
     pub mode: Mode,
-    /// The address to listen on.
     pub address: SocketAddr,
     /// The certificate, if the mode is `tls`.
     #[serde(default)]
@@ -112,17 +109,17 @@ impl SyslogConfig {
     }
 
     /// Binds the address.
-    pub(super) async fn open(&self, name: &str, around: &Surroundings) -> Result<Box<dyn Source>, OpenError> {
-        let clock = Arc::clone(&around.clock);
+    pub(super) async fn open(&self, name: &str, ctx: &Context) -> Result<Box<dyn Source>, OpenError> {
+        let clock = Arc::clone(&ctx.clock);
         Ok(match self.mode {
             Mode::Udp => {
                 let source = SyslogUdp::bind(name, self.address, clock).await?;
-                Box::new(SyslogUdp { counters: Arc::clone(&around.counters), ..source })
+                Box::new(SyslogUdp { counters: Arc::clone(&ctx.counters), ..source })
             }
             Mode::Tcp | Mode::Tls => {
                 let silence = self.silence_seconds.map_or(Duration::MAX, Duration::from_secs);
-                let counters = Arc::clone(&around.counters);
-                let bound = SyslogTcp::bind_counting(name, self.address, self.tls.as_ref(), silence, clock, counters);
+                let counters = Arc::clone(&ctx.counters);
+                let bound = SyslogTcp::bind_with(name, self.address, self.tls.as_ref(), silence, clock, counters);
                 let source = bound.await?.connections_max(self.connections_max);
                 Box::new(source.peer_connections_max(self.peer_connections_max))
             }
@@ -130,7 +127,6 @@ impl SyslogConfig {
     }
 }
 
-/// A syslog listener for UDP.
 pub struct SyslogUdp {
     name: String,
     socket: UdpSocket,
@@ -140,7 +136,6 @@ pub struct SyslogUdp {
 }
 
 impl SyslogUdp {
-    /// Binds an address.
     pub async fn bind(name: &str, address: SocketAddr, clock: Arc<dyn Clock>) -> Result<Self, OpenError> {
         let bind = |error| OpenError::Bind { address, error };
         let socket = UdpSocket::bind(address).await.map_err(bind)?;
@@ -178,34 +173,35 @@ impl Source for SyslogUdp {
     fn run(self: Box<Self>, out: Sender<Batch>) -> BoxFuture<'static, io::Result<()>> {
         Box::pin(async move {
             let counters = Arc::clone(&self.counters);
-            let handover =
-                Handover::new(SourceKind::Syslog, &self.name, Arc::clone(&self.clock), Arc::clone(&counters), out);
+            let batcher =
+                Batcher::new(SourceKind::Syslog, &self.name, Arc::clone(&self.clock), Arc::clone(&counters), out);
             let mut buffer = vec![0; LINE_SIZE_BYTES_MAX];
-            let (mut dropped, mut asked) = (0, self.clock.monotonic());
+            let (mut dropped, mut checked_at) = (0, self.clock.monotonic());
+            // Each sender's stream name and last line, with which `said` expands "last message repeated N times".
             let mut senders: BTreeMap<IpAddr, (Arc<str>, Last)> = BTreeMap::new();
             loop {
                 let frames = tokio::select! {
                     biased;
-                    () = handover.out.closed() => return Ok(()),
+                    () = batcher.out.closed() => return Ok(()),
                     frames = self.datagrams(&mut buffer) => frames?,
                 };
                 if senders.len() > SENDERS_MAX {
                     senders.clear();
                 }
                 let frames = frames.into_iter().flat_map(|(peer, frame)| {
-                    let sender = senders.entry(peer).or_insert_with(|| (handover.stream_of(peer), Last::default()));
+                    let sender = senders.entry(peer).or_insert_with(|| (batcher.stream_of(peer), Last::default()));
                     let stream = Arc::clone(&sender.0);
                     sender.1.said(frame).map(move |frame| (Arc::clone(&stream), frame))
                 });
-                if handover.give_of(frames).await.is_err() {
+                if batcher.submit_each(frames).await.is_err() {
                     return Ok(());
                 }
                 let now = self.clock.monotonic();
-                if now.saturating_sub(asked) >= DROPS_EVERY {
-                    asked = now;
-                    let all = drops(&self.socket).unwrap_or(dropped);
-                    add(&counters.lost, all.saturating_sub(dropped));
-                    dropped = all;
+                if now.saturating_sub(checked_at) >= DROPS_INTERVAL {
+                    checked_at = now;
+                    let total = drops(&self.socket).unwrap_or(dropped);
+                    add(&counters.lost, total.saturating_sub(dropped));
+                    dropped = total;
                 }
             }
         })
@@ -220,7 +216,7 @@ fn drops(socket: &UdpSocket) -> Option<u64> {
     drops_of(&std::fs::read_to_string(table).ok()?, inode)
 }
 
-/// Returns the last column of the line with this inode.
+/// Returns `drops`, the last column of `/proc/net/udp`, from the line whose tenth column is this inode.
 fn drops_of(table: &str, inode: &str) -> Option<u64> {
     let line = table.lines().find(|line| line.split_whitespace().nth(9) == Some(inode))?;
     line.split_whitespace().last()?.parse().ok()
@@ -244,10 +240,10 @@ impl SyslogTcp {
         silence: Duration,
         clock: Arc<dyn Clock>,
     ) -> Result<Self, OpenError> {
-        Self::bind_counting(name, address, tls, silence, clock, Arc::default()).await
+        Self::bind_with(name, address, tls, silence, clock, Arc::default()).await
     }
 
-    async fn bind_counting(
+    async fn bind_with(
         name: &str,
         address: SocketAddr,
         tls: Option<&ServerTls>,
@@ -256,23 +252,21 @@ impl SyslogTcp {
         counters: Arc<Counters>,
     ) -> Result<Self, OpenError> {
         let mut listener = Listener::bind(address, tls, &[], Arc::clone(&clock), Arc::clone(&counters)).await?;
-        listener.make_room_after(Duration::from_secs(SILENCE_SECONDS_MAX));
+        listener.evict_after(Duration::from_secs(SILENCE_SECONDS_MAX));
         Ok(Self { name: name.to_owned(), listener, silence, clock, counters })
     }
 
     /// Sets the minimum interval between checks for changed certificates.
-    pub fn look_every(mut self, every: Duration) -> Self {
-        self.listener.look_every(every);
+    pub fn reload_interval(mut self, interval: Duration) -> Self {
+        self.listener.reload_interval(interval);
         self
     }
 
-    /// Sets the maximum number of connections.
     pub fn connections_max(mut self, count: usize) -> Self {
         self.listener.connections_max(count);
         self
     }
 
-    /// Sets the maximum number of connections of one peer.
     pub fn peer_connections_max(mut self, count: usize) -> Self {
         self.listener.peer_connections_max(count);
         self
@@ -288,11 +282,11 @@ impl Source for SyslogTcp {
     }
     fn run(self: Box<Self>, out: Sender<Batch>) -> BoxFuture<'static, io::Result<()>> {
         Box::pin(async move {
-            let handover = Handover::new(SourceKind::Syslog, &self.name, self.clock, self.counters, out.clone());
+            let batcher = Batcher::new(SourceKind::Syslog, &self.name, self.clock, self.counters, out.clone());
             let silence = self.silence;
             let serve = move |stream: Stream, _| {
-                let handover = handover.clone().of_peer(stream.peer());
-                async move { read(stream, &handover, silence).await }
+                let batcher = batcher.clone().for_peer(stream.peer());
+                async move { read(stream, &batcher, silence).await }
             };
             self.listener.run(out.closed(), serve).await;
             Ok(())
@@ -301,7 +295,7 @@ impl Source for SyslogTcp {
 }
 
 /// Reads lines until the connection ends, is idle for too long, or the pipeline stops.
-async fn read(mut reader: Stream, handover: &Handover, silence: Duration) -> io::Result<()> {
+async fn read(mut reader: Stream, batcher: &Batcher, silence: Duration) -> io::Result<()> {
     let mut framer = Framer::syslog(LINE_SIZE_BYTES_MAX);
     let mut chunk = vec![0; CHUNK_SIZE_BYTES];
     let (mut frames, mut last) = (Vec::new(), Last::default());
@@ -318,7 +312,7 @@ async fn read(mut reader: Stream, handover: &Handover, silence: Duration) -> io:
         if ended.is_some() {
             frames.extend(framer.finish());
         }
-        if handover.give(frames.drain(..).flat_map(|frame| last.said(frame))).await.is_err() {
+        if batcher.submit(frames.drain(..).flat_map(|frame| last.said(frame))).await.is_err() {
             return Ok(());
         }
         if let Some(ended) = ended {

@@ -1,50 +1,55 @@
-//! Checks of a topology. Each finding has a line, the error and advice.
+//! Checks of a topology, the graph of sources, transforms and sinks. Each finding has a line, the error and advice.
+//! Consumers are transforms and sinks; each of their inputs names an output, `component` or `component.output`.
+//! `in_order` lists them after their inputs. `AUDIT`, `ALERTS` and `INCIDENTS` are built-in sources, `DETECTOR` a sink.
 
 pub use super::finding::{Finding, Problem};
 
-use super::parts::{ALERTS, AUDIT, COPIES_MAX, DETECTOR, INCIDENTS, Kind, OWN_SINKS, OWN_SOURCES, Topology};
+use super::parts::{ALERTS, AUDIT, BUILTIN_SINKS, BUILTIN_SOURCES, COPIES_MAX, DETECTOR, INCIDENTS, Kind, Topology};
 use crate::resource::Resource;
 use crate::sink::SinkConfig;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Checks a component's name. Names appear in metric labels, folder names and in `component.output`.
-pub(super) fn name_fault(name: &str, section: &str) -> Option<Problem> {
+pub(super) fn name_problem(name: &str, section: &str) -> Option<Problem> {
     let fits = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_' || byte == b'-';
     if name.is_empty() || name.len() > 64 || !name.bytes().all(fits) {
         return Some(Problem::BadName);
     }
-    let is_own_sink = OWN_SINKS.contains(&name);
-    (OWN_SOURCES.contains(&name) || (is_own_sink && section != "sinks")).then_some(Problem::OwnName)
+    let is_builtin_sink = BUILTIN_SINKS.contains(&name);
+    // A built-in sink may appear among the sinks, which sets its inputs and buffer.
+    (BUILTIN_SOURCES.contains(&name) || (is_builtin_sink && section != "sinks")).then_some(Problem::ReservedName)
 }
 
+/// Runs all checks and appends their findings to those of the parser.
 pub(super) fn check(topology: &Topology, file: &str, findings: &mut Vec<Finding>) {
-    let mut checking = Checking { topology, file: file.into(), findings: Vec::new() };
-    checking.names();
-    // If a component could not be read, these checks would blame the components that listen to it.
+    let mut checker = Checker { topology, file: file.into(), findings: Vec::new() };
+    checker.names();
+    // If a component could not be read, these checks would blame the components that read from it.
     if findings.is_empty() {
-        checking.inputs();
-        checking.cycles();
-        if checking.findings.is_empty() {
-            checking.listeners();
-            checking.copies();
-            checking.feedback();
+        checker.inputs();
+        checker.cycles();
+        // These checks assume valid inputs and no cycles.
+        if checker.findings.is_empty() {
+            checker.unused_outputs();
+            checker.copies();
+            checker.feedback();
         }
-        checking.settings();
-        checking.transforms();
-        checking.tests();
+        checker.settings();
+        checker.transforms();
+        checker.tests();
     }
-    findings.append(&mut checking.findings);
+    findings.append(&mut checker.findings);
 }
 
-struct Checking<'a> {
+struct Checker<'a> {
     topology: &'a Topology,
     file: Arc<str>,
     findings: Vec<Finding>,
 }
 
-impl Checking<'_> {
-    fn found(&mut self, line: u32, component: &str, problem: Problem) {
+impl Checker<'_> {
+    fn report(&mut self, line: u32, component: &str, problem: Problem) {
         let component = Some(component.into());
         self.findings.push(Finding { file: Arc::clone(&self.file), line: line.max(1), component, problem });
     }
@@ -68,22 +73,22 @@ impl Checking<'_> {
         all.sort_by_key(|(_, line)| *line);
         for (name, line) in all {
             if !seen.insert(name) {
-                self.found(line, name, Problem::Duplicate);
+                self.report(line, name, Problem::Duplicate);
             }
         }
     }
 
     fn inputs(&mut self) {
-        let voices: BTreeSet<Arc<str>> = self.topology.voices().map(|(name, _)| name).collect();
-        for (listener, inputs) in self.topology.listeners() {
+        let outputs: BTreeSet<Arc<str>> = self.topology.outputs().map(|(name, _)| name).collect();
+        for (consumer, inputs) in self.topology.consumers() {
             let mut seen = BTreeSet::new();
             for input in inputs {
                 let name = input.name.to_string();
-                if !voices.contains(&input.name) {
-                    let near = nearest(&input.name, &voices);
-                    self.found(input.line, listener, Problem::UnknownInput { name, near });
+                if !outputs.contains(&input.name) {
+                    let near = nearest(&input.name, &outputs);
+                    self.report(input.line, consumer, Problem::UnknownInput { name, near });
                 } else if !seen.insert(&input.name) {
-                    self.found(input.line, listener, Problem::RepeatedInput { name });
+                    self.report(input.line, consumer, Problem::RepeatedInput { name });
                 }
             }
         }
@@ -97,48 +102,49 @@ impl Checking<'_> {
             .iter()
             .map(|transform| (&*transform.name, transform.inputs.iter().map(|input| input.component()).collect()))
             .collect();
-        let mut done = BTreeSet::new();
+        let mut visited = BTreeSet::new();
         for start in inputs.keys() {
             let mut path = Vec::new();
-            if let Some(mut circle) = circle(start, &inputs, &mut done, &mut path) {
-                circle.reverse();
-                let path = format!("{} → {}", circle.join(" → "), circle[0]);
-                self.found(self.line_of(start), start, Problem::Cycle { path });
+            if let Some(mut cycle) = find_cycle(start, &inputs, &mut visited, &mut path) {
+                cycle.reverse();
+                let path = format!("{} → {}", cycle.join(" → "), cycle[0]);
+                self.report(self.line_of(start), start, Problem::Cycle { path });
             }
         }
     }
 
-    fn listeners(&mut self) {
-        let heard: BTreeSet<&str> =
-            self.topology.listeners().flat_map(|(_, inputs)| inputs.iter().map(|input| &*input.name)).collect();
-        for (name, kind) in self.topology.voices() {
-            if kind == Kind::OwnSource || heard.contains(&*name) {
+    fn unused_outputs(&mut self) {
+        let consumed: BTreeSet<&str> =
+            self.topology.consumers().flat_map(|(_, inputs)| inputs.iter().map(|input| &*input.name)).collect();
+        for (name, kind) in self.topology.outputs() {
+            if kind == Kind::BuiltinSource || consumed.contains(&*name) {
                 continue;
             }
             let component = name.split_once('.').map_or(&*name, |(component, _)| component);
             let more = if name.ends_with(".unmatched") { ", or set unmatched = \"leave_out\"" } else { "" };
-            self.found(self.line_of(component), component, Problem::Unheard { name: name.to_string(), more });
+            self.report(self.line_of(component), component, Problem::UnusedOutput { name: name.to_string(), more });
         }
     }
 
     /// Limits the number of paths from a source to each component, because each path delivers a copy of the event.
     fn copies(&mut self) {
         let order = self.topology.in_order();
-        let described = self.topology.sources.iter().map(|source| &*source.name);
-        for source in OWN_SOURCES.into_iter().chain(described) {
-            let mut ways: BTreeMap<&str, u64> = BTreeMap::from([(source, 1)]);
-            for (listener, inputs) in &order {
-                let each = inputs.iter().map(|input| ways.get(input.component()).copied().unwrap_or(0));
+        let configured = self.topology.sources.iter().map(|source| &*source.name);
+        for source in BUILTIN_SOURCES.into_iter().chain(configured) {
+            let mut path_counts: BTreeMap<&str, u64> = BTreeMap::from([(source, 1)]);
+            for (consumer, inputs) in &order {
+                let each = inputs.iter().map(|input| path_counts.get(input.component()).copied().unwrap_or(0));
                 let copies = each.fold(0_u64, u64::saturating_add);
                 if copies > COPIES_MAX {
-                    self.found(self.line_of(listener), listener, Problem::TooManyCopies { copies });
+                    self.report(self.line_of(consumer), consumer, Problem::TooManyCopies { copies });
                     return;
                 }
-                ways.insert(listener, copies);
+                path_counts.insert(consumer, copies);
             }
         }
     }
 
+    /// Reports built-in sources that reach the detector, and alerts or incidents that reach a Parquet sink.
     fn feedback(&mut self) {
         let order = self.topology.in_order();
         for (source, why) in [
@@ -147,19 +153,19 @@ impl Checking<'_> {
             (AUDIT, "it reads the audit stream by itself, and each entry would count twice"),
         ] {
             let mut reached: BTreeSet<&str> = BTreeSet::from([source]);
-            for (listener, inputs) in &order {
+            for (consumer, inputs) in &order {
                 if inputs.iter().any(|input| reached.contains(input.component())) {
-                    reached.insert(listener);
+                    reached.insert(consumer);
                 }
             }
             if reached.contains(DETECTOR) {
                 let problem = Problem::Feedback { source_name: source.into(), why };
-                self.found(self.line_of(DETECTOR), DETECTOR, problem);
+                self.report(self.line_of(DETECTOR), DETECTOR, problem);
             }
             let takes_events = |sink: &&super::parts::SinkEntry| matches!(sink.config, Some(SinkConfig::Parquet(_)));
             for sink in self.topology.sinks.iter().filter(takes_events) {
                 if source != AUDIT && reached.contains(&*sink.name) {
-                    self.found(sink.line, &sink.name, Problem::NoEvents { source_name: source.into() });
+                    self.report(sink.line, &sink.name, Problem::NoEvents { source_name: source.into() });
                 }
             }
         }
@@ -195,14 +201,14 @@ impl Checking<'_> {
             }
         }
         for (line, name, problem) in problems {
-            self.found(line, name, problem);
+            self.report(line, name, problem);
         }
     }
 
     fn transforms(&mut self) {
         for transform in &self.topology.transforms {
             if let Err(error) = transform.config.open(&self.topology.folder) {
-                self.found(transform.line, &transform.name, Problem::DoesNotOpen { why: error.to_string() });
+                self.report(transform.line, &transform.name, Problem::DoesNotOpen { why: error.to_string() });
             }
         }
     }
@@ -210,40 +216,41 @@ impl Checking<'_> {
     fn tests(&mut self) {
         let mut problems = Vec::new();
         for case in &self.topology.tests {
-            for name in case.names().filter(|name| !self.topology.is_there(name)) {
+            for name in case.names().filter(|name| !self.topology.has_name(name)) {
                 let problem = Problem::UnknownInTest { test: case.name.clone(), name: name.to_owned() };
                 problems.push((case.line, problem));
             }
         }
         for (line, problem) in problems {
-            self.found(line, "tests", problem);
+            self.report(line, "tests", problem);
         }
     }
 }
 
-fn circle<'a>(
+/// Searches depth first from `at` through the inputs. Returns the components of the first cycle, consumers first.
+fn find_cycle<'a>(
     at: &'a str,
     inputs: &BTreeMap<&'a str, Vec<&'a str>>,
-    done: &mut BTreeSet<&'a str>,
+    visited: &mut BTreeSet<&'a str>,
     path: &mut Vec<&'a str>,
 ) -> Option<Vec<&'a str>> {
-    if let Some(place) = path.iter().position(|name| *name == at) {
-        return Some(path[place..].to_vec());
+    if let Some(index) = path.iter().position(|name| *name == at) {
+        return Some(path[index..].to_vec());
     }
-    if !done.insert(at) {
+    if !visited.insert(at) {
         return None;
     }
     path.push(at);
     // The recursion depth is at most the number of components, which is limited.
-    let found = inputs.get(at).into_iter().flatten().find_map(|next| circle(next, inputs, done, path));
+    let found = inputs.get(at).into_iter().flatten().find_map(|next| find_cycle(next, inputs, visited, path));
     path.pop();
     found
 }
 
 /// Returns an output if `name` is a transform with named outputs; otherwise the closest name within two edits.
 fn nearest(name: &str, names: &BTreeSet<Arc<str>>) -> Option<String> {
-    let outputs = names.iter().find(|other| other.split_once('.').is_some_and(|(component, _)| component == name));
-    if let Some(output) = outputs {
+    let first_output = names.iter().find(|other| other.split_once('.').is_some_and(|(component, _)| component == name));
+    if let Some(output) = first_output {
         return Some(output.to_string());
     }
     let distances = names.iter().map(|other| (distance(name, other), other));
@@ -254,9 +261,9 @@ fn nearest(name: &str, names: &BTreeSet<Arc<str>>) -> Option<String> {
 fn distance(one: &str, other: &str) -> usize {
     let other: Vec<char> = other.chars().take(128).collect();
     let mut row: Vec<usize> = (0..=other.len()).collect();
-    for (place, character) in one.chars().take(128).enumerate() {
+    for (index, character) in one.chars().take(128).enumerate() {
         let mut diagonal = row[0];
-        row[0] = place + 1;
+        row[0] = index + 1;
         for (column, against) in other.iter().enumerate() {
             let next = (diagonal + usize::from(character != *against)).min(row[column] + 1).min(row[column + 1] + 1);
             diagonal = row[column + 1];

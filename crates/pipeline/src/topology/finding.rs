@@ -13,7 +13,6 @@ pub struct Finding {
     pub line: u32,
     /// The component with the error.
     pub component: Option<Arc<str>>,
-    /// The error.
     #[serde(serialize_with = "as_text")]
     pub problem: Problem,
 }
@@ -35,16 +34,10 @@ impl fmt::Display for Finding {
 /// The possible errors, with advice on how to correct them.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub enum Problem {
-    /// The file is too large.
     #[error("the file is larger than 1 MiB")]
     TooLarge,
-    /// The file is not valid TOML.
     #[error("not TOML: {why}")]
-    NotToml {
-        /// The parser's message.
-        why: String,
-    },
-    /// The file has an unknown section.
+    NotToml { why: String },
     #[error("there is no section '{name}': use sources, transforms, sinks and tests")]
     UnknownSection { name: String },
     /// A component or section is not a table.
@@ -53,28 +46,18 @@ pub enum Problem {
     /// There are too many components or tests.
     #[error("too many: split the file over several nodes")]
     TooMany,
-    /// A component's name is invalid.
     #[error("a name is made of 1 to 64 lower-case letters, digits, '_' and '-'")]
     BadName,
     /// The name is reserved for the platform.
     #[error("this name is the platform's own: choose another")]
-    OwnName,
-    /// Another component has the same name.
+    ReservedName,
     #[error("another component has this name: names are unique over sources, transforms and sinks")]
     Duplicate,
     /// A built-in sink has a setting that belongs elsewhere.
     #[error("the platform's own sink has no setting '{key}': only inputs and buffer")]
-    OwnSinkHasNoSettings {
-        /// The key of the setting.
-        key: String,
-    },
-    /// Settings are invalid.
+    BuiltinSinkSetting { key: String },
     #[error("{why}")]
-    BadSettings {
-        /// The setting and the reason.
-        why: String,
-    },
-    /// The tenant's name is invalid.
+    BadSettings { why: String },
     #[error("tenant must be the name of a tenant")]
     BadTenant,
     /// A transform or sink has no inputs.
@@ -86,76 +69,48 @@ pub enum Problem {
     /// An input does not exist.
     #[error("there is no '{name}' to listen to{}", hint(.near))]
     UnknownInput {
-        /// The unknown name.
         name: String,
         /// The most similar name that exists.
         near: Option<String>,
     },
     /// An input is listed twice.
     #[error("it listens to '{name}' twice")]
-    RepeatedInput {
-        /// The input.
-        name: String,
-    },
+    RepeatedInput { name: String },
     /// Transforms form a cycle.
     #[error("events would go round for ever: {path}")]
-    Cycle {
-        /// The components of the cycle.
-        path: String,
-    },
-    /// No component listens to an output.
+    Cycle { path: String },
+    /// No component reads from an output.
     #[error("nobody listens to '{name}': what comes out of it would vanish; add it to a component's inputs{}", .more)]
-    Unheard {
-        /// The output.
+    UnusedOutput {
         name: String,
-        /// A further way to correct it.
+        /// Further advice, or empty.
         more: &'static str,
     },
     /// Alerts, incidents or audit events would reach the detector.
     #[error("'{source_name}' must not reach the detector: {why}")]
-    Feedback {
-        /// The built-in source.
-        source_name: String,
-        /// The reason.
-        why: &'static str,
-    },
+    Feedback { source_name: String, why: &'static str },
     /// Alerts or incidents would reach a sink that accepts only events.
     #[error("'{source_name}' must not reach it: it holds events only; use a sink of another type")]
-    NoEvents {
-        /// The built-in source.
-        source_name: String,
-    },
+    NoEvents { source_name: String },
     /// Too many paths lead from a source to one component.
     #[error("one event would reach it by {copies} ways: at most {COPIES_MAX}")]
-    TooManyCopies {
-        /// The number of paths.
-        copies: u64,
-    },
+    TooManyCopies { copies: u64 },
     /// Two components claim the same resource.
     #[error("{what} is taken by '{other}' already: only one component can have it")]
     Taken {
-        /// The resource.
         what: String,
         /// The component that claimed it first.
         other: String,
     },
     /// A transform does not compile, or a component's file cannot be used.
     #[error("{why}")]
-    DoesNotOpen {
-        /// The reason.
-        why: String,
-    },
+    DoesNotOpen { why: String },
     /// The section `tests` is not a list of tests.
     #[error("tests must be [[tests]] with name, input, lines and expect")]
     BadTests,
     /// A test names an unknown component.
     #[error("the test '{test}' names '{name}', which is not in the topology")]
-    UnknownInTest {
-        /// The name of the test.
-        test: String,
-        /// The unknown name.
-        name: String,
-    },
+    UnknownInTest { test: String, name: String },
     /// A file for tests also describes components.
     #[error("a file of tests has [[tests]] only")]
     NotOnlyTests,

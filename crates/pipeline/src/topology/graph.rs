@@ -1,7 +1,7 @@
 //! Diagrams of a topology: text for terminals, Mermaid for documents, DOT for Graphviz.
 
 use super::described;
-use super::parts::{Kind, OWN_SOURCES, Topology};
+use super::parts::{BUILTIN_SOURCES, Kind, Topology};
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::sync::Arc;
@@ -18,35 +18,34 @@ pub enum Format {
     Dot,
 }
 
-struct Picture {
+struct Graph {
     /// The name, kind and type of each connected component.
     nodes: Vec<(Arc<str>, Kind, String)>,
     /// The sending component, its output if it has several, and the receiving component.
     edges: Vec<(Arc<str>, Option<Arc<str>>, Arc<str>)>,
 }
 
-/// Draws a topology.
 pub fn draw(topology: &Topology, format: Format) -> String {
-    let picture = Picture::of(topology);
+    let graph = Graph::new(topology);
     match format {
-        Format::Text => picture.text(),
-        Format::Mermaid => picture.mermaid(),
-        Format::Dot => picture.dot(),
+        Format::Text => graph.text(),
+        Format::Mermaid => graph.mermaid(),
+        Format::Dot => graph.dot(),
     }
 }
 
-impl Picture {
-    fn of(topology: &Topology) -> Self {
+impl Graph {
+    fn new(topology: &Topology) -> Self {
         let mut edges = Vec::new();
-        for (listener, inputs) in topology.in_order() {
+        for (consumer, inputs) in topology.in_order() {
             for input in inputs {
                 let output = input.name.split_once('.').map(|(_, output)| output.into());
-                edges.push((input.component().into(), output, Arc::clone(listener)));
+                edges.push((input.component().into(), output, Arc::clone(consumer)));
             }
         }
-        let heard: BTreeSet<Arc<str>> = edges.iter().map(|(from, _, _)| Arc::clone(from)).collect();
-        let own = OWN_SOURCES.into_iter().filter(|name| heard.contains(*name));
-        let mut nodes: Vec<_> = own.map(|name| (name.into(), Kind::OwnSource, "own".to_owned())).collect();
+        let consumed: BTreeSet<Arc<str>> = edges.iter().map(|(from, _, _)| Arc::clone(from)).collect();
+        let builtin = BUILTIN_SOURCES.into_iter().filter(|name| consumed.contains(*name));
+        let mut nodes: Vec<_> = builtin.map(|name| (name.into(), Kind::BuiltinSource, "own".to_owned())).collect();
         let sources = topology.sources.iter();
         nodes.extend(
             sources
@@ -55,19 +54,19 @@ impl Picture {
         for (name, _) in topology.in_order() {
             let transform = topology.transforms.iter().find(|transform| transform.name == *name);
             let sink = topology.sinks.iter().find(|sink| sink.name == *name);
-            let (kind, of) = match (transform, sink.and_then(|sink| sink.config.as_ref())) {
+            let (kind, type_name) = match (transform, sink.and_then(|sink| sink.config.as_ref())) {
                 (Some(transform), _) => (Kind::Transform, transform.config.type_name()),
                 (None, Some(config)) => (Kind::Sink, described::sink_type(config)),
                 (None, None) => (Kind::Sink, "own"),
             };
-            nodes.push((Arc::clone(name), kind, of.to_owned()));
+            nodes.push((Arc::clone(name), kind, type_name.to_owned()));
         }
         Self { nodes, edges }
     }
 
     fn text(&self) -> String {
         let mut text = String::new();
-        for (name, kind, of) in &self.nodes {
+        for (name, kind, type_name) in &self.nodes {
             let to: Vec<String> = self
                 .edges
                 .iter()
@@ -77,26 +76,26 @@ impl Picture {
                 })
                 .collect();
             let kind = match kind {
-                Kind::Source | Kind::OwnSource => "source",
+                Kind::Source | Kind::BuiltinSource => "source",
                 Kind::Transform => "transform",
                 Kind::Sink => "sink",
             };
             let arrow = if to.is_empty() { String::new() } else { format!(" → {}", to.join(", ")) };
-            let _ = writeln!(text, "{kind:<9} {name} ({of}){arrow}");
+            let _ = writeln!(text, "{kind:<9} {name} ({type_name}){arrow}");
         }
         text
     }
 
     fn mermaid(&self) -> String {
         let mut text = String::from("flowchart LR\n");
-        for (name, kind, of) in &self.nodes {
+        for (name, kind, type_name) in &self.nodes {
             let (open, close) = match kind {
-                Kind::Source | Kind::OwnSource => ("([", "])"),
+                Kind::Source | Kind::BuiltinSource => ("([", "])"),
                 Kind::Transform => ("[", "]"),
                 Kind::Sink => ("[/", "/]"),
             };
             // The prefix avoids clashes with Mermaid's keywords, such as `end`.
-            let _ = writeln!(text, "  n_{name}{open}\"{name}<br/>{of}\"{close}");
+            let _ = writeln!(text, "  n_{name}{open}\"{name}<br/>{type_name}\"{close}");
         }
         for (from, output, to) in &self.edges {
             let label = output.as_ref().map(|output| format!("|{output}|")).unwrap_or_default();
@@ -107,13 +106,13 @@ impl Picture {
 
     fn dot(&self) -> String {
         let mut text = String::from("digraph pipeline {\n  rankdir=LR;\n");
-        for (name, kind, of) in &self.nodes {
+        for (name, kind, type_name) in &self.nodes {
             let shape = match kind {
-                Kind::Source | Kind::OwnSource => "ellipse",
+                Kind::Source | Kind::BuiltinSource => "ellipse",
                 Kind::Transform => "box",
                 Kind::Sink => "house",
             };
-            let _ = writeln!(text, "  \"{name}\" [shape={shape}, label=\"{name}\\n{of}\"];");
+            let _ = writeln!(text, "  \"{name}\" [shape={shape}, label=\"{name}\\n{type_name}\"];");
         }
         for (from, output, to) in &self.edges {
             let label = output.as_ref().map(|output| format!(" [label=\"{output}\"]")).unwrap_or_default();

@@ -1,6 +1,7 @@
 //! The topology: sources, transforms and sinks, and their connections, described in one TOML file.
 //!
-//! Reading a topology touches only the text. The caller opens the addresses and files that components name.
+//! Start at [`Topology::read`]: `read` parses the text into the types of `parts`, and `check` validates the graph.
+//! Checking reads the files that transforms name; the caller opens sources and sinks.
 
 mod check;
 pub(crate) mod described;
@@ -11,8 +12,8 @@ mod read;
 
 pub use check::{Finding, Problem};
 pub use parts::{
-    ALERTS, AUDIT, COMPONENTS_MAX, COPIES_MAX, DETECTOR, FILE_BYTES_MAX, INCIDENTS, Input, Kind, OWN_SINKS,
-    OWN_SOURCES, SinkEntry, SourceEntry, Topology, TransformEntry,
+    ALERTS, AUDIT, BUILTIN_SINKS, BUILTIN_SOURCES, COMPONENTS_MAX, COPIES_MAX, DETECTOR, FILE_BYTES_MAX, INCIDENTS,
+    Input, Kind, SinkEntry, SourceEntry, Topology, TransformEntry,
 };
 pub(crate) use read::tests;
 
@@ -30,7 +31,7 @@ impl Topology {
         let folder = topology.folder.clone();
         topology.sources.iter_mut().for_each(|source| source.config.resolve(&folder));
         topology.sinks.iter_mut().flat_map(|sink| &mut sink.config).for_each(|config| config.resolve(&folder));
-        topology.listen_by_default();
+        topology.connect_to_detector();
         check::check(&topology, file, &mut findings);
         findings.sort();
         findings.dedup();
@@ -39,10 +40,10 @@ impl Topology {
 
     /// Reads the secrets and certificates that sources and sinks name, and reports those that cannot be used.
     pub fn look(&self, file: &str, clock: &Arc<dyn Clock>) -> Vec<Finding> {
-        let sources = self.sources.iter().map(|source| (&source.name, source.line, source.config.look()));
-        let described = self.sinks.iter().filter_map(|sink| Some((sink, sink.config.as_ref()?)));
-        let sinks = described.map(|(sink, config)| (&sink.name, sink.line, config.look(clock)));
-        let broken = sources.chain(sinks).filter_map(|(name, line, looked)| Some((name, line, looked.err()?)));
+        let sources = self.sources.iter().map(|source| (&source.name, source.line, source.config.check_secrets()));
+        let configured = self.sinks.iter().filter_map(|sink| Some((sink, sink.config.as_ref()?)));
+        let sinks = configured.map(|(sink, config)| (&sink.name, sink.line, config.check_secrets(clock)));
+        let broken = sources.chain(sinks).filter_map(|(name, line, result)| Some((name, line, result.err()?)));
         let finding = |(name, line, why): (&Arc<str>, u32, OpenError)| {
             let problem = Problem::DoesNotOpen { why: why.to_string() };
             Finding { file: file.into(), line: line.max(1), component: Some(Arc::clone(name)), problem }
@@ -50,33 +51,33 @@ impl Topology {
         broken.map(finding).collect()
     }
 
-    /// Connects every described source without listeners to the detector, in addition to the detector's configured
-    /// inputs.
-    fn listen_by_default(&mut self) {
-        let heard = |name: &Arc<str>, topology: &Self| {
-            topology.listeners().any(|(_, inputs)| inputs.iter().any(|input| input.name == *name))
+    /// Adds every configured source without a consumer to the inputs of the detector.
+    fn connect_to_detector(&mut self) {
+        let is_used = |name: &Arc<str>, topology: &Self| {
+            topology.consumers().any(|(_, inputs)| inputs.iter().any(|input| input.name == *name))
         };
-        let unheard = self.sources.iter().map(|source| Arc::clone(&source.name)).filter(|name| !heard(name, self));
-        let unheard: Vec<Input> = unheard.map(|name| Input { name, line: 0 }).collect();
+        let unused = self.sources.iter().map(|source| Arc::clone(&source.name)).filter(|name| !is_used(name, self));
+        let unused: Vec<Input> = unused.map(|name| Input { name, line: 0 }).collect();
         match self.sinks.iter_mut().find(|sink| &*sink.name == DETECTOR) {
-            Some(detector) => detector.inputs.extend(unheard),
-            None if unheard.is_empty() => {}
+            Some(detector) => detector.inputs.extend(unused),
+            None if unused.is_empty() => {}
             None => {
                 let (name, lines) = (DETECTOR.into(), Lines::new());
-                self.sinks.push(SinkEntry { name, line: 0, inputs: unheard, config: None, buffer: None, lines });
+                self.sinks.push(SinkEntry { name, line: 0, inputs: unused, config: None, buffer: None, lines });
             }
         }
     }
 
     /// Returns all transforms and sinks with their inputs.
-    pub fn listeners(&self) -> impl Iterator<Item = (&Arc<str>, &[Input])> {
+    pub fn consumers(&self) -> impl Iterator<Item = (&Arc<str>, &[Input])> {
         let transforms = self.transforms.iter().map(|transform| (&transform.name, transform.inputs.as_slice()));
         transforms.chain(self.sinks.iter().map(|sink| (&sink.name, sink.inputs.as_slice())))
     }
 
     /// Returns transforms and sinks in topological order. Leaves out components in a cycle or behind one.
     pub fn in_order(&self) -> Vec<(&Arc<str>, &[Input])> {
-        let mut waiting: Vec<_> = self.listeners().collect();
+        let mut waiting: Vec<_> = self.consumers().collect();
+        // Each pass places the consumers whose inputs are all sources or placed. A pass that places none is the last.
         let mut order: Vec<(&Arc<str>, &[Input])> = Vec::with_capacity(waiting.len());
         loop {
             let before = waiting.len();
@@ -98,7 +99,7 @@ impl Topology {
     }
 
     /// Returns whether events of a stream are read again after a crash, in order, so that duplicates can be detected by
-    /// position.
+    /// position. The source's name is taken from the stream's, `NODE.SOURCE@…`.
     pub fn is_read_again(&self, stream: &str) -> bool {
         let name = stream.split(['@', '#']).next().unwrap_or(stream);
         let name = name.split_once('.').map_or(name, |(_, name)| name);
@@ -106,14 +107,13 @@ impl Topology {
     }
 
     /// Returns whether a component or an output has this name.
-    pub fn is_there(&self, name: &str) -> bool {
-        self.voices().any(|(voice, _)| *voice == *name) || self.listeners().any(|(listener, _)| **listener == *name)
+    pub fn has_name(&self, name: &str) -> bool {
+        self.outputs().any(|(output, _)| *output == *name) || self.consumers().any(|(consumer, _)| **consumer == *name)
     }
 
-    /// Returns every name that can be an input, with the component's kind: components, or their outputs if they have
-    /// named ones.
-    pub fn voices(&self) -> impl Iterator<Item = (Arc<str>, Kind)> {
-        let own = OWN_SOURCES.into_iter().map(|name| (Arc::from(name), Kind::OwnSource));
+    /// Returns every name that can be an input, with its component's kind: `component`, or `component.output` if named.
+    pub fn outputs(&self) -> impl Iterator<Item = (Arc<str>, Kind)> {
+        let builtin = BUILTIN_SOURCES.into_iter().map(|name| (Arc::from(name), Kind::BuiltinSource));
         let sources = self.sources.iter().map(|source| (Arc::clone(&source.name), Kind::Source));
         let transforms = self.transforms.iter().flat_map(|transform| {
             let outputs = transform.config.outputs();
@@ -123,6 +123,6 @@ impl Topology {
             };
             names.into_iter().map(|name| (name, Kind::Transform))
         });
-        own.chain(sources).chain(transforms)
+        builtin.chain(sources).chain(transforms)
     }
 }

@@ -23,12 +23,12 @@ pub const AUDIT: &str = "audit";
 pub const ALERTS: &str = "alerts";
 /// The changes of incidents in this region.
 pub const INCIDENTS: &str = "incidents";
-/// The built-in sources, which need no description.
-pub const OWN_SOURCES: [&str; 3] = [AUDIT, ALERTS, INCIDENTS];
+/// The built-in sources, which need no configuration.
+pub const BUILTIN_SOURCES: [&str; 3] = [AUDIT, ALERTS, INCIDENTS];
 /// The region's event log, which detection reads.
 pub const DETECTOR: &str = "detector";
-/// The built-in sinks, which need no description. The archive reads the region's event log, so it is not a sink here.
-pub const OWN_SINKS: [&str; 1] = [DETECTOR];
+/// The built-in sinks, which need no configuration. The archive reads the region's event log, so it is not a sink here.
+pub const BUILTIN_SINKS: [&str; 1] = [DETECTOR];
 
 /// A topology as described in its file.
 #[derive(Clone, Debug, Default)]
@@ -46,9 +46,8 @@ pub struct Topology {
 #[derive(Clone, Debug)]
 pub struct SourceEntry {
     pub name: Arc<str>,
-    /// The line of its description.
+    /// The line of its table in the file.
     pub line: u32,
-    /// Its type and settings.
     pub config: SourceConfig,
     /// The disk buffer behind the source, for senders that cannot wait.
     pub buffer: Option<BufferConfig>,
@@ -61,21 +60,18 @@ pub struct SourceEntry {
 #[derive(Clone, Debug)]
 pub struct TransformEntry {
     pub name: Arc<str>,
-    /// The line of its description.
+    /// The line of its table in the file.
     pub line: u32,
-    /// The components that it listens to.
     pub inputs: Vec<Input>,
-    /// Its type and settings.
     pub config: TransformConfig,
 }
 
-/// A described or built-in sink.
+/// A configured or built-in sink.
 #[derive(Clone, Debug)]
 pub struct SinkEntry {
     pub name: Arc<str>,
-    /// The line of its description; 0 if it has none.
+    /// The line of its table in the file; 0 if it has none.
     pub line: u32,
-    /// The components that it listens to.
     pub inputs: Vec<Input>,
     /// Its type and settings; `None` for built-in sinks.
     pub config: Option<SinkConfig>,
@@ -106,10 +102,9 @@ pub(crate) type Lines = BTreeMap<String, u32>;
 /// The kind of a component.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// A described source.
+    /// A source configured in the file.
     Source,
-    /// A built-in source.
-    OwnSource,
+    BuiltinSource,
     Transform,
     Sink,
 }
@@ -119,11 +114,10 @@ pub const CASES_MAX: usize = 1_000;
 /// The default time of receipt: 2026-01-01.
 const RECEIVED_MS: u64 = 1_767_225_600_000;
 
-/// A test.
+/// A test of the topology, which [`crate::cases`] runs.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Case {
-    /// The claim that the test verifies, which is its name.
     pub name: String,
     /// The source that receives the lines.
     pub(crate) input: Arc<str>,

@@ -1,9 +1,9 @@
 //! The parser of topology files. It keeps the line of each component. An invalid component does not affect others.
 
-use super::check::name_fault;
+use super::check::name_problem;
 use super::finding::{Finding, Problem};
 use super::parts::{
-    CASES_MAX, COMPONENTS_MAX, Case, FILE_BYTES_MAX, Input, Lines, OWN_SINKS, SinkEntry, SourceEntry, Topology,
+    BUILTIN_SINKS, CASES_MAX, COMPONENTS_MAX, Case, FILE_BYTES_MAX, Input, Lines, SinkEntry, SourceEntry, Topology,
     TransformEntry,
 };
 use serde::de::DeserializeOwned;
@@ -16,24 +16,24 @@ use toml::de::{DeTable, DeValue, ValueDeserializer};
 type Value<'a> = Spanned<DeValue<'a>>;
 
 pub(super) fn read(file: &str, text: &str, folder: PathBuf) -> (Topology, Vec<Finding>) {
-    let mut reading = Reading { file, text, findings: Vec::new() };
+    let mut parser = Parser { file, text, findings: Vec::new() };
     let mut topology = Topology { folder, ..Topology::default() };
     if text.len() > FILE_BYTES_MAX {
-        reading.found(1, None, Problem::TooLarge);
-        return (topology, reading.findings);
+        parser.report(1, None, Problem::TooLarge);
+        return (topology, parser.findings);
     }
     match DeTable::parse(text) {
-        Ok(table) => reading.file(table.into_inner(), &mut topology),
+        Ok(table) => parser.file(table.into_inner(), &mut topology),
         Err(error) => {
-            let line = reading.line(error.span().unwrap_or_default());
-            reading.found(line, None, Problem::NotToml { why: error.message().to_owned() });
+            let line = parser.line(error.span().unwrap_or_default());
+            parser.report(line, None, Problem::NotToml { why: error.message().to_owned() });
         }
     }
     // Restores the order of the file; the parser sorts by name.
     topology.sources.sort_by_key(|source| source.line);
     topology.transforms.sort_by_key(|transform| transform.line);
     topology.sinks.sort_by_key(|sink| sink.line);
-    (topology, reading.findings)
+    (topology, parser.findings)
 }
 
 /// Reads a file that contains only tests. Returns them with all errors found.
@@ -46,14 +46,14 @@ pub(crate) fn tests(file: &str, text: &str) -> (Vec<Case>, Vec<Finding>) {
     (topology.tests, findings)
 }
 
-struct Reading<'t> {
+struct Parser<'t> {
     file: &'t str,
     text: &'t str,
     findings: Vec<Finding>,
 }
 
-impl<'t> Reading<'t> {
-    fn found(&mut self, line: u32, component: Option<&str>, problem: Problem) {
+impl<'t> Parser<'t> {
+    fn report(&mut self, line: u32, component: Option<&str>, problem: Problem) {
         self.findings.push(Finding { file: self.file.into(), line, component: component.map(Into::into), problem });
     }
 
@@ -73,11 +73,11 @@ impl<'t> Reading<'t> {
                 continue;
             }
             if !["sources", "transforms", "sinks"].contains(&section.as_ref()) {
-                self.found(line, None, Problem::UnknownSection { name: section.into_owned() });
+                self.report(line, None, Problem::UnknownSection { name: section.into_owned() });
                 continue;
             }
             let DeValue::Table(components) = value.into_inner() else {
-                self.found(line, None, Problem::NotATable { name: section.into_owned() });
+                self.report(line, None, Problem::NotATable { name: section.into_owned() });
                 continue;
             };
             for (name, value) in components {
@@ -85,24 +85,25 @@ impl<'t> Reading<'t> {
                 let name: Arc<str> = name.into_inner().as_ref().into();
                 count += 1;
                 if count > COMPONENTS_MAX {
-                    self.found(line, Some(&name), Problem::TooMany);
+                    self.report(line, Some(&name), Problem::TooMany);
                     return;
                 }
                 let DeValue::Table(table) = value.get_ref() else {
-                    self.found(line, Some(&name), Problem::NotATable { name: name.to_string() });
+                    self.report(line, Some(&name), Problem::NotATable { name: name.to_string() });
                     continue;
                 };
-                if let Some(problem) = name_fault(&name, &section) {
-                    self.found(line, Some(&name), problem);
+                if let Some(problem) = name_problem(&name, &section) {
+                    self.report(line, Some(&name), problem);
                     continue;
                 }
                 // A component with invalid settings is left out. The checks of connections are then skipped, because
-                // they would blame the components that listen to it.
+                // they would blame the components that read from it.
                 self.component(&section, &name, line, table.clone(), value.span(), topology);
             }
         }
     }
 
+    /// Adds a component. Removes the common keys from `table` first, and parses the rest as the settings of its type.
     fn component(
         &mut self,
         section: &str,
@@ -123,28 +124,28 @@ impl<'t> Reading<'t> {
             _ => None,
         };
         let name = Arc::clone(name);
-        if section == "sinks" && OWN_SINKS.contains(&&*name) {
+        if section == "sinks" && BUILTIN_SINKS.contains(&&*name) {
             for (key, _) in &table {
                 let line = self.line(key.span());
-                self.found(line, Some(&name), Problem::OwnSinkHasNoSettings { key: key.get_ref().to_string() });
+                self.report(line, Some(&name), Problem::BuiltinSinkSetting { key: key.get_ref().to_string() });
             }
             let inputs = inputs.unwrap_or_default();
             topology.sinks.push(SinkEntry { name, line, inputs, config: None, buffer, lines });
             return;
         }
-        let whole = Spanned::new(span, DeValue::Table(table));
+        let settings = Spanned::new(span, DeValue::Table(table));
         match section {
             "sources" => {
-                let Some(config) = self.config(&name, line, whole) else { return };
+                let Some(config) = self.config(&name, line, settings) else { return };
                 topology.sources.push(SourceEntry { name, line, config, buffer, tenant, lines });
             }
             "transforms" => {
-                let Some(config) = self.config(&name, line, whole) else { return };
+                let Some(config) = self.config(&name, line, settings) else { return };
                 let inputs = inputs.unwrap_or_default();
                 topology.transforms.push(TransformEntry { name, line, inputs, config });
             }
             _ => {
-                let Some(config) = self.config(&name, line, whole) else { return };
+                let Some(config) = self.config(&name, line, settings) else { return };
                 let (inputs, config) = (inputs.unwrap_or_default(), Some(config));
                 topology.sinks.push(SinkEntry { name, line, inputs, config, buffer, lines });
             }
@@ -156,7 +157,7 @@ impl<'t> Reading<'t> {
         match value.get_ref() {
             DeValue::String(tenant) if model::schema::check_name(tenant).is_ok() => Some(tenant.as_ref().into()),
             _ => {
-                self.found(line, Some(name), Problem::BadTenant);
+                self.report(line, Some(name), Problem::BadTenant);
                 None
             }
         }
@@ -164,12 +165,12 @@ impl<'t> Reading<'t> {
 
     fn inputs(&mut self, name: &str, line: u32, table: &mut DeTable<'t>) -> Option<Vec<Input>> {
         let Some(value) = table.remove("inputs") else {
-            self.found(line, Some(name), Problem::NoInputs);
+            self.report(line, Some(name), Problem::NoInputs);
             return None;
         };
         let at = self.line(value.span());
         let DeValue::Array(values) = value.get_ref() else {
-            self.found(at, Some(name), Problem::BadInputs);
+            self.report(at, Some(name), Problem::BadInputs);
             return None;
         };
         let mut inputs = Vec::new();
@@ -177,11 +178,11 @@ impl<'t> Reading<'t> {
             let line = self.line(value.span());
             match value.get_ref() {
                 DeValue::String(input) => inputs.push(Input { name: input.as_ref().into(), line }),
-                _ => self.found(line, Some(name), Problem::BadInputs),
+                _ => self.report(line, Some(name), Problem::BadInputs),
             }
         }
         if inputs.is_empty() {
-            self.found(at, Some(name), Problem::NoInputs);
+            self.report(at, Some(name), Problem::NoInputs);
         }
         Some(inputs)
     }
@@ -189,16 +190,16 @@ impl<'t> Reading<'t> {
     /// Reads a component's settings. Reports an error at the line of the key that it names, if it names one.
     fn config<T: DeserializeOwned>(&mut self, name: &str, line: u32, value: Value<'t>) -> Option<T> {
         let keys = value.get_ref().as_table().map(|table| self.lines(table)).unwrap_or_default();
-        let whole = value.span();
+        let table_span = value.span();
         match T::deserialize(ValueDeserializer::from(value)) {
             Ok(config) => Some(config),
             Err(error) => {
                 let why = error.message().to_owned();
                 // The message names the wrong key first, and possible keys after it.
-                let places = keys.iter().filter_map(|(key, line)| Some((why.find(&format!("`{key}`"))?, *line)));
-                let named = places.min().map(|(_, line)| line);
-                let exact = error.span().filter(|span| *span != whole).map(|span| self.line(span));
-                self.found(named.or(exact).unwrap_or(line), Some(name), Problem::BadSettings { why });
+                let mentions = keys.iter().filter_map(|(key, line)| Some((why.find(&format!("`{key}`"))?, *line)));
+                let named = mentions.min().map(|(_, line)| line);
+                let exact = error.span().filter(|span| *span != table_span).map(|span| self.line(span));
+                self.report(named.or(exact).unwrap_or(line), Some(name), Problem::BadSettings { why });
                 None
             }
         }
@@ -211,14 +212,14 @@ impl<'t> Reading<'t> {
     fn tests(&mut self, value: Value<'t>) -> Vec<Case> {
         let DeValue::Array(values) = value.get_ref() else {
             let line = self.line(value.span());
-            self.found(line, None, Problem::BadTests);
+            self.report(line, None, Problem::BadTests);
             return Vec::new();
         };
         let mut tests = Vec::new();
         for value in values.iter() {
             let line = self.line(value.span());
             if tests.len() >= CASES_MAX {
-                self.found(line, None, Problem::TooMany);
+                self.report(line, None, Problem::TooMany);
                 break;
             }
             if let Some(mut case) = self.config::<Case>("tests", line, value.clone()) {

@@ -14,7 +14,6 @@ use serde_json::{Map, Value, json};
 #[serde(transparent)]
 pub struct ConditionConfig(Map<String, Value>);
 
-/// A compiled condition.
 #[derive(Clone, Debug)]
 pub struct Condition {
     names: FieldNames,
@@ -24,13 +23,11 @@ pub struct Condition {
 /// The reason why a condition is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadCondition {
-    /// The condition is empty.
     #[error("the condition is empty: give it fields, such as {{ \"user.name\" = \"ann\" }}")]
     Empty,
     /// A field of a selection is next to whole selections.
     #[error("'{0}' is a field beside selections: put it into a selection, such as selection = {{ … }}")]
     Mixed(String),
-    /// Sigma's reason.
     #[error(transparent)]
     Sigma(sigma::Reason),
 }
@@ -47,9 +44,10 @@ impl ConditionConfig {
             Value::Array(values) => values.iter().any(Value::is_object),
             _ => false,
         };
-        let loose = selections.clone().find(|(_, value)| !is_selection(value));
-        let whole = selections.clone().any(|(_, value)| is_selection(value));
-        let body = match (loose, whole, self.0.contains_key("condition")) {
+        let bare_field = selections.clone().find(|(_, value)| !is_selection(value));
+        let has_selection = selections.clone().any(|(_, value)| is_selection(value));
+        // Bare fields form one selection. Several selections without a `condition` must all match.
+        let body = match (bare_field, has_selection, self.0.contains_key("condition")) {
             (None, false, _) => return Err(BadCondition::Empty),
             (Some(_), false, false) => json!({"selection": self.0, "condition": "selection"}),
             (Some((name, _)), true, false) => return Err(BadCondition::Mixed(name.clone())),
@@ -75,7 +73,8 @@ impl ConditionConfig {
 impl Condition {
     /// Returns whether the condition holds. Moves the fields out of the record temporarily, but does not change it.
     pub fn holds(&self, record: &mut Record) -> bool {
-        let parsed = record.fields.is_some();
+        let is_parsed = record.fields.is_some();
+        // Sigma rules match events, so the record's fields and line are wrapped in an otherwise empty one.
         let event = Event {
             id: EventId::from_bytes([0; 16]),
             position: None,
@@ -91,7 +90,7 @@ impl Condition {
             raw: record.raw.clone(),
         };
         let holds = self.rule.matches(&View::new(&self.names, &event));
-        record.fields = parsed.then_some(event.fields);
+        record.fields = is_parsed.then_some(event.fields);
         holds
     }
 }

@@ -45,7 +45,6 @@ impl TransformConfig {
         })
     }
 
-    /// Returns the name of the transform's type.
     pub fn type_name(&self) -> &'static str {
         match self {
             Self::Parse(_) => "parse",

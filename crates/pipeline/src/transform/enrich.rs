@@ -18,7 +18,6 @@ use serde::Deserialize;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 
-/// The settings of `enrich`.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct EnrichConfig {
@@ -33,7 +32,6 @@ pub struct EnrichConfig {
     /// The columns to add; all by default.
     #[serde(default)]
     columns: Vec<String>,
-    /// The kind of comparison.
     #[serde(default)]
     matches: Matches,
 }
@@ -52,10 +50,10 @@ const COUNTRY: &str = "country";
 /// The maximum length of a country, in bytes.
 const COUNTRY_BYTES_MAX: usize = 64;
 
-/// The transform `enrich`.
 pub struct Enrich {
     config: EnrichConfig,
     path: PathBuf,
+    /// The rows by key, the columns that they can add, and the modification time and size of the file.
     list: ArcSwap<(List, Columns, Stamp)>,
 }
 
@@ -65,7 +63,7 @@ impl Transform for Enrich {
         let (list, columns, _) = &**loaded;
         let values = match record.fields().get(&self.config.field) {
             Some(Value::String(text)) => list.find(text),
-            // If there are several values, the first one in the list is used.
+            // Of several values, the first one that has a row is used.
             Some(Value::Array(values)) => values.iter().filter_map(Value::as_str).find_map(|text| list.find(text)),
             Some(Value::Number(number)) => list.find(&number.to_string()),
             _ => None,
@@ -74,8 +72,7 @@ impl Transform for Enrich {
         let found: Vec<(String, Value)> =
             values.into_iter().flatten().map(|(column, value)| (name(column), value.clone())).collect();
         if let Some(fields) = &mut record.fields {
-            // Removes values that the event brings itself, also if the list has none: only the list may set these
-            // fields.
+            // Only the list may set these fields, so the event's own values are removed, even if no row matches.
             for name in columns.iter().map(|column| name(column)).filter(|name| *name != self.config.field) {
                 fields.remove(&name);
             }
@@ -116,7 +113,7 @@ impl Addresses {
     }
 
     fn read(path: &Path) -> Result<(List, Stamp), BadTransform> {
-        let (list, _, stamp) = List::read(path, "network", &[COUNTRY.to_owned()], Matches::Network, is_country)?;
+        let (list, _, stamp) = List::read(path, "network", &[COUNTRY.to_owned()], Matches::Network, check_country)?;
         if list.is_empty() {
             let (path, why) = (path.display().to_string(), format!("no row has a '{COUNTRY}'"));
             return Err(BadTransform::Line { path, line: 1, why });
@@ -143,7 +140,7 @@ impl Addresses {
     }
 }
 
-fn is_country(_: &str, value: &Value) -> Result<(), String> {
+fn check_country(_: &str, value: &Value) -> Result<(), String> {
     match value.as_str() {
         Some(text) if text.len() <= COUNTRY_BYTES_MAX => Ok(()),
         _ => Err(format!("a {COUNTRY} is a text of at most {COUNTRY_BYTES_MAX} bytes, such as \"DE\"")),

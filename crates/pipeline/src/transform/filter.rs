@@ -5,7 +5,6 @@ use super::{BadTransform, Outputs, Transform};
 use crate::record::Record;
 use serde::Deserialize;
 
-/// The settings of `filter`.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct FilterConfig {
@@ -21,7 +20,6 @@ impl FilterConfig {
     }
 }
 
-/// The transform `filter`.
 pub struct Filter {
     condition: Condition,
 }

@@ -1,7 +1,8 @@
 //! Transforms: operations on records between sources and sinks.
 //!
-//! Pure, except for the list files that `enrich` reads. A transform turns a record into records, refuses it with a
-//! reason, or leaves it out as configured. Transforms never wait and keep no state between records.
+//! Start at [`Transform`]; [`TransformConfig`] lists the implementations. Pure, except for the files that settings
+//! name. A transform turns a record into records, refuses it with a reason, or leaves it out as configured. Transforms
+//! never wait and keep no state between records.
 
 pub mod condition;
 mod config;
@@ -26,16 +27,10 @@ use condition::BadCondition;
 pub enum BadTransform {
     /// A condition is invalid.
     #[error("{key}: {why}")]
-    Condition {
-        /// The key of the setting.
-        key: String,
-        /// The reason.
-        why: BadCondition,
-    },
+    Condition { key: String, why: BadCondition },
     /// A regular expression does not compile, or is too large when compiled.
     #[error("{key}: {why}")]
     Regex {
-        /// The key of the setting.
         key: &'static str,
         /// The compiler's message.
         why: String,
@@ -43,26 +38,19 @@ pub enum BadTransform {
     /// A setting is invalid, or does not fit the others.
     #[error("{key} {why}")]
     Setting {
-        /// The setting.
         key: &'static str,
         /// The requirement.
         why: &'static str,
     },
     /// A file cannot be read.
     #[error("{path}: {error}")]
-    File {
-        /// The file.
-        path: String,
-        error: std::io::Error,
-    },
+    File { path: String, error: std::io::Error },
     /// A line of a file is invalid.
     #[error("{path}:{line}: {why}")]
     Line {
-        /// The file.
         path: String,
         /// The line, from 1.
         line: u64,
-        /// The reason.
         why: String,
     },
 }

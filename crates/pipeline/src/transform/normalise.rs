@@ -6,7 +6,7 @@
 
 use super::refusal::Refusal;
 use super::{BadTransform, Outputs, Transform, schema};
-use crate::moment::Times;
+use crate::moment::TimeParser;
 use crate::record::Record;
 use events::RejectReason;
 use events::event::{FIELDS_MAX, Fields};
@@ -18,7 +18,6 @@ use std::collections::BTreeMap;
 /// An upper bound for class numbers, including those of extensions.
 const CLASS_MAX: u32 = 1_000_000;
 
-/// The settings of `normalise`.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct NormaliseConfig {
@@ -66,10 +65,10 @@ fn utc() -> String {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Unmapped {
-    /// They are kept under `unmapped`.
+    /// Other fields are kept under `unmapped`.
     #[default]
     Keep,
-    /// All fields also keep their own names, for rules that use the product's names.
+    /// All fields but [`DERIVED`] also keep their own names, for rules that use the product's names.
     AsIs,
     LeaveOut,
 }
@@ -83,7 +82,6 @@ enum Validate {
     /// Invalid events become dead letters.
     #[default]
     DeadLetter,
-    /// Events are not validated.
     Off,
 }
 
@@ -109,7 +107,7 @@ impl NormaliseConfig {
         if self.time.is_none() && (self.time_format.is_some() || self.time_zone != utc()) {
             return wrong("time", "is needed beside time_format and time_zone: the field that holds the time");
         }
-        let Ok(times) = Times::new(self.time_format.as_deref(), &self.time_zone) else {
+        let Ok(times) = TimeParser::new(self.time_format.as_deref(), &self.time_zone) else {
             return wrong(
                 "time_format",
                 "is written as for strftime, \"%d.%m.%Y %H:%M\", and time_zone as \"Europe/Berlin\"",
@@ -119,10 +117,9 @@ impl NormaliseConfig {
     }
 }
 
-/// The transform `normalise`.
 pub struct Normalise {
     config: NormaliseConfig,
-    times: Times,
+    times: TimeParser,
 }
 
 impl Transform for Normalise {
@@ -139,26 +136,28 @@ impl Transform for Normalise {
 }
 
 impl Normalise {
-    /// Returns the normalised fields, and which parts of the event could not be read.
+    /// Returns the normalised fields, and which parts of the event could not be read. Later steps override earlier
+    /// ones: the mapping, the time, `logsource`, `set`, `severity`. Defaults fill only what is still missing.
     fn fields(&self, record: &Record) -> Result<(Fields, Unread), Refusal> {
         let config = &self.config;
+        // `when` looks for a timestamp under the usual names; the setting `time` replaces its result.
         let (mut fields, mut time_ms, mut unread) = match config.class {
-            None => known(record)?,
-            Some(class) => (self.mapped(class, record), when(record.fields(), record.received_ms), Unread::default()),
+            None => normalise_known(record)?,
+            Some(class) => (self.remap(class, record), when(record.fields(), record.received_ms), Unread::default()),
         };
         if let Some(origin) = &config.time {
             let value = record.fields().get(origin).or_else(|| fields.get(origin));
             time_ms = value.and_then(|value| self.times.read(value, record.received_ms));
         }
         fields.insert("time".into(), time_ms.unwrap_or(record.received_ms).into());
-        let given = |name: &str, value: Option<Value>| value.map(|value| (name.to_owned(), value));
-        fields.extend(given("logsource.product", config.product.clone().map(Value::from)));
-        fields.extend(given("logsource.category", config.category.clone().map(Value::from)));
+        let entry_of = |name: &str, value: Option<Value>| value.map(|value| (name.to_owned(), value));
+        fields.extend(entry_of("logsource.product", config.product.clone().map(Value::from)));
+        fields.extend(entry_of("logsource.category", config.category.clone().map(Value::from)));
         let services = (!config.services.is_empty()).then(|| Value::from(config.services.clone()));
-        fields.extend(given("logsource.service", services));
+        fields.extend(entry_of("logsource.service", services));
         fields.extend(config.set.clone());
-        fields.extend(given("severity_id", config.severity.map(Value::from)));
-        complete(&mut fields);
+        fields.extend(entry_of("severity_id", config.severity.map(Value::from)));
+        add_defaults(&mut fields);
         schema::to_numbers(&mut fields);
         if fields.len() > FIELDS_MAX {
             return Err(RejectReason::TooManyFields.into());
@@ -170,7 +169,8 @@ impl Normalise {
         Ok((fields, unread))
     }
 
-    fn mapped(&self, class: u32, record: &Record) -> Fields {
+    /// Applies `map` and `translate`, and treats the other fields as `unmapped` says.
+    fn remap(&self, class: u32, record: &Record) -> Fields {
         let config = &self.config;
         let from = record.fields();
         let mut fields = Fields::new();
@@ -196,12 +196,13 @@ impl Normalise {
             }
         }
         if config.unmapped == Unmapped::Keep {
-            let is_named =
+            // Keeps every field that was neither mapped nor read as the timestamp.
+            let is_mapped =
                 |name: &String| config.map.values().any(|origin| origin == name) && !untranslated.contains(&name);
             let is_time = |name, value| {
                 config.time.as_ref() == Some(name) && self.times.read(value, record.received_ms).is_some()
             };
-            let rest = from.iter().filter(|(name, value)| !is_named(name) && !is_time(name, value));
+            let rest = from.iter().filter(|(name, value)| !is_mapped(name) && !is_time(name, value));
             fields.extend(rest.map(|(name, value)| (format!("unmapped.{name}"), value.clone())));
         }
         fields
@@ -210,10 +211,11 @@ impl Normalise {
 
 /// Normalises a known format as detection does it. Also returns the time, if the event has a readable timestamp, and
 /// which parts could not be read.
-fn known(record: &Record) -> Result<(Fields, Option<u64>, Unread), Refusal> {
+fn normalise_known(record: &Record) -> Result<(Fields, Option<u64>, Unread), Refusal> {
     let (_, event, unread) = record.event()?;
     let mut fields = event.fields;
     let source = event.logsource;
+    // Stores `logsource.NAME`: one value as a string, several as a list. Services are always a list.
     let mut label = |name: &str, texts: Vec<&str>| match texts[..] {
         [] => {}
         [one] if name != "service" => drop(fields.insert(format!("logsource.{name}"), one.into())),
@@ -226,7 +228,7 @@ fn known(record: &Record) -> Result<(Fields, Option<u64>, Unread), Refusal> {
 }
 
 /// Adds missing attributes that every event needs, and those that are derived from others.
-fn complete(fields: &mut Fields) {
+fn add_defaults(fields: &mut Fields) {
     let number = |fields: &Fields, name: &str| fields.get(name).and_then(Value::as_u64).unwrap_or(0);
     let (class, activity) = (number(fields, "class_uid"), number(fields, "activity_id"));
     let product = fields.get("logsource.product").cloned().unwrap_or_else(|| "unknown".into());

@@ -18,7 +18,6 @@ use serde::Deserialize;
 use serde_json::Value;
 use std::borrow::Cow;
 
-/// The settings of `parse`.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ParseConfig {
@@ -114,7 +113,6 @@ impl ParseConfig {
     }
 }
 
-/// The transform `parse`.
 pub struct Parse {
     parser: Parser,
     field: Option<String>,
@@ -134,7 +132,7 @@ enum Parser {
 
 impl Transform for Parse {
     fn apply(&self, mut record: Record, out: &mut Outputs) {
-        match self.found(&record, out) {
+        match self.extract(&record, out) {
             Ok(found) => {
                 let fields = record.fields.get_or_insert_default();
                 fields.extend(found.into_iter().map(|(name, value)| (format!("{}{name}", self.prefix), value)));
@@ -147,7 +145,8 @@ impl Transform for Parse {
 }
 
 impl Parse {
-    fn found(&self, record: &Record, out: &mut Outputs) -> Result<Fields, Refusal> {
+    /// Returns the parsed fields, without the prefix. Counts in `out` if some were left out.
+    fn extract(&self, record: &Record, out: &mut Outputs) -> Result<Fields, Refusal> {
         let text = match &self.field {
             Some(field) => Cow::Borrowed(record.text(field).ok_or_else(|| Refusal::NoText(field.clone()))?),
             None => text::line(&record.raw),

@@ -1,7 +1,8 @@
 //! The transform `redact`: removes confidential data, but keeps what is needed to correlate events.
 //!
-//! Fields are removed, masked, or replaced by a keyed hash. Patterns are masked wherever they occur. The original line
-//! still contains all data, so it is removed from parsed events.
+//! Fields are removed, masked, or replaced by a keyed hash. If several settings name a field, the first of these
+//! applies. Patterns are masked in all other fields. The original line still contains all data, so it is removed from
+//! parsed events.
 
 use super::condition::{Condition, ConditionConfig};
 use super::refusal::Refusal;
@@ -24,7 +25,6 @@ const KEY_BYTES_MIN: usize = 16;
 /// The possible lengths of a card number, in digits (ISO/IEC 7812-1).
 const CARD_DIGITS: std::ops::RangeInclusive<usize> = 13..=19;
 
-/// The settings of `redact`.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RedactConfig {
@@ -38,7 +38,6 @@ pub struct RedactConfig {
     /// be correlated.
     #[serde(default)]
     hash: Vec<String>,
-    /// The file with the key for the hashes.
     hash_key: Option<PathBuf>,
     /// The patterns that are masked wherever they occur: `card_number`, `e_mail`, or a regular expression.
     #[serde(default)]
@@ -93,7 +92,6 @@ fn read_key(path: &Path) -> Result<[u8; 32], BadTransform> {
     Ok(blake3::derive_key("holdfast pipeline redact 1", secret))
 }
 
-/// The transform `redact`.
 pub struct Redact {
     remove: Vec<String>,
     mask: Vec<String>,
@@ -113,13 +111,13 @@ impl Transform for Redact {
         if self.condition.as_ref().is_some_and(|condition| !condition.holds(&mut record)) {
             return out.pass(record);
         }
-        let Some(fields) = record.fields.take() else { return self.line(record, out) };
-        let kept = fields.into_iter().filter(|(name, _)| !named(&self.remove, name));
+        let Some(fields) = record.fields.take() else { return self.redact_line(record, out) };
+        let kept = fields.into_iter().filter(|(name, _)| !is_listed(&self.remove, name));
         let redacted = kept.map(|(name, value)| {
             let value = match () {
-                () if named(&self.mask, &name) => MASK.into(),
-                () if named(&self.hash, &name) => self.hashed(&value),
-                () => self.cleaned(value),
+                () if is_listed(&self.mask, &name) => MASK.into(),
+                () if is_listed(&self.hash, &name) => self.hashed(&value),
+                () => self.mask_value(value),
             };
             (name, value)
         });
@@ -131,13 +129,13 @@ impl Transform for Redact {
 
 impl Redact {
     /// Redacts an unparsed line, in which only patterns can be found. Refuses it if the settings name fields.
-    fn line(&self, mut record: Record, out: &mut Outputs) {
+    fn redact_line(&self, mut record: Record, out: &mut Outputs) {
         if !self.remove.is_empty() || !self.mask.is_empty() || !self.hash.is_empty() {
-            let refusal = Refusal::NoText("to redact: put a parse before it, and it".to_owned());
+            let refusal = Refusal::NotParsed;
             out.refused.push((record, refusal));
             return;
         }
-        let masked = match self.masked(&text::line(&record.raw)) {
+        let masked = match self.mask_text(&text::line(&record.raw)) {
             Cow::Borrowed(_) => None,
             Cow::Owned(line) => Some(line.into()),
         };
@@ -158,30 +156,31 @@ impl Redact {
         }
     }
 
-    fn cleaned(&self, value: Value) -> Value {
+    fn mask_value(&self, value: Value) -> Value {
         match value {
-            Value::String(text) => match self.masked(&text) {
+            Value::String(text) => match self.mask_text(&text) {
                 Cow::Borrowed(_) => Value::String(text),
                 Cow::Owned(masked) => masked.into(),
             },
             Value::Number(number) => {
                 let text = number.to_string();
-                match self.masked(&text) {
+                match self.mask_text(&text) {
                     Cow::Borrowed(_) => Value::Number(number),
                     Cow::Owned(masked) => masked.into(),
                 }
             }
-            Value::Array(values) => values.into_iter().map(|value| self.cleaned(value)).collect(),
-            Value::Object(object) => object.into_iter().map(|(name, value)| (name, self.cleaned(value))).collect(),
+            Value::Array(values) => values.into_iter().map(|value| self.mask_value(value)).collect(),
+            Value::Object(object) => object.into_iter().map(|(name, value)| (name, self.mask_value(value))).collect(),
             value @ (Value::Null | Value::Bool(_)) => value,
         }
     }
 
-    fn masked<'t>(&self, text: &'t str) -> Cow<'t, str> {
+    /// Masks all patterns in a text. The result is borrowed if nothing matched.
+    fn mask_text<'t>(&self, text: &'t str) -> Cow<'t, str> {
         let mut masked = Cow::Borrowed(text);
         for pattern in &self.patterns {
             let next = match pattern {
-                Pattern::Card => cards(&masked),
+                Pattern::Card => mask_cards(&masked),
                 Pattern::Regex(regex) => match regex.replace_all(&masked, MASK) {
                     Cow::Borrowed(_) => None,
                     Cow::Owned(text) => Some(text),
@@ -193,7 +192,7 @@ impl Redact {
     }
 }
 
-fn named(names: &[String], field: &str) -> bool {
+fn is_listed(names: &[String], field: &str) -> bool {
     names.iter().any(|name| match name.strip_suffix(".*") {
         Some(prefix) => field.strip_prefix(prefix).is_some_and(|rest| rest.starts_with('.')),
         None => name == field,
@@ -204,14 +203,14 @@ fn named(names: &[String], field: &str) -> bool {
 ///
 /// Digits may be grouped by single spaces or hyphens. A card number consists of whole groups, begins with a digit that
 /// issuers use, and has a valid check digit (Luhn). Other long numbers are not changed.
-fn cards(text: &str) -> Option<String> {
+fn mask_cards(text: &str) -> Option<String> {
     let bytes = text.as_bytes();
     let mut masked = String::new();
     let mut copied = 0;
     let mut at = 0;
     while at < bytes.len() {
-        let begins = bytes[at].is_ascii_digit() && (at == 0 || !bytes[at - 1].is_ascii_digit());
-        match if begins { card(&bytes[at..]) } else { None } {
+        let starts_number = bytes[at].is_ascii_digit() && (at == 0 || !bytes[at - 1].is_ascii_digit());
+        match if starts_number { card_length(&bytes[at..]) } else { None } {
             Some(length) => {
                 masked.push_str(&text[copied..at]);
                 masked.push_str("[card …");
@@ -227,7 +226,7 @@ fn cards(text: &str) -> Option<String> {
 }
 
 /// Returns the length of the longest card number at the beginning.
-fn card(bytes: &[u8]) -> Option<usize> {
+fn card_length(bytes: &[u8]) -> Option<usize> {
     if !(b'2'..=b'6').contains(&bytes[0]) {
         return None;
     }
@@ -237,9 +236,9 @@ fn card(bytes: &[u8]) -> Option<usize> {
     while at < bytes.len() && digits.len() < *CARD_DIGITS.end() {
         if bytes[at].is_ascii_digit() {
             digits.push(bytes[at] - b'0');
-            let ends = !bytes.get(at + 1).is_some_and(u8::is_ascii_digit);
+            let ends_group = !bytes.get(at + 1).is_some_and(u8::is_ascii_digit);
             // The last group has at least four digits: in `4111 1111 1111 1111 22` the number ends before `22`.
-            if ends
+            if ends_group
                 && CARD_DIGITS.contains(&digits.len())
                 && luhn(&digits)
                 && bytes[at - 3..=at].iter().all(u8::is_ascii_digit)
@@ -247,8 +246,8 @@ fn card(bytes: &[u8]) -> Option<usize> {
                 found = Some(at + 1);
             }
         } else {
-            let groups = matches!(bytes[at], b' ' | b'-') && bytes.get(at + 1).is_some_and(u8::is_ascii_digit);
-            if !groups {
+            let is_separator = matches!(bytes[at], b' ' | b'-') && bytes.get(at + 1).is_some_and(u8::is_ascii_digit);
+            if !is_separator {
                 break;
             }
         }
@@ -263,9 +262,9 @@ fn luhn(digits: &[u8]) -> bool {
         .iter()
         .rev()
         .enumerate()
-        .map(|(place, digit)| {
+        .map(|(index, digit)| {
             let digit = u32::from(*digit);
-            if place % 2 == 1 { digit * 2 - if digit > 4 { 9 } else { 0 } } else { digit }
+            if index % 2 == 1 { digit * 2 - if digit > 4 { 9 } else { 0 } } else { digit }
         })
         .sum();
     sum.is_multiple_of(10)
@@ -313,7 +312,7 @@ mod tests {
 
     #[track_caller]
     fn check(text: &str, expect: &str) {
-        assert_eq!(cards(text).as_deref().unwrap_or(text), expect);
+        assert_eq!(mask_cards(text).as_deref().unwrap_or(text), expect);
     }
 
     #[test]
@@ -354,12 +353,12 @@ mod tests {
             digits.push(check);
             let number: String = digits.iter().map(|digit| char::from(b'0' + digit)).collect();
             let written = if groups { format!("{} {} {} {}", &number[..4], &number[4..8], &number[8..12], &number[12..]) } else { number };
-            let masked = cards(&format!("{before}{written}{after}"));
+            let masked = mask_cards(&format!("{before}{written}{after}"));
             prop_assert!(masked.is_some_and(|masked| !masked.contains(&written)));
         }
         #[test]
         fn arbitrary_text_never_panics(text in "[0-9 \\-é]{0,60}") {
-            let _ = cards(&text);
+            let _ = mask_cards(&text);
         }
     }
 }

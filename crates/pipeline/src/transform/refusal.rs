@@ -1,36 +1,28 @@
-//! The reasons for which a transform refuses a record.
+//! The reasons for which a record becomes a dead letter: in a source, transform, buffer or sink.
 
 use events::RejectReason;
 
-/// The reason why a record became a dead letter.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// The event could not be extracted or parsed.
     #[error(transparent)]
     Rejected(#[from] RejectReason),
-    /// The regular expression does not match.
     #[error("the expression does not match")]
     NoMatch,
-    /// The text is not valid CEF.
     #[error("not CEF: {0}")]
     NotCef(&'static str),
-    /// The text is not valid LEEF.
     #[error("not LEEF: {0}")]
     NotLeef(&'static str),
-    /// The text contains no key-value pairs.
     #[error("no pair of a key and a value")]
     NoPairs,
     /// The field to parse is missing or not a text.
     #[error("field {0} is missing or not a text")]
     NoText(String),
+    #[error("a line has no fields to redact: put a parse before this transform")]
+    NotParsed,
     /// An attribute that the OCSF class requires is missing or has the wrong type.
     #[error("class {class_uid} of OCSF: {attribute} {why}")]
-    NotOcsf {
-        class_uid: u32,
-        attribute: String,
-        /// The reason.
-        why: &'static str,
-    },
+    NotOcsf { class_uid: u32, attribute: String, why: &'static str },
     /// A sink has rejected the record permanently.
     #[error("{0}")]
     Sink(String),
@@ -53,7 +45,7 @@ impl Refusal {
             Self::NotCef(_) => "not_cef",
             Self::NotLeef(_) => "not_leef",
             Self::NoPairs => "no_pairs",
-            Self::NoText(_) => "no_text",
+            Self::NoText(_) | Self::NotParsed => "no_text",
             Self::NotOcsf { .. } => "not_ocsf",
             Self::Sink(_) => "sink_refused",
             Self::Damaged { .. } => "damaged",

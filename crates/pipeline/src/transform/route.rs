@@ -13,9 +13,8 @@ use std::sync::Arc;
 /// The output for records that meet no condition.
 pub const UNMATCHED: &str = "unmatched";
 /// The maximum number of outputs with a condition.
-const WAYS_MAX: usize = 64;
+const OUTPUTS_MAX: usize = 64;
 
-/// The settings of `route`.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RouteConfig {
@@ -44,7 +43,7 @@ impl RouteConfig {
     }
 
     pub(super) fn open(&self) -> Result<Route, BadTransform> {
-        if self.ways.is_empty() || self.ways.len() > WAYS_MAX {
+        if self.ways.is_empty() || self.ways.len() > OUTPUTS_MAX {
             return Err(BadTransform::Setting { key: "ways", why: "must be 1 to 64 outputs with their conditions" });
         }
         if self.ways.contains_key(UNMATCHED) {
@@ -57,18 +56,18 @@ impl RouteConfig {
     }
 }
 
-/// The transform `route`.
 pub struct Route {
+    /// The condition of each output, in the order of `RouteConfig::outputs`. The output `unmatched` follows them.
     ways: Vec<Condition>,
     unmatched: Unmatched,
 }
 
 impl Transform for Route {
     fn apply(&self, mut record: Record, out: &mut Outputs) {
-        let met: Vec<usize> = (0..self.ways.len()).filter(|way| self.ways[*way].holds(&mut record)).collect();
-        match (met.split_last(), self.unmatched) {
+        let matched: Vec<usize> = (0..self.ways.len()).filter(|index| self.ways[*index].holds(&mut record)).collect();
+        match (matched.split_last(), self.unmatched) {
             (Some((last, others)), _) => {
-                out.passed.extend(others.iter().map(|way| (*way, record.clone())));
+                out.passed.extend(others.iter().map(|index| (*index, record.clone())));
                 out.passed.push((*last, record));
             }
             (None, Unmatched::Pass) => out.passed.push((self.ways.len(), record)),

@@ -1,4 +1,4 @@
-//! The transform `sample`: passes on a share of the records, and all that are relevant for security.
+//! The transform `sample`: passes on a share of the records, and all that meet the condition `keep`.
 //!
 //! The choice depends only on the value of a key field. All records of a user, host or session are therefore treated
 //! alike, on every node and in every replay.
@@ -8,7 +8,6 @@ use super::{BadTransform, Outputs, Transform};
 use crate::record::Record;
 use serde::Deserialize;
 
-/// The settings of `sample`.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SampleConfig {
@@ -31,7 +30,6 @@ impl SampleConfig {
     }
 }
 
-/// The transform `sample`.
 pub struct Sample {
     one_in: u64,
     key: Option<String>,
@@ -39,7 +37,7 @@ pub struct Sample {
 }
 
 impl Sample {
-    fn is_taken(&self, record: &Record) -> bool {
+    fn is_sampled(&self, record: &Record) -> bool {
         let hash = match &self.key {
             Some(key) => match record.fields().get(key) {
                 Some(value) => *blake3::hash(value.to_string().as_bytes()).as_bytes(),
@@ -55,7 +53,7 @@ impl Sample {
 
 impl Transform for Sample {
     fn apply(&self, mut record: Record, out: &mut Outputs) {
-        if self.keep.holds(&mut record) || self.is_taken(&record) {
+        if self.keep.holds(&mut record) || self.is_sampled(&record) {
             out.pass(record);
         } else {
             out.left_out += 1;

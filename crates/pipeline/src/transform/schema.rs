@@ -14,12 +14,10 @@ use std::ops::Bound;
 /// The requirements for a class.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Class {
-    /// Its number.
     pub uid: u32,
     pub name: &'static str,
     /// The largest activity number. Activities begin at 1; 0 (unknown) and 99 (other) are valid in every class.
     pub activity_max: u32,
-    /// The required attributes.
     pub required: &'static [&'static str],
     /// The attributes of which at least one is required.
     pub one_of: &'static [&'static str],
@@ -67,45 +65,46 @@ const LISTED_VERSION: [u32; 2] = [1, 4];
 pub fn validate(fields: &Fields) -> Result<(), Refusal> {
     let number = |attribute: &str| fields.get(attribute).and_then(Value::as_u64);
     let class_uid = number("class_uid").and_then(|uid| u32::try_from(uid).ok());
-    let fault = |attribute: &str, why| {
+    let refuse = |attribute: &str, why| {
         Err(Refusal::NotOcsf { class_uid: class_uid.unwrap_or(0), attribute: attribute.to_owned(), why })
     };
-    let Some(uid) = class_uid else { return fault("class_uid", "is missing or no number") };
+    let Some(uid) = class_uid else { return refuse("class_uid", "is missing or no number") };
     for attribute in ["activity_id", "category_uid", "severity_id", "time", "type_uid"] {
         if number(attribute).is_none() {
-            return fault(attribute, "is missing or no number");
+            return refuse(attribute, "is missing or no number");
         }
     }
     let activity = number("activity_id").unwrap_or(0);
     let category = category_of(uid);
     if number("category_uid") != Some(category.into()) || category > CATEGORY_MAX {
-        return fault("category_uid", "is not the class's");
+        return refuse("category_uid", "is not the class's");
     }
-    if number("type_uid") != Some(u64::from(uid) * 100 + activity) {
-        return fault("type_uid", "is not 100 × class_uid + activity_id");
+    if number("type_uid") != Some((u64::from(uid) * 100).saturating_add(activity)) {
+        return refuse("type_uid", "is not 100 × class_uid + activity_id");
     }
     if !matches!(number("severity_id"), Some(0..=6 | 99)) {
-        return fault("severity_id", "is not 0 to 6 or 99");
+        return refuse("severity_id", "is not 0 to 6 or 99");
     }
     for attribute in ["metadata.product", "metadata.version"] {
-        if !is_there(fields, attribute) {
-            return fault(attribute, "is missing");
+        if !is_present(fields, attribute) {
+            return refuse(attribute, "is missing");
         }
     }
     let Some(class) = CLASSES.iter().find(|class| class.uid == uid) else { return Ok(()) };
+    // An unlisted activity is valid if it is 99 (other), or if the event is of a later version.
     if activity != 99 && activity > u64::from(class.activity_max) && has_listed_activities(fields) {
-        return fault("activity_id", "is none of the class's");
+        return refuse("activity_id", "is none of the class's");
     }
-    if let Some(missing) = class.required.iter().find(|attribute| !is_there(fields, attribute)) {
-        return fault(missing, "is missing");
+    if let Some(missing) = class.required.iter().find(|attribute| !is_present(fields, attribute)) {
+        return refuse(missing, "is missing");
     }
-    if !class.one_of.is_empty() && !class.one_of.iter().any(|attribute| is_there(fields, attribute)) {
-        return fault(&class.one_of.join(" or "), "is missing");
+    if !class.one_of.is_empty() && !class.one_of.iter().any(|attribute| is_present(fields, attribute)) {
+        return refuse(&class.one_of.join(" or "), "is missing");
     }
     Ok(())
 }
 
-/// Returns whether the event's version has no activities that are missing in [`CLASSES`].
+/// Returns whether the event's OCSF version is at most [`LISTED_VERSION`], so that [`CLASSES`] has all its activities.
 fn has_listed_activities(fields: &Fields) -> bool {
     let version = fields.get("metadata.version").and_then(Value::as_str).unwrap_or_default();
     let mut numbers = version.split('.').map(|part| part.parse().ok());
@@ -144,7 +143,7 @@ pub fn to_numbers(fields: &mut Fields) {
 }
 
 /// Returns whether an attribute, or a part of it, has a value.
-fn is_there(fields: &Fields, attribute: &str) -> bool {
+fn is_present(fields: &Fields, attribute: &str) -> bool {
     let has_value = |value: &Value| !matches!(value, Value::Null) && value.as_str() != Some("");
     if fields.get(attribute).is_some_and(has_value) {
         return true;

@@ -4,7 +4,7 @@
 use crate::support;
 use encryption::Files;
 
-use pipeline::source::{Batch, Counters, SourceConfig, Surroundings, channel};
+use pipeline::source::{Batch, Context, Counters, SourceConfig, channel};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -31,8 +31,8 @@ impl Running {
         let folder = tempfile::tempdir().unwrap();
         let config = format!("type = 'http'\naddress = '127.0.0.1:0'\nbody_size_bytes_max = 65536\n{settings}");
         let config: SourceConfig = toml::from_str(&config).unwrap();
-        config.look().unwrap();
-        let around = Surroundings {
+        config.check_secrets().unwrap();
+        let around = Context {
             clock: clock(),
             folder: folder.path().to_owned(),
             files: Files::plain(),

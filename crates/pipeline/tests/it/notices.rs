@@ -7,7 +7,7 @@ use detection::{Alert, Entity, EntityKind, EventSummary, RuleReference, Semantic
 use events::EventId;
 use events::normalise::OCSF_VERSION;
 use incidents::{Effect, IncidentCommand, IncidentEngine, Input, Options};
-use pipeline::sink::{Notice, Topic};
+use pipeline::sink::{Notification, Topic};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
@@ -34,7 +34,7 @@ fn alert() -> Alert {
 }
 
 /// Checks a finding against OCSF's schema and the properties that all findings share.
-fn check(notice: &Notice, class_uid: u64, activity_id: u64) -> Value {
+fn check(notice: &Notification, class_uid: u64, activity_id: u64) -> Value {
     let body: Value = serde_json::from_str(&notice.body).unwrap();
     assert_eq!(body["class_uid"], class_uid);
     assert_eq!(body["category_uid"], 2);
@@ -54,9 +54,9 @@ fn check(notice: &Notice, class_uid: u64, activity_id: u64) -> Value {
 
 #[test]
 fn an_alert_is_a_detection_finding() {
-    let notice = Notice::of_alert(&alert());
+    let notice = Notification::of_alert(&alert());
     let body = check(&notice, 2004, 1);
-    assert_eq!((notice.topic, notice.clone()), (Topic::Alert, Notice::of_alert(&alert())));
+    assert_eq!((notice.topic, notice.clone()), (Topic::Alert, Notification::of_alert(&alert())));
     assert_eq!(body["finding_info"]["analytic"]["uid"], "r-1");
     assert_eq!((body["count"].as_u64(), body["evidences"].as_array().unwrap().len()), (Some(60), 50));
 }
@@ -70,8 +70,11 @@ fn each_change_of_an_incident_is_an_incident_finding_under_a_key_of_its_own() {
         desk.step(NOW_MS, input, &mut effects);
         for effect in effects {
             if let Effect::Changed { incident, change } = effect {
-                assert_eq!(Notice::of_incident(&incident, &change), Notice::of_incident(&incident, &change));
-                notices.push((incident.id, Notice::of_incident(&incident, &change)));
+                assert_eq!(
+                    Notification::of_incident(&incident, &change),
+                    Notification::of_incident(&incident, &change)
+                );
+                notices.push((incident.id, Notification::of_incident(&incident, &change)));
             }
         }
         notices.last().unwrap().0

@@ -21,7 +21,7 @@ fn told(source: SourceKind, line: &str) -> Value {
     config.open(Path::new(".")).unwrap().apply(Record::from(raw), &mut out);
     let refused: Vec<String> = out.refused.iter().map(|(_, refusal)| refusal.to_string()).collect();
     let [(_, record)] = &out.passed[..] else { panic!("{line}: {refused:?}") };
-    serde_json::from_str(&record.notice("platform").body).unwrap()
+    serde_json::from_str(&record.to_notification("platform").body).unwrap()
 }
 
 #[track_caller]

@@ -11,7 +11,7 @@ use opentelemetry_proto::tonic::collector::logs::v1::{ExportLogsServiceRequest, 
 use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue, any_value};
 use opentelemetry_proto::tonic::logs::v1::{LogRecord, ResourceLogs, ScopeLogs};
 use opentelemetry_proto::tonic::resource::v1::Resource;
-use pipeline::source::{Batch, Counters, SourceConfig, Surroundings, channel};
+use pipeline::source::{Batch, Context, Counters, SourceConfig, channel};
 use prost::Message;
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -72,7 +72,7 @@ impl Running {
         let config =
             format!("type = 'otlp'\ngrpc = '127.0.0.1:0'\nhttp = '127.0.0.1:0'\nbody_size_bytes_max = {BODY}\n{tls}");
         let config: SourceConfig = toml::from_str(&config).unwrap();
-        let around = Surroundings {
+        let around = Context {
             clock: clock(),
             folder: folder.path().to_owned(),
             files: Files::plain(),

@@ -10,7 +10,7 @@ use events::{RawEvent, SourceKind};
 use parking_lot::Mutex;
 use pipeline::dead::{self, Act, Doing};
 use pipeline::runtime::{Inlet, Pipeline, Sinks, Witness, dead_letters_folder};
-use pipeline::sink::{Notice, Refused, Sink, Wants};
+use pipeline::sink::{Notification, Refused, Sink, Wants};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
@@ -64,10 +64,10 @@ impl Sink for Outside {
     fn name(&self) -> &str {
         "outside"
     }
-    fn wants(&self, notice: &Notice) -> bool {
+    fn wants(&self, notice: &Notification) -> bool {
         self.0.wants.lock().as_ref().is_none_or(|wants| wants.admit(notice))
     }
-    async fn deliver(&self, notices: &[Notice]) -> (usize, Result<(), Refused>) {
+    async fn deliver(&self, notices: &[Notification]) -> (usize, Result<(), Refused>) {
         for (taken, notice) in notices.iter().enumerate() {
             if let Err(refused) = self.0.answer(&notice.body) {
                 return (taken, Err(refused));

@@ -8,7 +8,7 @@ use keyring::{MacKey, mac::Tag};
 use opentelemetry_proto::tonic::collector::logs::v1::{
     ExportLogsPartialSuccess, ExportLogsServiceRequest, ExportLogsServiceResponse,
 };
-use pipeline::sink::{Notice, Refused, Sink, SinkConfig, Topic};
+use pipeline::sink::{Notification, Refused, Sink, SinkConfig, Topic};
 use prost::Message;
 use std::time::Duration;
 use support::receiver::{Deed, Receiver};
@@ -18,8 +18,8 @@ use tokio::io::AsyncReadExt;
 
 const SECRET: &str = "a secret that both sides know";
 
-fn notice(key: &str) -> Notice {
-    Notice {
+fn notice(key: &str) -> Notification {
+    Notification {
         key: key.to_owned(),
         topic: Topic::Incident,
         tenant: "acme".to_owned(),
@@ -145,7 +145,7 @@ async fn a_webhook_gives_up_on_a_wrong_request_and_goes_where_no_redirect_leads(
     assert_eq!(never(sink.deliver(&[notice("a"), notice("b"), notice("c")]).await), 1);
     assert_eq!(later(sink.deliver(&[notice("c")]).await), 0);
     assert_eq!((receiver.requests().len(), elsewhere.requests().len()), (3, 0));
-    assert_eq!(never(sink.deliver(&[Notice { body: "not json".into(), ..notice("d") }]).await), 0);
+    assert_eq!(never(sink.deliver(&[Notification { body: "not json".into(), ..notice("d") }]).await), 0);
     assert_eq!(never(sink.deliver(&[notice("a\r\nx: y")]).await), 0);
 }
 
@@ -225,7 +225,8 @@ async fn a_mail_goes_over_tls_or_starttls_and_keeps_its_message_id_when_repeated
     let authority = Authority::new();
     for security in ["tls", "starttls"] {
         let (server, sink) = mail(&authority, security, vec![Some("451 not now"), None, Some("250 taken")]).await;
-        let evil = Notice { subject: "x\r\nBcc: eve@example.org\r\n.\r\nMAIL FROM:<eve@x.org>".into(), ..notice("k") };
+        let evil =
+            Notification { subject: "x\r\nBcc: eve@example.org\r\n.\r\nMAIL FROM:<eve@x.org>".into(), ..notice("k") };
         for _ in 0..2 {
             assert_eq!(later(sink.deliver(std::slice::from_ref(&evil)).await), 0);
         }
@@ -248,7 +249,7 @@ async fn a_mail_goes_over_tls_or_starttls_and_keeps_its_message_id_when_repeated
 async fn a_mail_reaches_those_who_exist_and_nobody_else() {
     let authority = Authority::new();
     let (server, sink) = mail(&authority, "tls", vec![]).await;
-    let to = |to: &[&str]| Notice { to: to.iter().map(|to| (*to).to_owned()).collect(), ..notice("k") };
+    let to = |to: &[&str]| Notification { to: to.iter().map(|to| (*to).to_owned()).collect(), ..notice("k") };
     assert_eq!(sink.deliver(&[to(&["nobody@example.org", "ann@example.org"])]).await, (1, Ok(())));
     assert_eq!(server.mails()[0].to, ["<ann@example.org>"]);
     assert_eq!(never(sink.deliver(&[to(&["nobody@example.org"])]).await), 0);
@@ -261,7 +262,7 @@ async fn one_full_mailbox_keeps_nobody_else_from_being_told() {
     let authority = Authority::new();
     let (server, sink) = mail(&authority, "tls", vec![]).await;
     let to = ["duty@example.org", "full@example.org", "nobody@example.org", "lead@example.org"];
-    let one = [Notice { to: to.map(str::to_owned).to_vec(), ..notice("k") }];
+    let one = [Notification { to: to.map(str::to_owned).to_vec(), ..notice("k") }];
     let told = || server.mails().iter().flat_map(|mail| mail.to.clone()).collect::<Vec<_>>();
     let is_aside = |(taken, outcome)| taken == 0 && matches!(outcome, Err(Refused::Aside(_)));
     for _ in 0..2 {
@@ -269,7 +270,7 @@ async fn one_full_mailbox_keeps_nobody_else_from_being_told() {
         assert_eq!(told(), ["<duty@example.org>", "<lead@example.org>"], "each once");
     }
     // Another notification is sent to all recipients again.
-    assert!(is_aside(sink.deliver(&[Notice { key: "l".into(), ..one[0].clone() }]).await));
+    assert!(is_aside(sink.deliver(&[Notification { key: "l".into(), ..one[0].clone() }]).await));
     assert_eq!(told().len(), 4);
 }
 
@@ -332,11 +333,11 @@ async fn a_folder_holds_each_topic_by_day() {
     let wants = "wants = { topics = ['incident', 'event'], severity_min = 'medium', tenants = ['acme'] }";
     let sink = open(&format!("type = 'directory'\nfolder = '{}'\n{wants}", folder.path().display()));
     assert!(sink.wants(&notice("a")));
-    assert!(!sink.wants(&Notice { topic: Topic::Alert, ..notice("a") }));
-    assert!(!sink.wants(&Notice { severity: Severity::Low, ..notice("a") }));
-    assert!(!sink.wants(&Notice { tenant: "other".into(), ..notice("a") }));
-    let event = Notice { topic: Topic::Event, at_ms: NOW_MS + 86_400_000, body: "{\n}".into(), ..notice("b") };
-    let broken = Notice { body: "{".into(), ..notice("c") };
+    assert!(!sink.wants(&Notification { topic: Topic::Alert, ..notice("a") }));
+    assert!(!sink.wants(&Notification { severity: Severity::Low, ..notice("a") }));
+    assert!(!sink.wants(&Notification { tenant: "other".into(), ..notice("a") }));
+    let event = Notification { topic: Topic::Event, at_ms: NOW_MS + 86_400_000, body: "{\n}".into(), ..notice("b") };
+    let broken = Notification { body: "{".into(), ..notice("c") };
     assert_eq!(never(sink.deliver(&[notice("a"), event, broken]).await), 2);
     let read = |name: &str| std::fs::read_to_string(folder.path().join(name)).unwrap();
     let line: serde_json::Value = serde_json::from_str(&read("incident/2026-11-23-0000.ndjson")).unwrap();

@@ -7,7 +7,7 @@ use encryption::Files;
 use bytes::Bytes;
 use events::RejectReason;
 use pipeline::source::syslog::{SILENCE_SECONDS_MAX, SyslogTcp, SyslogUdp};
-use pipeline::source::{Batch, CONNECTIONS_MAX, Counters, Source, SourceConfig, Surroundings, channel};
+use pipeline::source::{Batch, CONNECTIONS_MAX, Context, Counters, Source, SourceConfig, channel};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::Path;
@@ -110,7 +110,7 @@ async fn a_changed_certificate_is_used_for_the_next_connection_and_a_broken_one_
     let (out, _events) = frames();
     let files = authority.server(false);
     let source = SyslogTcp::bind("tls", ANY.parse().unwrap(), Some(&files), SILENCE, clock()).await.unwrap();
-    let source = source.look_every(Duration::ZERO);
+    let source = source.reload_interval(Duration::ZERO);
     let address = source.addresses()[0];
     let mut tasks = tokio::task::JoinSet::new();
     tasks.spawn(Box::new(source).run(out));
@@ -286,8 +286,8 @@ async fn datagrams_that_the_kernel_dropped_are_counted() {
     assert_eq!(counted(&counters)["events"] + counted(&counters)["lost"], SENT);
 }
 
-fn around(folder: &Path) -> Surroundings {
-    Surroundings { clock: clock(), folder: folder.to_owned(), files: Files::plain(), counters: Arc::default() }
+fn around(folder: &Path) -> Context {
+    Context { clock: clock(), folder: folder.to_owned(), files: Files::plain(), counters: Arc::default() }
 }
 
 async fn open(config: &str, folder: &Path) -> Box<dyn Source> {

@@ -11,10 +11,9 @@ pub enum Effect {
     Add(i64),
 }
 
-/// The fields of a write, by their stems.
+/// The fields of a write, by their stems: the part of the name that a rename keeps.
 pub type Effects = BTreeMap<String, Effect>;
 
-/// The change of a record.
 #[derive(Clone, Debug)]
 pub enum Change {
     Put(Effects),
@@ -27,6 +26,6 @@ pub enum Change {
 pub struct Entry {
     pub write: WriteId,
     pub change: Change,
-    /// Whether the node that took it knew the table as it is. Otherwise `score` may have had either merge rule there.
+    /// Whether the node had the table's current schema. Otherwise `score` may have had either merge rule there.
     pub is_settled: bool,
 }

@@ -1,8 +1,10 @@
 //! The states in which a request may find a record.
 //!
-//! A request *must* see some writes: those acknowledged in its region before it, and those of its session. It *may* see any
-//! other write that was sent and not refused. A write replaces those that it certainly saw; of concurrent ones any may
-//! win. With one writer and no faults that leaves exactly one state.
+//! A request *must* see some writes: those acknowledged in its region before it, and those of its session. It *may* see
+//! any other write that was sent and not refused. A write replaces those that it certainly saw; of concurrent ones any
+//! may win. With one writer and no faults that leaves exactly one state.
+//! Each write of the record becomes a `Step`, and `History::live` drops those that are certainly replaced or erased.
+//! `write.saw` has the writes that its region certainly had before it; `model.skew` bounds the error of clocks.
 
 pub use super::change::{Change, Effect, Effects, Entry};
 
@@ -46,7 +48,7 @@ impl Step<'_> {
         !matches!(self.entry.change, Change::Patch(_)) || self.value(field).is_some()
     }
 
-    /// Returns whether the request sees it, and nothing among `others` can have undone it.
+    /// Returns whether the request sees it, it cannot be gone, and it saw all `others`, so none can have undone it.
     fn stands_after<'a>(&self, mut others: impl Iterator<Item = &'a Step<'a>>) -> bool {
         self.is_seen && !self.may_be_gone && others.all(|other| self.write.saw.has(other.id))
     }
@@ -85,7 +87,8 @@ impl<'a> History<'a> {
         self
     }
 
-    /// Returns the steps that are left when those that the request must see have replaced what they saw.
+    /// Returns the steps that may still have an effect: not erased, and not replaced by a write that the request must
+    /// see.
     fn live(&self, replaces: impl Fn(&Step<'_>) -> bool) -> Vec<&Step<'a>> {
         let mut replaced = Seen::default();
         let mut live = Vec::new();
@@ -104,6 +107,7 @@ impl<'a> History<'a> {
         self.live(|step| step.is_delete()).iter().any(|step| !step.is_delete())
     }
 
+    /// Returns false only if a put or patch certainly stands after all live deletions.
     pub fn may_be_absent(&self) -> bool {
         let live = self.live(|step| step.is_delete());
         let deletes = || live.iter().copied().filter(|step| step.is_delete());
@@ -135,6 +139,7 @@ impl<'a> History<'a> {
         let may_be_hidden = self.steps.iter().any(|step| step.is_delete() || step.may_be_gone);
         let resets = |step: &Step<'_>| {
             let is_clear = step.value(field).is_some() || !may_be_hidden;
+            // `score` turns from `lww` into a counter, so a reset is certain only if the node had the current schema.
             step.is_delete() || step.replaces(field) && is_clear && (field != "score" || step.entry.is_settled)
         };
         let live = self.live(resets);
@@ -142,16 +147,17 @@ impl<'a> History<'a> {
         let value = |step: &Step<'_>| step.value(field).and_then(Value::as_i64).unwrap_or(0);
         let may_begin_at_zero = !sets().any(|step| step.is_seen) || sets().any(|step| step.may_be_gone);
         // Regions that create a counter at the same time both count. Stock is set by the difference to what each saw.
-        let is_blurred = rule(field) == Rule::Stock && sets().count() > 1;
+        let is_unbounded = rule(field) == Rule::Stock && sets().count() > 1;
         let mut least = if may_begin_at_zero { 0 } else { sets().map(value).min().unwrap_or(0) };
         let mut most: i64 = sets().map(value).sum();
+        // A certain increment moves both bounds; any other only widens the range.
         for step in &live {
             let Some(Effect::Add(by)) = step.effect(field) else { continue };
             let is_certain = step.stands_after(sets());
             least += if is_certain { *by } else { (*by).min(0) };
             most += if is_certain { *by } else { (*by).max(0) };
         }
-        if is_blurred { i64::MIN..=i64::MAX } else { least..=most }
+        if is_unbounded { i64::MIN..=i64::MAX } else { least..=most }
     }
 
     /// Returns whether a `max` field may have a value; a `min` field with the sign -1.
@@ -161,6 +167,7 @@ impl<'a> History<'a> {
         let value = |step: &Step<'_>| step.value(field).and_then(Value::as_i64).map(|value| value * sign);
         let least = live.iter().filter(|step| step.stands_after(deletes())).filter_map(|step| value(step)).max();
         let found = found.map(|found| found * sign);
+        // It is at least the largest certain value, and a live write has it. `None` sorts below every number.
         found >= least && (found.is_none() || live.iter().any(|step| value(step) == found))
     }
 
@@ -189,7 +196,7 @@ impl<'a> History<'a> {
         }
     }
 
-    /// Lists the newest writes for a reader.
+    /// Describes the newest writes, for the message of a violation.
     pub fn describe(&self) -> String {
         let describe = |step: &Step<'_>| {
             let kind = match step.entry.change {
@@ -224,6 +231,7 @@ fn expired_until(model: &Model, all: &[(&Entry, &Write)], lifetime: Duration, no
     let renewals = all.iter().filter(|(entry, write)| !matches!(entry.change, Change::Delete) && !write.may_be_lost);
     let mut renewals: Vec<_> = renewals.filter_map(|(_, write)| Some((write.acknowledged?, write.sent))).collect();
     renewals.sort();
+    // A renewal keeps the record until `sent + lifetime` at least. One acknowledged later may have found it expired.
     let (mut alive_until, mut expired) = (lifetime, None);
     for (acknowledged, sent) in renewals.into_iter().chain([(now, now)]) {
         if acknowledged > alive_until && !model.is_held(alive_until, acknowledged) {
@@ -239,25 +247,27 @@ fn is_recent(model: &Model, erasure: &Erasure, write: &Write) -> bool {
     write.acknowledged.is_none_or(|at| at + model.skew > model.writes[erasure.write].sent)
 }
 
+/// Returns whether a write's region had not executed an erasure when the erasure was acknowledged.
 fn is_pending(erasure: &Erasure, write: &Write) -> bool {
     write.region.map_or(!erasure.pending.is_empty(), |region| erasure.pending.contains(&region))
 }
 
-/// Returns whether an erasure may take a write. A region erases what it writes until it learns of the erasure, and with it
-/// the new record that such a write meets.
+/// Returns whether an erasure may remove a write. A region erases what it writes until it learns of the erasure, and
+/// with it the new record that such a write is merged into.
 fn may_erase(model: &Model, erasure: &Erasure, write: &Write, all: &[(&Entry, &Write)]) -> bool {
     let Some(acknowledged) = model.writes[erasure.write].acknowledged else { return true };
     let is_open = erasure.deleted.is_none_or(|deleted| write.sent < deleted + model.skew);
     let is_unaware = |other: &Write| is_pending(erasure, other) && is_recent(model, erasure, other);
+    // A later write is at risk only if an unaware region wrote to the record, and until all regions have deleted it.
     write.sent <= acknowledged || is_open && all.iter().any(|(_, other)| is_unaware(other))
 }
 
-/// Returns whether an erasure takes a write: one from before it, or a patch of the erased record in a region that had not
-/// learned of the erasure.
+/// Returns whether an erasure must remove a write: one from before it, or a patch of the erased record in a region that
+/// had not learned of the erasure.
 fn must_erase(model: &Model, erasure: &Erasure, (entry, write): (&Entry, &Write), all: &[(&Entry, &Write)]) -> bool {
-    let is_alike =
+    let is_patch =
         |(other, of): &(&Entry, &Write)| matches!(other.change, Change::Patch(_)) && of.region == write.region;
     let mut recent = all.iter().filter(|(_, other)| is_recent(model, erasure, other));
-    let is_of_erased = matches!(entry.change, Change::Patch(_)) && is_pending(erasure, write) && recent.all(is_alike);
+    let is_of_erased = matches!(entry.change, Change::Patch(_)) && is_pending(erasure, write) && recent.all(is_patch);
     write.acknowledged.is_some_and(|at| at < model.writes[erasure.write].sent || is_of_erased && write.region.is_some())
 }

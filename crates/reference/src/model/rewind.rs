@@ -5,12 +5,12 @@ use super::table::{Constraint, Presence};
 use serde_json::Value;
 use std::time::Duration;
 
-/// The knowledge about a tenant's tables at one time.
+/// The model's view of a tenant's tables at one time.
 #[derive(Clone, Debug)]
-pub struct Sketch(Vec<Outline>);
+pub struct Catalog(Vec<TableState>);
 
 #[derive(Clone, Debug)]
-struct Outline {
+struct TableState {
     view: Value,
     changed_from: u64,
     constraint: Constraint,
@@ -18,11 +18,12 @@ struct Outline {
     retired: Vec<String>,
 }
 
-/// The time within which a restored moment lies by any clock, with the tables at both ends.
+/// The span that contains a restore's point in time by any node's clock, with the tables at both ends. Writes before it
+/// survive the restore, those after it are undone, and those within it may be either.
 #[derive(Clone, Debug)]
 pub struct Window {
-    pub from: (Duration, Sketch),
-    pub to: (Duration, Sketch),
+    pub from: (Duration, Catalog),
+    pub to: (Duration, Catalog),
 }
 
 /// The description that a table must have after a restore.
@@ -35,18 +36,18 @@ pub struct Expected {
 }
 
 impl Model {
-    pub fn sketch(&self) -> Sketch {
-        let outlines = self.tables.iter().map(|table| Outline {
+    pub fn catalog(&self) -> Catalog {
+        let tables = self.tables.iter().map(|table| TableState {
             view: table.view.clone(),
             changed_from: table.changed_from,
             constraint: table.constraint,
             presence: table.presence,
             retired: table.retired.clone(),
         });
-        Sketch(outlines.collect())
+        Catalog(tables.collect())
     }
 
-    /// Takes that the cluster is restored to a moment. Returns the tables that are certain to be there.
+    /// Rolls the model back to a restore's point in time. Returns the tables that must exist afterwards.
     pub fn rewind(&mut self, window: &Window) -> Vec<Expected> {
         let (Window { from: (from, before), to: (to, after) }, mut expected) = (window, Vec::new());
         self.losses += 1;
@@ -56,17 +57,19 @@ impl Model {
             if write.is_refused || self.erasures.iter().any(|erasure| erasure.write == id) {
                 continue;
             }
+            // A write sent after the window is undone. One not acknowledged before the window may or may not survive.
             (write.is_refused, write.is_undone) = (write.sent > *to, write.sent > *to);
             write.acknowledged.take_if(|at| *at >= *from);
             write.may_be_lost |= write.acknowledged.is_none();
         }
-        // A hold that was in force at the moment is again.
+        // A legal hold that was in force at that time is in force again.
         self.holds.retain(|(placed, _)| placed < from);
         for (_, ended) in &mut self.holds {
             *ended = ended.filter(|ended| ended <= to);
         }
-        for (place, table) in self.tables.iter_mut().enumerate() {
-            let known = before.0.get(place).zip(after.0.get(place));
+        // A table is judged further only if it was certainly present at both ends of the window, with no drop between.
+        for (index, table) in self.tables.iter_mut().enumerate() {
+            let known = before.0.get(index).zip(after.0.get(index));
             let known =
                 known.filter(|(before, after)| before.presence == after.presence && !before.presence.is_in_doubt);
             table.versions.clear();
@@ -77,15 +80,16 @@ impl Model {
                 if before.constraint == after.constraint { after.constraint } else { Constraint::Requested };
             (table.view, table.changed_from, table.retired) = (before.view.clone(), 0, after.retired.clone());
             expected.push(Expected {
-                table: place,
+                table: index,
                 view: before.view.clone(),
+                // `changed_from` is the highest version on which a change was requested.
                 is_exact: after.changed_from < table.version(),
             });
         }
         expected
     }
 
-    /// Returns whether a write that a restore has taken back gave a record this tag.
+    /// Returns whether a write that a restore has undone gave a record this tag.
     pub fn had_tag(&self, table: usize, key: &str, tag: &str) -> bool {
         let entries = self.tables[table].records.get(key).into_iter().flatten();
         entries.filter(|entry| self.writes[entry.write].is_undone).any(|entry| match &entry.change {

@@ -1,6 +1,6 @@
 //! Sets of writes.
 
-/// The writes that somebody has certainly seen.
+/// A set of writes that a client or a region has certainly seen, with one bit for each [`WriteId`].
 #[derive(Clone, Debug, Default)]
 pub struct Seen(Vec<u64>);
 
@@ -16,7 +16,7 @@ impl Seen {
 
     pub fn join(&mut self, other: &Self) {
         self.0.resize(self.0.len().max(other.0.len()), 0);
-        self.0.iter_mut().zip(&other.0).for_each(|(ours, theirs)| *ours |= theirs);
+        self.0.iter_mut().zip(&other.0).for_each(|(word, more)| *word |= more);
     }
 }
 

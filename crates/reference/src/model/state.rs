@@ -15,7 +15,7 @@ pub struct Write {
     pub acknowledged: Option<Duration>,
     /// Whether a response said that nothing happened.
     pub is_refused: bool,
-    /// Whether a restore has taken it back. It then counts as refused, but the audit log may have it.
+    /// Whether a restore has undone it. It then counts as refused, but the audit log may have it.
     pub is_undone: bool,
     /// Whether another region has confirmed it.
     pub is_remote: bool,
@@ -39,7 +39,6 @@ pub struct Erasure {
     pub deleted: Option<Duration>,
 }
 
-/// A tenant.
 #[derive(Debug, Default)]
 pub struct Model {
     pub writes: Vec<Write>,
@@ -56,13 +55,12 @@ pub struct Model {
     pub holds: Vec<(Duration, Option<Duration>)>,
     /// Whether a request to place or end a hold has an unknown outcome.
     pub may_be_held: bool,
-    /// The number of restores, and of times that a region lost its disks. Session tokens from before may name changes that
-    /// are lost.
+    /// The number of restores and of lost regions. Consistency tokens from before may name changes that are lost.
     pub losses: u64,
     /// Whether a region has lost its disks, and with them its versions and its audit log.
     pub has_lost_past: bool,
     /// The most by which the time of the cluster may differ from the true one.
     pub skew: Duration,
-    /// The acknowledged writes that got something that only one may get, and whether the constraint held before them.
+    /// For each exclusive thing, such as a seat: the write that got it, and whether the constraint held before it.
     pub claims: BTreeMap<String, (WriteId, bool)>,
 }

@@ -36,7 +36,7 @@ pub fn stem(name: &str) -> &str {
     name.split('_').next().unwrap_or(name)
 }
 
-/// Returns the merge rule of a field. `score` begins as `lww`, which a counter that is only set cannot be told from.
+/// Returns the merge rule of a field. `score` begins as `lww`, but a counter that is only set behaves the same.
 pub fn rule(stem: &str) -> Rule {
     match stem {
         "hits" | "score" | "balance" => Rule::Counter,
@@ -65,7 +65,7 @@ pub struct Table {
     pub view: Value,
     /// The version that each node has shown last.
     pub versions: BTreeMap<Node, u64>,
-    /// The highest version on which a change was asked for.
+    /// The highest version for which a change of the table was requested.
     pub changed_from: u64,
     /// For notes and seats, that the table is strong; for stock, its minimum.
     pub constraint: Constraint,
@@ -96,7 +96,6 @@ impl Table {
         self.view["fields"].as_array().map_or(&[], Vec::as_slice)
     }
 
-    /// Returns the names of the fields.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.fields().iter().filter_map(|field| field["name"].as_str())
     }
@@ -111,7 +110,7 @@ impl Table {
         self.retired.iter().all(|retired| retired != field)
     }
 
-    /// Takes the description that a node shows. Returns the later version that it had shown before, if it had.
+    /// Records the description that a node shows. Returns `before`, the version that it had shown, if that is newer.
     pub fn describe(&mut self, node: Node, view: &Value, before: Option<u64>) -> Option<u64> {
         let version = view["version"].as_u64().unwrap_or(0);
         if version > self.version() {

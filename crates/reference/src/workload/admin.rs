@@ -1,9 +1,12 @@
 //! A tenant's administrator, who changes and copies tables and erases records while the clients work.
+//!
+//! A table's `constraint` is added once: a minimum for stock, a unique index for seats, `strong` for notes. `pause`
+//! returns false once the run is over. A request with an `Unknown` outcome may still take effect at any time.
 
 use super::client::Client;
 use super::draw::ITEMS;
 use super::pages::Query;
-use super::run::{Answer, items, next_page};
+use super::run::{Outcome, items, next_page};
 use super::setup;
 use super::write::{Condition, Operation};
 use crate::model::record::{Change, Effect};
@@ -26,8 +29,8 @@ impl Client {
         let (moment, before) =
             (self.moment(node, table, None), self.model().tables[table].versions.get(&node).copied());
         let call = self.as_admin(self.call(Route::Table, table, ""));
-        match self.run.ask(node, &call).await {
-            Answer::Done(response) => {
+        match self.run.send(node, &call).await {
+            Outcome::Done(response) => {
                 if let Some(later) = self.model().tables[table].describe(node, &response.body, before) {
                     let (node, name, version) =
                         (self.run.name(node), &response.body["name"], &response.body["version"]);
@@ -36,7 +39,8 @@ impl Client {
                 }
                 return Some(response.body);
             }
-            Answer::Refused(response) if before.is_some() && !self.is_hidden(&moment, &call, &response) => {
+            // A node that has shown the table may refuse only because the table or tenant was discarded.
+            Outcome::Refused(response) if before.is_some() && !self.is_hidden(&moment, &call, &response) => {
                 self.run.unexpected(node, &call, &response);
             }
             _ => {}
@@ -73,14 +77,14 @@ impl Client {
 
     /// Changes tables until the run is over.
     pub async fn change_tables(mut self) {
-        // No field gets the name of one that a restore has taken back.
+        // No field gets the name of one that a restore has undone.
         let first = 1 + 1_000 * self.run.restores;
         for number in first.. {
             if !self.pause(100, 1_500).await {
                 return;
             }
-            self.roam();
-            let Some((table, changes)) = self.draw_change(number) else { continue };
+            self.switch_region();
+            let Some((table, changes)) = self.generate_change(number) else { continue };
             let (node, is_constraint) =
                 (self.node(), ["strong", "add_unique_indexes"].iter().any(|of| changes.get(of).is_some()));
             let is_constraint = is_constraint || self.model().tables[table].role == Role::Stock;
@@ -92,6 +96,7 @@ impl Client {
             {
                 continue;
             }
+            // Mark the change as under way before it is sent; `before` restores `changed_from` if it is refused.
             let before = {
                 let known = &mut self.model().tables[table];
                 known.constraint = if is_constraint { Constraint::Requested } else { known.constraint };
@@ -100,8 +105,8 @@ impl Client {
                 std::mem::replace(&mut known.changed_from, version)
             };
             let call = self.as_admin(self.call(Route::ChangeTable, table, "")).json(changes.clone());
-            match self.run.ask(node, &call).await {
-                Answer::Done(response) => {
+            match self.run.send(node, &call).await {
+                Outcome::Done(response) => {
                     let known = &mut self.model().tables[table];
                     known.view = if response.body["version"].as_u64() > Some(known.version()) {
                         response.body
@@ -112,18 +117,18 @@ impl Client {
                         known.constraint = Constraint::Holds;
                     }
                 }
-                Answer::Refused(_) | Answer::Unavailable => self.model().tables[table].changed_from = before,
-                Answer::Unknown => continue,
+                Outcome::Refused(_) | Outcome::Unavailable => self.model().tables[table].changed_from = before,
+                Outcome::Unknown => continue,
             }
             self.use_new_field(table, &changes["add_fields"][0]).await;
             if changes.get("add_unique_indexes").is_some() {
-                self.roam();
-                self.sell().await;
+                self.switch_region();
+                self.sell_seat().await;
             }
         }
     }
 
-    /// Writes a field alone, as soon as the table has it.
+    /// Patches a new field alone, right after it was added.
     async fn use_new_field(&mut self, table: usize, field: &Value) {
         let Some(name) = field["name"].as_str() else { return };
         let (change, key) = (Change::Patch([(name.to_owned(), Effect::Set(self.value(field)))].into()), self.key());
@@ -132,14 +137,14 @@ impl Client {
         }
     }
 
-    fn draw_change(&mut self, number: u64) -> Option<(usize, Value)> {
+    fn generate_change(&mut self, number: u64) -> Option<(usize, Value)> {
         let role = [Role::Notes, Role::Notes, Role::Notes, Role::Notes, Role::Stock, Role::Seats][self.random.index(6)];
-        let (table, dice, which) = (self.table(role)?, self.random.below(12), self.random.index(6));
+        let (table, roll, which) = (self.table(role)?, self.random.below(12), self.random.index(6));
         let model = self.model();
         let (known, fields) = (&model.tables[table], self.has(Feature::Fields));
         let is_open = known.constraint != Constraint::Holds;
         let extra = known.names().find(|name| name.starts_with("extra"));
-        let changes = match (role, dice) {
+        let changes = match (role, roll) {
             (Role::Stock, _) if is_open => json!({"change_fields": [setup::units(true)]}),
             (Role::Seats, _) if is_open => json!({"add_unique_indexes": [["seat"]]}),
             (Role::Stock | Role::Seats, _) => return None,
@@ -175,16 +180,16 @@ impl Client {
             let moment = self.moment(node, table, Some(self.tenant().regions[0])).applied_only().unsettled();
             self.model().tables[table].is_copied = true;
             let call = self.as_admin(self.call(Route::CopyTable, table, "")).json(json!({"name": name}));
-            let Answer::Done(_) = self.run.ask(node, &call).await else { continue };
+            let Outcome::Done(_) = self.run.send(node, &call).await else { continue };
             let Some(records) = self.read_copy(&name).await else { continue };
             for record in &records {
                 self.judge_record(&moment, record["key"].as_str().unwrap_or_default(), Some(record));
             }
             self.judge_list(&moment, Query::Prefix(""), &records, true);
-            if bank.is_some() && !self.may_join(&self.model()) {
+            if bank.is_some() && !self.may_be_partial(&self.model()) {
                 self.judge_sum(&moment, &records);
             }
-            self.run.ask(node, &self.as_admin(Route::DropTable.call(&[tenant, &name]))).await;
+            self.run.send(node, &self.as_admin(Route::DropTable.call(&[tenant, &name]))).await;
         }
     }
 
@@ -194,7 +199,7 @@ impl Client {
         let node = loop {
             self.pause(100, 400).await.then_some(())?;
             let node = self.node();
-            if let Answer::Done(list) = self.run.ask(node, &self.as_admin(Route::Tables.call(&[tenant]))).await
+            if let Outcome::Done(list) = self.run.send(node, &self.as_admin(Route::Tables.call(&[tenant]))).await
                 && items(&list, "tables").iter().any(|table| table["name"] == name)
             {
                 break node;
@@ -204,7 +209,7 @@ impl Client {
         let call = call.query("level", "home");
         let (mut records, mut token) = (Vec::new(), None);
         loop {
-            let Answer::Done(page) = self.run.ask(node, &call.clone().page(token.as_deref())).await else {
+            let Outcome::Done(page) = self.run.send(node, &call.clone().page(token.as_deref())).await else {
                 return None;
             };
             records.extend_from_slice(items(&page, "records"));
@@ -218,7 +223,7 @@ impl Client {
     /// Erases records until the run is over.
     pub async fn erase(mut self) {
         while self.has(Feature::Erasures) && self.pause(500, 4_000).await {
-            self.roam();
+            self.switch_region();
             self.note_erasures().await;
             let stock = self.table(Role::Stock).filter(|_| self.random.percent(15));
             let stock = stock.filter(|table| self.model().tables[*table].constraint == Constraint::Holds);
@@ -231,30 +236,31 @@ impl Client {
             let node = self.node();
             let (moment, name) = (self.moment(node, table, None), self.model().tables[table].name.clone());
             let call = self.as_admin(Route::Erase.call(&[self.tenant().name])).json(json!({"records": {name: keys}}));
-            let (write, place) = {
+            let (write, index) = {
                 let mut model = self.model();
                 let (write, pending) = (model.writes.len(), Default::default());
-                // The control plane has it, which no single region takes with it.
+                // The control plane stores an erasure, so it survives the loss of any one region.
                 model.writes.push(Write { sent: self.run.now(), is_remote: true, ..Write::default() });
                 model.erasures.push(Erasure { write, table, keys, number: None, pending, deleted: None });
                 (write, model.erasures.len() - 1)
             };
-            let answer = self.run.ask(node, &call).await;
+            let outcome = self.run.send(node, &call).await;
             let mut model = self.model();
-            match answer {
-                Answer::Done(response) => {
+            match outcome {
+                Outcome::Done(response) => {
                     model.writes[write].acknowledged = Some(self.run.now());
-                    model.erasures[place].number = response.body["id"].as_u64();
-                    model.erasures[place].pending.extend(self.run.positions(&response.body["pending_regions"]));
-                    if model.erasures[place].pending.is_empty() && moment.is_whole(&model) {
+                    model.erasures[index].number = response.body["id"].as_u64();
+                    model.erasures[index].pending.extend(self.run.positions(&response.body["pending_regions"]));
+                    // If no region is pending, and none was lost meanwhile, every region must show the erasure.
+                    if model.erasures[index].pending.is_empty() && moment.is_lossless(&model) {
                         self.tenant()
                             .regions
                             .iter()
                             .for_each(|region| model.apply(*region, &[write].into_iter().collect()));
                     }
                 }
-                Answer::Refused(_) | Answer::Unavailable => model.writes[write].is_refused = true,
-                Answer::Unknown => {}
+                Outcome::Refused(_) | Outcome::Unavailable => model.writes[write].is_refused = true,
+                Outcome::Unknown => {}
             }
         }
     }
@@ -262,7 +268,7 @@ impl Client {
     /// Notes the erasures whose records all regions have deleted. Returns whether all have ended.
     pub async fn note_erasures(&mut self) -> bool {
         let node = self.node();
-        let Answer::Done(list) = self.run.ask(node, &self.as_admin(Route::Erasures.call(&[]))).await else {
+        let Outcome::Done(list) = self.run.send(node, &self.as_admin(Route::Erasures.call(&[]))).await else {
             return false;
         };
         let (mut model, mut has_ended) = (self.model(), true);

@@ -1,33 +1,33 @@
-//! Backups, and the cluster after a restore. Whoever runs the workload destroys the cluster and restores it.
+//! Backups, and the checks after a restore. The caller of the workload destroys the cluster and restores it.
 
 pub use super::run::Point;
 
 use super::client::Client;
 use super::draw::{NOTE_KEYS, note_key};
 use super::run::{Run, items};
-use super::verify::{self, Verdict, unserved};
+use super::verify::{self, Verdict, no_service};
 use super::{Workload, setup};
-use crate::model::rewind::{Expected, Sketch, Window};
+use crate::model::rewind::{Catalog, Expected, Window};
 use crate::model::table::Role;
 use crate::{Check, Node, Random, Route};
 use std::sync::Arc;
 use std::time::Duration;
 
 impl Run {
-    fn sketches(&self) -> Vec<(Duration, Sketch)> {
-        self.tenants.iter().map(|tenant| (self.now(), tenant.model.lock().sketch())).collect()
+    fn catalogs(&self) -> Vec<(Duration, Catalog)> {
+        self.tenants.iter().map(|tenant| (self.now(), tenant.model.lock().catalog())).collect()
     }
 
-    /// Has a region backed up, and waits for it.
+    /// Requests a backup of a region, and waits for it.
     async fn back_up(&self, region: usize) -> Result<(), String> {
         let (node, status) = (Node { region, index: 0 }, Route::Backups.call(&[]).bearer(&self.admin));
-        let before = self.insist(node, &Route::BackUp.call(&[]).bearer(&self.admin)).await?.body;
+        let before = self.must_send(node, &Route::BackUp.call(&[]).bearer(&self.admin)).await?.body;
         let is_made = async || {
             let now = self.attempt(node, &status).await?.body;
             let is_later = now["last"]["moment_ms"].as_u64() >= before["requested_ms"].as_u64();
             is_later.then_some(()).ok_or_else(|| format!("{} is not backed up: {now}", self.regions[region].0))
         };
-        self.until(&is_made).await
+        self.retry(&is_made).await
     }
 }
 
@@ -35,23 +35,23 @@ impl Client {
     /// Asks for backups until the run is over.
     pub async fn request_backups(mut self) {
         while self.pause(100, 1_500).await {
-            self.roam();
+            self.switch_region();
             let call = Route::BackUp.call(&[]).bearer(&self.run.admin).query("full", self.random.percent(12));
             let node = self.node();
-            self.run.ask(node, &call).await;
+            self.run.send(node, &call).await;
         }
     }
 
-    /// Notes moments until the run is over.
+    /// Records points in time to which the cluster can be restored, until the run is over.
     pub async fn note_points(mut self) {
         let run = Arc::clone(&self.run);
         while self.pause(0, 1_000).await {
-            let from = run.sketches();
+            let from = run.catalogs();
             tokio::time::sleep(run.settings.skew).await;
             let unix_ms = run.cluster.unix_ms();
             tokio::time::sleep(run.settings.skew).await;
-            let windows = from.into_iter().zip(run.sketches()).map(|(from, to)| Window { from, to }).collect();
-            // The checks at the end of a run write too.
+            let windows = from.into_iter().zip(run.catalogs()).map(|(from, to)| Window { from, to }).collect();
+            // A point that ends after the run would overlap with the writes of the final checks.
             run.points.lock().extend((!run.is_over()).then_some(Point { unix_ms, windows }));
         }
     }
@@ -67,7 +67,8 @@ impl Client {
             }
         }
         let holds =
-            self.run.insist(node, &Route::Retention.call(&[]).bearer(&self.run.admin)).await.map_err(unserved)?;
+            self.run.must_send(node, &Route::Retention.call(&[]).bearer(&self.run.admin)).await.map_err(no_service)?;
+        // The last hold was never ended, and no request about a hold has an unknown outcome.
         let must_hold =
             !self.model().may_be_held && self.model().holds.last().is_some_and(|(_, ended)| ended.is_none());
         if must_hold && items(&holds, "holds").iter().all(|hold| hold["tenant"] != name) {
@@ -78,7 +79,7 @@ impl Client {
 
     /// Reads the versions and the audit log of some records in each region.
     async fn judge_restored_past(&mut self) -> Verdict {
-        verify::replicate(self).await.map_err(unserved)?;
+        verify::replicate(self).await.map_err(no_service)?;
         for region in self.tenant().regions.clone() {
             for _ in 0..4 {
                 let (node, key) = (Node { region, index: 0 }, note_key(self.random.below(NOTE_KEYS)));
@@ -92,9 +93,9 @@ impl Client {
 }
 
 impl Workload {
-    /// Has all regions of a cluster at rest backed up.
+    /// Backs up all regions of a cluster at rest.
     pub async fn back_up(&self) {
-        // A clock that was ahead has dated earlier backups.
+        // Wait until the time has passed that a fast clock may have given to earlier backups.
         tokio::time::sleep(self.run.settings.skew).await;
         for region in 0..self.run.regions.len() {
             if let Err(why) = self.run.back_up(region).await {
@@ -103,24 +104,25 @@ impl Workload {
         }
     }
 
-    /// Returns the moments to which the cluster may be restored, in the order in which to try them. The last one is `None`,
-    /// for the last backups.
+    /// Returns the points in time to which the cluster may be restored, in the order in which to try them. The last one
+    /// is `None`, for the latest backups.
     pub fn moments(&self) -> Vec<Option<u64>> {
         let mut random = Random::new(self.run.swarm.seed, 0xbac0 + self.run.restores);
         let mut points: Vec<(u64, u64)> =
-            self.run.points.lock().iter().map(|point| (random.draw(), point.unix_ms)).collect();
+            self.run.points.lock().iter().map(|point| (random.next_u64(), point.unix_ms)).collect();
         points.sort_unstable();
         let count = if random.percent(20) { 0 } else { points.len() };
         points.into_iter().take(count).map(|(_, unix_ms)| Some(unix_ms)).chain([None]).collect()
     }
 
-    /// Tells the model that the cluster was restored to one of the [moments](Self::moments), and compares both.
+    /// Rolls the model back to one of the [moments](Self::moments), and compares the restored cluster with it.
     pub async fn restored(&mut self, at_ms: Option<u64>) {
         if let Err((check, why)) = self.rewind(at_ms).await {
             self.run.violation(check, &why);
         }
     }
 
+    /// Rewinds each tenant's model to the window around `at_ms`, or to now for the latest backups, and runs all checks.
     async fn rewind(&mut self, at_ms: Option<u64>) -> Verdict {
         let run = Arc::get_mut(&mut self.run).expect("the clients rest");
         run.restores += 1;
@@ -129,11 +131,11 @@ impl Workload {
         run.points.get_mut().retain(|point| at_ms.is_none_or(|at_ms| point.unix_ms <= at_ms));
         let windows = match run.points.lock().last().filter(|_| at_ms.is_some()) {
             Some(point) => point.windows.clone(),
-            None => run.sketches().into_iter().map(|now| Window { from: now.clone(), to: now }).collect(),
+            None => run.catalogs().into_iter().map(|now| Window { from: now.clone(), to: now }).collect(),
         };
         let expected: Vec<_> =
             run.tenants.iter().zip(&windows).map(|(tenant, window)| tenant.model.lock().rewind(window)).collect();
-        setup::log_in_again(run).await.map_err(unserved)?;
+        setup::log_in_again(run).await.map_err(no_service)?;
         let client =
             |tenant| Client::new(&self.run, tenant, Random::new(self.run.swarm.seed, 0xbac1 + self.run.restores));
         client(0).keep_changes_long().await;

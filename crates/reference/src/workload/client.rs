@@ -1,6 +1,6 @@
 //! A client of a tenant: it moves between regions with its session, and sends one request at a time.
 
-use super::run::{Answer, Run, Tenant};
+use super::run::{Outcome, Run, Tenant};
 use crate::model::seen::Seen;
 use crate::model::table::Role;
 use crate::model::{Model, Presence};
@@ -13,15 +13,14 @@ pub struct Client {
     pub(super) run: Arc<Run>,
     tenant: usize,
     pub random: Random,
-    /// The position of the region that it asks.
+    /// The position of the region to which it sends requests.
     pub region: usize,
-    /// The session token, and the writes that it covers.
+    /// The consistency token, and the writes that it covers.
     pub session: Option<(String, Seen)>,
     /// The number of losses of regions before the session began.
     losses: u64,
 }
 
-/// The level of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Level {
     Linearizable,
@@ -30,7 +29,7 @@ pub enum Level {
     Home,
 }
 
-/// The state of the model when a request was sent.
+/// The state of the model when a request was sent, against which its response is judged.
 #[derive(Clone, Debug)]
 pub struct Moment {
     pub node: Node,
@@ -39,18 +38,20 @@ pub struct Moment {
     pub region: Option<usize>,
     /// The writes that the request's region or session has certainly applied.
     pub applied: Seen,
-    /// These, and the writes that the region has shown.
+    /// `applied`, and the writes whose values the region has shown to a client.
     pub seen: Seen,
+    /// The version of the table, if the node was known to have it and no change was under way.
     settled: Option<u64>,
+    /// The presence of the tenant and of the table.
     presence: [Presence; 2],
     losses: u64,
 }
 
 impl Moment {
     /// Returns whether the response can be judged: no region was lost meanwhile, and the table was not discarded.
-    pub fn stands(&self, model: &Model) -> bool {
+    pub fn can_judge(&self, model: &Model) -> bool {
         let presence = [model.presence, model.tables[self.table].presence];
-        self.is_whole(model) && presence == self.presence && presence.iter().all(|one| !one.is_in_doubt)
+        self.is_lossless(model) && presence == self.presence && presence.iter().all(|one| !one.is_in_doubt)
     }
 
     /// Leaves out the writes that the region has only shown.
@@ -67,7 +68,7 @@ impl Moment {
     }
 
     /// Returns whether no region was lost meanwhile.
-    pub fn is_whole(&self, model: &Model) -> bool {
+    pub fn is_lossless(&self, model: &Model) -> bool {
         model.losses == self.losses
     }
 
@@ -80,7 +81,7 @@ impl Moment {
 impl Client {
     pub(super) fn new(run: &Arc<Run>, tenant: usize, random: Random) -> Self {
         let mut client = Self { run: Arc::clone(run), tenant, random, region: 0, session: None, losses: 0 };
-        client.roam();
+        client.switch_region();
         client
     }
 
@@ -101,8 +102,7 @@ impl Client {
         self.tenant == 1
     }
 
-    /// Moves to any region of the tenant.
-    pub fn roam(&mut self) {
+    pub fn switch_region(&mut self) {
         let regions = &self.run.tenants[self.tenant].regions;
         self.region = regions[self.random.index(regions.len())];
     }
@@ -145,6 +145,7 @@ impl Client {
     /// Notes the state before a request that must see what a region has acknowledged, and the session's writes.
     pub fn moment(&mut self, node: Node, table: usize, region: Option<usize>) -> Moment {
         let model = self.run.tenants[self.tenant].model.lock();
+        // After a restore or the loss of a region, the session's token may name changes that no longer exist.
         if std::mem::replace(&mut self.losses, model.losses) != model.losses {
             self.session = None;
         }
@@ -181,39 +182,40 @@ impl Client {
             level.map(|level| if level == Level::Session && self.session.is_none() { Level::Local } else { level });
         let call = level.into_iter().fold(call, |call, level| call.query("level", format!("{level:?}").to_lowercase()));
         let call = self.as_agent(call);
-        match self.run.ask(node, &call).await {
-            Answer::Done(response) => {
-                self.learn(&moment, &moment.applied, &response);
+        match self.run.send(node, &call).await {
+            Outcome::Done(response) => {
+                self.update_session(&moment, &moment.applied, &response);
                 Some((moment, response))
             }
-            Answer::Refused(response) if self.is_hidden(&moment, &call, &response) => None,
-            Answer::Refused(response) => Some((moment, response)),
-            Answer::Unavailable | Answer::Unknown => {
-                self.give_way();
+            Outcome::Refused(response) if self.is_hidden(&moment, &call, &response) => None,
+            Outcome::Refused(response) => Some((moment, response)),
+            Outcome::Unavailable | Outcome::Unknown => {
+                self.fail_over();
                 None
             }
         }
     }
 
-    /// Takes the session token of a response that has seen these writes.
-    pub fn learn(&mut self, moment: &Moment, seen: &Seen, response: &Response) {
+    /// Records that the region has applied these writes, and takes the consistency token of the response.
+    pub fn update_session(&mut self, moment: &Moment, seen: &Seen, response: &Response) {
         let mut model = self.run.tenants[self.tenant].model.lock();
-        if moment.is_whole(&model) {
+        if moment.is_lossless(&model) {
             moment.region.into_iter().for_each(|region| model.apply(region, seen));
             self.session = response.session.clone().map(|token| (token, seen.clone())).or(self.session.take());
         }
     }
 
-    /// Goes on elsewhere or without the session now and then, as a client would whose requests fail.
-    pub fn give_way(&mut self) {
+    /// After a failed request, sometimes switches the region or drops the session, as a real client would.
+    pub fn fail_over(&mut self) {
         match self.random.below(4) {
-            0 => self.roam(),
+            0 => self.switch_region(),
             1 => self.session = None,
             _ => {}
         }
     }
 
-    /// Returns whether a refusal says that the table or the tenant is not there, and judges it.
+    /// Returns whether a refusal says that the table or the tenant is missing. That is a violation if it was never
+    /// discarded.
     pub fn is_hidden(&self, moment: &Moment, call: &Call, response: &Response) -> bool {
         let is_missing = response.status == 404 && matches!(response.body["object"].as_str(), Some("table" | "tenant"));
         if !is_missing && response.status != 401 {
@@ -224,6 +226,7 @@ impl Client {
         let is_named = |table: &usize| *table == moment.table || call.route == Route::Transact;
         let is_discarded =
             (0..model.tables.len()).filter(is_named).any(|table| model.tables[table].presence.discards > 0);
+        // A tenant that was ever deleted explains a 401 or a 404; a table that was ever dropped explains only a 404.
         if model.presence.discards == 0 && !(is_missing && is_discarded) {
             let (node, request) = (self.run.name(moment.node), &call.request);
             self.run
@@ -237,49 +240,49 @@ impl Client {
         let pause_ms = u64::try_from(self.run.settings.pause.as_millis()).unwrap_or(0);
         while self.pause(0, 2 * pause_ms).await {
             if self.random.percent(12) {
-                self.roam();
+                self.switch_region();
             }
             match self.random.below(100) {
                 0..30 => self.write_notes().await,
                 30..45 => self.get().await,
-                45..50 => self.swap().await,
-                50..62 if self.has(Feature::Stock) => self.trade().await,
-                62..72 if self.has(Feature::Seats) => self.sell().await,
+                45..50 => self.compare_and_swap().await,
+                50..62 if self.has(Feature::Stock) => self.change_stock().await,
+                62..72 if self.has(Feature::Seats) => self.sell_seat().await,
                 72..78 if self.has(Feature::Pages) => self.scan().await,
                 78..81 if self.has(Feature::Pages) => self.count().await,
-                81..86 if self.has(Feature::History) => self.look_back().await,
-                86..88 if self.has(Feature::Durability) => self.confirm().await,
+                81..86 if self.has(Feature::History) => self.read_history().await,
+                86..88 if self.has(Feature::Durability) => self.check_durability().await,
                 88..94 => self.describe_any().await,
-                94 => self.trespass().await,
-                95..98 => self.survey().await,
+                94 => self.probe_isolation().await,
+                95..98 => self.read_all().await,
                 _ => {}
             }
         }
     }
 
     /// Asks where the session's writes are durable.
-    async fn confirm(&mut self) {
+    async fn check_durability(&mut self) {
         let node = self.node();
         let moment = self.moment(node, 0, None);
         let call = self.as_agent(Route::Durability.call(&[self.tenant().name]));
         if self.session.is_some()
-            && let Answer::Done(response) = self.run.ask(node, &call).await
+            && let Outcome::Done(response) = self.run.send(node, &call).await
         {
             let mut model = self.model();
             let regions = self.run.positions(&response.body["durable_in"]);
-            if moment.is_whole(&model) {
+            if moment.is_lossless(&model) {
                 regions.into_iter().for_each(|region| model.apply(region, &moment.applied));
             }
         }
     }
 
-    /// Asks for the records of the other tenant, or in a region that may not have them.
-    async fn trespass(&mut self) {
+    /// Requests the records of the other tenant, or in a region that may not store them. That must fail.
+    async fn probe_isolation(&mut self) {
         let (other, nodes) = (&self.run.tenants[1 - self.tenant], self.run.nodes(0..self.run.regions.len()));
         let node = nodes[self.random.index(nodes.len())];
         let owner = if self.tenant().regions.contains(&node.region) { other } else { self.tenant() };
         let call = Route::List.call(&[owner.name, "notes"]).bearer(&self.tenant().agent);
-        if let Answer::Done(_) = self.run.ask(node, &call).await {
+        if let Outcome::Done(_) = self.run.send(node, &call).await {
             let (node, by) = (self.run.name(node), self.tenant().name);
             self.run.violation(Check::Access, &format!("{node} shows the records of {} to {by}", owner.name));
         }

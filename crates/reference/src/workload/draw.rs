@@ -1,4 +1,4 @@
-//! Draws writes: keys, values of every type, and the transactions of bank, stock and seats.
+//! Generates writes: keys, values of every type, and the transactions of bank, stock and seats.
 
 use super::client::Client;
 use super::write::{Condition, Operation};
@@ -14,12 +14,12 @@ const HOT_KEYS: u64 = 3;
 pub const ITEMS: u64 = 3;
 /// The values of the field `group`.
 pub const GROUPS: [&str; 2] = ["Basel", "Zürich"];
-/// The value of a `tag` until its write has a number.
+/// The placeholder of a `tag`, which `Client::begin` replaces once the write has an id.
 pub const TAG: Value = Value::Null;
 /// The time for which clients compete for the same few seats, in milliseconds.
 const SEAT_MS: u128 = 400;
 
-/// Returns the key of a note. Keys have what paths and their order may trip over.
+/// Returns the key of a note. Keys contain characters that test the encoding of paths and the order of lists.
 pub fn note_key(number: u64) -> String {
     format!("{}{number:02}", ["k", "k/", "ü "][number as usize % 3])
 }
@@ -39,9 +39,9 @@ impl Client {
         note_key(self.random.below(keys))
     }
 
-    /// Draws a value for a field with this description.
+    /// Generates a value for a field with this description.
     pub fn value(&mut self, field: &Value) -> Value {
-        let (name, number) = (stem(field["name"].as_str().unwrap_or_default()), self.random.draw());
+        let (name, number) = (stem(field["name"].as_str().unwrap_or_default()), self.random.next_u64());
         let is_large = self.has(Feature::Large) && self.random.percent(70);
         let size = if is_large { self.run.settings.large_bytes / 16 } else { 1 };
         match (name, field["kind"].as_str().unwrap_or_default()) {
@@ -61,8 +61,8 @@ impl Client {
         }
     }
 
-    /// Draws some fields of a note. All have a tag, which no other write has.
-    /// Only those of hot keys are large, so that many small records follow a large one.
+    /// Generates some fields of a note, always with a `tag`, which identifies the write. Only hot keys get large
+    /// values, so that many small records follow a large one.
     pub fn fields(&mut self, table: usize, key: &str, is_put: bool) -> Effects {
         let is_hot = (0..HOT_KEYS).any(|number| note_key(number) == key);
         let (described, mut fields) = (self.model().tables[table].fields().to_vec(), Effects::new());
@@ -109,7 +109,7 @@ impl Client {
     }
 
     /// Reads a record, and changes it unless somebody else has.
-    pub async fn swap(&mut self) {
+    pub async fn compare_and_swap(&mut self) {
         let seats = self.table(Role::Seats).filter(|_| self.random.percent(50));
         let Some(table) = seats.or_else(|| self.table(Role::Notes)) else { return };
         let key = if seats.is_some() { format!("o{}", self.seat().saturating_sub(3)) } else { self.key() };
@@ -118,7 +118,7 @@ impl Client {
         self.write(vec![Operation::new(table, &key, change, Condition::Matches(tag))]).await;
     }
 
-    /// Draws a change of the stock. Until the minimum holds, clients take no more than there was at the beginning.
+    /// Generates a change of the stock. Until the minimum holds, clients take no more than there was at the beginning.
     fn stock(&mut self, table: usize, item: u64, may_add: bool) -> Option<Operation> {
         let (key, amount) = (format!("i{item}"), self.random.between(1, 9) as i64);
         let holds = self.model().tables[table].constraint == Constraint::Holds;
@@ -135,7 +135,7 @@ impl Client {
         Some(Operation::new(table, &key, change, condition))
     }
 
-    /// Returns all that clients have asked to take of an item.
+    /// Returns the sum of all requested decrements of an item.
     fn taken(&self, table: usize, key: &str) -> i64 {
         let model = self.model();
         let taken = model.tables[table].records.get(key).into_iter().flatten().map(|entry| match &entry.change {
@@ -152,7 +152,7 @@ impl Client {
     }
 
     /// Changes the stock of one or two items.
-    pub async fn trade(&mut self) {
+    pub async fn change_stock(&mut self) {
         let Some(table) = self.table(Role::Stock) else { return };
         let (first, count) = (self.random.below(ITEMS), 1 + u64::from(self.random.percent(25)));
         let operations = (first..first + count).filter_map(|item| self.stock(table, item % ITEMS, true)).collect();
@@ -164,13 +164,13 @@ impl Client {
     }
 
     /// Sells a seat, with or without taking stock for it.
-    pub async fn sell(&mut self) {
+    pub async fn sell_seat(&mut self) {
         let Some(table) = self.table(Role::Seats) else { return };
         // An order that replaced a concurrent one would free its seat.
         let is_strong = self.model().tables[table].constraint == Constraint::Holds;
         let key = match is_strong && self.random.percent(50) {
             true => format!("o{}", self.seat()),
-            false => format!("x{}", self.random.draw()),
+            false => format!("x{}", self.random.next_u64()),
         };
         let order = Change::Put(tagged(one("seat", Effect::Set(json!(format!("s{}", self.seat()))))));
         let (stock, item) = (self.table(Role::Stock).filter(|_| self.random.percent(50)), self.random.below(ITEMS));
@@ -186,19 +186,19 @@ impl Client {
         self.region = 0;
         while self.pause(0, if transfers { 2 * pause_ms } else { pause_ms * accounts / 8 }).await {
             if self.random.percent(5) {
-                self.roam();
+                self.switch_region();
             }
             if !transfers {
                 self.audit_bank(table).await;
                 continue;
             }
-            let (amount, places) =
+            let (amount, offsets) =
                 (self.random.between(0, 40) as i64 - 20, [self.random.below(4), self.random.below(4)]);
             let add = |account: u64, by| {
                 let change = Change::Patch(one("balance", Effect::Add(by)));
                 Operation::new(table, &format!("a{account:03}"), change, Condition::Exists)
             };
-            self.write(vec![add(places[0], amount), add(accounts - 1 - places[1], -amount)]).await;
+            self.write(vec![add(offsets[0], amount), add(accounts - 1 - offsets[1], -amount)]).await;
         }
     }
 }

@@ -1,7 +1,10 @@
-//! A follower of a table's changes, who moves between regions and now and then stays away.
+//! A consumer of a table's change feed, which moves between regions and sometimes pauses for seconds.
+//!
+//! It counts the changes that it gets by key and field, and `catch_up` compares the counts with the model's writes. It
+//! begins anew after a restore or the loss of a region (`losses` counts both), or when its changes are purged (410).
 
 use super::client::{Client, Level, Moment};
-use super::run::{Answer, items};
+use super::run::{Outcome, items};
 use crate::model::record::{Change, Effect};
 use crate::model::table::{Rule, rule, stem};
 use crate::{Check, Node, Response, Route};
@@ -9,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The table that is followed.
 const TABLE: usize = 0;
-/// Stands for a deletion among the fields of changes.
+/// The field name under which deletions are counted.
 const DELETED: &str = "";
 
 /// The changes since a follower began.
@@ -41,7 +44,7 @@ impl Follower {
                 return self;
             }
             if self.client.random.percent(5) {
-                self.client.roam();
+                self.client.switch_region();
             }
             let node = self.client.node();
             let losses = self.client.model().losses;
@@ -76,26 +79,26 @@ impl Follower {
         let call = call.bearer(&client.tenant().agent).header("holdfast-session", token);
         client.session = None;
         let moment = client.moment(node, TABLE, None);
-        match client.run.ask(node, &call).await {
-            Answer::Done(response) => return Some(self.take(&moment, &response)),
-            Answer::Refused(response) if response.status == 410 => self.followed = None,
-            Answer::Refused(response) if !client.is_hidden(&moment, &call, &response) => {
+        match client.run.send(node, &call).await {
+            Outcome::Done(response) => return Some(self.consume(&moment, &response)),
+            Outcome::Refused(response) if response.status == 410 => self.followed = None,
+            Outcome::Refused(response) if !client.is_hidden(&moment, &call, &response) => {
                 client.run.unexpected(node, &call, &response);
             }
             _ => {}
         }
-        self.client.give_way();
+        self.client.fail_over();
         self.client.pause(100, 500).await;
         None
     }
 
-    fn take(&mut self, moment: &Moment, response: &Response) -> usize {
+    fn consume(&mut self, moment: &Moment, response: &Response) -> usize {
         let (changes, Some(followed)) = (items(response, "changes"), &mut self.followed) else { return 0 };
         followed.token = response.session.clone().unwrap_or_default();
         for change in changes {
             let key = change["key"].as_str().unwrap_or_default();
             if !followed.ids.insert(change["id"].to_string()) {
-                self.client.complain(Check::Feed, moment, key, &format!("change {} comes twice", change["id"]));
+                self.client.violation(Check::Feed, moment, key, &format!("change {} comes twice", change["id"]));
             }
             let names = change["changed"].as_array().into_iter().flatten().filter_map(|name| name.as_str());
             let mut fields: Vec<&str> = names.map(stem).collect();
@@ -108,8 +111,9 @@ impl Follower {
         changes.len()
     }
 
-    /// Takes all changes that a node has, and checks that they are all that its region has acknowledged.
+    /// Reads all changes that a node has, and checks that none is missing that its region has acknowledged.
     pub async fn catch_up(&mut self, node: Node) {
+        // A linearizable read of any key yields `moment.applied`, the writes that the node must have from now on.
         let call = self.client.call(Route::Get, TABLE, "none");
         let Some((moment, _)) = self.client.read(node, TABLE, Some(Level::Linearizable), call).await else { return };
         loop {
@@ -122,6 +126,7 @@ impl Follower {
         let (Some(followed), model) = (&self.followed, self.client.model()) else { return };
         let table = &model.tables[TABLE];
         let mut expected: BTreeMap<(String, String), usize> = BTreeMap::new();
+        // Expect a change for each field that such a write has changed since the beginning, unless it is being retired.
         for (key, entries) in table.records.iter().filter(|_| followed.losses == model.losses) {
             for entry in entries.iter().filter(|entry| entry.write >= followed.first && moment.applied.has(entry.write))
             {
@@ -139,10 +144,10 @@ impl Follower {
             }
         }
         drop(model);
-        let got = |place| followed.counts.get(place).copied().unwrap_or(0);
-        if let Some((place, count)) = expected.iter().find(|(place, count)| got(*place) < **count) {
-            let why = format!("a follower got {} of {count} changes of '{}'", got(place), place.1);
-            self.client.complain(Check::Feed, &moment, &place.0, &why);
+        let got = |key_field| followed.counts.get(key_field).copied().unwrap_or(0);
+        if let Some((key_field, count)) = expected.iter().find(|(key_field, count)| got(*key_field) < **count) {
+            let why = format!("a follower got {} of {count} changes of '{}'", got(key_field), key_field.1);
+            self.client.violation(Check::Feed, &moment, &key_field.0, &why);
         }
     }
 

@@ -1,7 +1,7 @@
-//! Reads of the past: versions, conflicts, and the values in the audit log.
+//! Reads of the past: versions, conflicts, and the values in the audit log. A write is recognised by its unique `tag`.
 
 use super::client::{Client, Moment};
-use super::run::{Answer, items, next_page};
+use super::run::{Outcome, items, next_page};
 use crate::model::record::is_same;
 use crate::model::table::{Role, Rule, rule, stem};
 use crate::{Check, Node, Response, Route};
@@ -17,7 +17,7 @@ fn tags<'a>(records: impl Iterator<Item = &'a Value>) -> BTreeSet<String> {
 
 impl Client {
     /// Reads something about the past of any record.
-    pub async fn look_back(&mut self) {
+    pub async fn read_history(&mut self) {
         let (node, key) = (self.node(), self.key());
         let Some(table) = self.table(Role::Notes) else { return };
         match self.random.below(4) {
@@ -63,7 +63,7 @@ impl Client {
             let call = Route::AuditEntries.call(&[]).bearer(&self.tenant().auditor).query("limit", 500);
             let (call, mut token) = (call.query("table", &name).query("key", key).query("action", action), None);
             loop {
-                let Answer::Done(response) = self.run.ask(node, &call.clone().page(token.as_deref())).await else {
+                let Outcome::Done(response) = self.run.send(node, &call.clone().page(token.as_deref())).await else {
                     return None;
                 };
                 let details = items(&response, "entries").iter().map(|entry| &entry["detail"]);
@@ -79,33 +79,34 @@ impl Client {
     }
 
     /// Checks that a region's past of a record has the tags of that region's writes, and none that nobody wrote.
-    fn judge_past(&self, moment: &Moment, key: &str, found: &BTreeSet<String>, place: &str) {
+    fn judge_past(&self, moment: &Moment, key: &str, found: &BTreeSet<String>, source: &str) {
         let model = self.model();
         let written: Vec<_> = model.writers(moment.table, key, "tag").collect();
         let is_erased =
             model.erasures.iter().any(|one| one.table == moment.table && one.keys.iter().any(|of| of == key));
-        // A table that is created while the clients write keeps its first versions once its regions know that it does.
+        // The past must be complete unless the record was erased, a region lost its disks, or the table was created
+        // while clients wrote (`is_late`): such a table keeps versions only once its regions know that it does.
         let is_kept =
-            moment.stands(&model) && !is_erased && !model.has_lost_past && !model.tables[moment.table].is_late;
+            moment.can_judge(&model) && !is_erased && !model.has_lost_past && !model.tables[moment.table].is_late;
         let is_here =
             |write| is_kept && moment.applied.has(write) && model.writes[write].region == Some(moment.node.region);
         let missing =
             written.iter().find(|(write, tag)| is_here(*write) && tag.as_str().is_some_and(|tag| !found.contains(tag)));
-        let missing = missing.map(|(_, tag)| format!("{tag} is not in {place}"));
+        let missing = missing.map(|(_, tag)| format!("{tag} is not in {source}"));
         // The audit log of a restored region goes on to the end of the last backup that was used.
-        let is_undone = |tag: &str| place == AUDIT_LOG && model.had_tag(moment.table, key, tag);
+        let is_undone = |tag: &str| source == AUDIT_LOG && model.had_tag(moment.table, key, tag);
         let made_up = found.iter().find(|tag| written.iter().all(|(_, value)| value != tag) && !is_undone(tag));
-        let wrong = missing.or(made_up.map(|tag| format!("nobody wrote {tag}, which is in {place}")));
+        let wrong = missing.or(made_up.map(|tag| format!("nobody wrote {tag}, which is in {source}")));
         drop(model);
-        wrong.into_iter().for_each(|why| self.complain(Check::History, moment, key, &why));
+        wrong.into_iter().for_each(|why| self.violation(Check::History, moment, key, &why));
     }
 
     /// Checks that somebody wrote a value of an `lww` field.
-    fn judge_written(&self, moment: &Moment, key: &str, name: &str, value: &Value, place: &str) {
+    fn judge_written(&self, moment: &Moment, key: &str, name: &str, value: &Value, source: &str) {
         let is_written =
             self.model().writers(moment.table, key, stem(name)).any(|(_, of)| is_same(Some(of), Some(value)));
         if rule(stem(name)) == Rule::Lww && !value.is_null() && !is_written {
-            self.complain(Check::History, moment, key, &format!("nobody wrote the '{name}' of {place}"));
+            self.violation(Check::History, moment, key, &format!("nobody wrote the '{name}' of {source}"));
         }
     }
 
@@ -114,7 +115,7 @@ impl Client {
         let call = Route::Conflicts.call(&[self.tenant().name]).bearer(&self.tenant().agent).query("limit", 500);
         let (mut found, mut token) = (BTreeSet::new(), None);
         loop {
-            let Answer::Done(response) = self.run.ask(node, &call.clone().page(token.as_deref())).await else {
+            let Outcome::Done(response) = self.run.send(node, &call.clone().page(token.as_deref())).await else {
                 return None;
             };
             found.extend(self.judge_conflicts(node, &response));
@@ -125,6 +126,7 @@ impl Client {
         }
     }
 
+    /// Checks that both values of each conflict were written, and that the loser had not seen the winner. Returns tags.
     fn judge_conflicts(&mut self, node: Node, response: &Response) -> Vec<String> {
         let mut tags = Vec::new();
         for conflict in items(response, "conflicts") {
@@ -145,7 +147,7 @@ impl Client {
                     write(values[0]).zip(write(values[1])).is_some_and(|(lost, won)| model.writes[lost].saw.has(won));
                 drop(model);
                 if is_ordered {
-                    self.complain(
+                    self.violation(
                         Check::History,
                         &moment,
                         key,

@@ -1,4 +1,7 @@
 //! Reads of single records, and the judgement of any record in a response.
+//!
+//! A `Moment` is the model's state when the request was sent; `history` gives the states that a record may have for it.
+//! Fields are compared by `stem`, the part of the name that a rename keeps. A record's `tag` identifies its last write.
 
 use super::client::{Client, Moment};
 use crate::model::table::{Constraint, Role, stem};
@@ -8,33 +11,34 @@ use std::collections::BTreeMap;
 
 impl Client {
     /// Reports a violation that concerns a record.
-    pub fn complain(&self, check: Check, moment: &Moment, key: &str, why: &str) {
+    pub fn violation(&self, check: Check, moment: &Moment, key: &str, why: &str) {
         let model = self.model();
         let writes = model.history(moment.table, key, &moment.seen, self.run.now()).describe();
         let (node, tenant, table) = (self.run.name(moment.node), self.tenant().name, &model.tables[moment.table].name);
         self.run.violation(check, &format!("{node} {tenant}/{table}/{key}: {why}; its last writes: {writes}"));
     }
 
-    /// Judges a record with all its fields, or its absence.
+    /// Judges a record with all its fields, or its absence, unless a lost region or a discarded table prevents that.
     pub fn judge_record(&self, moment: &Moment, key: &str, record: Option<&Value>) {
         let (mut model, now) = (self.model(), self.run.now());
-        if !moment.stands(&model) {
+        if !moment.can_judge(&model) {
             return;
         }
         let (table, history) = (&model.tables[moment.table], model.history(moment.table, key, &moment.seen, now));
         let fields = record.and_then(|record| record["fields"].as_object()).into_iter().flatten();
         let mut fields: BTreeMap<&str, Option<&Value>> =
             fields.map(|(name, value)| (stem(name), Some(value))).collect();
+        // A node is settled if it had the table's current schema throughout. It must then show no retired field.
         let is_settled = moment.is_settled(&model);
         let retired = fields.keys().find(|field| is_settled && table.name_of(field).is_none()).copied();
-        // A node that is behind or ahead lacks a field that comes and goes.
+        // Judge absent fields too. An unsettled node may lack the `extra` fields, which come and go.
         for field in table.names().map(stem).filter(|field| is_settled || !field.starts_with("extra")) {
             fields.entry(field).or_default();
         }
         let is_erased =
             model.erasures.iter().any(|one| one.table == moment.table && one.keys.iter().any(|of| of == key));
         let units = fields.get("units").copied().flatten().and_then(Value::as_i64);
-        // Until all regions have erased a record, the takings of one may show without the stock that they came from.
+        // Until all regions have erased a record, one region's decrements may show without the stock that they took.
         let may_be_negative = table.constraint != Constraint::Holds || is_erased && !self.run.is_over();
         let judged = match (record, retired) {
             (None, _) if history.may_be_absent() => Ok(Vec::new()),
@@ -51,24 +55,25 @@ impl Client {
             |write| model.writers(moment.table, key, "tag").any(|(by, value)| by == write && Some(value) == tag);
         match judged {
             Ok(writes) => {
-                // Only a write of one record is certain to be there whole: a snapshot brings a large one in parts.
-                let is_whole = !self.may_join(&model);
+                // Record the writes that the region has shown, unless it may have only a part of them from a snapshot.
+                let is_whole = !self.may_be_partial(&model);
                 let shown = writes.into_iter().flatten().filter(|write| is_whole && is_tag_of(*write)).collect();
                 drop(history);
                 moment.region.into_iter().for_each(|region| model.shown.entry(region).or_default().join(&shown));
             }
             Err((check, why)) => {
+                // A record that shows an erased write, or exists though erased, violates `Removal` instead.
                 let is_left = history.erased().any(is_tag_of) || history.erased().count() > 0 && !history.may_exist();
                 let check = if is_left && record.is_some() { Check::Removal } else { check };
                 drop(history);
                 drop(model);
-                self.complain(check, moment, key, &why);
+                self.violation(check, moment, key, &why);
             }
         }
     }
 
-    /// Returns whether a region may be joining a snapshot, during which it can show a part of a transaction.
-    pub fn may_join(&self, model: &crate::model::Model) -> bool {
+    /// Returns whether a region may be installing a snapshot, during which it can show a part of a transaction.
+    pub fn may_be_partial(&self, model: &crate::model::Model) -> bool {
         self.has(crate::Feature::Snapshots) || model.losses > 0
     }
 

@@ -1,4 +1,6 @@
 //! Lists over several pages, counts, and the sum of the bank.
+//!
+//! A `Moment` is the model's state when a request was sent, and a `History` the states that a record may have for it.
 
 use super::client::{Client, Level, Moment};
 use super::draw::{BALANCE, GROUPS};
@@ -82,7 +84,7 @@ impl Client {
     }
 
     /// Reads all keys and values of a table in one page, also those of records that nobody asks for.
-    pub async fn survey(&mut self) {
+    pub async fn read_all(&mut self) {
         let Some(table) = self.table(Role::Notes) else { return };
         let (node, level, call) = (self.node(), self.level(), self.call(Route::List, table, "").query("limit", 500));
         let Some((moment, page)) = self.read(node, table, Some(level), call).await else { return };
@@ -102,7 +104,7 @@ impl Client {
         loop {
             let node = self.node();
             let page = call.clone().page(token.as_deref());
-            // A refusal ends the list openly: its index is not ready, or is gone.
+            // A list may end with a refusal, if its index is not ready or was dropped.
             let Some((moment, response)) = self.read(node, table, Some(level), page).await else { return };
             match response.status {
                 200 => records.extend_from_slice(items(&response, "records")),
@@ -120,7 +122,7 @@ impl Client {
             }
             self.pause(0, 300).await;
             if self.random.percent(10) {
-                self.roam();
+                self.switch_region();
             }
         }
     }
@@ -136,8 +138,9 @@ impl Client {
         wrong = wrong.or(pairs.next().map(|pair| (key_of(&pair[1]).to_owned(), "is out of order")));
         let model = self.model();
         let mut check = Check::Pages;
-        for key in model.tables[moment.table].records.keys().filter(|_| moment.stands(&model)) {
+        for key in model.tables[moment.table].records.keys().filter(|_| moment.can_judge(&model)) {
             let history = model.history(moment.table, key, &moment.seen, self.run.now());
+            // The record cannot move past the cursor: one page, order by key, or no change during the list.
             let stays = is_one_page || matches!(query, Query::Prefix(_)) || history.is_at_rest();
             match counts.get(key.as_str()) {
                 None if stays && query.judge(key, &history).0 => {
@@ -151,7 +154,7 @@ impl Client {
         }
         drop(model);
         if let Some((key, what)) = wrong {
-            self.complain(check, moment, &key, &format!("it {what} in {query:?}"));
+            self.violation(check, moment, &key, &format!("it {what} in {query:?}"));
         }
     }
 
@@ -170,7 +173,7 @@ impl Client {
             let (must, may) = query.judge(key, &model.history(table, key, &moment.seen, self.run.now()));
             (least, most) = (least + u64::from(must), most + u64::from(may));
         }
-        if moment.stands(&model) && !(least..=most).contains(&count) {
+        if moment.can_judge(&model) && !(least..=most).contains(&count) {
             let (node, table) = (self.run.name(node), &model.tables[table].name);
             self.run.violation(
                 Check::Pages,
@@ -189,10 +192,10 @@ impl Client {
                 let model = self.model();
                 let judged =
                     model.history(table, key, &moment.seen, self.run.now()).judge("group", same["fields"].get("group"));
-                let wrong = judged.err().filter(|_| moment.stands(&model));
+                let wrong = judged.err().filter(|_| moment.can_judge(&model));
                 drop(model);
                 if let Some((_, why)) = wrong {
-                    self.complain(Check::Pages, &moment, key, &format!("among the duplicates {why}"));
+                    self.violation(Check::Pages, &moment, key, &format!("among the duplicates {why}"));
                 }
             }
         }
@@ -204,7 +207,7 @@ impl Client {
         let call = if self.random.percent(70) { call.query("order", "balance") } else { call };
         let (node, level) = (self.node(), [Level::Linearizable, Level::Local][self.random.index(2)]);
         let Some((moment, response)) = self.read(node, table, Some(level), call).await else { return };
-        if response.status == 200 && next_page(&response).is_none() && !self.may_join(&self.model()) {
+        if response.status == 200 && next_page(&response).is_none() && !self.may_be_partial(&self.model()) {
             self.judge_sum(&moment, items(&response, "records"));
         }
     }

@@ -16,7 +16,7 @@ const VIOLATIONS_MAX: usize = 10;
 /// The pause before a request is sent again.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
 
-/// The facts about a run that its faults and its machine decide.
+/// The settings that depend on a run's faults and on its machine.
 #[derive(Clone, Copy, Debug)]
 pub struct Settings {
     /// The most by which the time of the cluster may differ from the true one.
@@ -29,24 +29,20 @@ pub struct Settings {
     pub patience: Duration,
 }
 
-/// The result of a run.
 #[derive(Clone, Debug, Default)]
 pub struct Report {
     /// The violations. Each begins with the [name](Check::name) of its check.
     pub violations: Vec<String>,
-    /// The number of requests.
     pub requests: u64,
-    /// The number of those that succeeded.
     pub successes: u64,
-    /// The routes of these.
+    /// The routes on which a request succeeded.
     pub routes: BTreeSet<Route>,
     /// Texts of erased data, which no node may store any more.
     pub erased: Vec<String>,
 }
 
-/// A response, as far as it says what happened.
-pub(super) enum Answer {
-    /// The request was carried out.
+/// The outcome of a request, as far as the client can know it.
+pub(super) enum Outcome {
     Done(Response),
     /// The request was judged and refused.
     Refused(Response),
@@ -78,11 +74,10 @@ pub(super) struct Run {
     pub(super) admin: String,
     pub(super) first: Administrator,
     /// The second factors of all people, by login.
-    pub(super) devices: Mutex<BTreeMap<String, Device>>,
+    pub(super) devices: Mutex<BTreeMap<String, Totp>>,
     pub(super) tenants: Vec<Tenant>,
-    /// The moments that a restore can be judged at, the oldest first.
+    /// The points in time at which a restore can be judged, the oldest first.
     pub(super) points: Mutex<Vec<Point>>,
-    /// The number of restores so far.
     pub(super) restores: u64,
     pub(super) is_over: AtomicBool,
     pub(super) report: Mutex<Report>,
@@ -108,7 +103,6 @@ impl Run {
         violations.extend((violations.len() < VIOLATIONS_MAX).then_some(line));
     }
 
-    /// Returns the nodes of these regions.
     pub(super) fn nodes(&self, regions: impl IntoIterator<Item = usize>) -> Vec<Node> {
         let of = |region: usize| (0..self.regions[region].1).map(move |index| Node { region, index });
         regions.into_iter().flat_map(of).collect()
@@ -125,31 +119,31 @@ impl Run {
     }
 
     /// Sends a request once.
-    pub(super) async fn ask(&self, node: Node, call: &Call) -> Answer {
+    pub(super) async fn send(&self, node: Node, call: &Call) -> Outcome {
         let sent = self.cluster.send(node, &call.request).await;
         let mut report = self.report.lock();
         report.requests += 1;
         let response = match sent {
             Sent::Answered(response) => response,
-            Sent::NotSent => return Answer::Unavailable,
-            Sent::Lost => return Answer::Unknown,
+            Sent::NotSent => return Outcome::Unavailable,
+            Sent::Lost => return Outcome::Unknown,
         };
         let is = |kind: &str| response.body["type"].as_str().is_some_and(|found| found.ends_with(kind));
         match response.status {
             200..300 => {
                 report.successes += 1;
                 report.routes.insert(call.route);
-                Answer::Done(response)
+                Outcome::Done(response)
             }
-            503 if is("timeout") => Answer::Unknown,
-            425 | 429 | 503 => Answer::Unavailable,
+            503 if is("timeout") => Outcome::Unknown,
+            425 | 429 | 503 => Outcome::Unavailable,
             // A region that is cut off for long refuses the sessions of others.
-            401 if is("session-expired") => Answer::Unavailable,
-            400..500 => Answer::Refused(response),
+            401 if is("session-expired") => Outcome::Unavailable,
+            400..500 => Outcome::Refused(response),
             _ => {
                 drop(report);
                 self.unexpected(node, call, &response);
-                Answer::Unknown
+                Outcome::Unknown
             }
         }
     }
@@ -160,7 +154,7 @@ impl Run {
     }
 
     /// Repeats an attempt until it has a result, for as long as a healthy cluster may take.
-    pub(super) async fn until<T, F>(&self, mut attempt: impl FnMut() -> F) -> Result<T, String>
+    pub(super) async fn retry<T, F>(&self, mut attempt: impl FnMut() -> F) -> Result<T, String>
     where
         F: Future<Output = Result<T, String>>,
     {
@@ -175,17 +169,17 @@ impl Run {
 
     /// Sends a request once, and returns why it did not succeed.
     pub(super) async fn attempt(&self, node: Node, call: &Call) -> Result<Response, String> {
-        let why = match self.ask(node, call).await {
-            Answer::Done(response) => return Ok(response),
-            Answer::Refused(response) => response.body.to_string(),
-            Answer::Unavailable | Answer::Unknown => "no service".into(),
+        let why = match self.send(node, call).await {
+            Outcome::Done(response) => return Ok(response),
+            Outcome::Refused(response) => response.body.to_string(),
+            Outcome::Unavailable | Outcome::Unknown => "no service".into(),
         };
         Err(format!("{}: {} {}: {why}", self.name(node), call.request.method, call.request.path))
     }
 
     /// Sends a request until it succeeds.
-    pub(super) async fn insist(&self, node: Node, call: &Call) -> Result<Response, String> {
-        self.until(|| self.attempt(node, call)).await
+    pub(super) async fn must_send(&self, node: Node, call: &Call) -> Result<Response, String> {
+        self.retry(|| self.attempt(node, call)).await
     }
 }
 
@@ -199,7 +193,7 @@ pub(super) fn next_page(response: &Response) -> Option<String> {
     response.body["next_page_token"].as_str().map(str::to_owned)
 }
 
-/// A moment that can be restored, with the state of each tenant around it.
+/// A point in time to which the cluster can be restored, with the state of each tenant around it.
 pub struct Point {
     pub(super) unix_ms: u64,
     pub(super) windows: Vec<Window>,
@@ -208,17 +202,18 @@ pub struct Point {
 /// The time for which a one-time code is the current one, in milliseconds.
 const STEP_MS: u64 = 30_000;
 
-/// A device that makes one-time codes. A node takes the previous, the current and the next one, each once.
-pub struct Device {
+/// A generator of one-time codes. A node accepts the previous, the current and the next one, each once.
+pub struct Totp {
     pub(super) secret: Option<String>,
+    /// The time step of the last code.
     pub(super) used: u64,
 }
 
-impl Device {
+impl Totp {
     pub(super) async fn code(&mut self, run: &Run) -> Option<String> {
         let secret = self.secret.as_ref()?;
         loop {
-            // The previous code must still be taken when it arrives.
+            // Skip the previous code if it would expire within a tenth of a step.
             let (now_ms, step) = (run.cluster.unix_ms(), self.used + 1);
             let step = step.max((now_ms + STEP_MS / 10) / STEP_MS - 1);
             if step <= now_ms / STEP_MS + 1 {

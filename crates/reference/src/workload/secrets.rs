@@ -1,12 +1,13 @@
-//! Programs that may read two fields, and lose their secrets. A node that has refused a secret never takes it again.
+//! Service accounts that may read two fields, and are then disabled. A node that has refused the secret of a disabled
+//! account must never accept it again.
 
 use super::client::Client;
-use super::run::{Answer, items};
+use super::run::{Outcome, items};
 use crate::{Check, Feature, Node, Route};
 use serde_json::json;
 use std::collections::BTreeSet;
 
-/// The fields that a program may read.
+/// The fields that a service account may read.
 const FIELDS: [&str; 2] = ["tag", "group"];
 /// The number of times that a secret is tried after it was revoked.
 const TRIES: u64 = 150;
@@ -18,22 +19,22 @@ impl Client {
             if !self.has(Feature::Secrets) || !self.pause(50, 300).await {
                 return;
             }
-            self.roam();
+            self.switch_region();
             let (node, tenant) = (self.node(), self.tenant().name);
             let name = format!("{tenant}-reader{number}");
             let body =
                 json!({"name": name, "tenant": tenant, "grants": [{"role": "reader", "tables": {"notes": FIELDS}}]});
             let call = self.as_admin(Route::CreateProgram.call(&[])).json(body);
-            let Answer::Done(created) = self.run.ask(node, &call).await else { continue };
+            let Outcome::Done(created) = self.run.send(node, &call).await else { continue };
             let secret = created.body["secret"].as_str().unwrap_or_default();
-            // Only a node that has taken the secret refuses it for the revocation, and not for being behind.
-            let mut knowing = Vec::new();
+            // Watch only nodes that have accepted the secret: others may refuse it because they are behind.
+            let mut accepting = Vec::new();
             for node in self.run.nodes(self.tenant().regions.clone()) {
-                knowing.extend((self.try_secret(node, secret).await == Some(true)).then_some(node));
+                accepting.extend((self.try_secret(node, secret).await == Some(true)).then_some(node));
             }
             let call = self.as_admin(Route::ChangeProgram.call(&[&name])).json(json!({"disabled": true}));
-            if let Answer::Done(_) = self.run.ask(node, &call).await {
-                self.watch(&knowing, secret).await;
+            if let Outcome::Done(_) = self.run.send(node, &call).await {
+                self.watch(&accepting, secret).await;
             }
         }
     }
@@ -56,12 +57,12 @@ impl Client {
         }
     }
 
-    /// Reads with a secret. Returns whether the node takes it.
+    /// Reads with a secret. Returns whether the node accepts it.
     async fn try_secret(&self, node: Node, secret: &str) -> Option<bool> {
         let call =
             Route::List.call(&[self.tenant().name, "notes"]).query("limit", 2).query("level", "local").bearer(secret);
-        match self.run.ask(node, &call).await {
-            Answer::Done(page) => {
+        match self.run.send(node, &call).await {
+            Outcome::Done(page) => {
                 let fields = items(&page, "records").iter().filter_map(|record| record["fields"].as_object());
                 if let Some((name, _)) = fields.flatten().find(|(name, _)| !FIELDS.contains(&name.as_str())) {
                     self.run
@@ -69,8 +70,8 @@ impl Client {
                 }
                 Some(true)
             }
-            Answer::Refused(response) => Some(response.status != 401),
-            Answer::Unavailable | Answer::Unknown => None,
+            Outcome::Refused(response) => Some(response.status != 401),
+            Outcome::Unavailable | Outcome::Unknown => None,
         }
     }
 }

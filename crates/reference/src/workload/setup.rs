@@ -2,7 +2,7 @@
 
 use super::client::Client;
 use super::draw::{BALANCE, ITEMS, NOTE_KEYS, UNITS};
-use super::run::{Device, Run, Tenant};
+use super::run::{Run, Tenant, Totp};
 use super::write::{Condition, Operation};
 use crate::model::Model;
 use crate::model::record::{Change, Effect};
@@ -16,12 +16,13 @@ use std::time::Duration;
 /// A time in seconds that no run reaches, even by a clock that is hours ahead.
 pub(super) const KEPT_LONG_S: u64 = 86_400;
 const FIRST: Node = Node { region: 0, index: 0 };
-const GIVEN: &str = "Correct-Horse-7-Battery";
-const CHOSEN: &str = "Better-Zebra-9-Stapler";
+/// The password that an administrator sets, and the one that each person changes it to.
+const INITIAL: &str = "Correct-Horse-7-Battery";
+const CHANGED: &str = "Better-Zebra-9-Stapler";
 
-async fn log_in(run: &Run, login: &str, password: &str, device: &mut Device) -> Result<String, String> {
+async fn log_in(run: &Run, login: &str, password: &str, device: &mut Totp) -> Result<String, String> {
     let body = json!({"login": login, "password": password, "totp": device.code(run).await});
-    let session = run.insist(FIRST, &Route::LogIn.call(&[]).json(body)).await?;
+    let session = run.must_send(FIRST, &Route::LogIn.call(&[]).json(body)).await?;
     Ok(session.body["token"].as_str().unwrap_or_default().to_owned())
 }
 
@@ -37,8 +38,8 @@ pub async fn log_in_again(run: &mut Run) -> Result<(), String> {
     for number in 0..run.tenants.len() {
         let name = run.tenants[number].name;
         if !run.tenants[number].model.lock().presence.is_in_doubt {
-            run.tenants[number].admin = again(run, &format!("{name}-tenant-admin"), CHOSEN).await?;
-            run.tenants[number].agent = again(run, &format!("{name}-agent"), CHOSEN).await?;
+            run.tenants[number].admin = again(run, &format!("{name}-tenant-admin"), CHANGED).await?;
+            run.tenants[number].agent = again(run, &format!("{name}-agent"), CHANGED).await?;
         }
     }
     Ok(())
@@ -48,14 +49,14 @@ pub async fn log_in_again(run: &mut Run) -> Result<(), String> {
 async fn person(run: &Run, by: &str, tenant: &str, role: &str) -> Result<String, String> {
     let login = format!("{tenant}-{role}");
     let body =
-        json!({"login": login, "person": login, "tenant": tenant, "password": GIVEN, "grants": [{"role": role}]});
-    let created = run.insist(FIRST, &Route::CreateUser.call(&[]).bearer(by).json(body)).await?;
+        json!({"login": login, "person": login, "tenant": tenant, "password": INITIAL, "grants": [{"role": role}]});
+    let created = run.must_send(FIRST, &Route::CreateUser.call(&[]).bearer(by).json(body)).await?;
     let mut parts = created.body["totp_uri"].as_str().unwrap_or_default().split(['?', '&']);
-    let mut device = Device { secret: parts.find_map(|part| part.strip_prefix("secret=")).map(str::to_owned), used: 0 };
-    let token = log_in(run, &login, GIVEN, &mut device).await?;
-    let body = json!({"current": GIVEN, "new": CHOSEN, "totp": device.code(run).await});
-    run.insist(FIRST, &Route::ChangePassword.call(&[]).bearer(&token).json(body)).await?;
-    let token = log_in(run, &login, CHOSEN, &mut device).await;
+    let mut device = Totp { secret: parts.find_map(|part| part.strip_prefix("secret=")).map(str::to_owned), used: 0 };
+    let token = log_in(run, &login, INITIAL, &mut device).await?;
+    let body = json!({"current": INITIAL, "new": CHANGED, "totp": device.code(run).await});
+    run.must_send(FIRST, &Route::ChangePassword.call(&[]).bearer(&token).json(body)).await?;
+    let token = log_in(run, &login, CHANGED, &mut device).await;
     run.devices.lock().insert(login, device);
     token
 }
@@ -63,7 +64,7 @@ async fn person(run: &Run, by: &str, tenant: &str, role: &str) -> Result<String,
 /// Creates a tenant in all regions, and one whose home is the second region and that may not be in the third.
 pub async fn accounts(run: &mut Run) -> Result<(), String> {
     let first = run.first.clone();
-    let mut device = Device { secret: Some(first.totp.clone()), used: 0 };
+    let mut device = Totp { secret: Some(first.totp.clone()), used: 0 };
     run.admin = log_in(run, &first.login, &first.password, &mut device).await?;
     run.devices.lock().insert(first.login, device);
     let mut random = Random::new(run.swarm.seed, 0x4e7a);
@@ -76,16 +77,16 @@ pub async fn accounts(run: &mut Run) -> Result<(), String> {
     for (name, regions) in [("acme", (0..run.regions.len()).collect()), ("globex", vec![1, 0])] {
         let names: Vec<&str> = regions.iter().map(|region: &usize| run.regions[*region].0.as_str()).collect();
         let body = json!({"name": name, "allowed_regions": names});
-        run.insist(FIRST, &Route::CreateTenant.call(&[]).bearer(&run.admin).json(body)).await?;
+        run.must_send(FIRST, &Route::CreateTenant.call(&[]).bearer(&run.admin).json(body)).await?;
         let admin = person(run, &run.admin, name, "tenant-admin").await?;
         let agent = person(run, &admin, name, "agent").await?;
         let body = json!({"name": format!("{name}-auditor"), "tenant": name, "grants": [{"role": "auditor"}]});
-        let program = run.insist(FIRST, &Route::CreateProgram.call(&[]).bearer(&admin).json(body)).await?;
+        let program = run.must_send(FIRST, &Route::CreateProgram.call(&[]).bearer(&admin).json(body)).await?;
         let auditor = program.body["secret"].as_str().unwrap_or_default().to_owned();
         let model = Mutex::new(Model { skew: run.settings.skew, ..Model::default() });
         run.tenants.push(Tenant { name, regions, admin, agent, auditor, model });
     }
-    run.insist(FIRST, &Route::Retain.call(&[]).bearer(&run.admin).json(json!({"logs": logs}))).await.map(drop)
+    run.must_send(FIRST, &Route::Retain.call(&[]).bearer(&run.admin).json(json!({"logs": logs}))).await.map(drop)
 }
 
 /// Returns the description of a table with fields of all types and merge rules.
@@ -156,20 +157,20 @@ pub async fn tables(run: &Arc<Run>) -> Result<(), String> {
     let mut random = Random::new(run.swarm.seed, 0x7ab1);
     for (number, tenant) in run.tenants.iter().enumerate() {
         let create = |body| Route::CreateTable.call(&[tenant.name]).bearer(&tenant.admin).json(body);
-        run.insist(FIRST, &create(json!({"name": "marks", "fields": [{"name": "n", "kind": "int"}]}))).await?;
+        run.must_send(FIRST, &create(json!({"name": "marks", "fields": [{"name": "n", "kind": "int"}]}))).await?;
         for (role, description, holds, lifetime) in plans(run, number, &mut random) {
-            let view = run.insist(FIRST, &create(description)).await?.body;
+            let view = run.must_send(FIRST, &create(description)).await?.body;
             let name = view["name"].as_str().unwrap_or_default().to_owned();
             if let Some(lifetime) = lifetime {
                 let body = json!({"tables": [{"tenant": tenant.name, "table": name, "seconds": lifetime.as_secs()}]});
-                run.insist(FIRST, &Route::Retain.call(&[]).bearer(&run.admin).json(body)).await?;
+                run.must_send(FIRST, &Route::Retain.call(&[]).bearer(&run.admin).json(body)).await?;
             }
             let constraint = if holds { Constraint::Holds } else { Constraint::Absent };
             tenant.model.lock().tables.push(Table { name, role, view, constraint, lifetime, ..Table::default() });
         }
     }
     for number in 0..run.tenants.len() {
-        let mut client = Client::new(run, number, Random::new(random.draw(), 0));
+        let mut client = Client::new(run, number, Random::new(random.next_u64(), 0));
         let count = client.model().tables.len();
         for table in (0..count).rev() {
             client.await_table(table).await?;
@@ -189,7 +190,7 @@ async fn fill(client: &mut Client, table: usize) -> Result<(), String> {
         }
         Role::Stock => (0..ITEMS).map(|item| (format!("i{item}"), counter("units", UNITS))).collect(),
         Role::Seats => Vec::new(),
-        // A copy takes a hundred records at once.
+        // A copy reads a hundred records at once, so it needs more than that to be torn.
         Role::Bank => {
             let count = if client.run.swarm.has(Feature::Copies) { 250 } else { client.random.between(8, 40) };
             (0..count).map(|account| (format!("a{account:03}"), counter("balance", BALANCE))).collect()
@@ -198,7 +199,7 @@ async fn fill(client: &mut Client, table: usize) -> Result<(), String> {
     // Each item of the stock begins in a region of its own.
     for records in records.chunks(if role == Role::Stock { 1 } else { 128 }) {
         let put = |(key, change): &(String, Change)| Operation::new(table, key, change.clone(), Condition::Absent);
-        client.roam();
+        client.switch_region();
         if !client.write(records.iter().map(put).collect()).await {
             return Err(format!("the first records of a table of {} were not written", client.tenant().name));
         }

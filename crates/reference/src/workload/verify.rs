@@ -1,4 +1,4 @@
-//! The end of a run: in a healthy cluster at rest, every node must have what the clients were told.
+//! The end of a run: in a healthy cluster at rest, every node must agree with the responses that clients got.
 
 use super::client::{Client, Level};
 use super::draw::GROUPS;
@@ -16,17 +16,18 @@ use tokio::time::Instant;
 
 pub(super) type Verdict<T = ()> = Result<T, (Check, String)>;
 
-pub(super) fn unserved(why: String) -> (Check, String) {
+pub(super) fn no_service(why: String) -> (Check, String) {
     (Check::Service, why)
 }
 
-/// Checks everything.
+/// Waits for replication, then checks feeds, tables, erasures and convergence. Tenants and tables that are or may be
+/// discarded (`is_in_doubt`) are skipped. Legal holds end first, because they block expiry and erasure.
 pub async fn all(run: &Arc<Run>, followers: Vec<Follower>) -> Verdict {
     let client = |tenant| Client::new(run, tenant, Random::new(run.swarm.seed, 0xf1a1));
     let (mut present, discarded): (Vec<Client>, Vec<Client>) =
         (0..run.tenants.len()).map(client).partition(|client| !client.model().presence.is_in_doubt);
     for client in &mut present {
-        replicate(client).await.map_err(unserved)?;
+        replicate(client).await.map_err(no_service)?;
     }
     for follower in followers {
         follower.finish().await;
@@ -44,12 +45,13 @@ pub async fn all(run: &Arc<Run>, followers: Vec<Follower>) -> Verdict {
         client.verify_erasures().await?;
     }
     for client in discarded.iter().filter(|client| client.model().is_destroyed) {
-        certificate(client).await?;
+        await_tenant_erasure(client).await?;
     }
-    run.until(|| compare(run)).await.map_err(|why| (Check::Convergence, why))
+    run.retry(|| compare(run)).await.map_err(|why| (Check::Convergence, why))
 }
 
-/// Waits until all regions of a tenant have all its acknowledged writes.
+/// Waits until all regions of a tenant have all its acknowledged writes. Changes replicate in order, so it is enough
+/// that one more write from each region is confirmed by all others.
 pub async fn replicate(client: &mut Client) -> Result<(), String> {
     let (run, tenant, durable) = (&client.run, client.tenant(), client.model().acknowledged_writes());
     let put = json!({"op": "put", "table": "marks", "key": "mark", "fields": {"n": 1}, "overwrite": true});
@@ -60,14 +62,14 @@ pub async fn replicate(client: &mut Client) -> Result<(), String> {
             200 => Ok(()),
             _ => Err(format!("a write of {} in {} reaches no other regions", tenant.name, run.regions[*region].0)),
         };
-        run.until(&write).await?;
+        run.retry(&write).await?;
     }
     tenant.regions.iter().for_each(|region| client.model().apply(*region, &durable));
     Ok(())
 }
 
-/// Waits until a tenant that was deleted for good is erased.
-async fn certificate(client: &Client) -> Verdict {
+/// Waits until a tenant that was deleted permanently is erased.
+async fn await_tenant_erasure(client: &Client) -> Verdict {
     let (run, name) = (&client.run, client.tenant().name);
     let call = Route::Erasures.call(&[]).bearer(&run.admin);
     let has_ended = async || {
@@ -80,13 +82,13 @@ async fn certificate(client: &Client) -> Verdict {
     };
     // A hold that was asked for without a response may have come after the deletion, and cannot be ended any more.
     if !client.model().may_be_held {
-        run.until(&has_ended).await.map_err(|why| (Check::Removal, why))?;
+        run.retry(&has_ended).await.map_err(|why| (Check::Removal, why))?;
         run.report.lock().erased.push(format!("{name}~"));
     }
     Ok(())
 }
 
-/// Checks that the regions' own hashes are equal where they have the same changes, and that they have.
+/// Checks that all regions report the same state of each partition that they hold completely.
 async fn compare(run: &Run) -> Result<(), String> {
     let mut known: BTreeMap<String, Value> = BTreeMap::new();
     for region in 0..run.regions.len() {
@@ -106,7 +108,7 @@ impl Client {
         let node = self.node();
         let now = self.run.now();
         self.model().holds.iter_mut().for_each(|(_, ended)| *ended = ended.or(Some(now)));
-        self.run.insist(node, &self.hold(None)).await.map(drop).map_err(unserved)
+        self.run.must_send(node, &self.hold(None)).await.map(drop).map_err(no_service)
     }
 
     /// Reads a whole list at a node, and judges it.
@@ -130,15 +132,16 @@ impl Client {
                 }
                 other if Instant::now() >= until => {
                     let (node, why) = (self.run.name(node), other.map(|(_, page)| page.body));
-                    return Err(unserved(format!("{node} does not list {}: {why:?}", call.request.path)));
+                    return Err(no_service(format!("{node} does not list {}: {why:?}", call.request.path)));
                 }
                 _ => drop(self.pause(200, 200).await),
             }
         }
     }
 
+    /// Lists a table at every node. Then all its records must expire, or all its stock must sell, if either applies.
     async fn verify(&mut self, table: usize) -> Verdict {
-        self.await_table(table).await.map_err(unserved)?;
+        self.await_table(table).await.map_err(no_service)?;
         let (role, expires) = {
             let known = &self.model().tables[table];
             (known.role, known.lifetime.is_some())
@@ -208,6 +211,7 @@ impl Client {
             }
             self.pause(500, 500).await;
         }
+        // Collect for each erased record the `tag` values, unique to each write, that must be gone.
         let (durable, mut erased) = (self.model().durable(), Vec::new());
         self.tenant().regions.iter().for_each(|region| self.model().apply(*region, &durable));
         {
@@ -238,6 +242,7 @@ impl Client {
             }
         }
         let model = self.model();
+        // The caller searches the nodes' storage for these tags. An erasure does not reach the copies of a table.
         let uncopied = erased.into_iter().filter(|((table, _), _)| !model.tables[*table].is_copied);
         self.run.report.lock().erased.extend(uncopied.flat_map(|(_, tags)| tags));
         Ok(())

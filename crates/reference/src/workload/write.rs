@@ -1,7 +1,11 @@
 //! Sends writes, enters them in the model, and judges their responses.
+//!
+//! `begin` enters a write before it is sent, `acknowledge` and `judge_refusal` judge the response. A `Moment` is the
+//! model's state when the request was sent: `applied` and `seen` are the writes that it must see. A table's
+//! `constraint` is its minimum (stock), or that it is strong: all its writes go through the home region, `regions[0]`.
 
 use super::client::{Client, Moment};
-use super::run::Answer;
+use super::run::Outcome;
 use crate::model::record::{Change, Effect, Effects, Entry};
 use crate::model::table::{Constraint, Role, Rule, rule, stem};
 use crate::model::{Model, Write, WriteId};
@@ -12,7 +16,6 @@ use serde_json::{Map, Value, json};
 /// The number of attempts for a write whose outcome is unknown, all with the same idempotency key.
 const ATTEMPTS: usize = 5;
 
-/// A precondition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Condition {
     Any,
@@ -21,7 +24,6 @@ pub enum Condition {
     Matches(String),
 }
 
-/// The change of one record.
 #[derive(Clone, Debug)]
 pub struct Operation {
     pub table: usize,
@@ -83,8 +85,7 @@ impl Operation {
     }
 }
 
-/// A write on its way.
-struct Sending {
+struct PendingWrite {
     id: WriteId,
     operations: Vec<Operation>,
     /// The moment of each operation's table.
@@ -103,42 +104,43 @@ impl Client {
         }
         let mut sending = self.begin(operations);
         let call = self.request(&sending);
-        let (mut node, mut is_open) = (sending.moments[0].node, false);
+        let (mut node, mut is_unknown) = (sending.moments[0].node, false);
         for _ in 0..ATTEMPTS {
-            match self.run.ask(node, &call).await {
-                Answer::Done(response) => {
+            match self.run.send(node, &call).await {
+                Outcome::Done(response) => {
                     self.acknowledge(&sending, &response);
                     return true;
                 }
                 // The first attempt may still be on its way.
-                Answer::Refused(_) if is_open => return false,
-                Answer::Refused(response) => {
-                    self.refuse(&sending, &call, &response);
+                Outcome::Refused(_) if is_unknown => return false,
+                Outcome::Refused(response) => {
+                    self.judge_refusal(&sending, &call, &response);
                     break;
                 }
-                Answer::Unavailable if !is_open => break,
-                Answer::Unavailable | Answer::Unknown => is_open = true,
+                Outcome::Unavailable if !is_unknown => break,
+                Outcome::Unavailable | Outcome::Unknown => is_unknown = true,
             }
             self.pause(100, 1_500).await;
             // A region that has lost its disks does not know the idempotency key.
-            if !sending.moments[0].is_whole(&self.model()) {
+            if !sending.moments[0].is_lossless(&self.model()) {
                 return false;
             }
             (node, sending.is_repeated) = (self.node(), true);
         }
-        self.model().writes[sending.id].is_refused = !is_open;
-        self.give_way();
+        // After an attempt with an unknown outcome, the write may still take effect at any time.
+        self.model().writes[sending.id].is_refused = !is_unknown;
+        self.fail_over();
         false
     }
 
-    /// Enters a write in the model.
-    fn begin(&mut self, mut operations: Vec<Operation>) -> Sending {
+    fn begin(&mut self, mut operations: Vec<Operation>) -> PendingWrite {
         let (node, regions) = (self.node(), self.tenant().regions.clone());
         let strong: Vec<Constraint> = {
             let model = self.model();
             let tables = operations.iter().map(|operation| &model.tables[operation.table]);
             tables.filter(|table| table.role != Role::Stock).map(|table| table.constraint).collect()
         };
+        // A write of a strong table takes effect in the home region; while it becomes strong, the region is unknown.
         let region = match () {
             () if strong.contains(&Constraint::Holds) || node.region == regions[0] => Some(regions[0]),
             () if strong.contains(&Constraint::Requested) => None,
@@ -162,10 +164,10 @@ impl Client {
             let entry = Entry { write: id, change: operation.change.clone(), is_settled: false };
             table.records.entry(operation.key.clone()).or_default().push(entry);
         }
-        Sending { id, operations, moments, remote, is_repeated: false }
+        PendingWrite { id, operations, moments, remote, is_repeated: false }
     }
 
-    fn request(&mut self, sending: &Sending) -> Call {
+    fn request(&mut self, sending: &PendingWrite) -> Call {
         let call = match &sending.operations[..] {
             [one] if one.condition != Condition::Any => {
                 let call = self.call(one.route(), one.table, &one.key);
@@ -191,8 +193,9 @@ impl Client {
         }
     }
 
-    /// Returns the moment of a write, less what it need not see because its table may have become strong meanwhile.
-    fn effective(&self, sending: &Sending) -> Moment {
+    /// Returns the moment of a write. If its table may have become strong meanwhile, the write may have gone to the
+    /// home region, and then needs to see only the writes of its session.
+    fn effective(&self, sending: &PendingWrite) -> Moment {
         let (mut model, mut moment) = (self.model(), sending.moments[0].clone());
         let is_changing = |one: &Operation| {
             let table = &model.tables[one.table];
@@ -207,21 +210,22 @@ impl Client {
         moment
     }
 
-    fn acknowledge(&mut self, sending: &Sending, response: &Response) {
+    fn acknowledge(&mut self, sending: &PendingWrite, response: &Response) {
         let mut moment = self.effective(sending);
         let (mut model, now) = (self.model(), self.run.now());
         for (operation, of_table) in sending.operations.iter().zip(&sending.moments) {
             let is_settled = !sending.is_repeated && of_table.is_settled(&model);
             let entries = model.tables[operation.table].records.get_mut(&operation.key).into_iter().flatten();
             entries.filter(|entry| entry.write == sending.id).for_each(|entry| entry.is_settled = is_settled);
-            if of_table.stands(&model) {
+            if of_table.can_judge(&model) {
                 self.judge_success(&mut model, sending.id, operation, &moment);
             }
         }
         model.writes[sending.id].acknowledged = Some(now);
         moment.applied.insert(sending.id);
         moment.seen.insert(sending.id);
-        if sending.remote > 0 && response.status != 202 && moment.is_whole(&model) {
+        // Other regions confirmed it (202 says they did not). Which ones is known only if it waited for all.
+        if sending.remote > 0 && response.status != 202 && moment.is_lossless(&model) {
             model.writes[sending.id].is_remote = true;
             let regions = &self.tenant().regions;
             regions
@@ -230,7 +234,8 @@ impl Client {
                 .for_each(|one| model.apply(*one, &moment.applied));
         }
         drop(model);
-        self.learn(&moment, &moment.applied, response);
+        self.update_session(&moment, &moment.applied, response);
+        // A returned record is judged like a read, and a counter that was just set must show exactly that value.
         if let (Some(fields), [operation]) = (response.body["record"]["fields"].as_object(), &sending.operations[..]) {
             self.judge_record(&moment, &operation.key, Some(&response.body["record"]));
             let is_other = |(name, found): &(&String, &Value)| {
@@ -238,7 +243,7 @@ impl Client {
                 is_counter && matches!(operation.effect(stem(name)), Some(Effect::Set(value)) if value != *found)
             };
             if let Some((name, found)) = fields.iter().find(is_other) {
-                self.complain(
+                self.violation(
                     Check::Counters,
                     &moment,
                     &operation.key,
@@ -257,18 +262,19 @@ impl Client {
             Condition::Absent => history.may_be_absent(),
             Condition::Exists | Condition::Matches(_) => history.may_exist(),
         };
-        let place = format!("{}/{}/{key}", self.tenant().name, model.tables[*table].name);
+        let path = format!("{}/{}/{key}", self.tenant().name, model.tables[*table].name);
         if !is_possible {
             self.run
-                .violation(Check::Records, &format!("{place}: {id} passed {condition:?} after {}", history.describe()));
+                .violation(Check::Records, &format!("{path}: {id} passed {condition:?} after {}", history.describe()));
         }
+        // Only one write may match an entity tag in a region, or get a seat or an order's key under the constraint.
         let mut claims = Vec::new();
         if let (Condition::Matches(tag), Some(region)) = (condition, moment.region) {
-            claims.push((format!("{place} at {tag} in region {region}"), true));
+            claims.push((format!("{path} at {tag} in region {region}"), true));
         }
         if let Some(Effect::Set(seat)) = operation.effect("seat") {
             claims
-                .extend([(format!("seat {seat}"), *is_constrained), (format!("the new key {place}"), *is_constrained)]);
+                .extend([(format!("seat {seat}"), *is_constrained), (format!("the new key {path}"), *is_constrained)]);
         }
         for (what, is_constrained) in claims {
             if let Some(other) = model.claim(what.clone(), id, is_constrained) {
@@ -277,8 +283,8 @@ impl Client {
         }
     }
 
-    /// Checks that a refusal has a cause.
-    fn refuse(&self, sending: &Sending, call: &Call, response: &Response) {
+    /// Checks that a refusal has a cause: a discarded table or tenant, or an operation whose conditions may fail.
+    fn judge_refusal(&self, sending: &PendingWrite, call: &Call, response: &Response) {
         let moment = self.effective(sending);
         if self.is_hidden(&moment, call, response) {
             return;
@@ -296,6 +302,7 @@ impl Client {
                 (404 | 412, Condition::Exists) => history.may_be_absent(),
                 (412, Condition::Absent) => history.may_exist(),
                 (404 | 412, Condition::Matches(_)) => true,
+                // The stock may be too low, or another write may have the seat.
                 (409, _) => match (operation.effect("units"), operation.effect("seat")) {
                     (Some(Effect::Add(by)), _) => *by < 0 && history.sum("units").start().saturating_add(*by) < 0,
                     (_, Some(Effect::Set(seat))) => is_sold(seat),
@@ -305,7 +312,7 @@ impl Client {
                 (422, _) => !of_table.is_settled(&model),
                 _ => false,
             };
-            is_possible || !of_table.stands(&model)
+            is_possible || !of_table.can_judge(&model)
         };
         if !sending.operations.iter().zip(&sending.moments).any(has_cause) {
             let check = match response.status {
@@ -315,7 +322,7 @@ impl Client {
             };
             drop(model);
             let why = format!("write {} was refused without a cause: {}", sending.id, response.body);
-            self.complain(check, &moment, &sending.operations[0].key, &why);
+            self.violation(check, &moment, &sending.operations[0].key, &why);
         }
     }
 }

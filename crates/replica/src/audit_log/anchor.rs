@@ -11,18 +11,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The interval at which changed roots are anchored.
-const ANCHOR_EVERY: Duration = Duration::from_secs(10);
+const ANCHOR_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Runs until the node stops. Acts only while this node leads group 0.
 pub async fn run(node: Arc<Node>) {
-    let first = GroupId::new(0);
+    let group_zero = GroupId::new(0);
+    // The size of each audit log at its last anchor.
     let mut anchored: BTreeMap<GroupId, u64> = BTreeMap::new();
     loop {
-        tokio::time::sleep(ANCHOR_EVERY).await;
-        if !node.data[&first].group.is_leader() {
+        tokio::time::sleep(ANCHOR_INTERVAL).await;
+        if !node.data[&group_zero].group.is_leader() {
             continue;
         }
-        for (group, data) in node.data.iter().filter(|(group, _)| **group != first) {
+        for (group, data) in node.data.iter().filter(|(group, _)| **group != group_zero) {
             let (size, root) = data.machine.audit_head();
             if anchored.get(group) == Some(&size) {
                 continue;
@@ -34,7 +35,7 @@ pub async fn run(node: Arc<Node>) {
                 node: node.local.id,
                 ..AuditDraft::new(audit::Action::AuditAnchor)
             };
-            if node.propose(first, &Command::Note(draft)).await.is_ok() {
+            if node.propose(group_zero, &Command::Audit(draft)).await.is_ok() {
                 anchored.insert(*group, size);
             }
         }

@@ -1,4 +1,6 @@
 //! The write path of the audit log, for everything that is not part of a command: denials, reads, and tasks.
+//!
+//! Start at [`record`], which builds entries. Reads of records go through [`reads`], which writes them in batches.
 
 pub mod anchor;
 pub mod journal;

@@ -1,4 +1,4 @@
-//! The reads of one group that the audit log does not have yet.
+//! The served reads of one group that are not in the audit log yet, and the back pressure when too many wait.
 
 use super::journal::Journal;
 use super::queue::{Queue, View};
@@ -12,21 +12,21 @@ use tokio::sync::{Notify, watch};
 
 /// The maximum number of entries that are not written yet. At the bound, further reads wait.
 const UNWRITTEN_MAX: u64 = 8_192;
-/// The age of the oldest unwritten entry from which on further reads wait.
-const UNWRITTEN_FOR: Duration = Duration::from_secs(1);
-/// The time for which the entry about a session and a table counts.
-const OPEN_FOR: Duration = Duration::from_secs(3_600);
-/// The maximum number of such entries that are remembered. When it is reached, all are forgotten and written again.
+/// The maximum age of the oldest unwritten entry. Beyond it, further reads wait.
+const UNWRITTEN_AGE_MAX: Duration = Duration::from_secs(1);
+/// The time for which a `table.open` entry covers further reads of that table by the same session.
+const OPEN_TTL: Duration = Duration::from_secs(3_600);
+/// The maximum number of cached `table.open` entries. At the bound the cache is cleared, and they are written again.
 const OPEN_MAX: usize = 100_000;
 
 /// A session that reads a table.
 type Reader = (Option<SessionId>, TenantId, TableId);
 
-/// The reads that this node has answered in one group, until the audit log has them.
+/// The reads that this node has served in one group, until the audit log has them.
 pub struct PendingReads {
-    /// The other nodes of the region, one of which writes the batches.
+    /// The other nodes of the region.
     pub(crate) others: Vec<NodeId>,
-    /// The readers of which the audit log knows, and since when.
+    /// The readers that have a `table.open` entry in the audit log, with its monotonic time.
     open: Mutex<BTreeMap<Reader, Duration>>,
     pub(super) unwritten: Mutex<Unwritten>,
     pub(super) arrived: Notify,
@@ -36,14 +36,14 @@ pub struct PendingReads {
 
 pub(super) struct Unwritten {
     pub(super) queue: Queue,
-    /// The time since which the first entry of this process waits.
+    /// The monotonic time at which the queue became non-empty, or its last batch was committed.
     since: Duration,
     /// The Raft log index of the last batch that was committed.
     pub(super) committed: Option<u64>,
 }
 
 impl Unwritten {
-    /// Returns the number of this process's entries.
+    /// Returns the number of this process's unwritten entries.
     pub(super) fn len(&self) -> u64 {
         self.queue.count() - self.queue.written()
     }
@@ -64,10 +64,10 @@ impl PendingReads {
     }
 
     pub(super) fn is_open(&self, reader: &Reader, now: Duration) -> bool {
-        self.open.lock().get(reader).is_some_and(|since| now < *since + OPEN_FOR)
+        self.open.lock().get(reader).is_some_and(|since| now < *since + OPEN_TTL)
     }
 
-    pub(super) fn opened(&self, reader: Reader, now: Duration) {
+    pub(super) fn mark_open(&self, reader: Reader, now: Duration) {
         let mut open = self.open.lock();
         if open.len() >= OPEN_MAX {
             open.clear();
@@ -88,7 +88,7 @@ impl PendingReads {
     /// Whether so many entries are unwritten, or for so long, that further reads must wait.
     pub(super) fn is_behind(&self, now: Duration) -> bool {
         let unwritten = self.unwritten.lock();
-        let is_old = unwritten.len() > 0 && now > unwritten.since + UNWRITTEN_FOR;
+        let is_old = unwritten.len() > 0 && now > unwritten.since + UNWRITTEN_AGE_MAX;
         is_old || unwritten.len() >= UNWRITTEN_MAX
     }
 
@@ -98,20 +98,20 @@ impl PendingReads {
         queue.has_earlier() || queue.written() < count
     }
 
-    /// Forgets the first entries, which were committed at a Raft log index.
-    pub(super) fn forget(&self, count: usize, index: u64, now: Duration) {
+    /// Removes the first `count` entries, which were committed at the Raft log index `index`.
+    pub(super) fn mark_written(&self, count: usize, index: u64, now: Duration) {
         let mut unwritten = self.unwritten.lock();
-        unwritten.queue.forget(count);
+        unwritten.queue.remove_written(count);
         (unwritten.since, unwritten.committed) = (now, Some(index));
         let written = unwritten.queue.written();
         drop(unwritten);
         self.written.send_replace(written);
     }
 
-    /// Waits until the audit log has all reads that were answered before.
+    /// Waits until the audit log has all reads that were served before the call.
     pub async fn flushed(&self) {
         let count = self.unwritten.lock().queue.count();
-        // The sender lives as long as this.
+        // Cannot fail: `self` owns the sender.
         let _ = self.written.subscribe().wait_for(|written| *written >= count).await;
     }
 }

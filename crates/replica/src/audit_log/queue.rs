@@ -1,17 +1,17 @@
-//! The audit log entries of answered reads, from the response until the log has them.
+//! The queue of audit log entries for served reads, from the response until the log has them.
 //!
-//! Entries are numbered, so that the log takes each once however often it is sent. The journal has a record for each
+//! Entries are numbered, so that the log appends each once however often it is sent. The journal has a record for each
 //! read, with the number of its entry. Reads without a request id that differ only in the records that they list share
 //! an entry, until a batch is made: an entry that may have been sent never changes.
 
 use super::journal::Journal;
-use machine::command::{Command, Views};
+use machine::command::{Command, ReadAudits};
 use machine::draft::AuditDraft;
 use model::NodeId;
 use model::codec::{decode, encode, encode_sized};
 use model::limit::PAGE_RECORDS_MAX;
 use std::borrow::Cow;
-use std::collections::btree_map::Entry as Place;
+use std::collections::btree_map::Entry as MapEntry;
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 
@@ -21,7 +21,7 @@ const BATCH_MAX: usize = 512;
 const BATCH_BYTES: usize = 256 * 1024;
 /// The size in bytes at which the list of an entry takes no more reads.
 const LIST_BYTES: usize = 32 * 1024;
-/// The usual size of a read in the journal, in bytes.
+/// The initial buffer capacity for one encoded read, in bytes.
 const USUAL_BYTES: usize = 320;
 
 /// A read: its time in milliseconds, and its audit draft.
@@ -29,47 +29,46 @@ pub(super) type View = (u64, AuditDraft);
 
 /// An entry for one or several reads.
 struct Entry {
-    /// The process that answered them, and the entry's number in that process.
+    /// The boot id of the process that served them, and the entry's number in that process.
     id: (u64, u64),
-    /// The place of its first read in the journal.
-    place: usize,
+    /// The offset of its first read in the journal, in records.
+    offset: usize,
     content: Content,
 }
 
 enum Content {
-    /// An entry that may take more reads, and the number of those that it has.
+    /// An entry into which more reads may be merged, and the number of reads in it.
     Open(Box<View>, usize),
-    /// An encoded [`View`]. The memory of its draft serves the next request while it is still in the processor's cache.
+    /// An encoded [`View`]. Encoding at once frees the draft's memory for reuse while it is in the processor's cache.
     Closed(Vec<u8>),
 }
 
 /// The first entries of a queue, for the audit log.
 pub(super) struct Batch {
-    /// The number of entries.
     pub count: usize,
-    /// An encoded [`Command::Views`].
+    /// An encoded [`Command::ReadAudits`].
     pub command: Vec<u8>,
 }
 
 /// The entries that the audit log lacks: those that earlier processes left, then those of this one.
 pub(super) struct Queue {
-    /// A random number of this process.
+    /// A random id of this process.
     boot_id: u64,
     journal: Box<dyn Journal>,
-    /// The places of the journal's first record and of its next one.
-    places: std::ops::Range<usize>,
+    /// The offsets of the journal's first record and of its next one.
+    offsets: std::ops::Range<usize>,
     entries: VecDeque<Entry>,
     /// The number of this process's entries so far.
     count: u64,
-    /// The numbers of the entries that take more reads, by their drafts without values.
+    /// The numbers of the entries that are open for merging, keyed by their drafts without values.
     open: BTreeMap<AuditDraft, u64>,
 }
 
 impl Content {
-    /// Adds the records that another read lists.
-    fn join(&mut self, draft: &AuditDraft) {
+    /// Appends the JSON list of another read to this entry's: `[a]` and `[b]` become `[a,b]`.
+    fn merge(&mut self, draft: &AuditDraft) {
         let Self::Open(view, reads) = self else { return };
-        let more = listed(draft).and_then(|list| list.strip_prefix('['));
+        let more = record_list(draft).and_then(|list| list.strip_prefix('['));
         if let (Some((_, Some(list))), Some(more)) = (&mut view.1.values, more) {
             list.pop();
             list.extend([",", more]);
@@ -79,7 +78,7 @@ impl Content {
 
     fn has_room(&self) -> bool {
         let Self::Open(view, reads) = self else { return false };
-        *reads < PAGE_RECORDS_MAX && listed(&view.1).is_some_and(|list| list.len() < LIST_BYTES)
+        *reads < PAGE_RECORDS_MAX && record_list(&view.1).is_some_and(|list| list.len() < LIST_BYTES)
     }
 
     fn encoded(&self) -> Cow<'_, [u8]> {
@@ -90,31 +89,32 @@ impl Content {
     }
 }
 
-/// Returns the records that a read saw, as a JSON list.
-fn listed(draft: &AuditDraft) -> Option<&str> {
+/// Returns the records that a read saw, as a JSON list. A draft's `values` are `(old, new)`; the list is in `new`.
+fn record_list(draft: &AuditDraft) -> Option<&str> {
     draft.values.as_ref()?.1.as_deref()
 }
 
 impl Queue {
-    /// Continues with the reads that earlier processes left in the journal.
+    /// Continues with the reads that earlier processes left in the journal. Skips records that cannot be decoded.
     pub fn new(boot_id: u64, mut journal: Box<dyn Journal>) -> io::Result<Self> {
         let records = journal.records()?;
+        // `known` maps an entry's id to its index in `entries`. Records with the same id were merged, and are again.
         let (mut entries, mut known) = (VecDeque::<Entry>::new(), BTreeMap::new());
-        for (place, record) in records.iter().enumerate() {
+        for (offset, record) in records.iter().enumerate() {
             let Ok((boot_id, number, view)) = decode::<(u64, u64, View)>(record) else { continue };
             match known.entry((boot_id, number)) {
-                Place::Occupied(at) => entries[*at.get()].content.join(&view.1),
-                Place::Vacant(at) => {
+                MapEntry::Occupied(at) => entries[*at.get()].content.merge(&view.1),
+                MapEntry::Vacant(at) => {
                     at.insert(entries.len());
                     entries.push_back(Entry {
                         id: (boot_id, number),
-                        place,
+                        offset,
                         content: Content::Open(Box::new(view), 1),
                     });
                 }
             }
         }
-        Ok(Self { boot_id, journal, places: 0..records.len(), entries, count: 0, open: BTreeMap::new() })
+        Ok(Self { boot_id, journal, offsets: 0..records.len(), entries, count: 0, open: BTreeMap::new() })
     }
 
     /// Returns the number of this process's entries so far.
@@ -138,15 +138,15 @@ impl Queue {
 
     /// Adds a read, or gives it back if the journal cannot be written.
     pub fn add(&mut self, mut view: View) -> Option<View> {
-        let may_share = view.1.request_id.is_none() && listed(&view.1).is_some_and(|list| list != "[]");
-        let shared = if may_share { self.open_for(&mut view.1) } else { None };
+        let may_share = view.1.request_id.is_none() && record_list(&view.1).is_some_and(|list| list != "[]");
+        let shared = if may_share { self.find_open(&mut view.1) } else { None };
         let id = shared.map_or((self.boot_id, self.count), |at| self.entries[at].id);
         if let Err(error) = self.journal.append(encode_sized(&(id.0, id.1, &view), USUAL_BYTES)) {
             tracing::warn!(%error, "the read journal cannot be written, so this read waits for the audit log");
             return Some(view);
         }
         if let Some(at) = shared {
-            self.entries[at].content.join(&view.1);
+            self.entries[at].content.merge(&view.1);
         } else {
             let content = if may_share {
                 self.open.insert(AuditDraft { values: None, ..view.1.clone() }, self.count);
@@ -154,24 +154,26 @@ impl Queue {
             } else {
                 Content::Closed(encode_sized(&view, USUAL_BYTES))
             };
-            self.entries.push_back(Entry { id, place: self.places.end, content });
+            self.entries.push_back(Entry { id, offset: self.offsets.end, content });
             self.count += 1;
         }
-        self.places.end += 1;
+        self.offsets.end += 1;
         None
     }
 
-    /// Returns the index of the entry that a read can share. The draft is as before afterwards.
-    fn open_for(&self, draft: &mut AuditDraft) -> Option<usize> {
+    /// Returns the index of the entry that a read can share. The draft is unchanged on return.
+    fn find_open(&self, draft: &mut AuditDraft) -> Option<usize> {
         let values = draft.values.take();
         let number = self.open.get(draft).copied();
         draft.values = values;
+        // Numbers are consecutive, and the last entry has `count - 1`.
         let at = self.entries.len() - (self.count - number?) as usize;
         self.entries[at].content.has_room().then_some(at)
     }
 
-    /// Returns the next entries for the audit log.
+    /// Returns the next consecutive entries of one process. They stay queued until `remove_written` is called.
     pub fn batch(&mut self, node: NodeId) -> Option<Batch> {
+        // From here on the queued entries may have been sent, so no read may join them.
         self.open.clear();
         let (boot_id, first) = self.entries.front()?.id;
         let (mut drafts, mut size_bytes) = (Vec::new(), 0);
@@ -183,23 +185,25 @@ impl Queue {
             size_bytes += encoded.len();
             drafts.push(encoded);
         }
-        // The drafts end the command, and a list is encoded as its length and its items. Each piece has a version byte.
-        let empty = encode(&Command::Views(Views { node, boot_id, first, drafts: Vec::new() }));
+        // Splices the encoded drafts into the command, whose last field they are. A list is encoded as its length and
+        // its items, so the empty list's length (the last byte) is cut off, as is the leading version byte of each
+        // part.
+        let empty = encode(&Command::ReadAudits(ReadAudits { node, boot_id, first, drafts: Vec::new() }));
         let length = encode(&drafts.len());
-        let mut pieces = vec![&empty[..empty.len() - 1], &length[1..]];
-        pieces.extend(drafts.iter().map(|draft| &draft[1..]));
-        Some(Batch { count: drafts.len(), command: pieces.concat() })
+        let mut parts = vec![&empty[..empty.len() - 1], &length[1..]];
+        parts.extend(drafts.iter().map(|draft| &draft[1..]));
+        Some(Batch { count: drafts.len(), command: parts.concat() })
     }
 
-    /// Forgets the `count` entries of the last batch, which the audit log has now.
-    pub fn forget(&mut self, count: usize) {
+    /// Removes the `count` entries of the last batch, which the audit log has now.
+    pub fn remove_written(&mut self, count: usize) {
         self.entries.drain(..count);
         // Later reads of these entries may stay in the journal. After a restart the log recognises their numbers.
-        let needed = self.entries.front().map_or(self.places.end, |first| first.place);
-        if let Err(error) = self.journal.remove(needed - self.places.start) {
+        let needed = self.entries.front().map_or(self.offsets.end, |first| first.offset);
+        if let Err(error) = self.journal.remove(needed - self.offsets.start) {
             tracing::warn!(%error, "the read journal cannot be truncated");
         }
-        self.places.start = needed;
+        self.offsets.start = needed;
     }
 }
 
@@ -222,13 +226,13 @@ mod tests {
         (0, AuditDraft { user, request_id, values, ..AuditDraft::new(audit::Action::RecordQuery) })
     }
 
-    fn views(batch: &Batch) -> Views {
-        let Ok(Command::Views(views)) = decode(&batch.command) else { panic!("not a batch of reads") };
+    fn views(batch: &Batch) -> ReadAudits {
+        let Ok(Command::ReadAudits(views)) = decode(&batch.command) else { panic!("not a batch of reads") };
         views
     }
 
     fn keys((_, draft): &View) -> Vec<String> {
-        serde_json::from_str(listed(draft).unwrap()).unwrap()
+        serde_json::from_str(record_list(draft).unwrap()).unwrap()
     }
 
     #[test]
@@ -239,7 +243,7 @@ mod tests {
             let drafts: Vec<View> =
                 (0..count).map(|at| read(&at.to_string(), "a", (at % 2 == 0).then_some("1"))).collect();
             drafts.iter().for_each(|view| assert!(queue.add(view.clone()).is_none()));
-            let command = Command::Views(Views { node: NODE, boot_id: 7, first: 0, drafts });
+            let command = Command::ReadAudits(ReadAudits { node: NODE, boot_id: 7, first: 0, drafts });
             assert_eq!(queue.batch(NODE).unwrap().command, encode(&command));
         }
     }
@@ -306,7 +310,7 @@ mod tests {
                         sent = queue.batch(NODE).filter(|_| choice > 0);
                         sent.iter().for_each(|batch| log.take(batch));
                     }
-                    3 | 4 => sent.take().iter().for_each(|batch| queue.forget(batch.count)),
+                    3 | 4 => sent.take().iter().for_each(|batch| queue.remove_written(batch.count)),
                     _ => {
                         // Long keys make batches end before the queue does.
                         let (user, key) = (choice.to_string(), format!("{number}{}", "k".repeat(LIST_BYTES / 2)));
@@ -317,7 +321,7 @@ mod tests {
             }
             while let Some(batch) = queue.batch(NODE) {
                 log.take(&batch);
-                queue.forget(batch.count);
+                queue.remove_written(batch.count);
             }
             log.reads.sort();
             answered.sort();

@@ -1,10 +1,9 @@
-//! Reads of records that need no commit of their own.
+//! Audits reads of records without a commit for each read.
 //!
-//! Before a session gets the first record of a table from this node, the audit log says that it reads this table here.
-//! Its further reads are answered at once, and their entries follow in batches, within [`GATHER`] and the time of a
-//! commit. Until then they are in a [journal] on this node's disk, which survives the end of the process. After a power
-//! cut the last ones may be missing, and the entry about the session and the table remains. So whatever dies, nobody
-//! has seen anything that is not on record.
+//! Before a session gets its first record of a table from this node, a `table.open` entry is committed to the audit
+//! log. Its further reads are served at once, and their entries follow in batches, within [`BATCH_DELAY`] plus one
+//! commit. Until then they are in a [journal](super::journal) on this node's disk, which survives a crash of the
+//! process. A power cut may lose the last ones, but the `table.open` entry still shows that the session read the table.
 
 use crate::node::{DataGroup, Node};
 use crate::problems::{RETRY_AFTER, failed};
@@ -20,20 +19,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The time in which reads are gathered for one batch.
-const GATHER: Duration = Duration::from_millis(100);
-/// The time that a read waits before it is refused.
-const WRITTEN_WAIT: Duration = Duration::from_secs(5);
+const BATCH_DELAY: Duration = Duration::from_millis(100);
+/// The time that a read waits for a backlog of unwritten entries before it is refused.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause before a batch that could not be written is sent again.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 impl Node {
-    /// Puts a read on record. The response may leave when this returns.
+    /// Audits a read. The response may be sent when this returns. If the journal fails, the entry is committed at once.
     pub async fn record_read(&self, tenant: TenantId, table: TableId, draft: AuditDraft) -> ApiResult<()> {
         let (reads, clock) = (&self.data_of(tenant).reads, &self.world.clock);
         let reader = (draft.session, tenant, table);
         let mut now = clock.monotonic();
         if !reads.is_open(&reader, now) {
-            let about = AuditDraft {
+            let table_open = AuditDraft {
                 action: audit::Action::TableOpen,
                 resource: draft.resource.as_deref().map(table_of),
                 fields: Vec::new(),
@@ -41,11 +40,12 @@ impl Node {
                 refused: None,
                 ..draft.clone()
             };
-            self.record(tenant, about).await?;
+            self.record(tenant, table_open).await?;
             now = clock.monotonic();
-            reads.opened(reader, now);
+            reads.mark_open(reader, now);
         }
-        if reads.is_behind(now) && tokio::time::timeout(WRITTEN_WAIT, reads.flushed()).await.is_err() {
+        // Back pressure: if too many entries are unwritten, or for too long, the read waits until they are written.
+        if reads.is_behind(now) && tokio::time::timeout(FLUSH_TIMEOUT, reads.flushed()).await.is_err() {
             let detail = "the audit log cannot be written, so no data is returned";
             return Err(Problem::unavailable(Unavailable::NoQuorum, detail, RETRY_AFTER));
         }
@@ -61,7 +61,7 @@ impl Node {
         let Some(batch) = reads.unwritten.lock().queue.batch(self.local.id) else { return Ok(()) };
         let done = proposer.propose(TenantId::PLATFORM, batch.command.into()).await.map_err(failed)?;
         decode::<Outcome>(&done.result).map_err(|_| failed(ProposeFailed::Unknown))?;
-        reads.forget(batch.count, done.index, self.world.clock.monotonic());
+        reads.mark_written(batch.count, done.index, self.world.clock.monotonic());
         Ok(())
     }
 }
@@ -75,9 +75,9 @@ fn table_of(resource: &str) -> String {
 pub async fn run(node: Arc<Node>, group: GroupId) {
     let reads = &node.data[&group].reads;
     loop {
-        // Reads that arrive meanwhile wait for the next round. Otherwise a steady reader would cause commit after
-        // commit.
+        // Later reads wait for the next round. Otherwise a steady reader would cause commit after commit.
         let due = reads.unwritten.lock().queue.count();
+        // Writes the entries that earlier processes left, and the first `due` of this one.
         while reads.lacks(due) {
             if node.write_reads(group).await.is_err() {
                 tokio::time::sleep(RETRY_PAUSE).await;
@@ -86,11 +86,11 @@ pub async fn run(node: Arc<Node>, group: GroupId) {
         while reads.unwritten.lock().len() == 0 {
             reads.arrived.notified().await;
         }
-        tokio::time::sleep(GATHER).await;
+        tokio::time::sleep(BATCH_DELAY).await;
     }
 }
 
-/// Waits until this node's copy of the audit log has all reads that it has answered, for a limited time.
+/// Waits, at most for `wait`, until this node's copy of the audit log has all reads that it has served.
 pub async fn settle(node: &Node, wait: Duration) {
     let applied = |data| async move {
         let DataGroup { reads, group, .. }: &DataGroup = data;

@@ -4,8 +4,7 @@ use super::refusals::{Kind, Series};
 use crate::node::Node;
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::Caller;
-use identity::Session;
+use api::types::Who;
 use identity::lockout::subscriber;
 use machine::draft::AuditDraft;
 use model::id::Hex;
@@ -15,11 +14,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The period in which refusals of a kind are counted before their number is written.
-const COUNTED_FOR: Duration = Duration::from_secs(60);
-/// The interval at which finished periods are looked for.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
-/// The highest number of characters of a reason in the audit log.
-const WHY_CHARACTERS_MAX: usize = 300;
+const COUNT_PERIOD: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
+const REASON_CHARACTERS_MAX: usize = 300;
 
 /// Returns the draft of an entry about something that the platform does by itself.
 pub fn draft(node: &Node, action: audit::Action, resource: String) -> AuditDraft {
@@ -33,7 +30,7 @@ pub fn draft(node: &Node, action: audit::Action, resource: String) -> AuditDraft
 }
 
 impl Node {
-    /// Records a refusal that anybody can repeat without limit.
+    /// Audits a refusal that anybody can repeat without limit. Repeats are only counted: see [`super::refusals`].
     pub async fn record_refusal(
         &self,
         tenant: TenantId,
@@ -43,14 +40,15 @@ impl Node {
     ) -> ApiResult<()> {
         let (why, who) = (draft.refused.clone().unwrap_or_default(), Some((subscriber(address), user)));
         let (kind, now) = (Kind { tenant, action: draft.action.clone(), why, who }, self.world.clock.monotonic());
+        // Only the first of its kind is written now. If that fails, it counts as a repeat, which a later flush writes.
         let Some((kind, draft)) = self.refusals.count(now, kind, draft) else { return Ok(()) };
         let written = self.record(tenant, draft.clone()).await;
         written.inspect_err(|_| self.refusals.put_back(kind, Series { began: now, more: 1, first: draft }))
     }
 
-    /// Writes the numbers of further refusals for the series that have been counted for this long.
-    async fn tell_refusals(&self, counted_for: Duration) {
-        let Some(since) = self.world.clock.monotonic().checked_sub(counted_for) else { return };
+    /// Writes one entry with the count of repeats for each series of refusals that is at least `age_min` old.
+    async fn flush_refusals(&self, age_min: Duration) {
+        let Some(since) = self.world.clock.monotonic().checked_sub(age_min) else { return };
         let mut is_writable = true;
         for (kind, series) in self.refusals.take(since).into_iter().filter(|(_, series)| series.more > 0) {
             // If the user is unknown, the login in the first refusal is only what somebody typed.
@@ -72,44 +70,35 @@ impl Node {
     }
 
     /// Audits a read of something other than records.
-    pub async fn viewed(&self, caller: &Caller, session: &Session, resource: &str) -> ApiResult<()> {
-        let draft =
-            AuditDraft { resource: Some(resource.to_owned()), ..self.draft(caller, session, audit::Action::View) };
-        self.record(session.tenant(), draft).await
+    pub async fn viewed(&self, who: &Who, resource: &str) -> ApiResult<()> {
+        let draft = AuditDraft { resource: Some(resource.to_owned()), ..self.draft(who, audit::Action::View) };
+        self.record(who.session.tenant(), draft).await
     }
 
     /// Creates an audit draft for an authenticated caller.
-    pub fn draft(&self, caller: &Caller, session: &Session, action: audit::Action) -> AuditDraft {
-        let account = session.account();
+    pub fn draft(&self, who: &Who, action: audit::Action) -> AuditDraft {
+        let account = who.session.account();
         AuditDraft {
             tenant: self.tenant_name(account.tenant),
             user: Some(account.login.as_str().to_owned()),
-            session: Some(session.id()),
-            address: Some(caller.address.to_canonical().to_string()),
-            request_id: Some(Hex::of(caller.request).as_str().to_owned()),
+            session: Some(who.session.id()),
+            address: Some(who.caller.address.to_canonical().to_string()),
+            request_id: Some(Hex::of(who.caller.request).as_str().to_owned()),
             node: self.local.id,
             ..AuditDraft::new(action)
         }
     }
 
-    /// Audits a denied request, and returns the problem to answer with.
-    pub async fn deny(
-        &self,
-        caller: &Caller,
-        session: &Session,
-        resource: String,
-        why: &str,
-        problem: Problem,
-    ) -> Problem {
+    /// Audits a denied request, and returns the problem to respond with.
+    pub async fn deny(&self, who: &Who, resource: String, why: &str, problem: Problem) -> Problem {
         let draft = AuditDraft {
             resource: Some(resource),
             refused: Some(why.into()),
-            ..self.draft(caller, session, audit::Action::Denied)
+            ..self.draft(who, audit::Action::Denied)
         };
-        match self.record(session.tenant(), draft).await {
+        match self.record(who.session.tenant(), draft).await {
             Ok(()) => problem,
-            // If the denial cannot be recorded, the request is still denied, but the response is the error of the audit
-            // log.
+            // The request is denied in any case, but the response is the error of the audit log.
             Err(unrecorded) => unrecorded,
         }
     }
@@ -117,13 +106,12 @@ impl Node {
     /// Audits a refused operation on objects of the platform. Successful operations are audited when they commit.
     pub async fn audit_refusal<T>(
         &self,
-        caller: &Caller,
-        session: &Session,
+        who: &Who,
         action: audit::Action,
         resource: String,
         done: ApiResult<T>,
     ) -> ApiResult<T> {
-        let is_judged = |problem: &Problem| {
+        let is_rejection = |problem: &Problem| {
             matches!(
                 problem,
                 Problem::Invalid { .. }
@@ -133,28 +121,28 @@ impl Node {
                     | Problem::PreconditionRequired
             )
         };
-        let Some(problem) = done.as_ref().err().filter(|problem| is_judged(problem)) else { return done };
-        let refused = Some(problem.to_string().chars().take(WHY_CHARACTERS_MAX).collect());
-        let draft = AuditDraft { resource: Some(resource), refused, ..self.draft(caller, session, action) };
+        let Some(problem) = done.as_ref().err().filter(|problem| is_rejection(problem)) else { return done };
+        let refused = Some(problem.to_string().chars().take(REASON_CHARACTERS_MAX).collect());
+        let draft = AuditDraft { resource: Some(resource), refused, ..self.draft(who, action) };
         self.record(TenantId::PLATFORM, draft).await?;
         done
     }
 }
 
-/// Runs until the node stops.
+/// Writes the counts of repeated refusals until the node stops.
 pub async fn run(node: Arc<Node>) {
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
-        node.tell_refusals(COUNTED_FOR).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
+        node.flush_refusals(COUNT_PERIOD).await;
     }
 }
 
-/// Writes all numbers before a node stops.
+/// Writes all remaining counts of refusals before the node stops.
 pub async fn close(node: &Node) {
-    node.tell_refusals(Duration::ZERO).await;
+    node.flush_refusals(Duration::ZERO).await;
 }
 
-/// Adds to an audit draft what was requested.
+/// Sets the resource and the new values of an audit draft.
 pub fn described(draft: AuditDraft, resource: String, values: &serde_json::Value) -> AuditDraft {
     AuditDraft { resource: Some(resource), values: Some((None, Some(values.to_string()))), ..draft }
 }

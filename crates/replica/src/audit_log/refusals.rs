@@ -40,7 +40,7 @@ impl Refusals {
     /// Counts a refusal. Returns it if it is the first of its kind and must be written.
     pub(super) fn count(&self, now: Duration, kind: Kind, draft: AuditDraft) -> Option<(Kind, AuditDraft)> {
         let mut open = self.0.lock();
-        let (kind, draft) = within_bounds(&open, kind, draft);
+        let (kind, draft) = bounded_kind(&open, kind, draft);
         if let Some(series) = open.get_mut(&kind) {
             series.more += 1;
             return None;
@@ -57,18 +57,18 @@ impl Refusals {
     /// Continues a series that could not be written.
     pub(super) fn put_back(&self, kind: Kind, Series { began, more, first }: Series) {
         let mut open = self.0.lock();
-        let (kind, first) = within_bounds(&open, kind, first);
+        let (kind, first) = bounded_kind(&open, kind, first);
         open.entry(kind).or_insert(Series { began, more: 0, first }).more += more;
     }
 }
 
 /// Returns the kind that a refusal is counted under. If there are too many, address and user are removed.
-fn within_bounds(open: &BTreeMap<Kind, Series>, kind: Kind, draft: AuditDraft) -> (Kind, AuditDraft) {
+fn bounded_kind(open: &BTreeMap<Kind, Series>, kind: Kind, draft: AuditDraft) -> (Kind, AuditDraft) {
     if open.len() < KINDS_MAX || open.contains_key(&kind) {
         return (kind, draft);
     }
-    let nobody = AuditDraft { tenant: None, user: None, session: None, address: None, request_id: None, ..draft };
-    (Kind { who: None, ..kind }, nobody)
+    let anonymous = AuditDraft { tenant: None, user: None, session: None, address: None, request_id: None, ..draft };
+    (Kind { who: None, ..kind }, anonymous)
 }
 
 #[cfg(test)]

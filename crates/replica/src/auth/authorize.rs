@@ -1,11 +1,14 @@
-//! Access control: resolves names in requests to objects that the session may access. All access to data goes through
-//! here.
+//! Access control, for all access to data: resolves the names in a request to objects that the session may access.
+//!
+//! A *capability* is a session's permissions: cached decisions of the Cedar policy. `deny` audits a refusal and returns
+//! the problem. `uses.note` remembers a permission that was used, for access reviews. A field whose merge rule was
+//! changed stores its values under one id for each rule that it has had: its *slots*.
 
 use super::POLICY;
 use crate::node::Node;
 use api::ApiResult;
 use api::problem::{Problem, Unauthenticated};
-use api::types::Caller;
+use api::types::Who;
 use identity::{
     Account, Action, Capability, FieldMask, Grant, Resource, Role, ScopeError, Session, SessionKeys, Subject,
 };
@@ -22,18 +25,15 @@ pub const ABSENT: TenantId = TenantId::new(u64::MAX);
 
 /// A table of the session's own tenant, with the fields that the session may see.
 pub struct Target {
-    /// The owner of the table.
     pub tenant: Arc<Tenant>,
     /// The table, with the fields that the session may see.
     pub table: Table,
-    /// The fields that the session may see.
     pub mask: FieldMask,
     /// The rules and indexes of the table, if it has any.
     pub details: Option<Arc<TableDetails>>,
 }
 
 impl Target {
-    /// Returns the rules of a field.
     pub fn rule(&self, field: FieldId) -> Option<&FieldRule> {
         self.details.as_ref()?.rules.get(&field)
     }
@@ -42,19 +42,19 @@ impl Target {
         static NOTHING: EvolvedFields = EvolvedFields::new();
         self.details.as_ref().map_or(&NOTHING, |details| &details.evolved)
     }
-    /// Returns whether an operation that writes the field with this id in a record writes this field of the table.
-    pub fn is_place_of(&self, field: FieldId, written: FieldId) -> bool {
+    /// Returns whether `written`, the id under which an operation stores a value, is `field` or one of its slots.
+    pub fn is_slot_of(&self, field: FieldId, written: FieldId) -> bool {
         let evolved = self.evolved().get(&field);
-        field == written || evolved.is_some_and(|field| field.slots.iter().any(|place| place.id == written))
+        field == written || evolved.is_some_and(|field| field.slots.iter().any(|slot| slot.id == written))
     }
     /// Returns the fields that determine entity tags, or `None` if the session may see all fields.
     pub fn seen(&self) -> Option<BTreeSet<FieldId>> {
         (!self.mask.is_whole()).then(|| self.table.fields.iter().map(|field| field.id).collect())
     }
-    /// Returns the names of the fields, for the audit log.
+    /// Returns the names of the fields by field id and by slot id, for the audit log.
     pub fn names(&self) -> BTreeMap<FieldId, String> {
-        let places = |field: &Field| self.evolved().get(&field.id).map(|field| field.slots.clone()).unwrap_or_default();
-        let ids = |field: &Field| places(field).into_iter().map(|place| place.id).chain([field.id]);
+        let slots = |field: &Field| self.evolved().get(&field.id).map(|field| field.slots.clone()).unwrap_or_default();
+        let ids = |field: &Field| slots(field).into_iter().map(|slot| slot.id).chain([field.id]);
         let named = |field| ids(field).map(|id| (id, field.name.clone())).collect::<Vec<_>>();
         self.table.fields.iter().flat_map(named).collect()
     }
@@ -65,49 +65,50 @@ impl Target {
 }
 
 impl Node {
-    /// Returns the permissions of a session. Every request takes the lock, so Cedar is not asked under it.
+    /// Returns the permissions of a session, from a cache. Every request takes its lock, so Cedar is not run under it.
     pub fn capability(&self, session: &Session) -> Arc<Capability> {
         let account = session.account();
         // A password expires without a change of the account.
         let key = (account.id, account.epoch, session.second_factor(), account.must_change);
-        let mut known = self.auth.capabilities.lock();
+        let mut cache = self.auth.capabilities.lock();
         // The roles of groups change without a change of the account too.
-        if let Some(capability) = known.get(&key).filter(|capability| capability.is_of(&account.grants)) {
+        if let Some(capability) = cache.get(&key).filter(|capability| capability.is_of(&account.grants)) {
             return Arc::clone(capability);
         }
-        let alike = known.values().find_map(|other| other.for_alike(session.subject()));
-        if known.len() >= CAPABILITIES_MAX {
-            known.clear();
+        // Accounts that no policy can tell apart share their cached decisions.
+        let alike = cache.values().find_map(|other| other.for_alike(session.subject()));
+        if cache.len() >= CAPABILITIES_MAX {
+            cache.clear();
         }
         let capability = Arc::new(alike.unwrap_or_else(|| Capability::new(&POLICY, session.subject())));
-        known.insert(key, Arc::clone(&capability));
+        cache.insert(key, Arc::clone(&capability));
         capability
     }
 
     /// Returns the current session keys of the control plane, or `None` before the cluster is set up.
     pub fn session_keys(&self) -> Option<Arc<SessionKeys>> {
         let control = self.control();
-        let mut known = self.auth.session_keys.lock();
-        if let Some((version, keys)) = &*known
+        let mut cache = self.auth.session_keys.lock();
+        if let Some((version, keys)) = &*cache
             && *version == control.version
         {
             return Some(Arc::clone(keys));
         }
         let keys = Arc::new(SessionKeys::new(&control.keys).ok()?);
-        *known = Some((control.version, Arc::clone(&keys)));
+        *cache = Some((control.version, Arc::clone(&keys)));
         Some(keys)
     }
 
     /// Returns the session's own tenant if the request names it. Any other tenant is treated as if it did not exist.
-    pub async fn own_tenant(&self, caller: &Caller, session: &Session, name: &str) -> ApiResult<Arc<Tenant>> {
+    pub async fn own_tenant(&self, who: &Who, name: &str) -> ApiResult<Arc<Tenant>> {
         let resource = || format!("tenants/{}", name.chars().take(model::limit::NAME_BYTES_MAX).collect::<String>());
         let Some(tenant) = self.control().tenant(name).cloned() else {
-            return Err(self.deny(caller, session, resource(), "no such tenant", Problem::not_found("tenant")).await);
+            return Err(self.deny(who, resource(), "no such tenant", Problem::not_found("tenant")).await);
         };
-        match session.scope(tenant.id) {
+        match who.session.scope(tenant.id) {
             Ok(_) => Ok(tenant),
             Err(ScopeError::OtherTenant) => {
-                Err(self.deny(caller, session, resource(), "another tenant", Problem::not_found("tenant")).await)
+                Err(self.deny(who, resource(), "another tenant", Problem::not_found("tenant")).await)
             }
             Err(ScopeError::SecondFactorNeeded) => Err(Problem::Unauthenticated(Unauthenticated::MfaRequired)),
             Err(ScopeError::MustChange) => Err(Problem::MustChangePassword),
@@ -125,35 +126,27 @@ impl Node {
     }
 
     /// Checks access to a table for an action, and returns the table as the session may see it.
-    pub async fn target(
-        &self,
-        caller: &Caller,
-        session: &Session,
-        action: Action,
-        tenant: &str,
-        table: &str,
-    ) -> ApiResult<Target> {
-        let tenant = self.own_tenant(caller, session, tenant).await?;
+    pub async fn target(&self, who: &Who, action: Action, tenant: &str, table: &str) -> ApiResult<Target> {
+        let tenant = self.own_tenant(who, tenant).await?;
         self.resident(&tenant)?;
         // The fields and their details have to be of one version.
         let control = self.control();
         let tenant = control.tenants.get(&tenant.id).map_or(tenant, Arc::clone);
         let Some(found) = tenant.table(table) else { return Err(Problem::not_found("table")) };
-        let capability = self.capability(session);
+        let capability = self.capability(&who.session);
         match capability.allows(action, found.id) {
             Ok(mask) => {
-                self.auth.uses.note(session, action, Resource::Table(tenant.id, found.id));
+                self.auth.uses.note(&who.session, action, Resource::Table(tenant.id, found.id));
                 let table = mask.table(found).into_owned();
                 let details = control.details(tenant.id, found.id);
                 Ok(Target { tenant, table, mask, details })
             }
             Err(denied) => {
                 let resource = format!("tenants/{}/tables/{}", tenant.name, found.name);
-                // If the session has no permission on the table at all, the response is the same as if the table did
-                // not exist.
+                // Without any permission on the table, the response is the same as if it did not exist.
                 let hidden = capability.allows(Action::TableRead, found.id).is_err();
                 let problem = if hidden { Problem::not_found("table") } else { Problem::forbidden(denied.to_string()) };
-                Err(self.deny(caller, session, resource, &denied.to_string(), problem).await)
+                Err(self.deny(who, resource, &denied.to_string(), problem).await)
             }
         }
     }
@@ -161,26 +154,25 @@ impl Node {
     /// Checks permission for an action on a tenant or on the platform.
     pub async fn permit(
         &self,
-        caller: &Caller,
-        session: &Session,
+        who: &Who,
         action: Action,
         tenant: TenantId,
         resource: &str,
     ) -> ApiResult<Arc<Capability>> {
-        if session.account().must_change {
+        if who.session.account().must_change {
             return Err(Problem::MustChangePassword);
         }
-        let capability = self.capability(session);
+        let capability = self.capability(&who.session);
         match capability.permits(action, tenant) {
             Ok(()) => {
-                self.auth.uses.note(session, action, Resource::Tenant(tenant));
+                self.auth.uses.note(&who.session, action, Resource::Tenant(tenant));
                 Ok(capability)
             }
             Err(denied) if denied.needs_second_factor() => Err(Problem::Unauthenticated(Unauthenticated::MfaRequired)),
             Err(denied) => {
                 let why = denied.to_string();
-                let problem = Problem::forbidden(why.clone() + &advice(session, &capability, action));
-                Err(self.deny(caller, session, resource.to_owned(), &why, problem).await)
+                let problem = Problem::forbidden(why.clone() + &role_hint(&who.session, &capability, action, tenant));
+                Err(self.deny(who, resource.to_owned(), &why, problem).await)
             }
         }
     }
@@ -197,21 +189,22 @@ impl Node {
     }
 }
 
-/// Names the roles that a denied action needs. The text does not depend on the object, so it tells nothing about other
-/// tenants.
-fn advice(session: &Session, capability: &Capability, action: Action) -> String {
-    let is_elsewhere = capability.permits(action, session.tenant()).is_ok();
-    let resource = Resource::Tenant(if is_elsewhere { ABSENT } else { TenantId::PLATFORM });
+/// Names the roles that a denied action needs. The text reveals neither which tenants exist nor where an account is.
+fn role_hint(session: &Session, capability: &Capability, action: Action, tenant: TenantId) -> String {
+    if action == Action::UserManage && capability.permits(action, session.tenant()).is_ok() {
+        return ": you can manage only the accounts of your own tenant".into();
+    }
+    // Tries each role on an imaginary account of the platform. Another tenant is replaced by `ABSENT`.
+    let is_other_tenant = action != Action::UserManage && tenant != session.tenant();
+    let resource =
+        Resource::Tenant(if is_other_tenant && tenant != TenantId::PLATFORM { ABSENT } else { TenantId::PLATFORM });
     let permits = |role: &&Role| {
         let grants = vec![Grant::whole(**role)];
         let account = Account { tenant: TenantId::PLATFORM, grants, ..Account::clone(session.account()) };
+        // `true`: as if the session had passed a second factor.
         POLICY.decide(Subject::new(&account, true), action, resource).is_ok()
     };
-    let roles = Role::ALL.iter().filter(permits).map(|role| role.name()).collect::<Vec<_>>().join(" or ");
-    match (is_elsewhere, roles.is_empty()) {
-        (true, true) => ": your tenant has no such object".into(),
-        (true, false) => format!(": your tenant has no such object; others need the role {roles} in tenant platform"),
-        (false, true) => String::new(),
-        (false, false) => format!(": it needs the role {roles}"),
-    }
+    let roles: Vec<_> = Role::ALL.iter().filter(permits).map(|role| format!("`{}`", role.name())).collect();
+    let scope = if is_other_tenant { " in the tenant `platform`" } else { "" };
+    if roles.is_empty() { String::new() } else { format!(": it needs the role {}{scope}", roles.join(" or ")) }
 }

@@ -1,16 +1,15 @@
 //! Confirmation that this node's copy of the accounts is recent.
 //!
-//! A node that is cut off from the control group cannot learn that somebody has left. So it stops honouring sessions,
-//! as far as its configuration says. Requests never wait for a confirmation.
+//! A node that is cut off from the control group cannot learn that an account was disabled. So it stops honouring the
+//! sessions that its configuration excludes. `session::confirm` renews the confirmation; requests never wait for it.
 
 use serde::Deserialize;
 use std::sync::atomic::AtomicU64;
 
-/// The sessions that a node honours.
+/// The sessions that a node accepts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Honoured {
-    /// All sessions.
     All,
     /// Sessions that began in the node's region, new logins, and service accounts.
     #[default]
@@ -19,7 +18,7 @@ pub enum Honoured {
     None,
 }
 
-/// The age of this node's accounts.
+/// The time of the last confirmation, and the sessions to honour once it is too old.
 pub struct Confirmation {
     pub(super) when_cut_off: Honoured,
     /// The monotonic time up to which every change is known. The start of the node counts as a confirmation.
@@ -27,7 +26,6 @@ pub struct Confirmation {
 }
 
 impl Confirmation {
-    /// Creates the confirmation of a node that has just started.
     pub const fn new(when_cut_off: Honoured) -> Self {
         Self { when_cut_off, at_ms: AtomicU64::new(0) }
     }

@@ -1,5 +1,5 @@
-//! Authentication and authorisation, which every request passes: [`session`] verifies the caller, and [`authorize`] decides
-//! what it may do. Accounts and grants are managed in the crate `iam`.
+//! Authentication and authorisation, which every request passes: [`session`] verifies the caller, and [`authorize`]
+//! decides what it may do. Accounts and grants are managed in the crate `iam`.
 
 pub mod authorize;
 pub mod confirmation;
@@ -24,7 +24,6 @@ pub static POLICY: LazyLock<Arc<Policy>> = LazyLock::new(|| Arc::new(Policy::bui
 pub struct Auth {
     /// The traffic of tenants that have a quota.
     pub usage: Usage,
-    /// The permissions that were used lately.
     pub uses: Uses,
     /// The age of this node's copy of the accounts. Without it, all sessions are honoured.
     pub confirmation: OnceLock<Confirmation>,

@@ -8,17 +8,17 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The longest time for which a request waits until its quota allows it. Refusing costs a node nearly as much as
-/// answering, and a client that floods asks again at once.
+/// serving, and a client that floods retries at once.
 const WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// The usage of quotas by tenant. It has only tenants with a quota.
 #[derive(Default)]
 pub struct Usage(Mutex<BTreeMap<TenantId, Balance>>);
 
-/// The unused part of a quota, at most that of one second.
+/// A token bucket for requests and one for bytes. Each holds at most the quota of one second.
 struct Balance {
     quota: Quota,
-    at: Duration,
+    refilled_at: Duration,
     /// Below zero while requests wait.
     requests: f64,
     /// Below zero if more was transferred than allowed: sizes are known only afterwards.
@@ -35,15 +35,15 @@ pub(super) struct Exceeded {
 impl Balance {
     fn full(now: Duration, quota: Quota) -> Self {
         let (requests, bytes) = rates(quota);
-        Self { quota, at: now, requests, bytes }
+        Self { quota, refilled_at: now, requests, bytes }
     }
 
-    /// Adds what has become free since the last request.
+    /// Adds the tokens that have accrued since the last refill.
     fn refill(&mut self, now: Duration) {
-        let (seconds, (requests, bytes)) = (now.saturating_sub(self.at).as_secs_f64(), rates(self.quota));
+        let (seconds, (requests, bytes)) = (now.saturating_sub(self.refilled_at).as_secs_f64(), rates(self.quota));
         self.requests = (self.requests + seconds * requests).min(requests);
         self.bytes = (self.bytes + seconds * bytes).min(bytes);
-        self.at = now;
+        self.refilled_at = now;
     }
 }
 
@@ -54,14 +54,14 @@ fn rates(quota: Quota) -> (f64, f64) {
 }
 
 impl Usage {
-    fn with<T>(&self, now: Duration, tenant: TenantId, quota: Quota, act: impl FnOnce(&mut Balance) -> T) -> T {
-        let mut known = self.0.lock();
-        let balance = known.entry(tenant).or_insert_with(|| Balance::full(now, quota));
+    fn with<T>(&self, now: Duration, tenant: TenantId, quota: Quota, update: impl FnOnce(&mut Balance) -> T) -> T {
+        let mut balances = self.0.lock();
+        let balance = balances.entry(tenant).or_insert_with(|| Balance::full(now, quota));
         if balance.quota != quota {
             *balance = Balance::full(now, quota);
         }
         balance.refill(now);
-        act(balance)
+        update(balance)
     }
 
     /// Counts a request and returns how long it has to wait, or refuses it.

@@ -1,4 +1,8 @@
 //! Authentication of requests: verifies the session, applies the quota, and records refusals.
+//!
+//! A token is a user's signed session or a service account's secret. Both are checked against the account's *standing*
+//! (its current roles and password expiry) and the revocations. If no majority of all nodes has confirmed this node's
+//! copy of the accounts for [`VALIDITY`], the node is *cut off*, and honours only the sessions configured for that.
 
 use super::confirmation::{Confirmation, Honoured};
 use super::quota::Exceeded;
@@ -6,10 +10,11 @@ use crate::node::Node;
 use crate::problems::{RETRY_AFTER, starting};
 use api::ApiResult;
 use api::problem::{Problem, Unauthenticated, Unavailable};
-use api::types::Caller;
+use api::types::{Caller, Who};
 use identity::service_account::{self, PREFIX};
 use identity::{Account, Session, SessionError};
 use machine::command::Select;
+use machine::compat::since;
 use machine::control::{Control, platform};
 use machine::draft::AuditDraft;
 use model::{SessionId, TenantId, UserId};
@@ -18,15 +23,14 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// The time after which a request beyond a quota is refused. A client that ignores `Retry-After` then sends few
-/// requests, and takes little from other tenants.
-const REFUSED_AFTER: Duration = Duration::from_millis(100);
-/// The time for which a check counts if nothing is written: sessions and access also end by the clock.
-const CHECK_LASTS: Duration = Duration::from_millis(100);
-/// The pause between two confirmations, and the time limit of one.
-const EVERY: Duration = Duration::from_secs(5);
-/// The time for which a confirmation counts: less than the minute within which a leaver must be out.
-const LASTS: Duration = Duration::from_secs(50);
+/// The delay before a request beyond its quota is refused. A client that ignores `Retry-After` then sends few requests.
+const REFUSAL_DELAY: Duration = Duration::from_millis(100);
+/// The time for which a check stays valid if nothing is written: sessions and grants also expire by the clock.
+const CHECK_TTL: Duration = Duration::from_millis(100);
+/// The pause between two [confirmations](super::confirmation), and the time limit of one.
+const CONFIRM_INTERVAL: Duration = Duration::from_secs(5);
+/// The time for which a confirmation is valid: less than the minute within which a disabled user must lose access.
+const VALIDITY: Duration = Duration::from_secs(50);
 
 impl Node {
     /// Verifies the token of a service account. Returns `None` if it is not one.
@@ -34,7 +38,7 @@ impl Node {
         &self,
         caller: &Caller,
         token: &str,
-        stands: impl Fn(SessionId) -> bool,
+        is_live: impl Fn(SessionId) -> bool,
     ) -> Option<Result<Session, SessionError>> {
         token.starts_with(PREFIX).then(|| {
             let (control, now_ms) = (self.control(), self.world.clock.wall_ms());
@@ -42,13 +46,13 @@ impl Node {
                 let id = control.user(name)?.id;
                 Some((control.standing(id, now_ms)?, control.profile(id)))
             };
-            service_account::verify(token, caller.address, now_ms, |session| !stands(session), find)
+            service_account::verify(token, caller.address, now_ms, |session| !is_live(session), find)
         })
     }
 
     /// Delays or refuses a request if its tenant has used up its quota.
-    pub(super) async fn within_quota(&self, caller: &Caller, session: &Session) -> ApiResult<()> {
-        let tenant = session.tenant();
+    pub(super) async fn within_quota(&self, who: &Who) -> ApiResult<()> {
+        let tenant = who.session.tenant();
         let Some(quota) = self.control().quotas.get(&tenant).copied() else { return Ok(()) };
         let Exceeded { limit, retry_after } = match self.auth.usage.admit(self.world.clock.monotonic(), tenant, quota) {
             Ok(Duration::ZERO) => return Ok(()),
@@ -59,51 +63,51 @@ impl Node {
             }
             Err(exceeded) => exceeded,
         };
-        let draft = self.draft(caller, session, audit::Action::QuotaExceeded);
+        let draft = self.draft(who, audit::Action::QuotaExceeded);
         let draft = AuditDraft { refused: Some(format!("more than {limit}")), ..draft };
-        self.record_refusal(tenant, caller.address, Some(session.user()), draft).await?;
-        tokio::time::sleep(REFUSED_AFTER).await;
+        self.record_refusal(tenant, who.caller.address, Some(who.session.user()), draft).await?;
+        tokio::time::sleep(REFUSAL_DELAY).await;
         let detail = format!("the tenant's quota is used up: its users may send {limit} to each node");
         Err(Problem::OverQuota { detail, retry_after })
     }
 
-    /// Verifies `caller.bearer` for `caller.address`. A missing bearer gives
-    /// [`Problem::unauthenticated`](api::Problem::unauthenticated).
+    /// Verifies `caller.bearer` for `caller.address`, and applies the tenant's quota.
     ///
-    /// A session whose password must be changed is an `Ok` here; methods other than `me`, `change_password`,
-    /// `change_second_factor` and `logout` then return
-    /// [`Problem::MustChangePassword`](api::Problem::MustChangePassword).
-    pub async fn authenticate(&self, caller: &Caller) -> ApiResult<Session> {
-        let mut session = self.verified(caller).await?;
-        // Only a quota makes a request wait here.
-        let checked = self.control().quotas.contains_key(&session.tenant()).then(|| Checked::now(self));
-        self.within_quota(caller, &session).await?;
+    /// A session whose password must be changed is accepted here. Authorisation then refuses it with
+    /// [`Problem::MustChangePassword`], except for `me`, `change_password`, `change_second_factor` and `logout`.
+    pub async fn authenticate(&self, caller: Caller) -> ApiResult<Who> {
+        let mut who = Who { session: self.verified(&caller).await?, caller };
+        // Only a quota makes a request wait here. The session may end meanwhile, so it is verified again if necessary.
+        let checked = self.control().quotas.contains_key(&who.session.tenant()).then(|| Checked::now(self));
+        self.within_quota(&who).await?;
         if checked.is_some_and(|checked| checked.is_outdated(self)) {
-            session = Box::pin(self.verified(caller)).await?;
+            who.session = Box::pin(self.verified(&who.caller)).await?;
         }
-        caller.traffic.bear(session.tenant());
-        Ok(session)
+        // The bytes of the request and its response count against this tenant's quota.
+        who.caller.traffic.bear(who.session.tenant());
+        Ok(who)
     }
 
-    /// Returns the session of a caller as it stands now. Counts for no quota, so that a request may retry.
+    /// Verifies a caller's token against the current state. Uses no quota, so a request may call it repeatedly.
     pub async fn verified(&self, caller: &Caller) -> ApiResult<Session> {
         let token = caller.bearer.as_deref().ok_or(Problem::unauthenticated())?;
         let keys = self.session_keys().ok_or_else(starting)?;
         let (control, now_ms) = (self.control(), self.world.clock.wall_ms());
-        let stands = |session: model::SessionId| {
+        let is_live = |session: model::SessionId| {
             let key = Select::Key(session.to_string());
             // If the revocations cannot be read, treat the session as revoked.
             self.platform_records(platform::REVOCATIONS, &key).is_ok_and(|found| found.records.is_empty())
         };
-        let of_person = || {
+        let verify_user = || {
             let account = |user| control.standing(user, now_ms);
-            keys.verify(token, caller.address, now_ms, |session| !stands(session), account)
+            keys.verify(token, caller.address, now_ms, |session| !is_live(session), account)
         };
-        match self.service_account_session(caller, token, stands).unwrap_or_else(of_person) {
+        match self.service_account_session(caller, token, is_live).unwrap_or_else(verify_user) {
             Ok(session) => {
-                if let Some(problem) = self.unconfirmed(&session) {
-                    let draft = self.draft(caller, &session, audit::Action::SessionRefused);
-                    return Err(self.refuse_unconfirmed(caller, session.account(), draft, problem).await);
+                if let Some(problem) = self.unconfirmed_problem(&session) {
+                    let who = Who { caller: caller.clone(), session };
+                    let draft = self.draft(&who, audit::Action::SessionRefused);
+                    return Err(self.refuse_unconfirmed(caller, who.session.account(), draft, problem).await);
                 }
                 Ok(session)
             }
@@ -112,7 +116,7 @@ impl Node {
     }
 
     /// Returns the response to a valid session that this node does not honour, because it is cut off.
-    fn unconfirmed(&self, session: &Session) -> Option<Problem> {
+    fn unconfirmed_problem(&self, session: &Session) -> Option<Problem> {
         let is_local = || session.began_in(self.region.id) || owner_of(&self.control(), session.account()).is_some();
         match self.honoured() {
             Honoured::All => None,
@@ -135,6 +139,7 @@ impl Node {
     }
 
     async fn refuse_session(&self, caller: &Caller, error: &SessionError) -> Problem {
+        // The session, user and tenant that the refused token names, if they are known.
         let holder = error.holder();
         let user = holder.and_then(|holder| self.control().users.get(&holder.user).cloned());
         let draft = AuditDraft {
@@ -160,7 +165,7 @@ impl Node {
             return Honoured::All;
         };
         let Confirmation { when_cut_off, at_ms } = confirmation;
-        let is_recent = self.world.clock.monotonic() < Duration::from_millis(at_ms.load(Ordering::Relaxed)) + LASTS;
+        let is_recent = self.world.clock.monotonic() < Duration::from_millis(at_ms.load(Ordering::Relaxed)) + VALIDITY;
         if is_recent { Honoured::All } else { *when_cut_off }
     }
 }
@@ -170,10 +175,10 @@ pub fn owner_of(control: &Control, account: &Account) -> Option<UserId> {
     control.profile(account.id).program.as_ref().map(|program| program.owner)
 }
 
-/// The moment of a check. Telling whether it is outdated costs far less than checking again.
+/// The state and time of an access check. Testing whether it is outdated costs far less than checking again.
 pub struct Checked {
     control_version: u64,
-    /// Logouts are records of the platform.
+    /// Signals changes of the platform's records, which include logouts.
     platform: watch::Receiver<()>,
     at: Duration,
 }
@@ -185,11 +190,10 @@ impl Checked {
         Self { control_version: node.control().version, platform, at }
     }
 
-    /// Returns whether the check has to be repeated.
     pub fn is_outdated(&self, node: &Node) -> bool {
         node.control().version != self.control_version
             || self.platform.has_changed().unwrap_or(true)
-            || node.world.clock.monotonic() >= self.at + CHECK_LASTS
+            || node.world.clock.monotonic() >= self.at + CHECK_TTL
     }
 }
 
@@ -199,14 +203,14 @@ pub fn cut_off() -> Problem {
     Problem::unavailable(Unavailable::NoQuorum, detail, RETRY_AFTER)
 }
 
-/// Confirms the accounts until the node stops.
+/// Renews the confirmation until the node stops, and logs when the honoured sessions change. One region needs none.
 pub async fn confirm(node: Arc<Node>) {
     let Some(confirmation) = node.auth.confirmation.get().filter(|_| node.cluster.regions.len() > 1) else { return };
     let mut before = Honoured::All;
     loop {
-        let asked = node.world.clock.monotonic();
-        if tokio::time::timeout(EVERY, is_current(&node)).await == Ok(true) {
-            confirmation.at_ms.store(asked.as_millis() as u64, Ordering::Relaxed);
+        let started = node.world.clock.monotonic();
+        if tokio::time::timeout(CONFIRM_INTERVAL, is_current(&node)).await == Ok(true) {
+            confirmation.at_ms.store(started.as_millis() as u64, Ordering::Relaxed);
         }
         let honoured = node.honoured();
         match honoured {
@@ -215,16 +219,16 @@ pub async fn confirm(node: Arc<Node>) {
             _ => tracing::warn!(?honoured, "no majority of all nodes confirms the accounts: sessions are refused"),
         }
         before = honoured;
-        tokio::time::sleep(EVERY).await;
+        tokio::time::sleep(CONFIRM_INTERVAL).await;
     }
 }
 
-/// Waits until this node has every change of the control plane from before the call.
+/// Waits until this node has every change of the control plane from before the call. In an edition without read
+/// indexes, having a leader is enough.
 async fn is_current(node: &Node) -> bool {
     let group = &node.control.group;
     match group.read_index().await {
         Some(index) => group.wait_applied(index).await.is_ok(),
-        // A leader of the first release does not know the request.
-        None => group.is_led() && node.control.machine.is_past_first().is_ok_and(|is_past| !is_past),
+        None => group.is_led() && node.control.machine.edition().is_ok_and(|edition| edition < since::READ_INDEX),
     }
 }

@@ -1,22 +1,20 @@
-//! The permissions that were used lately. Requests only add to a set; `iam::access` stores it.
+//! The permissions that were used recently. Requests only add to a set; `iam::access` stores it periodically.
 
 use identity::{Action, Resource, Session};
 use model::UserId;
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 
-/// The highest number of different uses of a round. Further ones count when they are repeated.
+/// The maximum size of the set. Further uses are dropped until it has been stored.
 const USES_MAX: usize = 100_000;
 
-/// One use of a permission.
 pub type Use = (UserId, Action, Resource);
 
-/// The permissions that were used on this node since the last round.
+/// The permissions that were used on this node since the set was last stored.
 #[derive(Default)]
 pub struct Uses(pub Mutex<BTreeSet<Use>>);
 
 impl Uses {
-    /// Notes that a session was permitted an action.
     pub fn note(&self, session: &Session, action: Action, resource: Resource) {
         let mut uses = self.0.lock();
         if uses.len() < USES_MAX {

@@ -16,72 +16,74 @@ use tokio::task::{AbortHandle, Id, JoinError, JoinSet};
 use tokio::time::Instant;
 
 /// The interval at which the leader checks which nodes are alive.
-const LOOK_EVERY: Duration = Duration::from_millis(400);
-/// A node loses its leased tasks if the leader has not heard it for this long. Heartbeats come several times a second.
-const LIVES_WITHIN: Duration = Duration::from_millis(1_500);
+const POLL_INTERVAL: Duration = Duration::from_millis(400);
+/// A node loses its leased tasks after this long without a response to the leader's heartbeats (several a second).
+const LIVENESS_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// Tasks move to balance the load only if the set of live nodes has not changed for this long.
-const SETTLED_AFTER: Duration = Duration::from_secs(10);
-/// The first pause before a task that ended unexpectedly is restarted. It doubles each time, up to the longest one.
-const AGAIN_AFTER_MIN: Duration = Duration::from_secs(1);
-/// See [`AGAIN_AFTER_MIN`]. A task that ran for longer than this starts with the shortest pause again.
-const AGAIN_AFTER_MAX: Duration = Duration::from_secs(300);
+const REBALANCE_DELAY: Duration = Duration::from_secs(10);
+/// The first pause before a task that ended unexpectedly is restarted. It doubles each time, up to the maximum.
+const BACKOFF_MIN: Duration = Duration::from_secs(1);
+/// The maximum pause. A task that ran for longer than this starts with the shortest pause again.
+const BACKOFF_MAX: Duration = Duration::from_secs(300);
 
 /// Runs this node's leased tasks, and assigns tasks while this node leads the home group. Runs until the node stops.
-pub async fn run(node: Arc<Node>, works: Vec<Arc<dyn LeasedTask>>, alert: Alert) {
-    let tasks: BTreeSet<String> = works.iter().map(|work| work.task()).collect();
-    tokio::join!(assign_leases(Arc::clone(&node), tasks), run_assigned(node, works, alert));
+pub async fn run(node: Arc<Node>, leased_tasks: Vec<Arc<dyn LeasedTask>>, alert: Alert) {
+    let tasks: BTreeSet<String> = leased_tasks.iter().map(|work| work.task()).collect();
+    tokio::join!(assign_leases(Arc::clone(&node), tasks), run_assigned(node, leased_tasks, alert));
 }
 
-/// A background job under a lease: the task itself, or the claim of the lease.
-struct Busy {
+/// A spawned job under a lease: the task itself, or the claim or restart that precedes it.
+struct Job {
     epoch: u64,
-    job: AbortHandle,
+    handle: AbortHandle,
     since: Instant,
-    /// Whether the job is the task itself.
-    works: bool,
+    is_task: bool,
     /// The number of times in a row that the task has ended by itself.
-    ended: u32,
+    exits: u32,
 }
 
-/// Claims the leases assigned to this node, and runs the tasks that it has claimed in this boot.
-async fn run_assigned(node: Arc<Node>, works: Vec<Arc<dyn LeasedTask>>, alert: Alert) {
-    let mut drawn = [0; 8];
-    node.world.entropy.fill(&mut drawn);
-    let boot_id = u64::from_be_bytes(drawn);
+/// Claims the leases assigned to this node, and runs the tasks that it has claimed in this boot. Each round gives every
+/// task the job that its lease calls for, then waits until a lease changes or a job ends.
+async fn run_assigned(node: Arc<Node>, leased_tasks: Vec<Arc<dyn LeasedTask>>, alert: Alert) {
+    let mut random = [0; 8];
+    node.world.entropy.fill(&mut random);
+    let boot_id = u64::from_be_bytes(random);
     let mut assigned = node.home().machine.assignments();
     let mut jobs = JoinSet::new();
-    let mut busy: BTreeMap<String, Busy> = BTreeMap::new();
+    let mut running: BTreeMap<String, Job> = BTreeMap::new();
     loop {
         assigned.mark_unchanged();
         match node.home().machine.leases() {
             Ok(leases) => {
-                for work in &works {
+                for work in &leased_tasks {
                     let task = work.task();
                     let lease = leases.get(&task).filter(|lease| lease.holder == node.local.id).copied();
-                    if busy.get(&task).map(|busy| busy.epoch) == lease.map(|lease| lease.epoch) {
+                    // Nothing to do: the job runs under this lease, or there is neither a job nor a lease here.
+                    if running.get(&task).map(|job| job.epoch) == lease.map(|lease| lease.epoch) {
                         continue;
                     }
-                    let before = busy.remove(&task);
+                    let before = running.remove(&task);
                     if let Some(before) = &before {
-                        before.job.abort();
+                        before.handle.abort();
                     }
                     let Some(lease) = lease else { continue };
                     let (node, work, name) = (Arc::clone(&node), Arc::clone(work), task.clone());
-                    let works = lease.boot_id == Some(boot_id);
-                    let job = if works {
+                    // A new lease is claimed first. That raises its epoch, so a later round starts the task.
+                    let is_task = lease.boot_id == Some(boot_id);
+                    let handle = if is_task {
                         tracing::info!(task, epoch = lease.epoch, "this node starts a leased task");
                         let runtime =
                             if work.is_background() { node.world.background.clone() } else { Handle::current() };
-                        let working = async move {
+                        let run_task = async move {
                             work.work(LeaseHandle::new(node, name, lease, alert)).await;
                         };
-                        jobs.spawn_on(working, &runtime)
+                        jobs.spawn_on(run_task, &runtime)
                     } else {
                         jobs.spawn(claim(node, name, lease.epoch, boot_id))
                     };
-                    let ended = before.map_or(0, |before| before.ended);
+                    let exits = before.map_or(0, |before| before.exits);
                     let since = Instant::now();
-                    busy.insert(task, Busy { epoch: lease.epoch, job, since, works, ended });
+                    running.insert(task, Job { epoch: lease.epoch, handle, since, is_task, exits });
                 }
             }
             Err(error) => tracing::error!(%error, "the leases cannot be read"),
@@ -91,13 +93,14 @@ async fn run_assigned(node: Arc<Node>, works: Vec<Arc<dyn LeasedTask>>, alert: A
             changed = assigned.changed() => if changed.is_err() {
                 return;
             },
-            Some(ended) = jobs.join_next_with_id() => {
-                let (id, why) = how_it_ended(ended);
-                let found = busy.iter_mut().find(|(_, busy)| busy.works && busy.job.id() == id);
-                if let Some((task, busy)) = found {
-                    let ended = busy.ended(why);
-                    let again = restart(Arc::clone(&node), task.clone(), (busy.epoch, boot_id), ended, alert);
-                    (busy.job, busy.works) = (jobs.spawn(again), false);
+            Some(joined) = jobs.join_next_with_id() => {
+                let (id, why) = exit_reason(joined);
+                // Only a current task is restarted. Claims, restarts and aborted jobs are expected to end.
+                let found = running.iter_mut().find(|(_, job)| job.is_task && job.handle.id() == id);
+                if let Some((task, job)) = found {
+                    let exit = job.record_exit(why);
+                    let restarting = restart(Arc::clone(&node), task.clone(), (job.epoch, boot_id), exit, alert);
+                    (job.handle, job.is_task) = (jobs.spawn(restarting), false);
                 }
             }
         }
@@ -105,34 +108,33 @@ async fn run_assigned(node: Arc<Node>, works: Vec<Arc<dyn LeasedTask>>, alert: A
 }
 
 /// A task that has ended by itself.
-struct Ended {
+struct Exit {
     why: String,
-    /// The pause before the restart.
     pause: Duration,
     /// Whether an alert is raised: after the first, second, fourth, eighth … time in a row.
-    is_told: bool,
+    should_alert: bool,
 }
 
-impl Busy {
-    fn ended(&mut self, why: String) -> Ended {
-        let before = if self.since.elapsed() > AGAIN_AFTER_MAX { 0 } else { self.ended };
-        self.ended = before.saturating_add(1);
-        let pause = AGAIN_AFTER_MIN.saturating_mul(1 << before.min(16)).min(AGAIN_AFTER_MAX);
-        Ended { why, pause, is_told: self.ended.is_power_of_two() }
+impl Job {
+    fn record_exit(&mut self, why: String) -> Exit {
+        let before = if self.since.elapsed() > BACKOFF_MAX { 0 } else { self.exits };
+        self.exits = before.saturating_add(1);
+        let pause = BACKOFF_MIN.saturating_mul(1 << before.min(16)).min(BACKOFF_MAX);
+        Exit { why, pause, should_alert: self.exits.is_power_of_two() }
     }
 }
 
-fn how_it_ended(ended: Result<(Id, ()), JoinError>) -> (Id, String) {
-    match ended {
+fn exit_reason(joined: Result<(Id, ()), JoinError>) -> (Id, String) {
+    match joined {
         Ok((id, ())) => (id, "it gave up".to_owned()),
         Err(error) => (error.id(), error.to_string()),
     }
 }
 
-/// Restarts a task that ended by itself, after a pause. Does nothing if its lease has changed meanwhile. Otherwise no
-/// other node would do the task, so the lease is claimed again. The task continues from the stored state.
-async fn restart(node: Arc<Node>, task: String, (epoch, boot_id): (u64, u64), ended: Ended, alert: Alert) {
-    let Ended { why, pause, is_told } = ended;
+/// Restarts a task that ended by itself: after a pause, claims its lease again, unless it has changed meanwhile. No
+/// other node would take the task over. It continues from the stored state.
+async fn restart(node: Arc<Node>, task: String, (epoch, boot_id): (u64, u64), exit: Exit, alert: Alert) {
+    let Exit { why, pause, should_alert } = exit;
     tokio::time::sleep(pause).await;
     let leases = node.home().machine.leases();
     if leases.is_ok_and(|leases| leases.get(&task).is_none_or(|lease| lease.epoch != epoch)) {
@@ -140,7 +142,7 @@ async fn restart(node: Arc<Node>, task: String, (epoch, boot_id): (u64, u64), en
     }
     tracing::error!(task, why, "a leased task ended by itself and is restarted");
     node.metrics.duties.with_label_values(&[task.as_str(), "taken_up_again"]).inc();
-    if is_told {
+    if should_alert {
         let text = format!("{task} on {} ended and is taken up again: {why}", node.local.name);
         handle::degraded(&node, alert, &task, text).await;
     }
@@ -157,78 +159,79 @@ async fn claim(node: Arc<Node>, task: String, epoch: u64, boot_id: u64) {
 
 /// Assigns tasks to live nodes while this node leads the home group.
 async fn assign_leases(node: Arc<Node>, tasks: BTreeSet<String>) {
-    let mut share: Option<Share> = None;
+    let mut state: Option<Scheduler> = None;
     loop {
-        tokio::time::sleep(node.world.until_beat(LOOK_EVERY)).await;
+        tokio::time::sleep(node.world.until_beat(POLL_INTERVAL)).await;
         let group = &node.home().group;
         if !group.is_leader() {
-            share = None;
+            state = None;
             continue;
         }
         let now = Instant::now();
-        let share = share.get_or_insert_with(|| Share { since: now, living: BTreeSet::new(), settled: now });
-        let heard = group.status().heard_ms;
-        let lives = |id: &NodeId| {
-            *id == node.local.id || heard.get(id).is_some_and(|ms| Duration::from_millis(*ms) < LIVES_WITHIN)
+        let state = state.get_or_insert_with(|| Scheduler { since: now, live: BTreeSet::new(), changed_at: now });
+        let heard_ms = group.status().heard_ms;
+        let is_live = |id: &NodeId| {
+            *id == node.local.id || heard_ms.get(id).is_some_and(|ms| Duration::from_millis(*ms) < LIVENESS_TIMEOUT)
         };
-        let living: BTreeSet<NodeId> = node.region.nodes.iter().map(|node| node.id).filter(lives).collect();
+        let live: BTreeSet<NodeId> = node.region.nodes.iter().map(|node| node.id).filter(is_live).collect();
         let Ok(leases) = node.home().machine.leases() else { continue };
-        if let Some((task, to)) = share.next(now, living, &tasks, &leases) {
+        if let Some((task, to)) = state.next(now, live, &tasks, &leases) {
             let command = Command::Assign { task: task.clone(), to };
             // A failed proposal is repeated in the next round.
-            if node.propose_and_see(node.cluster.home(), &command).await.is_ok() {
+            if node.propose_and_apply(node.cluster.home(), &command).await.is_ok() {
                 tracing::info!(task, to = node.node_name(to), "a leased task was assigned");
             }
         }
     }
 }
 
-/// The view of a leader that assigns tasks.
-struct Share {
+/// The state of a leader that assigns tasks.
+struct Scheduler {
     /// The time at which this node began to lead.
     since: Instant,
-    living: BTreeSet<NodeId>,
-    /// The time at which `living` last changed.
-    settled: Instant,
+    live: BTreeSet<NodeId>,
+    /// The time at which `live` last changed.
+    changed_at: Instant,
 }
 
-impl Share {
-    /// Returns the next task to reassign and its new holder. One task moves at a time.
+impl Scheduler {
+    /// Returns the next task to assign and its new holder: orphaned tasks first, then one to balance the load.
     fn next(
         &mut self,
         now: Instant,
-        living: BTreeSet<NodeId>,
+        live: BTreeSet<NodeId>,
         tasks: &BTreeSet<String>,
         leases: &BTreeMap<String, Lease>,
     ) -> Option<(String, NodeId)> {
-        if living != self.living {
-            (self.living, self.settled) = (living, now);
+        if live != self.live {
+            (self.live, self.changed_at) = (live, now);
         }
         let holder = |task: &String| leases.get(task).map(|lease| lease.holder);
-        let mut counts: BTreeMap<NodeId, usize> = self.living.iter().map(|id| (*id, 0)).collect();
+        let mut counts: BTreeMap<NodeId, usize> = self.live.iter().map(|id| (*id, 0)).collect();
         for id in tasks.iter().filter_map(holder) {
             if let Some(count) = counts.get_mut(&id) {
                 *count += 1;
             }
         }
-        let (least, few) = counts.iter().map(|(id, count)| (*id, *count)).min_by_key(|(id, count)| (*count, *id))?;
+        let (idlest, few) = counts.iter().map(|(id, count)| (*id, *count)).min_by_key(|(id, count)| (*count, *id))?;
         // A newly elected leader may not have heard all live nodes yet.
-        let knows = now.duration_since(self.since) >= LIVES_WITHIN;
+        let knows_liveness = now.duration_since(self.since) >= LIVENESS_TIMEOUT;
         let is_free = |task: &&String| match holder(task) {
             None => true,
-            Some(holder) => knows && !self.living.contains(&holder),
+            Some(holder) => knows_liveness && !self.live.contains(&holder),
         };
         if let Some(task) = tasks.iter().find(is_free) {
-            return Some((task.clone(), least));
+            return Some((task.clone(), idlest));
         }
-        if now.duration_since(self.settled) < SETTLED_AFTER || !knows {
+        if now.duration_since(self.changed_at) < REBALANCE_DELAY || !knows_liveness {
             return None;
         }
-        let (most, many) = counts.iter().map(|(id, count)| (*id, *count)).max_by_key(|(id, count)| (*count, *id))?;
+        let (busiest, many) = counts.iter().map(|(id, count)| (*id, *count)).max_by_key(|(id, count)| (*count, *id))?;
+        // With a difference of one, a move would only swap the two loads.
         if many < few + 2 {
             return None;
         }
-        tasks.iter().find(|task| holder(task) == Some(most)).map(|task| (task.clone(), least))
+        tasks.iter().find(|task| holder(task) == Some(busiest)).map(|task| (task.clone(), idlest))
     }
 }
 
@@ -252,14 +255,14 @@ mod tests {
     fn duties_go_to_those_that_live_and_move_only_once_things_are_settled() {
         let begin = Instant::now();
         let tasks: BTreeSet<String> = ["a", "b", "c", "d"].map(str::to_owned).into();
-        let share = || Share { since: begin, living: BTreeSet::new(), settled: begin };
+        let state = || Scheduler { since: begin, live: BTreeSet::new(), changed_at: begin };
         let at = |ms| begin + Duration::from_millis(ms);
-        let next = |share: &mut Share, ms, living: &[u64], held: &[(&str, u64)]| {
-            share.next(at(ms), ids(living), &tasks, &leases(held)).map(|(task, to)| (task, to.get()))
+        let next = |state: &mut Scheduler, ms, live: &[u64], held: &[(&str, u64)]| {
+            state.next(at(ms), ids(live), &tasks, &leases(held)).map(|(task, to)| (task, to.get()))
         };
-        assert_eq!(next(&mut share(), 0, &[1], &[]), Some(("a".into(), 1)), "what nobody has is given at once");
+        assert_eq!(next(&mut state(), 0, &[1], &[]), Some(("a".into(), 1)), "what nobody has is given at once");
         let held = [("a", 1), ("b", 2), ("c", 1), ("d", 2)];
-        let mut new = share();
+        let mut new = state();
         assert_eq!(next(&mut new, 100, &[1], &held), None, "a new leader has not heard the others yet");
         assert_eq!(next(&mut new, 1_600, &[1], &held), Some(("b".into(), 1)), "2 is dead");
         assert_eq!(next(&mut new, 1_700, &[1, 2, 3], &held), None, "3 has just come");

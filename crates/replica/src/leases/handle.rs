@@ -1,4 +1,7 @@
 //! A lease handle: reads the state of a leased task, and stores its results atomically.
+//!
+//! A *report* has rows of the task's own state and transactions on records. It is sent to the home group in numbered
+//! parts, each with the lease's epoch. The outcome `Fenced` means that a newer lease exists, and nothing was stored.
 
 use crate::node::Node;
 use crate::raft::batch::ProposeFailed;
@@ -9,11 +12,10 @@ use std::time::Duration;
 
 /// The largest part of a report in bytes. Several parts fit into one log entry.
 const PART_BYTES_MAX: usize = 1024 * 1024;
-/// The largest row or transaction in bytes, since each must fit into one command. Larger ones are left out and
-/// reported.
-const PIECE_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// The largest row or transaction in bytes, since each must fit into one command. Larger ones are dropped.
+const ITEM_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// The minimum interval between two alerts that this task may have missed something.
-const TOLD_EVERY_MS: u64 = 3_600_000;
+const ALERT_INTERVAL_MS: u64 = 3_600_000;
 /// The pause before a failed read or proposal is retried.
 pub(super) const RETRY_AFTER: Duration = Duration::from_millis(200);
 
@@ -22,12 +24,11 @@ pub type Alert = fn(&Node, &str, String) -> Option<Transact>;
 
 /// The handle of a lease, with which a task reads and stores its state.
 pub struct LeaseHandle {
-    /// The node that holds the lease.
     pub node: Arc<Node>,
     task: String,
     lease: Lease,
     alert: Alert,
-    told_ms: u64,
+    last_alert_ms: u64,
 }
 
 /// A part of a report: rows and transactions.
@@ -35,10 +36,9 @@ type Part = (Vec<Row>, Vec<Transact>);
 
 impl LeaseHandle {
     pub(super) fn new(node: Arc<Node>, task: String, lease: Lease, alert: Alert) -> Self {
-        Self { node, task, lease, alert, told_ms: 0 }
+        Self { node, task, lease, alert, last_alert_ms: 0 }
     }
 
-    /// Returns the task's name.
     pub fn task(&self) -> &str {
         &self.task
     }
@@ -61,7 +61,6 @@ impl LeaseHandle {
         }
     }
 
-    /// Returns the value of one row, if it exists.
     pub fn row(&self, key: &[u8]) -> std::io::Result<Option<Vec<u8>>> {
         Ok(self.rows(key)?.into_iter().find(|(found, _)| found == key).map(|(_, value)| value))
     }
@@ -69,13 +68,14 @@ impl LeaseHandle {
     /// Stores results atomically, and retries until the outcome is certain. Results that are too large or are refused
     /// are left out, and an alert reports them.
     pub async fn report(&mut self, rows: Vec<Row>, writes: Vec<Transact>) -> Result<(), LeaseLost> {
-        let (mut parts, left_out) = in_parts(rows, writes);
+        let (mut parts, left_out) = split_report(rows, writes);
         let last = parts.pop().unwrap_or_default();
+        // The state machine buffers the parts until the last one, which is marked with `true`.
         for part in parts {
             self.send(false, part).await?;
         }
         let refused = self.send(true, last).await?;
-        self.tell(left_out, refused).await;
+        self.alert_on_losses(left_out, refused).await;
         Ok(())
     }
 
@@ -84,7 +84,7 @@ impl LeaseHandle {
         let report = Report { task: self.task.clone(), epoch, number: number + 1, is_whole, rows, writes };
         let command = Command::Report(report);
         loop {
-            let refused = match self.node.propose_and_see(self.node.cluster.home(), &command).await {
+            let refused = match self.node.propose_and_apply(self.node.cluster.home(), &command).await {
                 Ok(Outcome::Noted) => Refused::default(),
                 Ok(Outcome::Partly(refused)) => refused,
                 Ok(Outcome::Fenced) => return Err(LeaseLost),
@@ -106,7 +106,7 @@ impl LeaseHandle {
     }
 
     /// Counts and logs results that were not stored, and raises an alert.
-    async fn tell(&mut self, left_out: Vec<String>, refused: Refused) {
+    async fn alert_on_losses(&mut self, left_out: Vec<String>, refused: Refused) {
         let metric = |what: &str, count: u64| {
             self.node.metrics.duties.with_label_values(&[self.task.as_str(), what]).inc_by(count);
         };
@@ -127,17 +127,17 @@ impl LeaseHandle {
     /// Raises an alert that this task may have missed something, at most once an hour.
     pub async fn degraded(&mut self, text: String) {
         let now_ms = self.node.world.clock.wall_ms();
-        if self.told_ms > 0 && now_ms < self.told_ms.saturating_add(TOLD_EVERY_MS) {
+        if self.last_alert_ms > 0 && now_ms < self.last_alert_ms.saturating_add(ALERT_INTERVAL_MS) {
             return;
         }
-        self.told_ms = now_ms;
+        self.last_alert_ms = now_ms;
         degraded(&self.node, self.alert, &self.task, text).await;
     }
 }
 
 /// Raises an alert that a part of detection may have missed something, and retries until it is stored.
-pub(crate) async fn degraded(node: &Node, alert: Alert, of: &str, text: String) {
-    let Some(raised) = alert(node, of, text) else { return };
+pub(crate) async fn degraded(node: &Node, alert: Alert, task: &str, text: String) {
+    let Some(raised) = alert(node, task, text) else { return };
     certainly(node, &Command::Transact(raised)).await;
 }
 
@@ -152,10 +152,11 @@ pub async fn certainly(node: &Node, command: &Command) {
 }
 
 /// Splits a report into one or more parts. Also describes the items that are too large for any part.
-fn in_parts(rows: Vec<Row>, writes: Vec<Transact>) -> (Vec<Part>, Vec<String>) {
+fn split_report(rows: Vec<Row>, writes: Vec<Transact>) -> (Vec<Part>, Vec<String>) {
     let (mut parts, mut part, mut size_bytes) = (Vec::new(), Part::default(), 0);
     let mut left_out = Vec::new();
-    let mut room_for = |size: usize, part: &mut Part| {
+    // Closes the current part if it is not empty and the next item does not fit.
+    let mut reserve = |size: usize, part: &mut Part| {
         if size_bytes + size > PART_BYTES_MAX && size_bytes > 0 {
             parts.push(std::mem::take(part));
             size_bytes = 0;
@@ -163,29 +164,30 @@ fn in_parts(rows: Vec<Row>, writes: Vec<Transact>) -> (Vec<Part>, Vec<String>) {
         size_bytes += size;
     };
     for transact in writes {
-        let size = transact.operations.iter().map(size_of_act).sum();
-        if size > PIECE_BYTES_MAX {
+        let size = transact.operations.iter().map(estimated_size).sum();
+        if size > ITEM_BYTES_MAX {
             let what = transact.operations.first().map_or("a transaction", |operation| operation.resource.as_str());
             left_out.push(format!("{what} has {size} bytes"));
             continue;
         }
-        room_for(size, &mut part);
+        reserve(size, &mut part);
         part.1.push(transact);
     }
     for row in rows {
         let size = row.0.len() + row.1.as_ref().map_or(0, Vec::len);
-        if size > PIECE_BYTES_MAX {
+        if size > ITEM_BYTES_MAX {
             left_out.push(format!("a row of its state has {size} bytes"));
             continue;
         }
-        room_for(size, &mut part);
+        reserve(size, &mut part);
         part.0.push(row);
     }
     parts.push(part);
     (parts, left_out)
 }
 
-fn size_of_act(operation: &RecordOperation) -> usize {
+/// Estimates the encoded size in bytes: 16 for a value that is not text, and 128 for the rest of the operation.
+fn estimated_size(operation: &RecordOperation) -> usize {
     let values = match &operation.change {
         OperationChange::Put(set) | OperationChange::Patch { set, .. } | OperationChange::Upsert { set, .. } => {
             set.as_slice()
@@ -205,8 +207,7 @@ pub trait LeasedTask: Send + Sync + 'static {
     fn is_background(&self) -> bool {
         false
     }
-    /// Works until the lease is lost. The future is dropped when the node sees another lease. Unreported
-    /// results are discarded.
+    /// Works until the lease is lost. The future is dropped, with unreported results, when the node sees another lease.
     async fn work(&self, lease: LeaseHandle) -> LeaseLost;
 }
 
@@ -224,8 +225,8 @@ mod tests {
         #[test]
         fn every_part_fits_into_a_command_and_nothing_else_is_left_out(sizes in proptest::collection::vec(0..6_000_000_usize, 0..12)) {
             let rows: Vec<Row> = (0..).zip(&sizes).map(|(key, size)| (vec![key], Some(vec![7; *size]))).collect();
-            let (parts, left_out) = in_parts(rows.clone(), Vec::new());
-            let too_large = |row: &&Row| row.1.as_ref().is_some_and(|value| value.len() + 1 > PIECE_BYTES_MAX);
+            let (parts, left_out) = split_report(rows.clone(), Vec::new());
+            let too_large = |row: &&Row| row.1.as_ref().is_some_and(|value| value.len() + 1 > ITEM_BYTES_MAX);
             prop_assert_eq!(left_out.len(), rows.iter().filter(too_large).count());
             prop_assert!(parts.iter().all(|part| encode(part).len() < crate::raft::batch::COMMAND_BYTES_MAX));
             let stored: Vec<Row> = parts.into_iter().flat_map(|(rows, _)| rows).collect();

@@ -1,6 +1,6 @@
-//! The commands that share one log entry, and how long they wait for each other.
+//! Batches of commands that share one log entry, and the errors of a proposal.
 
-use super::queue::Exit;
+use super::queue::Receiver;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
@@ -11,23 +11,22 @@ pub(super) const BATCH_COMMANDS_MAX: usize = 512;
 /// An entry takes no more commands once they have this many bytes.
 const BATCH_BYTES_MAX: usize = 2 * 1024 * 1024;
 
-/// The log index of commands that were carried out, and one result for each.
+/// The log index of executed commands, and one result for each.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Placed {
+pub(super) struct Executed {
     pub index: u64,
     pub results: Vec<Bytes>,
 }
 
 /// The outcome of several commands, also as sent between nodes.
-pub(super) type Answer = Result<Placed, ProposeFailed>;
+pub(super) type Response = Result<Executed, ProposeFailed>;
 
-/// A queued batch: commands that are answered together. It contains one command of this node, or those that another
-/// node forwarded.
+/// A submission: one command of this node, or the commands that another node forwarded. It gets one reply.
 pub(super) struct PendingCommands {
     pub(super) commands: Vec<Bytes>,
     /// Whether another node forwarded the commands. If the leader is not here, that node looks for it again.
     pub(super) is_forwarded: bool,
-    pub(super) reply: oneshot::Sender<Answer>,
+    pub(super) reply: oneshot::Sender<Response>,
 }
 
 impl PendingCommands {
@@ -36,7 +35,7 @@ impl PendingCommands {
     }
 }
 
-/// The queued batches that share one log entry.
+/// The submissions that share one log entry.
 #[derive(Default)]
 pub(super) struct Batch {
     pending: Vec<PendingCommands>,
@@ -51,23 +50,23 @@ impl Batch {
         self.pending.push(pending);
     }
 
-    /// Returns the number of commands.
     pub fn count(&self) -> usize {
         self.commands
     }
 
-    /// Adds what is queued, and waits for `siblings`: a number of commands until a time. Returns the queued batch that
-    /// did not fit.
+    /// Adds the queued submissions. With `linger`, a count and a deadline, it waits for more until the batch has that
+    /// many commands or the deadline passes. Returns the submission that did not fit, if any.
     pub async fn gather(
         &mut self,
-        waiting: &mut Exit<PendingCommands>,
-        siblings: Option<(usize, Instant)>,
+        waiting: &mut Receiver<PendingCommands>,
+        linger: Option<(usize, Instant)>,
     ) -> Option<PendingCommands> {
         while !self.is_full() {
             let next = match waiting.try_next() {
                 Some(next) => next,
                 None => {
-                    let (_, until) = siblings.filter(|(count, _)| self.commands < *count)?;
+                    // The queue is empty. The batch is complete, unless it lingers and has fewer commands than wanted.
+                    let (_, until) = linger.filter(|(count, _)| self.commands < *count)?;
                     // A timer that is over already would still wait for the next millisecond.
                     if Instant::now() >= until {
                         return None;
@@ -87,41 +86,38 @@ impl Batch {
         self.commands >= BATCH_COMMANDS_MAX || self.size_bytes >= BATCH_BYTES_MAX
     }
 
-    /// Returns whether a queued batch fits into the entry. One that is too large on its own gets an entry of its own,
-    /// so that only its sender sees the failure.
+    /// Returns whether a submission fits. An oversized one gets an entry of its own, so that only its sender fails.
     fn has_room_for(&self, pending: &PendingCommands) -> bool {
         self.pending.is_empty() || self.size_bytes.saturating_add(pending.size_bytes()) <= COMMAND_BYTES_MAX
     }
 
-    /// Returns the commands of all queued batches, in order.
+    /// Returns the commands of all submissions, in order.
     pub fn all(&self) -> Vec<Bytes> {
         self.pending.iter().flat_map(|pending| &pending.commands).cloned().collect()
     }
 
-    /// Returns forwarded commands to the node that sent them. Only that node knows how long its callers wait.
+    /// Rejects forwarded submissions with `NoLeader`. Only the node that sent them knows how long its callers wait.
     pub(super) fn return_forwarded(&mut self) {
         for pending in self.pending.extract_if(.., |pending| pending.is_forwarded) {
             let _ = pending.reply.send(Err(ProposeFailed::NoLeader));
         }
     }
 
-    /// Answers the callers whose commands were carried out. Those may be the first ones only. A node that forwarded
-    /// several commands gets the results so far, and sends the others again. Callers that have gone away are ignored,
-    /// since their commands are unaffected.
-    pub fn answer(&mut self, placed: Placed) {
-        let Placed { index, results } = placed;
+    /// Replies to the submissions that have results, which may be the first ones only; the others stay in the batch. A
+    /// node that forwarded several commands gets the results so far, and sends the others again.
+    pub fn respond(&mut self, executed: Executed) {
+        let Executed { index, results } = executed;
         let mut results = results.into_iter();
         for pending in std::mem::take(&mut self.pending) {
             let results: Vec<Bytes> = results.by_ref().take(pending.commands.len()).collect();
             if results.is_empty() {
                 self.pending.push(pending);
             } else {
-                let _ = pending.reply.send(Ok(Placed { index, results }));
+                let _ = pending.reply.send(Ok(Executed { index, results }));
             }
         }
     }
 
-    /// Tells all callers that their commands failed.
     pub(super) fn fail(self, failed: ProposeFailed) {
         for pending in self.pending {
             let _ = pending.reply.send(Err(failed));
@@ -129,17 +125,16 @@ impl Batch {
     }
 }
 
-/// The largest size in bytes of one command, and of all commands in an entry. The rest is reserved for the entry's own
-/// fields.
+/// The largest size in bytes of one command, and of all commands in an entry. 64 KiB remain for the entry's own fields.
 pub const COMMAND_BYTES_MAX: usize = consensus::COMMAND_BYTES_MAX - 64 * 1024;
 
-/// The reason why a command was not carried out, or may not have been.
+/// The reason why a command was not executed, or may not have been.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum ProposeFailed {
     /// No leader could be reached in time. Nothing was done.
     #[error("no leader could be reached in time")]
     NoLeader,
-    /// The connection to the leader was lost. The command may or may not have been carried out.
+    /// The connection to the leader was lost. The command may or may not have been executed.
     #[error("the leader was lost during the request: the outcome is unknown")]
     Unknown,
     /// Too many commands are waiting. Nothing was done.
@@ -161,21 +156,21 @@ mod tests {
 
     /// Returns a batch's number of commands and the milliseconds until it leaves, if commands arrive at these
     /// times.
-    async fn gathered(arrivals: &[u64], siblings: Option<(usize, u64)>) -> (usize, u128) {
-        let ((entrance, mut waiting), began) = (queue(), Instant::now());
+    async fn gathered(arrivals: &[u64], linger: Option<(usize, u64)>) -> (usize, u128) {
+        let ((sender, mut waiting), began) = (queue(), Instant::now());
         let at = |ms| began + Duration::from_millis(ms);
         let arrive = async {
             for ms in arrivals.iter().copied() {
                 tokio::time::sleep_until(at(ms)).await;
                 let reply = oneshot::channel().0;
                 let pending = PendingCommands { commands: vec![Bytes::new()], is_forwarded: false, reply };
-                assert!(entrance.push(Lane::Nodes, pending).is_ok());
+                assert!(sender.push(Lane::Nodes, pending).is_ok());
             }
         };
         let gather = async {
             let mut batch = Batch::default();
             batch.push(waiting.next().await);
-            assert!(batch.gather(&mut waiting, siblings.map(|(count, ms)| (count, at(ms)))).await.is_none());
+            assert!(batch.gather(&mut waiting, linger.map(|(count, ms)| (count, at(ms)))).await.is_none());
             (batch.commands, began.elapsed().as_millis())
         };
         let ((), gathered) = tokio::join!(arrive, gather);
@@ -192,17 +187,17 @@ mod tests {
     #[test]
     fn callers_are_answered_as_far_as_their_commands_were_carried_out() {
         let mut batch = Batch::default();
-        let mut answers = [1, 3, 1].map(|count| {
-            let (reply, answer) = oneshot::channel();
+        let mut responses = [1, 3, 1].map(|count| {
+            let (reply, response) = oneshot::channel();
             batch.push(PendingCommands { commands: vec![Bytes::new(); count], is_forwarded: count > 1, reply });
-            answer
+            response
         });
-        batch.answer(Placed { index: 7, results: vec![Bytes::from_static(b"a"), Bytes::from_static(b"b")] });
+        batch.respond(Executed { index: 7, results: vec![Bytes::from_static(b"a"), Bytes::from_static(b"b")] });
         assert_eq!(batch.all().len(), 1, "nothing is known of the last one, which is sent again");
-        let results = |answer: &mut oneshot::Receiver<Answer>| answer.try_recv().unwrap().unwrap().results;
-        assert_eq!(results(&mut answers[0]), ["a"]);
-        assert_eq!(results(&mut answers[1]), ["b"], "its sender sends the other two again");
+        let results = |response: &mut oneshot::Receiver<Response>| response.try_recv().unwrap().unwrap().results;
+        assert_eq!(results(&mut responses[0]), ["a"]);
+        assert_eq!(results(&mut responses[1]), ["b"], "its sender sends the other two again");
         batch.fail(ProposeFailed::Unknown);
-        assert_eq!(answers[2].try_recv().unwrap().unwrap_err(), ProposeFailed::Unknown);
+        assert_eq!(responses[2].try_recv().unwrap().unwrap_err(), ProposeFailed::Unknown);
     }
 }

@@ -1,13 +1,12 @@
-//! The time on which the clocks of all nodes agree, so that a wrong clock does no harm, and the formats that other
-//! nodes can read.
+//! The agreed time: the median of all nodes' clocks, so that one wrong clock does no harm.
 //!
-//! Nodes ask each other at intervals. The responses are stored relative to the monotonic clock. So they remain valid
-//! when this node's wall clock jumps, and while the other nodes are unreachable. All other code of the node reads the
-//! time here.
+//! Nodes poll each other for their wall clock and their newest edition (feature version). The responses are stored
+//! relative to the monotonic clock, so they remain valid when this node's wall clock jumps, and while the others are
+//! unreachable. As the node's [`Clock`], [`Clocks`] returns the local time unless that is far from the agreed time.
 
 use crate::world::World;
 use bytes::Bytes;
-use machine::entry::Edition;
+use machine::compat::Edition;
 use model::NodeId;
 use model::codec::{decode, encode};
 use model::time::Clock;
@@ -21,25 +20,22 @@ use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use transport::{LinkError, Service};
 
-/// The interval at which the other nodes are asked.
-const ASK_EVERY: Duration = Duration::from_secs(5);
-/// The interval while some nodes have not answered yet, since the nodes of a cluster start together.
-const ASK_SOON: Duration = Duration::from_millis(250);
-/// The maximum number of rounds at this shorter interval.
-const ASKED_SOON_MAX: u32 = 20;
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// The poll interval while some nodes have not responded yet, since the nodes of a cluster start together.
+const STARTUP_INTERVAL: Duration = Duration::from_millis(250);
+const STARTUP_ROUNDS_MAX: u32 = 20;
 /// The time that a node has to respond. A later response says little about the time.
-const ANSWER_WAIT: Duration = Duration::from_secs(1);
-/// This node's clock counts while it differs from the agreed time by at most this much. Two such clocks differ by at
-/// most the allowed skew.
-const TRUSTED_MS: u64 = SKEW_MS_MAX / 2;
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
+/// The local clock is used while it is this close to the agreed time. Two such clocks are within the allowed skew.
+const TOLERANCE_MS: u64 = SKEW_MS_MAX / 2;
 /// The content of the request. No other request to [`Service::Status`] has the same content.
-const QUESTION: &str = "What time is it, and which edition do you read?";
+const REQUEST: &str = "What time is it, and which edition do you read?";
 /// The request of nodes of the second edition, which cannot decode a response that names a later one.
-const QUESTION_OF_SECOND: &str = "What time is it?";
+const REQUEST_OF_SECOND_EDITION: &str = "What time is it?";
 
 /// The response of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Told {
+struct Reading {
     /// The node's own wall clock, right or wrong.
     wall_ms: u64,
     /// The time on which the node has agreed with others, if any have answered.
@@ -51,17 +47,16 @@ struct Told {
 /// The clocks of all nodes.
 pub struct Clocks {
     own: Arc<dyn Clock>,
-    /// The last response of each other node: the offset of its wall clock from this node's monotonic clock, and the
-    /// newest format that it can read.
-    heard: Mutex<BTreeMap<NodeId, (i64, Edition)>>,
+    /// For each other node: the offset of its wall clock from this node's monotonic clock, and its newest edition.
+    peers: Mutex<BTreeMap<NodeId, (i64, Edition)>>,
     /// The offset of the agreed time from this node's monotonic clock, once another node has answered.
     agreed: Mutex<Option<i64>>,
-    /// Whether all other nodes were asked once.
+    /// Whether the first round of polling has ended.
     asked: watch::Sender<bool>,
     /// Whether this node's clock is known to be wrong.
     is_wrong: AtomicBool,
     /// Triggers a new round when this node's clock becomes wrong.
-    doubt: Notify,
+    poll_now: Notify,
 }
 
 fn signed(ms: u64) -> i64 {
@@ -69,15 +64,14 @@ fn signed(ms: u64) -> i64 {
 }
 
 impl Clocks {
-    /// Starts with only this node's clock.
     pub fn new(own: Arc<dyn Clock>) -> Self {
         Self {
             own,
-            heard: Mutex::default(),
+            peers: Mutex::default(),
             agreed: Mutex::default(),
             asked: watch::Sender::new(false),
             is_wrong: AtomicBool::new(false),
-            doubt: Notify::new(),
+            poll_now: Notify::new(),
         }
     }
 
@@ -85,104 +79,105 @@ impl Clocks {
         i64::try_from(self.own.monotonic().as_millis()).unwrap_or(i64::MAX)
     }
 
-    /// Returns the agreed time, and by how much this node's clock is ahead of it, or `None` if no other node has
-    /// answered yet.
-    fn compared(&self) -> Option<(u64, i64)> {
+    /// Returns the agreed time and how far this node's clock is ahead of it; `None` until another node has responded.
+    fn agreed_and_ahead(&self) -> Option<(u64, i64)> {
         let agreed = (*self.agreed.lock())?.saturating_add(self.monotonic_ms());
         Some((u64::try_from(agreed).unwrap_or(0), signed(self.own.wall_ms()).saturating_sub(agreed)))
     }
 
-    /// Returns by how much this node's clock is ahead of the agreed time, in milliseconds, or `None` if no other node
-    /// has answered yet.
+    /// Returns by how much this node's clock is ahead of the agreed time; `None` until another node has responded.
     pub fn ahead_ms(&self) -> Option<i64> {
-        self.compared().map(|(_, ahead_ms)| ahead_ms)
+        self.agreed_and_ahead().map(|(_, ahead_ms)| ahead_ms)
     }
 
     /// Describes the error of this node's clock for its operator, if there is one.
     pub fn fault(&self) -> Option<String> {
         let ahead_ms = self.ahead_ms().filter(|ahead_ms| ahead_ms.unsigned_abs() > SKEW_MS_MAX)?;
-        let way = if ahead_ms > 0 { "ahead of" } else { "behind" };
+        let direction = if ahead_ms > 0 { "ahead of" } else { "behind" };
         let seconds = ahead_ms.unsigned_abs() as f64 / 1_000.0;
-        Some(format!("this node's clock is {seconds} s {way} the other nodes'; theirs counts"))
+        Some(format!("this node's clock is {seconds} s {direction} the other nodes'; theirs counts"))
     }
 
-    /// Returns the newest format of log entries that this node and all of the given ones can read.
+    /// Returns the newest edition that this node and all given ones support. One that never responded has the first.
     pub fn edition(&self, nodes: &[NodeId]) -> Edition {
-        let heard = self.heard.lock();
-        let reads = |node: &NodeId| heard.get(node).map_or(Edition::First, |(_, edition)| *edition);
+        let peers = self.peers.lock();
+        let reads = |node: &NodeId| peers.get(node).map_or(Edition::First, |(_, edition)| *edition);
         nodes.iter().map(reads).min().unwrap_or(Edition::NEWEST)
     }
 
-    /// Waits until the other nodes were asked once, since a leader that has just started may have a wrong clock.
+    /// Waits for the first round of polling, since a leader that has just started may have a wrong clock.
     pub async fn asked(&self) {
         let _ = self.asked.subscribe().wait_for(|asked| *asked).await;
     }
 
-    /// Answers another node, or returns `None` if the request is a different one.
-    pub fn answer(&self, question: &[u8]) -> Option<Bytes> {
-        let (wall_ms, agreed_ms) = (self.own.wall_ms(), self.compared().map(|(agreed_ms, _)| agreed_ms));
-        match decode::<String>(question).ok()?.as_str() {
-            QUESTION => Some(encode(&Told { wall_ms, agreed_ms, edition: Edition::NEWEST as u8 }).into()),
-            QUESTION_OF_SECOND => Some(encode(&Told { wall_ms, agreed_ms, edition: Edition::Second as u8 }).into()),
+    /// Responds to another node's poll, or returns `None` if the request is not one.
+    pub fn answer(&self, request: &[u8]) -> Option<Bytes> {
+        let (wall_ms, agreed_ms) = (self.own.wall_ms(), self.agreed_and_ahead().map(|(agreed_ms, _)| agreed_ms));
+        match decode::<String>(request).ok()?.as_str() {
+            REQUEST => Some(encode(&Reading { wall_ms, agreed_ms, edition: Edition::NEWEST as u8 }).into()),
+            REQUEST_OF_SECOND_EDITION => {
+                Some(encode(&Reading { wall_ms, agreed_ms, edition: Edition::Second as u8 }).into())
+            }
             _ => None,
         }
     }
 
     fn is_trusted(ahead_ms: i64) -> bool {
-        ahead_ms.unsigned_abs() <= TRUSTED_MS
+        ahead_ms.unsigned_abs() <= TOLERANCE_MS
     }
 
-    /// Takes responses, each with the local time that it refers to, and updates the agreed time.
-    fn hear(&self, answers: impl IntoIterator<Item = (NodeId, i64, Told)>) {
+    /// Stores responses, each with the local monotonic time that it refers to, and updates the agreed time.
+    fn update(&self, responses: impl IntoIterator<Item = (NodeId, i64, Reading)>) {
         let now_ms = self.monotonic_ms();
         let now = |offset: i64| u64::try_from(offset.saturating_add(now_ms)).unwrap_or(0);
-        let (mut heard, mut history) = (self.heard.lock(), Vec::new());
-        for (node, at_ms, told) in answers {
-            heard.insert(node, (signed(told.wall_ms).saturating_sub(at_ms), Edition::up_to(told.edition)));
-            history.extend(told.agreed_ms.map(|agreed_ms| now(signed(agreed_ms).saturating_sub(at_ms))));
+        let (mut peers, mut peers_agreed) = (self.peers.lock(), Vec::new());
+        for (node, at_ms, reading) in responses {
+            peers.insert(node, (signed(reading.wall_ms).saturating_sub(at_ms), Edition::up_to(reading.edition)));
+            peers_agreed.extend(reading.agreed_ms.map(|agreed_ms| now(signed(agreed_ms).saturating_sub(at_ms))));
         }
-        if heard.is_empty() {
+        if peers.is_empty() {
             return;
         }
-        let mut clocks: Vec<u64> = heard.values().map(|(offset, _)| now(*offset)).collect();
+        let mut clocks: Vec<u64> = peers.values().map(|(offset, _)| now(*offset)).collect();
         clocks.push(self.own.wall_ms());
         let mut agreed = self.agreed.lock();
+        // `agreed_ms` is the median; of the two medians of an even number of clocks, the one nearer to `before`.
         // A node that has just started has not agreed on a time yet, and takes that of the others.
-        let before = agreed.map(now).or_else(|| agreed_ms(history, None));
+        let before = agreed.map(now).or_else(|| agreed_ms(peers_agreed, None));
         *agreed = agreed_ms(clocks, before).map(|agreed| signed(agreed).saturating_sub(now_ms));
         drop(agreed);
         self.is_wrong.store(self.ahead_ms().is_some_and(|ahead_ms| !Self::is_trusted(ahead_ms)), Ordering::Relaxed);
     }
 
-    /// Takes a refusal: the node went back to the first release, which does not know the request.
-    fn went_back(&self, node: NodeId) {
-        if let Some((_, edition)) = self.heard.lock().get_mut(&node) {
+    /// Records that a node refused both requests: it runs the first release, which does not know them.
+    fn mark_downgraded(&self, node: NodeId) {
+        if let Some((_, edition)) = self.peers.lock().get_mut(&node) {
             *edition = Edition::First;
         }
     }
 
-    /// Returns a node's response with the local time that it refers to.
-    async fn ask(&self, world: &World, node: NodeId) -> Option<(NodeId, i64, Told)> {
-        for question in [QUESTION, QUESTION_OF_SECOND] {
+    /// Returns a node's response with the local monotonic time that it refers to: the middle of the round trip.
+    async fn poll(&self, world: &World, node: NodeId) -> Option<(NodeId, i64, Reading)> {
+        for request in [REQUEST, REQUEST_OF_SECOND_EDITION] {
             let before_ms = self.monotonic_ms();
-            match world.link.call(node, Service::Status, encode(question).into(), ANSWER_WAIT).await {
+            match world.link.call(node, Service::Status, encode(request).into(), RESPONSE_TIMEOUT).await {
                 Err(LinkError::Refused(_)) => {}
-                answer => {
-                    let told = decode(&answer.ok()?).ok()?;
-                    return Some((node, i64::midpoint(before_ms, self.monotonic_ms()), told));
+                response => {
+                    let reading = decode(&response.ok()?).ok()?;
+                    return Some((node, i64::midpoint(before_ms, self.monotonic_ms()), reading));
                 }
             }
         }
-        self.went_back(node);
+        self.mark_downgraded(node);
         None
     }
 
-    /// Asks the other nodes until the node stops.
+    /// Polls the other nodes until the node stops.
     pub async fn run(self: Arc<Self>, world: World, others: Vec<NodeId>) {
         let (mut rounds, mut fault) = (0, None);
         loop {
-            let asking = others.iter().map(|node| self.ask(&world, *node));
-            self.hear(futures::future::join_all(asking).await.into_iter().flatten());
+            let polls = others.iter().map(|node| self.poll(&world, *node));
+            self.update(futures::future::join_all(polls).await.into_iter().flatten());
             self.asked.send_replace(true);
             let was = std::mem::replace(&mut fault, self.fault());
             match (&was, &fault) {
@@ -191,10 +186,10 @@ impl Clocks {
                 _ => {}
             }
             rounds += 1;
-            let is_new = rounds < ASKED_SOON_MAX && self.heard.lock().len() < others.len();
-            tokio::time::sleep(ASK_SOON).await;
-            if !is_new {
-                let _ = tokio::time::timeout(ASK_EVERY, self.doubt.notified()).await;
+            let is_starting = rounds < STARTUP_ROUNDS_MAX && self.peers.lock().len() < others.len();
+            tokio::time::sleep(STARTUP_INTERVAL).await;
+            if !is_starting {
+                let _ = tokio::time::timeout(POLL_INTERVAL, self.poll_now.notified()).await;
             }
         }
     }
@@ -202,10 +197,10 @@ impl Clocks {
 
 impl Clock for Clocks {
     fn wall_ms(&self) -> u64 {
-        match self.compared() {
+        match self.agreed_and_ahead() {
             Some((agreed_ms, ahead_ms)) if !Self::is_trusted(ahead_ms) => {
                 if !self.is_wrong.swap(true, Ordering::Relaxed) {
-                    self.doubt.notify_one();
+                    self.poll_now.notify_one();
                 }
                 agreed_ms
             }
@@ -223,19 +218,19 @@ mod tests {
 
     /// A clock that tests can set.
     #[derive(Default)]
-    struct Hands {
+    struct ManualClock {
         wall_ms: Mutex<u64>,
         monotonic_ms: Mutex<u64>,
     }
 
-    impl Hands {
+    impl ManualClock {
         fn pass(&self, ms: u64) {
             *self.wall_ms.lock() += ms;
             *self.monotonic_ms.lock() += ms;
         }
     }
 
-    impl Clock for Hands {
+    impl Clock for ManualClock {
         fn wall_ms(&self) -> u64 {
             *self.wall_ms.lock()
         }
@@ -247,85 +242,86 @@ mod tests {
     const NOON_MS: u64 = 12 * HOUR_MS;
     use model::duration::HOUR_MS;
 
-    fn told(clocks: &Clocks, all: &[(u64, u64)]) {
+    fn reading(clocks: &Clocks, all: &[(u64, u64)]) {
         let at_ms = clocks.monotonic_ms();
-        let answer = |(node, wall_ms): &(u64, u64)| {
-            (NodeId::new(*node), at_ms, Told { wall_ms: *wall_ms, agreed_ms: None, edition: Edition::NEWEST as u8 })
+        let response = |(node, wall_ms): &(u64, u64)| {
+            (NodeId::new(*node), at_ms, Reading { wall_ms: *wall_ms, agreed_ms: None, edition: Edition::NEWEST as u8 })
         };
-        clocks.hear(all.iter().map(answer));
+        clocks.update(all.iter().map(response));
     }
 
     #[test]
     fn a_clock_that_is_wrong_does_not_count() {
-        let hands = Arc::new(Hands::default());
-        hands.pass(NOON_MS);
-        let clocks = Clocks::new(Arc::clone(&hands) as Arc<dyn Clock>);
+        let manual = Arc::new(ManualClock::default());
+        manual.pass(NOON_MS);
+        let clocks = Clocks::new(Arc::clone(&manual) as Arc<dyn Clock>);
         assert_eq!((clocks.wall_ms(), clocks.fault()), (NOON_MS, None), "alone it is right");
-        told(&clocks, &[(2, NOON_MS + 30), (3, NOON_MS + 40)]);
+        reading(&clocks, &[(2, NOON_MS + 30), (3, NOON_MS + 40)]);
         assert_eq!((clocks.wall_ms(), clocks.ahead_ms()), (NOON_MS, Some(-30)));
         // The clock jumps, and is read before the next round.
-        *hands.wall_ms.lock() += 2 * HOUR_MS;
-        hands.pass(1_000);
+        *manual.wall_ms.lock() += 2 * HOUR_MS;
+        manual.pass(1_000);
         assert_eq!(clocks.wall_ms(), NOON_MS + 1_030);
         assert_eq!(clocks.fault().unwrap(), "this node's clock is 7199.97 s ahead of the other nodes'; theirs counts");
         // The last responses of unreachable nodes count for as long as necessary.
-        hands.pass(HOUR_MS);
-        clocks.hear([]);
+        manual.pass(HOUR_MS);
+        clocks.update([]);
         assert_eq!(clocks.wall_ms(), NOON_MS + HOUR_MS + 1_040);
-        *hands.wall_ms.lock() -= 2 * HOUR_MS;
+        *manual.wall_ms.lock() -= 2 * HOUR_MS;
         assert_eq!((clocks.wall_ms(), clocks.fault()), (NOON_MS + HOUR_MS + 1_000, None));
     }
 
     #[test]
     fn of_two_clocks_the_one_that_jumps_is_wrong() {
-        let hands = Arc::new(Hands::default());
-        hands.pass(NOON_MS);
-        let clocks = Clocks::new(Arc::clone(&hands) as Arc<dyn Clock>);
-        told(&clocks, &[(2, NOON_MS)]);
-        told(&clocks, &[(2, NOON_MS + 2 * HOUR_MS)]);
+        let manual = Arc::new(ManualClock::default());
+        manual.pass(NOON_MS);
+        let clocks = Clocks::new(Arc::clone(&manual) as Arc<dyn Clock>);
+        reading(&clocks, &[(2, NOON_MS)]);
+        reading(&clocks, &[(2, NOON_MS + 2 * HOUR_MS)]);
         assert_eq!(clocks.wall_ms(), NOON_MS);
-        told(&clocks, &[(2, NOON_MS - 2 * HOUR_MS)]);
+        reading(&clocks, &[(2, NOON_MS - 2 * HOUR_MS)]);
         assert_eq!(clocks.wall_ms(), NOON_MS);
         // If there was no agreed time before, the earlier clock counts.
-        let clocks = Clocks::new(Arc::clone(&hands) as Arc<dyn Clock>);
-        told(&clocks, &[(2, NOON_MS - 2 * HOUR_MS)]);
+        let clocks = Clocks::new(Arc::clone(&manual) as Arc<dyn Clock>);
+        reading(&clocks, &[(2, NOON_MS - 2 * HOUR_MS)]);
         assert_eq!(clocks.wall_ms(), NOON_MS - 2 * HOUR_MS);
         // The time on which the other node has agreed before outweighs that.
-        let clocks = Clocks::new(Arc::clone(&hands) as Arc<dyn Clock>);
+        let clocks = Clocks::new(Arc::clone(&manual) as Arc<dyn Clock>);
         let (wall_ms, agreed_ms) = (NOON_MS - 2 * HOUR_MS, Some(NOON_MS));
-        clocks.hear([(
+        clocks.update([(
             NodeId::new(2),
             clocks.monotonic_ms(),
-            Told { wall_ms, agreed_ms, edition: Edition::NEWEST as u8 },
+            Reading { wall_ms, agreed_ms, edition: Edition::NEWEST as u8 },
         )]);
         assert_eq!(clocks.wall_ms(), NOON_MS);
     }
 
     #[test]
     fn the_newest_edition_is_written_once_everybody_reads_it() {
-        let clocks = Clocks::new(Arc::new(Hands::default()));
+        let clocks = Clocks::new(Arc::new(ManualClock::default()));
         let others = [NodeId::new(2), NodeId::new(3)];
         assert_eq!(clocks.edition(&[]), Edition::NEWEST, "alone");
         assert_eq!(clocks.edition(&others), Edition::First);
-        told(&clocks, &[(2, 0)]);
+        reading(&clocks, &[(2, 0)]);
         assert_eq!(clocks.edition(&others), Edition::First);
-        told(&clocks, &[(3, 0)]);
+        reading(&clocks, &[(3, 0)]);
         assert_eq!(clocks.edition(&others), Edition::NEWEST);
-        let old = Told { wall_ms: 0, agreed_ms: None, edition: 0 };
-        clocks.hear([(NodeId::new(3), 0, old)]);
+        let old = Reading { wall_ms: 0, agreed_ms: None, edition: 0 };
+        clocks.update([(NodeId::new(3), 0, old)]);
         assert_eq!(clocks.edition(&others), Edition::First);
-        told(&clocks, &[(3, 0)]);
-        clocks.went_back(NodeId::new(2));
+        reading(&clocks, &[(3, 0)]);
+        clocks.mark_downgraded(NodeId::new(2));
         assert_eq!(clocks.edition(&others), Edition::First);
     }
 
     #[test]
     fn only_its_own_question_is_answered() {
-        let clocks = Clocks::new(Arc::new(Hands::default()));
-        let answer = clocks.answer(&encode(QUESTION)).unwrap();
-        let told = Told { wall_ms: 0, agreed_ms: None, edition: Edition::NEWEST as u8 };
-        assert_eq!(decode::<Told>(&answer), Ok(told));
-        let of_second = decode::<(u64, Option<u64>, Edition)>(&clocks.answer(&encode(QUESTION_OF_SECOND)).unwrap());
+        let clocks = Clocks::new(Arc::new(ManualClock::default()));
+        let answer = clocks.answer(&encode(REQUEST)).unwrap();
+        let reading = Reading { wall_ms: 0, agreed_ms: None, edition: Edition::NEWEST as u8 };
+        assert_eq!(decode::<Reading>(&answer), Ok(reading));
+        let of_second =
+            decode::<(u64, Option<u64>, Edition)>(&clocks.answer(&encode(REQUEST_OF_SECOND_EDITION)).unwrap());
         assert_eq!(of_second, Ok((0, None, Edition::Second)));
         assert!([&b""[..], b"\x01\x00\x00", b"\x01\x03abc"].iter().all(|other| clocks.answer(other).is_none()));
     }

@@ -1,9 +1,8 @@
-//! The log clock: compares this node's clock with the region's log, so that one wrong clock does not decide when people
-//! are paged.
+//! The log clock: checks this node's clock against the region's log, so that one wrong clock cannot page people early.
 //!
 //! Each log entry contains the clock of the leader that proposed it. Between entries, this node's monotonic clock
-//! counts on from there. A wall clock that is too far ahead of the log is held back. One that is behind counts, since
-//! the leader's clock may be the wrong one, and a late page is better than none.
+//! advances that time. A wall clock that is too far ahead of the log is capped. One that is behind is used as it is,
+//! since the leader's clock may be the wrong one, and a late page is better than none.
 
 use model::time::Clock;
 use parking_lot::Mutex;
@@ -11,8 +10,8 @@ use std::time::Duration;
 
 /// The maximum time by which the node's own clock may be ahead of the log.
 const AHEAD_MS_MAX: u64 = 5_000;
-/// The period for which an entry with a short delay counts. Then the next entry replaces it in any case.
-const KEPT: Duration = Duration::from_secs(600);
+/// The age after which the stored sample is replaced by the next entry, even if that implies an earlier time.
+const SAMPLE_TTL: Duration = Duration::from_secs(600);
 
 /// The time according to the log.
 #[derive(Debug, Default)]
@@ -22,14 +21,14 @@ pub struct LogClock {
 }
 
 impl LogClock {
-    /// Takes the time of an applied entry. Entries that are applied again after a restart are old, and delayed ones are
-    /// less accurate. So the entry that implies the latest time counts.
-    pub fn heard(&self, clock: &dyn Clock, wall_ms: u64) {
+    /// Samples the time of an applied entry. Entries that are applied again after a restart are old, and delayed ones
+    /// are less accurate. So the sample that implies the latest time is kept.
+    pub fn observe(&self, clock: &dyn Clock, wall_ms: u64) {
         let now = clock.monotonic();
         let mut last = self.last.lock();
         let is_better = last.is_none_or(|(known_ms, at)| {
             let age = now.saturating_sub(at);
-            age > KEPT || wall_ms >= known_ms.saturating_add(milliseconds(age))
+            age > SAMPLE_TTL || wall_ms >= known_ms.saturating_add(milliseconds(age))
         });
         if is_better {
             *last = Some((wall_ms, now));
@@ -38,8 +37,8 @@ impl LogClock {
 
     /// Returns the node's wall clock, limited by the log, in milliseconds since 1970.
     pub fn now_ms(&self, clock: &dyn Clock) -> u64 {
-        let most_ms = self.by_log_ms(clock).map_or(u64::MAX, |log_ms| log_ms.saturating_add(AHEAD_MS_MAX));
-        clock.wall_ms().min(most_ms)
+        let limit_ms = self.by_log_ms(clock).map_or(u64::MAX, |log_ms| log_ms.saturating_add(AHEAD_MS_MAX));
+        clock.wall_ms().min(limit_ms)
     }
 
     /// Returns by how much the node's wall clock is ahead of the log, in milliseconds.
@@ -62,12 +61,12 @@ fn milliseconds(time: Duration) -> u64 {
 mod tests {
     use super::*;
 
-    struct Hands {
+    struct FixedClock {
         wall_ms: u64,
         monotonic_ms: u64,
     }
 
-    impl Clock for Hands {
+    impl Clock for FixedClock {
         fn wall_ms(&self) -> u64 {
             self.wall_ms
         }
@@ -81,9 +80,9 @@ mod tests {
     #[test]
     fn a_clock_that_is_a_day_ahead_does_not_decide_what_time_it_is() {
         let log_clock = LogClock::default();
-        let at = |wall_ms, monotonic_ms| Hands { wall_ms, monotonic_ms };
+        let at = |wall_ms, monotonic_ms| FixedClock { wall_ms, monotonic_ms };
         assert_eq!(log_clock.now_ms(&at(DAY_MS, 0)), DAY_MS, "nothing was heard yet");
-        log_clock.heard(&at(3 * DAY_MS, 100), 2 * DAY_MS);
+        log_clock.observe(&at(3 * DAY_MS, 100), 2 * DAY_MS);
         assert_eq!(log_clock.now_ms(&at(3 * DAY_MS, 1_100)), 2 * DAY_MS + 1_000 + AHEAD_MS_MAX);
         assert_eq!(log_clock.now_ms(&at(DAY_MS, 1_100)), DAY_MS, "it may be the leader that is wrong");
         assert_eq!(log_clock.now_ms(&at(2 * DAY_MS + 1_200, 1_100)), 2 * DAY_MS + 1_200, "one that is right counts");
@@ -93,12 +92,12 @@ mod tests {
     #[test]
     fn entries_of_before_a_restart_do_not_turn_time_back() {
         let log_clock = LogClock::default();
-        let clock = Hands { wall_ms: 5 * DAY_MS, monotonic_ms: 10 };
-        log_clock.heard(&clock, 5 * DAY_MS);
-        log_clock.heard(&clock, 4 * DAY_MS);
+        let clock = FixedClock { wall_ms: 5 * DAY_MS, monotonic_ms: 10 };
+        log_clock.observe(&clock, 5 * DAY_MS);
+        log_clock.observe(&clock, 4 * DAY_MS);
         assert_eq!(log_clock.ahead_ms(&clock), 0);
-        let later = Hands { wall_ms: 5 * DAY_MS + 700_000, monotonic_ms: 700_000 };
-        log_clock.heard(&later, 4 * DAY_MS);
+        let later = FixedClock { wall_ms: 5 * DAY_MS + 700_000, monotonic_ms: 700_000 };
+        log_clock.observe(&later, 4 * DAY_MS);
         assert!(log_clock.ahead_ms(&later) > 0, "a leader that was ahead does not count for ever");
     }
 }

@@ -3,9 +3,9 @@
 //! Commands that arrive while a batch is being sent form the next one. Under load, hundreds of commands share one log
 //! entry, one round trip and one sync. The content of commands is opaque here.
 
-use super::batch::{Answer, BATCH_COMMANDS_MAX, Batch, COMMAND_BYTES_MAX, PendingCommands, Placed, ProposeFailed};
+use super::batch::{BATCH_COMMANDS_MAX, Batch, COMMAND_BYTES_MAX, Executed, PendingCommands, ProposeFailed, Response};
 use super::clocks::Clocks;
-use super::queue::{Entrance, Exit, Lane, Refused, queue};
+use super::queue::{Lane, Receiver, Refused, Sender, queue};
 use crate::world::World;
 use bytes::Bytes;
 use consensus::{Group, ProposeError};
@@ -25,27 +25,24 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use transport::{FRAME_BYTES_MAX, LinkError, Service};
 
-/// With at least this many callers, the leader waits for those that were just answered: they are about to send again.
-/// Every entry costs three syncs and a dozen messages, whatever it contains.
-const SIBLINGS_MIN: usize = 4;
+/// With at least this many callers, the leader lingers for those that just got a response: they are about to send
+/// again. Every entry costs three syncs and a dozen messages, whatever it contains.
+const LINGER_CALLERS_MIN: usize = 4;
 /// The maximum time of this wait. It is never longer than the previous entry took.
 const LINGER_MAX: Duration = Duration::from_millis(4);
 /// The number of batches that a node sends to another leader at once. They share the leader's next entry.
-const SENT_MAX: usize = 8;
-/// The largest size in bytes of the results in a response to another node. The rest is reserved for the frame's own
-/// fields.
-const ANSWER_BYTES_MAX: usize = FRAME_BYTES_MAX - 64 * 1024;
+const IN_FLIGHT_MAX: usize = 8;
+/// The largest size in bytes of the results in a response to another node. 64 KiB remain for the frame's own fields.
+const RESULTS_BYTES_MAX: usize = FRAME_BYTES_MAX - 64 * 1024;
 /// The time that a batch looks for a leader before it fails.
 const LEADER_WAIT: Duration = Duration::from_secs(3);
-/// The time that a remote leader has to respond.
-const ANSWER_WAIT: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause before the leader is looked up again. A change of leader ends it early.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// Commands that another node forwards to the leader.
 #[derive(Debug, PartialEq)]
 pub struct Forwarded {
-    /// The group that the commands are for.
     pub group: GroupId,
     commands: Vec<Bytes>,
 }
@@ -58,13 +55,12 @@ impl Forwarded {
     /// Decodes the request of another node, or returns `None` if it is invalid.
     pub fn decode(request: &[u8]) -> Option<Self> {
         // The second release adds a byte to commands that may wait.
-        let marked = |_| decode(request).map(|(group, commands, _): (_, _, u8)| (group, commands));
-        let (group, commands): (_, Vec<Bytes>) = decode(request).or_else(marked).ok()?;
+        let with_suffix = |_| decode(request).map(|(group, commands, _): (_, _, u8)| (group, commands));
+        let (group, commands): (_, Vec<Bytes>) = decode(request).or_else(with_suffix).ok()?;
         (commands.len() <= BATCH_COMMANDS_MAX).then_some(Self { group, commands })
     }
 }
 
-/// A command that was carried out.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Done {
     /// The log index of its entry. A node that has applied this entry has the command's effects.
@@ -76,55 +72,53 @@ pub struct Done {
 /// The handle for sending commands to one group's leader.
 #[derive(Clone)]
 pub struct Proposer {
-    queue: Entrance<PendingCommands>,
+    queue: Sender<PendingCommands>,
 }
 
 impl Proposer {
-    /// Starts the batch sender in `tasks`.
     pub fn start(sender: BatchSender, tasks: &mut JoinSet<()>) -> Self {
         let (queue, waiting) = queue();
         tasks.spawn(sender.run(waiting));
         Self { queue }
     }
 
-    /// Carries out a command, and returns the state machine's response. Commands of a tenant wait behind its own ones
-    /// only.
+    /// Executes a command, and returns the state machine's response. It queues only behind commands of the same tenant.
     pub async fn propose(&self, tenant: TenantId, command: Bytes) -> Result<Done, ProposeFailed> {
         // In a batch, an oversized command would make the others fail too.
         if command.len() > COMMAND_BYTES_MAX {
             return Err(ProposeFailed::TooLarge);
         }
-        let Placed { index, results } = self.carry(vec![command], Lane::Tenant(tenant)).await?;
+        let Executed { index, results } = self.submit(vec![command], Lane::Tenant(tenant)).await?;
         let result = results.into_iter().next().ok_or(ProposeFailed::Unknown)?;
         Ok(Done { index, result })
     }
 
-    async fn carry(&self, commands: Vec<Bytes>, from: Lane) -> Answer {
-        let (reply, answer) = oneshot::channel();
+    async fn submit(&self, commands: Vec<Bytes>, from: Lane) -> Response {
+        let (reply, response) = oneshot::channel();
         let pending = PendingCommands { commands, is_forwarded: from == Lane::Nodes, reply };
         self.queue.push(from, pending).map_err(|refused| match refused {
             Refused::Full => ProposeFailed::Busy,
             Refused::Closed => ProposeFailed::Stopped,
         })?;
-        // The batch sender has ended. It may have sent the commands already.
-        answer.await.unwrap_or(Err(ProposeFailed::Unknown))
+        // An error means that the batch sender has ended. It may have sent the commands already.
+        response.await.unwrap_or(Err(ProposeFailed::Unknown))
     }
 
-    /// Carries out commands that another node forwarded, if this node leads. They share entries with this node's own.
-    pub async fn answer_forwarded(&self, group: &Group, forwarded: Forwarded) -> Bytes {
-        let answer = if group.is_leader() {
-            self.carry(forwarded.commands, Lane::Nodes).await
+    /// Executes commands that another node forwarded, if this node leads. They share entries with this node's own.
+    pub async fn serve_forwarded(&self, group: &Group, forwarded: Forwarded) -> Bytes {
+        let response = if group.is_leader() {
+            self.submit(forwarded.commands, Lane::Nodes).await
         } else {
             Err(ProposeFailed::NoLeader)
         };
-        encode(&answer.map(|placed| Placed { results: fitting(placed.results), ..placed })).into()
+        encode(&response.map(|executed| Executed { results: fit_to_frame(executed.results), ..executed })).into()
     }
 }
 
 /// Replaces the largest results by empty ones until the response fits into a frame, so that small ones arrive.
-fn fitting(mut results: Vec<Bytes>) -> Vec<Bytes> {
+fn fit_to_frame(mut results: Vec<Bytes>) -> Vec<Bytes> {
     let mut size_bytes: usize = results.iter().map(Bytes::len).sum();
-    while size_bytes > ANSWER_BYTES_MAX
+    while size_bytes > RESULTS_BYTES_MAX
         && let Some(largest) = results.iter_mut().max_by_key(|result| result.len())
     {
         size_bytes -= std::mem::take(largest).len();
@@ -134,80 +128,79 @@ fn fitting(mut results: Vec<Bytes>) -> Vec<Bytes> {
 
 /// Returns the outcome of commands whose leader did not respond. Only if it was unreachable, or refused the call, is it
 /// certain that nothing was done.
-const fn unanswered(error: &LinkError) -> ProposeFailed {
+const fn link_failure(error: &LinkError) -> ProposeFailed {
     match error {
         LinkError::Unreachable(_) | LinkError::Refused(_) => ProposeFailed::NoLeader,
         LinkError::Timeout(_) | LinkError::Closed(_) | LinkError::TooLarge { .. } => ProposeFailed::Unknown,
     }
 }
 
-/// The batch sender of one group.
 pub struct BatchSender {
     pub group: Group,
-    /// The group's id.
     pub id: GroupId,
     /// The group's state machine, which prepares log entries.
     pub machine: Arc<dyn Prepare>,
-    /// The control plane. A group of a region that starts anew has no edition of its own yet, and takes the cluster's.
+    /// The control plane. A group of a new or restored region has no edition of its own yet, and takes the cluster's.
     pub control: Arc<ControlMachine>,
-    /// This node.
     pub local: NodeId,
     /// The other nodes that apply the group's entries.
     pub others: Vec<NodeId>,
     /// The agreed time, and the entry formats that other nodes can read.
     pub clocks: Arc<Clocks>,
-    /// The environment: clock, randomness, disk and network.
     pub world: World,
-    /// **For tests only.** A planted defect.
+    /// **For tests only.** A bug that a test plants; `Defect` branches are compiled out of the product.
     pub defect: model::Planted,
 }
 
 impl BatchSender {
     /// Sends batches. A leader proposes one at a time, and commands that arrive meanwhile form the next one. Other
     /// nodes do not wait for the leader's response, so that their commands are there when the next entry begins.
-    async fn run(self, mut waiting: Exit<PendingCommands>) {
-        let mut sent = FuturesUnordered::new();
+    async fn run(self, mut waiting: Receiver<PendingCommands>) {
+        let mut in_flight = FuturesUnordered::new();
         // The number of commands in the previous batch, and the time at which it was sent.
-        let (mut answered, mut sent_at) = (0, Instant::now());
+        let (mut last_count, mut sent_at) = (0, Instant::now());
         // The number of callers when that batch ended, and the time until which they are waited for.
         let mut expected = (0, sent_at);
-        // The queued batch that did not fit into the previous entry.
+        // The submission that did not fit into the previous entry.
         let mut next = None;
         loop {
             let is_leader = self.group.leader() == Some(self.local);
-            if sent.len() >= if is_leader { 1 } else { SENT_MAX } {
-                sent.next().await;
+            // 1. Waits for a free slot. The callers of the last batch, and those queued, are expected in the next one.
+            if in_flight.len() >= if is_leader { 1 } else { IN_FLIGHT_MAX } {
+                in_flight.next().await;
                 let queued = waiting.sum(|pending| pending.commands.len());
-                expected = (answered + queued, Instant::now() + sent_at.elapsed().min(LINGER_MAX));
+                expected = (last_count + queued, Instant::now() + sent_at.elapsed().min(LINGER_MAX));
                 continue;
             }
+            // 2. Waits for the first submission. Batches in flight advance only while they are polled, here and below.
             let first = match next.take() {
                 Some(first) => first,
                 None => tokio::select! {
                     biased;
-                    Some(()) = sent.next() => continue,
+                    Some(()) = in_flight.next() => continue,
                     first = waiting.next() => first,
                 },
             };
-            if !is_leader && (answered > 1 || !sent.is_empty()) {
-                // Requests that have arrived already get as far as the queue, and share one call.
+            if !is_leader && (last_count > 1 || !in_flight.is_empty()) {
+                // Lets requests that have arrived already reach the queue, so that they share one call.
                 tokio::task::yield_now().await;
             }
+            // 3. Adds what is queued, and sends the batch. A busy leader first lingers for the expected callers.
             let mut batch = Batch::default();
             batch.push(first);
             {
-                let siblings = Some(expected).filter(|(count, _)| is_leader && *count >= SIBLINGS_MIN);
-                let mut gathering = pin!(batch.gather(&mut waiting, siblings));
+                let linger = Some(expected).filter(|(count, _)| is_leader && *count >= LINGER_CALLERS_MIN);
+                let mut gathering = pin!(batch.gather(&mut waiting, linger));
                 next = loop {
                     tokio::select! {
                         biased;
                         left = &mut gathering => break left,
-                        Some(()) = sent.next() => {}
+                        Some(()) = in_flight.next() => {}
                     }
                 };
             }
-            (answered, sent_at) = (batch.count(), Instant::now());
-            sent.push(self.deliver(batch));
+            (last_count, sent_at) = (batch.count(), Instant::now());
+            in_flight.push(self.deliver(batch));
         }
     }
 
@@ -217,6 +210,7 @@ impl BatchSender {
         let mut changes = self.group.changes();
         loop {
             let leader = self.group.leader();
+            // Commands that other nodes forwarded are not forwarded again: they go back with `NoLeader`.
             if leader != Some(self.local) {
                 batch.return_forwarded();
             }
@@ -230,14 +224,15 @@ impl BatchSender {
                 None => Err(ProposeFailed::NoLeader),
             };
             match attempt {
-                Ok(placed) if placed.results.is_empty() => return batch.fail(ProposeFailed::Unknown),
-                Ok(placed) => batch.answer(placed),
+                Ok(executed) if executed.results.is_empty() => return batch.fail(ProposeFailed::Unknown),
+                // Commands without a result stay in the batch for the next pass. The loop ends when none is left.
+                Ok(executed) => batch.respond(executed),
                 Err(ProposeFailed::NoLeader) if Instant::now() < deadline => {
-                    let has_another = changes.wait_for(|pulse| pulse.leader != leader);
+                    let leader_changed = changes.wait_for(|pulse| pulse.leader != leader);
                     // A group that has stopped answers at once with an error, which must not end the pause.
                     tokio::select! {
                         biased;
-                        Ok(_) = has_another => {}
+                        Ok(_) = leader_changed => {}
                         () = tokio::time::sleep(RETRY_PAUSE) => {}
                     }
                 }
@@ -247,15 +242,15 @@ impl BatchSender {
     }
 
     /// Sends commands to a leader on another node. Gives up as soon as the group has a new leader.
-    async fn forward(&self, leader: NodeId, commands: Vec<Bytes>) -> Answer {
+    async fn forward(&self, leader: NodeId, commands: Vec<Bytes>) -> Response {
         let request = Forwarded { group: self.id, commands }.encode();
-        let call = self.world.link.call(leader, Service::Propose, request.into(), ANSWER_WAIT);
+        let call = self.world.link.call(leader, Service::Propose, request.into(), RESPONSE_TIMEOUT);
         tokio::pin!(call);
         let mut changes = self.group.changes();
-        let answer = loop {
+        let response = loop {
             tokio::select! {
                 biased;
-                answer = &mut call => break answer,
+                response = &mut call => break response,
                 changed = changes.changed() => {
                     if changed.is_err() || self.group.leader().is_some_and(|now| now != leader) {
                         return Err(ProposeFailed::Unknown);
@@ -263,16 +258,17 @@ impl BatchSender {
                 }
             }
         };
-        match answer {
+        match response {
             Ok(bytes) => decode(&bytes).unwrap_or(Err(ProposeFailed::Unknown)),
-            Err(error) => Err(unanswered(&error)),
+            Err(error) => Err(link_failure(&error)),
         }
     }
 
-    /// Carries out commands as the leader: all of them, or the first ones if their effects need several entries.
-    async fn propose_here(&self, commands: Vec<Bytes>) -> Answer {
+    /// Executes commands as the leader: all of them, or the first ones if their effects need several entries.
+    async fn propose_here(&self, commands: Vec<Bytes>) -> Response {
         self.clocks.asked().await;
         loop {
+            // The log index of the state on which the commands are evaluated: `settled` waits until all is applied.
             let base = match self.defect.has(Defect::BaseIgnored) {
                 true => self.group.applied().unwrap_or(0),
                 _ => self.group.settled().await.map_err(failed)?,
@@ -280,6 +276,7 @@ impl BatchSender {
             let mut nonce = [0; 16];
             self.world.entropy.fill(&mut nonce);
             let wall_ms = self.world.clock.wall_ms();
+            // The newest edition that all voters have reported, or the cluster's if that is newer.
             let edition = self.clocks.edition(&self.others).max(self.control.control().edition);
             let entry = Entry { wall_ms, nonce, commands: commands.clone(), edition };
             let mut prepared = match self.machine.prepare(base, entry) {
@@ -293,9 +290,9 @@ impl BatchSender {
             };
             let entry = std::mem::take(&mut prepared.entry);
             let applied = self.group.propose(entry.into()).await.map_err(failed)?;
-            // Without results the entry has changed nothing, because another one came between.
+            // No results: another entry was committed after `base`, so this one had no effect. Evaluate again.
             if let Some(results) = prepared.outcomes(&applied.result) {
-                return Ok(Placed { index: applied.index, results });
+                return Ok(Executed { index: applied.index, results });
             }
         }
     }
@@ -333,7 +330,7 @@ mod tests {
             (LinkError::TooLarge { size_bytes: 1 }, ProposeFailed::Unknown),
         ];
         for (error, expect) in all {
-            assert_eq!(unanswered(&error), expect, "{error}");
+            assert_eq!(link_failure(&error), expect, "{error}");
         }
     }
 
@@ -341,10 +338,10 @@ mod tests {
     fn a_result_that_is_too_large_is_left_out_alone() {
         let result = |size_bytes: usize| Bytes::from(vec![7; size_bytes]);
         let sizes = |results: Vec<Bytes>| results.iter().map(Bytes::len).collect::<Vec<_>>();
-        let third = ANSWER_BYTES_MAX / 3;
-        assert_eq!(sizes(fitting(vec![result(9), result(third), result(3)])), [9, third, 3]);
-        assert_eq!(sizes(fitting(vec![result(9), result(ANSWER_BYTES_MAX), result(3)])), [9, 0, 3]);
+        let third = RESULTS_BYTES_MAX / 3;
+        assert_eq!(sizes(fit_to_frame(vec![result(9), result(third), result(3)])), [9, third, 3]);
+        assert_eq!(sizes(fit_to_frame(vec![result(9), result(RESULTS_BYTES_MAX), result(3)])), [9, 0, 3]);
         let many = vec![result(third), result(third + 1), result(9), result(third), result(third)];
-        assert_eq!(sizes(fitting(many)), [third, 0, 9, third, 0]);
+        assert_eq!(sizes(fit_to_frame(many)), [third, 0, 9, third, 0]);
     }
 }

@@ -1,4 +1,4 @@
-//! The queue in front of a group: fair queuing, so that a sender of many commands delays only itself.
+//! The queue in front of a group. Lanes are served round robin, so that a source of many commands delays only itself.
 
 use model::TenantId;
 use parking_lot::Mutex;
@@ -6,12 +6,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use tokio::sync::Notify;
 
-/// The maximum number of waiting items of one sender.
+/// The maximum number of waiting items in one lane.
 const LANE_LENGTH_MAX: usize = 2048;
-/// The maximum number of waiting items of all senders.
+/// The maximum number of waiting items in all lanes.
 const LENGTH_MAX: usize = 16 * 1024;
 
-/// The sender of an item.
+/// The source of an item. Each has a FIFO queue of its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Lane {
     /// Requests of a tenant's users; those of the platform include the work of this node.
@@ -20,19 +20,18 @@ pub enum Lane {
     Nodes,
 }
 
-/// The reason why an item was not queued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Refused {
     /// Too many items are waiting.
     Full,
-    /// Nobody takes items any more.
+    /// The receiver was dropped.
     Closed,
 }
 
 struct State<T> {
     lanes: BTreeMap<Lane, VecDeque<T>>,
-    /// The senders with waiting items, the next one first.
-    turns: VecDeque<Lane>,
+    /// The lanes with waiting items, the next one first.
+    round_robin: VecDeque<Lane>,
     length: usize,
     is_closed: bool,
 }
@@ -42,27 +41,24 @@ struct Shared<T> {
     arrived: Notify,
 }
 
-/// The end that takes items. Dropping it drops all waiting items.
-pub(super) struct Exit<T>(Arc<Shared<T>>);
+/// The consuming end. Dropping it drops all waiting items.
+pub(super) struct Receiver<T>(Arc<Shared<T>>);
 
-/// The end that queues items.
-pub(super) struct Entrance<T>(Arc<Shared<T>>);
+pub(super) struct Sender<T>(Arc<Shared<T>>);
 
-impl<T> Clone for Entrance<T> {
+impl<T> Clone for Sender<T> {
     fn clone(&self) -> Self {
         Self(Arc::clone(&self.0))
     }
 }
 
-/// Creates a queue.
-pub(super) fn queue<T>() -> (Entrance<T>, Exit<T>) {
-    let state = State { lanes: BTreeMap::new(), turns: VecDeque::new(), length: 0, is_closed: false };
+pub(super) fn queue<T>() -> (Sender<T>, Receiver<T>) {
+    let state = State { lanes: BTreeMap::new(), round_robin: VecDeque::new(), length: 0, is_closed: false };
     let shared = Arc::new(Shared { state: Mutex::new(state), arrived: Notify::new() });
-    (Entrance(Arc::clone(&shared)), Exit(shared))
+    (Sender(Arc::clone(&shared)), Receiver(shared))
 }
 
-impl<T> Entrance<T> {
-    /// Queues an item.
+impl<T> Sender<T> {
     pub fn push(&self, from: Lane, item: T) -> Result<(), Refused> {
         let mut state = self.0.state.lock();
         if state.is_closed {
@@ -74,7 +70,7 @@ impl<T> Entrance<T> {
         }
         let lane = state.lanes.entry(from).or_default();
         if lane.is_empty() {
-            state.turns.push_back(from);
+            state.round_robin.push_back(from);
         }
         lane.push_back(item);
         state.length += 1;
@@ -83,17 +79,17 @@ impl<T> Entrance<T> {
     }
 }
 
-impl<T> Exit<T> {
-    /// Returns the next item, if there is one: of each sender in turn.
+impl<T> Receiver<T> {
+    /// Returns the first item of the next lane, if there is one.
     pub(super) fn try_next(&mut self) -> Option<T> {
         let state = &mut *self.0.state.lock();
-        let from = state.turns.pop_front()?;
+        let from = state.round_robin.pop_front()?;
         let lane = state.lanes.get_mut(&from)?;
         let item = lane.pop_front();
         if lane.is_empty() {
             state.lanes.remove(&from);
         } else {
-            state.turns.push_back(from);
+            state.round_robin.push_back(from);
         }
         state.length -= 1;
         item
@@ -104,7 +100,6 @@ impl<T> Exit<T> {
         self.0.state.lock().lanes.values().flatten().map(weight).sum()
     }
 
-    /// Waits for the next item.
     pub async fn next(&mut self) -> T {
         loop {
             if let Some(item) = self.try_next() {
@@ -115,13 +110,13 @@ impl<T> Exit<T> {
     }
 }
 
-impl<T> Drop for Exit<T> {
+impl<T> Drop for Receiver<T> {
     fn drop(&mut self) {
         let mut state = self.0.state.lock();
         state.is_closed = true;
         let left = std::mem::take(&mut state.lanes);
         drop(state);
-        // Outside the lock, because an item may notify its sender, which queues the next one.
+        // Outside the lock, because dropping an item may wake its caller, which queues the next one.
         drop(left);
     }
 }
@@ -136,26 +131,26 @@ mod tests {
 
     #[test]
     fn a_flood_delays_only_its_own_sender() {
-        let (entrance, mut exit) = queue();
+        let (sender, mut receiver) = queue();
         for number in 0..LANE_LENGTH_MAX {
-            entrance.push(tenant(1), (1, number)).unwrap();
+            sender.push(tenant(1), (1, number)).unwrap();
         }
-        assert_eq!(entrance.push(tenant(1), (1, 9)), Err(Refused::Full));
+        assert_eq!(sender.push(tenant(1), (1, 9)), Err(Refused::Full));
         for number in 0..2 {
-            entrance.push(tenant(2), (2, number)).unwrap();
-            entrance.push(Lane::Nodes, (3, number)).unwrap();
+            sender.push(tenant(2), (2, number)).unwrap();
+            sender.push(Lane::Nodes, (3, number)).unwrap();
         }
-        let order: Vec<_> = std::iter::from_fn(|| exit.try_next()).take(7).collect();
+        let order: Vec<_> = std::iter::from_fn(|| receiver.try_next()).take(7).collect();
         assert_eq!(order, [(1, 0), (2, 0), (3, 0), (1, 1), (2, 1), (3, 1), (1, 2)]);
-        assert_eq!(std::iter::from_fn(|| exit.try_next()).count(), LANE_LENGTH_MAX - 3);
-        drop(exit);
-        assert_eq!(entrance.push(tenant(2), (2, 0)), Err(Refused::Closed));
+        assert_eq!(std::iter::from_fn(|| receiver.try_next()).count(), LANE_LENGTH_MAX - 3);
+        drop(receiver);
+        assert_eq!(sender.push(tenant(2), (2, 0)), Err(Refused::Closed));
     }
 
     #[tokio::test]
     async fn who_waits_is_woken_by_the_next_item() {
-        let (entrance, mut exit) = queue();
-        let (item, pushed) = tokio::join!(exit.next(), async { entrance.push(tenant(1), 7) });
+        let (sender, mut receiver) = queue();
+        let (item, pushed) = tokio::join!(receiver.next(), async { sender.push(tenant(1), 7) });
         assert_eq!((item, pushed), (7, Ok(())));
     }
 }

@@ -14,44 +14,30 @@ pub const SECONDS: [f64; 14] = [0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0
 const PEOPLE_SECONDS: [f64; 12] =
     [30.0, 60.0, 300.0, 900.0, 1_800.0, 3_600.0, 14_400.0, 43_200.0, 86_400.0, 259_200.0, 604_800.0, 2_592_000.0];
 
-/// All metrics of a node.
 pub struct Metrics {
     registry: Registry,
-    /// Requests, by method, route and status.
     pub requests: IntCounterVec,
-    /// Response times, by method and route.
     pub request_seconds: HistogramVec,
-    /// The total time that requests waited for the quota of their tenant.
     pub turn_wait_seconds: Counter,
     /// Commands that this node executed, by group and kind.
     pub commands: IntCounterVec,
-    /// The applied log index of each group.
     pub applied_index: IntGaugeVec,
-    /// 1 if this node leads the group.
     pub leading: IntGaugeVec,
     /// 1 if this node leads the group and reaches a majority of it.
     pub led: IntGaugeVec,
-    /// The number of times that this node became the leader of each group.
     pub leader_changes: IntCounterVec,
-    /// The disk with this node's data: its size and its free space.
     pub disk_bytes: GaugeVec,
-    /// 1 if this node encrypts its data.
     pub encrypted: Gauge,
     /// The size of this node's tables and archived events that are not encrypted yet, if new ones are.
     pub plain_bytes: Gauge,
-    /// The size of the tables of each keyspace.
     pub keyspace_bytes: GaugeVec,
     /// The start time of this process, in Unix seconds.
     pub start_seconds: Gauge,
-    /// Writes to the shared log: syncs, entries, bytes.
     pub log: GaugeVec,
-    /// The time from the commit of a change in its region to its commit here.
     pub remote_durable_seconds: HistogramVec,
     /// The age of the oldest change of this region that another region has not made durable, by group and region.
     pub exposure_seconds: GaugeVec,
-    /// The replication links: 1 for the state that a link is in.
     pub link_state: IntGaugeVec,
-    /// Concurrent writes that lost, by group.
     pub conflicts: IntCounterVec,
     /// Counters of the detector, by shard and kind.
     pub detection: IntCounterVec,
@@ -61,11 +47,8 @@ pub struct Metrics {
     pub detection_state: IntGaugeVec,
     /// The rollout of rules: 1 for the phase that a shard is in.
     pub rollout: IntGaugeVec,
-    /// Faults of leased tasks, by task and kind.
     pub duties: IntCounterVec,
-    /// Reloads of the rules, by result.
     pub rules: IntCounterVec,
-    /// Notifications to sinks, by result.
     pub notices: IntCounterVec,
     /// Incidents, by status and severity; set on the node that runs escalations.
     pub incidents: IntGaugeVec,
@@ -73,7 +56,6 @@ pub struct Metrics {
     pub clocks: IntGaugeVec,
     /// Notifications of people on call, by result.
     pub pages: IntCounterVec,
-    /// Refused transactions in reports of leased tasks, by action.
     pub reports_refused: IntCounterVec,
     /// Recipients in the escalation policy that no sink of this node can notify; set on the node that runs escalations.
     pub unreached: IntGaugeVec,
@@ -89,11 +71,8 @@ pub struct Metrics {
     pub backup_seconds: GaugeVec,
     /// The size of the files of the last backup, and of the last full one; set on the node that makes them.
     pub backup_bytes: GaugeVec,
-    /// The number of failed backups.
     pub backup_failures: IntCounter,
-    /// The number of failed writes to the archive.
     pub archive_errors: IntCounter,
-    /// Entries of the audit log, by group.
     pub audit_leaves: IntGaugeVec,
     /// The memory used by this process, in bytes.
     pub resident_bytes: Gauge,
@@ -106,7 +85,6 @@ pub struct Metrics {
 }
 
 impl Metrics {
-    /// Creates and registers all metrics.
     pub fn new() -> Self {
         let registry = Registry::new();
         let metrics = Self {

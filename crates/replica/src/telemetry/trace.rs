@@ -9,13 +9,13 @@ use replication::Trace;
 use tracing::Span;
 use tracing_opentelemetry::OpenTelemetrySpanExt as _;
 
-fn context(trace: u128, span: u64, sampled: bool) -> Context {
+fn remote_context(trace: u128, span: u64, sampled: bool) -> Context {
     let flags = if sampled { TraceFlags::SAMPLED } else { TraceFlags::default() };
     let remote = SpanContext::new(
         TraceId::from_bytes(trace.to_be_bytes()),
         SpanId::from_bytes(span.to_be_bytes()),
         flags,
-        true,
+        true, // is_remote
         TraceState::default(),
     );
     Context::new().with_remote_span_context(remote)
@@ -25,7 +25,7 @@ fn context(trace: u128, span: u64, sampled: bool) -> Context {
 pub fn continued(span: Span, parent: Option<TraceParent>) -> Span {
     if let Some(parent) = parent {
         // Without a collector this fails, and there is nothing to continue.
-        let _ = span.set_parent(context(parent.trace, parent.span, parent.sampled));
+        let _ = span.set_parent(remote_context(parent.trace, parent.span, parent.sampled));
     }
     span
 }
@@ -43,6 +43,6 @@ pub fn current() -> Option<Trace> {
 
 /// Makes a span continue the trace of a change from another region.
 pub fn followed(span: Span, trace: Trace) -> Span {
-    let _ = span.set_parent(context(trace.trace, trace.span, true));
+    let _ = span.set_parent(remote_context(trace.trace, trace.span, true));
     span
 }

@@ -11,13 +11,9 @@ use std::sync::Arc;
 
 /// The observer of the data groups.
 pub struct Watcher {
-    /// The metrics of the node.
     pub metrics: Arc<Metrics>,
-    /// The clock of the node.
     pub clock: Arc<dyn Clock>,
-    /// The log clock, which gets the time of each entry.
     pub log_clock: Arc<LogClock>,
-    /// The cluster's description.
     pub cluster: Arc<Cluster>,
 }
 
@@ -46,7 +42,7 @@ impl Observer for Watcher {
     }
     fn entry(&self, group: GroupId, wall_ms: u64) {
         if group == self.cluster.home() {
-            self.log_clock.heard(&*self.clock, wall_ms);
+            self.log_clock.observe(&*self.clock, wall_ms);
         }
     }
 }

@@ -1,14 +1,13 @@
-//! The configuration, inputs and effects of an inbox.
+//! The configuration, inputs and effects of an [`Inbox`](super::Inbox), the state machine that pulls the changes of one
+//! group from one peer region over a stream (the link).
 
 use crate::wire::{Answer, Ask};
 use crate::{Change, Position};
 use model::{GroupId, NodeId, Origin, PartitionId, RegionId};
 use serde::{Deserialize, Serialize};
 
-/// The configuration of an inbox.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// The group of the inbox.
     pub group: GroupId,
     /// This region and its current incarnation.
     pub home: Origin,
@@ -16,7 +15,7 @@ pub struct Config {
     pub peer: RegionId,
     /// The peer's nodes, at least one. Any of them can serve the stream.
     pub nodes: Vec<NodeId>,
-    /// The total credit, in units of [`Change::weight`].
+    /// The flow-control window: the credit that the peer starts with, in units of [`Change::weight`].
     pub window: u64,
     /// Maximum difference between clocks in milliseconds.
     pub skew_ms_max: u64,
@@ -54,7 +53,6 @@ pub struct Now {
     pub monotonic_ms: u64,
 }
 
-/// The state of a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum State {
     /// Connected, with at most [`super::LIVE_LAG_MAX`] missing changes.
@@ -71,20 +69,18 @@ pub enum State {
     Fenced,
 }
 
-/// An event reported by the driver.
+/// An event that the task which owns the inbox reports to it.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Input {
     /// The stream requested by [`Effect::Open`] is open.
     Connected,
     /// The stream could not be opened, or it has ended.
     Disconnected,
-    /// A message from the peer.
     Answer(Answer),
     /// Positions that advanced, through this link, another link or a local write.
     Committed(Vec<(PartitionId, Origin, Position)>),
     /// A proposal has ended. The positions that it committed were reported before, as [`Input::Committed`].
     Settled {
-        /// The number of the batch.
         batch: u64,
     },
     /// This region's own link to a third region is up.
@@ -93,8 +89,7 @@ pub enum Input {
     SourceDown(RegionId),
     /// The merge of a snapshot has begun.
     BootstrapBegan,
-    /// The merge of a snapshot has ended, successfully or not. Its positions were reported before, as
-    /// [`Input::Committed`].
+    /// The merge of a snapshot has succeeded or failed. Its positions were reported before, as [`Input::Committed`].
     BootstrapEnded,
     /// The control plane fenced the peer.
     Fence,
@@ -104,7 +99,7 @@ pub enum Input {
     Tick,
 }
 
-/// An action that the driver must carry out, in order.
+/// An action that the task which owns the inbox must execute, in order.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Effect {
     /// Open a stream to this node, and report `Connected` or `Disconnected`.
@@ -130,35 +125,16 @@ pub enum Effect {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Alarm {
     /// A change does not continue its origin's sequence.
-    Hole {
-        /// The origin of the change.
-        origin: Origin,
-        /// The expected sequence.
-        expected: u64,
-        /// The received sequence.
-        found: u64,
-    },
+    Hole { origin: Origin, expected: u64, found: u64 },
     /// A change does not continue its origin's chain, because of damage or two histories of one origin.
-    BrokenChain {
-        /// The origin of the change.
-        origin: Origin,
-        /// The sequence of the change.
-        sequence: u64,
-    },
+    BrokenChain { origin: Origin, sequence: u64 },
     /// A change is invalid or was not requested.
-    BadChange {
-        /// The origin of the change.
-        origin: Origin,
-        /// The sequence of the change.
-        sequence: u64,
-    },
+    BadChange { origin: Origin, sequence: u64 },
     /// The peer sent more changes than its credit allows.
     CreditExceeded,
     /// A change is further in the future than clocks may differ.
     FromTheFuture {
-        /// The origin of the change.
         origin: Origin,
-        /// The sequence of the change.
         sequence: u64,
         /// The time by which it is ahead, in milliseconds.
         ahead_ms: u64,

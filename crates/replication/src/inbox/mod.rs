@@ -2,10 +2,10 @@
 //!
 //! An inbox opens the stream, checks each origin's sequence and chain, holds changes with missing dependencies,
 //! proposes changes in causal order, and returns credit for committed ones. It never applies a change and never blocks:
-//! the driver carries out the [`Effect`]s in order and reports events as [`Input`]s.
+//! its task executes the [`Effect`]s in order and reports events as [`Input`]s.
 //!
 //! Uncommitted changes can always be pulled again. On any inconsistency the inbox therefore closes the stream and
-//! starts over.
+//! starts over. Start reading at [`Inbox::step`].
 
 mod interface;
 mod queue;
@@ -24,10 +24,10 @@ pub const BATCH_CHANGES_MAX: usize = 512;
 pub const BATCH_WEIGHT: u64 = 1024 * 1024;
 /// Number of missing changes above which a link is [`State::Lagging`].
 pub const LIVE_LAG_MAX: u64 = 1_000;
-/// Maximum delay in milliseconds of acknowledgements for this region's own changes. Foreign changes are acknowledged at
-/// once.
-const QUIET_ACK_MS: u64 = 500;
+/// Maximum delay in milliseconds of acknowledgements for this region's own changes. Others are acknowledged at once.
+const OWN_ACK_DELAY_MS: u64 = 500;
 
+/// The connection: `Closed` → `Opening` once the retry is due → `Open` once connected; `Closed` again on any failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stream {
     /// Closed, to be reopened at `retry_at` in monotonic milliseconds.
@@ -38,6 +38,9 @@ enum Stream {
     Open,
 }
 
+/// The inbox opens a stream and proposes only while `Pulling`. If the peer has truncated changes that are missing here,
+/// it goes through `NeedsSnapshot` and `Bootstrapping` (merging the snapshot) back to `Pulling`. `Fenced` is entered
+/// from any phase by [`Input::Fence`], and left by [`Input::Unfence`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
     Pulling,
@@ -52,7 +55,9 @@ pub struct Inbox {
     config: Config,
     phase: Phase,
     stream: Stream,
+    /// Disconnections since changes last arrived. Determines the backoff, and which of the peer's nodes is tried next.
     attempts: u32,
+    /// The committed positions; `vectors` has the same sequences as version vectors.
     positions: BTreeMap<(PartitionId, Origin), Position>,
     vectors: Vectors,
     /// The peer's latest versions, once received on this stream.
@@ -60,12 +65,16 @@ pub struct Inbox {
     /// The first versions received on this stream.
     goal: Option<Vectors>,
     queues: Queues,
-    batches: u64,
+    last_batch: u64,
+    /// The number of the open proposal; `in_flight_until` has the last sequences that it must commit.
     in_flight: Option<u64>,
     in_flight_until: Vec<(PartitionId, Origin, u64)>,
-    owed: u64,
+    /// The weight (roughly bytes) of committed and duplicate changes that is not yet returned to the peer as credit.
+    credit_owed: u64,
+    /// The partitions that have advanced since the last acknowledgement; the next one is due at `ack_at`.
     unacked: BTreeSet<PartitionId>,
     ack_at: Option<u64>,
+    /// The third regions whose links are down, and since when; `relay` has those whose changes the peer must relay.
     sources_down: BTreeMap<RegionId, u64>,
     relay: BTreeSet<RegionId>,
     /// The latest future time stamp from the peer, until that time has passed.
@@ -86,10 +95,10 @@ impl Inbox {
             heads: None,
             goal: None,
             queues: Queues::default(),
-            batches: 0,
+            last_batch: 0,
             in_flight: None,
             in_flight_until: Vec::new(),
-            owed: 0,
+            credit_owed: 0,
             unacked: BTreeSet::new(),
             ack_at: None,
             sources_down: BTreeMap::new(),
@@ -102,7 +111,6 @@ impl Inbox {
         inbox
     }
 
-    /// Returns the state of the link.
     pub fn state(&self) -> State {
         match self.phase {
             Phase::Fenced => State::Fenced,
@@ -113,12 +121,10 @@ impl Inbox {
             Phase::Pulling => State::Lagging,
         }
     }
-    /// Returns whether the stream is open.
     pub fn is_connected(&self) -> bool {
         self.stream == Stream::Open
     }
-    /// Returns the number of the peer's changes that are not committed here, or `None` before the peer has reported its
-    /// versions.
+    /// Returns the number of the peer's changes that are not committed here; `None` until it reports its versions.
     pub fn lag(&self) -> Option<u64> {
         self.heads.as_ref().map(|heads| self.missing(heads))
     }
@@ -152,18 +158,18 @@ impl Inbox {
         match input {
             Input::Connected => self.connected(effects),
             Input::Disconnected => self.disconnected(now),
-            Input::Answer(answer) => self.answer(now, answer, effects),
+            Input::Answer(answer) => self.on_answer(now, answer, effects),
             Input::Committed(moved) => self.committed(now, moved, effects),
             Input::Settled { batch } => self.settled(now, batch, effects),
             Input::SourceUp(region) => self.source_up(region),
             Input::SourceDown(region) => self.source_down(now, region),
-            Input::BootstrapBegan => self.phase_from(&[Phase::NeedsSnapshot], Phase::Bootstrapping),
-            Input::BootstrapEnded => self.phase_from(&[Phase::NeedsSnapshot, Phase::Bootstrapping], Phase::Pulling),
+            Input::BootstrapBegan => self.transition(&[Phase::NeedsSnapshot], Phase::Bootstrapping),
+            Input::BootstrapEnded => self.transition(&[Phase::NeedsSnapshot, Phase::Bootstrapping], Phase::Pulling),
             Input::Fence => {
                 self.close(now, effects);
                 self.phase = Phase::Fenced;
             }
-            Input::Unfence => self.phase_from(&[Phase::Fenced], Phase::Pulling),
+            Input::Unfence => self.transition(&[Phase::Fenced], Phase::Pulling),
             Input::Tick => {}
         }
         self.start_relays(now, effects);
@@ -172,7 +178,6 @@ impl Inbox {
         self.propose(now, effects);
     }
 
-    /// Asserts the invariants.
     pub fn check(&self) {
         self.queues.check();
         assert!(self.in_flight.is_some() || self.in_flight_until.is_empty(), "only a proposal has an end");
@@ -186,12 +191,13 @@ impl Inbox {
         }
     }
 
-    fn phase_from(&mut self, from: &[Phase], to: Phase) {
+    fn transition(&mut self, from: &[Phase], to: Phase) {
         if from.contains(&self.phase) {
             self.phase = to;
         }
     }
 
+    /// Raises a committed position. Returns false if it was that far already.
     fn advance(&mut self, partition: PartitionId, origin: Origin, position: Position) -> bool {
         let known = self.positions.entry((partition, origin)).or_default();
         if position.sequence <= known.sequence {
@@ -212,7 +218,7 @@ impl Inbox {
 
     /// Restarts the stream from the committed versions.
     fn pull(&mut self, effects: &mut Vec<Effect>) {
-        self.forget();
+        self.drop_queued();
         self.unacked.clear();
         self.ack_at = None;
         effects.push(Effect::Send(Ask::Pull {
@@ -224,16 +230,16 @@ impl Inbox {
         }));
     }
 
-    fn forget(&mut self) {
+    fn drop_queued(&mut self) {
         self.queues.clear();
-        self.owed = 0;
+        self.credit_owed = 0;
     }
 
     fn disconnected(&mut self, now: Now) {
         if !matches!(self.stream, Stream::Closed { .. }) {
-            self.forget();
+            self.drop_queued();
             (self.heads, self.goal) = (None, None);
-            self.stream = Stream::Closed { retry_at: now.monotonic_ms.saturating_add(self.wait_ms()) };
+            self.stream = Stream::Closed { retry_at: now.monotonic_ms.saturating_add(self.backoff_ms()) };
             self.attempts = self.attempts.saturating_add(1);
         }
     }
@@ -252,12 +258,12 @@ impl Inbox {
 
     /// Returns the delay before the next attempt. It doubles with each attempt. Part of it depends on the link, so that
     /// links do not all reconnect at once.
-    fn wait_ms(&self) -> u64 {
+    fn backoff_ms(&self) -> u64 {
         let longest = self.config.reconnect_ms_max;
         let wait = self.config.reconnect_ms_min.saturating_mul(1 << self.attempts.min(16)).min(longest).max(1);
         let link = (u32::from(self.config.group.get()), self.config.peer.get(), self.attempts);
-        let draw = crate::Digest::of(&[&model::codec::encode(&link)]);
-        wait / 2 + u64::from(u32::from_le_bytes([draw.bytes()[0], draw.bytes()[1], 0, 0])) % (wait / 2 + 1)
+        let jitter = crate::Digest::of(&[&model::codec::encode(&link)]);
+        wait / 2 + u64::from(u32::from_le_bytes([jitter.bytes()[0], jitter.bytes()[1], 0, 0])) % (wait / 2 + 1)
     }
 
     fn open_when_due(&mut self, now: Now, effects: &mut Vec<Effect>) {
@@ -269,7 +275,7 @@ impl Inbox {
         }
     }
 
-    fn answer(&mut self, now: Now, answer: Answer, effects: &mut Vec<Effect>) {
+    fn on_answer(&mut self, now: Now, answer: Answer, effects: &mut Vec<Effect>) {
         if !self.is_connected() {
             return;
         }
@@ -315,13 +321,14 @@ impl Inbox {
         let position = self.positions.get(&key).copied().unwrap_or_default();
         match self.queues.push(position, change) {
             Ok(())
+                // The peer may overdraw its credit by one change, and no more.
                 if self.queues.weight() > self.config.window.saturating_add(crate::change::CHANGE_BYTES_MAX as u64) =>
             {
                 Err(Alarm::CreditExceeded)
             }
             Ok(()) => Ok(()),
             Err(Refusal::Duplicate) => {
-                self.owed += weight;
+                self.credit_owed += weight;
                 Ok(())
             }
             Err(Refusal::Hole { expected }) => Err(Alarm::Hole { origin, expected, found: sequence }),
@@ -329,6 +336,7 @@ impl Inbox {
         }
     }
 
+    /// Dequeues committed changes, whichever link brought them, and schedules the acknowledgement and the credit.
     fn committed(&mut self, now: Now, moved: Vec<(PartitionId, Origin, Position)>, effects: &mut Vec<Effect>) {
         let (mut foreign, mut forked) = (false, None);
         for (partition, origin, position) in moved {
@@ -338,14 +346,14 @@ impl Inbox {
             self.unacked.insert(partition);
             foreign |= origin != self.config.home;
             match self.queues.release(partition, origin, position) {
-                Ok(weight) => self.owed += weight,
+                Ok(weight) => self.credit_owed += weight,
                 Err(sequence) => forked = Some(Alarm::BrokenChain { origin, sequence }),
             }
         }
         if foreign {
             self.ack_at = Some(now.monotonic_ms);
         } else if !self.unacked.is_empty() && self.ack_at.is_none() {
-            self.ack_at = Some(now.monotonic_ms.saturating_add(QUIET_ACK_MS));
+            self.ack_at = Some(now.monotonic_ms.saturating_add(OWN_ACK_DELAY_MS));
         }
         match forked {
             Some(alarm) => self.fail(now, alarm, effects),
@@ -353,6 +361,7 @@ impl Inbox {
         }
     }
 
+    /// Ends the open proposal. If not all of its changes were committed, closes the stream to pull them again.
     fn settled(&mut self, now: Now, batch: u64, effects: &mut Vec<Effect>) {
         if self.in_flight != Some(batch) {
             return;
@@ -369,9 +378,9 @@ impl Inbox {
 
     /// Returns credit once a quarter of the window is owed, or when nothing is queued.
     fn give_credit(&mut self, effects: &mut Vec<Effect>) {
-        let enough = self.owed >= self.config.window / 4 || self.queues.is_empty();
-        if self.is_connected() && self.owed > 0 && enough {
-            effects.push(Effect::Send(Ask::Grant { credit: std::mem::take(&mut self.owed) }));
+        let enough = self.credit_owed >= self.config.window / 4 || self.queues.is_empty();
+        if self.is_connected() && self.credit_owed > 0 && enough {
+            effects.push(Effect::Send(Ask::Grant { credit: std::mem::take(&mut self.credit_owed) }));
         }
     }
 
@@ -417,18 +426,18 @@ impl Inbox {
             return;
         }
         let ready = self.queues.ready(&self.vectors, BATCH_CHANGES_MAX, BATCH_WEIGHT);
-        self.look_at_clocks(now, &ready.changes, effects);
+        self.check_clock_skew(now, &ready.changes, effects);
         if !ready.changes.is_empty() {
-            self.batches += 1;
-            self.in_flight = Some(self.batches);
+            self.last_batch += 1;
+            self.in_flight = Some(self.last_batch);
             self.in_flight_until = ready.until;
-            effects.push(Effect::Propose { batch: self.batches, changes: ready.changes });
+            effects.push(Effect::Propose { batch: self.last_batch, changes: ready.changes });
         }
     }
 
     /// Notifies the operators when the peer's clock is ahead. Its changes are still accepted: a region that has seen
     /// one writes with later stamps, and a region that has not would lose to it no matter how long it were held back.
-    fn look_at_clocks(&mut self, now: Now, changes: &[Change], effects: &mut Vec<Effect>) {
+    fn check_clock_skew(&mut self, now: Now, changes: &[Change], effects: &mut Vec<Effect>) {
         let is_ahead = |hlc: Hlc| stamp::is_from_the_future(hlc, now.wall_ms, self.config.skew_ms_max);
         self.ahead = self.ahead.filter(|hlc| is_ahead(*hlc));
         let headers = changes.iter().map(|change| &change.header);

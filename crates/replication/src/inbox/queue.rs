@@ -22,7 +22,6 @@ pub(super) struct Ready {
     pub(super) until: Vec<(PartitionId, Origin, u64)>,
 }
 
-/// The queues of one link.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Queues {
     queues: BTreeMap<(PartitionId, Origin), VecDeque<Change>>,
@@ -78,19 +77,20 @@ impl Queues {
         Ok(released)
     }
 
-    /// Returns the changes that can be applied after `have`, in causal order: every dependency is committed or earlier
-    /// in the batch.
+    /// Returns the changes that can follow `have`, in causal order: each dependency is committed or earlier among them.
     pub(super) fn ready(&self, have: &Vectors, changes_max: usize, weight_max: u64) -> Ready {
         let mut ready = Ready::default();
+        // For each queue, `until` is the last sequence taken and `next` the next index. `have` grows with the batch.
         let mut until: BTreeMap<(PartitionId, Origin), u64> = BTreeMap::new();
         let (mut next, mut weight) = (BTreeMap::<(PartitionId, Origin), usize>::new(), 0);
         let mut have = have.clone();
+        // A change of one origin can unblock those of another, so repeat until a pass adds nothing.
         loop {
             let before = ready.changes.len();
             for (key, queue) in &self.queues {
                 let vector = have.entry(key.0).or_default();
-                let place = next.entry(*key).or_default();
-                while let Some(change) = queue.get(*place).filter(|change| vector.covers(&change.header.deps)) {
+                let index = next.entry(*key).or_default();
+                while let Some(change) = queue.get(*index).filter(|change| vector.covers(&change.header.deps)) {
                     if ready.changes.len() >= changes_max || weight >= weight_max {
                         break;
                     }
@@ -98,7 +98,7 @@ impl Queues {
                     until.insert(*key, change.header.sequence);
                     weight += change.weight();
                     ready.changes.push(change.clone());
-                    *place += 1;
+                    *index += 1;
                 }
             }
             if ready.changes.len() == before {

@@ -7,16 +7,15 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The row with the examples.
+/// The key of the row with the examples.
 pub(crate) const WOULD_RAISE: &[u8] = b"o";
 /// The maximum number of rules with examples.
 const RULES_MAX: usize = 32;
 /// The maximum number of examples for one rule.
 const ALERTS_MAX: usize = 5;
 /// The maximum number of entities in an example.
-const NAMED_MAX: usize = 6;
-/// The longest name of an entity in characters.
-const NAME_MAX: usize = 100;
+const ENTITIES_MAX: usize = 6;
+const NAME_CHARACTERS_MAX: usize = 100;
 
 /// The first alerts that rules would have raised, by rule id.
 pub type Examples = BTreeMap<Arc<str>, Vec<Example>>;
@@ -33,15 +32,15 @@ pub struct Example {
 
 impl Example {
     fn of(alert: &Alert) -> Self {
-        let whom = alert.whom();
-        let mut named: Vec<_> = whom.iter().collect();
-        named.sort_by_key(|(_, events)| std::cmp::Reverse(*events));
-        let name = |text: String| text.chars().take(NAME_MAX).collect();
+        let entities = alert.whom();
+        let mut counts: Vec<_> = entities.iter().collect();
+        counts.sort_by_key(|(_, events)| std::cmp::Reverse(*events));
+        let cut = |text: String| text.chars().take(NAME_CHARACTERS_MAX).collect();
         Self {
             first_ms: alert.first_ms,
             last_ms: alert.last_ms,
             events: alert.events.len() as u64 + alert.events_left_out,
-            whom: named.into_iter().take(NAMED_MAX).map(|(one, events)| (name(entity::text(one)), events)).collect(),
+            whom: counts.into_iter().take(ENTITIES_MAX).map(|(one, events)| (cut(entity::text(one)), events)).collect(),
         }
     }
 }
@@ -51,23 +50,23 @@ pub(crate) fn read(row: &[u8]) -> Examples {
     serde_json::from_slice(row).unwrap_or_default()
 }
 
-/// The examples that were stored last.
+/// Detects changes of the examples, and holds their row until the shard's next report takes it.
 #[derive(Default)]
-pub(crate) struct Shown {
-    told: Option<Examples>,
+pub(crate) struct ExamplePublisher {
+    published: Option<Examples>,
     row: Option<Row>,
 }
 
-impl Shown {
+impl ExamplePublisher {
     /// Prepares the row if there are new examples. Returns whether there is something to store.
-    pub(crate) fn show<'a>(&mut self, shadows: impl Iterator<Item = (&'a Arc<str>, &'a Shadow)>) -> bool {
+    pub(crate) fn update<'a>(&mut self, shadows: impl Iterator<Item = (&'a Arc<str>, &'a Shadow)>) -> bool {
         let first = |shadow: &Shadow| shadow.first.iter().take(ALERTS_MAX).map(|alert| Example::of(alert)).collect();
         let examples: Examples = shadows.take(RULES_MAX).map(|(rule, shadow)| (rule.clone(), first(shadow))).collect();
-        if self.told.as_ref() == Some(&examples) {
+        if self.published.as_ref() == Some(&examples) {
             return false;
         }
         self.row = serde_json::to_vec(&examples).ok().map(|row| (WOULD_RAISE.to_vec(), Some(row)));
-        self.told = Some(examples);
+        self.published = Some(examples);
         true
     }
 

@@ -1,27 +1,26 @@
 //! Metrics of a shard while this node runs it.
 //!
-//! Counters grow by differences, so they do not fall when a detector starts anew. Gauges are removed when the shard
-//! leaves the node.
+//! Counters grow by differences, so they survive a restart of the detector. Gauges are removed with the lease.
 
 use detection::engine::Counts;
 use replica::Node;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// The names of the rollout phases.
 const PHASES: [&str; 3] = ["steady", "shadow", "watched"];
 
 pub(crate) struct Gauges {
     node: Arc<Node>,
     shard: String,
-    /// The counts at the last update.
-    told: Counts,
+    /// The detector's counts at the last update.
+    previous: Counts,
+    /// The streams that have a lag gauge.
     streams: BTreeSet<String>,
 }
 
 impl Gauges {
     pub fn new(node: Arc<Node>, shard: u16) -> Self {
-        Self { node, shard: shard.to_string(), told: Counts::default(), streams: BTreeSet::new() }
+        Self { node, shard: shard.to_string(), previous: Counts::default(), streams: BTreeSet::new() }
     }
 
     /// Counts an event that the detector did not accept.
@@ -38,13 +37,13 @@ impl Gauges {
         gauge.set(behind_ms as f64 / 1000.0);
     }
 
-    pub fn count(&mut self, now: Counts, late_waiting: usize, phase: &str) {
-        for ((name, now), (_, before)) in counted(now).into_iter().zip(counted(self.told)) {
+    pub fn update(&mut self, current: Counts, late_waiting: usize, phase: &str) {
+        for ((name, current), (_, before)) in counters(current).into_iter().zip(counters(self.previous)) {
             let counter = self.node.metrics.detection.with_label_values(&[self.shard.as_str(), name]);
-            counter.inc_by(now.saturating_sub(before));
+            counter.inc_by(current.saturating_sub(before));
         }
-        self.told = now;
-        let state = [("keys", now.keys), ("remembered", now.remembered), ("late_spans", late_waiting as u64)];
+        self.previous = current;
+        let state = [("keys", current.keys), ("remembered", current.remembered), ("late_spans", late_waiting as u64)];
         for (what, count) in state {
             let gauge = self.node.metrics.detection_state.with_label_values(&[self.shard.as_str(), what]);
             gauge.set(i64::try_from(count).unwrap_or(i64::MAX));
@@ -73,7 +72,7 @@ impl Drop for Gauges {
 }
 
 /// Returns all counters with their names. A counter that is added to the detector must be named here.
-pub(crate) fn counted(counts: Counts) -> [(&'static str, u64); 18] {
+pub(crate) fn counters(counts: Counts) -> [(&'static str, u64); 18] {
     let Counts {
         events,
         duplicates,

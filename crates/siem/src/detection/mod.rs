@@ -1,4 +1,6 @@
-//! Detection: each [`shard`] reads all events of the region and stores alerts. Changed rules go through a [`rollout`].
+//! Detection: each [`shard`] reads all events of the region and stores alerts. Start there.
+//!
+//! [`reload`] loads changed rules, `rollout` activates them in stages, and `reprocess` evaluates late events.
 
 mod examples;
 mod gauge;
@@ -27,7 +29,6 @@ pub struct Detection {
 }
 
 impl Detection {
-    /// Creates the topic on a node.
     pub fn new(node: Arc<Node>, rules: watch::Receiver<RuleSnapshot>, search: Arc<Search>) -> Self {
         Self { node, rules, search }
     }

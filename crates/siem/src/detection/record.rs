@@ -1,4 +1,4 @@
-//! Converts the detector's results into records of the platform.
+//! Converts the detector's results into transactions on the platform's tables of alerts and match records.
 
 use detection::engine::{Effect, coverage_degraded};
 use detection::{Alert, EntityCounts, MatchRecord};
@@ -16,10 +16,9 @@ pub const SUPERSEDED_BY: FieldId = FieldId::new(2);
 pub const COUNT: FieldId = FieldId::new(3);
 /// The field with the time of the burst's last event, in milliseconds since 1970.
 pub const LAST_MS: FieldId = FieldId::new(4);
-/// The field with the entities that the burst's events concern; see [`told_whom`].
-pub const WHOM: FieldId = FieldId::new(5);
-/// The number of digits of the event count at the start of [`WHOM`]. When texts are merged, the largest one wins. That
-/// is the one with the most events.
+/// The field with the entities of the burst's events: the zero-padded event count, followed by JSON.
+pub const ENTITIES: FieldId = FieldId::new(5);
+/// The width of that count. `Merge::Max` keeps the largest text, which is therefore the one with the most events.
 const COUNT_DIGITS: usize = 20;
 /// The largest JSON of an alert in bytes, slightly below the limit of a field.
 const ALERT_BYTES_MAX: usize = model::limit::VALUE_BYTES_MAX - 1024;
@@ -27,15 +26,15 @@ const ALERT_BYTES_MAX: usize = model::limit::VALUE_BYTES_MAX - 1024;
 const EVENTS_MIN: usize = 16;
 /// The number of entities that an oversized alert keeps until everything else has been shortened.
 const ENTITIES_MIN: usize = 64;
-/// The longest text of an oversized alert in characters. A text that is cut ends with its hash.
+/// The longest text of an oversized alert.
 const TEXT_CHARACTERS_MAX: usize = 128;
 /// The maximum number of tags, and of fields in the group key, of an oversized alert.
 const NAMES_MAX: usize = 16;
 
 /// Returns the transaction that stores an effect, or `None` if it cannot be stored.
-pub(crate) fn written(node: &Node, effect: Effect) -> Option<Transact> {
+pub(crate) fn effect_transaction(node: &Node, effect: Effect) -> Option<Transact> {
     let (alert, condition, set, action) = match effect {
-        Effect::Alert(alert) => return raised(node, &alert),
+        Effect::Alert(alert) => return alert_transaction(node, &alert),
         Effect::Superseded { old, by } => {
             let by = Value::Text(by.to_string());
             (old, Condition::Exist, vec![(SUPERSEDED_BY, Merge::Lww, by)], audit::Action::AlertSuperseded)
@@ -44,7 +43,7 @@ pub(crate) fn written(node: &Node, effect: Effect) -> Option<Transact> {
             let number = |number: u64| Value::Int(i64::try_from(number).unwrap_or(i64::MAX));
             let whom = Value::Text(format!("{count:0COUNT_DIGITS$}{}", serde_json::to_string(&whom).ok()?));
             let numbers = [(COUNT, count), (LAST_MS, last_ms)].map(|(field, of)| (field, Merge::Max, number(of)));
-            let set = numbers.into_iter().chain([(WHOM, Merge::Max, whom)]).collect();
+            let set = numbers.into_iter().chain([(ENTITIES, Merge::Max, whom)]).collect();
             (alert, Condition::Exist, set, audit::Action::AlertExtended)
         }
     };
@@ -52,7 +51,7 @@ pub(crate) fn written(node: &Node, effect: Effect) -> Option<Transact> {
 }
 
 /// Decodes the entities that a burst's events concern. Returns none if the field is missing or invalid.
-pub(crate) fn told_whom(text: Option<&str>) -> EntityCounts {
+pub(crate) fn decode_entities(text: Option<&str>) -> EntityCounts {
     let json = text.and_then(|text| text.get(COUNT_DIGITS..));
     let read = json.map(serde_json::from_str).transpose();
     read.inspect_err(|error| tracing::error!(%error, "the entities that an alert concerns cannot be decoded"))
@@ -62,20 +61,21 @@ pub(crate) fn told_whom(text: Option<&str>) -> EntityCounts {
 }
 
 /// Returns the transaction that stores an alert, or `None` if it cannot be stored.
-pub fn raised(node: &Node, alert: &Alert) -> Option<Transact> {
+pub fn alert_transaction(node: &Node, alert: &Alert) -> Option<Transact> {
     let draft = draft(node, audit::Action::AlertRaised, format!("alerts/{}", alert.id));
-    let set = vec![(ONLY, Merge::Lww, Value::Text(fitting(alert)?))];
+    let set = vec![(ONLY, Merge::Lww, Value::Text(fitted_json(alert)?))];
     Some(record(platform::ALERTS, alert.id.to_string(), Condition::BeAbsent, set, draft))
 }
 
 /// Returns the transaction that stores a match record. The key depends only on event and rule, so an event that all
 /// regions see, such as one in the control plane's audit log, leads to one record.
-pub(crate) fn sent(node: &Node, tuple: &MatchRecord) -> Option<Transact> {
-    if node.home().machine.has(Defect::TupleLost) && tuple.event.as_bytes()[0].is_multiple_of(2) {
+pub(crate) fn match_transaction(node: &Node, matched: &MatchRecord) -> Option<Transact> {
+    // A bug that tests plant; compiled out of the product.
+    if node.home().machine.has(Defect::TupleLost) && matched.event.as_bytes()[0].is_multiple_of(2) {
         return None;
     }
-    let json = serde_json::to_string(tuple).ok()?;
-    let key = format!("{}-{}", tuple.event, &blake3::hash(tuple.rule.as_bytes()).to_hex()[..16]);
+    let json = serde_json::to_string(matched).ok()?;
+    let key = format!("{}-{}", matched.event, &blake3::hash(matched.rule.as_bytes()).to_hex()[..16]);
     let draft = draft(node, audit::Action::TupleSent, format!("tuples/{key}"));
     Some(record(platform::TUPLES, key, Condition::BeAbsent, vec![(ONLY, Merge::Lww, Value::Text(json))], draft))
 }
@@ -83,7 +83,7 @@ pub(crate) fn sent(node: &Node, tuple: &MatchRecord) -> Option<Transact> {
 /// Returns an alert's JSON, shortened if it does not fit into a field. Events in the middle are dropped first, since
 /// the first and last ones show how the alert began and was completed. Entities follow, and then the ends of long
 /// texts. Dropped events and entities are counted.
-fn fitting(alert: &Alert) -> Option<String> {
+fn fitted_json(alert: &Alert) -> Option<String> {
     let mut alert = alert.clone();
     loop {
         let json = match serde_json::to_string(&alert) {
@@ -96,6 +96,7 @@ fn fitting(alert: &Alert) -> Option<String> {
         if json.len() <= ALERT_BYTES_MAX {
             return Some(json);
         }
+        // Take the first measure that still removes something, and check the size again. `cut_texts` is one itself.
         let (events, entities) = (alert.events.len(), alert.entities.len());
         if events > EVENTS_MIN {
             drop_events(&mut alert, (events / 4).max(EVENTS_MIN / 2));
@@ -146,6 +147,7 @@ fn cut_texts(alert: &mut Alert) -> bool {
     *alert != before
 }
 
+/// Truncates a long text. The last 18 characters of the result are `…#` and 16 digits of the text's hash.
 fn cut(text: &str) -> String {
     if text.chars().nth(TEXT_CHARACTERS_MAX).is_none() {
         return text.to_owned();
@@ -157,7 +159,7 @@ fn cut(text: &str) -> String {
 
 /// Returns the transaction that raises an alert about a leased task which has lost results.
 pub fn degraded(node: &Node, task: &str, text: String) -> Option<Transact> {
-    raised(node, &coverage_degraded("platform".into(), node.world.clock.wall_ms(), task, text))
+    alert_transaction(node, &coverage_degraded("platform".into(), node.world.clock.wall_ms(), task, text))
 }
 
 #[cfg(test)]
@@ -188,7 +190,7 @@ mod tests {
     }
 
     fn stored(alert: &Alert) -> Alert {
-        let json = fitting(alert).unwrap();
+        let json = fitted_json(alert).unwrap();
         assert!(json.len() <= ALERT_BYTES_MAX);
         serde_json::from_str(&json).unwrap()
     }

@@ -19,22 +19,20 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// The interval between checks of the files.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// The maximum number of files and folders that are checked.
 const FILES_MAX: usize = 20_000;
 /// The maximum number of rules whose forecast is logged.
-const FORECASTS_TOLD: usize = 10;
+const FORECASTS_LOGGED_MAX: usize = 10;
 /// The warning about a configuration without rules, which is seldom intended.
 pub const NO_RULES: &str = "there are no rules in detection.rules, so nothing is detected; folders inside a folder are \
                             read where a packs.toml says `nested = true`";
 
-/// Returns whether the set has no rules and no correlations.
 pub fn is_empty(rules: &RuleSet) -> bool {
     rules.rules().is_empty() && rules.correlations().is_empty()
 }
 
-fn told(rules: &RuleSet, errors: &[RuleError]) {
+fn log_errors(rules: &RuleSet, errors: &[RuleError]) {
     for error in errors {
         tracing::error!(%error, "a rule was refused");
     }
@@ -43,8 +41,7 @@ fn told(rules: &RuleSet, errors: &[RuleError]) {
     }
 }
 
-/// Returns the reason to reject a new set: an existing rule is missing, and there is an error that was not there
-/// before.
+/// Returns the reason to reject a new set: it lacks an existing rule, and has an error that the old set did not have.
 fn refusal(before: (&RuleSet, &[RuleError]), now: (&RuleSet, &[RuleError])) -> Option<String> {
     let ids = |rules: &RuleSet| -> BTreeSet<Arc<str>> {
         let of_rules = rules.rules().iter().map(|rule| &rule.header.reference.id);
@@ -55,19 +52,19 @@ fn refusal(before: (&RuleSet, &[RuleError]), now: (&RuleSet, &[RuleError])) -> O
     // An error may have moved to another line, so only its file and reason are compared.
     let mut known: Vec<(&str, String)> =
         before.1.iter().map(|error| (&*error.file, error.reason.to_string())).collect();
+    // Each known error excuses only one of the current ones.
     let is_new = |error: &&RuleError| {
-        let place = known.iter().position(|(file, why)| *file == &*error.file && *why == error.reason.to_string());
-        place.map(|place| known.swap_remove(place)).is_none()
+        let index = known.iter().position(|(file, why)| *file == &*error.file && *why == error.reason.to_string());
+        index.map(|index| known.swap_remove(index)).is_none()
     };
-    let fresh: Vec<&RuleError> = now.1.iter().filter(is_new).collect();
-    fresh
+    let added: Vec<&RuleError> = now.1.iter().filter(is_new).collect();
+    added
         .first()
-        .map(|first| format!("{lost} would be lost, and there are {} new errors, the first: {first}", fresh.len()))
+        .map(|first| format!("{lost} would be lost, and there are {} new errors, the first: {first}", added.len()))
 }
 
-/// Returns the path, size and modification time of the files in the rules' folder and in the folders that its packs
-/// name.
-fn look(path: &Path) -> Vec<(PathBuf, u64, Option<std::time::SystemTime>)> {
+/// Returns path, size and modification time of each file in the rules' folder and in the folders that its packs name.
+fn scan_files(path: &Path) -> Vec<(PathBuf, u64, Option<std::time::SystemTime>)> {
     let folder = if path.is_dir() { path } else { path.parent().unwrap_or(path) };
     let mut folders = packs::sources(path);
     folders.push(folder.to_owned());
@@ -93,24 +90,23 @@ fn look(path: &Path) -> Vec<(PathBuf, u64, Option<std::time::SystemTime>)> {
     seen
 }
 
-/// Reloads the rules when they change and sends them to `rules`. `known` are the errors that were there at the start.
-/// Runs until the node stops.
+/// Publishes changed rules in `rules`, until the node stops. `known` are the errors of the initial load.
 pub async fn watch(source: RuleSource, mut known: Vec<RuleError>, rules: watch::Sender<RuleSnapshot>, node: Arc<Node>) {
     let Some(path) = source.folder().map(Path::to_owned) else { return };
     let Ok(mut hangup) = signal(SignalKind::hangup()) else { return };
-    let look = async || {
+    let scan = async || {
         let path = path.clone();
-        tokio::task::spawn_blocking(move || look(&path)).await.unwrap_or_default()
+        tokio::task::spawn_blocking(move || scan_files(&path)).await.unwrap_or_default()
     };
-    let mut seen = look().await;
+    let mut seen = scan().await;
     loop {
-        let is_told = tokio::select! {
+        let is_hangup = tokio::select! {
             biased;
-            told = hangup.recv() => told.is_some(),
-            () = tokio::time::sleep(node.world.until_beat(LOOK_EVERY)) => false,
+            received = hangup.recv() => received.is_some(),
+            () = tokio::time::sleep(node.world.until_beat(POLL_INTERVAL)) => false,
         };
-        let now = look().await;
-        if now == seen && !is_told {
+        let now = scan().await;
+        if now == seen && !is_hangup {
             continue;
         }
         seen = now;
@@ -124,7 +120,7 @@ pub async fn watch(source: RuleSource, mut known: Vec<RuleError>, rules: watch::
                     let count = set.rules().len() + set.correlations().len();
                     let milliseconds = began.elapsed().as_millis() as u64;
                     tracing::info!(count, refused = errors.len(), milliseconds, "the rules were reloaded");
-                    told(&set, &errors);
+                    log_errors(&set, &errors);
                     known = errors;
                     rules.send_replace(RuleSnapshot::of(set));
                 }
@@ -147,44 +143,43 @@ pub async fn watch(source: RuleSource, mut known: Vec<RuleError>, rules: watch::
             node: node.local.id,
             ..AuditDraft::new(audit::Action::ConfigUpdate)
         };
-        handle::certainly(&node, &Command::Note(draft)).await;
+        handle::certainly(&node, &Command::Audit(draft)).await;
     }
 }
 
-/// Estimates how many alerts changed rules raise, with a backtest over the last day of this node's archive. The rollout
-/// of the rules waits for it. Runs one backtest at a time; rules that arrive meanwhile are next. Runs until the node
-/// stops.
+/// Estimates how many alerts changed rules raise, with a backtest over the last day of this node's archive. Their
+/// rollout waits for it. Runs one backtest at a time, always of the latest rules, until the node stops.
 pub async fn keep_forecasting(
-    tell: watch::Sender<RuleSnapshot>,
+    sender: watch::Sender<RuleSnapshot>,
     mut rules: watch::Receiver<RuleSnapshot>,
     search: Arc<Search>,
 ) {
     while rules.changed().await.is_ok() {
-        let known = rules.borrow_and_update().clone();
-        if known.forecast.is_none() {
-            let forecast = archiver::forecast(&search, Arc::clone(&known.rules)).await;
-            tell_forecast(&forecast);
-            add_forecast(&tell, &known.rules, forecast);
+        let snapshot = rules.borrow_and_update().clone();
+        if snapshot.forecast.is_none() {
+            let forecast = archiver::forecast(&search, Arc::clone(&snapshot.rules)).await;
+            log_forecast(&forecast);
+            add_forecast(&sender, &snapshot.rules, forecast);
         }
     }
 }
 
 /// Adds the forecast, unless newer rules have arrived.
-fn add_forecast(tell: &watch::Sender<RuleSnapshot>, of: &Arc<RuleSet>, forecast: Forecasts) {
-    tell.send_if_modified(|known| {
-        let is_theirs = Arc::ptr_eq(&known.rules, of);
-        if is_theirs {
-            known.forecast = Some(Arc::new(forecast));
+fn add_forecast(sender: &watch::Sender<RuleSnapshot>, of: &Arc<RuleSet>, forecast: Forecasts) {
+    sender.send_if_modified(|snapshot| {
+        let is_current = Arc::ptr_eq(&snapshot.rules, of);
+        if is_current {
+            snapshot.forecast = Some(Arc::new(forecast));
         }
-        is_theirs
+        is_current
     });
 }
 
 /// Logs the rules with the most expected alerts.
-fn tell_forecast(forecast: &Forecasts) {
+fn log_forecast(forecast: &Forecasts) {
     let mut most: Vec<_> = forecast.iter().collect();
     most.sort_by(|one, other| other.1.per_day.total_cmp(&one.1.per_day));
-    for (rule, expected) in most.into_iter().take(FORECASTS_TOLD) {
+    for (rule, expected) in most.into_iter().take(FORECASTS_LOGGED_MAX) {
         let (per_day, at_most) = (expected.per_day.ceil(), expected.at_most_per_day.ceil());
         tracing::info!(%rule, per_day, at_most, "expected alerts a day, estimated from the last day's events");
     }
@@ -229,14 +224,14 @@ mod tests {
 
     #[test]
     fn a_forecast_is_of_the_rules_it_was_made_for() {
-        let (tell, _rules) = watch::channel(RuleSnapshot::of(set(&[("a.yml", GOOD)]).0));
-        let first = Arc::clone(&tell.borrow().rules);
-        tell.send_replace(RuleSnapshot::of(set(&[("a.yml", GOOD)]).0));
-        add_forecast(&tell, &first, Forecasts::new());
-        assert!(tell.borrow().forecast.is_none(), "newer rules came meanwhile");
-        let second = Arc::clone(&tell.borrow().rules);
-        add_forecast(&tell, &second, Forecasts::new());
-        assert!(tell.borrow().forecast.is_some());
+        let (sender, _rules) = watch::channel(RuleSnapshot::of(set(&[("a.yml", GOOD)]).0));
+        let first = Arc::clone(&sender.borrow().rules);
+        sender.send_replace(RuleSnapshot::of(set(&[("a.yml", GOOD)]).0));
+        add_forecast(&sender, &first, Forecasts::new());
+        assert!(sender.borrow().forecast.is_none(), "newer rules came meanwhile");
+        let second = Arc::clone(&sender.borrow().rules);
+        add_forecast(&sender, &second, Forecasts::new());
+        assert!(sender.borrow().forecast.is_some());
     }
 
     #[test]
@@ -249,7 +244,7 @@ mod tests {
         let packs = "[[pack]]\nname = \"sigma\"\nfolders = [\"../sigma\"]\nnested = true\npipelines = [\"ocsf\", \"../p.yml\"]\n\n\
                      [[tenant]]\nname = \"acme\"\nrules = \"../acme.yml\"\n";
         fs::write(ours.join("packs.toml"), packs).unwrap();
-        let mut seen = look(&ours);
+        let mut seen = scan_files(&ours);
         for (path, is_seen) in [
             ("sigma/linux/a.yml", true),
             ("acme.yml", true),
@@ -258,9 +253,9 @@ mod tests {
             ("elsewhere/a.yml", false),
         ] {
             fs::write(root.path().join(path), GOOD).unwrap();
-            let now = look(&ours);
+            let now = scan_files(&ours);
             assert_eq!(now != seen, is_seen, "{path}");
-            assert_eq!(look(&ours.join("packs.toml")), now, "by its file it is the same");
+            assert_eq!(scan_files(&ours.join("packs.toml")), now, "by its file it is the same");
             seen = now;
         }
     }

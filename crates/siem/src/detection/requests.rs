@@ -1,5 +1,5 @@
-//! Requests on detection and its rules. Any node of the region can answer: the node that runs
-//! a shard stores its status and its progress as state of the leased task.
+//! Requests on detection and its rules. Any node of the region can respond, because the node that runs a shard stores
+//! its status and its progress in rows of the leased task.
 
 use super::status::Status;
 use super::{Detection, shard};
@@ -7,12 +7,11 @@ use crate::ingest::streams::{self, Turn};
 use crate::permission::{may_manage, may_see, may_see_alerts};
 use api::ApiResult;
 use api::types::{
-    Caller, ChargeRule, DetectionStatus, KnownRules, RejectedRules, RuleCount, RuleDetail, RuleFilter, RuleList,
-    RuleOnTrial, RulesOnTrial, ShardReport, ShardStatus, StreamStatus, TenantLimits,
+    ChargeRule, DetectionStatus, KnownRules, RejectedRules, RuleCount, RuleDetail, RuleFilter, RuleList, RuleOnTrial,
+    RulesOnTrial, ShardReport, ShardStatus, StreamStatus, TenantLimits, Who,
 };
 use detection::SemanticHash;
 use detection::report::{TenantRules, tenants};
-use identity::Session;
 use replica::problems::internal;
 use std::sync::Arc;
 
@@ -21,43 +20,35 @@ const LOSSES: [&str; 7] =
     ["keys_evicted", "entries_lost", "early", "forgotten_early", "late_unseen", "not_numbers", "rows_lost"];
 
 impl Detection {
-    /// Returns the status of detection in this region.
-    pub async fn detection(&self, caller: &Caller, session: &Session) -> ApiResult<DetectionStatus> {
-        may_see(&self.node, caller, session, "detection").await?;
+    pub async fn detection(&self, who: &Who) -> ApiResult<DetectionStatus> {
+        may_see(&self.node, who, "detection").await?;
         self.detection_status()
     }
 
-    /// Lists the rules that this node has loaded, by id. `filter.page.after` is the `next` of the previous page. A
-    /// tenant's own SOC sees those that apply to the tenant.
-    pub async fn rules(&self, caller: &Caller, session: &Session, filter: &RuleFilter) -> ApiResult<RuleList> {
-        let own = may_see_alerts(&self.node, caller, session, "detection/rules").await?;
-        self.rules_listed(own.as_deref(), filter)
+    /// Lists the rules that this node has loaded, by id. A tenant's own SOC sees those that apply to the tenant.
+    pub async fn rules(&self, who: &Who, filter: &RuleFilter) -> ApiResult<RuleList> {
+        let tenant = may_see_alerts(&self.node, who, "detection/rules").await?;
+        self.rules_listed(tenant.as_deref(), filter)
     }
 
     /// Returns one rule by its id or name.
-    pub async fn rule(&self, caller: &Caller, session: &Session, id: &str) -> ApiResult<RuleDetail> {
-        let own = may_see_alerts(&self.node, caller, session, &format!("detection/rules/{id}")).await?;
-        self.rule_detail(own.as_deref(), id)
+    pub async fn rule(&self, who: &Who, id: &str) -> ApiResult<RuleDetail> {
+        let tenant = may_see_alerts(&self.node, who, &format!("detection/rules/{id}")).await?;
+        self.rule_detail(tenant.as_deref(), id)
     }
 
-    /// Activates a rule that is on trial without waiting for the end of the trial.
-    pub async fn charge_rule(
-        &self,
-        caller: &Caller,
-        session: &Session,
-        id: &str,
-        request: ChargeRule,
-    ) -> ApiResult<RuleDetail> {
+    /// Promotes a rule: makes it active without waiting for the end of its shadow phase.
+    pub async fn promote_now(&self, who: &Who, id: &str, request: ChargeRule) -> ApiResult<RuleDetail> {
         let what = format!("detection/rules/{id}");
-        may_manage(&self.node, caller, session, &what).await?;
-        let done = self.promote_rule(caller, session, id, request).await;
-        self.node.audit_refusal(caller, session, audit::Action::RuleCharge, what, done).await
+        may_manage(&self.node, who, &what).await?;
+        let done = self.promote_rule(who, id, request).await;
+        self.node.audit_refusal(who, audit::Action::RuleCharge, what, done).await
     }
 
     /// Returns the status of all shards and streams of the region.
     pub fn detection_status(&self) -> ApiResult<DetectionStatus> {
-        let known = self.rules.borrow().clone();
-        let identity = known.rules.identity();
+        let loaded = self.rules.borrow().clone();
+        let identity = loaded.rules.identity();
         let leases =
             self.node.home().machine.leases().map_err(|error| internal("the leased tasks cannot be read", &error))?;
         let shard = |shard: u16| {
@@ -76,26 +67,25 @@ impl Detection {
             node: self.node.local.name.clone(),
             rules: KnownRules {
                 set: identity.to_string(),
-                rules: known.rules.rules().len() as u64,
-                correlations: known.rules.correlations().len() as u64,
-                is_foretold: known.forecast.is_some(),
+                rules: loaded.rules.rules().len() as u64,
+                correlations: loaded.rules.correlations().len() as u64,
+                is_foretold: loaded.forecast.is_some(),
             },
             shards: (0..self.node.cluster.detection_shards).map(shard).collect::<ApiResult<_>>()?,
-            tenants: tenants(&known.rules).into_iter().map(limits).collect(),
+            tenants: tenants(&loaded.rules).into_iter().map(limits).collect(),
         })
     }
 
-    /// Returns the last reported status of a shard.
     fn shard_status(&self, shard: u16) -> ApiResult<Option<Status>> {
         shard::status_of(&self.node, shard).map_err(|error| internal("the status of a shard cannot be read", &error))
     }
 
     fn stream_status(&self, shard: u16) -> ApiResult<Vec<StreamStatus>> {
         let read = |error| internal("the position of a shard cannot be read", &error);
-        let places = shard::places_of(&self.node, shard).map_err(read)?;
+        let positions = shard::positions_of(&self.node, shard).map_err(read)?;
         let now_ms = self.node.world.clock.wall_ms();
         let view = |stream: String| {
-            let (next, head) = (places.get(&stream).copied().unwrap_or(0), streams::head(&self.node, &stream));
+            let (next, head) = (positions.get(&stream).copied().unwrap_or(0), streams::head(&self.node, &stream));
             let behind = head.saturating_sub(next);
             // Read the stream only if there are unread events.
             let waiting = if behind > 0 {
@@ -115,7 +105,8 @@ impl Detection {
     }
 }
 
-fn report(status: Status, known: SemanticHash) -> ShardReport {
+/// Converts a shard's status for the API. `loaded` is the identity of this node's rules.
+fn report(status: Status, loaded: SemanticHash) -> ShardReport {
     let hash = |set: Option<SemanticHash>| set.map(|set| set.to_string()).unwrap_or_default();
     let texts = |rules: Vec<Arc<str>>| rules.iter().map(ToString::to_string).collect();
     let is_loss = |(name, count): &(&String, &u64)| **count > 0 && LOSSES.contains(&name.as_str());
@@ -124,8 +115,8 @@ fn report(status: Status, known: SemanticHash) -> ShardReport {
         |(rule, alerts, allowed): (Arc<str>, u64, Option<u64>)| RuleOnTrial { rule: rule.to_string(), alerts, allowed };
     ShardReport {
         at_ms: status.at_ms,
-        has_same_rules: status.known == Some(known),
-        set: hash(status.in_charge),
+        has_same_rules: status.known == Some(loaded),
+        set: hash(status.active),
         rules: status.rules,
         correlations: status.correlations,
         phase: status.phase,

@@ -2,18 +2,17 @@
 
 use super::Detection;
 use api::ApiResult;
-use api::extract::{Json, NoQuery, Path, Query, State, Who};
+use api::extract::{Json, NoQuery, Path, Query, State};
 use api::list::{ListQuery, seal_next};
 use api::page::Seal;
 use api::response::{check_reason_size, json};
-use api::types::{ChargeRule, DetectionStatus, RuleDetail, RuleFilter, RuleList};
+use api::types::{ChargeRule, DetectionStatus, RuleDetail, RuleFilter, RuleList, Who};
 use axum::response::Response;
 use http::StatusCode;
 use std::sync::Arc;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-/// Returns the routes of this file.
 pub fn router() -> OpenApiRouter<Arc<Detection>> {
     OpenApiRouter::new().routes(routes!(detection)).routes(routes!(rules)).routes(routes!(rule)).routes(routes!(charge))
 }
@@ -22,38 +21,37 @@ pub fn router() -> OpenApiRouter<Arc<Detection>> {
 ///
 /// For every shard: the node that runs it, the active rules and those on trial, counters and backlog. Any node of the
 /// region answers.
-#[utoipa::path(get, path = "/v1/detection", tag = "detection", security(("session" = [])),
-    responses((status = 200, body = DetectionStatus)))]
+#[utoipa::path(get, path = "/v1/detection", tag = "detection", responses((status = 200, body = DetectionStatus)))]
 async fn detection(topic: State<Detection>, who: Who, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.detection(&who.caller, &who.session).await?)
+    json(StatusCode::OK, &topic.detection(&who).await?)
 }
 
 /// List the rules that the responding node has loaded
 ///
 /// A tenant's own SOC sees the rules that apply to the tenant.
-#[utoipa::path(get, path = "/v1/detection/rules", tag = "detection", security(("session" = [])), params(ListQuery),
+#[utoipa::path(get, path = "/v1/detection/rules", tag = "detection", params(ListQuery),
     responses((status = 200, body = RuleList)))]
 async fn rules(topic: State<Detection>, who: Who, Query(query): Query<ListQuery>) -> ApiResult<Response> {
     let seal = Seal::new(topic.node.page_secret(), &who.session, "detection/rules", &[]);
     let filter = RuleFilter { page: query.page(&seal)? };
-    let mut list = topic.rules(&who.caller, &who.session, &filter).await?;
+    let mut list = topic.rules(&who, &filter).await?;
     seal_next(&seal, &mut list.next);
     json(StatusCode::OK, &list)
 }
 
 /// Get a rule with its description, its runbook and the alerts that it would have raised during its trial
-#[utoipa::path(get, path = "/v1/detection/rules/{id}", tag = "detection", security(("session" = [])),
+#[utoipa::path(get, path = "/v1/detection/rules/{id}", tag = "detection",
     params(("id" = String, Path, description = "The rule's id or name.")),
     responses((status = 200, body = RuleDetail)))]
 async fn rule(topic: State<Detection>, who: Who, Path(id): Path<String>, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.rule(&who.caller, &who.session, &id).await?)
+    json(StatusCode::OK, &topic.rule(&who, &id).await?)
 }
 
 /// Activate a rule now
 ///
 /// Ends the shadow phase of the rule, and of the rules it depends on or that depend on it, within seconds. The rule is
 /// still watched: if it raises too many alerts, the previous rules are restored.
-#[utoipa::path(post, path = "/v1/detection/rules/{id}/charge", tag = "detection", security(("session" = [])),
+#[utoipa::path(post, path = "/v1/detection/rules/{id}/charge", tag = "detection",
     params(("id" = String, Path, description = "The rule's id or name.")), request_body = ChargeRule,
     responses((status = 202, body = RuleDetail)))]
 async fn charge(
@@ -64,5 +62,5 @@ async fn charge(
     request: Json<ChargeRule>,
 ) -> ApiResult<Response> {
     check_reason_size(request.value.why.as_ref())?;
-    json(StatusCode::ACCEPTED, &topic.charge_rule(&who.caller, &who.session, &id, request.value).await?)
+    json(StatusCode::ACCEPTED, &topic.promote_now(&who, &id, request.value).await?)
 }

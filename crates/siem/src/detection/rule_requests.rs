@@ -1,10 +1,12 @@
-//! The rules in requests on detection: lists, descriptions, would-be alerts, and early activation.
+//! Requests on single rules: list, describe with rollout status and shadow alerts, and promote.
+//!
+//! The phase of a rule comes from the statuses that the shards store; `known` there identifies their loaded rules.
 
 use super::Detection;
 use super::examples::Example;
-use super::rollout::part::Wanted;
-use super::shard::{self, WANTED};
-use super::status::{OnTrial, RULES_TOLD, Status};
+use super::rollout::part::Promotion;
+use super::shard::{self, PROMOTION_PREFIX};
+use super::status::{InRollout, RULES_LISTED_MAX, Status};
 use crate::incidents::about::other_name;
 use crate::incidents::kinds::severity;
 use crate::list::paged;
@@ -12,12 +14,11 @@ use crate::rules::snapshot::RuleSnapshot;
 use api::ApiResult;
 use api::problem::Problem;
 use api::types::{
-    Caller, ChargeRule, Concerned, RuleDetail, RuleFilter, RuleList, RuleSource, RuleTrial, RuleView, WouldRaise,
+    ChargeRule, Concerned, RuleDetail, RuleFilter, RuleList, RuleSource, RuleTrial, RuleView, Who, WouldRaise,
 };
 use detection::SemanticHash;
 use detection::report::{Listed, listing};
 use detection::sigma::{Audience, Rule};
-use identity::Session;
 use machine::command::Condition;
 use machine::control::platform;
 use machine::draft::AuditDraft;
@@ -26,24 +27,24 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 impl Detection {
-    /// Lists all rules, or those that apply to the tenant `own`.
-    pub fn rules_listed(&self, own: Option<&str>, filter: &RuleFilter) -> ApiResult<RuleList> {
-        let known = self.rules.borrow().clone();
-        list(&known, &self.shard_statuses()?, own, filter)
+    /// Lists all rules, or those that apply to `tenant`.
+    pub fn rules_listed(&self, tenant: Option<&str>, filter: &RuleFilter) -> ApiResult<RuleList> {
+        let loaded = self.rules.borrow().clone();
+        list(&loaded, &self.shard_statuses()?, tenant, filter)
     }
 
     /// Describes a rule that this node has loaded, by its id or name.
-    pub(super) fn rule_detail(&self, own: Option<&str>, id: &str) -> ApiResult<RuleDetail> {
-        let known = self.rules.borrow().clone();
-        let rules = own.map_or(Cow::Borrowed(&*known.rules), |own| Cow::Owned(known.rules.for_tenant(own)));
-        let all = listing(&rules, own);
+    pub(super) fn rule_detail(&self, tenant: Option<&str>, id: &str) -> ApiResult<RuleDetail> {
+        let loaded = self.rules.borrow().clone();
+        let rules = tenant.map_or(Cow::Borrowed(&*loaded.rules), |tenant| Cow::Owned(loaded.rules.for_tenant(tenant)));
+        let all = listing(&rules, tenant);
         let one = find(&all, id).ok_or(Problem::not_found("rule"))?;
         let header = one.header;
         let source = self.search.archive().and_then(|worker| worker.rules.as_ref());
         // Would-be alerts may name several tenants, so that only the platform sees them.
-        let would_raise = if own.is_none() { self.would_raise(&header.reference.id)? } else { Vec::new() };
+        let would_raise = if tenant.is_none() { self.would_raise(&header.reference.id)? } else { Vec::new() };
         Ok(RuleDetail {
-            rule: rule(one, known.rules.identity(), &self.shard_statuses()?),
+            rule: rule_view(one, loaded.rules.identity(), &self.shard_statuses()?),
             description: header.description.as_deref().map(str::to_owned),
             runbook: header.runbook.as_deref().map(str::to_owned),
             runbook_text: source.and_then(|source| source.runbook(header)),
@@ -72,17 +73,11 @@ impl Detection {
         Ok(Vec::new())
     }
 
-    /// Stores the request to activate a rule that is on trial.
-    pub(super) async fn promote_rule(
-        &self,
-        caller: &Caller,
-        session: &Session,
-        id: &str,
-        request: ChargeRule,
-    ) -> ApiResult<RuleDetail> {
-        let known = self.rules.borrow().clone();
+    /// Stores a request to promote a rule. The shards poll for such requests.
+    pub(super) async fn promote_rule(&self, who: &Who, id: &str, request: ChargeRule) -> ApiResult<RuleDetail> {
+        let loaded = self.rules.borrow().clone();
         let reference = {
-            let all = listing(&known.rules, None);
+            let all = listing(&loaded.rules, None);
             find(&all, id).ok_or(Problem::not_found("rule"))?.header.reference.clone()
         };
         let rejected = self.shard_statuses()?.into_iter().flatten().filter_map(|status| status.rejected);
@@ -90,38 +85,38 @@ impl Detection {
             let why = format!("it failed and is not retried until it changes: {}", rejected.why);
             return Err(Problem::conflict(why));
         }
-        let wanted = Wanted {
+        let promotion = Promotion {
             rule: reference.id.clone(),
             meaning: reference.semantic_hash,
             at_ms: self.node.world.clock.wall_ms(),
-            by: session.account().login.as_str().to_owned(),
+            by: who.session.account().login.as_str().to_owned(),
             why: request.why,
         };
         // There is one record for each rule, so that a new request replaces the previous one.
-        let key = format!("{WANTED}{}", &blake3::hash(reference.id.as_bytes()).to_hex()[..32]);
+        let key = format!("{PROMOTION_PREFIX}{}", &blake3::hash(reference.id.as_bytes()).to_hex()[..32]);
         let resource = Some(format!("detection/rules/{}", reference.id));
-        let draft = AuditDraft { resource, ..self.node.draft(caller, session, audit::Action::RuleCharge) };
-        self.node.keep_json(platform::POLICIES, key, Condition::Nothing, &wanted, draft).await?;
+        let draft = AuditDraft { resource, ..self.node.draft(who, audit::Action::RuleCharge) };
+        self.node.keep_json(platform::POLICIES, key, Condition::Nothing, &promotion, draft).await?;
         self.rule_detail(None, &reference.id)
     }
 }
 
 fn list(
-    known: &RuleSnapshot,
+    loaded: &RuleSnapshot,
     statuses: &[Option<Status>],
-    own: Option<&str>,
+    tenant: Option<&str>,
     filter: &RuleFilter,
 ) -> ApiResult<RuleList> {
-    let identity = known.rules.identity();
-    let rules = own.map_or(Cow::Borrowed(&*known.rules), |own| Cow::Owned(known.rules.for_tenant(own)));
-    let all = listing(&rules, own);
+    let identity = loaded.rules.identity();
+    let rules = tenant.map_or(Cow::Borrowed(&*loaded.rules), |tenant| Cow::Owned(loaded.rules.for_tenant(tenant)));
+    let all = listing(&rules, tenant);
     let total = all.len() as u64;
     let (page, next) = paged(all, &filter.page)?;
-    let view = |one: Listed<'_>| rule(&one, identity, statuses);
+    let view = |one: Listed<'_>| rule_view(&one, identity, statuses);
     Ok(RuleList { rules: page.into_iter().map(view).collect(), total, next })
 }
 
-fn rule(one: &Listed<'_>, known: SemanticHash, statuses: &[Option<Status>]) -> RuleView {
+fn rule_view(one: &Listed<'_>, loaded: SemanticHash, statuses: &[Option<Status>]) -> RuleView {
     let reference = &one.header.reference;
     let (audience, tenant) = match &one.header.audience {
         Audience::Platform => ("platform", None),
@@ -140,20 +135,19 @@ fn rule(one: &Listed<'_>, known: SemanticHash, statuses: &[Option<Status>]) -> R
         alerts: one.alerts,
         shadow: one.header.shadow,
         semantic_hash: reference.semantic_hash.to_string(),
-        status: standing(one, known, statuses),
+        status: status_text(one, loaded, statuses),
         trial: on_trial(&reference.id, statuses),
     }
 }
 
-/// Returns the rollout status of a rule as text.
-fn standing(one: &Listed<'_>, known: SemanticHash, statuses: &[Option<Status>]) -> String {
+fn status_text(one: &Listed<'_>, loaded: SemanticHash, statuses: &[Option<Status>]) -> String {
     let id = &one.header.reference.id;
-    let is_taken_up = |status: &Option<Status>| status.as_ref().is_some_and(|status| status.known == Some(known));
-    if !statuses.iter().all(is_taken_up) {
+    let has_loaded = |status: &Option<Status>| status.as_ref().is_some_and(|status| status.known == Some(loaded));
+    if !statuses.iter().all(has_loaded) {
         return "not known to all shards yet".into();
     }
-    let told = || statuses.iter().flatten();
-    let rejected = told().filter_map(|status| status.rejected.as_ref()).find(|rejected| rejected.rules.contains(id));
+    let reports = || statuses.iter().flatten();
+    let rejected = reports().filter_map(|status| status.rejected.as_ref()).find(|rejected| rejected.rules.contains(id));
     if let Some(rejected) = rejected {
         return format!("rejected: {}", rejected.why);
     }
@@ -162,11 +156,12 @@ fn standing(one: &Listed<'_>, known: SemanticHash, statuses: &[Option<Status>]) 
         Some(_) => return "in charge, and watched".into(),
         None => {}
     }
-    let is_cut = |status: &Status| {
+    // A status lists only some rules, so a rule that is missing there may be in rollout nevertheless.
+    let is_truncated = |status: &Status| {
         let of_trial = status.trial.as_ref().is_some_and(|trial| trial.new > trial.first.len() as u64);
-        of_trial || status.rejected.as_ref().is_some_and(|rejected| rejected.rules.len() >= RULES_TOLD)
+        of_trial || status.rejected.as_ref().is_some_and(|rejected| rejected.rules.len() >= RULES_LISTED_MAX)
     };
-    match (one.header.shadow, told().any(is_cut)) {
+    match (one.header.shadow, reports().any(is_truncated)) {
         (true, _) => "in shadow: it counts what it would raise".into(),
         (false, true) => "in charge, or on trial with many others".into(),
         (false, false) => "in charge".into(),
@@ -176,7 +171,7 @@ fn standing(one: &Listed<'_>, known: SemanticHash, statuses: &[Option<Status>]) 
 /// Returns the progress of a rule's trial.
 fn on_trial(id: &str, statuses: &[Option<Status>]) -> Option<RuleTrial> {
     let of = |status: &Status| {
-        let trial: &OnTrial = status.trial.as_ref()?;
+        let trial: &InRollout = status.trial.as_ref()?;
         let (_, alerts, allowed) = trial.first.iter().find(|(rule, ..)| **rule == *id)?;
         let standing = trial.standing.get(id);
         Some(RuleTrial {

@@ -1,4 +1,4 @@
-//! Stores the rows of a detector's state many to one, compressed.
+//! Packs many rows of a detector's state into one compressed row, a segment. Other rows are stored singly ("loose").
 //!
 //! A busy rule adds a row for each event and deletes it a minute later. On their own, such rows cost every replica more
 //! than the event's audit log entry. A segment is written once, and a second row says which of its rows are deleted.
@@ -13,23 +13,22 @@ pub(super) const LOOSE: &[u8] = b"s";
 /// The key prefix of segments. Their number follows, and then [`DELETED`] for the row about their deleted rows.
 pub const SEGMENT: &[u8] = b"g";
 const DELETED: &[u8] = b"d";
-/// The number of new rows from which on they are worth a segment.
+/// The minimum number of new rows that are worth a segment.
 const ROWS_MIN: usize = 16;
 /// The maximum number of rows in a segment.
 const ROWS_MAX: usize = 256;
 /// The maximum size of a row in a segment, in bytes.
 const ROW_BYTES_MAX: usize = 4 * 1024;
-/// A segment is dissolved once no more than one in this many of its rows is left.
+/// Once at most one in this many of a segment's rows is live, it is deleted and its live rows are stored anew.
 const SPARSE: usize = 8;
 
-/// A key with its value.
 pub(super) type Pair = (Vec<u8>, Vec<u8>);
 
-/// The place of each row of a detector, as it is stored.
+/// The stored location of each row of a detector.
 #[derive(Default)]
 pub(super) struct Segments {
     /// The number of a row's segment and its position there, or `None` if it is on its own.
-    places: BTreeMap<Vec<u8>, Option<(u64, usize)>>,
+    locations: BTreeMap<Vec<u8>, Option<(u64, usize)>>,
     segments: BTreeMap<u64, Segment>,
     /// The keys of stored rows that cannot be read, until they are deleted.
     damaged: Vec<Vec<u8>>,
@@ -46,12 +45,12 @@ impl Segment {
         let count = unpack(&compressed)?.len();
         let deleted: Vec<bool> = deleted.map_or(Some(vec![false; count]), |row| decode(&row).ok())?;
         let segment = Some(Self { compressed, deleted }).filter(|segment| segment.deleted.len() == count)?;
-        let left = segment.left();
-        Some((segment, left))
+        let live = segment.live();
+        Some((segment, live))
     }
 
     /// Returns the rows that are not deleted, with their positions.
-    fn left(&self) -> Vec<(usize, Pair)> {
+    fn live(&self) -> Vec<(usize, Pair)> {
         if !self.deleted.contains(&false) {
             return Vec::new();
         }
@@ -78,8 +77,9 @@ impl Segments {
     /// Returns the detector's rows, given those under [`LOOSE`] and those under [`SEGMENT`].
     pub fn restore(loose: Vec<Pair>, segments: Vec<Pair>) -> (Self, Vec<Pair>) {
         let mut rows: Vec<Pair> = loose.into_iter().map(|(key, value)| (key[LOOSE.len()..].to_vec(), value)).collect();
-        let mut this = Self { places: rows.iter().map(|(key, _)| (key.clone(), None)).collect(), ..Self::default() };
+        let mut this = Self { locations: rows.iter().map(|(key, _)| (key.clone(), None)).collect(), ..Self::default() };
         let mut segments = segments.into_iter().peekable();
+        // Rows come in key order, so a segment is directly followed by its deletion marks, if it has any.
         while let Some((key, compressed)) = segments.next() {
             let Ok(number) = key[SEGMENT.len()..].try_into().map(u64::from_be_bytes) else {
                 this.damaged.push(key);
@@ -87,13 +87,13 @@ impl Segments {
             };
             this.next = number.saturating_add(1);
             let deleted = segments.next_if(|(key, _)| *key == key_of(number, DELETED)).map(|(_, row)| row);
-            let Some((segment, left)) = Segment::read(compressed, deleted) else {
+            let Some((segment, live)) = Segment::read(compressed, deleted) else {
                 this.damaged.extend([key, key_of(number, DELETED)]);
                 continue;
             };
             this.segments.insert(number, segment);
-            for (at, row) in left {
-                this.places.insert(row.0.clone(), Some((number, at)));
+            for (at, row) in live {
+                this.locations.insert(row.0.clone(), Some((number, at)));
                 rows.push(row);
             }
         }
@@ -105,13 +105,14 @@ impl Segments {
         !self.damaged.is_empty()
     }
 
-    /// Returns the rows to store, in order, for these changes of the detector's rows. Nodes of the first release know no
-    /// segments, so none are made unless `may_pack` is set.
+    /// Returns the rows to store, in order, for these changes of the detector's rows. `may_pack` permits new segments;
+    /// it must be false while the cluster's feature version is too old for them.
     pub fn store(&mut self, changes: Vec<Row>, may_pack: bool) -> Vec<Row> {
         let mut stored: Vec<Row> = self.damaged.drain(..).map(|key| (key, None)).collect();
         let (mut new, mut changed) = (Vec::new(), BTreeSet::new());
+        // Remove the old version of each changed row. `new` collects the rows to write, `changed` the segments hit.
         for (key, value) in changes {
-            match self.places.remove(&key) {
+            match self.locations.remove(&key) {
                 Some(Some((number, at))) => {
                     self.segments.entry(number).and_modify(|segment| segment.deleted[at] = true);
                     changed.insert(number);
@@ -121,22 +122,24 @@ impl Segments {
             }
             new.extend(value.map(|value| (key, value)));
         }
+        // Dissolve the segments that have become sparse, and store the deletion marks of the others.
         for number in changed {
             let Some(segment) = self.segments.get(&number) else { continue };
             if segment.is_sparse() {
-                new.extend(segment.left().into_iter().map(|(_, row)| row));
+                new.extend(segment.live().into_iter().map(|(_, row)| row));
                 stored.extend([&[], DELETED].map(|part| (key_of(number, part), None)));
                 self.segments.remove(&number);
             } else {
                 stored.push((key_of(number, DELETED), Some(encode(&segment.deleted))));
             }
         }
+        // Pack the small rows if there are enough new ones, and store the rest loose.
         let packs = may_pack && new.len() >= ROWS_MIN;
         let (packed, loose): (Vec<Pair>, Vec<Pair>) =
             new.into_iter().partition(|(key, value)| packs && key.len() + value.len() <= ROW_BYTES_MAX);
         for (key, value) in loose {
             stored.push(([LOOSE, &key].concat(), Some(value)));
-            self.places.insert(key, None);
+            self.locations.insert(key, None);
         }
         let mut packed = packed.into_iter().peekable();
         while packed.peek().is_some() {
@@ -145,7 +148,6 @@ impl Segments {
         stored
     }
 
-    /// Makes a segment, and returns its row.
     fn pack(&mut self, rows: impl Iterator<Item = Pair>) -> Row {
         let number = self.next;
         self.next += 1;
@@ -153,7 +155,7 @@ impl Segments {
         let mut compressed = lz4_flex::compress_prepend_size(&encode(&rows));
         compressed.shrink_to_fit();
         self.segments.insert(number, Segment { compressed: compressed.clone(), deleted: vec![false; rows.len()] });
-        self.places.extend(rows.into_iter().enumerate().map(|(at, (key, _))| (key.into(), Some((number, at)))));
+        self.locations.extend(rows.into_iter().enumerate().map(|(at, (key, _))| (key.into(), Some((number, at)))));
         (key_of(number, &[]), Some(compressed))
     }
 }
@@ -212,8 +214,8 @@ mod tests {
             let (mut segments, mut disk) = (Segments::default(), Disk::new());
             write(&mut disk, segments.store(rows(0..300, Some(b"v")), true));
             disk.insert(key_of(0, [&[], DELETED][part]), bytes);
-            let (mut segments, left) = restore(&disk);
-            prop_assert_eq!((segments.is_damaged(), left.len()), (true, 300 - ROWS_MAX));
+            let (mut segments, live) = restore(&disk);
+            prop_assert_eq!((segments.is_damaged(), live.len()), (true, 300 - ROWS_MAX));
             write(&mut disk, segments.store(Vec::new(), true));
             prop_assert_eq!(disk.into_keys().collect::<Vec<_>>(), [key_of(1, &[])]);
         }

@@ -2,15 +2,17 @@
 //!
 //! The rows of its leased task contain the position in each stream and the state of the correlations. They are stored
 //! atomically with the alerts. The next leaseholder continues after the last report, and reads unreported events again.
-//! Each event therefore counts once, even if nodes fail.
+//! Each event therefore counts once, even if nodes fail. A report is one such write, and an effect is a new, extended
+//! or superseded alert. `rollouts` decides which rules are active, `late` reprocesses late events, and `segments` packs
+//! the detector's state into rows. `certainly` retries a command until it is stored.
 
-use super::examples::{self, Examples, Shown, WOULD_RAISE};
+use super::examples::{self, ExamplePublisher, Examples, WOULD_RAISE};
 use super::gauge::Gauges;
-use super::record::{raised, sent, written};
-use super::reprocess::Late;
-use super::rollout::Trial;
+use super::record::{alert_transaction, effect_transaction, match_transaction};
+use super::reprocess::Reprocessor;
+use super::rollout::Rollouts;
 use super::rollout::change::Kind;
-use super::rollout::part::Wanted;
+use super::rollout::part::Promotion;
 use super::segments::{LOOSE, SEGMENT, Segments};
 use super::status::{STATUS, Status, StatusPublisher};
 use crate::ingest::event_log::Taken;
@@ -22,9 +24,9 @@ use detection::engine::{Detector, Effect, Input, Options, coverage_degraded};
 use detection::rollout::RolloutLimits;
 use detection::rules::RuleSet;
 use machine::command::{Command, Row};
+use machine::compat::since;
 use machine::control::platform;
 use machine::draft::AuditDraft;
-use machine::entry::Edition;
 use model::codec::{decode, encode};
 use pipeline::transform::enrich::Addresses;
 use replica::Node;
@@ -47,37 +49,34 @@ const TICK: Duration = Duration::from_secs(1);
 /// The time for which new events are gathered, since looking at the streams costs more than evaluating a few events.
 const GATHER: Duration = Duration::from_millis(25);
 /// The maximum number of disabled rules for which a change writes audit log entries.
-const DISABLED_TOLD_MAX: usize = 256;
+const DISABLED_RECORDED_MAX: usize = 256;
 /// The row with the positions in the streams.
 const CURSOR: &[u8] = b"c";
-/// The key prefix of records about rules that an operator wants active at once.
-pub(crate) const WANTED: &str = "charge/";
+/// The key prefix of the records with operators' requests to promote rules.
+pub(crate) const PROMOTION_PREFIX: &str = "charge/";
 
-/// The progress of a shard.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 struct Cursor {
     /// The next sequence number of each stream.
     next: BTreeMap<String, u64>,
 }
 
-/// Returns the name of a shard's leased task.
 pub fn task_of(shard: u16) -> String {
     format!("detect/{shard}")
 }
 
 /// Returns the next position of a shard in each stream.
-pub(crate) fn places_of(node: &Node, shard: u16) -> io::Result<BTreeMap<String, u64>> {
+pub(crate) fn positions_of(node: &Node, shard: u16) -> io::Result<BTreeMap<String, u64>> {
     let row = node.home().machine.task_rows(&task_of(shard), CURSOR)?.pop();
     Ok(row.and_then(|(_, row)| decode::<Cursor>(&row).ok()).unwrap_or_default().next)
 }
 
-/// Returns the next position in a stream that any shard of the region has still to read.
+/// Returns the lowest position in a stream that some shard of the region has not read yet.
 pub fn next_of_all(node: &Node, stream: &str) -> io::Result<u64> {
-    let next = |shard| Ok(places_of(node, shard)?.get(stream).copied().unwrap_or(0));
+    let next = |shard| Ok(positions_of(node, shard)?.get(stream).copied().unwrap_or(0));
     (0..node.cluster.detection_shards).map(next).try_fold(u64::MAX, |all, next: io::Result<u64>| Ok(all.min(next?)))
 }
 
-/// Returns the last stored status of a shard.
 pub(crate) fn status_of(node: &Node, shard: u16) -> io::Result<Option<Status>> {
     let row = node.home().machine.task_rows(&task_of(shard), STATUS)?.pop();
     Ok(row.and_then(|(_, row)| Status::read(&row)))
@@ -89,15 +88,12 @@ pub fn would_raise(node: &Node, shard: u16) -> io::Result<Examples> {
     Ok(row.map(|(_, row)| examples::read(&row)).unwrap_or_default())
 }
 
-/// A shard of the detector.
 pub struct Shard {
-    /// The shard's number.
     pub number: u16,
     /// The number of shards.
     pub of: u16,
     /// The current rules of all shards.
     pub rules: watch::Receiver<RuleSnapshot>,
-    /// The rollout limits for new rules.
     pub limits: RolloutLimits,
     /// The list that locates addresses, if one is configured.
     pub addresses: Option<Arc<Addresses>>,
@@ -114,7 +110,7 @@ impl LeasedTask for Shard {
     }
 
     async fn work(&self, lease: LeaseHandle) -> LeaseLost {
-        let Err(lost) = Watch::take_over(lease, self).await;
+        let Err(lost) = Runner::run(lease, self).await;
         lost
     }
 }
@@ -127,62 +123,65 @@ impl Shard {
     }
 }
 
-/// The result of reading one turn of every stream.
+/// The result of reading one batch of every stream.
 #[derive(Default)]
-struct Looked {
-    /// The number of events read.
-    taken: usize,
+struct Round {
+    count: usize,
     /// Whether more events may be waiting.
     has_more: bool,
     /// The gaps in audit logs: the log, and the first and the last missing entry.
     gaps: Vec<(String, u64, u64)>,
 }
 
-struct Watch {
+/// The state of a shard while this node holds its lease.
+struct Runner {
     lease: LeaseHandle,
     addresses: Option<Arc<Addresses>>,
     detector: Detector,
     segments: Segments,
     cursor: Cursor,
-    trial: Trial,
-    late: Late,
+    rollouts: Rollouts,
+    late: Reprocessor,
     gauges: Gauges,
-    teller: StatusPublisher,
-    shown: Shown,
+    publisher: StatusPublisher,
+    examples: ExamplePublisher,
     /// The identity of the rules of all shards.
     known: SemanticHash,
     /// The time of receipt up to which everything has been read.
     read_ms: u64,
     reported_ms: u64,
     reported_matches: u64,
+    /// Whether there is something for the next report to store.
     is_dirty: bool,
 }
 
-impl Watch {
-    /// Continues after the last report until the lease is lost.
-    async fn take_over(mut lease: LeaseHandle, shard: &Shard) -> Result<std::convert::Infallible, LeaseLost> {
+impl Runner {
+    /// Continues after the last report until the lease is lost. Each iteration reads events, advances the time once per
+    /// [`TICK`], stores a report if one is due, and applies changed rules.
+    async fn run(mut lease: LeaseHandle, shard: &Shard) -> Result<std::convert::Infallible, LeaseLost> {
         let mut rules = shard.rules.clone();
+        // `all` are the rules that the node has loaded, and `own` is this shard's share of them.
         let mut all = Arc::clone(&rules.borrow_and_update().rules);
         let known = all.identity();
         let mut own = shard.own(&lease.node, &all);
-        let trial = Trial::new(Arc::clone(&own), shard.limits.clone());
-        let (detector, segments, cursor) = restore(&mut lease, trial.in_charge()).await?;
-        let (late, unreadable) = Late::restore(&lease).await;
+        let rollouts = Rollouts::new(Arc::clone(&own), shard.limits.clone());
+        let (detector, segments, cursor) = restore(&mut lease, rollouts.active()).await?;
+        let (late, unreadable) = Reprocessor::restore(&lease).await;
         if unreadable > 0 {
             lease.degraded(format!("{unreadable} spans of late events cannot be read")).await;
         }
         let gauges = Gauges::new(Arc::clone(&lease.node), shard.number);
-        let mut watch = Self {
+        let mut runner = Self {
             lease,
             addresses: shard.addresses.clone(),
             detector,
             segments,
             cursor,
-            trial,
+            rollouts,
             late,
             gauges,
-            teller: StatusPublisher::default(),
-            shown: Shown::default(),
+            publisher: StatusPublisher::default(),
+            examples: ExamplePublisher::default(),
             known,
             read_ms: 0,
             reported_ms: 0,
@@ -192,58 +191,59 @@ impl Watch {
         let mut ticked_ms = 0;
         let mut effects = Vec::new();
         loop {
-            let Looked { taken, has_more, gaps } = watch.read(&mut effects);
+            let Round { count, has_more, gaps } = runner.read(&mut effects);
             // All shards read the same logs, so only one reports gaps.
             if shard.number == 0 {
-                watch.record_gaps(gaps).await;
+                runner.record_gaps(gaps).await;
             }
-            let now_ms = watch.lease.node.world.clock.wall_ms();
+            let now_ms = runner.lease.node.world.clock.wall_ms();
             if now_ms >= ticked_ms + TICK.as_millis() as u64 {
                 ticked_ms = now_ms;
-                watch.detector.step(watch.read_ms, Input::Tick, &mut effects);
-                watch.trial.tick(now_ms, watch.read_ms);
-                watch.charge(now_ms);
-                watch.gauges.count(watch.detector.counts(), watch.late.waiting(), watch.trial.phase());
-                watch.tell(now_ms);
+                runner.detector.step(runner.read_ms, Input::Tick, &mut effects);
+                runner.rollouts.tick(now_ms, runner.read_ms);
+                runner.promote(now_ms);
+                runner.gauges.update(runner.detector.counts(), runner.late.waiting(), runner.rollouts.phase());
+                runner.publish_status(now_ms);
             }
-            watch.trial.saw(now_ms, taken, &effects);
-            watch.judged(now_ms, &mut effects).await;
-            let is_due = watch.is_dirty && now_ms >= watch.reported_ms + REPORT_EVERY_MS;
-            let is_much = watch.detector.counts().matches >= watch.reported_matches + REPORT_MATCHES;
-            if !effects.is_empty() || is_due || is_much {
-                watch.report(now_ms, &mut effects).await?;
+            runner.rollouts.observe(now_ms, count, &effects);
+            runner.collect_reprocessed(now_ms, &mut effects).await;
+            // Alerts are stored at once; mere progress only after an interval, or after many matches.
+            let is_due = runner.is_dirty && now_ms >= runner.reported_ms + REPORT_EVERY_MS;
+            let has_many_matches = runner.detector.counts().matches >= runner.reported_matches + REPORT_MATCHES;
+            if !effects.is_empty() || is_due || has_many_matches {
+                runner.report(now_ms, &mut effects).await?;
             }
             if rules.has_changed().unwrap_or(false) {
-                let known = rules.borrow_and_update().clone();
+                let snapshot = rules.borrow_and_update().clone();
                 // A forecast arrives together with its rules, which may be known already.
-                if !Arc::ptr_eq(&known.rules, &all) {
-                    watch.known = known.rules.identity();
-                    own = shard.own(&watch.lease.node, &known.rules);
-                    all = known.rules;
+                if !Arc::ptr_eq(&snapshot.rules, &all) {
+                    runner.known = snapshot.rules.identity();
+                    own = shard.own(&runner.lease.node, &snapshot.rules);
+                    all = snapshot.rules;
                 }
-                watch.trial.propose(now_ms, Arc::clone(&own), known.forecast.as_deref());
-                watch.teller.hurry();
+                runner.rollouts.propose(now_ms, Arc::clone(&own), snapshot.forecast.as_deref());
+                runner.publisher.invalidate();
             }
-            watch.change_rules(now_ms, &mut effects).await?;
-            watch.late.go_on(&watch.lease.node, watch.addresses.clone(), watch.trial.in_charge());
+            runner.change_rules(now_ms, &mut effects).await?;
+            runner.late.start_next(&runner.lease.node, runner.addresses.clone(), runner.rollouts.active());
             if has_more {
                 tokio::task::yield_now().await;
                 continue;
             }
-            if taken == 0 {
-                watch.wait().await;
+            if count == 0 {
+                runner.wait().await;
             }
             tokio::time::sleep(GATHER).await;
         }
     }
 
-    /// Promotes rules that an operator wants there at once.
-    fn charge(&mut self, now_ms: u64) {
-        if self.trial.waits() {
-            match self.lease.node.json_records::<Wanted>(platform::POLICIES, WANTED) {
-                Ok(wanted) => {
-                    let wanted: Vec<Wanted> = wanted.into_iter().map(|(_, _, wanted)| wanted).collect();
-                    self.trial.charge(now_ms, &wanted);
+    /// Passes operators' requests for promotion to the rollout.
+    fn promote(&mut self, now_ms: u64) {
+        if self.rollouts.has_shadow() {
+            match self.lease.node.json_records::<Promotion>(platform::POLICIES, PROMOTION_PREFIX) {
+                Ok(promotions) => {
+                    let promotions: Vec<Promotion> = promotions.into_iter().map(|(_, _, one)| one).collect();
+                    self.rollouts.promote(now_ms, &promotions);
                 }
                 Err(error) => tracing::warn!(?error, "requests to promote rules cannot be read"),
             }
@@ -251,32 +251,33 @@ impl Watch {
     }
 
     /// Updates the shard's status and examples if they have changed.
-    fn tell(&mut self, now_ms: u64) {
-        if self.teller.is_due(now_ms) {
-            let on_trial = self.trial.beside().into_iter().flat_map(Detector::shadows);
-            let on_trial = on_trial.filter(|(rule, _)| self.trial.is_in_shadow(rule));
-            self.is_dirty |= self.shown.show(self.detector.shadows().iter().chain(on_trial));
+    fn publish_status(&mut self, now_ms: u64) {
+        if self.publisher.is_due(now_ms) {
+            let on_trial = self.rollouts.secondary().into_iter().flat_map(Detector::shadows);
+            let on_trial = on_trial.filter(|(rule, _)| self.rollouts.is_in_shadow(rule));
+            self.is_dirty |= self.examples.update(self.detector.shadows().iter().chain(on_trial));
             let (known, late_spans) = (Some(self.known), self.late.waiting() as u64);
-            let status = Status { known, late_spans, ..self.trial.status(now_ms) };
-            self.is_dirty |= self.teller.tell(now_ms, status.counting(&self.detector));
+            let status = Status { known, late_spans, ..self.rollouts.status(now_ms) };
+            self.is_dirty |= self.publisher.update(now_ms, status.with_counts(&self.detector));
         }
     }
 
-    /// Takes the result of a span of late events.
-    async fn judged(&mut self, now_ms: u64, effects: &mut Vec<Effect>) {
-        let Some(judged) = self.late.take_judged().await else { return };
-        match judged {
-            Ok(judged) => effects.extend(judged),
+    /// Adds the effects of a reprocessed span of late events, if one has finished.
+    async fn collect_reprocessed(&mut self, now_ms: u64, effects: &mut Vec<Effect>) {
+        let Some(result) = self.late.take_result().await else { return };
+        match result {
+            Ok(found) => effects.extend(found),
+            // The span was not evaluated: the detector records its late events as a loss.
             Err((rule, events)) => self.detector.unseen(now_ms, &rule, events, effects),
         }
         self.is_dirty = true;
     }
 
-    /// Carries out the changes that the rollout has decided on. Rules whose meaning is unchanged keep their state.
+    /// Audits and applies the changes that the rollout has decided on. Rules with the same meaning keep their state.
     async fn change_rules(&mut self, now_ms: u64, effects: &mut Vec<Effect>) -> Result<(), LeaseLost> {
-        for change in self.trial.changes() {
+        for change in self.rollouts.changes() {
             tracing::info!(task = self.lease.task(), %change, "the rollout has changed rules");
-            self.teller.hurry();
+            self.publisher.invalidate();
             effects.extend(change.alert(now_ms).map(|alert| Effect::Alert(Arc::new(alert))));
             // Stored before anything is read under other rules, so that the next leaseholder begins with those as well.
             self.is_dirty = true;
@@ -284,21 +285,21 @@ impl Watch {
             let draft = draft(&self.lease.node, audit::Action::ConfigUpdate, format!("rules/{}", self.lease.task()));
             let values = serde_json::to_string(&change.to_string()).ok();
             let draft = AuditDraft { refused: change.refusal(), values: Some((None, values)), ..draft };
-            certainly(&self.lease.node, &Command::Note(draft)).await;
-            if matches!(change.kind, Kind::InCharge | Kind::Otherwise) {
+            certainly(&self.lease.node, &Command::Audit(draft)).await;
+            if matches!(change.kind, Kind::Active | Kind::Immediate) {
                 self.record_disabled().await;
             }
         }
-        self.trial.settle(&mut self.detector);
+        self.rollouts.apply(&mut self.detector);
         Ok(())
     }
 
     /// Writes an audit log entry for each rule that detected until now and will not any more.
     async fn record_disabled(&self) {
         let before = self.detector.rules().detecting();
-        for rule in before.difference(&self.trial.in_charge().detecting()).take(DISABLED_TOLD_MAX) {
+        for rule in before.difference(&self.rollouts.active().detecting()).take(DISABLED_RECORDED_MAX) {
             let draft = draft(&self.lease.node, audit::Action::RuleDisable, format!("rules/{rule}"));
-            certainly(&self.lease.node, &Command::Note(draft)).await;
+            certainly(&self.lease.node, &Command::Audit(draft)).await;
         }
     }
 
@@ -309,18 +310,19 @@ impl Watch {
             biased;
             // Changes between reading and subscribing are found after one tick at the latest.
             _ = tokio::time::timeout(TICK, node.changed()) => {}
-            () = self.late.is_done() => {}
+            () = self.late.wait() => {}
         }
     }
 
-    /// Reads one turn of every stream.
-    fn read(&mut self, effects: &mut Vec<Effect>) -> Looked {
+    /// Reads one batch of every stream, and passes its events to the detectors.
+    fn read(&mut self, effects: &mut Vec<Effect>) -> Round {
         let now_ms = self.lease.node.world.clock.wall_ms();
-        let (mut looked, mut read_ms) = (Looked::default(), now_ms);
+        let (mut round, mut read_ms) = (Round::default(), now_ms);
         for stream in streams::detected(&self.lease.node) {
-            let known = self.cursor.next.get(&stream).copied().unwrap_or(0);
+            let position = self.cursor.next.get(&stream).copied().unwrap_or(0);
+            // Entries that retention has purged are skipped, and are no gap.
             let first = streams::first(&self.lease.node, &stream);
-            let from = first.as_ref().map_or(known, |first| known.max(*first));
+            let from = first.as_ref().map_or(position, |first| position.max(*first));
             let turn = match first
                 .and_then(|_| streams::try_turn(&self.lease.node, self.addresses.as_deref(), &stream, from))
             {
@@ -331,11 +333,10 @@ impl Watch {
                     continue;
                 }
             };
-            // More events are waiting, for example after an outage. The detector's time is then that of the last event
-            // read.
+            // With a backlog, for example after an outage, the detector's time advances only to the last event read.
             let mut behind_ms = 0;
             if turn.is_full {
-                looked.has_more = true;
+                round.has_more = true;
                 let last = turn.events.iter().rev().find_map(|(_, event)| Some(event.as_ref()?.raw.received_ms));
                 read_ms = read_ms.min(last.unwrap_or(0));
                 behind_ms = now_ms.saturating_sub(last.unwrap_or(now_ms));
@@ -348,19 +349,19 @@ impl Watch {
             let mut next = from;
             for (sequence, event) in turn.events {
                 if sequence > next && streams::is_audit(&stream) {
-                    looked.gaps.push((stream.clone(), next, sequence - 1));
+                    round.gaps.push((stream.clone(), next, sequence - 1));
                 }
                 next = sequence + 1;
-                looked.taken += 1;
+                round.count += 1;
                 match event {
-                    Some(event) => self.take(&event, effects),
+                    Some(event) => self.process(&event, effects),
                     None => self.gauges.rejected("unreadable"),
                 }
             }
         }
         self.detector.settle(now_ms, effects);
         self.read_ms = self.read_ms.max(read_ms);
-        looked
+        round
     }
 
     /// Writes audit log entries about missing entries.
@@ -370,18 +371,18 @@ impl Watch {
             let values = serde_json::to_string(&format!("entries {first} to {last} are not there")).ok();
             let draft =
                 AuditDraft { values: Some((None, values)), ..draft(&self.lease.node, audit::Action::AuditGap, log) };
-            certainly(&self.lease.node, &Command::Note(draft)).await;
+            certainly(&self.lease.node, &Command::Audit(draft)).await;
         }
     }
 
-    fn take(&mut self, event: &Taken, effects: &mut Vec<Effect>) {
+    fn process(&mut self, event: &Taken, effects: &mut Vec<Effect>) {
         let (raw, owner) = (&event.raw, event.owner());
         let now_ms = self.lease.node.world.clock.wall_ms();
         if let Err(reject) = self.detector.gather(now_ms, raw, owner, effects) {
             self.gauges.rejected(reject.reason.label());
             tracing::debug!(position = ?raw.position, reason = %reject.reason, "an event was rejected");
         }
-        self.trial.take(now_ms, raw, owner);
+        self.rollouts.process(now_ms, raw, owner);
     }
 
     /// Stores the alerts together with the state and the positions.
@@ -391,12 +392,12 @@ impl Watch {
             self.detector.unseen(now_ms, &rule, events, effects);
         }
         let tuples = self.detector.take_tuples();
-        let writes = effects.drain(..).filter_map(|effect| written(&node, effect));
-        let writes = writes.chain(tuples.iter().filter_map(|tuple| sent(&node, tuple))).collect();
-        let rows = self.segments.store(self.detector.take_rows(), node.edition() >= Edition::Second).into_iter();
+        let writes = effects.drain(..).filter_map(|effect| effect_transaction(&node, effect));
+        let writes = writes.chain(tuples.iter().filter_map(|tuple| match_transaction(&node, tuple))).collect();
+        let rows = self.segments.store(self.detector.take_rows(), node.edition() >= since::SEGMENTS).into_iter();
         let rows = rows.chain([(CURSOR.to_vec(), Some(encode(&self.cursor)))]);
-        let rows =
-            rows.chain(self.late.take_rows()).chain(self.shown.take_row()).chain(self.teller.take_row()).collect();
+        let rows = rows.chain(self.late.take_rows()).chain(self.examples.take_row());
+        let rows = rows.chain(self.publisher.take_row()).collect();
         self.lease.report(rows, writes).await?;
         (self.reported_ms, self.is_dirty) = (now_ms, false);
         self.reported_matches = self.detector.counts().matches;
@@ -408,7 +409,7 @@ impl Watch {
 async fn restore(lease: &mut LeaseHandle, rules: &Arc<RuleSet>) -> Result<(Detector, Segments, Cursor), LeaseLost> {
     let (mut segments, rows) = Segments::restore(lease.stored(LOOSE).await, lease.stored(SEGMENT).await);
     let cursor = lease.stored(CURSOR).await.pop().map(|(_, row)| decode::<Cursor>(&row)).transpose();
-    let gone: Vec<Row> = rows.iter().map(|(key, _)| (key.clone(), None)).collect();
+    let deletions: Vec<Row> = rows.iter().map(|(key, _)| (key.clone(), None)).collect();
     let (why, cursor) = match (Detector::restore(Arc::clone(rules), Options::default(), rows), cursor) {
         (Ok((detector, restored)), Ok(cursor)) => {
             tracing::info!(
@@ -428,21 +429,21 @@ async fn restore(lease: &mut LeaseHandle, rules: &Arc<RuleSet>) -> Result<(Detec
         // state from the first event, and finds the same alerts. These are stored only once.
         (_, Err(error)) => (error.to_string(), None),
     };
-    lost(lease, segments.store(gone, false), why).await?;
+    discard_state(lease, segments.store(deletions, false), why).await?;
     Ok((Detector::new(Arc::clone(rules), Options::default()), segments, cursor.unwrap_or_default()))
 }
 
 /// Deletes a state that cannot be read, and reports the loss. Detecting without it is better than not at all.
-async fn lost(lease: &mut LeaseHandle, gone: Vec<Row>, why: String) -> Result<(), LeaseLost> {
+async fn discard_state(lease: &mut LeaseHandle, deletions: Vec<Row>, why: String) -> Result<(), LeaseLost> {
     tracing::error!(task = lease.task(), why, "the state of a shard was lost");
     let task = lease.task().to_owned();
     let draft = AuditDraft {
         refused: Some(why.clone()),
         ..draft(&lease.node, audit::Action::DetectionStateLost, task.clone())
     };
-    certainly(&lease.node, &Command::Note(draft)).await;
+    certainly(&lease.node, &Command::Audit(draft)).await;
     let now_ms = lease.node.world.clock.wall_ms();
     let text = format!("the state of {task} was lost: {why}");
     let alert = coverage_degraded("platform".into(), now_ms, &task, text);
-    lease.report(gone, raised(&lease.node, &alert).into_iter().collect()).await
+    lease.report(deletions, alert_transaction(&lease.node, &alert).into_iter().collect()).await
 }

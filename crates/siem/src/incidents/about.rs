@@ -9,9 +9,8 @@ use std::collections::BTreeMap;
 
 /// The highest number of entities named for each kind.
 const FIRST_MAX: usize = 3;
-/// The highest number of related incidents.
 const RELATED_MAX: usize = 10;
-/// The highest number of further incidents that one row stands for.
+/// The highest number of further incidents that one row of a list stands for; see [`alike`].
 const ALIKE_MAX: usize = 500;
 /// The kinds of entity, the most informative ones first.
 const KINDS: [EntityKind; 8] = {
@@ -19,22 +18,24 @@ const KINDS: [EntityKind; 8] = {
     [User, Address, Host, Badge, Session, Tenant, Node, Region]
 };
 
-pub(crate) fn about(whom: &EntityCounts) -> Vec<About> {
+/// Summarises entities by kind: their number, the most frequent ones, and whether others went uncounted.
+pub(crate) fn about(counts: &EntityCounts) -> Vec<About> {
     let of = |kind: EntityKind| {
-        let mut all: Vec<(&Entity, u64)> = whom.iter().filter(|(entity, _)| entity.kind == kind).collect();
+        let mut all: Vec<(&Entity, u64)> = counts.iter().filter(|(entity, _)| entity.kind == kind).collect();
         all.sort_by_key(|(_, events)| std::cmp::Reverse(*events));
-        let first = all.iter().take(FIRST_MAX).map(|(entity, events)| one(entity, *events)).collect();
-        let others = whom.beyond() > 0 && !whom.has_room(kind);
+        let first = all.iter().take(FIRST_MAX).map(|(entity, events)| view_of(entity, *events)).collect();
+        // `beyond` counts what found no room, of any kind. It can be of this kind only if this kind is full.
+        let others = counts.beyond() > 0 && !counts.has_room(kind);
         About { kind: entity::kind_name(kind).to_owned(), count: all.len() as u64, first, others }
     };
     KINDS.into_iter().map(of).filter(|about| about.count > 0).collect()
 }
 
-pub(crate) fn concerned(whom: &EntityCounts) -> Vec<Concerned> {
-    whom.iter().map(|(entity, events)| one(entity, events)).collect()
+pub(crate) fn concerned(counts: &EntityCounts) -> Vec<Concerned> {
+    counts.iter().map(|(entity, events)| view_of(entity, events)).collect()
 }
 
-fn one(entity: &Entity, events: u64) -> Concerned {
+fn view_of(entity: &Entity, events: u64) -> Concerned {
     Concerned { entity: entity::text(entity), events }
 }
 
@@ -59,12 +60,11 @@ pub(crate) fn other_name(name: &Option<std::sync::Arc<str>>, id: &str) -> Option
     name.as_deref().filter(|name| *name != id).map(str::to_owned)
 }
 
-/// Returns other incidents that share an entity, most recent first. Entities that occur in nearly every event do not
-/// count.
-pub(super) fn related(board: &IncidentIndex, incident: &Incident) -> Vec<RelatedIncident> {
-    let says_something = |one: &&Entity| !entity::is_broad(one.kind) && !entity::joins_nothing(one);
-    let own: Vec<&Entity> = incident.entities.iter().filter(says_something).collect();
-    let others = board.iter().filter(|other| other.id != incident.id && other.merged_into.is_none());
+/// Returns other incidents that share an entity, most recent first. Entities in nearly every event do not count.
+pub(super) fn related(incidents: &IncidentIndex, incident: &Incident) -> Vec<RelatedIncident> {
+    let is_specific = |one: &&Entity| !entity::is_broad(one.kind) && !entity::joins_nothing(one);
+    let own: Vec<&Entity> = incident.entities.iter().filter(is_specific).collect();
+    let others = incidents.iter().filter(|other| other.id != incident.id && other.merged_into.is_none());
     let shares = |other: &'_ Incident| own.iter().any(|entity| other.entities.contains(*entity));
     let mut found: Vec<&Incident> = others.filter(|other| other.tenant == incident.tenant && shares(other)).collect();
     found.sort_by_key(|other| std::cmp::Reverse((other.last_ms, other.id)));
@@ -86,13 +86,13 @@ pub(super) fn related(board: &IncidentIndex, incident: &Incident) -> Vec<Related
 /// Combines incidents that look the same to people into one row, at the position of the first.
 pub(super) fn alike(incidents: Vec<IncidentSummary>) -> Vec<IncidentSummary> {
     let mut rows: Vec<IncidentSummary> = Vec::new();
-    let mut places = BTreeMap::new();
+    let mut indexes = BTreeMap::new();
     for one in incidents {
         let is_quiet = one.quiet_until_ms.is_some();
         let key = (one.title.clone(), one.severity, one.status, one.tenant.clone(), one.assignee.clone(), is_quiet);
-        match places.get(&key) {
-            Some(place) => {
-                let row: &mut IncidentSummary = &mut rows[*place];
+        match indexes.get(&key) {
+            Some(index) => {
+                let row: &mut IncidentSummary = &mut rows[*index];
                 if row.alike.len() < ALIKE_MAX {
                     row.alike.push(one.id);
                 }
@@ -101,7 +101,7 @@ pub(super) fn alike(incidents: Vec<IncidentSummary>) -> Vec<IncidentSummary> {
                 row.due_ms = row.due_ms.into_iter().chain(one.due_ms).min();
             }
             None => {
-                places.insert(key, rows.len());
+                indexes.insert(key, rows.len());
                 rows.push(one);
             }
         }
@@ -110,9 +110,9 @@ pub(super) fn alike(incidents: Vec<IncidentSummary>) -> Vec<IncidentSummary> {
 }
 
 /// Adds a summary of the entities of all incidents that a row stands for.
-pub(super) fn tell_about(board: &IncidentIndex, row: &mut IncidentSummary) {
+pub(super) fn summarise(incidents: &IncidentIndex, row: &mut IncidentSummary) {
     let ids = std::iter::once(&row.id).chain(&row.alike).filter_map(|id| id.parse::<IncidentId>().ok());
-    let mut whom = EntityCounts::default();
-    ids.filter_map(|id| board.get(id)).for_each(|incident| whom.absorb(&incident.whom()));
-    row.about = about(&whom);
+    let mut counts = EntityCounts::default();
+    ids.filter_map(|id| incidents.get(id)).for_each(|incident| counts.absorb(&incident.whom()));
+    row.about = about(&counts);
 }

@@ -1,13 +1,13 @@
-//! Conversion of API actions to commands of the incident engine.
+//! Conversion of API actions to commands of the incident engine. A clock is a legal deadline for reporting an incident.
 
 use api::problem::Problem;
 use api::types::IncidentAction;
-use api::{ApiResult, types as said};
+use api::{ApiResult, types as wire};
 use detection::{IncidentId, Severity};
 use incidents::breach::ClockKind;
 use incidents::{IncidentCommand, Priority, Status};
 
-/// Returns the commands of an action, in order, and its reason.
+/// Returns the reason that the user gave for an action, and its commands in order.
 pub(super) fn of(action: IncidentAction, now_ms: u64) -> ApiResult<(Option<String>, Vec<IncidentCommand>)> {
     let one = |why: Option<String>, act: IncidentCommand| Ok((why, vec![act]));
     match action {
@@ -24,8 +24,8 @@ pub(super) fn of(action: IncidentAction, now_ms: u64) -> ApiResult<(Option<Strin
         }
         IncidentAction::PostMortem(text) => one(None, IncidentCommand::PostMortem { text: text.text }),
         IncidentAction::Close(close) => {
-            let said = close.cause.zip(close.actions);
-            let post_mortem = said.map(|(cause, actions)| format!("Cause: {cause}\nActions: {actions}"));
+            let parts = close.cause.zip(close.actions);
+            let post_mortem = parts.map(|(cause, actions)| format!("Cause: {cause}\nActions: {actions}"));
             one(None, IncidentCommand::Close { post_mortem: post_mortem.unwrap_or_default() })
         }
         IncidentAction::Merge(merge) => {
@@ -60,7 +60,7 @@ pub(super) fn of(action: IncidentAction, now_ms: u64) -> ApiResult<(Option<Strin
     }
 }
 
-/// Returns the request's field with a time, and its permitted values.
+/// Returns the name of the action's time field and its permitted values, for the error if it is out of range.
 pub(super) const fn time(action: &IncidentAction) -> (&'static str, &'static str) {
     match action {
         IncidentAction::Suppress(_) => ("until_ms", "must be at most seven days in the future"),
@@ -69,41 +69,41 @@ pub(super) const fn time(action: &IncidentAction) -> (&'static str, &'static str
     }
 }
 
-const fn status(status: said::IncidentStatus) -> Status {
+const fn status(status: wire::IncidentStatus) -> Status {
     match status {
-        said::IncidentStatus::New => Status::New,
-        said::IncidentStatus::InProgress => Status::InProgress,
-        said::IncidentStatus::OnHold => Status::OnHold,
-        said::IncidentStatus::Resolved => Status::Resolved,
-        said::IncidentStatus::Closed => Status::Closed,
+        wire::IncidentStatus::New => Status::New,
+        wire::IncidentStatus::InProgress => Status::InProgress,
+        wire::IncidentStatus::OnHold => Status::OnHold,
+        wire::IncidentStatus::Resolved => Status::Resolved,
+        wire::IncidentStatus::Closed => Status::Closed,
     }
 }
 
-const fn severity(severity: said::Severity) -> Severity {
+const fn severity(severity: wire::Severity) -> Severity {
     match severity {
-        said::Severity::Informational => Severity::Informational,
-        said::Severity::Low => Severity::Low,
-        said::Severity::Medium => Severity::Medium,
-        said::Severity::High => Severity::High,
-        said::Severity::Critical => Severity::Critical,
+        wire::Severity::Informational => Severity::Informational,
+        wire::Severity::Low => Severity::Low,
+        wire::Severity::Medium => Severity::Medium,
+        wire::Severity::High => Severity::High,
+        wire::Severity::Critical => Severity::Critical,
     }
 }
 
-const fn priority(priority: said::Priority) -> Priority {
+const fn priority(priority: wire::Priority) -> Priority {
     match priority {
-        said::Priority::Low => Priority::Low,
-        said::Priority::Medium => Priority::Medium,
-        said::Priority::High => Priority::High,
-        said::Priority::Critical => Priority::Critical,
+        wire::Priority::Low => Priority::Low,
+        wire::Priority::Medium => Priority::Medium,
+        wire::Priority::High => Priority::High,
+        wire::Priority::Critical => Priority::Critical,
     }
 }
 
-const fn clock(clock: said::ClockKind) -> ClockKind {
+const fn clock(clock: wire::ClockKind) -> ClockKind {
     match clock {
-        said::ClockKind::GdprAuthority => ClockKind::GdprAuthority,
-        said::ClockKind::Nis2EarlyWarning => ClockKind::Nis2EarlyWarning,
-        said::ClockKind::Nis2Notification => ClockKind::Nis2Notification,
-        said::ClockKind::ProcessorNotice => ClockKind::ProcessorNotice,
+        wire::ClockKind::GdprAuthority => ClockKind::GdprAuthority,
+        wire::ClockKind::Nis2EarlyWarning => ClockKind::Nis2EarlyWarning,
+        wire::ClockKind::Nis2Notification => ClockKind::Nis2Notification,
+        wire::ClockKind::ProcessorNotice => ClockKind::ProcessorNotice,
     }
 }
 

@@ -1,9 +1,10 @@
 //! The incident cache of a node. Incidents are built from their stored changes once, and then kept up to date.
 //!
-//! Changes made here are in memory before they are stored. If storing fails, the cache is discarded and read again.
+//! Changes made here are in memory before they are stored. If storing fails, the cache is discarded and read again. Old
+//! settled incidents are evicted, and reloaded on demand. Stored alerts are not cached; see [`Stored`].
 
 use super::escalation::policy::policy_document;
-use crate::detection::record::{COUNT, LAST_MS, SUPERSEDED_BY, WHOM, told_whom};
+use crate::detection::record::{COUNT, ENTITIES, LAST_MS, SUPERSEDED_BY, decode_entities};
 use api::ApiResult;
 use api::problem::Problem;
 use detection::{Alert, AlertId, Entity, EntityCounts, IncidentId, entity};
@@ -21,9 +22,11 @@ use std::sync::Arc;
 
 /// The incidents in memory, and the keys of the stored changes that they contain.
 #[derive(Default)]
-pub struct IncidentCache {
+pub struct CacheState {
+    /// The incidents that are not evicted; `None` until the first refresh. `known` keeps the keys of evicted ones too.
     engine: Option<IncidentEngine>,
     known: BTreeSet<String>,
+    /// The platform's version vector at the last refresh. While it is current, there is nothing new to read.
     read_at: Option<VersionVector>,
     /// The revision of the policy document that configures how alerts join incidents.
     policy: Option<u64>,
@@ -31,17 +34,15 @@ pub struct IncidentCache {
     settled_max: Option<usize>,
 }
 
-/// The results of inputs.
 pub(crate) struct Decided {
     /// One transaction for each input that changes something.
     pub(crate) writes: Vec<Transact>,
-    /// The effects that the incident engine returned.
     pub(crate) effects: Vec<Effect>,
     /// The alerts that are too large for any incident.
-    pub(crate) unfiled: Vec<AlertId>,
+    pub(crate) oversized: Vec<AlertId>,
 }
 
-impl IncidentCache {
+impl CacheState {
     /// Applies changes that were stored since the last call, in this region or in another.
     pub(crate) fn refresh(&mut self, node: &Node) -> ApiResult<&mut IncidentEngine> {
         let machine = &node.home().machine;
@@ -52,28 +53,27 @@ impl IncidentCache {
         if self.read_at.as_ref() != Some(&now) {
             let unknown = changes(node, |key| !self.known.contains(key))?;
             let (keys, changes): (Vec<String>, Vec<Change>) = unknown.into_iter().unzip();
-            let goes_on = changes.iter().flat_map(concerns).filter(|id| engine.get(*id).is_none());
-            // Another node has continued an incident that is no longer in memory. The new changes need the earlier
-            // ones.
-            let is_forgotten = goes_on.into_iter().any(|id| has_known(&self.known, id));
+            let missing = changes.iter().flat_map(concerns).filter(|id| engine.get(*id).is_none());
+            // Another node may have changed an evicted incident. The new changes then need the earlier ones.
+            let is_evicted = missing.into_iter().any(|id| has_known(&self.known, id));
             engine.restore(changes);
             self.known.extend(keys);
             self.read_at = Some(now);
-            if is_forgotten {
-                self.recall(node)?;
+            if is_evicted {
+                self.reload(node)?;
             }
         }
         self.engine.as_mut().ok_or(Problem::Internal)
     }
 
     fn options(&self, node: &Node) -> incidents::Options {
-        let usual = incidents::Options::default();
-        let closed_max = self.settled_max.unwrap_or(usual.closed_max);
-        incidents::Options { region: node.region.id, closed_max, ..usual }
+        let defaults = incidents::Options::default();
+        let closed_max = self.settled_max.unwrap_or(defaults.closed_max);
+        incidents::Options { region: node.region.id, closed_max, ..defaults }
     }
 
     /// Applies the current policy document's settings for joining alerts.
-    fn follow_policy(&mut self, node: &Node) -> ApiResult<()> {
+    fn apply_policy(&mut self, node: &Node) -> ApiResult<()> {
         let Some(document) = policy_document(node)? else { return Ok(()) };
         if self.policy != Some(document.revision) {
             self.policy = Some(document.revision);
@@ -86,7 +86,7 @@ impl IncidentCache {
     }
 
     /// Reads all changes again, including those of incidents that were settled long ago.
-    fn recall(&mut self, node: &Node) -> ApiResult<&mut IncidentEngine> {
+    fn reload(&mut self, node: &Node) -> ApiResult<&mut IncidentEngine> {
         let options = self.options(node);
         let (keys, changes): (Vec<String>, Vec<Change>) = changes(node, |_| true)?.into_iter().unzip();
         self.policy = None;
@@ -96,11 +96,11 @@ impl IncidentCache {
         Ok(engine)
     }
 
-    /// Like [`IncidentCache::refresh`], but also loads the given incident if it is no longer in memory.
+    /// Like [`CacheState::refresh`], but also loads the given incident if it is no longer in memory.
     pub(crate) fn refresh_with(&mut self, node: &Node, id: IncidentId) -> ApiResult<&mut IncidentEngine> {
         let is_missing = self.refresh(node)?.get(id).is_none();
         if is_missing && has_known(&self.known, id) {
-            return self.recall(node);
+            return self.reload(node);
         }
         self.refresh(node)
     }
@@ -109,9 +109,9 @@ impl IncidentCache {
     /// them must discard this cache.
     pub(crate) fn decide(&mut self, node: &Node, inputs: &[Input], draft: &AuditDraft) -> ApiResult<Decided> {
         let now_ms = node.now_ms();
-        let mut decided = Decided { writes: Vec::new(), effects: Vec::new(), unfiled: Vec::new() };
+        let mut decided = Decided { writes: Vec::new(), effects: Vec::new(), oversized: Vec::new() };
         if inputs.iter().any(|input| matches!(input, Input::Alert(_))) {
-            self.follow_policy(node)?;
+            self.apply_policy(node)?;
         }
         for input in inputs {
             let mut effects = Vec::new();
@@ -125,7 +125,7 @@ impl IncidentCache {
             };
             engine.step(now_ms, input.clone(), &mut effects);
             if let (Input::Alert(alert), [Effect::Refused { .. }]) = (input, effects.as_slice()) {
-                decided.unfiled.push(alert.id);
+                decided.oversized.push(alert.id);
             }
             let mut operations = Vec::new();
             for effect in &effects {
@@ -148,7 +148,6 @@ impl IncidentCache {
     }
 }
 
-/// Returns the incidents that a change is about.
 fn concerns(change: &Change) -> Vec<IncidentId> {
     match &change.kind {
         ChangeKind::Merged { from } => vec![change.incident, *from],
@@ -156,7 +155,7 @@ fn concerns(change: &Change) -> Vec<IncidentId> {
     }
 }
 
-/// Returns whether any stored change of an incident is known.
+/// Returns whether any stored change of an incident is known. Their keys begin with the incident's id.
 fn has_known(known: &BTreeSet<String>, id: IncidentId) -> bool {
     let prefix = format!("{id}/");
     known.range(prefix.clone()..).next().is_some_and(|key| key.starts_with(&prefix))
@@ -220,7 +219,6 @@ impl Stored {
         self.last_ms.unwrap_or(0).max(self.alert.last_ms)
     }
 
-    /// Decodes a record, or returns `None` if that fails.
     pub fn of(record: &Record) -> Option<Self> {
         let value = |field| record.fields.get(field).map(FieldState::value);
         let number = |field| match value(field) {
@@ -234,14 +232,13 @@ impl Stored {
         };
         let alert: Alert = serde_json::from_str(&json).ok()?;
         let mut whom = alert.whom();
-        if let Some(Value::Text(told)) = value(&WHOM) {
-            whom.learn(&told_whom(Some(&told)));
+        if let Some(Value::Text(text)) = value(&ENTITIES) {
+            whom.learn(&decode_entities(Some(&text)));
         }
         Some(Self { alert, superseded_by, count: number(&COUNT), last_ms: number(&LAST_MS), whom })
     }
 }
 
-/// Returns one alert.
 pub(crate) fn stored_alert(node: &Node, id: AlertId) -> ApiResult<Option<Stored>> {
     let found = node.platform_records(platform::ALERTS, &Select::Key(id.to_string()))?;
     Ok(found.records.first().and_then(|(_, record)| Stored::of(record)))
@@ -259,21 +256,21 @@ pub fn stored_alerts(node: &Node, is_wanted: impl Fn(&Stored) -> bool) -> ApiRes
 /// The incident cache that the handlers and tasks of a node share.
 pub struct Cache {
     pub(super) node: Arc<Node>,
-    pub(super) state: tokio::sync::Mutex<IncidentCache>,
+    pub(super) state: tokio::sync::Mutex<CacheState>,
 }
 
 impl Cache {
     /// Empties the cache, and limits the number of settled incidents that it keeps from now on.
     pub async fn reset(&self, settled_max: usize) {
-        *self.state.lock().await = IncidentCache { settled_max: Some(settled_max), ..IncidentCache::default() };
+        *self.state.lock().await = CacheState { settled_max: Some(settled_max), ..CacheState::default() };
     }
 
     pub(super) fn new(node: Arc<Node>) -> Self {
         Self { node, state: Default::default() }
     }
 
-    /// Stores the results of a leased task atomically with the incident changes that follow from `inputs`. Stores nothing
-    /// and returns `false` if the incidents cannot be read, or do not satisfy `holds`.
+    /// Stores the results of a leased task atomically with the incident changes that follow from `inputs`. Stores
+    /// nothing and returns `false` if the incidents cannot be read or fail the `precondition`.
     pub(crate) async fn report(
         &self,
         lease: &mut LeaseHandle,
@@ -281,13 +278,13 @@ impl Cache {
         mut writes: Vec<Transact>,
         inputs: &[Input],
         draft: &AuditDraft,
-        holds: impl FnOnce(&IncidentEngine) -> bool,
+        precondition: impl FnOnce(&IncidentEngine) -> bool,
     ) -> Result<bool, LeaseLost> {
         let mut state = self.state.lock().await;
         // If this function is interrupted or fails from here on, the cache remains empty and is read again.
         let mut cache = std::mem::take(&mut *state);
         match cache.refresh(&self.node) {
-            Ok(engine) if !holds(engine) => {
+            Ok(engine) if !precondition(engine) => {
                 *state = cache;
                 return Ok(false);
             }
@@ -297,10 +294,10 @@ impl Cache {
                 return Ok(false);
             }
         }
-        let unfiled = match cache.decide(&self.node, inputs, draft) {
+        let oversized = match cache.decide(&self.node, inputs, draft) {
             Ok(decided) => {
                 writes.extend(decided.writes);
-                decided.unfiled
+                decided.oversized
             }
             Err(problem) => {
                 tracing::error!(%problem, "the incidents cannot be read");
@@ -310,8 +307,8 @@ impl Cache {
         lease.report(rows, writes).await?;
         *state = cache;
         drop(state);
-        // An alert without an incident must not keep later ones from theirs. A coverage alert reports it.
-        for alert in unfiled {
+        // An oversized alert must not block the grouping of later ones, so it is skipped and reported.
+        for alert in oversized {
             tracing::error!(%alert, "an alert is too large for any incident");
             lease.degraded(format!("alert {alert} is too large for any incident")).await;
         }
@@ -323,8 +320,8 @@ impl Cache {
         Ok(read(self.state.lock().await.refresh(&self.node)?))
     }
 
-    /// Applies a user's command to the incidents, and stores the resulting changes atomically. Concurrent changes of other
-    /// nodes are merged when they are read.
+    /// Applies a user's command to the incidents, and stores the resulting changes atomically. Concurrent changes of
+    /// other nodes are merged when they are read.
     pub(crate) async fn apply(&self, input: &Input, draft: &AuditDraft) -> ApiResult<Vec<Effect>> {
         let mut state = self.state.lock().await;
         // If this function is interrupted or fails from here on, the cache remains empty and is read again.
@@ -338,7 +335,7 @@ impl Cache {
     }
 
     /// Reads one incident, from the stored changes if it is no longer in memory.
-    pub(crate) async fn look_at<T>(
+    pub(crate) async fn read_one<T>(
         &self,
         id: IncidentId,
         read: impl Fn(&IncidentIndex, &Incident) -> ApiResult<T>,

@@ -1,4 +1,4 @@
-//! Reads this region's change log of the platform's own records, in order. It serves as the outbox.
+//! Reads this region's change log of the platform's own records, in order: the input of grouping and of the outbox.
 //!
 //! A record and its change log entry are stored in the same batch, and readers store their position in a row of their
 //! leased task. So every stored record is reported, and nothing that was not stored.
@@ -12,13 +12,11 @@ use std::io;
 use std::ops::Bound;
 
 /// The row of a leased task with its position in the change log.
-pub const PLACE: &[u8] = b"c";
-/// The number of changes after which a task stores its position, even if none of them concerned it. Changes that a task
-/// may still need are not removed.
-pub const STORED_EVERY: u64 = 1_000;
+pub const POSITION: &[u8] = b"c";
+/// The number of changes after which a task stores its position even if none concerned it, so that they can be purged.
+pub const STORE_EVERY: u64 = 1_000;
 /// The pause after a disk error.
-const AGAIN_AFTER: std::time::Duration = std::time::Duration::from_secs(1);
-/// The maximum number of changes read at once.
+const RETRY_AFTER: std::time::Duration = std::time::Duration::from_secs(1);
 const CHANGES_AT_ONCE: usize = 256;
 
 /// A change log entry: one record that was written.
@@ -27,7 +25,6 @@ pub struct ChangeLogEntry {
     /// The time of the change, in milliseconds since 1970.
     pub at_ms: u64,
     pub table: TableId,
-    /// The record's key.
     pub key: String,
     /// The fields that were set.
     pub fields: Vec<(FieldId, Value)>,
@@ -52,34 +49,33 @@ impl ChangeLogEntry {
 
 /// Returns the position that a leased task has stored, or `None` if there is none or it is invalid. Retries after a
 /// disk error, since starting from the beginning would repeat everything.
-pub async fn place(lease: &LeaseHandle, row: &[u8]) -> Option<u64> {
+pub async fn position(lease: &LeaseHandle, row: &[u8]) -> Option<u64> {
     loop {
         match lease.row(row) {
             Ok(None) => return None,
             Ok(Some(bytes)) => {
-                let place = decode(&bytes);
-                if let Err(error) = &place {
+                let position = decode(&bytes);
+                if let Err(error) = &position {
                     tracing::error!(%error, task = lease.task(), "the position in the change log cannot be decoded");
                 }
-                return place.ok();
+                return position.ok();
             }
             Err(error) => {
                 tracing::error!(%error, task = lease.task(), "the position in the change log cannot be read");
-                tokio::time::sleep(AGAIN_AFTER).await;
+                tokio::time::sleep(RETRY_AFTER).await;
             }
         }
     }
 }
 
-/// Returns the entries after a position, and the position to continue from. It is unchanged if there are no new
-/// entries.
-pub fn after(node: &Node, place: u64) -> io::Result<(Vec<ChangeLogEntry>, u64)> {
+/// Returns the entries after a position, and the position to continue from, which is unchanged if nothing is new.
+pub fn after(node: &Node, position: u64) -> io::Result<(Vec<ChangeLogEntry>, u64)> {
     let partition: PartitionId = node.cluster.partition(TenantId::PLATFORM);
-    let (from, origin) = (Bound::Excluded(place), node.region.origin());
+    let (from, origin) = (Bound::Excluded(position), node.region.origin());
     let (changes, _) = node.home().machine.changes_from(partition, origin, from, false, CHANGES_AT_ONCE)?;
-    let end = changes.last().map_or(place, |change| change.header.sequence);
-    let ours = changes.iter().filter(|change| change.header.tenant == TenantId::PLATFORM);
-    let wrote = ours.flat_map(|change| {
+    let end = changes.last().map_or(position, |change| change.header.sequence);
+    let of_platform = changes.iter().filter(|change| change.header.tenant == TenantId::PLATFORM);
+    let entries = of_platform.flat_map(|change| {
         let at_ms = change.header.hlc.wall_ms();
         let ops = change.body().into_iter().flat_map(|body| &body.ops);
         ops.filter_map(move |op| {
@@ -91,11 +87,11 @@ pub fn after(node: &Node, place: u64) -> io::Result<(Vec<ChangeLogEntry>, u64)> 
             Some(ChangeLogEntry { at_ms, table: op.table, key: op.key.clone(), fields: set.collect() })
         })
     });
-    Ok((wrote.collect(), end))
+    Ok((entries.collect(), end))
 }
 
-/// Waits until there may be new entries, at most for `until`.
-pub async fn more(node: &Node, until: std::time::Duration) {
+/// Waits until there may be new entries, or for `timeout`.
+pub async fn wait_for_changes(node: &Node, timeout: std::time::Duration) {
     let mut changes = node.home().machine.platform_changes();
-    let _ = tokio::time::timeout(until, changes.changed()).await;
+    let _ = tokio::time::timeout(timeout, changes.changed()).await;
 }

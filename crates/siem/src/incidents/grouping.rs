@@ -1,11 +1,10 @@
 //! Groups alerts into incidents. One node of the region does this at a time, and each alert counts once.
 //!
-//! Reads the alerts in this region's change log. The resulting changes are stored together with the position in the
-//! log.
+//! Reads the alerts in this region's change log, and stores the resulting changes atomically with the log position.
 
 use super::cache::Cache;
-use super::change_log::{self, ChangeLogEntry, PLACE, STORED_EVERY};
-use crate::detection::record::{COUNT, LAST_MS, SUPERSEDED_BY, WHOM, told_whom};
+use super::change_log::{self, ChangeLogEntry, POSITION, STORE_EVERY};
+use crate::detection::record::{COUNT, ENTITIES, LAST_MS, SUPERSEDED_BY, decode_entities};
 use async_trait::async_trait;
 use detection::AlertId;
 use incidents::Input;
@@ -16,10 +15,8 @@ use replica::leases::handle::{LeaseHandle, LeaseLost, LeasedTask};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The maximum time between two checks.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The leased task that groups alerts.
 pub struct AlertGrouping(pub(super) Arc<Cache>);
 
 #[async_trait]
@@ -30,62 +27,62 @@ impl LeasedTask for AlertGrouping {
 
     async fn work(&self, mut lease: LeaseHandle) -> LeaseLost {
         // If reading starts from the beginning again, alerts that are already grouped change nothing.
-        let mut place = change_log::place(&lease, PLACE).await.unwrap_or(0);
-        let mut stored = place;
+        let mut position = change_log::position(&lease, POSITION).await.unwrap_or(0);
+        let mut stored = position;
         loop {
-            let (wrote, end) = match change_log::after(&lease.node, place) {
+            let (entries, end) = match change_log::after(&lease.node, position) {
                 Ok(read) => read,
                 Err(error) => {
                     tracing::error!(%error, "the change log cannot be read");
-                    (Vec::new(), place)
+                    (Vec::new(), position)
                 }
             };
-            if end == place {
-                change_log::more(&lease.node, lease.node.world.until_beat(LOOK_EVERY)).await;
+            if end == position {
+                change_log::wait_for_changes(&lease.node, lease.node.world.until_beat(POLL_INTERVAL)).await;
                 continue;
             }
-            let inputs: Vec<Input> = wrote.iter().flat_map(inputs).collect();
+            let inputs: Vec<Input> = entries.iter().flat_map(inputs_of).collect();
             // If there were no alerts, the position is stored later, together with the next ones.
-            if !inputs.is_empty() || end >= stored + STORED_EVERY {
-                if file(&self.0, &mut lease, &inputs, end).await.is_err() {
+            if !inputs.is_empty() || end >= stored + STORE_EVERY {
+                if store(&self.0, &mut lease, &inputs, end).await.is_err() {
                     return LeaseLost;
                 }
                 stored = end;
             }
-            place = end;
+            position = end;
         }
     }
 }
 
-/// Stores the changes that follow from alerts, and the position.
-async fn file(cache: &Cache, lease: &mut LeaseHandle, inputs: &[Input], place: u64) -> Result<(), LeaseLost> {
+/// Stores the changes that follow from alerts, and the position. Retries while the incidents cannot be read.
+async fn store(cache: &Cache, lease: &mut LeaseHandle, inputs: &[Input], position: u64) -> Result<(), LeaseLost> {
     let draft = draft(&lease.node, audit::Action::IncidentUpdate, String::new());
     loop {
-        let row = (PLACE.to_vec(), Some(encode(&place)));
+        let row = (POSITION.to_vec(), Some(encode(&position)));
         if cache.report(lease, vec![row], Vec::new(), inputs, &draft, |_| true).await? {
             return Ok(());
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// Returns the incident engine's inputs from one change log entry.
-fn inputs(wrote: &ChangeLogEntry) -> Vec<Input> {
-    let Some(alert) = wrote.key.parse::<AlertId>().ok().filter(|_| wrote.table == platform::ALERTS) else {
+/// Returns the engine's inputs from an alert's record: it is new (`ONLY` has its JSON), superseded or extended.
+fn inputs_of(entry: &ChangeLogEntry) -> Vec<Input> {
+    let Some(alert) = entry.key.parse::<AlertId>().ok().filter(|_| entry.table == platform::ALERTS) else {
         return Vec::new();
     };
     let mut inputs = Vec::new();
-    if let Some(json) = wrote.text(ONLY) {
+    if let Some(json) = entry.text(ONLY) {
         match serde_json::from_str(json) {
             Ok(alert) => inputs.push(Input::Alert(alert)),
             Err(error) => tracing::error!(%error, %alert, "an alert cannot be read"),
         }
     }
-    if let Some(by) = wrote.text(SUPERSEDED_BY).and_then(|by| by.parse().ok()) {
+    if let Some(by) = entry.text(SUPERSEDED_BY).and_then(|by| by.parse().ok()) {
         inputs.push(Input::Superseded { old: alert, by });
     }
-    if let (Some(count), Some(last_ms)) = (wrote.number(COUNT), wrote.number(LAST_MS)) {
-        inputs.push(Input::Extended { alert, count, last_ms, whom: told_whom(wrote.text(WHOM)) });
+    if let (Some(count), Some(last_ms)) = (entry.number(COUNT), entry.number(LAST_MS)) {
+        inputs.push(Input::Extended { alert, count, last_ms, whom: decode_entities(entry.text(ENTITIES)) });
     }
     inputs
 }

@@ -1,4 +1,6 @@
 //! Incidents: alerts are [grouped](grouping), people are [paged](escalation), and sinks are [notified](outbox).
+//!
+//! Each of the three is a leased task. They share the incidents in memory with the handlers: start with [`cache`].
 
 pub(crate) mod about;
 mod act;
@@ -30,12 +32,10 @@ pub struct Incidents {
     rules: watch::Receiver<RuleSnapshot>,
     search: Arc<Search>,
     sinks: Vec<Arc<dyn Sink>>,
-    /// The incidents in memory.
     pub cache: Arc<Cache>,
 }
 
 impl Incidents {
-    /// Creates the topic on a node.
     pub fn new(
         node: Arc<Node>,
         rules: watch::Receiver<RuleSnapshot>,

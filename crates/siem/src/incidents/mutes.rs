@@ -6,9 +6,8 @@ use crate::list::resource;
 use crate::permission::{may_manage, may_see};
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::{Caller, MuteList, MuteView, NewMute};
+use api::types::{MuteList, MuteView, NewMute, Who};
 use detection::entity;
-use identity::Session;
 use incidents::IncidentEngine;
 use incidents::mute::{MUTES_MAX, Mute, NotMuted, Subject, VERSION};
 use machine::command::Condition;
@@ -17,34 +16,34 @@ use machine::draft::AuditDraft;
 use std::sync::Arc;
 
 /// The prefix of the rule ids that the detector itself uses for alerts.
-const OWN: &str = "holdfast-";
+const BUILT_IN_PREFIX: &str = "holdfast-";
 
 impl Incidents {
     /// Lists the entities and rules whose notifications are muted.
-    pub async fn mutes(&self, caller: &Caller, session: &Session) -> ApiResult<MuteList> {
-        may_see(&self.node, caller, session, "mutes").await?;
+    pub async fn mutes(&self, who: &Who) -> ApiResult<MuteList> {
+        may_see(&self.node, who, "mutes").await?;
         let mut mutes = active_mutes(&self.node)?;
         mutes.sort_by_key(|mute| (mute.until_ms, mute.id()));
         Ok(MuteList { mutes: mutes.iter().map(view).collect() })
     }
 
     /// Mutes notifications about an entity or a rule. A later mute of the same entity or rule replaces it.
-    pub async fn mute(&self, caller: &Caller, session: &Session, request: NewMute) -> ApiResult<MuteView> {
-        may_manage(&self.node, caller, session, "mutes").await?;
-        let done = self.new_mute(caller, session, request).await;
-        self.node.audit_refusal(caller, session, audit::Action::IncidentMute, "mutes".to_owned(), done).await
+    pub async fn mute(&self, who: &Who, request: NewMute) -> ApiResult<MuteView> {
+        may_manage(&self.node, who, "mutes").await?;
+        let done = self.new_mute(who, request).await;
+        self.node.audit_refusal(who, audit::Action::IncidentMute, "mutes".to_owned(), done).await
     }
 
-    /// Ends a mute.
-    pub async fn unmute(&self, caller: &Caller, session: &Session, id: &str) -> ApiResult<()> {
-        may_manage(&self.node, caller, session, &resource("mutes", id)).await?;
+    /// Ends a mute by storing it as expired.
+    pub async fn unmute(&self, who: &Who, id: &str) -> ApiResult<()> {
+        may_manage(&self.node, who, &resource("mutes", id)).await?;
         let mutes = active_mutes(&self.node)?;
         let mute = mutes.into_iter().find(|mute| mute.id().to_string() == id).ok_or(Problem::not_found("mute"))?;
-        let ended = Mute { until_ms: 0, by: session.account().login.as_str().into(), ..mute };
-        self.keep_mute(caller, session, audit::Action::IncidentUnmute, &ended).await
+        let ended = Mute { until_ms: 0, by: who.session.account().login.as_str().into(), ..mute };
+        self.store_mute(who, audit::Action::IncidentUnmute, &ended).await
     }
 
-    async fn new_mute(&self, caller: &Caller, session: &Session, request: NewMute) -> ApiResult<MuteView> {
+    async fn new_mute(&self, who: &Who, request: NewMute) -> ApiResult<MuteView> {
         if let Some(name) = &request.tenant
             && self.node.control().tenant(name).is_none()
         {
@@ -55,7 +54,7 @@ impl Incidents {
             subject: self.subject(&request).await?,
             tenant: request.tenant.map(Into::into),
             until_ms: request.until_ms,
-            by: session.account().login.as_str().into(),
+            by: who.session.account().login.as_str().into(),
             why: request.why.into(),
         };
         mute.check(self.node.world.clock.wall_ms()).map_err(|error| match error {
@@ -66,13 +65,13 @@ impl Incidents {
         if active_mutes(&self.node)?.len() >= MUTES_MAX {
             return Err(Problem::conflict(format!("{MUTES_MAX} entities and rules rest already")));
         }
-        self.keep_mute(caller, session, audit::Action::IncidentMute, &mute).await?;
+        self.store_mute(who, audit::Action::IncidentMute, &mute).await?;
         Ok(view(&mute))
     }
 
-    async fn keep_mute(&self, caller: &Caller, session: &Session, action: audit::Action, mute: &Mute) -> ApiResult<()> {
+    async fn store_mute(&self, who: &Who, action: audit::Action, mute: &Mute) -> ApiResult<()> {
         let id = mute.id().to_string();
-        let draft = AuditDraft { resource: Some(format!("mutes/{id}")), ..self.node.draft(caller, session, action) };
+        let draft = AuditDraft { resource: Some(format!("mutes/{id}")), ..self.node.draft(who, action) };
         self.node.keep_json(platform::MUTES, id, Condition::Nothing, mute, draft).await
     }
 
@@ -82,13 +81,13 @@ impl Incidents {
                 let entity = text.split_once(':').and_then(|(kind, name)| entity::parse(kind, name));
                 entity.map(Subject::Entity).ok_or_else(|| Problem::invalid("entity", "kind and name, such as user:ann"))
             }
-            (None, Some(rule)) => self.rule_called(rule).await.map(Subject::Rule),
+            (None, Some(rule)) => self.resolve_rule(rule).await.map(Subject::Rule),
             _ => Err(Problem::invalid("entity", "specify either entity or rule")),
         }
     }
 
     /// Returns the id of a rule by its id or name. Also accepts rules that are no longer loaded but raised an alert.
-    async fn rule_called(&self, name: &str) -> ApiResult<Arc<str>> {
+    async fn resolve_rule(&self, name: &str) -> ApiResult<Arc<str>> {
         let rules = Arc::clone(&self.rules.borrow().rules);
         if let Some(header) = rules.header(name) {
             return Ok(header.reference.id.clone());
@@ -96,7 +95,7 @@ impl Incidents {
         let has_raised = |engine: &IncidentEngine| {
             engine.iter().flat_map(|incident| incident.alerts.values()).any(|line| *line.rule == *name)
         };
-        if name.starts_with(OWN) || self.cache.look(has_raised).await? {
+        if name.starts_with(BUILT_IN_PREFIX) || self.cache.look(has_raised).await? {
             return Ok(name.into());
         }
         Err(Problem::invalid("rule", "no rule has this id or name, and no alert came from one"))

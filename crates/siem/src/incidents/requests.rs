@@ -9,42 +9,36 @@ use crate::permission::{may_manage, may_see};
 use api::ApiResult;
 use api::problem::Problem;
 use api::types::{
-    Caller, IncidentAction, IncidentFilter, IncidentList, IncidentView, IncidentsRevision, Precondition, Timeline,
+    IncidentAction, IncidentFilter, IncidentList, IncidentView, IncidentsRevision, Precondition, Timeline, Who,
 };
 use detection::{IncidentId, VersionId};
-use identity::{Action, Session};
+use identity::Action;
 use incidents::{ChangeKind, Effect, Entry, Incident, Input, Refusal, timeline};
 use model::TenantId;
 use std::sync::Arc;
 
 impl Incidents {
-    /// Lists incidents in the requested order.
-    pub async fn incidents(
-        &self,
-        caller: &Caller,
-        session: &Session,
-        filter: &IncidentFilter,
-    ) -> ApiResult<IncidentList> {
-        may_see(&self.node, caller, session, "incidents").await?;
-        let now = self.now()?;
-        let wanted = view::Wanted::new(filter)?;
+    pub async fn incidents(&self, who: &Who, filter: &IncidentFilter) -> ApiResult<IncidentList> {
+        may_see(&self.node, who, "incidents").await?;
+        let context = self.view_context()?;
+        let matcher = view::Matcher::new(filter)?;
         let found = self.cache.look(|engine| {
-            let all = engine.iter().filter(|incident| incident.merged_into.is_none() && wanted.is_of(incident));
-            let summaries = all.map(|incident| view::summary(incident, &now));
-            let mut found: Vec<_> = summaries.filter(|summary| wanted.is_as_urgent(summary)).collect();
+            let all = engine.iter().filter(|incident| incident.merged_into.is_none() && matcher.matches(incident));
+            let summaries = all.map(|incident| view::summary(incident, &context));
+            let mut found: Vec<_> = summaries.filter(|summary| matcher.matches_priority(summary)).collect();
             view::sort(&mut found, filter.sort);
             let rows = if filter.alike { about::alike(found) } else { found };
             let total = rows.len() as u64;
             let (mut incidents, next) = paged(rows, &filter.page)?;
-            incidents.iter_mut().for_each(|row| about::tell_about(engine.incidents(), row));
+            incidents.iter_mut().for_each(|row| about::summarise(engine.incidents(), row));
             Ok(IncidentList { incidents, total, next })
         });
         found.await?
     }
 
     /// Returns a value that changes with the incidents. It shows no data, so it is not audited.
-    pub async fn incidents_revision(&self, caller: &Caller, session: &Session) -> ApiResult<IncidentsRevision> {
-        self.node.permit(caller, session, Action::IncidentRead, TenantId::PLATFORM, "incidents").await?;
+    pub async fn incidents_revision(&self, who: &Who) -> ApiResult<IncidentsRevision> {
+        self.node.permit(who, Action::IncidentRead, TenantId::PLATFORM, "incidents").await?;
         let hash = self.cache.look(|engine| {
             let lengths = engine.iter().flat_map(|incident| incident.history.len().to_be_bytes());
             blake3::hash(&lengths.collect::<Vec<u8>>())
@@ -53,19 +47,19 @@ impl Incidents {
     }
 
     /// Returns one incident with its alerts, events, entities, reporting deadlines and history.
-    pub async fn incident(&self, caller: &Caller, session: &Session, id: &str) -> ApiResult<IncidentView> {
-        may_see(&self.node, caller, session, &resource("incidents", id)).await?;
+    pub async fn incident(&self, who: &Who, id: &str) -> ApiResult<IncidentView> {
+        may_see(&self.node, who, &resource("incidents", id)).await?;
         self.incident_view(incident_id(id)?).await
     }
 
     /// Returns the incident's events, alerts and actions in chronological order.
-    pub async fn incident_timeline(&self, caller: &Caller, session: &Session, id: &str) -> ApiResult<Timeline> {
-        may_see(&self.node, caller, session, &resource("incidents", id)).await?;
+    pub async fn incident_timeline(&self, who: &Who, id: &str) -> ApiResult<Timeline> {
+        may_see(&self.node, who, &resource("incidents", id)).await?;
         self.cache
-            .look_at(incident_id(id)?, |board, incident| {
+            .read_one(incident_id(id)?, |index, incident| {
                 let stored = self.alerts_of(incident)?;
                 let alerts = stored.iter().map(|stored| &stored.alert);
-                Ok(view::timeline(timeline::timeline(board, incident, alerts)))
+                Ok(view::timeline(timeline::timeline(index, incident, alerts)))
             })
             .await
     }
@@ -74,26 +68,25 @@ impl Incidents {
     /// of these versions; other preconditions are ignored.
     pub async fn act_on_incident(
         &self,
-        caller: &Caller,
-        session: &Session,
+        who: &Who,
         id: &str,
         action: IncidentAction,
         precondition: Precondition,
     ) -> ApiResult<IncidentView> {
         let what = resource("incidents", id);
-        may_manage(&self.node, caller, session, &what).await?;
-        let done = self.do_to_incident(caller, session, id, action, precondition).await;
-        self.node.audit_refusal(caller, session, audit::Action::IncidentUpdate, what, done).await
+        may_manage(&self.node, who, &what).await?;
+        let done = self.execute_action(who, id, action, precondition).await;
+        self.node.audit_refusal(who, audit::Action::IncidentUpdate, what, done).await
     }
 
     async fn incident_view(&self, id: IncidentId) -> ApiResult<IncidentView> {
-        let now = self.now()?;
+        let context = self.view_context()?;
         let rules = Arc::clone(&self.rules.borrow().rules);
         self.cache
-            .look_at(id, |board, incident| {
+            .read_one(id, |index, incident| {
                 let alerts = self.alerts_of(incident)?;
-                let version = board.version(id).ok_or(Problem::not_found("incident"))?;
-                let mut view = view::incident(board, incident, &alerts, &rules, version, &now)?;
+                let version = index.version(id).ok_or(Problem::not_found("incident"))?;
+                let mut view = view::incident(index, incident, &alerts, &rules, version, &context)?;
                 for (note, entry) in view.history.iter_mut().zip(&incident.history) {
                     if let ChangeKind::Notified { notification, .. } = &entry.change.kind {
                         note.outcome = Some(escalation::task::outcome(&self.node, *notification).to_owned());
@@ -114,10 +107,10 @@ impl Incidents {
         Ok(alerts)
     }
 
-    fn now(&self) -> ApiResult<view::Now> {
-        let book = policy_document(&self.node)?.and_then(|document| document.config().ok()).unwrap_or_default();
-        let weights = escalation::task::weights(&book);
-        Ok(view::Now { ms: self.node.world.clock.wall_ms(), mutes: active_mutes(&self.node)?, weights })
+    fn view_context(&self) -> ApiResult<view::Context> {
+        let config = policy_document(&self.node)?.and_then(|document| document.config().ok()).unwrap_or_default();
+        let weights = escalation::task::weights(&config);
+        Ok(view::Context { now_ms: self.node.world.clock.wall_ms(), mutes: active_mutes(&self.node)?, weights })
     }
 
     /// Updates the metrics for people's reaction times.
@@ -125,8 +118,8 @@ impl Incidents {
         let now_ms = change.change.at_ms();
         let seconds = |since_ms: u64| now_ms.saturating_sub(since_ms) as f64 / 1_000.0;
         let severity = [incident.severity.name()];
-        let seen = incident.alarm.acknowledged.as_ref().is_some_and(|seen| seen.at_ms == now_ms);
-        if seen {
+        let is_acknowledged = incident.alarm.acknowledged.as_ref().is_some_and(|seen| seen.at_ms == now_ms);
+        if is_acknowledged {
             let began_ms = incident.alarm.begun_ms;
             self.node.metrics.acknowledge_seconds.with_label_values(&severity).observe(seconds(began_ms));
         }
@@ -135,10 +128,9 @@ impl Incidents {
         }
     }
 
-    async fn do_to_incident(
+    async fn execute_action(
         &self,
-        caller: &Caller,
-        session: &Session,
+        who: &Who,
         id: &str,
         action: IncidentAction,
         precondition: Precondition,
@@ -151,13 +143,12 @@ impl Incidents {
             _ => None,
         };
         let time = act::time(&action);
-        let (why, acts) = act::of(action, self.node.now_ms())?;
-        let by = session.account().login.as_str();
-        let base = self.node.draft(caller, session, audit::Action::IncidentUpdate);
-        for act in acts {
+        let (why, commands) = act::of(action, self.node.now_ms())?;
+        let by = who.session.account().login.as_str();
+        let base = self.node.draft(who, audit::Action::IncidentUpdate);
+        for command in commands {
             // The first of several commands changes the version, so that the precondition applies only to that one.
-            let input =
-                Input::Command { incident, by: by.to_owned(), why: why.clone(), seen: seen.take(), command: act };
+            let input = Input::Command { incident, by: by.to_owned(), why: why.clone(), seen: seen.take(), command };
             let effects = self.cache.apply(&input, &base).await?;
             for effect in effects {
                 match effect {

@@ -8,7 +8,6 @@ use replica::leases::handle::LeasedTask;
 use std::sync::Arc;
 
 impl Incidents {
-    /// Returns all leased tasks of the topic.
     pub fn tasks(&self) -> Vec<Arc<dyn LeasedTask>> {
         let mut tasks = self.consumers();
         tasks.push(Arc::new(Escalation { cache: Arc::clone(&self.cache), sinks: self.sinks.clone() }));

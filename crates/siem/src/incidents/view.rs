@@ -1,4 +1,6 @@
 //! Conversion of incidents and alerts to API views, and the filters and sort orders of lists.
+//!
+//! A clock is a legal deadline for reporting an incident. `whom` counts the events of each entity, such as a user.
 
 use super::about::{about, other_name, related, rule_notes};
 use super::cache::Stored;
@@ -24,20 +26,20 @@ use std::collections::{BTreeMap, BTreeSet};
 const ENTITIES_WITH_RISK_MAX: usize = 32;
 
 /// The data that a view depends on besides the incident.
-pub(super) struct Now {
-    pub(super) ms: u64,
+pub(super) struct Context {
+    pub(super) now_ms: u64,
     pub(super) mutes: Vec<Mute>,
     pub(super) weights: Weights,
 }
 
 /// A filter with its texts prepared for comparison.
-pub(super) struct Wanted<'a> {
+pub(super) struct Matcher<'a> {
     filter: &'a IncidentFilter,
     entity: Option<Entity>,
     text: Option<String>,
 }
 
-impl<'a> Wanted<'a> {
+impl<'a> Matcher<'a> {
     pub fn new(filter: &'a IncidentFilter) -> ApiResult<Self> {
         let entity = match &filter.entity {
             Some((kind, name)) => {
@@ -50,7 +52,7 @@ impl<'a> Wanted<'a> {
     }
 
     /// Applies all criteria except the priority, which depends on the risk.
-    pub fn is_of(&self, incident: &Incident) -> bool {
+    pub fn matches(&self, incident: &Incident) -> bool {
         let filter = self.filter;
         let of_assignee = |wanted: &String| incident.assignee.as_deref().unwrap_or_default() == wanted;
         (filter.statuses.is_empty() || filter.statuses.contains(&status(incident.status)))
@@ -61,7 +63,7 @@ impl<'a> Wanted<'a> {
             && self.text.as_ref().is_none_or(|text| mentions(incident, text))
     }
 
-    pub(super) fn is_as_urgent(&self, summary: &IncidentSummary) -> bool {
+    pub(super) fn matches_priority(&self, summary: &IncidentSummary) -> bool {
         self.filter.priority.is_none_or(|least| summary.priority >= least)
     }
 }
@@ -69,7 +71,7 @@ impl<'a> Wanted<'a> {
 /// Returns whether an incident contains a text, which must be in lower case.
 fn mentions(incident: &Incident, text: &str) -> bool {
     let has = |hay: &str| hay.to_lowercase().contains(text);
-    let said = |entry: &Entry| matches!(&entry.change.kind, ChangeKind::Commented { text } if has(text));
+    let in_comment = |entry: &Entry| matches!(&entry.change.kind, ChangeKind::Commented { text } if has(text));
     // Entities can also be searched in their usual form, such as `host:web-1`.
     let has_kind = text.contains(':');
     let names = |one: &Entity| has(&one.name) || (has_kind && entity::text(one).to_lowercase().starts_with(text));
@@ -77,7 +79,7 @@ fn mentions(incident: &Incident, text: &str) -> bool {
         || incident.id.to_string().starts_with(text)
         || incident.entities.iter().any(names)
         || incident.alerts.values().any(|line| has(&line.rule) || has(&line.title))
-        || incident.history.iter().any(said)
+        || incident.history.iter().any(in_comment)
 }
 
 /// Sorts summaries. Equal ones are ordered newest first.
@@ -113,12 +115,12 @@ pub(crate) fn alert(stored: &Stored, incident: Option<String>, rules: &RuleSet) 
     }
 }
 
-pub(super) fn summary(incident: &Incident, now: &Now) -> IncidentSummary {
-    let risk = risk::of_incident(incident, &now.weights, now.ms);
-    summary_with(incident, &risk, now)
+pub(super) fn summary(incident: &Incident, context: &Context) -> IncidentSummary {
+    let risk = risk::of_incident(incident, &context.weights, context.now_ms);
+    summary_with(incident, &risk, context)
 }
 
-fn summary_with(incident: &Incident, risk: &Risk, now: &Now) -> IncidentSummary {
+fn summary_with(incident: &Incident, risk: &Risk, context: &Context) -> IncidentSummary {
     let done_ms = incident.history.iter().map(|entry| entry.change.at_ms()).max();
     IncidentSummary {
         id: incident.id.to_string(),
@@ -136,44 +138,44 @@ fn summary_with(incident: &Incident, risk: &Risk, now: &Now) -> IncidentSummary 
         updated_ms: done_ms.unwrap_or(incident.opened_ms),
         closed_ms: incident.closed_ms,
         alert_count: incident.alerts.len() as u64,
-        // Filled in only for the rows of the returned page: see `about::tell_about`.
+        // Filled in only for the rows of the returned page: see `about::summarise`.
         about: Vec::new(),
         alike: Vec::new(),
         due_ms: incident.clocks.iter().filter(|clock| clock.is_open()).map(|clock| clock.due_ms).min(),
-        quiet_until_ms: quiet_until_ms(incident, &now.mutes, now.ms),
+        quiet_until_ms: quiet_until_ms(incident, &context.mutes, context.now_ms),
         merged_into: incident.merged_into.map(|id| id.to_string()),
     }
 }
 
 pub(super) fn incident(
-    board: &IncidentIndex,
+    incidents: &IncidentIndex,
     incident: &Incident,
     alerts: &[Stored],
     rules: &RuleSet,
     version: VersionId,
-    now: &Now,
+    context: &Context,
 ) -> ApiResult<IncidentView> {
-    let risk = risk::of_incident(incident, &now.weights, now.ms);
+    let risk = risk::of_incident(incident, &context.weights, context.now_ms);
     let json = |event| serde_json::to_value(event).unwrap_or_default();
-    // Alerts keep all of their events; the incident lists the first and last of each.
+    // An event may be in several alerts. The view lists each once, and only the oldest `EVENTS_MAX`.
     let mut events: Vec<_> = alerts.iter().flat_map(|stored| &stored.alert.events).collect();
     events.sort_by_key(|event| (event.time_ms, event.id));
     events.dedup_by_key(|event| event.id);
     let of = |one: &Stored| alert(one, Some(incident.id.to_string()), rules);
-    let whom = incident.whom();
+    let counts = incident.whom();
     Ok(IncidentView {
-        summary: IncidentSummary { about: about(&whom), ..summary_with(incident, &risk, now) },
+        summary: IncidentSummary { about: about(&counts), ..summary_with(incident, &risk, context) },
         severity_set: incident.severity_set.map(severity),
         priority_set: incident.priority_set.map(priority),
         attack: attack(incident),
-        graph: graph_view(board, incident, &whom, now),
-        concerned: crate::incidents::about::concerned(&whom),
-        clocks: incident.clocks.iter().map(|clock| clock_view(clock, now.ms)).collect(),
+        graph: graph_view(incidents, incident, &counts, context),
+        concerned: crate::incidents::about::concerned(&counts),
+        clocks: incident.clocks.iter().map(|clock| clock_view(clock, context.now_ms)).collect(),
         post_mortem: incident.post_mortem.clone(),
         absorbed: incident.absorbed.iter().map(ToString::to_string).collect(),
         alerts: alerts.iter().map(of).collect(),
         rules: rule_notes(rules, incident.alerts.values().map(|line| (&*line.rule, &*line.title))),
-        related: related(board, incident),
+        related: related(incidents, incident),
         events: events.into_iter().take(EVENTS_MAX).map(json).collect(),
         history: incident.history.iter().map(note).collect(),
         etag: Etag::new(version.to_string()).ok_or(Problem::Internal)?,
@@ -211,15 +213,15 @@ fn attack(incident: &Incident) -> AttackView {
     }
 }
 
-fn graph_view(board: &IncidentIndex, incident: &Incident, whom: &EntityCounts, now: &Now) -> EntityGraph {
+fn graph_view(incidents: &IncidentIndex, incident: &Incident, counts: &EntityCounts, context: &Context) -> EntityGraph {
     let found = graph::graph(incident);
-    let events: BTreeMap<&Entity, u64> = whom.iter().collect();
+    let events: BTreeMap<&Entity, u64> = counts.iter().collect();
     let mut entities: Vec<EntityView> = Vec::with_capacity(found.entities.len());
-    for (place, (entity, alerts)) in found.entities.iter().enumerate() {
-        let risk = match place < ENTITIES_WITH_RISK_MAX {
+    for (index, (entity, alerts)) in found.entities.iter().enumerate() {
+        let risk = match index < ENTITIES_WITH_RISK_MAX {
             true => {
-                let concerned = board.iter().filter(|one| one.entities.contains(entity));
-                risk::of_entity(concerned, entity, &now.weights, now.ms).score
+                let concerned = incidents.iter().filter(|one| one.entities.contains(entity));
+                risk::of_entity(concerned, entity, &context.weights, context.now_ms).score
             }
             false => 0,
         };

@@ -19,24 +19,23 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 
-/// The longest pause between two reads.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The key of the row with the positions.
-const PLACES: &[u8] = b"p";
+const POSITIONS: &[u8] = b"p";
 
 /// The channel to the pipeline; `None` while the pipeline is not running.
-type Way = watch::Receiver<Option<mpsc::Sender<Batch>>>;
+type Channel = watch::Receiver<Option<mpsc::Sender<Batch>>>;
 
 /// Creates the source and the leased task that feeds it.
 pub(super) fn open(addresses: Option<Arc<Addresses>>) -> (AuditStream, AuditReader) {
-    let (tell, way) = watch::channel(None);
+    let (publish, channel) = watch::channel(None);
     let counters = Arc::<Counters>::default();
-    (AuditStream { tell, counters: Arc::clone(&counters) }, AuditReader { way, addresses, counters })
+    (AuditStream { publish, counters: Arc::clone(&counters) }, AuditReader { channel, addresses, counters })
 }
 
-/// The source in the pipeline.
+/// The source in the pipeline. It only hands the pipeline's channel to the [`AuditReader`].
 pub(super) struct AuditStream {
-    tell: watch::Sender<Option<mpsc::Sender<Batch>>>,
+    publish: watch::Sender<Option<mpsc::Sender<Batch>>>,
     counters: Arc<Counters>,
 }
 
@@ -46,7 +45,7 @@ impl Source for AuditStream {
     }
     fn run(self: Box<Self>, out: mpsc::Sender<Batch>) -> BoxFuture<'static, io::Result<()>> {
         Box::pin(async move {
-            self.tell.send_replace(Some(out.clone()));
+            self.publish.send_replace(Some(out.clone()));
             out.closed().await;
             Ok(())
         })
@@ -56,13 +55,13 @@ impl Source for AuditStream {
 impl Drop for AuditStream {
     fn drop(&mut self) {
         // The pipeline ends when all senders of batches are dropped.
-        self.tell.send_replace(None);
+        self.publish.send_replace(None);
     }
 }
 
 /// The leased task that reads the audit logs of a region.
 pub(super) struct AuditReader {
-    way: Way,
+    channel: Channel,
     addresses: Option<Arc<Addresses>>,
     counters: Arc<Counters>,
 }
@@ -74,21 +73,21 @@ impl LeasedTask for AuditReader {
     }
 
     async fn work(&self, mut lease: LeaseHandle) -> LeaseLost {
-        let stored = lease.stored(PLACES).await.pop().and_then(|(_, row)| decode(&row).ok());
-        let mut places: BTreeMap<String, u64> = stored.unwrap_or_default();
-        let mut way = self.way.clone();
+        let stored = lease.stored(POSITIONS).await.pop().and_then(|(_, row)| decode(&row).ok());
+        let mut positions: BTreeMap<String, u64> = stored.unwrap_or_default();
+        let mut channel = self.channel.clone();
         loop {
             // The source was dropped, so that the pipeline will not run again. Wait until the node stops.
-            if way.wait_for(Option::is_some).await.is_err() {
+            if channel.wait_for(Option::is_some).await.is_err() {
                 return std::future::pending().await;
             }
-            let mut has_told = false;
+            let mut has_published = false;
             for log in streams::names(&lease.node).into_iter().filter(|stream| streams::is_audit(stream)) {
-                has_told |= self.tell(&lease, &way, log, &mut places).await;
+                has_published |= self.publish(&lease, &channel, log, &mut positions).await;
             }
-            if !has_told {
-                let _ = tokio::time::timeout(lease.node.world.until_beat(LOOK_EVERY), lease.node.changed()).await;
-            } else if lease.report(vec![(PLACES.to_vec(), Some(encode(&places)))], Vec::new()).await.is_err() {
+            if !has_published {
+                let _ = tokio::time::timeout(lease.node.world.until_beat(POLL_INTERVAL), lease.node.changed()).await;
+            } else if lease.report(vec![(POSITIONS.to_vec(), Some(encode(&positions)))], Vec::new()).await.is_err() {
                 return LeaseLost;
             }
         }
@@ -97,26 +96,33 @@ impl LeasedTask for AuditReader {
 
 impl AuditReader {
     /// Sends the next entries of a log to the pipeline. Returns whether its position has advanced.
-    async fn tell(&self, lease: &LeaseHandle, way: &Way, log: String, places: &mut BTreeMap<String, u64>) -> bool {
-        let turn = streams::turn(&lease.node, self.addresses.as_deref(), &log, places.get(&log).copied().unwrap_or(0));
+    async fn publish(
+        &self,
+        lease: &LeaseHandle,
+        channel: &Channel,
+        log: String,
+        positions: &mut BTreeMap<String, u64>,
+    ) -> bool {
+        let turn =
+            streams::turn(&lease.node, self.addresses.as_deref(), &log, positions.get(&log).copied().unwrap_or(0));
         let Some(last) = turn.last else { return false };
         let next = last + 1;
-        let events: Vec<RawEvent> = turn.events.into_iter().filter_map(|(_, taken)| Some(taken?.raw)).collect();
+        let events: Vec<RawEvent> = turn.events.into_iter().filter_map(|(_, event)| Some(event?.raw)).collect();
         let add = |counter: &AtomicU64, count: u64| counter.fetch_add(count, Ordering::Relaxed);
         add(&self.counters.events, events.len() as u64);
         add(&self.counters.bytes, events.iter().map(|event| event.bytes.len() as u64).sum());
-        let (done, told) = oneshot::channel();
+        let (done, stored_durably) = oneshot::channel();
         let batch = Batch { events, rejects: Vec::new(), done: Some(done) };
         // Drop the sender after use: when the pipeline stops, it waits until all senders are dropped.
-        let Some(out) = way.borrow().clone() else { return false };
+        let Some(out) = channel.borrow().clone() else { return false };
         if out.send(batch).await.is_err() {
             return false;
         }
         drop(out);
         // Entries that were not stored durably are read again.
-        let is_durable = told.await.is_ok();
+        let is_durable = stored_durably.await.is_ok();
         if is_durable {
-            places.insert(log, next);
+            positions.insert(log, next);
         } else {
             add(&self.counters.repeats, 1);
         }

@@ -9,11 +9,9 @@ use crate::permission::{may_manage, may_see};
 use api::ApiResult;
 use api::problem::{Problem, Unavailable};
 use api::types::{
-    Caller, ChosenLetters, ComponentStatus, DeadLetterFilter, DeadLetterList, DeadLetterView, LettersDone,
-    PipelineStatus,
+    ChosenLetters, ComponentStatus, DeadLetterFilter, DeadLetterList, DeadLetterView, LettersDone, PipelineStatus, Who,
 };
 use encryption::Files;
-use identity::Session;
 use pipeline::dead::{self, DeadLetter, Doing, LetterId, Wanted};
 use pipeline::record::Record;
 use replica::problems::internal;
@@ -23,19 +21,18 @@ use std::path::Path;
 use std::time::Duration;
 
 /// Values of a component that have their own fields in the response instead of being listed as counters.
-const NOW: [&str; 3] = ["buffered_events", "buffered_bytes", "running"];
+const GAUGES: [&str; 3] = ["buffered_events", "buffered_bytes", "running"];
 
 impl Ingestion {
-    /// Returns the status of this node's event pipeline.
-    pub async fn pipeline(&self, caller: &Caller, session: &Session) -> ApiResult<PipelineStatus> {
-        may_see(&self.node, caller, session, "pipeline").await?;
-        let mut status = self.piped()?.monitor.status();
+    pub async fn pipeline(&self, who: &Who) -> ApiResult<PipelineStatus> {
+        may_see(&self.node, who, "pipeline").await?;
+        let mut status = self.running_pipeline()?.monitor.status();
         let components = std::mem::take(&mut status.components);
         let view = |(name, counts): (std::sync::Arc<str>, pipeline::runtime::Counts)| ComponentStatus {
             is_running: counts.running > 0,
             buffered_events: counts.buffered_events,
             buffered_bytes: counts.buffered_bytes,
-            counts: named(counts.named().into_iter().filter(|(what, _)| !NOW.contains(what))),
+            counts: named(counts.named().into_iter().filter(|(what, _)| !GAUGES.contains(what))),
             own: named(status.sources.remove(&name).unwrap_or_default()),
             name: name.to_string(),
         };
@@ -47,15 +44,9 @@ impl Ingestion {
         })
     }
 
-    /// Lists events that this node could not process, oldest first. `filter.page.after` is the `next` of the previous
-    /// page.
-    pub async fn dead_letters(
-        &self,
-        caller: &Caller,
-        session: &Session,
-        filter: &DeadLetterFilter,
-    ) -> ApiResult<DeadLetterList> {
-        may_see(&self.node, caller, session, "pipeline/dead-letters").await?;
+    /// Lists events that this node could not process, oldest first.
+    pub async fn dead_letters(&self, who: &Who, filter: &DeadLetterFilter) -> ApiResult<DeadLetterList> {
+        may_see(&self.node, who, "pipeline/dead-letters").await?;
         let wanted = Wanted { component: filter.component.clone(), code: filter.code.clone(), ids: None };
         let (page, node) = (filter.page.clone(), self.node.local.name.clone());
         let work = move |folder: &Path, keys: &Files| {
@@ -71,38 +62,21 @@ impl Ingestion {
     }
 
     /// Processes dead letters again.
-    pub async fn replay_letters(
-        &self,
-        caller: &Caller,
-        session: &Session,
-        chosen: ChosenLetters,
-    ) -> ApiResult<LettersDone> {
-        self.to_dead_letters(caller, session, chosen, Doing::Replay).await
+    pub async fn replay_letters(&self, who: &Who, chosen: ChosenLetters) -> ApiResult<LettersDone> {
+        self.change_dead_letters(who, chosen, Doing::Replay).await
     }
 
-    /// Deletes dead letters.
-    pub async fn drop_letters(
-        &self,
-        caller: &Caller,
-        session: &Session,
-        chosen: ChosenLetters,
-    ) -> ApiResult<LettersDone> {
-        self.to_dead_letters(caller, session, chosen, Doing::Drop).await
+    pub async fn drop_letters(&self, who: &Who, chosen: ChosenLetters) -> ApiResult<LettersDone> {
+        self.change_dead_letters(who, chosen, Doing::Drop).await
     }
 
-    fn piped(&self) -> ApiResult<&RunningPipeline> {
+    fn running_pipeline(&self) -> ApiResult<&RunningPipeline> {
         let starting = || "the pipeline has not been started yet".to_owned();
         self.piped.get().ok_or_else(|| Problem::unavailable(Unavailable::Starting, starting(), Duration::from_secs(1)))
     }
 
-    async fn to_dead_letters(
-        &self,
-        caller: &Caller,
-        session: &Session,
-        chosen: ChosenLetters,
-        doing: Doing,
-    ) -> ApiResult<LettersDone> {
-        may_manage(&self.node, caller, session, &resource("pipeline", &self.node.local.name)).await?;
+    async fn change_dead_letters(&self, who: &Who, chosen: ChosenLetters, doing: Doing) -> ApiResult<LettersDone> {
+        may_manage(&self.node, who, &resource("pipeline", &self.node.local.name)).await?;
         if chosen.node != self.node.local.name {
             return Err(Problem::invalid(
                 "node",
@@ -115,7 +89,7 @@ impl Ingestion {
         let wanted = Wanted { component: chosen.component, code: chosen.code, ids };
         // The pipeline writes a record of each operation beside the dead letters, and the node audits it from there.
         // This also covers operations on the command line.
-        let by = session.account().login.as_str().to_owned();
+        let by = who.session.account().login.as_str().to_owned();
         let work = move |folder: &Path, keys: &Files| {
             let (mut letters, _) = dead::list(folder, keys)?;
             letters.retain(|one| wanted.has(one));
@@ -142,13 +116,13 @@ impl Ingestion {
         &self,
         work: impl FnOnce(&Path, &Files) -> io::Result<T> + Send + 'static,
     ) -> ApiResult<T> {
-        let piped = self.piped()?;
-        let (folder, keys) = (piped.dead_letters.clone(), piped.files.clone());
-        let turn = std::sync::Arc::clone(&piped.turn).lock_owned().await;
+        let running = self.running_pipeline()?;
+        let (folder, keys) = (running.dead_letters.clone(), running.files.clone());
+        let guard = std::sync::Arc::clone(&running.lock).lock_owned().await;
         // If the request is cancelled, its work still ends before the next one begins.
         let done = tokio::task::spawn_blocking(move || {
             let done = work(&folder, &keys);
-            drop(turn);
+            drop(guard);
             done
         });
         let done = done.await.map_err(|error| internal("work on dead letters ended early", &error))?;

@@ -11,7 +11,7 @@ use replica::problems::{failed, internal};
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
 
-/// The size in bytes at which a command's events end, after the current event.
+/// A command takes no further event once it has this many bytes.
 const PART_BYTES_MAX: usize = 512 * 1024;
 /// The approximate overhead of an event, in bytes.
 const EVENT_BYTES: usize = 32;
@@ -21,7 +21,6 @@ pub(crate) const PLATFORM: &str = "platform";
 /// An event in the region's event log.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Taken {
-    /// The event.
     pub raw: RawEvent,
     /// The tenant that owns the event, determined by the authenticated sender and not by the event's content.
     pub tenant: Option<String>,
@@ -44,10 +43,10 @@ impl Taken {
     }
 }
 
-/// The deduplication of events that are delivered twice.
-pub(crate) enum KnownBy<'a> {
+/// The way in which events that are delivered twice are recognised.
+pub(crate) enum Dedup<'a> {
     /// By position in this stream. Events are delivered in order.
-    Place(&'a str),
+    Position(&'a str),
     /// By an identity for each event. Events without one are not deduplicated.
     Each(Vec<Option<Identity>>),
     /// By the idempotency key of the request.
@@ -55,26 +54,26 @@ pub(crate) enum KnownBy<'a> {
 }
 
 /// Writes events to the region's event log, except those that were stored before. Returns the number of new ones.
-pub(crate) async fn take_in(node: &Node, events: Vec<Taken>, known: KnownBy<'_>, draft: &AuditDraft) -> ApiResult<u64> {
+pub(crate) async fn append(node: &Node, events: Vec<Taken>, dedup: Dedup<'_>, draft: &AuditDraft) -> ApiResult<u64> {
     let count = events.len() as u64;
-    let mut kept = 0;
-    for (number, (part, places)) in parts(events).into_iter().enumerate() {
-        let door = match &known {
-            KnownBy::Place(stream) => DedupKey::Places((*stream).to_owned(), part.sequences),
-            KnownBy::Each(identities) => DedupKey::Identities(identities[places].to_vec()),
-            KnownBy::Request(Idempotency { key, digest }) => {
+    let mut new_count = 0;
+    for (number, (part, indexes)) in parts(events).into_iter().enumerate() {
+        let key = match &dedup {
+            Dedup::Position(stream) => DedupKey::Positions((*stream).to_owned(), part.sequences),
+            Dedup::Each(identities) => DedupKey::Identities(identities[indexes].to_vec()),
+            Dedup::Request(Idempotency { key, digest }) => {
                 DedupKey::Request(Idempotency { key: format!("{key}/{number}"), digest: *digest })
             }
         };
-        let command = Command::Ingest(Ingest { events: part.encoded, door, draft: draft.clone() });
+        let command = Command::Ingest(Ingest { events: part.encoded, dedup: key, draft: draft.clone() });
         match node.propose(node.cluster.home(), &command).await.map_err(failed)? {
-            Outcome::Taken { applied, .. } => kept += u64::from(applied),
+            Outcome::Taken { applied, .. } => new_count += u64::from(applied),
             Outcome::Refused(Refusal::IdempotencyReuse) => return Err(Problem::IdempotencyReuse),
             other => return Err(internal("storing events had an unexpected result", &format!("{other:?}"))),
         }
     }
-    node.metrics.events_repeated.inc_by(count.saturating_sub(kept));
-    Ok(kept)
+    node.metrics.events_repeated.inc_by(count.saturating_sub(new_count));
+    Ok(new_count)
 }
 
 /// The encoded events of one command.
@@ -90,12 +89,12 @@ struct Part {
 /// repeated request is split in the same way.
 fn parts(events: Vec<Taken>) -> Vec<(Part, Range<usize>)> {
     let mut parts: Vec<(Part, Range<usize>)> = Vec::new();
-    for (place, Taken { raw, tenant }) in events.into_iter().enumerate() {
+    for (index, Taken { raw, tenant }) in events.into_iter().enumerate() {
         if parts.last().is_none_or(|(part, _)| part.size_bytes >= PART_BYTES_MAX) {
-            parts.push((Part::default(), place..place));
+            parts.push((Part::default(), index..index));
         }
-        let Some((part, places)) = parts.last_mut() else { continue };
-        places.end = place + 1;
+        let Some((part, indexes)) = parts.last_mut() else { continue };
+        indexes.end = index + 1;
         part.size_bytes += raw.bytes.len() + EVENT_BYTES;
         part.sequences.extend(raw.position.as_ref().map(|position| position.sequence));
         // The position in the source is not stored, because the event gets a new one in the region's event log.
@@ -122,7 +121,7 @@ mod tests {
             tenant: None,
         };
         let cuts = |received_ms| -> Vec<Range<usize>> {
-            parts(vec![event(received_ms); 13]).into_iter().map(|(_, places)| places).collect()
+            parts(vec![event(received_ms); 13]).into_iter().map(|(_, indexes)| indexes).collect()
         };
         assert_eq!(cuts(1), [0..6, 6..12, 12..13]);
         assert_eq!(cuts(1), cuts(u64::MAX));

@@ -1,4 +1,6 @@
-//! Ingestion: events from the API and from the pipeline go into the region's event log.
+//! Ingestion: events from the API and from the pipeline ([`topology`]) go into the region's [`event_log`].
+//!
+//! Detection and the archive read that log, and the audit logs, through [`streams`].
 
 mod audit_source;
 mod dead_letters;
@@ -20,7 +22,6 @@ pub struct Ingestion {
 }
 
 impl Ingestion {
-    /// Creates the topic on a node.
     pub fn new(node: Arc<Node>) -> Self {
         Self { node, piped: Default::default() }
     }

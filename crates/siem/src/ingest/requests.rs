@@ -1,12 +1,12 @@
 //! Ingests the events that other systems send to the API.
 
 use super::Ingestion;
-use super::event_log::{KnownBy, PLATFORM, Taken, take_in};
+use super::event_log::{Dedup, PLATFORM, Taken, append};
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::{Caller, Ingested};
+use api::types::{Ingested, Who};
 use bytes::Bytes;
-use detection::normalise::{normalise, says_when};
+use detection::normalise::{has_timestamp, normalise};
 use detection::rules::TENANT_FIELD;
 use detection::source::ndjson::split;
 use detection::{RawEvent, SourceKind};
@@ -18,45 +18,44 @@ use std::collections::BTreeMap;
 
 impl Ingestion {
     /// Stores events: each line is one JSON object, verbatim. Returns when they are durable. If an idempotency key is
-    /// used again, the same lines are stored once, and different lines give
-    /// [`Problem::IdempotencyReuse`](api::Problem::IdempotencyReuse).
+    /// used again, the same lines are stored once, and different lines give [`Problem::IdempotencyReuse`].
     pub async fn ingest(
         &self,
-        caller: &Caller,
-        session: &Session,
+        who: &Who,
         source: &str,
         lines: Vec<Bytes>,
         idempotency_key: Option<&str>,
     ) -> ApiResult<Ingested> {
-        self.node.permit(caller, session, Action::EventIngest, session.tenant(), "events").await?;
-        if session.tenant() != TenantId::PLATFORM {
+        self.node.permit(who, Action::EventIngest, who.session.tenant(), "events").await?;
+        if who.session.tenant() != TenantId::PLATFORM {
             let own =
-                self.node.control().tenants.get(&session.tenant()).cloned().ok_or(Problem::not_found("tenant"))?;
+                self.node.control().tenants.get(&who.session.tenant()).cloned().ok_or(Problem::not_found("tenant"))?;
             self.node.resident(&own)?;
         }
+        // A line may have several events, for example in a sender's envelope.
         let mut events = Vec::with_capacity(lines.len());
         lines.into_iter().for_each(|line| split(line, |event| events.push(event)));
         let lines = events;
         let accepted = lines.len() as u64;
         let resource = Some(format!("events/{source}"));
-        let draft = AuditDraft { resource, ..self.node.draft(caller, session, audit::Action::Ingest) };
-        let known = match idempotency_key {
-            Some(key) => KnownBy::Request(request(session, key, source, &lines)),
-            None => KnownBy::Each(of_lines(session.tenant(), source, &lines)),
+        let draft = AuditDraft { resource, ..self.node.draft(who, audit::Action::Ingest) };
+        let dedup = match idempotency_key {
+            Some(key) => Dedup::Request(idempotency(&who.session, key, source, &lines)),
+            None => Dedup::Each(line_ids(who.session.tenant(), source, &lines)),
         };
         let received_ms = self.node.world.clock.wall_ms();
         let event = |bytes| RawEvent { source: SourceKind::Ndjson, received_ms, position: None, bytes };
-        let mut taken = Vec::with_capacity(lines.len());
+        let mut assigned = Vec::with_capacity(lines.len());
         for (number, line) in (1..).zip(lines) {
-            let event = self.known(session, event(line));
-            taken.push(event.map_err(|why| Problem::invalid(format!("line {number}"), why))?);
+            let event = self.assign_tenant(&who.session, event(line));
+            assigned.push(event.map_err(|why| Problem::invalid(format!("line {number}"), why))?);
         }
-        let kept = take_in(&self.node, taken, known, &draft).await?;
-        Ok(Ingested { accepted, repeated: accepted.saturating_sub(kept) })
+        let new_count = append(&self.node, assigned, dedup, &draft).await?;
+        Ok(Ingested { accepted, repeated: accepted.saturating_sub(new_count) })
     }
 
     /// Determines the tenant of an event. This is the session's tenant, unless the platform's own users name another.
-    fn known(&self, session: &Session, raw: RawEvent) -> Result<Taken, String> {
+    fn assign_tenant(&self, session: &Session, raw: RawEvent) -> Result<Taken, String> {
         let event = normalise(&raw).map_err(|reject| reject.reason.to_string())?;
         let control = self.node.control();
         let own: &str = match control.tenants.get(&session.tenant()) {
@@ -67,6 +66,7 @@ impl Ingestion {
         let tenant: &str = match event.fields.get(TENANT_FIELD) {
             None => own,
             Some(named) => match named.as_str().and_then(|named| control.tenant(named)) {
+                // The platform may name any tenant whose data is allowed in this region.
                 Some(named) if named.name == own || own == PLATFORM && named.allows(self.node.region.id) => &named.name,
                 _ => return Err("metadata.tenant_uid is another tenant's".to_owned()),
             },
@@ -75,9 +75,8 @@ impl Ingestion {
     }
 }
 
-/// Returns the idempotency key of a request. It contains the user, so that nobody can find out about requests of
-/// others.
-fn request(session: &Session, key: &str, source: &str, lines: &[Bytes]) -> Idempotency {
+/// Returns the idempotency key of a request. It includes the user, so that nobody can probe for others' requests.
+fn idempotency(session: &Session, key: &str, source: &str, lines: &[Bytes]) -> Idempotency {
     let owned = [b"events/".as_slice(), &session.user().get().to_be_bytes(), key.as_bytes()].concat();
     let mut hasher = blake3::Hasher::new();
     for part in std::iter::once(source.as_bytes()).chain(lines.iter().map(|line| &**line)) {
@@ -88,7 +87,7 @@ fn request(session: &Session, key: &str, source: &str, lines: &[Bytes]) -> Idemp
 
 /// Returns the identity of each line. It consists of the content and the number of equal lines before it in the
 /// request. A line without a time has no identity, because the same text may describe another event at another time.
-fn of_lines(tenant: TenantId, source: &str, lines: &[Bytes]) -> Vec<Option<Identity>> {
+fn line_ids(tenant: TenantId, source: &str, lines: &[Bytes]) -> Vec<Option<Identity>> {
     let mut equal: BTreeMap<&[u8], u64> = BTreeMap::new();
     let mut nth = |line| {
         let nth = equal.entry(line).or_default();
@@ -97,7 +96,7 @@ fn of_lines(tenant: TenantId, source: &str, lines: &[Bytes]) -> Vec<Option<Ident
     };
     let identity = |line: &[u8], nth: u64| {
         let parts: [&[u8]; 4] = [&tenant.get().to_be_bytes(), source.as_bytes(), line, &nth.to_be_bytes()];
-        says_when(line).then(|| Identity::of("holdfast event by its content 1", &parts))
+        has_timestamp(line).then(|| Identity::of("holdfast event by its content 1", &parts))
     };
     lines.iter().map(|line| identity(line, nth(line))).collect()
 }
@@ -113,12 +112,12 @@ mod tests {
     #[test]
     fn lines_are_known_by_what_they_say_and_when_it_happened() {
         let acme = TenantId::new(7);
-        let of = |texts: &[&'static str]| of_lines(acme, "fw", &lines(texts));
+        let of = |texts: &[&'static str]| line_ids(acme, "fw", &lines(texts));
         let both = of(&[r#"{"time":1,"a":1}"#, r#"{"time":1,"a":1}"#]);
         assert!(both[0].is_some() && both[0] != both[1], "equal lines of one request are two events");
         assert_eq!(of(&[r#"{"time":1,"a":1}"#])[0], both[0], "sent again it is the same");
-        assert_ne!(of_lines(TenantId::new(8), "fw", &lines(&[r#"{"time":1,"a":1}"#]))[0], both[0], "another tenant's");
-        assert_ne!(of_lines(acme, "ids", &lines(&[r#"{"time":1,"a":1}"#]))[0], both[0], "another source's");
+        assert_ne!(line_ids(TenantId::new(8), "fw", &lines(&[r#"{"time":1,"a":1}"#]))[0], both[0], "another tenant's");
+        assert_ne!(line_ids(acme, "ids", &lines(&[r#"{"time":1,"a":1}"#]))[0], both[0], "another source's");
         assert_eq!(of(&[r#"{"a":1}"#, r#"{"b":{"time":1}}"#, "broken \"time\""]), [None; 3], "no time of their own");
     }
 }

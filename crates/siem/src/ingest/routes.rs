@@ -2,7 +2,7 @@
 
 use super::Ingestion;
 use api::ApiResult;
-use api::extract::{Json, NoQuery, Query, State, Who, body, is_of};
+use api::extract::{Json, NoQuery, Query, State, body, is_of};
 use api::headers::{IdempotencyDoc, IdempotencyKey};
 use api::limit::{EVENT_BYTES_MAX, EVENTS_MAX, VIOLATIONS_MAX};
 use api::list::{named, page, seal_next};
@@ -10,7 +10,7 @@ use api::openapi::parameters::EventListDoc;
 use api::page::Seal;
 use api::problem::{Problem, Violation};
 use api::response::json;
-use api::types::{ChosenLetters, DeadLetterFilter, DeadLetterList, Ingested, LettersDone, PipelineStatus};
+use api::types::{ChosenLetters, DeadLetterFilter, DeadLetterList, Ingested, LettersDone, PipelineStatus, Who};
 use axum::extract::{FromRequest, Request};
 use axum::response::Response;
 use bytes::Bytes;
@@ -25,9 +25,8 @@ use utoipa_axum::routes;
 /// The highest number of ids in one request.
 const IDS_MAX: usize = 500;
 /// The byte order mark that Windows programs write before UTF-8 text.
-const MARK: &[u8] = b"\xef\xbb\xbf";
+const BOM: &[u8] = b"\xef\xbb\xbf";
 
-/// Returns the routes of this file.
 pub fn router() -> OpenApiRouter<Arc<Ingestion>> {
     OpenApiRouter::new()
         .routes(routes!(ingest))
@@ -49,7 +48,7 @@ pub(crate) struct DeadLetterQuery {
     #[param(min_length = 1, max_length = 512)]
     code: Option<String>,
     /// The highest number of dead letters to return: 1 to 500, default 100.
-    #[serde(default, deserialize_with = "api::number::some_whole")]
+    #[serde(default, deserialize_with = "api::number::optional_integer")]
     #[param(minimum = 1, maximum = 500)]
     limit: Option<usize>,
     /// The `next_page_token` of the previous page. All other parameters must be the same.
@@ -58,15 +57,14 @@ pub(crate) struct DeadLetterQuery {
 }
 
 /// Get the status of the responding node's pipeline
-#[utoipa::path(get, path = "/v1/pipeline", tag = "pipeline", security(("session" = [])),
-    responses((status = 200, body = PipelineStatus)))]
+#[utoipa::path(get, path = "/v1/pipeline", tag = "pipeline", responses((status = 200, body = PipelineStatus)))]
 async fn pipeline(topic: State<Ingestion>, who: Who, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.pipeline(&who.caller, &who.session).await?)
+    json(StatusCode::OK, &topic.pipeline(&who).await?)
 }
 
 /// List events that the responding node could not process, oldest first
-#[utoipa::path(get, path = "/v1/pipeline/dead-letters", tag = "pipeline", security(("session" = [])),
-    params(DeadLetterQuery), responses((status = 200, body = DeadLetterList)))]
+#[utoipa::path(get, path = "/v1/pipeline/dead-letters", tag = "pipeline", params(DeadLetterQuery),
+    responses((status = 200, body = DeadLetterList)))]
 async fn dead_letters(topic: State<Ingestion>, who: Who, Query(query): Query<DeadLetterQuery>) -> ApiResult<Response> {
     named("component", query.component.as_deref())?;
     named("code", query.code.as_deref())?;
@@ -74,14 +72,14 @@ async fn dead_letters(topic: State<Ingestion>, who: Who, Query(query): Query<Dea
     let seal = Seal::new(topic.node.page_secret(), &who.session, "pipeline/dead-letters", &about);
     let page = page(&seal, query.limit, query.page_token.as_deref())?;
     let filter = DeadLetterFilter { component: query.component, code: query.code, page };
-    let mut list = topic.dead_letters(&who.caller, &who.session, &filter).await?;
+    let mut list = topic.dead_letters(&who, &filter).await?;
     seal_next(&seal, &mut list.next);
     json(StatusCode::OK, &list)
 }
 
 /// Process dead letters again, in the component that failed
-#[utoipa::path(post, path = "/v1/pipeline/dead-letters/replay", tag = "pipeline", security(("session" = [])),
-    request_body = ChosenLetters, responses((status = 200, body = LettersDone)))]
+#[utoipa::path(post, path = "/v1/pipeline/dead-letters/replay", tag = "pipeline", request_body = ChosenLetters,
+    responses((status = 200, body = LettersDone)))]
 async fn replay_letters(
     topic: State<Ingestion>,
     who: Who,
@@ -89,12 +87,12 @@ async fn replay_letters(
     request: Json<ChosenLetters>,
 ) -> ApiResult<Response> {
     check_chosen(&request.value)?;
-    json(StatusCode::OK, &topic.replay_letters(&who.caller, &who.session, request.value).await?)
+    json(StatusCode::OK, &topic.replay_letters(&who, request.value).await?)
 }
 
 /// Delete dead letters
-#[utoipa::path(post, path = "/v1/pipeline/dead-letters/drop", tag = "pipeline", security(("session" = [])),
-    request_body = ChosenLetters, responses((status = 200, body = LettersDone)))]
+#[utoipa::path(post, path = "/v1/pipeline/dead-letters/drop", tag = "pipeline", request_body = ChosenLetters,
+    responses((status = 200, body = LettersDone)))]
 async fn drop_letters(
     topic: State<Ingestion>,
     who: Who,
@@ -102,7 +100,7 @@ async fn drop_letters(
     request: Json<ChosenLetters>,
 ) -> ApiResult<Response> {
     check_chosen(&request.value)?;
-    json(StatusCode::OK, &topic.drop_letters(&who.caller, &who.session, request.value).await?)
+    json(StatusCode::OK, &topic.drop_letters(&who, request.value).await?)
 }
 
 fn check_chosen(chosen: &ChosenLetters) -> Result<(), Problem> {
@@ -145,7 +143,7 @@ impl<S: Send + Sync> FromRequest<S> for Lines {
 }
 
 fn lines(bytes: &Bytes) -> Result<Vec<Bytes>, Problem> {
-    let bytes = &bytes.slice(if bytes.starts_with(MARK) { MARK.len() } else { 0 }..);
+    let bytes = &bytes.slice(if bytes.starts_with(BOM) { BOM.len() } else { 0 }..);
     let read = by_line(bytes);
     // The body is not one event per line. Accept lists of events, and events that span several lines, but nothing else.
     if matches!(read, Err(Problem::Invalid { .. }))
@@ -159,8 +157,7 @@ fn lines(bytes: &Bytes) -> Result<Vec<Bytes>, Problem> {
     read
 }
 
-/// Returns the JSON objects of a body, which may follow each other or be in lists. Returns `None` if the body contains
-/// anything else.
+/// Returns the JSON objects of a body, concatenated or in lists, or `None` if it contains anything else.
 fn objects(bytes: &Bytes) -> Option<Vec<Bytes>> {
     let mut events = Vec::new();
     for value in serde_json::Deserializer::from_slice(bytes).into_iter::<&RawValue>() {
@@ -215,8 +212,7 @@ fn check_line(line: &[u8]) -> Result<(), String> {
 /// The body contains one JSON object per line, or a list of them. The response is sent after the events are stored
 /// durably. If there is no response, send the same request again: with the same `Idempotency-Key`, it is processed
 /// once. Without a key, only events that contain a time are recognised as repeated.
-#[utoipa::path(post, path = "/v1/events", tag = "detection", security(("session" = [])),
-    params(SourceQuery, IdempotencyDoc),
+#[utoipa::path(post, path = "/v1/events", tag = "detection", params(SourceQuery, IdempotencyDoc),
     request_body(content((String = "application/x-ndjson"), (EventListDoc = "application/json"))),
     responses((status = 202, body = Ingested)))]
 async fn ingest(
@@ -228,7 +224,7 @@ async fn ingest(
 ) -> ApiResult<Response> {
     let source = query.source.as_deref().unwrap_or("http");
     model::schema::check_name(source).map_err(|error| Problem::invalid("source", error.to_string()))?;
-    json(StatusCode::ACCEPTED, &topic.ingest(&who.caller, &who.session, source, lines, key.as_deref()).await?)
+    json(StatusCode::ACCEPTED, &topic.ingest(&who, source, lines, key.as_deref()).await?)
 }
 
 #[cfg(test)]

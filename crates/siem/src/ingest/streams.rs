@@ -1,5 +1,6 @@
-//! The streams that detection reads: the audit logs of this region, the events it received, and the match records of
-//! all regions. Every event has a position in its stream.
+//! The streams that detection reads: the audit logs of this region (`audit/…`), the events it received (`events/…`),
+//! and the match records of all regions (`tuples/…`). Every event has a position in its stream. Readers take one batch,
+//! a [`Turn`], from each stream in rotation.
 
 use super::event_log::Taken;
 use bytes::Bytes;
@@ -19,14 +20,13 @@ use std::ops::Bound;
 use std::sync::Arc;
 use storage::{Keyspace, StateStore};
 
-/// The maximum number of events read from one stream before it is the next one's turn.
+/// The maximum number of events in a batch.
 pub const TURN: usize = 512;
-/// The control plane's audit log.
 const CONTROL: &str = "audit/control";
 /// The name prefix of streams of match records. The region's name follows.
-const TUPLES: &str = "tuples/";
+const MATCH_PREFIX: &str = "tuples/";
 
-/// The result of reading a stream once.
+/// A batch of events from one stream.
 #[derive(Default)]
 pub struct Turn {
     /// The events with their positions. An event is `None` if its row cannot be decoded.
@@ -51,24 +51,24 @@ pub fn is_audit(stream: &str) -> bool {
     stream.starts_with("audit/")
 }
 
-/// Returns all streams that detection reads in this region. Where correlations across regions are evaluated, these
-/// include the match records of every region.
+/// Returns all streams that detection reads: [`names`], and match records if this region correlates across regions.
 pub fn detected(node: &Node) -> Vec<String> {
-    let regions = node.cluster.regions.iter().filter(|_| judges_across_regions(node));
-    names(node).into_iter().chain(regions.flat_map(|region| tuples_of(node, region))).collect()
+    let regions = node.cluster.regions.iter().filter(|_| correlates_across_regions(node));
+    names(node).into_iter().chain(regions.flat_map(|region| match_streams(node, region))).collect()
 }
 
-/// Returns the streams of a region's match records: one for each incarnation, since each numbers its changes from 1.
-fn tuples_of(node: &Node, region: &Region) -> Vec<String> {
+/// Returns the streams of a region's match records: one for each incarnation, since each numbers its changes from 1. A
+/// region that starts over gets a new one. The configured one has the region's name; others add their number.
+fn match_streams(node: &Node, region: &Region) -> Vec<String> {
     let known = node.home().machine.vector(partition(node));
     let later = known.iter().map(|(origin, _)| origin).filter(|origin| origin.region == region.id);
     let later = later.filter(|origin| *origin != region.origin());
-    let later = later.map(|origin| format!("{TUPLES}{}.{}", region.name, origin.incarnation));
-    [format!("{TUPLES}{}", region.name)].into_iter().chain(later).collect()
+    let later = later.map(|origin| format!("{MATCH_PREFIX}{}.{}", region.name, origin.incarnation));
+    [format!("{MATCH_PREFIX}{}", region.name)].into_iter().chain(later).collect()
 }
 
 /// Returns whether this region evaluates correlations across regions. The first region of a cluster with several does.
-fn judges_across_regions(node: &Node) -> bool {
+fn correlates_across_regions(node: &Node) -> bool {
     let regions = &node.cluster.regions;
     regions.len() > 1 && regions.first().is_some_and(|first| first.id == node.region.id)
 }
@@ -88,7 +88,7 @@ pub fn head(node: &Node, stream: &str) -> u64 {
     group_of(stream).and_then(|group| node.data.get(&group)).map_or(0, |data| data.machine.audit_head().0)
 }
 
-/// Reads one turn of a stream, from a position on. `addresses` adds their country to logins. Returns an empty turn after a disk error.
+/// Reads one batch, from a position on. `addresses` adds the country to logins. The batch is empty after a disk error.
 pub fn turn(node: &Node, addresses: Option<&Addresses>, stream: &str, from: u64) -> Turn {
     try_turn(node, addresses, stream, from).unwrap_or_else(|error| {
         tracing::error!(%error, stream, "a stream cannot be read");
@@ -101,14 +101,14 @@ pub fn try_turn(node: &Node, addresses: Option<&Addresses>, stream: &str, from: 
     read(node, addresses, stream, Bound::Included(from), false)
 }
 
-/// Reads one turn of a stream backwards, from before a position.
+/// Reads one batch backwards, from before a position.
 pub fn turn_back(node: &Node, addresses: Option<&Addresses>, stream: &str, before: u64) -> io::Result<Turn> {
     read(node, addresses, stream, Bound::Excluded(before), true)
 }
 
-/// Returns the first position that a stream still has because earlier ones were removed in their time.
+/// Returns the first position that retention has left of an audit log, or 0 for other streams.
 pub fn first(node: &Node, stream: &str) -> io::Result<u64> {
-    match place_of(node, stream) {
+    match storage_of(node, stream) {
         Some((space, keys::AUDIT_LEAF)) => first_entry(&*space),
         _ => Ok(0),
     }
@@ -116,9 +116,9 @@ pub fn first(node: &Node, stream: &str) -> io::Result<u64> {
 
 fn read(node: &Node, addresses: Option<&Addresses>, stream: &str, at: Bound<u64>, backwards: bool) -> io::Result<Turn> {
     if let Some(origin) = origin_of(node, stream) {
-        return tuples(node, (stream, origin), at, backwards);
+        return read_matches(node, (stream, origin), at, backwards);
     }
-    let Some((space, keyspace)) = place_of(node, stream) else { return Ok(Turn::default()) };
+    let Some((space, keyspace)) = storage_of(node, stream) else { return Ok(Turn::default()) };
     let rows = rows(&*space, keyspace, at, backwards)?;
     let is_full = rows.len() >= TURN;
     let received_ms = node.world.clock.wall_ms();
@@ -133,7 +133,7 @@ fn read(node: &Node, addresses: Option<&Addresses>, stream: &str, at: Bound<u64>
                 .map(|taken| Taken { raw: RawEvent { position, ..taken.raw }, ..taken })
         } else {
             // An audit log entry is received when it happens, and names its own tenant.
-            let (happened_ms, bytes) = leaf(addresses, value);
+            let (happened_ms, bytes) = parse_audit_entry(addresses, value);
             let received_ms = happened_ms.unwrap_or(received_ms);
             let raw = RawEvent { source: SourceKind::Audit, received_ms, position, bytes };
             Some(Taken { raw, tenant: None })
@@ -147,11 +147,11 @@ fn read(node: &Node, addresses: Option<&Addresses>, stream: &str, at: Bound<u64>
 }
 
 /// Reads match records. These are records of the platform, so those of a region are in its changes, in order.
-fn tuples(node: &Node, (stream, origin): (&str, Origin), at: Bound<u64>, backwards: bool) -> io::Result<Turn> {
+fn read_matches(node: &Node, (stream, origin): (&str, Origin), at: Bound<u64>, backwards: bool) -> io::Result<Turn> {
     let (changes, is_full) = node.home().machine.changes_from(partition(node), origin, at, backwards, TURN)?;
     let tuple = |change: &Change| {
         let sequence = change.header.sequence;
-        let bytes = Bytes::from(tuple_of(change)?.to_owned());
+        let bytes = Bytes::from(match_record_of(change)?.to_owned());
         let position = Some(Position { stream: stream.into(), sequence });
         let received_ms = change.header.hlc.wall_ms();
         let raw = RawEvent { source: SourceKind::Tuple, received_ms, position, bytes };
@@ -167,7 +167,7 @@ fn tuples(node: &Node, (stream, origin): (&str, Origin), at: Bound<u64>, backwar
 
 /// Returns the origin whose match records a stream contains, or `None` for other streams.
 pub(crate) fn origin_of(node: &Node, stream: &str) -> Option<Origin> {
-    let name = stream.strip_prefix(TUPLES)?;
+    let name = stream.strip_prefix(MATCH_PREFIX)?;
     // The names of regions contain no dots.
     let (name, incarnation) = name.split_once('.').map_or((name, None), |(name, number)| (name, number.parse().ok()));
     let region = node.cluster.region_named(name)?;
@@ -179,7 +179,7 @@ fn partition(node: &Node) -> PartitionId {
 }
 
 /// Returns the match record that a change wrote, if any.
-fn tuple_of(change: &Change) -> Option<&str> {
+fn match_record_of(change: &Change) -> Option<&str> {
     let Content::Body(body) = &change.content else { return None };
     let op = body.ops.iter().find(|op| op.table == platform::TUPLES)?;
     let OpKind::Upsert { fields } = &op.kind else { return None };
@@ -189,9 +189,8 @@ fn tuple_of(change: &Change) -> Option<&str> {
     })
 }
 
-/// Returns the time and the JSON of an audit log entry. For a login, appends the country of the address if the address
-/// list contains it.
-fn leaf(addresses: Option<&Addresses>, mut leaf: Vec<u8>) -> (Option<u64>, Bytes) {
+/// Returns the time and the JSON of an audit log entry. A login gets the country of its address, if that is listed.
+fn parse_audit_entry(addresses: Option<&Addresses>, mut leaf: Vec<u8>) -> (Option<u64>, Bytes) {
     #[derive(serde::Deserialize)]
     struct Leaf<'a> {
         time_ms: u64,
@@ -200,6 +199,7 @@ fn leaf(addresses: Option<&Addresses>, mut leaf: Vec<u8>) -> (Option<u64>, Bytes
         #[serde(borrow, default)]
         address: Option<Cow<'a, str>>,
     }
+    // Without a list of addresses only the time is needed, so the JSON is not parsed.
     if let Some(time_ms) = leading_time(&leaf).filter(|_| addresses.is_none()) {
         return (Some(time_ms), leaf.into());
     }
@@ -221,7 +221,7 @@ fn leading_time(leaf: &[u8]) -> Option<u64> {
     str::from_utf8(digits).ok()?.parse().ok()
 }
 
-fn place_of(node: &Node, stream: &str) -> Option<(Arc<dyn StateStore>, Keyspace)> {
+fn storage_of(node: &Node, stream: &str) -> Option<(Arc<dyn StateStore>, Keyspace)> {
     if stream.starts_with("events/") {
         return Some((node.home().machine.read_space(), keys::EVENT));
     }

@@ -2,7 +2,7 @@
 //! region's event log for detection.
 
 use super::audit_source;
-use super::event_log::{KnownBy, Taken, take_in};
+use super::event_log::{Dedup, Taken, append};
 use crate::config::DetectionConfig;
 use anyhow::{Context, bail};
 use async_trait::async_trait;
@@ -39,10 +39,7 @@ pub fn folder(data: &Path) -> PathBuf {
     data.join("pipeline")
 }
 
-/// Reads and checks the topology of a configuration.
-///
-/// # Errors
-/// Lists all faults, one per line.
+/// Reads and checks the topology of a configuration. The error lists all faults, one per line.
 pub fn topology(config: &DetectionConfig) -> anyhow::Result<Topology> {
     let (name, text, folder) = match &config.pipeline {
         Some(path) => {
@@ -53,7 +50,7 @@ pub fn topology(config: &DetectionConfig) -> anyhow::Result<Topology> {
                 folder,
             )
         }
-        None => ("[detection]".to_owned(), written_out(config)?, PathBuf::from(".")),
+        None => ("[detection]".to_owned(), default_topology(config)?, PathBuf::from(".")),
     };
     let (topology, findings) = Topology::read(&name, &text, folder);
     if findings.is_empty() {
@@ -68,7 +65,7 @@ pub fn look(topology: &Topology, file: &str) -> Vec<Finding> {
 }
 
 /// Builds the topology from the source settings in `[detection]`, for configurations without a topology file.
-fn written_out(config: &DetectionConfig) -> anyhow::Result<String> {
+fn default_topology(config: &DetectionConfig) -> anyhow::Result<String> {
     let mut sources = toml::Table::new();
     let listen = |mode: &str, address: std::net::SocketAddr| {
         toml::toml! { type = "syslog" }
@@ -90,11 +87,7 @@ fn written_out(config: &DetectionConfig) -> anyhow::Result<String> {
     Ok(toml::to_string(&root)?)
 }
 
-/// Opens the webhook of the `[detection]` settings. It receives notifications about incidents, calls to people and
-/// tickets.
-///
-/// # Errors
-/// The address or the secret is invalid.
+/// Opens the webhook of `[detection]` for incidents, pages and tickets. Fails if its address or secret is invalid.
 pub fn webhook(config: &DetectionConfig, clock: &Arc<dyn Clock>) -> anyhow::Result<Option<Arc<dyn Sink>>> {
     let Some(webhook) = &config.webhook else { return Ok(None) };
     let topics = BTreeSet::from([Topic::Incident, Topic::Page, Topic::Ticket]);
@@ -115,10 +108,10 @@ pub struct RunningPipeline {
     pub(crate) monitor: Monitor,
     /// The folder with the dead letters.
     pub(crate) dead_letters: PathBuf,
-    /// The way to its files.
+    /// The encryption of its files.
     pub(crate) files: Files,
     /// A lock that admits one request on dead letters at a time.
-    pub(crate) turn: Arc<tokio::sync::Mutex<()>>,
+    pub(crate) lock: Arc<tokio::sync::Mutex<()>>,
 }
 
 /// A topology with its open sinks.
@@ -131,10 +124,7 @@ pub struct Intake {
 }
 
 impl Intake {
-    /// Reads the topology of a configuration and opens its sinks.
-    ///
-    /// # Errors
-    /// The topology is invalid, or a sink cannot be opened.
+    /// Reads the topology of a configuration and opens its sinks. Fails if it is invalid or a sink cannot be opened.
     pub fn load(
         config: &DetectionConfig,
         addresses: Option<Arc<Addresses>>,
@@ -143,6 +133,7 @@ impl Intake {
         let topology = topology(config)?;
         let sinks = open_sinks(&topology, clock).map_err(|(name, error)| anyhow::anyhow!("sink {name}: {error}"))?;
         let (mut own_sources, mut works) = (BTreeMap::new(), Vec::new());
+        // The audit logs are read only if the topology routes the source `audit` to some sink.
         if !Plan::new(&topology)?.reached_from(AUDIT).is_empty() {
             let (stream, reader) = audit_source::open(addresses);
             own_sources.insert(AUDIT.into(), Box::new(stream) as Box<dyn Source>);
@@ -151,18 +142,12 @@ impl Intake {
         Ok(Self { topology, sinks, own_sources, works })
     }
 
-    /// Returns the sinks for notifications about alerts and incidents.
-    ///
-    /// # Errors
-    /// A transform cannot be opened.
+    /// Returns the sinks for notifications about alerts and incidents. Fails if a transform cannot be opened.
     pub fn outbound(&self) -> anyhow::Result<Vec<Arc<dyn Sink>>> {
         Ok(outbound(&self.topology, &self.sinks)?)
     }
 
-    /// Starts the pipeline.
-    ///
-    /// # Errors
-    /// A component cannot be opened.
+    /// Starts the pipeline. Fails if a component cannot be opened.
     pub async fn start(
         self,
         node: &Arc<Node>,
@@ -182,20 +167,20 @@ impl Intake {
             inlets: BTreeMap::from([(DETECTOR.into(), Arc::new(log) as Arc<dyn Inlet>)]),
             own_sources: self.own_sources,
             sinks: self.sinks,
-            witness: Some(Arc::new(Register(Arc::clone(node)))),
+            witness: Some(Arc::new(DeadLetterAudit(Arc::clone(node)))),
         };
         let dead_letters = dead_letters_folder(&host.folder);
         let pipeline = Pipeline::start(&self.topology, host).await.context("the pipeline")?;
-        let piped = RunningPipeline { monitor: pipeline.monitor(), dead_letters, files, turn: Arc::default() };
-        Ok((pipeline, piped))
+        let running = RunningPipeline { monitor: pipeline.monitor(), dead_letters, files, lock: Arc::default() };
+        Ok((pipeline, running))
     }
 }
 
 /// Writes operations on dead letters to the audit log.
-struct Register(Arc<Node>);
+struct DeadLetterAudit(Arc<Node>);
 
 #[async_trait]
-impl Witness for Register {
+impl Witness for DeadLetterAudit {
     async fn saw(&self, act: &Act) -> bool {
         let node = &self.0;
         let action = match act.doing {
@@ -229,8 +214,7 @@ struct RegionLog {
     topology: Topology,
 }
 
-/// Assigns events to a tenant.
-fn of(tenant: &str, events: impl IntoIterator<Item = RawEvent>) -> Vec<Taken> {
+fn with_tenant(tenant: &str, events: impl IntoIterator<Item = RawEvent>) -> Vec<Taken> {
     events.into_iter().map(|raw| Taken { raw, tenant: Some(tenant.to_owned()) }).collect()
 }
 
@@ -253,8 +237,7 @@ impl RegionLog {
 impl Inlet for RegionLog {
     async fn take(&self, tenant: &str, events: Vec<RawEvent>) -> Result<(), Refused> {
         self.admit(tenant)?;
-        // Sources that are read again after a crash deliver each stream in order, so that duplicates are recognised by
-        // position.
+        // Sources that are read again after a crash deliver each stream in order: positions reveal their duplicates.
         let mut streams: BTreeMap<Arc<str>, Vec<RawEvent>> = BTreeMap::new();
         let mut others = Vec::new();
         for event in events {
@@ -272,11 +255,11 @@ impl Inlet for RegionLog {
         };
         let later = |problem: api::problem::Problem| Refused::Later(problem.to_string());
         if !others.is_empty() {
-            let known = KnownBy::Each(others.iter().map(|event| Some(identity(event))).collect());
-            take_in(&self.node, of(tenant, others), known, &draft).await.map_err(later)?;
+            let dedup = Dedup::Each(others.iter().map(|event| Some(identity(event))).collect());
+            append(&self.node, with_tenant(tenant, others), dedup, &draft).await.map_err(later)?;
         }
         for (stream, events) in streams {
-            take_in(&self.node, of(tenant, events), KnownBy::Place(&stream), &draft).await.map_err(later)?;
+            append(&self.node, with_tenant(tenant, events), Dedup::Position(&stream), &draft).await.map_err(later)?;
         }
         Ok(())
     }

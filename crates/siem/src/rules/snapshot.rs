@@ -18,7 +18,6 @@ pub struct RuleSnapshot {
 }
 
 impl RuleSnapshot {
-    /// Creates a value without a forecast.
     pub fn of(rules: impl Into<Arc<RuleSet>>) -> Self {
         Self { rules: rules.into(), forecast: None }
     }

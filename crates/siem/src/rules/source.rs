@@ -68,7 +68,7 @@ runbooks!(
     "tenant_deleted",
 );
 
-/// The sources of a node's rules.
+/// The built-in pack, a folder, or both. A file in the folder replaces the pack's file of the same name.
 #[derive(Clone, Debug)]
 pub struct RuleSource {
     with_pack: bool,
@@ -96,14 +96,11 @@ impl RuleSource {
     pub fn runbook(&self, header: &Header) -> Option<String> {
         let name = header.runbook.as_deref()?;
         let own = self.folder.as_deref().and_then(|folder| read_beside(folder, &header.file, name));
-        let brought = || RUNBOOKS.iter().find(|(known, _)| self.with_pack && *known == name);
-        own.or_else(|| brought().map(|(_, text)| (*text).to_owned()))
+        let built_in = || RUNBOOKS.iter().find(|(known, _)| self.with_pack && *known == name);
+        own.or_else(|| built_in().map(|(_, text)| (*text).to_owned()))
     }
 
-    /// Loads the rules. Also returns the errors of the rules that were left out.
-    ///
-    /// # Errors
-    /// The error in the folder's `packs.toml`, with its file and line.
+    /// Returns the rules, and the errors of those left out. Fails, with file and line, if `packs.toml` is faulty.
     pub fn load(&self) -> Result<(RuleSet, Vec<RuleError>), RuleError> {
         let own = |(name, text): &(&str, &str)| ((*name).to_owned(), (*text).to_owned());
         let pack = if self.with_pack { PACK.iter().map(own).collect() } else { Vec::new() };

@@ -1,8 +1,8 @@
 //! The archive worker: copies this region's events, in order, into the node's archive.
 //!
 //! Every node of a region archives the region's events on its own disk. So any node can answer a search, and a lost
-//! disk is filled again from a neighbour ([`copy`]) and the region's log. Removals are written to the audit log first. Events whose removal cannot
-//! be recorded are kept.
+//! disk is filled again from a neighbour ([`copy`]) and the region's log. Removals are written to the audit log first.
+//! Events whose removal cannot be recorded are kept.
 
 use super::worker::{ArchiveWorker, RETRY, blocking};
 use super::{Search, copy};
@@ -32,21 +32,19 @@ use tokio::sync::Semaphore;
 
 /// The archive's folder in the node's data directory.
 pub const FOLDER: &str = "archive";
-/// The interval between two maintenance runs.
 const MAINTAIN_EVERY_MS: u64 = 60_000;
 /// The interval at which unwritten events are checked if nothing new arrives.
 const TICK: Duration = Duration::from_secs(5);
 /// The time for which new events are gathered, so that a few events cost little each.
 const GATHER: Duration = Duration::from_millis(250);
-/// The longest time that one maintenance run merges files, so that new events do not wait longer. The next run
-/// continues.
+/// The longest time for which a maintenance run merges files while new events wait. The next run continues.
 const COMPACT_MS_MAX: u64 = 5_000;
 /// The maximum number of search programs that are being started at the same time.
 const STARTS_MAX: usize = 2;
-/// The period that a forecast evaluates.
 const FORECAST_MS: u64 = 24 * 3_600_000;
 
-/// Opens the node's archive. The region's log may be removing events that a node had archived before it `has_lost` its disk.
+/// Opens the node's archive. A new one is first filled from another node (`is_awaited`) if the region's logs lack old
+/// events, or may lack them because the region was restored or this node `has_lost` its disk.
 pub fn open(
     node: &Node,
     config: &ArchiveConfig,
@@ -56,13 +54,14 @@ pub fn open(
     has_lost: bool,
 ) -> anyhow::Result<ArchiveWorker> {
     let archive = Archive::open_with(&data.join(FOLDER), files).context("it cannot be opened")?;
-    let has_begun_anew = node.region.incarnation > 0;
+    let is_restored = node.region.incarnation > 0;
+    // The logs have purged events that this archive never got. Record the gap, so that searches report it.
     if !archive.is_new() && copy::lacks(node, &archive) {
         archive.note_gap(node.world.clock.wall_ms())?;
     }
     Ok(ArchiveWorker {
         is_awaited: Arc::new(AtomicBool::new(
-            archive.is_new() && (has_lost || has_begun_anew || copy::lacks(node, &archive)),
+            archive.is_new() && (has_lost || is_restored || copy::lacks(node, &archive)),
         )),
         archive: Arc::new(archive),
         jobs: Jobs::default(),
@@ -90,6 +89,7 @@ pub async fn run(search: Arc<Search>) {
         copy::fill(node, &worker.archive).await;
         worker.is_awaited.store(false, Ordering::Release);
     }
+    // The archive is stuck if it is full of events under legal hold. Nothing is read then, and that is audited once.
     let (mut maintained_ms, mut is_stuck, mut is_recorded) = (0, false, false);
     for number in 0_usize.. {
         let now_ms = node.world.clock.wall_ms();
@@ -100,12 +100,13 @@ pub async fn run(search: Arc<Search>) {
             is_recorded = is_stuck && (is_recorded || record_stuck(node, worker).await);
         }
         let reader = Arc::clone(&search);
-        let read = move |archive: &Archive| if is_stuck { 0 } else { read(&reader, archive, number, now_ms) };
+        let read = move |archive: &Archive| if is_stuck { 0 } else { read_streams(&reader, archive, number, now_ms) };
         match round(&worker.archive, now_ms, read).await {
             None => {
                 node.metrics.archive_errors.inc();
                 tokio::time::sleep(RETRY).await;
             }
+            // At least a full batch was read, so more may be waiting: continue without a pause.
             Some(count) if count >= streams::TURN => {}
             Some(count) => {
                 if count == 0 {
@@ -127,18 +128,18 @@ async fn round(
     if archive.is_full(now_ms) {
         let full = Arc::clone(archive);
         let rolled = blocking(move || full.roll(now_ms)).await?;
-        let told = |error: &archive::ArchiveError| {
+        let log_error = |error: &archive::ArchiveError| {
             tracing::error!(%error, "events cannot be archived: they wait in the region's log");
         };
-        rolled.inspect_err(told).ok()?;
+        rolled.inspect_err(log_error).ok()?;
     }
     // Parsing takes time, so it runs on a thread for blocking work.
     let archive = Arc::clone(archive);
     blocking(move || read(&archive)).await
 }
 
-/// Reads one turn of every stream, or of as many as there is room for. Each round begins with a different stream.
-fn read(search: &Search, archive: &Archive, number: usize, now_ms: u64) -> usize {
+/// Reads one batch of every stream, or of as many as there is room for. Round `number` selects the first stream.
+fn read_streams(search: &Search, archive: &Archive, number: usize, now_ms: u64) -> usize {
     let node = &*search.node;
     let mut names = streams::names(node);
     let first = number % names.len().max(1);
@@ -161,7 +162,7 @@ fn read(search: &Search, archive: &Archive, number: usize, now_ms: u64) -> usize
             count += 1;
             match taken {
                 Some(taken) => {
-                    take(|name| node.control().tenant(name).is_some(), archive, &stream, sequence, taken, now_ms)
+                    ingest(|name| node.control().tenant(name).is_some(), archive, &stream, sequence, taken, now_ms)
                 }
                 // The reader of the stream has already logged the error.
                 None => archive.take(&stream, sequence, None, now_ms),
@@ -171,7 +172,7 @@ fn read(search: &Search, archive: &Archive, number: usize, now_ms: u64) -> usize
     count
 }
 
-fn take(is_known: impl Fn(&str) -> bool, archive: &Archive, stream: &str, sequence: u64, taken: Taken, now_ms: u64) {
+fn ingest(is_known: impl Fn(&str) -> bool, archive: &Archive, stream: &str, sequence: u64, taken: Taken, now_ms: u64) {
     let source = taken.raw.source;
     if source == SourceKind::Audit {
         return archive.take_audit(stream, sequence, &taken.raw, is_known, now_ms);
@@ -188,11 +189,12 @@ fn take(is_known: impl Fn(&str) -> bool, archive: &Archive, stream: &str, sequen
 /// Removes expired events, merges small files and updates metrics. Returns whether the archive can take nothing more.
 pub async fn maintain(node: &Node, worker: &ArchiveWorker, now_ms: u64) -> bool {
     let mut policy = worker.policy(node);
+    // `leaving` lists what the policy would remove now. If that is nothing, `retain` may run without an audit.
     let mut may_remove = worker.archive.leaving(&policy, now_ms).is_empty();
-    // This node may not have heard of a legal hold yet.
+    // This node may not know of a new legal hold yet, so it confirms its control plane before it removes anything.
     if !may_remove && node.confirmed_now().await.is_some() {
         policy = worker.policy(node);
-        may_remove = record(node, &worker.archive.leaving(&policy, now_ms)).await;
+        may_remove = audit_removals(node, &worker.archive.leaving(&policy, now_ms)).await;
     }
     if may_remove {
         let (archive, policy) = (Arc::clone(&worker.archive), policy.clone());
@@ -206,7 +208,7 @@ pub async fn maintain(node: &Node, worker: &ArchiveWorker, now_ms: u64) -> bool 
     if let Some(Err(error)) = blocking(compact).await {
         tracing::error!(%error, "files of the archive cannot be merged");
     }
-    count(node, worker);
+    update_metrics(node, worker);
     worker.archive.is_stuck(&policy, now_ms)
 }
 
@@ -226,7 +228,7 @@ fn draft(node: &Node, action: audit::Action, resource: String) -> AuditDraft {
 }
 
 /// Writes an audit log entry for each removal. Returns `false` if one cannot be written.
-async fn record(node: &Node, leaving: &[Removed]) -> bool {
+async fn audit_removals(node: &Node, leaving: &[Removed]) -> bool {
     for removed in leaving {
         let action = if removed.why == Why::Full { audit::Action::ArchiveEvict } else { audit::Action::ArchiveExpire };
         let old = serde_json::json!({"rows": removed.rows, "bytes": removed.size_bytes, "node": node.local.name});
@@ -245,7 +247,7 @@ async fn record(node: &Node, leaving: &[Removed]) -> bool {
     true
 }
 
-fn count(node: &Node, worker: &ArchiveWorker) {
+fn update_metrics(node: &Node, worker: &ArchiveWorker) {
     let files = worker.archive.files();
     let rows: u64 = files.iter().map(|file| file.name.rows).sum();
     let metric = |what, value: u64| node.metrics.archive.with_label_values(&[what]).set(value as f64);
@@ -289,7 +291,7 @@ mod tests {
             Taken { raw, tenant: tenant.map(str::to_owned) }
         };
         for (sequence, tenant) in (0..).zip([Some("acme"), None, Some("../up")]) {
-            take(|_| false, &archive, STREAM, sequence, event(tenant), 1_000);
+            ingest(|_| false, &archive, STREAM, sequence, event(tenant), 1_000);
         }
         archive.roll(1_000).unwrap();
         let mut rows: Vec<(String, u64)> =

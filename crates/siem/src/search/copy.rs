@@ -1,4 +1,4 @@
-//! Copies the archive of a neighbour into the new one of this node, if the region's logs no longer have all its events.
+//! Fills this node's new archive from another node of the region, if the region's logs no longer have all events.
 
 use super::Search;
 use super::worker::{RETRY, blocking};
@@ -17,10 +17,9 @@ use transport::{FrameStream, Service};
 /// The request, and the response of a node that has no archive either.
 const REQUEST: &[u8] = b"archive";
 const NOTHING: &[u8] = b"nothing";
-/// The time for which a neighbour that does not respond is waited for. New events wait in the region's log meanwhile.
-const PATIENCE: Duration = Duration::from_secs(600);
-/// The time that a neighbour has for one piece.
-const PIECE_WAIT: Duration = Duration::from_secs(60);
+/// The time after which no further attempt begins. New events wait in the region's log meanwhile.
+const COPY_TIMEOUT: Duration = Duration::from_secs(600);
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Returns whether the region's logs have removed events that an archive has not got.
 pub(super) fn lacks(node: &Node, archive: &Archive) -> bool {
@@ -35,7 +34,8 @@ pub(super) fn lacks(node: &Node, archive: &Archive) -> bool {
 pub(super) async fn fill(node: &Node, archive: &Arc<Archive>) {
     let mut others: Vec<NodeId> =
         node.region.nodes.iter().map(|one| one.id).filter(|id| *id != node.local.id).collect();
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + COPY_TIMEOUT;
+    // A node without an archive is dropped, and one that fails is asked again, until none is left or the time is up.
     while let Some(from) = others.pop().filter(|_| Instant::now() < until) {
         match receive(node, from, archive).await {
             Ok(true) => return tracing::info!(from = node.node_name(from), "the archive of events was copied"),
@@ -47,6 +47,7 @@ pub(super) async fn fill(node: &Node, archive: &Arc<Archive>) {
             }
         }
     }
+    // Nothing is missing if the region was never restored (incarnation 0) and its logs still have all events.
     if node.region.incarnation == 0 && !lacks(node, archive) {
         return;
     }
@@ -57,17 +58,18 @@ pub(super) async fn fill(node: &Node, archive: &Arc<Archive>) {
     }
 }
 
-/// Returns whether the neighbour had an archive.
+/// Imports the archive of another node. Returns `false` if that has none.
 async fn receive(node: &Node, from: NodeId, archive: &Arc<Archive>) -> anyhow::Result<bool> {
-    let mut stream = timeout(PIECE_WAIT, node.world.link.open(from, Service::Status)).await??;
+    let mut stream = timeout(CHUNK_TIMEOUT, node.world.link.open(from, Service::Status)).await??;
     stream.send(Bytes::from_static(REQUEST)).await?;
     let mut import = Import::new(Arc::clone(archive));
     loop {
-        let piece = timeout(PIECE_WAIT, stream.receive()).await??.context("it is starting, or has stopped sending")?;
-        if piece == NOTHING {
+        let chunk =
+            timeout(CHUNK_TIMEOUT, stream.receive()).await??.context("it is starting, or has stopped sending")?;
+        if chunk == NOTHING {
             return Ok(false);
         }
-        let taken = blocking(move || import.take(&piece).map(|is_last| (!is_last).then_some(import)));
+        let taken = blocking(move || import.take(&chunk).map(|is_last| (!is_last).then_some(import)));
         match taken.await.context("the work has ended early")?? {
             Some(rest) => import = rest,
             None => return Ok(true),
@@ -77,7 +79,7 @@ async fn receive(node: &Node, from: NodeId, archive: &Arc<Archive>) -> anyhow::R
 
 /// Sends the archive to a node of this region.
 pub async fn serve(search: &Search, mut stream: Box<dyn FrameStream>) {
-    if !matches!(timeout(PIECE_WAIT, stream.receive()).await, Ok(Ok(Some(request))) if request == REQUEST) {
+    if !matches!(timeout(CHUNK_TIMEOUT, stream.receive()).await, Ok(Ok(Some(request))) if request == REQUEST) {
         return;
     }
     let export = match search.opened.get() {
@@ -86,17 +88,17 @@ pub async fn serve(search: &Search, mut stream: Box<dyn FrameStream>) {
         None => return,
         _ => None,
     };
-    let (pieces, mut read) = tokio::sync::mpsc::channel(2);
+    let (sender, mut chunks) = tokio::sync::mpsc::channel(2);
     tokio::task::spawn_blocking(move || {
-        let send = |piece: &[u8]| pieces.blocking_send(Bytes::copy_from_slice(piece)).map_err(std::io::Error::other);
+        let send = |chunk: &[u8]| sender.blocking_send(Bytes::copy_from_slice(chunk)).map_err(std::io::Error::other);
         let sent = export.map_or_else(|| send(NOTHING), |export| export.send(send));
         sent.unwrap_or_else(|error| tracing::warn!(%error, "the archive of events was not sent"));
     });
-    while let Some(piece) = read.recv().await {
-        if !matches!(timeout(PIECE_WAIT, stream.send(piece)).await, Ok(Ok(()))) {
+    while let Some(chunk) = chunks.recv().await {
+        if !matches!(timeout(CHUNK_TIMEOUT, stream.send(chunk)).await, Ok(Ok(()))) {
             return;
         }
     }
     // Closing the stream would drop what is still on its way.
-    let _ = timeout(PIECE_WAIT, stream.receive()).await;
+    let _ = timeout(CHUNK_TIMEOUT, stream.receive()).await;
 }

@@ -1,48 +1,44 @@
 //! Explanations why an event is part of an alert. The event comes from the archive, under the permissions of a search.
 
 use super::Search;
-use super::jobs::{EVERY, Whose};
+use super::jobs::{ALL, Scope};
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::{Caller, EventExplanation, FieldMatch, RuleMatch};
+use api::types::{EventExplanation, FieldMatch, RuleMatch, Who};
 use archive::merge::Merge;
 use archive::question::Progress;
 use archive::{Archive, Span};
 use detection::normalise::normalise_for;
 use detection::report::{Explanation, Part, explain_all};
 use detection::{Alert, Event, EventSummary, SourceKind};
-use identity::{Action, Session};
+use identity::Action;
 use replica::auth::authorize::ABSENT;
 use replica::problems::internal;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The time for finding the event among those of its millisecond. After it, the event counts as missing.
+/// The time limit for finding the event among those of its millisecond. After it, the event counts as missing.
 const FIND_WITHIN: Duration = Duration::from_secs(5);
 
 impl Search {
     /// Explains an event of an alert that the session may see.
-    pub(crate) async fn explain(
-        &self,
-        caller: &Caller,
-        session: &Session,
-        alert: &Alert,
-        event: &str,
-    ) -> ApiResult<EventExplanation> {
+    pub(crate) async fn explain(&self, who: &Who, alert: &Alert, event: &str) -> ApiResult<EventExplanation> {
         let summary = alert.events.iter().find(|summary| summary.id.to_string() == event);
         let summary = Arc::clone(summary.ok_or(Problem::not_found("event"))?);
-        let sees_all = self.node.capability(session).permits(Action::EventSearch, ABSENT).is_ok();
-        let whose = self.whose(caller, session, sees_all.then_some(EVERY)).await?;
+        // `ABSENT` is the id of no tenant, so only a permission for all tenants covers it. Others search their own.
+        let sees_all = self.node.capability(&who.session).permits(Action::EventSearch, ABSENT).is_ok();
+        let scope = self.scope(who, sees_all.then_some(ALL)).await?;
         let span = Span { from_ms: summary.time_ms, to_ms: summary.time_ms + 1 };
         let worker = self.worker()?;
-        let _turn = worker.starts.acquire().await.map_err(|error| internal("nothing closes it", &error))?;
+        let _permit = worker.starts.acquire().await.map_err(|error| internal("nothing closes it", &error))?;
         let archive = Arc::clone(&worker.archive);
-        let found = tokio::task::spawn_blocking(move || find(&archive, &whose, span, &summary)).await;
+        let found = tokio::task::spawn_blocking(move || find(&archive, &scope, span, &summary)).await;
         let found = found.map_err(|error| internal("an event could not be read", &error))?;
         let (tenant, found) = found.ok_or(Problem::not_found("event"))?;
-        let asked = serde_json::json!({"event": event});
-        self.on_record(caller, session, audit::Action::EventsSearch, &tenant, (&asked, span)).await?;
+        let request = serde_json::json!({"event": event});
+        self.audit_search(who, audit::Action::EventsSearch, &tenant, (&request, span)).await?;
         let rules = Arc::clone(&self.rules.borrow().rules);
+        // A correlation is explained by those of its rules on single events that match the event.
         let parts = rules.made_of(&alert.rule.id);
         let explained = parts.iter().flat_map(|rule| explain_all(&rules, Some(&*rule.header.reference.id), &found));
         let matches = explained.filter(|explanation| explanation.matches).map(rule_match).collect();
@@ -50,14 +46,15 @@ impl Search {
     }
 }
 
-/// Returns an event with its tenant, if the archive has it and the session may see it.
-fn find(archive: &Archive, whose: &Whose, span: Span, wanted: &EventSummary) -> Option<(Arc<str>, Event)> {
+/// Returns an event with its tenant, if the archive yields it within [`FIND_WITHIN`] and the session may see it.
+fn find(archive: &Archive, scope: &Scope, span: Span, wanted: &EventSummary) -> Option<(Arc<str>, Event)> {
     let progress = Progress::default();
     progress.limit(FIND_WITHIN);
-    let events = Merge::new(archive.snapshot(&whose.tenants, span), span, &whose.audit, &progress);
+    let events = Merge::new(archive.snapshot(&scope.tenants, span), span, &scope.audit, &progress);
     events.take_while(|_| progress.end().is_ok()).find_map(|arrived| {
         let event = normalise_for(&arrived.raw, arrived.owner()).ok().filter(|event| event.id == wanted.id)?;
-        let is_visible = arrived.raw.source != SourceKind::Audit || whose.audit.has(&arrived.tenant, &event);
+        // Audit log entries need more than the permission to search: `scope.audit` says which the session may read.
+        let is_visible = arrived.raw.source != SourceKind::Audit || scope.audit.has(&arrived.tenant, &event);
         is_visible.then_some((arrived.tenant, event))
     })
 }

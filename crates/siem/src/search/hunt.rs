@@ -1,11 +1,11 @@
-//! Requests for hunts: selects the rules and the stored events, and starts the job.
+//! Requests for hunts, which run detection rules over stored events: selects rules and events, and starts the job.
 
 use super::Search;
-use super::jobs::{EVERY, Whose, left_out, looked_at};
+use super::jobs::{ALL, Scope, empty_result_note, exclusion_note};
 use super::worker::ArchiveWorker;
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::{Caller, EventHunt, JobView};
+use api::types::{EventHunt, JobView, Who};
 use archive::hunt::{self, Found, Hunt};
 use archive::job::Outcome;
 use archive::question::{Limits, Progress};
@@ -13,7 +13,6 @@ use archive::{Span, Tenants};
 use detection::engine::Options;
 use detection::rules::{RuleSet, load_texts_with};
 use detection::sigma::{Pipeline, RuleError};
-use identity::Session;
 use model::TenantId;
 use replica::problems::internal;
 use serde_json::{Value, json};
@@ -23,46 +22,44 @@ use std::sync::Arc;
 const NAMED_MAX: usize = 64;
 
 impl Search {
-    /// Starts a hunt.
-    pub async fn hunt_events(&self, caller: &Caller, session: &Session, request: EventHunt) -> ApiResult<JobView> {
-        let whose = self.whose(caller, session, request.tenant.as_deref()).await?;
+    pub async fn hunt_events(&self, who: &Who, request: EventHunt) -> ApiResult<JobView> {
+        let scope = self.scope(who, request.tenant.as_deref()).await?;
         let span = self.span(request.from_ms, request.to_ms)?;
-        let is_platform = session.tenant() == TenantId::PLATFORM;
-        let hunt = self.hunt(is_platform, &whose, span, &request).await?;
-        let question = if request.only.is_empty() {
+        let is_platform = who.session.tenant() == TenantId::PLATFORM;
+        let hunt = self.plan_hunt(is_platform, &scope, span, &request).await?;
+        let summary = if request.only.is_empty() {
             format!("{} rules", hunt.rules.rules().len() + hunt.rules.correlations().len())
         } else {
             request.only.join(", ")
         };
-        let sent = sent(&request, &hunt.rules);
-        let asked = json!({"rules": question, "sent": sent, "from_ms": span.from_ms, "to_ms": span.to_ms});
-        self.on_record(caller, session, audit::Action::EventsHunt, &whose.name, (&asked, span)).await?;
+        let sent = digest(&request, &hunt.rules);
+        let details = json!({"rules": summary, "sent": sent, "from_ms": span.from_ms, "to_ms": span.to_ms});
+        self.audit_search(who, audit::Action::EventsHunt, &scope.name, (&details, span)).await?;
         let archive = Arc::clone(&self.worker()?.archive);
-        let notes = left_out(&hunt.tenants, &hunt.audit).into_iter().chain(self.worker()?.gap_in(span));
-        let name = whose.name.clone();
+        let notes = exclusion_note(&hunt.tenants, &hunt.audit).into_iter().chain(self.worker()?.gap_in(span));
+        let name = scope.name.clone();
         let work = move |progress: &Arc<Progress>| match hunt::run(&archive, hunt, Limits::default(), progress) {
             Ok(found) => {
-                let notes = notes.chain(looked_at(&name, span, !found.alerts.is_empty())).collect();
+                let notes = notes.chain(empty_result_note(&name, span, !found.alerts.is_empty())).collect();
                 Outcome::Alerts(Arc::new(Found { notes, ..found }))
             }
             Err(error) => Outcome::Failed(Arc::new(error)),
         };
-        self.begin_job(session, "hunt", whose.name, question, request.wait_ms, work).await
+        self.begin_job(&who.session, "hunt", scope.name, summary, request.wait_ms, work).await
     }
 
-    async fn hunt(&self, is_platform: bool, whose: &Whose, span: Span, request: &EventHunt) -> ApiResult<Hunt> {
+    /// Selects the rules, from the request or else the node's own, and the audit logs that they may read (`audit`).
+    async fn plan_hunt(&self, is_platform: bool, scope: &Scope, span: Span, request: &EventHunt) -> ApiResult<Hunt> {
         let (rules, options, audit) = match &request.rules {
-            // Rules in the request are treated as rules of the tenant whose events they read. They see what the session
-            // may see.
+            // Rules in the request count as rules of the searched tenant. They see only what the session may see.
             Some(text) => {
-                let rules = sent_rules(text.clone(), request.pipelines.clone()).await?;
-                let tenant = if whose.name == EVERY { Options::default().tenant } else { whose.name.as_str().into() };
-                (rules.out_of_shadow(), Options { tenant, ..Options::default() }, whose.audit.clone())
+                let rules = parse_rules(text.clone(), request.pipelines.clone()).await?;
+                let tenant = if scope.name == ALL { Options::default().tenant } else { scope.name.as_str().into() };
+                (rules.out_of_shadow(), Options { tenant, ..Options::default() }, scope.audit.clone())
             }
-            // The platform's rules evaluate every audit log, as in live detection, and their alerts contain match
-            // records.
+            // The platform's rules evaluate every audit log, as in live detection.
             None if is_platform => (own_rules(self.worker()?).await?, Options::default(), Tenants::All.into()),
-            None => (own_rules(self.worker()?).await?.for_tenant(&whose.name), Options::default(), whose.audit.clone()),
+            None => (own_rules(self.worker()?).await?.for_tenant(&scope.name), Options::default(), scope.audit.clone()),
         };
         if rules.rules().is_empty() {
             return Err(Problem::invalid("rules", "there is no rule among them"));
@@ -77,12 +74,12 @@ impl Search {
         };
         let only = request.only.iter().map(id).collect::<ApiResult<_>>()?;
         let known_ms = self.node.world.clock.wall_ms();
-        Ok(Hunt { tenants: whose.tenants.clone(), audit, span, rules, only, options, known_ms })
+        Ok(Hunt { tenants: scope.tenants.clone(), audit, span, rules, only, options, known_ms })
     }
 }
 
 /// Describes the rules in a request for the audit log: their ids, and a hash that later proves which rules were run.
-fn sent(request: &EventHunt, rules: &RuleSet) -> Option<Value> {
+fn digest(request: &EventHunt, rules: &RuleSet) -> Option<Value> {
     let text = request.rules.as_ref()?;
     let mut hash = blake3::Hasher::new();
     for text in std::iter::once(text).chain(&request.pipelines) {
@@ -105,7 +102,7 @@ async fn own_rules(worker: &ArchiveWorker) -> ApiResult<RuleSet> {
 }
 
 /// Parses rules in a request with the pipelines in the request. One fault refuses all of them.
-async fn sent_rules(text: String, pipelines: Vec<String>) -> ApiResult<RuleSet> {
+async fn parse_rules(text: String, pipelines: Vec<String>) -> ApiResult<RuleSet> {
     let read = move || -> Result<RuleSet, RuleError> {
         let mut pipeline = Pipeline::default();
         for (number, text) in pipelines.iter().enumerate() {
@@ -137,12 +134,12 @@ mod tests {
         let of = |text: String, pipelines: &[&str]| {
             let pipelines = pipelines.iter().map(|text| (*text).to_owned()).collect();
             let rules = rules_of(&text);
-            sent(&EventHunt { rules: Some(text), pipelines, ..EventHunt::default() }, &rules).unwrap()
+            digest(&EventHunt { rules: Some(text), pipelines, ..EventHunt::default() }, &rules).unwrap()
         };
         let one = of(rule(1), &[]);
         assert_eq!(one["ids"], json!(["one"]));
         assert_eq!(one, of(rule(1), &[]));
         assert!(one["blake3"] != of(rule(2), &[])["blake3"] && one["blake3"] != of(rule(1), &["ocsf"])["blake3"]);
-        assert_eq!(sent(&EventHunt::default(), &rules_of(&rule(1))), None, "the node's own are in its configuration");
+        assert_eq!(digest(&EventHunt::default(), &rules_of(&rule(1))), None, "the node's own are in its configuration");
     }
 }

@@ -4,7 +4,7 @@ use super::Search;
 use super::worker::ArchiveWorker;
 use api::ApiResult;
 use api::problem::{Problem, Unavailable};
-use api::types::{ArchiveTenant, ArchiveView, Caller, EventSearch, JobList, JobState, JobView};
+use api::types::{ArchiveTenant, ArchiveView, EventSearch, JobList, JobState, JobView, Who};
 use archive::job::{About, Job, Outcome};
 use archive::layout::day_text;
 use archive::question::{self, Ask, Limits, Progress, Question};
@@ -20,9 +20,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// The default length of the searched time span.
 const SPAN_MS: u64 = 24 * 3_600_000;
-/// The default limit of rows.
 const ROWS_DEFAULT: usize = 1000;
 /// The number of rows in the response to the search request itself.
 const FIRST_ROWS: usize = 1000;
@@ -31,23 +29,24 @@ const WAIT_MS_DEFAULT: u64 = 5_000;
 const WAIT_MS_MAX: u64 = 20_000;
 const RETRY_AFTER: Duration = Duration::from_secs(2);
 /// The name that stands for all tenants.
-pub(super) const EVERY: &str = "*";
+pub(super) const ALL: &str = "*";
 /// The highest number of tenants in one search. Each of them is informed in its audit log.
-const EVERY_MAX: usize = 1000;
+const TENANTS_MAX: usize = 1000;
 /// The number of audit log entries that are written in parallel.
-const EVERY_AT_ONCE: usize = 64;
+const AUDITS_AT_ONCE: usize = 64;
 
 /// The events that a session may search.
-pub(super) struct Whose {
+pub(super) struct Scope {
     pub(super) tenants: Tenants,
-    /// The entries of their audit logs that it may see.
+    /// The tenants whose audit log it sees: `whole`, or `plain`, which is without the entries that name records.
     pub(super) audit: Audit,
+    /// The name of the searched tenant, or [`ALL`].
     pub(super) name: String,
 }
 
-/// Returns a note about excluded audit log entries. The note does not depend on whether there are any, because that
-/// could reveal something.
-pub(super) fn left_out(tenants: &Tenants, audit: &Audit) -> Vec<String> {
+/// Returns a note about excluded audit log entries, whether or not there are any, so that it reveals nothing.
+pub(super) fn exclusion_note(tenants: &Tenants, audit: &Audit) -> Vec<String> {
+    // The cases: all is visible; one's own tenant is searched; another one is; all tenants are.
     let what = if audit.whole == Tenants::All || audit.whole == *tenants {
         return Vec::new();
     } else if audit.plain == *tenants {
@@ -61,19 +60,19 @@ pub(super) fn left_out(tenants: &Tenants, audit: &Audit) -> Vec<String> {
 }
 
 /// If nothing was found, returns a note with the tenant and the time span that were searched.
-pub(super) fn looked_at(name: &str, span: Span, has_found: bool) -> Option<String> {
+pub(super) fn empty_result_note(name: &str, span: Span, has_found: bool) -> Option<String> {
     let moment =
         |ms: u64| jiff::Timestamp::from_millisecond(ms.cast_signed()).map_or("now".into(), |at| at.to_string());
-    let of = if name == EVERY { String::new() } else { format!(" of {name}") };
-    let said = || format!("only events{of} from {} to {} were looked at", moment(span.from_ms), moment(span.to_ms));
-    (!has_found).then(said)
+    let of = if name == ALL { String::new() } else { format!(" of {name}") };
+    let note = || format!("only events{of} from {} to {} were looked at", moment(span.from_ms), moment(span.to_ms));
+    (!has_found).then(note)
 }
 
 impl Search {
     /// Searches stored events. Returns the result, or the job's progress if it takes longer than the client waits. The
     /// search is in the audit log before it begins.
-    pub async fn search_events(&self, caller: &Caller, session: &Session, request: EventSearch) -> ApiResult<JobView> {
-        let whose = self.whose(caller, session, request.tenant.as_deref()).await?;
+    pub async fn search_events(&self, who: &Who, request: EventSearch) -> ApiResult<JobView> {
+        let scope = self.scope(who, request.tenant.as_deref()).await?;
         let span = self.span(request.from_ms, request.to_ms)?;
         let rows_max = request.limit.unwrap_or(ROWS_DEFAULT);
         if !(1..=question::ROWS_MAX).contains(&rows_max) {
@@ -88,30 +87,29 @@ impl Search {
         let searcher = self.searcher(at, &ask).await?;
         let (Ask::Text(text) | Ask::Sql(text) | Ask::Histogram(text, _)) = &ask;
         let text = text.clone();
-        let asked = serde_json::json!({at: text, "from_ms": span.from_ms, "to_ms": span.to_ms});
-        self.on_record(caller, session, audit::Action::EventsSearch, &whose.name, (&asked, span)).await?;
+        let details = serde_json::json!({at: text, "from_ms": span.from_ms, "to_ms": span.to_ms});
+        self.audit_search(who, audit::Action::EventsSearch, &scope.name, (&details, span)).await?;
         let archive = Arc::clone(&self.worker()?.archive);
-        let left_out = left_out(&whose.tenants, &whose.audit).into_iter().chain(self.worker()?.gap_in(span));
-        let question = Question { tenants: whose.tenants, audit: whose.audit, span, ask, rows_max };
-        let name = whose.name.clone();
+        let notes = exclusion_note(&scope.tenants, &scope.audit).into_iter().chain(self.worker()?.gap_in(span));
+        let question = Question { tenants: scope.tenants, audit: scope.audit, span, ask, rows_max };
+        let name = scope.name.clone();
         let work = move |progress: &Arc<Progress>| match searcher.run(&archive, &question, Limits::default(), progress)
         {
-            Ok(mut answer) => {
-                answer.notes.extend(left_out);
-                answer.notes.extend(looked_at(&name, span, !answer.rows.is_empty()));
-                Outcome::Rows(Arc::new(answer))
+            Ok(mut response) => {
+                response.notes.extend(notes);
+                response.notes.extend(empty_result_note(&name, span, !response.rows.is_empty()));
+                Outcome::Rows(Arc::new(response))
             }
             Err(error) => Outcome::Failed(Arc::new(error)),
         };
-        self.begin_job(session, "search", whose.name, text, request.wait_ms, work).await
+        self.begin_job(&who.session, "search", scope.name, text, request.wait_ms, work).await
     }
 
     /// Lists the session's searches and hunts. Operators of the cluster also see the jobs of others, but not their
     /// queries or results.
-    pub async fn event_jobs(&self, caller: &Caller, session: &Session) -> ApiResult<JobList> {
-        let capability =
-            self.node.permit(caller, session, Action::EventSearch, session.tenant(), "events/jobs").await?;
-        let owner = owner(session);
+    pub async fn event_jobs(&self, who: &Who) -> ApiResult<JobList> {
+        let capability = self.node.permit(who, Action::EventSearch, who.session.tenant(), "events/jobs").await?;
+        let owner = owner(&who.session);
         let manages = capability.permits(Action::ClusterManage, TenantId::PLATFORM).is_ok();
         let jobs = self.worker()?.jobs.list(if manages { None } else { Some(&owner) });
         let view = |(id, job): &(u128, Arc<Job>)| {
@@ -122,46 +120,37 @@ impl Search {
     }
 
     /// Returns one job with at most `limit` rows, skipping the first `after`.
-    pub async fn event_job(
-        &self,
-        caller: &Caller,
-        session: &Session,
-        id: u128,
-        after: usize,
-        limit: usize,
-    ) -> ApiResult<JobView> {
+    pub async fn event_job(&self, who: &Who, id: u128, after: usize, limit: usize) -> ApiResult<JobView> {
         // The access was audited when the job was started.
-        let job = self.own_job(caller, session, id).await?;
+        let job = self.own_job(who, id).await?;
         Ok(view(id, &job, after, limit))
     }
 
     /// Cancels a job, or deletes it if it has ended. Operators of the cluster can also cancel jobs of others, which is
     /// audited for their tenant.
-    pub async fn cancel_event_job(&self, caller: &Caller, session: &Session, id: u128) -> ApiResult<()> {
-        let capability =
-            self.node.permit(caller, session, Action::EventSearch, session.tenant(), "events/jobs").await?;
+    pub async fn cancel_event_job(&self, who: &Who, id: u128) -> ApiResult<()> {
+        let capability = self.node.permit(who, Action::EventSearch, who.session.tenant(), "events/jobs").await?;
         let job = self.worker()?.jobs.get(id).ok_or(Problem::not_found("job"))?;
-        if job.about.owner != owner(session) {
+        if job.about.owner != owner(&who.session) {
             capability.permits(Action::ClusterManage, TenantId::PLATFORM).map_err(|_| Problem::not_found("job"))?;
             let tenant = self.node.tenant_name(job.about.by);
-            let draft = self.node.draft(caller, session, audit::Action::EventsCancel);
+            let draft = self.node.draft(who, audit::Action::EventsCancel);
             let draft = AuditDraft {
                 tenant: tenant.or(draft.tenant.clone()),
                 resource: Some(format!("events/jobs/{id:032x}")),
                 ..draft
             };
-            self.node.record(session.tenant(), draft).await?;
+            self.node.record(who.session.tenant(), draft).await?;
         }
         self.worker()?.jobs.remove(id);
         Ok(())
     }
 
-    /// Describes this node's event archive.
-    pub async fn event_archive(&self, caller: &Caller, session: &Session) -> ApiResult<ArchiveView> {
-        self.node.permit(caller, session, Action::EventSearch, session.tenant(), "events/archive").await?;
-        self.node.viewed(caller, session, "events/archive").await?;
-        let is_platform = session.tenant() == TenantId::PLATFORM;
-        let own = self.node.tenant_name(session.tenant()).ok_or(Problem::not_found("tenant"))?;
+    pub async fn event_archive(&self, who: &Who) -> ApiResult<ArchiveView> {
+        self.node.permit(who, Action::EventSearch, who.session.tenant(), "events/archive").await?;
+        self.node.viewed(who, "events/archive").await?;
+        let is_platform = who.session.tenant() == TenantId::PLATFORM;
+        let own = self.node.tenant_name(who.session.tenant()).ok_or(Problem::not_found("tenant"))?;
         let worker = self.worker()?;
         let policy = worker.policy(&self.node);
         let control = self.node.control();
@@ -220,33 +209,31 @@ impl Search {
 
     /// Determines the events that the session may search. Sessions of a tenant may search its own events; those of the
     /// platform may also search events of other tenants if the policy permits it.
-    pub(super) async fn whose(&self, caller: &Caller, session: &Session, wanted: Option<&str>) -> ApiResult<Whose> {
-        let own = session.tenant();
-        let capability = self.node.permit(caller, session, Action::EventSearch, own, "events").await?;
+    pub(super) async fn scope(&self, who: &Who, wanted: Option<&str>) -> ApiResult<Scope> {
+        let own = who.session.tenant();
+        let capability = self.node.permit(who, Action::EventSearch, own, "events").await?;
         let own_name = self.node.tenant_name(own).ok_or(Problem::not_found("tenant"))?;
         let name = wanted.unwrap_or(&own_name);
         let tenants = if own != TenantId::PLATFORM {
             // To this session, other tenants do not exist. The attempt is audited.
-            Tenants::one(&self.node.own_tenant(caller, session, name).await?.name)
+            Tenants::one(&self.node.own_tenant(who, name).await?.name)
         } else {
             let control = self.node.control();
-            let others: Vec<TenantId> = if name == EVERY {
+            let others: Vec<TenantId> = if name == ALL {
                 control.tenants.keys().copied().collect()
             } else {
                 vec![control.tenant(name).ok_or(Problem::not_found("tenant"))?.id]
             };
             for tenant in others {
-                self.node
-                    .permit(caller, session, Action::EventSearch, tenant, &format!("tenants/{name}/events"))
-                    .await?;
+                self.node.permit(who, Action::EventSearch, tenant, &format!("tenants/{name}/events")).await?;
             }
-            if name == EVERY { Tenants::All } else { Tenants::one(name) }
+            if name == ALL { Tenants::All } else { Tenants::one(name) }
         };
         let audits = capability.permits(Action::AuditRead, own).is_ok();
         let whole = if audits { tenants.clone() } else { Tenants::none() };
         // Sessions that handle incidents may see the audit log entries of their own tenant that do not name records.
         let plain = if tenants.has(&own_name) { Tenants::one(&own_name) } else { Tenants::none() };
-        Ok(Whose { tenants, audit: Audit { whole, plain }, name: name.to_owned() })
+        Ok(Scope { tenants, audit: Audit { whole, plain }, name: name.to_owned() })
     }
 
     pub(super) fn span(&self, from_ms: Option<u64>, to_ms: Option<u64>) -> ApiResult<Span> {
@@ -261,48 +248,47 @@ impl Search {
     }
 
     /// Audits a search before it begins. The tenants whose events are searched see the entry.
-    pub(super) async fn on_record(
+    pub(super) async fn audit_search(
         &self,
-        caller: &Caller,
-        session: &Session,
+        who: &Who,
         action: audit::Action,
         name: &str,
-        (question, span): (&Value, Span),
+        (request, span): (&Value, Span),
     ) -> ApiResult<()> {
-        let draft = |tenant: Option<&str>, question: Value| {
-            let draft = self.node.draft(caller, session, action.clone());
+        let draft = |tenant: Option<&str>, request: Value| {
+            let draft = self.node.draft(who, action.clone());
             AuditDraft {
                 tenant: tenant.map(str::to_owned).or(draft.tenant.clone()),
                 resource: Some(format!("tenants/{}/events", tenant.unwrap_or(name))),
-                values: Some((None, Some(question.to_string()))),
+                values: Some((None, Some(request.to_string()))),
                 ..draft
             }
         };
-        if name != EVERY {
-            return self.node.record(session.tenant(), draft(Some(name), question.clone())).await;
+        if name != ALL {
+            return self.node.record(who.session.tenant(), draft(Some(name), request.clone())).await;
         }
-        let own = self.node.tenant_name(session.tenant());
+        let own = self.node.tenant_name(who.session.tenant());
         let tenants = self.worker()?.archive.tenants(span).into_iter();
         let others: Vec<Arc<str>> = tenants.filter(|tenant| own.as_deref() != Some(&**tenant)).collect();
-        if others.len() > EVERY_MAX {
-            let detail = format!("more than {EVERY_MAX} tenants have events in this span: narrow it, or name one");
+        if others.len() > TENANTS_MAX {
+            let detail = format!("more than {TENANTS_MAX} tenants have events in this span: narrow it, or name one");
             return Err(Problem::invalid("tenant", detail));
         }
-        self.node.record(session.tenant(), draft(None, question.clone())).await?;
+        self.node.record(who.session.tenant(), draft(None, request.clone())).await?;
         // A search of all tenants may reveal something about one tenant to another. Therefore each tenant only learns
         // that there was a search, by whom, and for which time span.
-        let span = serde_json::json!({"tenant": EVERY, "from_ms": span.from_ms, "to_ms": span.to_ms});
-        for some in others.chunks(EVERY_AT_ONCE) {
+        let span = serde_json::json!({"tenant": ALL, "from_ms": span.from_ms, "to_ms": span.to_ms});
+        for some in others.chunks(AUDITS_AT_ONCE) {
             let drafts =
-                some.iter().map(|tenant| self.node.record(session.tenant(), draft(Some(&**tenant), span.clone())));
+                some.iter().map(|tenant| self.node.record(who.session.tenant(), draft(Some(&**tenant), span.clone())));
             futures::future::try_join_all(drafts).await?;
         }
         Ok(())
     }
 
-    /// Starts the search program and lets it parse the query.
+    /// Starts the search program and lets it parse the query. `at` names the request's field, for errors.
     async fn searcher(&self, at: &'static str, ask: &Ask) -> ApiResult<Searcher> {
-        let _turn = self.worker()?.starts.acquire().await.map_err(|error| internal("nothing closes it", &error))?;
+        let _permit = self.worker()?.starts.acquire().await.map_err(|error| internal("nothing closes it", &error))?;
         let Some(program) = searcher::program() else {
             let detail = "the program holdfast-search is not installed beside this node's holdfast";
             return Err(Problem::unavailable(Unavailable::Starting, detail, RETRY_AFTER));
@@ -316,12 +302,13 @@ impl Search {
         })
     }
 
+    /// Starts a job, waits up to `wait_ms` for it, and returns its result or its progress.
     pub(super) async fn begin_job(
         &self,
         session: &Session,
         kind: &'static str,
         tenant: String,
-        question: String,
+        request: String,
         wait_ms: Option<u64>,
         work: impl FnOnce(&Arc<Progress>) -> Outcome + Send + 'static,
     ) -> ApiResult<JobView> {
@@ -329,7 +316,7 @@ impl Search {
         self.node.world.entropy.fill(&mut bytes);
         let id = u128::from_be_bytes(bytes);
         let began_ms = self.node.world.clock.wall_ms();
-        let about = About { owner: owner(session), by: session.tenant(), kind, tenant, question, began_ms };
+        let about = About { owner: owner(session), by: session.tenant(), kind, tenant, question: request, began_ms };
         let clock = Arc::clone(&self.node.world.clock);
         let job = self.worker()?.jobs.begin(id, about, move || clock.wall_ms(), work);
         let job = job.map_err(|_| Problem::TooMany { retry_after: RETRY_AFTER })?;
@@ -338,10 +325,10 @@ impl Search {
         Ok(view(id, &job, 0, FIRST_ROWS))
     }
 
-    async fn own_job(&self, caller: &Caller, session: &Session, id: u128) -> ApiResult<Arc<Job>> {
-        self.node.permit(caller, session, Action::EventSearch, session.tenant(), "events/jobs").await?;
+    async fn own_job(&self, who: &Who, id: u128) -> ApiResult<Arc<Job>> {
+        self.node.permit(who, Action::EventSearch, who.session.tenant(), "events/jobs").await?;
         let job = self.worker()?.jobs.get(id);
-        job.filter(|job| job.about.owner == owner(session)).ok_or(Problem::not_found("job"))
+        job.filter(|job| job.about.owner == owner(&who.session)).ok_or(Problem::not_found("job"))
     }
 }
 
@@ -355,7 +342,6 @@ fn owner(session: &Session) -> String {
     format!("{}/{}", account.tenant, account.id)
 }
 
-/// Converts a job to a view with some of its rows.
 fn view(id: u128, job: &Job, after: usize, limit: usize) -> JobView {
     let progress = &job.progress;
     let number = |counter: &std::sync::atomic::AtomicU64| counter.load(Ordering::Relaxed);
@@ -372,7 +358,7 @@ fn view(id: u128, job: &Job, after: usize, limit: usize) -> JobView {
         rows_read: number(&progress.rows_read),
         rows_matched: number(&progress.rows_matched),
         problem: None,
-        broken: progress.skipped().into_iter().map(|(path, reason)| (name_of(&path), reason)).collect(),
+        broken: progress.skipped().into_iter().map(|(path, reason)| (relative_path(&path), reason)).collect(),
         columns: Vec::new(),
         rows: Vec::new(),
         next: None,
@@ -382,13 +368,13 @@ fn view(id: u128, job: &Job, after: usize, limit: usize) -> JobView {
     let mut total = 0;
     match job.outcome() {
         None => {}
-        Some(Outcome::Rows(answer)) => {
+        Some(Outcome::Rows(response)) => {
             view.state = JobState::Done;
-            view.columns.clone_from(&answer.columns);
-            view.truncated = answer.truncated;
-            view.notes.clone_from(&answer.notes);
-            view.rows = answer.rows.iter().skip(after).take(limit).cloned().collect();
-            total = answer.rows.len();
+            view.columns.clone_from(&response.columns);
+            view.truncated = response.truncated;
+            view.notes.clone_from(&response.notes);
+            view.rows = response.rows.iter().skip(after).take(limit).cloned().collect();
+            total = response.rows.len();
         }
         Some(Outcome::Alerts(found)) => {
             view.state = JobState::Done;
@@ -401,7 +387,7 @@ fn view(id: u128, job: &Job, after: usize, limit: usize) -> JobView {
         Some(Outcome::Failed(error)) => {
             let is_cancelled = matches!(*error, ArchiveError::Cancelled);
             view.state = if is_cancelled { JobState::Cancelled } else { JobState::Failed };
-            view.problem = Some(told(&error));
+            view.problem = Some(error_text(&error));
         }
     }
     let end = after.saturating_add(view.rows.len());
@@ -410,11 +396,11 @@ fn view(id: u128, job: &Job, after: usize, limit: usize) -> JobView {
 }
 
 /// Removes the directory from a file's path, which clients must not see.
-fn name_of(path: &str) -> String {
+fn relative_path(path: &str) -> String {
     path.find("tenant=").map_or("a file", |at| &path[at..]).to_owned()
 }
 
-fn told(error: &ArchiveError) -> String {
+fn error_text(error: &ArchiveError) -> String {
     match error {
         ArchiveError::Disk { .. } | ArchiveError::Broken { .. } => {
             tracing::error!(%error, "a search failed");

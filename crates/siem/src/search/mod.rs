@@ -1,4 +1,4 @@
-//! The archive of events on this node, and searches and hunts in it.
+//! The archive of events on this node, which [`archiver`] fills, and searches (`jobs`) and hunts (`hunt`) in it.
 
 pub mod archiver;
 pub mod copy;
@@ -27,12 +27,10 @@ pub struct Search {
 }
 
 impl Search {
-    /// Returns the archive, if this node has one.
     pub fn archive(&self) -> Option<&ArchiveWorker> {
         self.opened.get()?.as_ref()
     }
 
-    /// Creates the topic on a node.
     pub fn new(node: Arc<Node>, rules: watch::Receiver<RuleSnapshot>, addresses: Option<Arc<Addresses>>) -> Self {
         Self { node, rules, addresses, opened: Default::default() }
     }

@@ -4,7 +4,7 @@ use super::Search;
 use crate::list::resource;
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::{Caller, NewSavedSearch, SavedSearch, SavedSearchList};
+use api::types::{NewSavedSearch, SavedSearch, SavedSearchList, Who};
 use identity::{Action, Session};
 use machine::command::{Condition, OperationChange, RecordOperation};
 use machine::control::platform::SEARCHES;
@@ -17,53 +17,48 @@ const RESOURCE: &str = "events/searches";
 
 impl Search {
     /// Lists the searches by name.
-    pub async fn saved_searches(&self, caller: &Caller, session: &Session) -> ApiResult<SavedSearchList> {
-        let mut searches = self.own_searches(caller, session).await?;
-        self.node.viewed(caller, session, RESOURCE).await?;
+    pub async fn saved_searches(&self, who: &Who) -> ApiResult<SavedSearchList> {
+        let mut searches = self.own_searches(who).await?;
+        self.node.viewed(who, RESOURCE).await?;
         searches.sort_by_cached_key(|search| search.name.to_lowercase());
         Ok(SavedSearchList { searches })
     }
 
     /// Saves a search, and replaces one with the same name.
-    pub async fn save_search(
-        &self,
-        caller: &Caller,
-        session: &Session,
-        request: NewSavedSearch,
-    ) -> ApiResult<SavedSearch> {
+    pub async fn save_search(&self, who: &Who, request: NewSavedSearch) -> ApiResult<SavedSearch> {
         let NewSavedSearch { name, language, text } = request;
-        let known = self.own_searches(caller, session).await?;
-        if known.iter().filter(|search| search.name != name).count() >= SEARCHES_MAX {
+        let existing = self.own_searches(who).await?;
+        if existing.iter().filter(|search| search.name != name).count() >= SEARCHES_MAX {
             return Err(Problem::conflict(format!("{SEARCHES_MAX} searches are saved already: delete one")));
         }
         let id = blake3::hash(name.as_bytes()).to_hex()[..32].to_owned();
-        let draft = self.node.draft(caller, session, audit::Action::SearchSave);
+        let draft = self.node.draft(who, audit::Action::SearchSave);
         let draft = AuditDraft { resource: Some(resource(RESOURCE, &id)), ..draft };
-        let search = SavedSearch { id, name, language, text, by: session.account().login.as_str().to_owned() };
-        self.node.keep_json(SEARCHES, key(session, &search.id), Condition::Nothing, &search, draft).await?;
+        let search = SavedSearch { id, name, language, text, by: who.session.account().login.as_str().to_owned() };
+        self.node.keep_json(SEARCHES, key(&who.session, &search.id), Condition::Nothing, &search, draft).await?;
         Ok(search)
     }
 
-    pub async fn delete_saved_search(&self, caller: &Caller, session: &Session, id: &str) -> ApiResult<()> {
-        if self.own_searches(caller, session).await?.iter().all(|search| search.id != id) {
+    pub async fn delete_saved_search(&self, who: &Who, id: &str) -> ApiResult<()> {
+        if self.own_searches(who).await?.iter().all(|search| search.id != id) {
             return Err(Problem::not_found("search"));
         }
         let operation = RecordOperation {
             table: SEARCHES,
-            key: key(session, id),
+            key: key(&who.session, id),
             condition: Condition::Nothing,
             seen: None,
             change: OperationChange::Delete,
             resource: resource(RESOURCE, id),
             names: BTreeMap::new(),
         };
-        self.node.keep_all(vec![operation], self.node.draft(caller, session, audit::Action::SearchDelete)).await
+        self.node.keep_all(vec![operation], self.node.draft(who, audit::Action::SearchDelete)).await
     }
 
     /// Checks the permission, and returns the searches of the session's tenant.
-    async fn own_searches(&self, caller: &Caller, session: &Session) -> ApiResult<Vec<SavedSearch>> {
-        self.node.permit(caller, session, Action::EventSearch, session.tenant(), RESOURCE).await?;
-        let found = self.node.json_records(SEARCHES, &key(session, ""))?;
+    async fn own_searches(&self, who: &Who) -> ApiResult<Vec<SavedSearch>> {
+        self.node.permit(who, Action::EventSearch, who.session.tenant(), RESOURCE).await?;
+        let found = self.node.json_records(SEARCHES, &key(&who.session, ""))?;
         Ok(found.into_iter().map(|(_, _, search)| search).collect())
     }
 }

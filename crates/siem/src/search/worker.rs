@@ -13,15 +13,12 @@ use std::time::Duration;
 use store::retention::erasure::task::is_erased;
 use tokio::sync::Semaphore;
 
-/// A node's archive, its settings and the searches in it.
 pub struct ArchiveWorker {
-    /// The stored events.
     pub archive: Arc<Archive>,
     /// The running searches and hunts.
     pub jobs: Jobs,
     /// Acquired while a search program is started. A query is being parsed then and does not count as a job yet.
     pub starts: Semaphore,
-    /// The settings, such as the retention times.
     pub config: ArchiveConfig,
     /// The source of the node's own rules, for hunts.
     pub rules: Option<RuleSource>,
@@ -30,7 +27,7 @@ pub struct ArchiveWorker {
 }
 
 impl ArchiveWorker {
-    /// Returns the retention policy for the current tenants.
+    /// Returns the retention policy. Erased tenants keep nothing; unknown ones count as continuity class 0.
     pub fn policy(&self, node: &Node) -> Policy {
         let days = |class: u8| self.config.retention_days[usize::from(class.min(3))];
         let control = node.control();

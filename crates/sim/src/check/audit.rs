@@ -1,4 +1,7 @@
 //! Checks of the audit logs: each is complete and verifies, and holds every answered operation exactly once.
+//!
+//! A log has a leaf for each entry and, under the same key, a detail: the old and new values, whose digest is in the
+//! leaf. Reads of the tenant `COMBINING` share `record.query` entries without a request id, which list `KEY@VERSION`.
 
 use super::evidence::{Evidence, Findings, rows};
 use crate::history::{Kind, Op, Outcome};
@@ -41,6 +44,7 @@ pub fn logs_verify(world: &World, may_be_erased: &dyn Fn(&AuditEvent) -> bool, f
                 let digest = details.get(key).map(|detail| audit::event::DetailDigest::of(detail));
                 let event = AuditEvent::decode(leaf).ok();
                 let is_erased = event.as_ref().is_some_and(may_be_erased);
+                // A missing detail is allowed only if its values may have been erased.
                 if digest != event.and_then(|event| event.detail_digest) && !(digest.is_none() && is_erased) {
                     findings
                         .push(format!("audit: {} {}: a leaf and its values do not fit", node.local.name, log.group));
@@ -62,8 +66,8 @@ pub fn logs_verify(world: &World, may_be_erased: &dyn Fn(&AuditEvent) -> bool, f
 /// The time in which the entry of a read is written, also if its region has no quorum for a while.
 const READS_WRITTEN_US: u64 = 10_000_000;
 
-/// Returns whether the entry of a read may be missing: power was cut right after it, and the audit log says that its user
-/// read the table there.
+/// Returns whether the entry of a read may be missing: power was cut right after it, and the log has a `table.open`
+/// entry of its user in that region. `openers` has the regions and logins of those entries.
 fn may_be_lost(op: &Op, evidence: &Evidence, openers: &BTreeSet<(usize, String)>) -> bool {
     let is_cut = |(region, at): &(usize, u64)| {
         *region == op.region && (op.invoked..op.returned.saturating_add(READS_WRITTEN_US)).contains(at)
@@ -83,8 +87,8 @@ fn keys_listed(log: &Log, index: &[u8]) -> Vec<String> {
 /// Checks that each region lists a key for each answered read of it, and not more often than it may have been read.
 fn listed_once(reads: &[&Op], listed: &[(usize, String)], may_be_lost: impl Fn(&Op) -> bool, findings: &mut Findings) {
     let read = reads.iter().map(|op| (op.region, &op.key));
-    let places: BTreeSet<(usize, &String)> = read.chain(listed.iter().map(|(region, key)| (*region, key))).collect();
-    for (region, key) in places {
+    let pairs: BTreeSet<(usize, &String)> = read.chain(listed.iter().map(|(region, key)| (*region, key))).collect();
+    for (region, key) in pairs {
         let reads = || reads.iter().filter(|op| (op.region, &op.key) == (region, key));
         let least = reads().filter(|op| op.outcome == Outcome::Ok && !may_be_lost(op)).count();
         let most = reads().filter(|op| op.outcome != Outcome::Failed).count();
@@ -97,9 +101,11 @@ fn listed_once(reads: &[&Op], listed: &[(usize, String)], may_be_lost: impl Fn(&
 
 /// Checks that each answered login, view and change has its entry, and that no entry exists twice.
 pub fn everything_is_recorded_once(evidence: &Evidence, findings: &mut Findings) {
+    // The entries by request id. `listed` has the region and key of each read in an entry of combined reads.
     let mut entries: BTreeMap<String, Vec<AuditEvent>> = BTreeMap::new();
     let (mut openers, mut listed) = (BTreeSet::new(), Vec::new());
     for region in &evidence.regions {
+        // All regions have the same log of the control group, so it is read once.
         for log in logs(&region.node).into_iter().filter(|log| log.group != GroupId::CONTROL || region.region == 0) {
             for (index, leaf) in rows(&*log.space, keys::AUDIT_LEAF) {
                 let Ok(event) = AuditEvent::decode(&leaf) else {
@@ -118,6 +124,7 @@ pub fn everything_is_recorded_once(evidence: &Evidence, findings: &mut Findings)
             }
         }
     }
+    // No request has two entries with the same action and resource.
     for (request, events) in &entries {
         let mut seen = BTreeMap::new();
         for event in events {
@@ -127,7 +134,7 @@ pub fn everything_is_recorded_once(evidence: &Evidence, findings: &mut Findings)
             findings.push(format!("audit: {action} of {resource:?} is there {count} times for request {request}"));
         }
     }
-    // Reads that go through the Raft log keep their own entries.
+    // Each answered operation has its entries. Reads that go through the Raft log keep their own, and are not combined.
     let has_own = |op: &Op| op.request.is_some_and(|(request, _)| entries.contains_key(&format!("{request:032x}")));
     let (combined, others): (Vec<&Op>, Vec<&Op>) =
         evidence.history.iter().partition(|op| op.reads() && op.tenant == COMBINING && !has_own(op));

@@ -3,7 +3,7 @@
 use super::evidence::{Evidence, Findings, RegionState, rows};
 use crate::history::{Kind, Outcome};
 use crate::setup;
-use crate::sink::Outside;
+use crate::sink::ExternalSink;
 use audit::AuditEvent;
 use detection::engine::{Detector, Effect, Input, Options};
 use detection::{Alert, Event, Position, RawEvent};
@@ -27,16 +27,16 @@ pub fn undisturbed(nodes: &[Arc<replica::Node>]) -> BTreeSet<String> {
     let mut standing = BTreeSet::new();
     let mut all = Vec::new();
     for node in nodes {
-        let events = once(node);
-        standing.extend(found(events.clone()).filter(|(_, rule)| &**rule != setup::ACROSS).map(|(id, _)| id));
+        let events = deduplicated(node);
+        standing.extend(detect(events.clone()).filter(|(_, rule)| &**rule != setup::ACROSS).map(|(id, _)| id));
         all.extend(events);
     }
-    standing.extend(found(all).filter(|(_, rule)| &**rule == setup::ACROSS).map(|(id, _)| id));
+    standing.extend(detect(all).filter(|(_, rule)| &**rule == setup::ACROSS).map(|(id, _)| id));
     standing
 }
 
 /// Returns the alerts that are not superseded in the end, each with the id of its rule.
-fn found(mut events: Vec<Event>) -> impl Iterator<Item = (String, Arc<str>)> {
+fn detect(mut events: Vec<Event>) -> impl Iterator<Item = (String, Arc<str>)> {
     events.sort_by_key(|event| (event.time_ms, event.id));
     // Unlimited lateness: no event counts as late.
     let options = Options { allowed_lateness_ms: u64::MAX, ..Options::default() };
@@ -63,7 +63,7 @@ fn found(mut events: Vec<Event>) -> impl Iterator<Item = (String, Arc<str>)> {
 }
 
 /// Returns a region's events. Of events with the same source id it keeps the first.
-fn once(node: &replica::Node) -> Vec<Event> {
+fn deduplicated(node: &replica::Node) -> Vec<Event> {
     let stream = format!("events/{}", node.region.name);
     let mut known = BTreeSet::new();
     let event = |(sequence, bytes): (u64, Vec<u8>)| {
@@ -78,35 +78,35 @@ fn once(node: &replica::Node) -> Vec<Event> {
 }
 
 /// An alert that a node stores.
-pub struct Raised {
-    /// The rule's title.
+pub struct StoredAlert {
     pub rule: String,
     /// The alert that supersedes this one; none if this one stands.
-    covered_by: Option<String>,
+    superseded_by: Option<String>,
 }
 
 /// Returns the alerts that a node stores, by id.
-pub fn stored(node: &replica::Node) -> BTreeMap<String, Raised> {
+pub fn stored(node: &replica::Node) -> BTreeMap<String, StoredAlert> {
     let space = node.data_of(TenantId::PLATFORM).machine.read_space();
     let prefix = keys::record(TenantId::PLATFORM, platform::ALERTS, "");
     let of_alerts = rows(&*space, keys::DATA).into_iter().filter(|(key, _)| key.starts_with(&prefix));
     let alert = |(key, value): (Vec<u8>, Vec<u8>)| {
         let record: Record = decode(&value).ok()?;
         let field = |id| record.visible().find(|(field, _)| *field == id).map(|(_, state)| state.value());
+        // An alert is a record of the platform's tenant, with its JSON in the field `ONLY`.
         let Some(Value::Text(json)) = field(ONLY) else { return None };
         let alert: Alert = serde_json::from_str(&json).ok()?;
-        let covered_by = match field(SUPERSEDED_BY) {
+        let superseded_by = match field(SUPERSEDED_BY) {
             Some(Value::Text(by)) => Some(by),
             _ => None,
         };
-        Some((keys::record_key(&key).to_owned(), Raised { rule: alert.rule.title.to_string(), covered_by }))
+        Some((keys::record_key(&key).to_owned(), StoredAlert { rule: alert.rule.title.to_string(), superseded_by }))
     };
     of_alerts.filter_map(alert).collect()
 }
 
 /// Returns the ids of a node's alerts that are not superseded.
 pub fn standing(node: &replica::Node) -> BTreeSet<String> {
-    stored(node).into_iter().filter(|(_, alert)| alert.covered_by.is_none()).map(|(id, _)| id).collect()
+    stored(node).into_iter().filter(|(_, alert)| alert.superseded_by.is_none()).map(|(id, _)| id).collect()
 }
 
 /// Describes how a node's alerts differ from those of an undisturbed run.
@@ -115,11 +115,12 @@ pub fn difference(expected: &BTreeSet<String>, node: &replica::Node) -> Option<S
     let named = |id: &String| format!("{id} ({})", stored.get(id).map_or("unknown", |alert| alert.rule.as_str()));
     let missing: Vec<String> = expected.difference(&standing).map(named).collect();
     let excess: Vec<String> = standing.difference(expected).map(named).collect();
-    (missing.len() + excess.len() > 0).then(|| format!("alerts: missing {}, too many {}", few(&missing), few(&excess)))
+    (missing.len() + excess.len() > 0)
+        .then(|| format!("alerts: missing {}, too many {}", list(&missing), list(&excess)))
 }
 
 /// Lists the first names and the number of the others.
-fn few(named: &[String]) -> String {
+fn list(named: &[String]) -> String {
     let first = named.iter().take(NAMED_MAX).map(String::as_str).collect::<Vec<_>>().join(", ");
     match named.len().saturating_sub(NAMED_MAX) {
         0 => format!("[{first}]"),
@@ -127,15 +128,15 @@ fn few(named: &[String]) -> String {
     }
 }
 
-/// Finds an alert that the notification target never received, or a notice that was invented or sent with two contents.
-pub fn untold(node: &replica::Node, outside: &Outside) -> Option<String> {
-    let told = outside.told();
+/// Finds an alert that the sink never received, or a notification that was invented or sent with two contents.
+pub fn undelivered(node: &replica::Node, outside: &ExternalSink) -> Option<String> {
+    let received = outside.received();
     let alerts = stored(node);
-    let missing = alerts.keys().find(|id| !told.contains_key(&format!("alert/{id}")));
-    let invented = told.iter().find(|(key, told)| {
-        // A notice of an incident has its current state, so a repeated notice may say more.
-        told.differs && told.topic != Topic::Incident
-            || told.topic == Topic::Alert && key.strip_prefix("alert/").is_none_or(|id| !alerts.contains_key(id))
+    let missing = alerts.keys().find(|id| !received.contains_key(&format!("alert/{id}")));
+    let invented = received.iter().find(|(key, received)| {
+        // A notification of an incident has its current state, so a repeated one may differ.
+        received.differs && received.topic != Topic::Incident
+            || received.topic == Topic::Alert && key.strip_prefix("alert/").is_none_or(|id| !alerts.contains_key(id))
     });
     missing
         .map(|id| format!("sinks: alert {id} was told to nobody"))
@@ -152,16 +153,16 @@ pub fn misfiled(node: &replica::Node) -> Vec<String> {
         }
     }
     let count = |alert: &String| filed.get(alert).copied().unwrap_or(0);
-    let last = |alert: &Raised| left_to(&stored, alert.covered_by.as_ref()?).map(count);
-    let is_wrong = |(id, alert): &(&String, &Raised)| count(id) > 1 || count(id) == 0 && last(alert) != Some(1);
+    let last = |alert: &StoredAlert| last_in_chain(&stored, alert.superseded_by.as_ref()?).map(count);
+    let is_wrong = |(id, alert): &(&String, &StoredAlert)| count(id) > 1 || count(id) == 0 && last(alert) != Some(1);
     let wrong = stored.iter().filter(is_wrong).map(|(id, _)| format!("alert {id} is under {} incidents", count(id)));
     let invented = filed.keys().filter(|id| !stored.contains_key(*id)).map(|id| format!("alert {id} was never raised"));
     wrong.chain(invented).collect()
 }
 
 /// Follows the chain of superseding alerts to its last one.
-fn left_to<'a>(stored: &'a BTreeMap<String, Raised>, id: &'a String) -> Option<&'a String> {
-    let next = |id: &&'a String| stored.get(*id)?.covered_by.as_ref();
+fn last_in_chain<'a>(stored: &'a BTreeMap<String, StoredAlert>, id: &'a String) -> Option<&'a String> {
+    let next = |id: &&'a String| stored.get(*id)?.superseded_by.as_ref();
     std::iter::successors(Some(id), next).take(stored.len()).last()
 }
 
@@ -202,6 +203,7 @@ fn events_are_there_once(evidence: &Evidence, region: &RegionState, findings: &m
     let home = region.node.home();
     for (_, bytes) in home.machine.events(0, usize::MAX).unwrap_or_default() {
         let text = String::from_utf8_lossy(&bytes).into_owned();
+        // Each event has the text `ev~ID~`, with the id of the operation that sent it.
         let id = text.split("ev~").nth(1).and_then(|rest| rest.split('~').next()?.parse().ok());
         *counts.entry(id.unwrap_or(0)).or_default() += 1;
     }
@@ -223,12 +225,12 @@ fn events_are_there_once(evidence: &Evidence, region: &RegionState, findings: &m
 
 #[cfg(test)]
 mod tests {
-    use super::few;
+    use super::list;
 
     #[test]
     fn a_violation_of_many_names_the_first_and_counts_the_rest() {
         let names: Vec<String> = (0..1_000).map(|number: u32| number.to_string()).collect();
-        assert_eq!(few(&names), "[0, 1, 2, 3, 4 and 995 more]");
-        assert_eq!((few(&names[..2]), few(&[])), ("[0, 1]".to_owned(), "[]".to_owned()));
+        assert_eq!(list(&names), "[0, 1, 2, 3, 4 and 995 more]");
+        assert_eq!((list(&names[..2]), list(&[])), ("[0, 1]".to_owned(), "[]".to_owned()));
     }
 }

@@ -20,15 +20,12 @@ pub type Findings = Vec<String>;
 #[derive(Clone, Copy, Debug)]
 pub struct Ids {
     pub tenant: TenantId,
-    /// The table of calls.
     pub calls: TableId,
 }
 
 /// The state of a region, read from one of its nodes. All of its nodes hold the same.
 pub struct RegionState {
-    /// The position of the region.
     pub region: usize,
-    /// The node that was read.
     pub node: Arc<Node>,
     /// Every change that the region has applied, in order of stamps: also those that it has removed from its log, and
     /// those that it got with a snapshot.
@@ -37,13 +34,10 @@ pub struct RegionState {
 
 /// The input of all checks.
 pub struct Evidence {
-    /// The operations of all clients.
     pub history: Vec<Op>,
-    /// The ids of each tenant of the workload.
     pub ids: Vec<Ids>,
     /// The user who works with each tenant's data.
     pub users: Vec<UserId>,
-    /// The state of each region.
     pub regions: Vec<RegionState>,
     /// The region and the time of each power cut, in virtual microseconds.
     pub power_cuts: Vec<(usize, u64)>,
@@ -75,7 +69,8 @@ pub(super) fn log(world: &World, region: usize, node: &Node) -> Log {
     all.filter_map(|(key, value)| Some((key, decode::<Change>(&value).ok()?))).collect()
 }
 
-/// Returns every change that a node has applied, in order of stamps.
+/// Returns every change that a node has applied, in order of stamps: those of its region's log (`own`), and those of
+/// `all` that its version vectors cover, which came with a snapshot.
 pub(super) fn changes(node: &Node, own: &Log, all: &Log) -> Vec<Change> {
     let is_applied = |change: &&Change| {
         let header = &change.header;
@@ -99,7 +94,7 @@ impl Evidence {
         let mut regions = Vec::new();
         let nodes = (0..crate::setup::REGIONS.len()).map(|region| world.node_in(region)).collect::<Option<Vec<_>>>()?;
         let logs: Vec<Log> = nodes.iter().enumerate().map(|(region, node)| log(world, region, node)).collect();
-        // Changes that a region removed before others had them came with a snapshot. Those with the content come last.
+        // Merge the logs of all regions. A copy of a change that has its content wins over one that is withheld.
         let mut all = Log::new();
         for (key, change) in logs.iter().flatten() {
             if change.body().is_some() || !all.contains_key(key) {

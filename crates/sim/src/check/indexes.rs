@@ -19,6 +19,7 @@ pub fn unready(node: &Node) -> Option<String> {
         let is_here = is_here && !control.is_deleted(*tenant);
         let states = node.data_of(*tenant).machine.indexes(*tenant, *table).unwrap_or_default();
         let ready = states.iter().filter(|state| state.phase == Phase::Ready).count();
+        // Every index of the table must be ready, and the node must have no other.
         let is_unready = is_here && (ready != details.indexes.len() || ready != states.len());
         is_unready.then(|| format!("{tenant} {table}: {states:?} for {:?}", details.indexes))
     })
@@ -31,11 +32,13 @@ pub fn they_hold_what_records_hold(world: &World, findings: &mut Findings) {
         for (group, data) in &node.data {
             let space = data.machine.read_space();
             let (records, stored) = (rows(&*space, keys::DATA), rows(&*space, keys::DUTY));
+            // The keys of index entries begin with `y`, see `keys::index_entries`.
             let stored: BTreeMap<_, _> = stored.into_iter().filter(|(key, _)| key.starts_with(b"y")).collect();
             let mut expected = BTreeMap::new();
             for (tenant, table) in
                 control.table_details.keys().filter(|(tenant, _)| node.cluster.group(*tenant) == *group)
             {
+                // `derived` has the table's indexes and its changed fields; `seen` gives a record as readers see it.
                 let derived = data.machine.derived(*tenant, *table).unwrap_or_default();
                 let start = keys::record(*tenant, *table, "");
                 for (key, row) in records.iter().filter(|(key, _)| key.starts_with(&start)) {

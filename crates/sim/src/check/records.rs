@@ -1,4 +1,6 @@
 //! Checks of change logs against records: each write is there once, the right one wins, and losers are listed.
+//!
+//! A stamp orders all writes, and the highest wins. `deps` has the changes that the writer's region had applied.
 
 use super::evidence::{Evidence, Findings, Ids, RegionState};
 use crate::history::Outcome;
@@ -10,9 +12,7 @@ use model::{FieldId, Stamp, TenantId, Value, VersionVector};
 use replication::{Conflict, FieldWrite, OpKind};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The owner field of calls.
 const OWNER: FieldId = FieldId::new(1);
-/// The note field of calls.
 const NOTE: FieldId = FieldId::new(2);
 /// The page size for reading conflicts.
 const CONFLICTS_AT_ONCE: usize = 1_000;
@@ -65,6 +65,7 @@ impl Write<'_> {
     }
 }
 
+/// Returns the writes and deletions of one field of a record in the table `calls`, in order of stamps.
 fn writes_of<'a>(region: &'a RegionState, ids: &Ids, key: &str, field: FieldId) -> Vec<Write<'a>> {
     let mut writes = Vec::new();
     for change in region.changes.iter().filter(|change| change.header.tenant == ids.tenant) {

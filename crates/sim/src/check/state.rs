@@ -1,4 +1,7 @@
 //! Checks of stored state: equal replicas, equal regions, sound change logs, separate tenants.
+//!
+//! A pinned tenant may be stored in only some regions, so its partition has another digest in the others. An origin
+//! numbers its changes of a partition from 1; a version vector has the last applied number of each origin.
 
 use super::evidence::{Evidence, Findings, rows};
 use crate::door::PINNED_MARK;
@@ -19,6 +22,7 @@ pub fn replicas_are_equal(world: &World, findings: &mut Findings) {
         for (group, data) in &node.data {
             let space = data.machine.read_space();
             let mut hasher = blake3::Hasher::new();
+            // Keyspace 0, `meta`, is left out.
             for number in 1..KEYSPACES.len() {
                 for (key, value) in rows(&*space, Keyspace(u8::try_from(number).unwrap_or(0))) {
                     hasher.update(&(key.len() as u64).to_le_bytes()).update(&key).update(&value);
@@ -102,11 +106,11 @@ pub fn regions_are_equal(evidence: &Evidence, findings: &mut Findings) {
     }
 }
 
-/// Returns a tenant's records without their deletions, which regions forget at different times.
+/// Returns a tenant's records without their tombstones, which regions purge at different times.
 fn records_of(node: &replica::Node, tenant: TenantId) -> BTreeMap<Vec<u8>, Record> {
     let space = node.data_of(tenant).machine.read_space();
-    let ours = rows(&*space, keys::DATA).into_iter().filter(|(key, _)| key.starts_with(&tenant.get().to_be_bytes()));
-    let records = ours.map(|(key, row)| (key, Record { tombstone: None, ..decode(&row).unwrap_or_default() }));
+    let own = rows(&*space, keys::DATA).into_iter().filter(|(key, _)| key.starts_with(&tenant.get().to_be_bytes()));
+    let records = own.map(|(key, row)| (key, Record { tombstone: None, ..decode(&row).unwrap_or_default() }));
     records.filter(|(_, record)| !record.fields.is_empty()).collect()
 }
 
@@ -121,12 +125,14 @@ pub fn logs_are_sound(evidence: &Evidence, findings: &mut Findings) {
                         |change: &&Change| (change.header.partition, change.header.origin) == (partition, origin);
                     let mut changes: Vec<&Change> = region.changes.iter().filter(is_of).collect();
                     changes.sort_by_key(|change| change.header.sequence);
+                    // The changes still in the log, after purges, must end at the position without a gap.
                     let stored = data.machine.changes_after(partition, origin, 0, usize::MAX).unwrap_or_default();
                     let first = position.sequence + 1 - stored.len() as u64;
                     if (first..).zip(&stored).any(|(sequence, change)| change.header.sequence != sequence) {
                         findings
                             .push(format!("chain: region {} {partition} {origin} has a gap in its log", region.region));
                     }
+                    // All changes, purged ones too, must form one hash chain from 1 to the position.
                     let (mut last, mut chain) = (0, Digest::ZERO);
                     let mut stamped = BTreeMap::new();
                     for change in changes {
@@ -161,15 +167,17 @@ pub fn logs_are_sound(evidence: &Evidence, findings: &mut Findings) {
     }
 }
 
-/// Checks that a tenant's values are stored under its own keys only, and never in regions that its data may not enter.
+/// Checks that a tenant's values, which contain `NAME~`, are stored under its own keys only, and never in regions that
+/// its data may not enter.
 pub fn tenants_are_apart(world: &World, findings: &mut Findings) {
     for node in (0..REGIONS.len()).filter_map(|region| world.node_in(region)) {
         let control = node.control();
         let marks =
             TENANTS.map(|plan| (control.tenant_ids.get(plan.name).map(|id| id.get()), format!("{}~", plan.name)));
         for (key, value) in node.data.values().flat_map(|data| rows(&*data.machine.read_space(), keys::DATA)) {
+            // A record's key begins with its tenant's id.
             let head = key.first_chunk::<8>().copied().map(u64::from_be_bytes);
-            if let Some((_, mark)) = marks.iter().find(|(id, mark)| *id != head && holds(&value, mark.as_bytes())) {
+            if let Some((_, mark)) = marks.iter().find(|(id, mark)| *id != head && contains(&value, mark.as_bytes())) {
                 findings.push(format!("tenants: {} has a value of {mark} under a key of {head:?}", node.local.name));
             }
         }
@@ -180,7 +188,7 @@ pub fn tenants_are_apart(world: &World, findings: &mut Findings) {
             let space = data.machine.read_space();
             for (number, name) in KEYSPACES.iter().enumerate() {
                 let all = rows(&*space, Keyspace(u8::try_from(number).unwrap_or(0)));
-                if all.iter().any(|(_, value)| holds(value, PINNED_MARK)) {
+                if all.iter().any(|(_, value)| contains(value, PINNED_MARK)) {
                     findings.push(format!("residency: {} holds a pinned tenant's value in '{name}'", node.local.name));
                 }
             }
@@ -222,6 +230,6 @@ pub fn all_kinds_are_decided(world: &World, findings: &mut Findings) {
     }
 }
 
-fn holds(bytes: &[u8], mark: &[u8]) -> bool {
+fn contains(bytes: &[u8], mark: &[u8]) -> bool {
     bytes.windows(mark.len()).any(|window| window == mark)
 }

@@ -4,7 +4,7 @@ use super::options::{HEAL_WITHIN, Load, Options, Report};
 use super::settle::settle;
 use crate::check::evidence::{Evidence, Findings};
 use crate::check::{events, indexes, state};
-use crate::client::Office;
+use crate::client::ClientPool;
 use crate::history::{History, Outcome};
 use crate::nemesis::Nemesis;
 use crate::plant::Plant;
@@ -38,10 +38,12 @@ pub(super) fn shape(seed: u64) -> Shape {
     }
 }
 
+/// Runs clients under faults, repairs everything, waits until replication and detection have caught up, and checks the
+/// logs against the clients' history. `is_hunt` marks a run that only kills leaseholders. An error is a finding.
 pub(super) async fn play(options: Options, world: &mut World, report: &mut Report) -> Result<(), String> {
     let (seed, is_hunt, history) = (options.seed, options.load != Load::Logs, History::default());
-    let office = set_up(world, seed, is_hunt).await.map_err(|error| format!("setup: {error}"))?;
-    let (workload, mut nemesis) = (Workload::new(Arc::new(office), Arc::clone(&history), is_hunt), options.nemesis());
+    let pool = set_up(world, seed, is_hunt).await.map_err(|error| format!("setup: {error}"))?;
+    let (workload, mut nemesis) = (Workload::new(Arc::new(pool), Arc::clone(&history), is_hunt), options.nemesis());
     nemesis.skew(world);
     world.lie(options.plant == Some(Plant::LyingFsync));
     let (stop, stopped) = watch::channel(false);
@@ -50,7 +52,7 @@ pub(super) async fn play(options: Options, world: &mut World, report: &mut Repor
         clients.spawn(Arc::clone(&workload).run(region, Random::new(seed, 0xc11e + region as u64), stopped.clone()));
     }
     inject(options, &mut nemesis, world).await?;
-    world.trace.tell("everything is mended".into());
+    world.trace.log("everything is mended".into());
     nemesis.heal(world).await;
     stop.send_replace(true);
     if is_hunt {
@@ -64,7 +66,7 @@ pub(super) async fn play(options: Options, world: &mut World, report: &mut Repor
     workload.prove_service(Random::new(seed, 0x9e41), left).await.map_err(|why| format!("recovery: {why}"))?;
     let unsettled = || lagging(world).map(|why| format!("recovery: {why}")).or_else(|| undetected(world));
     settle(world, healed_at + HEAL_WITHIN, unsettled).await?;
-    world.trace.tell(format!("settled {} ms after the mending", healed_at.elapsed().as_millis()));
+    world.trace.log(format!("settled {} ms after the mending", healed_at.elapsed().as_millis()));
     let history = history.lock().clone();
     report.operations = history.len() as u64;
     report.acknowledged = history.iter().filter(|op| op.outcome == Outcome::Ok).count() as u64;
@@ -73,16 +75,16 @@ pub(super) async fn play(options: Options, world: &mut World, report: &mut Repor
     Ok(())
 }
 
-async fn set_up(world: &World, seed: u64, is_hunt: bool) -> anyhow::Result<Office> {
+async fn set_up(world: &World, seed: u64, is_hunt: bool) -> anyhow::Result<ClientPool> {
     crate::populate::create(world, seed, is_hunt).await?;
-    let (seats, trace) = (Arc::clone(&world.seats), Arc::clone(&world.trace));
-    let mut office = Office { seats, trace, tokens: Default::default(), requests: Default::default() };
-    office.log_in_all().await?;
+    let (handles, trace) = (Arc::clone(&world.handles), Arc::clone(&world.trace));
+    let mut pool = ClientPool { handles, trace, tokens: Default::default(), requests: Default::default() };
+    pool.log_in_all().await?;
     tokio::time::sleep(Duration::from_secs(1)).await;
-    Ok(office)
+    Ok(pool)
 }
 
-/// Injects faults until their time or their number is reached, and checks what holds at any time.
+/// Injects faults until the time is over, enough nodes are killed or a check fails; checks what holds at any time.
 async fn inject(options: Options, nemesis: &mut Nemesis, world: &mut World) -> Result<(), String> {
     let (time, kills) = match options.load {
         Load::Hunt(kills) => (HUNT_PER_KILL * u32::try_from(kills).unwrap_or(u32::MAX), kills),
@@ -95,7 +97,7 @@ async fn inject(options: Options, nemesis: &mut Nemesis, world: &mut World) -> R
             check_at = Instant::now() + CHECK_EVERY;
             let mut findings = Findings::from_iter(world.fault());
             state::equal_vectors_mean_equal_digests(world, &mut findings);
-            // That plant loses other rows in each replica, which would end the run before its alerts are compared.
+            // This bug loses different rows in each replica, which would end the run before its alerts are compared.
             if options.plant != Some(Plant::CursorApart) {
                 state::replicas_are_equal(world, &mut findings);
             }
@@ -120,13 +122,14 @@ fn lagging(world: &World) -> Option<String> {
         if let Some(table) = indexes::unready(node) {
             return Some(format!("{name} has not indexed {table}"));
         }
-        let near = nodes.iter().find(|other| other.region.id == node.region.id)?;
+        let neighbour = nodes.iter().find(|other| other.region.id == node.region.id)?;
+        // Version vectors must agree across all regions, Raft's applied index only within one.
         for (group, data) in &node.data {
-            let (ours, theirs) = (data.machine.vectors(), first.data[group].machine.vectors());
-            if ours != theirs {
-                return Some(format!("{name} has {ours:?} of {group}, {} has {theirs:?}", first.local.name));
+            let (actual, wanted) = (data.machine.vectors(), first.data[group].machine.vectors());
+            if actual != wanted {
+                return Some(format!("{name} has {actual:?} of {group}, {} has {wanted:?}", first.local.name));
             }
-            if data.group.applied() != near.data[group].group.applied() {
+            if data.group.applied() != neighbour.data[group].group.applied() {
                 return Some(format!("{name} is behind in {group}"));
             }
         }
@@ -140,5 +143,5 @@ fn undetected(world: &World) -> Option<String> {
     let first = regions.first()?;
     events::difference(&events::undisturbed(&regions), first)
         .or_else(|| events::misfiled(first).into_iter().next())
-        .or_else(|| events::untold(first, &world.outside))
+        .or_else(|| events::undelivered(first, &world.outside))
 }

@@ -16,15 +16,15 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The size at which a piece of a snapshot ends. A record with one large value takes two.
+/// The size at which a chunk of a snapshot ends. A record with one large value takes two.
 const PIECE_BYTES: usize = 2_048;
 /// The number of times that a cluster with backups is destroyed and restored.
 const RESTORES: u32 = 2;
 /// The time that a healthy cluster has for anything that the workload waits for.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Returns the number of nodes in each region of a seed. Regions of one node take a third of the time, and show the same
-/// between regions.
+/// Returns the number of nodes in each region of a seed. Regions of one node take a third of the time, and show the
+/// same bugs between regions.
 pub fn nodes_of(seed: u64) -> u64 {
     if Random::new(seed, 0x40de).percent(35) { NODES } else { 1 }
 }
@@ -41,6 +41,8 @@ pub(super) fn shape(swarm: &Swarm) -> Shape {
     }
 }
 
+/// Runs the workload under faults; with backups, restores the cluster and repeats that; then checks the stored state.
+/// Violations go to the trace. An error is one more finding, which ends the run.
 pub(super) async fn play(options: Options, world: &mut World, report: &mut Report) -> Result<(), String> {
     let (mut nemesis, swarm) = (options.nemesis(), options.swarm());
     let restores = if swarm.has(Feature::Backups) { RESTORES } else { 0 };
@@ -63,6 +65,7 @@ pub(super) async fn play(options: Options, world: &mut World, report: &mut Repor
         if !is_good(world, &workload) {
             break;
         }
+        // Take the first point in time that the backups of all regions cover; `None` is the latest backups.
         let at_ms = workload.moments().into_iter().find(|at_ms| world.is_covered(*at_ms)).flatten();
         if round == restores {
             world.rebuild(at_ms)?;
@@ -87,6 +90,7 @@ pub(super) async fn play(options: Options, world: &mut World, report: &mut Repor
         }
         return Ok(());
     }
+    // Retry until erasures have finished. If the run erases anything, any tenant's audit entry may lack its values.
     let unsettled = || {
         let mut findings = check::stored(world, &|event| erases && event.tenant.is_some());
         state::nothing_is_left(world, &result.erased, &mut findings);
@@ -95,9 +99,10 @@ pub(super) async fn play(options: Options, world: &mut World, report: &mut Repor
     settle(world, Instant::now() + HEAL_WITHIN, unsettled).await
 }
 
-/// Injects faults for a time, mends everything, and has the workload check the cluster.
+/// Injects faults for a time, repairs everything, and has the workload check the cluster.
 async fn disturb(world: &mut World, nemesis: &mut Nemesis, workload: &mut Workload, time: Duration) {
     let end = Instant::now() + time;
+    // Go on past `end` while a region is in a long cut. Stop at the first violation of the model or of a check.
     while (Instant::now() < end || nemesis.is_severing()) && !workload.has_failed() && world.trace.findings().is_empty()
     {
         nemesis.step(world, &|region| workload.lose(region)).await;
@@ -105,7 +110,7 @@ async fn disturb(world: &mut World, nemesis: &mut Nemesis, workload: &mut Worklo
         state::equal_vectors_mean_equal_digests(world, &mut findings);
         findings.into_iter().take(1).for_each(|finding| world.trace.finding(finding));
     }
-    world.trace.tell("everything is mended".into());
+    world.trace.log("everything is mended".into());
     nemesis.heal(world).await;
     workload.rest().await;
 }

@@ -23,16 +23,12 @@ pub enum Load {
     Hunt(u64),
 }
 
-/// The options of a run.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Options {
     /// The seed, which determines the whole run.
     pub seed: u64,
-    /// The clients.
     pub load: Load,
-    /// The bug to plant.
     pub plant: Option<Plant>,
-    /// The amount of output.
     pub verbosity: Verbosity,
 }
 
@@ -58,7 +54,6 @@ impl Options {
     }
 }
 
-/// The result of a run.
 #[derive(Clone, Debug, Default)]
 pub struct Report {
     pub seed: u64,
@@ -68,19 +63,14 @@ pub struct Report {
     pub trace: String,
     /// The number of events in the hash.
     pub events: u64,
-    /// The number of operations of clients.
     pub operations: u64,
-    /// The number of acknowledged operations.
     pub acknowledged: u64,
     /// The routes of the model's workload on which a request succeeded.
     pub routes: BTreeSet<reference::Route>,
-    /// The number of crashes of nodes.
     pub kills: u64,
-    /// The number of alerts that were raised.
     pub alerts: usize,
     /// The titles of the alerts' rules.
     pub rules: BTreeSet<String>,
-    /// The virtual duration, in milliseconds.
     pub virtual_ms: u64,
     /// The newest lines for a reader.
     pub lines: Vec<String>,

@@ -10,7 +10,7 @@ pub(super) async fn settle(
     until: Instant,
     unsettled: impl Fn() -> Option<String>,
 ) -> Result<(), String> {
-    // Looking takes time, and with a planted bug it never ends well.
+    // Back off, because the checks are slow, and with a planted bug they never pass.
     let mut pause = Duration::from_millis(100);
     while let Some(why) = unsettled() {
         world.fault().map_or(Ok(()), Err)?;

@@ -1,4 +1,4 @@
-//! Destroys the cluster, and restores each region from its backups as the manual says.
+//! Destroys the cluster, and restores each region from its backups as `docs/operate/backups.md` describes.
 
 use super::{World, audit_key};
 use crate::clock::EPOCH_MS;
@@ -56,22 +56,25 @@ impl World {
     /// The finding, if a region cannot be restored.
     pub async fn restore(&mut self, at_ms: Option<u64>) -> Result<(), String> {
         self.trace
-            .tell(format!("the cluster is destroyed, and restored to {:?} ms", at_ms.map(|at_ms| at_ms - EPOCH_MS)));
+            .log(format!("the cluster is destroyed, and restored to {:?} ms", at_ms.map(|at_ms| at_ms - EPOCH_MS)));
         for id in self.all() {
             self.crash(id, 0).await;
             (self.machine(id).disk, self.machine(id).incarnation) = (None, 0);
         }
         let (regions, mut random) = (self.rebuild(at_ms)?, Random::new(self.seed, self.trace.now_us()));
+        // One region starts the control group: a random one of those whose backups lack nothing that another's have.
         let may_start = |one: &Restored| {
             regions.iter().all(|(_, other)| !other.restore.knowledge.is_beyond(&one.restore.knowledge))
         };
         let first =
             (0..regions.len()).filter(|region| may_start(&regions[*region].1)).max_by_key(|_| random.below(1_000));
         let (mut disks, lost) = (Vec::new(), |restored| Disk::Lost(Box::new(|_| Ok(())), restored));
-        for (place, (engine, restored)) in regions.into_iter().enumerate() {
-            let (nodes, starts) = (self.of_region(place), first == Some(place));
+        // A region's first node gets the restored disk, as the only member of its groups. Outside the starting region
+        // it drops its control state and rejoins (`Disk::Lost`). All other nodes rejoin with empty disks.
+        for (index, (engine, restored)) in regions.into_iter().enumerate() {
+            let (nodes, starts) = (self.of_region(index), first == Some(index));
             let led = region::lead(&engine, self.cluster.groups, nodes[0], starts);
-            led.and_then(|()| if starts { Ok(()) } else { give_up_control(&engine) })
+            led.and_then(|()| if starts { Ok(()) } else { clear_control(&engine) })
                 .map_err(|error| format!("backups: {error}"))?;
             engine.sync_at_once(false);
             (self.machine(nodes[0]).disk, self.machine(nodes[0]).incarnation) =
@@ -79,12 +82,12 @@ impl World {
             disks.push((nodes[0], if starts { Disk::Restored } else { lost(Some(Box::new(restored))) }));
             disks.extend(nodes[1..].iter().map(|id| (*id, lost(None))));
         }
-        self.come_back(disks).await;
+        self.rejoin(disks).await;
         Ok(())
     }
 }
 
-fn give_up_control(engine: &MemoryEngine) -> std::io::Result<()> {
+fn clear_control(engine: &MemoryEngine) -> std::io::Result<()> {
     let (space, mut batch) = (engine.space("control", &KEYSPACES)?, Batch::default());
     (0..).take(KEYSPACES.len()).for_each(|keyspace| batch.delete_range(Keyspace(keyspace), [0], [u8::MAX; 9]));
     space.write(batch).and_then(|()| space.flush())

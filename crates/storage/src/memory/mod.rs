@@ -1,8 +1,8 @@
 //! In-memory storage with simulated crashes, for the simulator and for tests.
 //!
-//! Nothing happens on its own: a queued write becomes durable when the driver calls [`MemoryEngine::sync`], and a crash
-//! loses exactly what no sync or flush has covered. The same calls in the same order give the same results. Never used
-//! by a production node.
+//! Start at [`MemoryEngine`]. Nothing happens on its own: a queued write becomes durable when the test calls
+//! [`MemoryEngine::sync`], and a crash loses exactly what no sync or flush has covered. The same calls in the same
+//! order give the same results. `state` has the data; `log` and `space` implement the traits on it.
 
 mod log;
 mod space;
@@ -28,7 +28,7 @@ pub struct MemoryEngine {
 }
 
 impl MemoryEngine {
-    /// Creates an empty disk. The driver decides when writes become durable.
+    /// Creates an empty disk. The caller decides when writes become durable.
     pub fn new() -> Self {
         Self::with(State::default())
     }
@@ -83,6 +83,7 @@ impl MemoryEngine {
             state.is_dead = true;
             dropped.append(&mut state.queue);
             let mut durable = state.log.durable.clone();
+            // The log is written in order, so earlier unsynced writes reached the disk too.
             if count > 0 {
                 state.log.unsynced.iter().for_each(|write| durable.apply(write));
             }
@@ -90,7 +91,7 @@ impl MemoryEngine {
             next.log = state::LogState::restored(durable);
             next.spaces = state.spaces.iter().map(|(name, space)| (name.clone(), space.restored())).collect();
             next.syncs_at_once = state.syncs_at_once;
-            next.lies = state.lies;
+            next.fakes_syncs = state.fakes_syncs;
             next.is_full = state.is_full;
         }
         // Dropped outside the lock, because values owned by a callback may use this engine in their destructor.
@@ -98,14 +99,13 @@ impl MemoryEngine {
         Self::with(next)
     }
 
-    /// Makes later syncs and flushes report success without making anything durable, or stops doing so. This is an
-    /// artificial bug for the simulator. The next real sync also covers the omitted writes.
-    pub fn lie(&self, lies: bool) {
-        self.core.state.lock().lies = lies;
+    /// Makes later syncs and flushes report success without making anything durable, or stops doing so. This is a
+    /// planted bug, which the simulator's checks must catch. The next real sync also covers the omitted writes.
+    pub fn lie(&self, fakes_syncs: bool) {
+        self.core.state.lock().fakes_syncs = fakes_syncs;
     }
 
-    /// Sets whether the disk is full. Once a write has failed, all writes fail until a restart, as on a real node,
-    /// which stops.
+    /// Sets whether the disk is full. Once a write has failed, all writes fail until a restart; a real node stops.
     pub fn full(&self, is_full: bool) {
         self.core.state.lock().is_full = is_full;
     }
@@ -126,8 +126,7 @@ impl MemoryEngine {
         self.core.state.lock().log.flip(group, index, bit)
     }
 
-    /// Flips one bit of a stored value of a state store, in both the durable and the visible copy. Returns whether the
-    /// value exists.
+    /// Flips one bit of a value in a state store, in both the durable and the visible copy. Returns whether it exists.
     pub fn flip_space(&self, name: &str, keyspace: crate::Keyspace, key: &[u8], bit: usize) -> bool {
         self.core.state.lock().spaces.get_mut(name).is_some_and(|space| space.flip(keyspace, key, bit))
     }

@@ -26,18 +26,18 @@ impl MemorySpace {
         Self { core, name: name.to_owned() }
     }
 
-    fn with<T>(&self, act: impl FnOnce(&mut SpaceState) -> io::Result<T>) -> io::Result<T> {
+    fn with<T>(&self, operation: impl FnOnce(&mut SpaceState) -> io::Result<T>) -> io::Result<T> {
         let mut state = self.core.state.lock();
         state.check_alive()?;
-        act(space_of(&mut state, &self.name))
+        operation(space_of(&mut state, &self.name))
     }
 
-    /// Like `with`, for operations that need space on the disk. `act` also receives whether the disk fakes syncs.
-    fn with_disk<T>(&self, act: impl FnOnce(&mut SpaceState, bool) -> io::Result<T>) -> io::Result<T> {
+    /// Like `with`, for operations that need space on the disk. `operation` also receives whether the disk fakes syncs.
+    fn with_disk<T>(&self, operation: impl FnOnce(&mut SpaceState, bool) -> io::Result<T>) -> io::Result<T> {
         let mut state = self.core.state.lock();
         state.check_room()?;
-        let lies = state.lies;
-        act(space_of(&mut state, &self.name), lies)
+        let fakes_syncs = state.fakes_syncs;
+        operation(space_of(&mut state, &self.name), fakes_syncs)
     }
 }
 
@@ -110,8 +110,8 @@ impl StateStore for MemorySpace {
     }
 
     fn flush(&self) -> io::Result<()> {
-        self.with_disk(|space, lies| {
-            if !lies {
+        self.with_disk(|space, fakes_syncs| {
+            if !fakes_syncs {
                 space.durable = space.visible.clone();
             }
             Ok(())
@@ -129,10 +129,10 @@ impl StateStore for MemorySpace {
             let (keyspaces, visible) = (space.keyspaces.clone(), space.visible.clone());
             Ok(SpaceState { keyspaces, durable: visible.clone(), visible })
         })?;
-        // As on a disk that takes no writes.
-        let mut apart = State { writes_left: Some(0), ..State::default() };
-        apart.spaces.insert(self.name.clone(), copy);
-        let core = Arc::new(Core { state: Mutex::new(apart) });
+        // The copy gets a disk of its own, on which every write fails.
+        let mut read_only = State { writes_left: Some(0), ..State::default() };
+        read_only.spaces.insert(self.name.clone(), copy);
+        let core = Arc::new(Core { state: Mutex::new(read_only) });
         Ok(Arc::new(Self { core, name: self.name.clone() }))
     }
 
@@ -197,11 +197,11 @@ struct MemoryInstall {
 impl Install for MemoryInstall {
     fn has(&mut self, file: &FileMeta) -> io::Result<bool> {
         crate::name::check(&file.name)?;
-        let here = self.space.with(|space| {
+        let local = self.space.with(|space| {
             let mut all = space.keyspaces.iter().zip(&space.visible);
             all.find(|(name, _)| **name == file.name).map(encode_keyspace).transpose()
         })?;
-        let Some((name, bytes)) = here.filter(|(name, bytes)| describe(name, bytes) == *file) else {
+        let Some((name, bytes)) = local.filter(|(name, bytes)| describe(name, bytes) == *file) else {
             return Ok(false);
         };
         self.files.insert(name, bytes);
@@ -222,21 +222,21 @@ impl Install for MemoryInstall {
     }
 
     fn finish(self: Box<Self>, files: &[FileMeta]) -> io::Result<()> {
-        let here: Vec<FileMeta> = self.files.iter().map(|(name, bytes)| describe(name, bytes)).collect();
+        let local: Vec<FileMeta> = self.files.iter().map(|(name, bytes)| describe(name, bytes)).collect();
         let mut wanted = files.to_vec();
         wanted.sort_by(|a, b| a.name.cmp(&b.name));
-        if here != wanted {
+        if local != wanted {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "the files are not those of the checkpoint"));
         }
         let decoded = self.files.iter().map(|(name, bytes)| Ok((name.as_str(), decode_keyspace(bytes)?)));
         let mut received: BTreeMap<&str, Rows> = decoded.collect::<io::Result<_>>()?;
-        self.space.with_disk(|space, lies| {
+        self.space.with_disk(|space, fakes_syncs| {
             if received.keys().any(|name| !space.keyspaces.iter().any(|known| known == name)) {
                 return Err(io::Error::new(io::ErrorKind::InvalidData, "the checkpoint has unknown keyspaces"));
             }
             space.visible =
                 space.keyspaces.iter().map(|name| received.remove(name.as_str()).unwrap_or_default()).collect();
-            if !lies {
+            if !fakes_syncs {
                 space.durable = space.visible.clone();
             }
             Ok(())

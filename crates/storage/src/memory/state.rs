@@ -151,7 +151,7 @@ fn no_keyspace() -> io::Error {
 
 /// Maximum number of queued submissions; further ones are refused.
 ///
-/// Without it, a driver that never syncs would grow the queue without bound.
+/// Without it, a test that never syncs would grow the queue without bound.
 pub const QUEUE_LENGTH_MAX: usize = 1 << 16;
 
 /// State shared by the engine, its log and its state stores.
@@ -164,10 +164,11 @@ pub(super) struct State {
     /// Set by a crash. Every later access through this engine fails.
     pub(super) is_dead: bool,
     pub(super) syncs_at_once: bool,
-    pub(super) lies: bool,
+    pub(super) fakes_syncs: bool,
     pub(super) is_full: bool,
-    /// The writes to state stores until the power is cut, if it will be.
+    /// The number of writes to state stores that succeed before a simulated power cut; `None` if none is planned.
     pub(super) writes_left: Option<usize>,
+    /// The reason of the first failed write. Once set, the log and all flushes fail until a restart.
     pub(super) failed: Option<String>,
     pub(super) queue: VecDeque<Submission>,
     pub(super) log: LogState,
@@ -259,7 +260,7 @@ impl State {
         }
         if batch.iter().any(|submission| submission.wants_sync) {
             self.counters.syncs += 1;
-            if !self.lies {
+            if !self.fakes_syncs {
                 self.log.sync();
             }
         }

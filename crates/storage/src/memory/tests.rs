@@ -1,5 +1,5 @@
 use super::*;
-use crate::suite::{self, Bed, append, commit};
+use crate::suite::{self, Fixture, append, commit};
 use crate::{Batch, Keyspace};
 use std::sync::mpsc;
 
@@ -8,7 +8,7 @@ const DATA: Keyspace = Keyspace(0);
 
 struct MemoryBed(MemoryEngine);
 
-impl Bed for MemoryBed {
+impl Fixture for MemoryBed {
     type Engine = MemoryEngine;
     fn engine(&self) -> &MemoryEngine {
         &self.0

@@ -23,9 +23,9 @@ pub(super) struct RocksCheckpoint {
 
 /// Links the tables of a generation into a directory of its own.
 pub(super) fn link_tables(space: &Core, generation: &Generation) -> io::Result<Removal> {
-    let path = space.directory.join(format!("{CHECKPOINT_PREFIX}{:08}", space.fresh_number()));
-    let maker = rocksdb::checkpoint::Checkpoint::new(&generation.db).map_err(io_error)?;
-    maker.create_checkpoint(&path).map_err(io_error)?;
+    let path = space.directory.join(format!("{CHECKPOINT_PREFIX}{:08}", space.allocate_number()));
+    let checkpoint = rocksdb::checkpoint::Checkpoint::new(&generation.db).map_err(io_error)?;
+    checkpoint.create_checkpoint(&path).map_err(io_error)?;
     Ok(Removal::of(path))
 }
 
@@ -35,6 +35,7 @@ impl RocksCheckpoint {
         Ok(Self { directory, generation: generation.number, files: Mutex::new(None), space })
     }
 
+    /// Returns a file's size and digest. Cached digests are valid only for the generation that the file is linked from.
     fn describe(&self, name: String) -> io::Result<FileMeta> {
         let path = self.directory.path().join(&name);
         let files = &self.space.shared.options.files;
@@ -51,14 +52,14 @@ impl RocksCheckpoint {
 
 impl Checkpoint for RocksCheckpoint {
     fn files(&self) -> io::Result<Vec<FileMeta>> {
-        let mut known = self.files.lock();
-        if let Some(files) = &*known {
+        let mut cached = self.files.lock();
+        if let Some(files) = &*cached {
             return Ok(files.clone());
         }
         let names = disk::names(self.directory.path())?;
-        self.space.generation.read().forget_digests_except(&names);
+        self.space.generation.read().retain_digests(&names);
         let files = names.into_iter().map(|name| self.describe(name)).collect::<io::Result<Vec<_>>>()?;
-        *known = Some(files.clone());
+        *cached = Some(files.clone());
         Ok(files)
     }
 

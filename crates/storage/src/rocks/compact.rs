@@ -9,29 +9,30 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;
 
-/// The number of tables that are compacted at once. A node that stops or gets a checkpoint waits for them.
-const PIECE_TABLES: usize = 8;
+/// The number of tables (SST files) compacted in one step. A shutdown or the install of a checkpoint waits for it.
+const STEP_TABLES: usize = 8;
 
 impl RocksEngine {
-    /// Writes all open state stores again, except for some keyspaces, while `goes_on`. Returns the tables and checkpoints
-    /// from before: rows that were deleted before the call are in no file once their readers have let go of these.
+    /// Compacts all open state stores fully, except for the keyspaces in `except`. Returns the paths of the old tables
+    /// and of existing checkpoints: once they are gone, no file contains a row that was deleted before this call.
     ///
     /// # Errors
-    /// Not everything was written again. Trying again later is safe.
-    pub fn compact_spaces(&self, except: &[&str], goes_on: &dyn Fn() -> bool) -> io::Result<Vec<PathBuf>> {
+    /// The compaction is incomplete or was cancelled by `should_continue`. Trying again later is safe.
+    pub fn compact_spaces(&self, except: &[&str], should_continue: &dyn Fn() -> bool) -> io::Result<Vec<PathBuf>> {
         let (spaces, mut outdated) = (self.spaces.lock().clone(), Vec::new());
         for (name, space) in spaces {
             // RocksDB writes a deleted row again as long as a snapshot can see it.
-            space.readers().wait_for_present(goes_on)?;
+            space.readers().wait_until_closed(should_continue)?;
             space.flush()?;
+            // A generation is the store's current database; installing a checkpoint changes its number.
             let number = space.generation().number;
             for family in space.keyspaces().iter().filter(|family| !except.contains(family)) {
                 let before = tables(&space.generation().db, family)?;
-                for piece in bounds(&before).windows(2) {
-                    if !goes_on() {
+                for range in bounds(&before).windows(2) {
+                    if !should_continue() {
                         return Err(io::ErrorKind::Interrupted.into());
                     }
-                    compact_range(&space.generation().db, family, piece[0], piece[1]);
+                    compact_range(&space.generation().db, family, range[0], range[1]);
                 }
                 outdated.extend(replaced(&space.generation().db, family, &before)?);
             }
@@ -41,16 +42,16 @@ impl RocksEngine {
             renew_manifest(&space.generation().db)?;
             let folder = space::directory_of(&self.directory, &name);
             let checkpoints = disk::names(&folder)?.into_iter().filter(|name| name.starts_with(CHECKPOINT_PREFIX));
-            // One that is being made has an extension until it is complete.
+            // A checkpoint that is being created has a temporary extension, so its final name is listed too.
             outdated.extend(checkpoints.flat_map(|name| [folder.join(&name), folder.join(name).with_extension("")]));
         }
         Ok(outdated)
     }
 
-    /// Does the same as [`Self::compact_spaces`] with the purged entries of the log.
+    /// Compacts the log fully, to remove purged entries from its files. Returns the paths of the old tables.
     ///
     /// # Errors
-    /// As there.
+    /// The compaction is incomplete. Trying again later is safe.
     pub fn compact_log(&self) -> io::Result<Vec<PathBuf>> {
         let (db, family) = (self.log.db(), DEFAULT_COLUMN_FAMILY_NAME);
         db.flush().map_err(io_error)?;
@@ -60,7 +61,7 @@ impl RocksEngine {
     }
 }
 
-/// Writes all tables again that have keys of a range. RocksDB does not report whether it succeeded.
+/// Rewrites all tables that overlap a range of keys. RocksDB does not report whether it succeeded.
 pub(super) fn compact_range(db: &DB, family: &str, from: Option<&[u8]>, to: Option<&[u8]>) {
     let mut options = CompactOptions::default();
     options.set_exclusive_manual_compaction(false);
@@ -76,10 +77,10 @@ pub(super) fn tables(db: &DB, family: &str) -> io::Result<Vec<LiveFile>> {
     Ok(db.live_files().map_err(io_error)?.into_iter().filter(|table| table.column_family_name == family).collect())
 }
 
-/// Returns the keys that divide a keyspace into pieces, with an open end on both sides.
+/// Returns the keys that divide a keyspace into ranges of [`STEP_TABLES`] tables, with an open end on both sides.
 fn bounds(tables: &[LiveFile]) -> Vec<Option<&[u8]>> {
     let ends: BTreeSet<&[u8]> = tables.iter().filter_map(|table| table.end_key.as_deref()).collect();
-    [None].into_iter().chain(ends.into_iter().step_by(PIECE_TABLES).skip(1).map(Some)).chain([None]).collect()
+    [None].into_iter().chain(ends.into_iter().step_by(STEP_TABLES).skip(1).map(Some)).chain([None]).collect()
 }
 
 /// Returns the paths of tables, or an error if one of them is still part of the database.
@@ -92,8 +93,8 @@ fn replaced(db: &DB, family: &str, before: &[LiveFile]) -> io::Result<Vec<PathBu
     }
 }
 
-/// Begins a new manifest. The old one has the first and the last key of each table that there ever was, and keys of
-/// indexes are values of records.
+/// Makes RocksDB start a new manifest, by lowering its size limit for one flush. The old one has the first and last key
+/// of every table that ever existed, and keys of indexes contain values of records.
 fn renew_manifest(db: &DB) -> io::Result<()> {
     let limit = |size, growth| {
         env::set_option(db, c"max_manifest_file_size", size)?;

@@ -21,7 +21,6 @@ pub(super) struct Core {
     /// Reads and writes take the read lock; only installing a checkpoint takes the write lock. A snapshot keeps its
     /// generation open without the lock.
     pub(super) generation: RwLock<Arc<Generation>>,
-    /// The open snapshots.
     pub(super) readers: Readers,
     /// Declared after the database, so that the directory lock is released last.
     pub(super) shared: Arc<Shared>,
@@ -38,13 +37,13 @@ impl Core {
     }
 
     /// Returns a directory number that no other checkpoint or install of this state store uses.
-    pub(super) fn fresh_number(&self) -> u64 {
+    pub(super) fn allocate_number(&self) -> u64 {
         self.next_number.fetch_add(1, Ordering::Relaxed)
     }
 
     /// Stops the engine if `result` is an error, because the content of the disk is then unknown.
-    pub(super) fn strike<T>(&self, doing: &str, result: io::Result<T>) -> io::Result<T> {
-        result.inspect_err(|error| self.shared.strike(format!("{doing} {}: {error}", self.part)))
+    pub(super) fn fail_on_error<T>(&self, doing: &str, result: io::Result<T>) -> io::Result<T> {
+        result.inspect_err(|error| self.shared.fail(format!("{doing} {}: {error}", self.part)))
     }
 
     /// Returns an error if the store takes no writes.
@@ -61,7 +60,7 @@ impl Core {
         let all: Vec<_> = families.iter().collect();
         let mut options = FlushOptions::default();
         options.set_wait(true);
-        self.strike("flushing", generation.db.flush_cfs_opt(&all, &options).map_err(io_error))
+        self.fail_on_error("flushing", generation.db.flush_cfs_opt(&all, &options).map_err(io_error))
     }
 }
 
@@ -75,8 +74,7 @@ pub(super) struct Scan<'a> {
 }
 
 impl Scan<'_> {
-    /// Reads the rows from a keyspace.
-    pub(super) fn of(
+    pub(super) fn run(
         self,
         generation: &Generation,
         keyspace: &str,
@@ -141,29 +139,29 @@ fn next_key(key: &[u8]) -> Vec<u8> {
     next
 }
 
-/// The interval at which a wait for snapshots asks whether it should go on.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// The interval at which a wait for snapshots checks whether it is cancelled.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The open snapshots of a state store.
 #[derive(Default)]
 pub(super) struct Readers {
-    /// The number of the next snapshot, and those of the open ones.
+    /// Snapshots are numbered as they are opened: the next number, and the numbers of those that are still open.
     pub(super) open: Mutex<(u64, BTreeSet<u64>)>,
     pub(super) closed: Condvar,
 }
 
 impl Readers {
-    /// Waits until the snapshots that are open now are closed, while `goes_on`.
-    pub(super) fn wait_for_present(&self, goes_on: &dyn Fn() -> bool) -> io::Result<()> {
+    /// Waits until the snapshots that are open now are closed. Returns `Interrupted` once `should_continue` is false.
+    pub(super) fn wait_until_closed(&self, should_continue: &dyn Fn() -> bool) -> io::Result<()> {
         let next = self.open.lock().0;
         loop {
             let mut open = self.open.lock();
             if open.1.first().is_none_or(|oldest| *oldest >= next) {
                 return Ok(());
             }
-            self.closed.wait_for(&mut open, LOOK_EVERY);
+            self.closed.wait_for(&mut open, POLL_INTERVAL);
             drop(open);
-            if !goes_on() {
+            if !should_continue() {
                 return Err(io::ErrorKind::Interrupted.into());
             }
         }

@@ -18,11 +18,11 @@ pub(super) fn create_directory(dir: &Path) -> io::Result<()> {
 
 /// Replaces a small file atomically: after a crash it has either the old content or the new.
 pub(super) fn replace_file(path: &Path, content: &str) -> io::Result<()> {
-    let fresh = path.with_extension("new");
-    let mut file = File::create(&fresh)?;
+    let temporary = path.with_extension("new");
+    let mut file = File::create(&temporary)?;
     file.write_all(content.as_bytes())?;
     file.sync_all()?;
-    fs::rename(&fresh, path)?;
+    fs::rename(&temporary, path)?;
     sync_directory(path.parent().expect("a file is in a directory"))
 }
 

@@ -1,5 +1,6 @@
-//! RocksDB's environment with encryption, and a call that its Rust crate lacks. The only place with unsafe code: `env.cc`
-//! calls back with the pointers that were given to it here.
+//! RocksDB's environment with encryption, and a call that its Rust crate lacks. The only unsafe code: `env.cc` calls
+//! back with the pointers given to it here, to get a file's key (`begin`, `open`), encrypt or decrypt (`apply`), free a
+//! file's key or the store key (`end`, `release`), and block or unblock key rotation (`hold`, `resume`).
 //!
 //! Each pointer comes from `Box::into_raw`, and goes back once: RocksDB frees a file's key with the
 //! file, and the store key with the environment. Both are only read in between, so any thread may use them.
@@ -61,13 +62,13 @@ unsafe extern "C" fn new_file(store_key: *const StoreKey, page: *mut u8) -> *mut
 
 unsafe extern "C" fn old_file(
     store_key: *const StoreKey,
-    begins: *const u8,
+    prefix: *const u8,
     size: usize,
     key: *mut *mut StreamKey,
 ) -> bool {
     // SAFETY: as above; the bytes are a slice of RocksDB, and `key` is a local variable of the caller.
-    let (store_key, begins, key) = unsafe { (&*store_key, from_raw_parts(begins, size), &mut *key) };
-    let Ok(found) = open(store_key, begins) else { return false };
+    let (store_key, prefix, key) = unsafe { (&*store_key, from_raw_parts(prefix, size), &mut *key) };
+    let Ok(found) = open(store_key, prefix) else { return false };
     *key = found.map_or(null_mut(), |found| Box::into_raw(Box::new(found)));
     true
 }

@@ -27,23 +27,13 @@ pub enum OpenError {
     /// Acknowledged data is missing or changed. Set the part aside ([`super::set_aside`]) and rejoin as a new member;
     /// never continue with the remaining data.
     #[error("{part} is damaged: {detail}")]
-    Damaged {
-        /// The damaged part.
-        part: Part,
-        /// Details for the operator.
-        detail: String,
-    },
+    Damaged { part: Part, detail: String },
     /// Another process uses this directory.
     #[error("another process uses this data directory")]
     InUse,
     /// Another version wrote the directory in a different format.
     #[error("the data directory has the format {found:?}, this program reads {expected:?}")]
-    Format {
-        /// The format found in the directory.
-        found: String,
-        /// The format that this program reads and writes.
-        expected: &'static str,
-    },
+    Format { found: String, expected: &'static str },
     /// The data is encrypted, and no root key was given.
     #[error("the data is encrypted, and no root key was given: put `root` back into the section [keys] of node.toml")]
     Locked,

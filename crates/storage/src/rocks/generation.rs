@@ -15,7 +15,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The file in a state store's directory that names the current generation.
+/// The file in a state store's directory that names the current generation. Each generation also has RocksDB's own
+/// `CURRENT`, which exists once its database is complete.
 const POINTER: &str = "CURRENT";
 const PREFIX: &str = "generation-";
 /// Prefix of checkpoint directories. They are removed on drop, or at the next start after a crash.
@@ -47,7 +48,6 @@ impl Generation {
         Self::open_as(false, directory, number, keyspaces, part, shared)
     }
 
-    /// Opens a directory for reading only.
     pub(super) fn open_frozen(
         directory: Removal,
         keyspaces: &[&'static str],
@@ -70,6 +70,7 @@ impl Generation {
         if directory.path().join("CURRENT").exists() {
             names = DB::list_cf(&options, directory.path()).map_err(|error| OpenError::of(part.clone(), error))?;
         }
+        // RocksDB must open every column family on disk, also those that are not in `keyspaces`.
         let unknown = names.iter().filter(|name| !keyspaces.contains(&name.as_str()));
         let all = keyspaces.iter().copied().chain(unknown.map(String::as_str));
         let families = all.map(|name| ColumnFamilyDescriptor::new(name, shared.keyspace(&options, name)));
@@ -86,7 +87,6 @@ impl Generation {
         self.db.cf_handle(name).expect("every keyspace was opened")
     }
 
-    /// Reads a row from the database.
     pub(super) fn get(&self, keyspace: &str, key: &[u8]) -> io::Result<Option<Vec<u8>>> {
         let found = self.db.get_pinned_cf(&self.family(keyspace), key).map_err(io_error)?;
         Ok(found.map(|value| value.to_vec()))
@@ -107,13 +107,13 @@ impl Generation {
     }
 
     /// Caches the digests of files that were hashed while they were received.
-    pub(super) fn know_digests(&self, files: &[FileMeta]) {
-        let lasting = files.iter().filter(|file| is_immutable(&file.name));
-        self.digests.lock().extend(lasting.map(|file| ((file.name.clone(), file.size_bytes), file.digest)));
+    pub(super) fn cache_digests(&self, files: &[FileMeta]) {
+        let immutable = files.iter().filter(|file| is_immutable(&file.name));
+        self.digests.lock().extend(immutable.map(|file| ((file.name.clone(), file.size_bytes), file.digest)));
     }
 
     /// Removes cached digests of files that no longer exist.
-    pub(super) fn forget_digests_except(&self, names: &[String]) {
+    pub(super) fn retain_digests(&self, names: &[String]) {
         self.digests.lock().retain(|(name, _), _| names.contains(name));
     }
 }
@@ -166,11 +166,12 @@ pub(super) fn current(space: &Path, part: &Part) -> Result<Option<u64>, OpenErro
     }
     for name in disk::names(space)? {
         let path = space.join(&name);
-        let is_ours = name.starts_with(PREFIX) || name.starts_with(CHECKPOINT_PREFIX);
-        if !is_ours || Some(&path) == kept.as_ref() {
+        let is_managed = name.starts_with(PREFIX) || name.starts_with(CHECKPOINT_PREFIX);
+        if !is_managed || Some(&path) == kept.as_ref() {
             continue;
         }
         let has_rows = || disk::names(&path).map(|files| files.iter().any(|file| is_immutable(file)));
+        // Without a pointer, only an empty generation can be left by a crash; one with tables has lost its pointer.
         if kept.is_none() && name.starts_with(PREFIX) && has_rows()? {
             return Err(damaged(format!("there is data in {name}, and no {POINTER} beside it")));
         }

@@ -1,4 +1,4 @@
-//! Receives a checkpoint into a new directory beside the current one, then switches over to it.
+//! Receives a checkpoint into a new database directory (a generation) beside the current one, then switches over to it.
 //!
 //! Files are hashed and synced as they arrive, so that finishing is fast even for a large checkpoint.
 
@@ -38,7 +38,7 @@ struct Open {
 
 impl RocksInstall {
     pub(super) fn begin(space: Arc<Core>) -> io::Result<Self> {
-        let number = space.fresh_number();
+        let number = space.allocate_number();
         let path = generation::path_of(&space.directory, number);
         fs::create_dir(&path)?;
         Ok(Self { space, number, directory: Removal::of(path), files: BTreeMap::new(), open: None })
@@ -50,14 +50,14 @@ impl RocksInstall {
         if !wanted.iter().eq(self.files.keys()) {
             return Err(invalid("the files received are not those of the checkpoint".into()));
         }
-        let files_of = &self.space.shared.options.files;
+        let keys = &self.space.shared.options.files;
         for file in files {
             let path = self.directory.path().join(&file.name);
             let digest = match self.files[&file.name] {
                 Received::Linked(digest) | Received::Written(Some(digest)) => digest,
-                Received::Written(None) => generation::digest_file(&path, files_of)?,
+                Received::Written(None) => generation::digest_file(&path, keys)?,
             };
-            if StreamFile::open(&path, files_of)?.size_bytes()? != file.size_bytes || digest != file.digest {
+            if StreamFile::open(&path, keys)?.size_bytes()? != file.size_bytes || digest != file.digest {
                 return Err(invalid(format!("{} arrived with another content", file.name)));
             }
         }
@@ -74,6 +74,7 @@ impl RocksInstall {
 }
 
 impl Install for RocksInstall {
+    /// Hard-links a table of the current generation with the same name, size and digest. Other files are never reused.
     fn has(&mut self, file: &FileMeta) -> io::Result<bool> {
         crate::name::check(&file.name)?;
         if !generation::is_immutable(&file.name) || self.files.contains_key(&file.name) {
@@ -81,11 +82,12 @@ impl Install for RocksInstall {
         }
         let link = self.directory.path().join(&file.name);
         let generation = self.space.generation.read();
-        let here = generation.directory.path().join(&file.name);
+        let local = generation.directory.path().join(&file.name);
         let files = &self.space.shared.options.files;
-        let size_bytes = StreamFile::open(&here, files).and_then(|found| found.size_bytes());
+        let size_bytes = StreamFile::open(&local, files).and_then(|found| found.size_bytes());
+        // Blocks key rotation, which must not miss the new link.
         let hold = files.hold();
-        if size_bytes.unwrap_or(0) != file.size_bytes || fs::hard_link(&here, &link).is_err() {
+        if size_bytes.unwrap_or(0) != file.size_bytes || fs::hard_link(&local, &link).is_err() {
             return Ok(false);
         }
         drop(hold);
@@ -125,17 +127,17 @@ impl Install for RocksInstall {
         self.close()?;
         self.check(files)?;
         let Self { space, number, directory, .. } = *self;
-        let fresh = Generation::open(directory, number, &space.keyspaces, &space.part, &space.shared)
+        let installed = Generation::open(directory, number, &space.keyspaces, &space.part, &space.shared)
             .map_err(|error| invalid(format!("the checkpoint does not open: {error}")))?;
-        fresh.know_digests(files);
+        installed.cache_digests(files);
         disk::sync_directory(&space.directory)?;
         space.shared.check()?;
         let mut generation = space.generation.write();
         // If this fails, it is unknown which of the two generations a restart would find, so the engine stops.
-        space.strike("moving to a checkpoint of", generation::point_to(&space.directory, number))?;
-        fresh.directory.keep();
+        space.fail_on_error("moving to a checkpoint of", generation::point_to(&space.directory, number))?;
+        installed.directory.keep();
         generation.directory.remove_later();
-        let old = std::mem::replace(&mut *generation, Arc::new(fresh));
+        let old = std::mem::replace(&mut *generation, Arc::new(installed));
         drop(generation);
         drop(old);
         Ok(())

@@ -39,6 +39,7 @@ struct Core {
     db: DB,
     shared: Arc<Shared>,
     queue: Mutex<Queue>,
+    /// `arrived` wakes the writer when the queue gets work; `taken` wakes submitters that wait for room in it.
     arrived: Condvar,
     taken: Condvar,
     syncs: AtomicU64,
@@ -62,7 +63,7 @@ struct Submission {
 impl RocksLog {
     /// Opens or creates the log. Fails if it is damaged.
     pub(super) fn open(dir: &Path, shared: Arc<Shared>) -> Result<Self, OpenError> {
-        wal::mend(dir, &shared.options.files).map_err(|error| match error.kind() {
+        wal::repair(dir, &shared.options.files).map_err(|error| match error.kind() {
             io::ErrorKind::InvalidData => OpenError::Damaged { part: Part::Log, detail: error.to_string() },
             _ => OpenError::Io(error),
         })?;
@@ -145,7 +146,7 @@ impl Log for RocksLog {
     }
 
     fn bounds(&self, group: GroupId) -> io::Result<Option<(u64, u64)>> {
-        let mut rows = self.core.db.raw_iterator_opt(between(entry_key(group, 0), behind_group(group)));
+        let mut rows = self.core.db.raw_iterator_opt(between(entry_key(group, 0), group_end(group)));
         rows.seek_to_first();
         let first = rows.key().map(index_of).transpose()?;
         rows.status().map_err(io_error)?;
@@ -169,11 +170,11 @@ impl Log for RocksLog {
 
 impl Core {
     fn run(&self) {
-        let _guard = StrikeOnPanic(&self.shared);
+        let _guard = FailOnPanic(&self.shared);
         while let Some(batch) = self.take() {
             let result = self.shared.check().and_then(|()| self.write(&batch));
             if let Err(error) = &result {
-                self.shared.strike(format!("writing the log: {error}"));
+                self.shared.fail(format!("writing the log: {error}"));
             }
             for submission in batch {
                 (submission.done)(result.as_ref().copied().map_err(|e| io::Error::new(e.kind(), e.to_string())));
@@ -226,8 +227,7 @@ impl Core {
     /// Deletes files that hold only purged entries; compaction removes the rest later.
     ///
     /// Must run after the purge is synced, or a crash could bring back part of the purged range. The range always
-    /// starts at the group's first key, so the synced tombstone covers at least as much as any tombstone in a deleted
-    /// file.
+    /// starts at the group's first key, so the synced tombstone covers at least as much as any in a deleted file.
     fn free_purged(&self, submissions: &[Submission]) -> io::Result<()> {
         for write in submissions.iter().flat_map(|submission| &submission.writes) {
             if let LogWrite::PurgeUpto { group, upto } = write {
@@ -240,12 +240,12 @@ impl Core {
 }
 
 /// Stops the engine if the writer panics, because submitters would otherwise wait forever.
-struct StrikeOnPanic<'a>(&'a Shared);
+struct FailOnPanic<'a>(&'a Shared);
 
-impl Drop for StrikeOnPanic<'_> {
+impl Drop for FailOnPanic<'_> {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            self.0.strike("the log's writer panicked".into());
+            self.0.fail("the log's writer panicked".into());
         }
     }
 }
@@ -261,14 +261,14 @@ fn add(batch: &mut WriteBatch, write: &LogWrite) {
         LogWrite::TruncateAfter { after: Some(u64::MAX), .. } => {}
         LogWrite::TruncateAfter { group, after } => {
             let first = entry_key(*group, after.map_or(0, |after| after + 1));
-            batch.delete_range(&first[..], &behind_group(*group)[..]);
+            batch.delete_range(&first[..], &group_end(*group)[..]);
         }
         LogWrite::PurgeUpto { group, upto } => {
-            let behind = match upto.checked_add(1) {
+            let end = match upto.checked_add(1) {
                 Some(next) => entry_key(*group, next).to_vec(),
-                None => behind_group(*group),
+                None => group_end(*group),
             };
-            batch.delete_range(&entry_key(*group, 0)[..], &behind[..]);
+            batch.delete_range(&entry_key(*group, 0)[..], &end[..]);
         }
         LogWrite::Meta { group, key, value } => {
             let key = meta_key(*group, key);
@@ -298,7 +298,7 @@ fn entry_key(group: GroupId, index: u64) -> [u8; ENTRY_KEY_BYTES] {
 }
 
 /// Returns a key after every entry of the group and before every entry of the next group.
-fn behind_group(group: GroupId) -> Vec<u8> {
+fn group_end(group: GroupId) -> Vec<u8> {
     let mut key = entry_key(group, u64::MAX).to_vec();
     key.push(0);
     key

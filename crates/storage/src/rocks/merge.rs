@@ -1,7 +1,7 @@
 //! Merges the small tables of audit logs.
 //!
-//! RocksDB merges tables whose keys overlap, and those of a log never do. So it would keep a table for every few flushes,
-//! until a state store has more files than a checkpoint may have.
+//! RocksDB merges tables (SST files) whose keys overlap, and those of an append-only log never do. So it would keep a
+//! table for every few flushes, until a state store has more files than a checkpoint may have.
 
 use super::RocksEngine;
 use super::compact::{compact_range, tables};
@@ -9,11 +9,11 @@ use super::options::{FIRST_FILE_BYTES, LOGS};
 use rocksdb::LiveFile;
 use std::io;
 
-/// The number of tables from which on a keyspace is merged. In a smaller one, that would compress all rows a second time.
+/// Keyspaces with fewer tables are not merged: that would compress all their rows a second time.
 const TABLES_MIN: usize = 128;
-/// The number of small neighbours that are worth a merge.
+/// The number of adjacent small tables that are merged at once.
 const RUN_TABLES: usize = 32;
-/// The size in bytes at which fewer are merged. All other compactions wait meanwhile, and soon writes would.
+/// A run also ends at this size in bytes, since a merge delays all other compactions and would soon stall writes.
 const RUN_BYTES: usize = 32 << 20;
 
 impl RocksEngine {
@@ -43,7 +43,7 @@ impl RocksEngine {
     }
 }
 
-/// Returns the first and the last table of the first run that is worth a merge.
+/// Returns the ends of the first run of adjacent small tables that reaches [`RUN_TABLES`] or [`RUN_BYTES`].
 fn first_run(sorted: &[LiveFile]) -> Option<[&LiveFile; 2]> {
     sorted.split(|table| table.size as u64 >= FIRST_FILE_BYTES).find_map(|small| {
         let mut size_bytes = 0;

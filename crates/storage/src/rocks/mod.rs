@@ -2,6 +2,8 @@
 //!
 //! The directory holds `FORMAT`, `LOCK`, the shared log in `log/` and each state store in `spaces/NAME/`. If
 //! acknowledged data is missing, opening fails and the caller decides how to recover.
+//!
+//! Start at [`RocksEngine::open`], then read `log` and `space`, which implement the traits.
 
 mod checkpoint;
 mod compact;
@@ -55,24 +57,23 @@ pub struct RocksEngine {
 }
 
 impl RocksEngine {
-    /// Opens or creates a data directory and its log. Cuts off an interrupted write at the end of the log; any other
-    /// damage is an error.
+    /// Opens or creates a data directory and its log. Cuts off an interrupted last write; other damage is an error.
     pub fn open(directory: impl Into<PathBuf>, options: Options) -> Result<Self, OpenError> {
         let directory = directory.into();
         disk::create_directory(&directory)?;
         let lock = lock(&directory)?;
-        let found = found(&directory, &options.files)?;
+        let found = inspect(&directory, &options.files)?;
         let log_directory = directory.join("log");
         disk::create_directory(&log_directory)?;
         disk::create_directory(&directory.join("spaces"))?;
         let format = format(&options.files);
-        if found == Found::Plain && format != FORMAT {
+        if found == Contents::Plain && format != FORMAT {
             // Versions that know no encryption must refuse the data before the first file is encrypted.
             disk::replace_file(&directory.join("FORMAT"), &format)?;
         }
         let shared = Arc::new(Shared::new(options, lock));
         let log = Arc::new(RocksLog::open(&log_directory, shared.clone())?);
-        if found == Found::Nothing {
+        if found == Contents::Nothing {
             disk::replace_file(&directory.join("FORMAT"), &format)?;
         }
         Ok(Self { directory, shared, log, spaces: Mutex::default() })
@@ -160,13 +161,12 @@ fn lock(directory: &Path) -> Result<File, OpenError> {
     }
 }
 
-/// Returns the error that opening the data directory would give, as far as it can tell without opening it. Changes
-/// nothing.
+/// Checks the lock, format and key of a data directory as [`RocksEngine::open`] would, without changing anything.
 pub fn look(directory: &Path, files: &Files) -> Result<(), OpenError> {
     if directory.join("LOCK").exists() {
         drop(lock(directory)?);
     }
-    found(directory, files).map(drop)
+    inspect(directory, files).map(drop)
 }
 
 /// Returns whether the directory has encrypted data, which opens with its store key only.
@@ -176,7 +176,7 @@ pub fn is_encrypted(directory: &Path) -> io::Result<bool> {
 
 /// The data in a directory.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Found {
+enum Contents {
     Nothing,
     /// Data without encryption.
     Plain,
@@ -188,17 +188,16 @@ fn format(files: &Files) -> String {
     files.key().map_or_else(|| FORMAT.to_owned(), |key| format!("{ENCRYPTED}{}\n", key.id()))
 }
 
-/// Returns what is in the directory. It is an error if it does not open with this key, if another version wrote it, or if
-/// its log is missing.
-fn found(directory: &Path, files: &Files) -> Result<Found, OpenError> {
-    let Some(format) = disk::read_small(&directory.join("FORMAT"))? else { return Ok(Found::Nothing) };
+/// Classifies the directory. Fails if its key is not given, if another version wrote it, or if its log is missing.
+fn inspect(directory: &Path, files: &Files) -> Result<Contents, OpenError> {
+    let Some(format) = disk::read_small(&directory.join("FORMAT"))? else { return Ok(Contents::Nothing) };
     let found = match (format.strip_prefix(ENCRYPTED), files.key()) {
         (Some(_), None) => return Err(OpenError::Locked),
         (Some(wanted), Some(key)) if wanted.trim_end() != key.id() => {
             return Err(OpenError::OtherKey { wanted: wanted.trim_end().to_owned(), given: key.id() });
         }
-        (Some(_), Some(_)) => Found::Encrypted,
-        (None, _) if format == FORMAT => Found::Plain,
+        (Some(_), Some(_)) => Contents::Encrypted,
+        (None, _) if format == FORMAT => Contents::Plain,
         (None, _) => return Err(OpenError::Format { found: format, expected: FORMAT }),
     };
     let log = directory.join("log");

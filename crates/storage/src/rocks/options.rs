@@ -27,9 +27,8 @@ pub struct Options {
     pub log_memtable_bytes: usize,
     /// Maximum number of open files per database.
     pub open_files_max: i32,
-    /// The way to the files, with the key that encrypts them.
+    /// The key that encrypts the files, if there is one.
     pub files: Files,
-    /// Callback for fatal disk errors.
     pub on_fatal: OnFatal,
 }
 
@@ -47,15 +46,13 @@ impl Default for Options {
     }
 }
 
-/// The default callback. After a failed `fsync`, the kernel's view of the file and the disk may differ, so the process
-/// aborts.
+/// The default callback. Aborts, since after a failed `fsync` the kernel's view of a file and the disk may differ.
 fn abort(reason: String) {
-    eprintln!("holdfast: {}: {reason}", verdict(&reason));
+    eprintln!("holdfast: {}: {reason}", operator_message(&reason));
     std::process::abort();
 }
 
-/// Returns the message for the operator.
-fn verdict(reason: &str) -> &'static str {
+fn operator_message(reason: &str) -> &'static str {
     if reason.contains("No space left") {
         return "the disk is full, this node stops; it has everything it acknowledged: make room and start it again";
     }
@@ -67,9 +64,9 @@ pub(super) struct Shared {
     pub(super) options: Options,
     cache: Cache,
     write_buffers: WriteBufferManager,
-    /// The environment that encrypts files, if they are.
+    /// The environment that encrypts files; `None` without a key.
     env: Option<Env>,
-    struck: OnceLock<String>,
+    fatal_error: OnceLock<String>,
     /// Holds the lock on the data directory until the last handle is dropped.
     _lock: File,
 }
@@ -90,8 +87,8 @@ const SPLIT_BY_LEVEL: &str = "sst_partitioner_factory={id=SstPartitionerFixedPre
 pub(super) const LOGS: [&str; 3] = ["audit_leaf", "audit_detail", HASHES];
 /// Size of a block of entries or their values. Zstandard builds its tables anew for each block.
 const LARGE_BLOCK_BYTES: usize = 64 << 10;
-/// The size of the first level below the flushed files, except in [`READ_AT_RANDOM`], where another level would slow reads
-/// down. A compaction of a few flushes may rewrite this whole level, since logs grow at the end of each partition.
+/// The size of level 1, except in [`READ_AT_RANDOM`], where an extra level would slow reads down. It is small because a
+/// compaction of a few flushes may rewrite all of it: logs grow at the end of each partition.
 const FIRST_LEVEL_BYTES: u64 = 32 << 20;
 /// The size of that level's files, and the factor by which it grows with later levels, so that there are few files.
 pub(super) const FIRST_FILE_BYTES: u64 = 8 << 20;
@@ -111,7 +108,7 @@ const WAL_BYTES_MAX: u64 = 64 << 20;
 /// Maximum size of RocksDB's own message log.
 const MESSAGE_FILE_BYTES_MAX: usize = 1 << 20;
 
-/// Returns a cache with few shards, so that the filters of files from before they were partitioned fit into one.
+/// Returns a cache with few shards, so that the unpartitioned bloom filter of an old file fits into one shard.
 fn cache(bytes: usize) -> Cache {
     let mut options = LruCacheOptions::default();
     options.set_capacity(bytes);
@@ -127,22 +124,22 @@ impl Shared {
             write_buffers: WriteBufferManager::new_write_buffer_manager(options.write_buffers_bytes, false),
             env: options.files.key().map(env::encrypted),
             options,
-            struck: OnceLock::new(),
+            fatal_error: OnceLock::new(),
             _lock: lock,
         }
     }
 
     /// Stops all writes after a fatal error: calls the callback once and makes every later [`Shared::check`] fail.
-    pub(super) fn strike(&self, reason: String) {
-        if self.struck.set(reason.clone()).is_ok() {
-            tracing::error!(reason, "{}", verdict(&reason));
+    pub(super) fn fail(&self, reason: String) {
+        if self.fatal_error.set(reason.clone()).is_ok() {
+            tracing::error!(reason, "{}", operator_message(&reason));
             (self.options.on_fatal)(reason);
         }
     }
 
     /// Returns an error after a fatal disk error, when writes can no longer be made or acknowledged.
     pub(super) fn check(&self) -> io::Result<()> {
-        self.struck.get().map_or(Ok(()), |reason| Err(io::Error::other(format!("the disk failed: {reason}"))))
+        self.fatal_error.get().map_or(Ok(()), |reason| Err(io::Error::other(format!("the disk failed: {reason}"))))
     }
 
     fn common(&self) -> rocksdb::Options {
@@ -220,7 +217,7 @@ impl Shared {
         let mut options = space.clone();
         if name == READ_AT_RANDOM {
             options.set_block_based_table_factory(&self.filtered_table(SMALL_BLOCK_BYTES));
-            // The write of a new record looks for a row that is not there.
+            // Creating a record first looks up a key that does not exist; the filter makes that miss cheap.
             options.set_memtable_whole_key_filtering(true);
             options.set_memtable_prefix_bloom_ratio(MEMTABLE_FILTER_SHARE);
         } else {

@@ -17,12 +17,11 @@ pub struct PlainTable {
     name: String,
     from: Vec<u8>,
     to: Vec<u8>,
-    /// The size in bytes.
     pub size_bytes: u64,
 }
 
 impl RocksEngine {
-    /// Returns the tables of the log and of all open spaces that are not encrypted, if new ones are.
+    /// Returns the unencrypted tables (SST files) of the log and all open state stores; none without a key.
     ///
     /// # Errors
     /// A file cannot be read.
@@ -30,9 +29,9 @@ impl RocksEngine {
         if self.shared.options.files.key().is_none() {
             return Ok(Vec::new());
         }
-        let mut found = plain_of(&Part::Log, self.log.db())?;
+        let mut found = plain_tables_in(&Part::Log, self.log.db())?;
         for (name, space) in &*self.spaces.lock() {
-            found.extend(plain_of(&Part::Space(name.clone()), &space.generation().db)?);
+            found.extend(plain_tables_in(&Part::Space(name.clone()), &space.generation().db)?);
         }
         Ok(found)
     }
@@ -52,7 +51,7 @@ impl RocksEngine {
     }
 }
 
-fn plain_of(part: &Part, db: &DB) -> io::Result<Vec<PlainTable>> {
+fn plain_tables_in(part: &Part, db: &DB) -> io::Result<Vec<PlainTable>> {
     let mut found = Vec::new();
     for table in db.live_files().map_err(io_error)? {
         if !is_plain(db, &table.name)? {
@@ -72,9 +71,9 @@ fn plain_of(part: &Part, db: &DB) -> io::Result<Vec<PlainTable>> {
 
 /// Returns whether a table exists and is not encrypted.
 fn is_plain(db: &DB, name: &str) -> io::Result<bool> {
-    let mut begins = [0; MARKER.len()];
+    let mut prefix = [0; MARKER.len()];
     match File::open(db.path().join(name.trim_start_matches('/'))) {
-        Ok(mut file) => file.read_exact(&mut begins).map(|()| !is_marked(&begins)),
+        Ok(mut file) => file.read_exact(&mut prefix).map(|()| !is_marked(&prefix)),
         // Compaction removed it.
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
         Err(error) => Err(error),

@@ -1,9 +1,9 @@
-//! Small rows that were read lately, and keys that had none.
+//! A direct-mapped cache of small rows that were read recently, and of keys that have no row.
 //!
 //! RocksDB's own row cache does not work beside deleted ranges, and does not remember that a key has no row.
 //!
-//! A write removes its keys before it begins, and nothing is kept that was read while it went on. So a reader never gets a
-//! value from here after another one has seen its successor in the database.
+//! A write evicts its keys before it changes the database, and a value is cached only if no write overlapped its read.
+//! So the cache never returns an old value after another reader has seen the new one in the database.
 
 use crate::batch::Update;
 use parking_lot::Mutex;
@@ -39,7 +39,7 @@ impl RowCache {
         &self.slots[crc32c::crc32c(key) as usize % SLOTS]
     }
 
-    /// Returns the value of a key: from here, or from `read`.
+    /// Returns the value of a key from the cache, or else from `read`.
     pub(super) fn get(
         &self,
         key: &[u8],
@@ -53,7 +53,7 @@ impl RowCache {
         let value = read()?;
         if key.len() + value.as_ref().map_or(0, Vec::len) <= ROW_BYTES_MAX {
             let mut slot = slot.lock();
-            // A write that begins after this check waits for the slot, and empties it.
+            // Equal counters mean that no write overlapped the read. A later write waits for the slot and evicts it.
             if self.begun.load(SeqCst) == ended {
                 *slot = Some(Box::new(Row { key: key.to_vec(), value: value.clone() }));
             }
@@ -61,7 +61,7 @@ impl RowCache {
         Ok(value)
     }
 
-    /// Runs `write`, which makes these updates in the keyspace.
+    /// Evicts the keys of `updates`, or everything for a range deletion, then runs `write`, which applies them.
     pub(super) fn write<'a, T>(
         &self,
         updates: impl Iterator<Item = (&'a [u8], Update<'a>)>,

@@ -1,6 +1,6 @@
 //! The state of a store at one moment, for the reads of one request.
 //!
-//! Never uses the row cache, which has the present rows.
+//! Never uses the row cache, which holds the latest rows.
 
 use super::core::{Core, Scan, read_only};
 use super::error::io_error;
@@ -14,14 +14,14 @@ use std::sync::Arc;
 
 self_cell::self_cell!(
     /// A snapshot with its database, which stays open even if a checkpoint replaces it.
-    struct Held {
+    struct OwnedSnapshot {
         owner: Arc<Generation>,
         #[covariant]
         dependent: Snapshot,
     }
 );
 
-/// The entry of a snapshot among the open ones.
+/// Registers a snapshot as open until it is dropped, so that a full compaction can wait for it.
 struct Reader {
     space: Arc<Core>,
     number: u64,
@@ -47,32 +47,32 @@ impl Drop for Reader {
 
 /// A snapshot. The order of the parts matters: RocksDB's snapshot is released before it stops counting as open.
 #[derive(Clone)]
-pub(super) struct RocksSnapshot(Arc<(Held, Reader)>);
+pub(super) struct RocksSnapshot(Arc<(OwnedSnapshot, Reader)>);
 
 impl RocksSnapshot {
     pub(super) fn of(space: Arc<Core>) -> Self {
         let reader = Reader::of(space);
         let generation = Arc::clone(&reader.space.generation.read());
-        Self(Arc::new((Held::new(generation, |generation| generation.db.snapshot()), reader)))
+        Self(Arc::new((OwnedSnapshot::new(generation, |generation| generation.db.snapshot()), reader)))
     }
 
     /// Returns the database, the name of a keyspace in it, and the options with which it is read.
-    fn place(&self, keyspace: Keyspace) -> io::Result<(&Generation, &'static str, ReadOptions)> {
-        let ((held, reader), mut options) = (&*self.0, ReadOptions::default());
-        options.set_snapshot(held.borrow_dependent());
-        Ok((held.borrow_owner().as_ref(), reader.space.name_of(keyspace)?, options))
+    fn read_context(&self, keyspace: Keyspace) -> io::Result<(&Generation, &'static str, ReadOptions)> {
+        let ((snapshot, reader), mut options) = (&*self.0, ReadOptions::default());
+        options.set_snapshot(snapshot.borrow_dependent());
+        Ok((snapshot.borrow_owner().as_ref(), reader.space.name_of(keyspace)?, options))
     }
 }
 
 impl StateStore for RocksSnapshot {
     fn get(&self, keyspace: Keyspace, key: &[u8]) -> io::Result<Option<Vec<u8>>> {
-        let (generation, name, options) = self.place(keyspace)?;
+        let (generation, name, options) = self.read_context(keyspace)?;
         let found = generation.db.get_pinned_cf_opt(&generation.family(name), key, &options).map_err(io_error)?;
         Ok(found.map(|value| value.to_vec()))
     }
 
     fn get_many(&self, keyspace: Keyspace, keys: &[Vec<u8>], bytes_max: usize) -> io::Result<Vec<Option<Vec<u8>>>> {
-        crate::many::as_needed(keys, bytes_max, &|key| self.get(keyspace, key))
+        crate::many::adaptive(keys, bytes_max, &|key| self.get(keyspace, key))
     }
 
     fn scan_within(
@@ -84,8 +84,8 @@ impl StateStore for RocksSnapshot {
         limit: usize,
         bytes_max: usize,
     ) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
-        let (generation, name, options) = self.place(keyspace)?;
-        Scan { from, to, reverse, limit, bytes_max }.of(generation, name, options)
+        let (generation, name, options) = self.read_context(keyspace)?;
+        Scan { from, to, reverse, limit, bytes_max }.run(generation, name, options)
     }
 
     fn write(&self, _: Batch) -> io::Result<()> {

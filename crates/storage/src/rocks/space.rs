@@ -21,7 +21,7 @@ use std::sync::atomic::AtomicU64;
 /// Maximum number of keyspaces in a state store.
 pub const KEYSPACES_MAX: usize = 64;
 
-/// The memory that RocksDB's form of a batch needs beyond ours, in bytes: an estimate.
+/// An estimate of how much larger RocksDB's `WriteBatch` is than the encoded [`Batch`], in bytes.
 const BATCH_HEAD_BYTES: usize = 1024;
 
 /// A handle of an open state store.
@@ -40,6 +40,7 @@ impl RocksSpace {
         disk::create_directory(&directory)?;
         let found = generation::current(&directory, &part)?;
         let number = found.unwrap_or(1);
+        // A generation is one database directory. It is removed on drop unless kept: a new one, once it is current.
         let removal = Removal::of(generation::path_of(&directory, number));
         if found.is_some() {
             removal.keep();
@@ -95,8 +96,8 @@ impl StateStore for RocksSpace {
 
     fn get_many(&self, keyspace: Keyspace, keys: &[Vec<u8>], bytes_max: usize) -> io::Result<Vec<Option<Vec<u8>>>> {
         let name = self.0.name_of(keyspace)?;
-        // Past the row cache, which pages would empty of the rows that are read often.
-        crate::many::as_needed(keys, bytes_max, &|key| self.0.generation.read().get(name, key))
+        // Bypasses the row cache, so that a page of records does not evict the rows that are read often.
+        crate::many::adaptive(keys, bytes_max, &|key| self.0.generation.read().get(name, key))
     }
 
     fn scan_within(
@@ -108,8 +109,8 @@ impl StateStore for RocksSpace {
         limit: usize,
         bytes_max: usize,
     ) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
-        let rows = Scan { from, to, reverse, limit, bytes_max };
-        rows.of(&self.0.generation.read(), self.0.name_of(keyspace)?, ReadOptions::default())
+        let scan = Scan { from, to, reverse, limit, bytes_max };
+        scan.run(&self.0.generation.read(), self.0.name_of(keyspace)?, ReadOptions::default())
     }
 
     fn write(&self, batch: Batch) -> io::Result<()> {
@@ -134,7 +135,7 @@ impl StateStore for RocksSpace {
         let updates = batch.writes().filter(|(keyspace, ..)| Some(usize::from(keyspace.0)) == cached);
         let updates = updates.map(|(_, key, update)| (key, update));
         let written = generation.rows.write(updates, || generation.db.write_opt(writes, &options));
-        self.0.strike("writing", written.map_err(io_error))
+        self.0.fail_on_error("writing", written.map_err(io_error))
     }
 
     fn flush(&self) -> io::Result<()> {

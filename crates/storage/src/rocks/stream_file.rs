@@ -1,7 +1,7 @@
-//! Files of RocksDB as this program reads and writes them itself: for other nodes, and to repair the log.
+//! Reads and writes RocksDB's files without RocksDB: to send and receive checkpoints, and to repair the log.
 //!
-//! An encrypted file begins with a page that has its key; the content follows as a stream, and keeps its place within
-//! pages. Only RocksDB's checksums protect it against changes.
+//! An encrypted file begins with a page that holds its wrapped key. The content follows under a stream cipher, indexed
+//! by the offset in the file. Only RocksDB's checksums protect it against changes.
 
 use encryption::{Files, Layout, StoreKey, head};
 use keyring::StreamKey;
@@ -10,7 +10,7 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
-/// The size of the first page. With it, pages of the content are pages of the disk.
+/// The size of the first page. A whole page keeps the content aligned with the pages of the disk.
 pub(super) const PAGE_BYTES: usize = 4 << 10;
 
 /// Fills the first page of a new file, and returns its key.
@@ -21,11 +21,11 @@ pub(super) fn begin(store_key: &StoreKey, page: &mut [u8]) -> StreamKey {
 }
 
 /// Returns the key of a file that begins with these bytes, or `None` if it is not encrypted.
-pub(super) fn open(store_key: &StoreKey, begins: &[u8]) -> io::Result<Option<StreamKey>> {
-    Ok(store_key.open(Layout::Stream, begins)?.as_ref().map(StreamKey::new))
+pub(super) fn open(store_key: &StoreKey, prefix: &[u8]) -> io::Result<Option<StreamKey>> {
+    Ok(store_key.open(Layout::Stream, prefix)?.as_ref().map(StreamKey::new))
 }
 
-/// Returns the content of a file from all its bytes, and the number of bytes before it.
+/// Decrypts a whole file. Returns its content and the offset at which that starts, which is 0 for an unencrypted file.
 pub(super) fn content(stored: &[u8], files: &Files) -> io::Result<(Vec<u8>, usize)> {
     let Some(secret) = files.open(Layout::Stream, stored)? else { return Ok((stored.to_vec(), 0)) };
     let mut content = stored.get(PAGE_BYTES..).unwrap_or_default().to_vec();
@@ -40,7 +40,6 @@ pub(super) struct StreamFile {
 }
 
 impl StreamFile {
-    /// Opens a file for reading.
     pub(super) fn open(path: &Path, files: &Files) -> io::Result<Self> {
         let _hold = files.hold();
         Self::of(File::open(path)?, files)
@@ -50,6 +49,7 @@ impl StreamFile {
     pub(super) fn append_to(path: &Path, files: &Files) -> io::Result<Self> {
         let _hold = files.hold();
         let mut file = File::options().create(true).read(true).append(true).open(path)?;
+        // Only an empty file on a node with a key gets a first page; any other continues as it is.
         let Some(store_key) = files.key().filter(|_| fs::metadata(path).is_ok_and(|file| file.len() == 0)) else {
             return Self::of(file, files);
         };
@@ -60,9 +60,9 @@ impl StreamFile {
     }
 
     fn of(file: File, files: &Files) -> io::Result<Self> {
-        let mut begins = [0; head::HEAD_BYTES];
-        let length = file.read_at(&mut begins, 0)?;
-        let secret = files.open(Layout::Stream, &begins[..length])?;
+        let mut prefix = [0; head::HEAD_BYTES];
+        let length = file.read_at(&mut prefix, 0)?;
+        let secret = files.open(Layout::Stream, &prefix[..length])?;
         Ok(Self { file, key: secret.as_ref().map(StreamKey::new) })
     }
 
@@ -75,17 +75,16 @@ impl StreamFile {
         if self.key.is_some() { PAGE_BYTES as u64 } else { 0 }
     }
 
-    /// Reads up to as many bytes as there is room for, and returns how many.
+    /// Reads and decrypts bytes at an offset in the content. Returns their number.
     pub(super) fn read_at(&self, bytes: &mut [u8], offset: u64) -> io::Result<usize> {
-        let place = self.start() + offset;
-        let length = self.file.read_at(bytes, place)?;
+        let file_offset = self.start() + offset;
+        let length = self.file.read_at(bytes, file_offset)?;
         if let Some(key) = &self.key {
-            key.apply(place, &mut bytes[..length]);
+            key.apply(file_offset, &mut bytes[..length]);
         }
         Ok(length)
     }
 
-    /// Appends bytes.
     pub(super) fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
         let Some(key) = &self.key else { return self.file.write_all(bytes) };
         let mut encrypted = bytes.to_vec();
@@ -93,7 +92,6 @@ impl StreamFile {
         self.file.write_all(&encrypted)
     }
 
-    /// Makes the content durable.
     pub(super) fn sync(&self) -> io::Result<()> {
         self.file.sync_all()
     }

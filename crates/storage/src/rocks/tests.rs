@@ -1,7 +1,7 @@
 //! These tests are compiled twice: once for encrypted data, in a module whose name says so.
 
 use super::*;
-use crate::suite::{self, Bed};
+use crate::suite::{self, Fixture};
 use tempfile::TempDir;
 
 fn files() -> Files {
@@ -25,7 +25,7 @@ impl RocksBed {
     }
 }
 
-impl Bed for RocksBed {
+impl Fixture for RocksBed {
     type Engine = RocksEngine;
     fn engine(&self) -> &RocksEngine {
         self.engine.as_ref().unwrap()
@@ -327,7 +327,7 @@ fn after_an_error_nothing_is_reported_as_done() {
     let space = engine.space("g0", &["data"]).unwrap();
     let bed = RocksBed { engine: Some(engine), directory };
     commit(&bed, vec![append(GROUP, 1..=1)]).unwrap();
-    bed.engine().shared.strike("a test".into());
+    bed.engine().shared.fail("a test".into());
     assert!(commit(&bed, vec![append(GROUP, 2..=2)]).is_err());
     assert!(space.flush().is_err() && space.write(Batch::default()).is_err() && space.checkpoint().is_err());
     assert_eq!(strikes.try_iter().count(), 1, "the hook is told once");

@@ -5,10 +5,11 @@
 //! and it was never acknowledged: this module cuts it off. Until that write is synced, any of its pages may be missing
 //! on disk while later ones are there. All other damage is left for RocksDB to refuse.
 //!
-//! An encrypted log has zeros ahead of its end (`env.cc`). Its records look random, so that a few zeros are enough to tell
-//! where nothing was written.
+//! An encrypted log is prefilled with zeros beyond its end (`env.cc`). Its records look random, so a few zeros are
+//! enough to tell where nothing was written.
 //!
-//! Format: `db/log_format.h` of RocksDB 11; physical records in blocks of 32 KiB.
+//! Format: `db/log_format.h` of RocksDB 11. Blocks of 32 KiB hold physical records, each with a header of checksum,
+//! length and kind. A write is one `FULL` record, or is fragmented into `FIRST`, any number of `MIDDLE`, and `LAST`.
 
 use super::{disk, stream_file};
 use encryption::Files;
@@ -34,32 +35,23 @@ const FIRST: u8 = 2;
 const MIDDLE: u8 = 3;
 const LAST: u8 = 4;
 /// Kinds of records with metadata of the file: compression, time stamp sizes, the previous file.
-const ABOUT_FILE: [u8; 3] = [9, 10, 130];
+const METADATA_KINDS: [u8; 3] = [9, 10, 130];
 
 /// The state of one file of the write-ahead log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Tail {
     /// Only complete records.
     Whole,
-    /// Complete records up to `keep`, then zeros that were written ahead.
-    Prefilled {
-        /// The length of the complete records in bytes.
-        keep: usize,
-    },
-    /// Complete records up to `keep`, then an unfinished write.
-    Torn {
-        /// The length of the complete records in bytes.
-        keep: usize,
-    },
-    /// Damage that an interrupted write cannot explain.
-    Damaged {
-        /// The offset of the damage in bytes.
-        at: usize,
-    },
+    /// Complete records in the first `keep` bytes, then prefilled zeros.
+    Prefilled { keep: usize },
+    /// Complete records in the first `keep` bytes, then an unfinished write.
+    Torn { keep: usize },
+    /// Damage at this byte offset that an interrupted write cannot explain.
+    Damaged { at: usize },
 }
 
 /// Cuts off an unfinished write at the end of the log in `dir`. Returns `InvalidData` for any other damage.
-pub(super) fn mend(dir: &Path, keys: &Files) -> io::Result<()> {
+pub(super) fn repair(dir: &Path, keys: &Files) -> io::Result<()> {
     let mut files: Vec<String> = disk::names(dir)?;
     files.retain(|name| name.ends_with(".log"));
     let mut contents = Vec::new();
@@ -70,6 +62,7 @@ pub(super) fn mend(dir: &Path, keys: &Files) -> io::Result<()> {
         if !stored.is_empty() {
             let (bytes, start) = stream_file::content(&stored, keys)
                 .map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", path.display())))?;
+            // `start` is the size of the page with the file's key, or 0 if the file has none.
             let is_damaged = keys.key().is_some() && start == 0 && has_lost_its_key(&stored);
             let tail = if is_damaged { Tail::Damaged { at: 0 } } else { examine(&bytes, &stored[start..], start > 0) };
             contents.push((path, tail, start, bytes.len()));
@@ -81,6 +74,7 @@ pub(super) fn mend(dir: &Path, keys: &Files) -> io::Result<()> {
             Tail::Whole => continue,
             // Zeros in place of an earlier file's records are noticed by RocksDB, whose manifest has that file's size.
             Tail::Prefilled { keep } => keep,
+            // Only the newest file can end in an unfinished write.
             Tail::Torn { keep } if number == last => {
                 tracing::warn!(path = %path.display(), cut_bytes = length - keep, "cut off a write that never finished");
                 keep
@@ -103,10 +97,11 @@ fn has_lost_its_key(stored: &[u8]) -> bool {
     stored.len() > stream_file::PAGE_BYTES && Record::at(stored, 0).is_none()
 }
 
-/// Classifies a whole file of the log. `stored` has the same bytes as they are on disk, where a page that was never
-/// written has only zeros.
+/// Classifies a whole file of the log. `bytes` is its decrypted content; `stored` is the same range as it is on disk,
+/// where a page that was never written has only zeros.
 pub(super) fn examine(bytes: &[u8], stored: &[u8], is_encrypted: bool) -> Tail {
     let mut at = 0;
+    // The end of the last complete write; `in_fragments` is set between a `FIRST` record and its `LAST`.
     let mut keep = 0;
     let mut in_fragments = false;
     while at < bytes.len() {
@@ -121,17 +116,19 @@ pub(super) fn examine(bytes: &[u8], stored: &[u8], is_encrypted: bool) -> Tail {
         }
         let Some(record) = Record::at(bytes, at) else {
             if !is_encrypted {
-                return unfinished(bytes, stored, PAGE_BYTES, at, keep);
+                return torn_or_damaged(bytes, stored, PAGE_BYTES, at, keep);
             }
+            // Finds the last written byte before the prefilled zeros. There may be none after the complete writes.
             let Some(last) = stored[keep..].iter().rposition(|byte| *byte != 0) else {
                 return Tail::Prefilled { keep };
             };
+            // The written bytes end before the header at `at` does.
             if keep + last + 1 < at + HEADER_BYTES {
                 return Tail::Torn { keep };
             }
             // A few zeros may be the end of a record.
             let end = (keep + last + HEADER_ZEROS_MIN).min(stored.len());
-            return unfinished(&bytes[..end], &stored[..end], SECTOR_BYTES, at, keep);
+            return torn_or_damaged(&bytes[..end], &stored[..end], SECTOR_BYTES, at, keep);
         };
         match (record.kind, in_fragments) {
             (FULL, false) | (LAST, true) => {
@@ -140,7 +137,7 @@ pub(super) fn examine(bytes: &[u8], stored: &[u8], is_encrypted: bool) -> Tail {
             }
             (FIRST, false) => in_fragments = true,
             (MIDDLE, true) => {}
-            (kind, false) if ABOUT_FILE.contains(&kind) => keep = record.end,
+            (kind, false) if METADATA_KINDS.contains(&kind) => keep = record.end,
             _ => return Tail::Damaged { at },
         }
         at = record.end;
@@ -158,14 +155,14 @@ impl Record {
     fn at(bytes: &[u8], at: usize) -> Option<Self> {
         let (header, rest) = bytes.get(at..)?.split_first_chunk::<HEADER_BYTES>()?;
         let (sum, length, kind) = parse(header);
-        let is_known = matches!(kind, FULL..=LAST) || ABOUT_FILE.contains(&kind);
+        let is_known = matches!(kind, FULL..=LAST) || METADATA_KINDS.contains(&kind);
         let fits = HEADER_BYTES + length <= BLOCK_BYTES - at % BLOCK_BYTES;
         if !is_known || !fits {
             return None;
         }
         let payload = rest.get(..length)?;
-        let holds = crc32c::crc32c_append(crc32c::crc32c(&[kind]), payload) == sum;
-        holds.then_some(Self { kind, end: at + HEADER_BYTES + length })
+        let is_valid = crc32c::crc32c_append(crc32c::crc32c(&[kind]), payload) == sum;
+        is_valid.then_some(Self { kind, end: at + HEADER_BYTES + length })
     }
 }
 
@@ -178,33 +175,33 @@ fn parse(header: &[u8; HEADER_BYTES]) -> (u32, usize, u8) {
 
 /// Decides whether the invalid record at `at` is an unfinished write or damage. Each page of `page_bytes` was either
 /// written or not.
-fn unfinished(bytes: &[u8], stored: &[u8], page_bytes: usize, at: usize, keep: usize) -> Tail {
-    let reaches_behind_the_end = match bytes[at..].split_first_chunk::<HEADER_BYTES>() {
+fn torn_or_damaged(bytes: &[u8], stored: &[u8], page_bytes: usize, at: usize, keep: usize) -> Tail {
+    // The file ends within the header, or within a payload whose length is plausible and not itself damaged.
+    let extends_past_end = match bytes[at..].split_first_chunk::<HEADER_BYTES>() {
         None => true,
         Some((header, rest)) => {
             let (sum, length, kind) = parse(header);
             let fits_its_block = HEADER_BYTES + length <= BLOCK_BYTES - at % BLOCK_BYTES;
-            fits_its_block && length > rest.len() && !holds_at_some_length(sum, kind, rest)
+            fits_its_block && length > rest.len() && !checksum_fits_any_length(sum, kind, rest)
         }
     };
-    let was_never_finished = reaches_behind_the_end
+    let was_never_finished = extends_past_end
         || has_unwritten_page(stored, page_bytes, at)
-        || lacks_an_edge(bytes, stored, page_bytes, at);
-    // If another write starts after it, this one had been synced. Later MIDDLE and LAST records may belong to this
-    // write.
-    let begins = |record: Record| matches!(record.kind, FULL | FIRST);
-    let is_last = || !(at + 1..bytes.len()).any(|later| Record::at(bytes, later).is_some_and(begins));
+        || has_unwritten_edge(bytes, stored, page_bytes, at);
+    // If another write starts after it, this one had been synced. Later MIDDLE and LAST records may be its own.
+    let starts_write = |record: Record| matches!(record.kind, FULL | FIRST);
+    let is_last = || !(at + 1..bytes.len()).any(|later| Record::at(bytes, later).is_some_and(starts_write));
     if was_never_finished && is_last() { Tail::Torn { keep } } else { Tail::Damaged { at } }
 }
 
 /// Returns whether the checksum is valid for another length, which means that only the length field is damaged.
-fn holds_at_some_length(sum: u32, kind: u8, rest: &[u8]) -> bool {
-    let mut seen = crc32c::crc32c(&[kind]);
+fn checksum_fits_any_length(sum: u32, kind: u8, rest: &[u8]) -> bool {
+    let mut running_sum = crc32c::crc32c(&[kind]);
     rest.iter().any(|byte| {
-        let held = seen == sum;
-        seen = crc32c::crc32c_append(seen, &[*byte]);
-        held
-    }) || seen == sum
+        let is_match = running_sum == sum;
+        running_sum = crc32c::crc32c_append(running_sum, &[*byte]);
+        is_match
+    }) || running_sum == sum
 }
 
 /// Returns whether a page from `at` on holds only zeros: the file had grown, but the content was not written.
@@ -212,8 +209,8 @@ fn has_unwritten_page(bytes: &[u8], page_bytes: usize, at: usize) -> bool {
     let mut from = at;
     while from < bytes.len() {
         let to = ((from / page_bytes + 1) * page_bytes).min(bytes.len());
-        let least = if from == at { HEADER_ZEROS_MIN } else { ZEROS_MIN };
-        if to - from >= least && bytes[from..to].iter().all(|byte| *byte == 0) {
+        let zeros_min = if from == at { HEADER_ZEROS_MIN } else { ZEROS_MIN };
+        if to - from >= zeros_min && bytes[from..to].iter().all(|byte| *byte == 0) {
             return true;
         }
         from = to;
@@ -222,10 +219,11 @@ fn has_unwritten_page(bytes: &[u8], page_bytes: usize, at: usize) -> bool {
 }
 
 /// Returns whether the record at `at` has only zeros in its first or its last page, however few of its bytes lie there.
-fn lacks_an_edge(bytes: &[u8], stored: &[u8], page_bytes: usize, at: usize) -> bool {
+fn has_unwritten_edge(bytes: &[u8], stored: &[u8], page_bytes: usize, at: usize) -> bool {
     let Some((header, rest)) = bytes[at..].split_first_chunk::<HEADER_BYTES>() else { return false };
     let (sum, length, kind) = parse(header);
-    if rest.get(..length).is_none_or(|payload| holds_at_some_length(sum, kind, payload)) {
+    // Zeros explain nothing if the record passes the end of the file, or its checksum fits some length.
+    if rest.get(..length).is_none_or(|payload| checksum_fits_any_length(sum, kind, payload)) {
         return false;
     }
     let end = at + HEADER_BYTES + length;

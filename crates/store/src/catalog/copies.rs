@@ -3,8 +3,8 @@
 use super::Catalog;
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::{Caller, NewCopy, TableCopy};
-use identity::{Action, Session};
+use api::types::{NewCopy, TableCopy, Who};
+use identity::Action;
 use machine::control::{ControlCommand, ControlOutcome};
 use model::schema::check_name;
 use model::{Table, TableId, Tenant};
@@ -13,20 +13,14 @@ use replica::problems::{failed_in_control, internal};
 
 impl Catalog {
     /// Starts to copy a table. [`super::copy_task`] copies the records.
-    async fn begin_copy(
-        &self,
-        caller: &Caller,
-        session: &Session,
-        (tenant, table): (&str, &str),
-        request: NewCopy,
-    ) -> ApiResult<TableCopy> {
-        let owner = self.node.own_tenant(caller, session, tenant).await?;
+    async fn begin_copy(&self, who: &Who, (tenant, table): (&str, &str), request: NewCopy) -> ApiResult<TableCopy> {
+        let owner = self.node.own_tenant(who, tenant).await?;
         let resource = format!("tenants/{tenant}/tables/{table}");
-        self.node.permit(caller, session, Action::TableManage, owner.id, &resource).await?;
+        self.node.permit(who, Action::TableManage, owner.id, &resource).await?;
         self.node.require_upgraded()?;
         check_name(&request.name).map_err(|error| Problem::invalid("name", error.to_string()))?;
         let from = owner.table(table).ok_or(Problem::not_found("table"))?.id;
-        let draft = self.node.draft(caller, session, audit::Action::TableCopy);
+        let draft = self.node.draft(who, audit::Action::TableCopy);
         let draft = described(draft, resource, &serde_json::json!({"name": request.name}));
         let command = ControlCommand::CopyTable { tenant: owner.id, from, name: request.name, draft };
         match self.node.propose_control(&command).await.map_err(failed_in_control)? {
@@ -49,15 +43,7 @@ impl Catalog {
         })
     }
 
-    /// Begins a copy of a table under another name.
-    pub async fn copy_table(
-        &self,
-        caller: &Caller,
-        session: &Session,
-        tenant: &str,
-        table: &str,
-        request: NewCopy,
-    ) -> ApiResult<TableCopy> {
-        self.begin_copy(caller, session, (tenant, table), request).await
+    pub async fn copy_table(&self, who: &Who, tenant: &str, table: &str, request: NewCopy) -> ApiResult<TableCopy> {
+        self.begin_copy(who, (tenant, table), request).await
     }
 }

@@ -1,7 +1,7 @@
-//! Copies the records of tables, as the control plane describes it.
+//! The task that copies the records of a table, for each copy that the control plane lists.
 //!
-//! The leader of the tenant's group in its home region does it, piece by piece, so that writes go on in between.
-//! Another leader goes on where it stopped.
+//! The leader of the tenant's group in its home region copies in batches, so that writes continue in between. A new
+//! leader resumes from the progress in the group's state.
 
 use super::purge;
 use crate::replication::home;
@@ -17,12 +17,11 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The interval at which a change of leaders is noticed, and failed work is tried again.
-const TICK: Duration = Duration::from_secs(2);
-/// The time for which a copy that has all records waits for the other regions to have them too.
-const ARRIVAL_WAIT: Duration = Duration::from_secs(10);
+/// The interval at which leadership is checked, and failed work is retried.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// The time for which a complete copy waits for the other regions to have its records too.
+const REPLICATION_WAIT: Duration = Duration::from_secs(10);
 
-/// The reason why a table could not be copied.
 #[derive(Debug, thiserror::Error)]
 enum CopyError {
     #[error("the state cannot be read: {0}")]
@@ -40,24 +39,25 @@ pub async fn run(node: Arc<Node>) {
         let control = node.control();
         for (tenant, owner) in control.tenants.iter().filter(|(tenant, _)| !control.is_deleted(**tenant)) {
             for (table, from) in control.copies(*tenant) {
-                let is_ours = home::of(&node, owner) == node.region.id && node.data_of(*tenant).group.is_leader();
-                if is_ours && let Err(error) = copy(&node, owner, table, from).await {
+                let runs_here = home::of(&node, owner) == node.region.id && node.data_of(*tenant).group.is_leader();
+                if runs_here && let Err(error) = copy(&node, owner, table, from).await {
                     tracing::warn!(%error, table = table.name, "a table could not be copied; retrying");
                 }
             }
         }
-        let _ = tokio::time::timeout(node.world.until_beat(TICK), changes.changed()).await;
+        let _ = tokio::time::timeout(node.world.until_beat(POLL_INTERVAL), changes.changed()).await;
     }
 }
 
 async fn copy(node: &Node, owner: &Tenant, table: &Table, from: TableId) -> Result<(), CopyError> {
     let data = node.data_of(owner.id);
-    let is_whole = || -> io::Result<bool> {
+    let is_complete = || -> io::Result<bool> {
         let copying = data.machine.copying(owner.id, from)?;
         Ok(copying.is_some_and(|copying| copying.to == table.id && copying.is_whole))
     };
     if data.machine.copying(owner.id, from)?.is_none_or(|copying| copying.to != table.id) {
-        // A region that has lost its disks gets back the records that it had copied, but not their moment.
+        // No progress is stored. A region that lost its disks may have got back records of an earlier attempt, so the
+        // target is emptied first, but only if the current control plane still lists the copy.
         let is_current = node.confirmed_now().await.is_some();
         if !is_current || node.control().copies(owner.id).all(|(copy, _)| copy.id != table.id) {
             return Ok(());
@@ -65,12 +65,13 @@ async fn copy(node: &Node, owner: &Tenant, table: &Table, from: TableId) -> Resu
         let rows = (keys::record(owner.id, table.id, ""), keys::table_end(owner.id, table.id));
         purge::delete_all::<CopyError>(node, owner.id, rows, &draft(node, owner, table)).await?;
     }
-    while !is_whole()? {
-        go_on(node, owner, table, from).await?;
+    while !is_complete()? {
+        copy_batch(node, owner, table, from).await?;
     }
+    // Gives the other regions time to acknowledge the copied records, then publishes the table in any case.
     let (partition, others) = (node.cluster.partition(owner.id), node.other_regions(owner));
     let written = data.machine.vector(partition);
-    until(&data.machine, ARRIVAL_WAIT, || {
+    until(&data.machine, REPLICATION_WAIT, || {
         let progress = data.machine.progress();
         others.iter().all(|region| {
             let vector = progress.get(region).and_then(|partitions| partitions.get(&partition));
@@ -83,7 +84,7 @@ async fn copy(node: &Node, owner: &Tenant, table: &Table, from: TableId) -> Resu
     Ok(())
 }
 
-async fn go_on(node: &Node, owner: &Tenant, table: &Table, from: TableId) -> Result<(), CopyError> {
+async fn copy_batch(node: &Node, owner: &Tenant, table: &Table, from: TableId) -> Result<(), CopyError> {
     let details = node.control().details(owner.id, from).unwrap_or_default();
     let command = Command::Copy(CopyCommand {
         tenant: owner.id,
@@ -94,7 +95,7 @@ async fn go_on(node: &Node, owner: &Tenant, table: &Table, from: TableId) -> Res
         schema_version: table.version,
         draft: draft(node, owner, table),
     });
-    match node.propose_and_see(node.cluster.group(owner.id), &command).await? {
+    match node.propose_and_apply(node.cluster.group(owner.id), &command).await? {
         Outcome::Noted => Ok(()),
         other => Err(CopyError::Other(Box::new(other))),
     }

@@ -1,11 +1,11 @@
-//! Brings the indexes of tables to the region's data, as the control plane describes them.
+//! The task that reconciles the indexes in this region with the table definitions in the control plane.
 //!
-//! The leader of a group does it for the group's tenants: it tells the state machine which indexes a table has, and has
-//! existing records indexed, one piece after the other, so that writes go on in between.
+//! The leader of a group does so for the group's tenants: it defines a table's indexes in the state machine, and then
+//! indexes the existing records in batches, so that writes continue in between.
 
 use machine::command::{Command, IndexCommand, Outcome};
+use machine::compat::since;
 use machine::control::table::TableDetails;
-use machine::entry::Edition;
 use machine::index::{Derived, IndexState, Phase};
 use model::{GroupId, Table, TableId, TenantId};
 use replica::raft::batch::ProposeFailed;
@@ -15,12 +15,11 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The interval at which a change of leaders is noticed, and failed work is tried again.
-const TICK: Duration = Duration::from_secs(2);
-/// The number of commands for one table after which the others have their turn.
-const STEPS_AT_ONCE: usize = 16;
+/// The interval at which leadership is checked, and failed work is retried.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// The maximum number of commands for one table in a round.
+const STEPS_MAX: usize = 16;
 
-/// The reason why indexes could not be worked on.
 #[derive(Debug, thiserror::Error)]
 enum IndexError {
     #[error("the state cannot be read: {0}")]
@@ -32,35 +31,36 @@ enum IndexError {
 /// Works on indexes until the node stops.
 pub async fn run(node: Arc<Node>) {
     let mut changes = node.control.machine.changes();
+    // The version of the control plane and the led groups for which nothing was left to do.
     let mut done = None;
     loop {
         let led: BTreeSet<GroupId> =
             node.data.iter().filter(|(_, data)| data.group.is_leader()).map(|(group, _)| *group).collect();
-        let now = (node.control().version, led);
-        if !now.1.is_empty() && done.as_ref() != Some(&now) {
-            match step_all(&node, &now.1).await {
-                Ok(Left::Nothing) => done = Some(now),
-                Ok(Left::Steps) => continue,
-                Ok(Left::Waiting) => {}
+        let current = (node.control().version, led);
+        if !current.1.is_empty() && done.as_ref() != Some(&current) {
+            match step_all(&node, &current.1).await {
+                Ok(Backlog::Nothing) => done = Some(current),
+                Ok(Backlog::Steps) => continue,
+                Ok(Backlog::Waiting) => {}
                 Err(error) => tracing::warn!(%error, "indexes are not up to date; retrying"),
             }
         }
-        let _ = tokio::time::timeout(node.world.until_beat(TICK), changes.changed()).await;
+        let _ = tokio::time::timeout(node.world.until_beat(POLL_INTERVAL), changes.changed()).await;
     }
 }
 
-/// The work that a round leaves.
+/// The work left after a round, in rising order of urgency: none, a retry after a pause, or more steps at once.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-enum Left {
+enum Backlog {
     Nothing,
     Waiting,
     Steps,
 }
 
 /// Takes a few steps for each table, so that a large one does not hold up the others.
-async fn step_all(node: &Node, led: &BTreeSet<GroupId>) -> Result<Left, IndexError> {
+async fn step_all(node: &Node, led: &BTreeSet<GroupId>) -> Result<Backlog, IndexError> {
     let control = node.control();
-    let mut left = Left::Nothing;
+    let mut left = Backlog::Nothing;
     for ((tenant, table), details) in &control.table_details {
         let data = node.data_of(*tenant);
         let Some(owner) = control.tenants.get(tenant).filter(|owner| owner.allows(node.region.id)) else { continue };
@@ -70,10 +70,9 @@ async fn step_all(node: &Node, led: &BTreeSet<GroupId>) -> Result<Left, IndexErr
         }
         let mut known = owner.tables.iter().chain(details.dropped.iter().map(|(dropped, _)| dropped));
         let Some(table) = known.find(|known| known.id == *table) else { continue };
-        // A node of the first release does not know these commands. A node that leads no more may lead again before
-        // this is noticed.
-        let may_work = data.group.is_leader() && data.machine.is_past_first()?;
-        left = left.max(if may_work { step(node, data, *tenant, table, details).await? } else { Left::Waiting });
+        // A node that has lost leadership may regain it unnoticed, so the round must not count as done.
+        let may_work = data.group.is_leader() && data.machine.edition()? >= since::MANAGEMENT;
+        left = left.max(if may_work { step(node, data, *tenant, table, details).await? } else { Backlog::Waiting });
     }
     Ok(left)
 }
@@ -84,30 +83,31 @@ async fn step(
     tenant: TenantId,
     table: &Table,
     details: &TableDetails,
-) -> Result<Left, IndexError> {
-    for _ in 0..STEPS_AT_ONCE {
+) -> Result<Backlog, IndexError> {
+    for _ in 0..STEPS_MAX {
         let command = match next(tenant, table.id, &data.machine.derived(tenant, table.id)?, details) {
-            None => return Ok(Left::Nothing),
-            Some(define @ IndexCommand::Define { .. }) if node.control().edition >= Edition::Third => {
+            None => return Ok(Backlog::Nothing),
+            // If the edition allows it, a definition carries the table's version, so that an older one is refused.
+            Some(define @ IndexCommand::Define { .. }) if node.control().edition >= since::FENCES => {
                 IndexCommand::Versioned(table.version, Box::new(define))
             }
             Some(command) => command,
         };
-        // An earlier leader knew a later version of the table than this node does.
-        if node.propose_and_see(data.group.id(), &Command::Index(command)).await? != Outcome::Noted {
-            return Ok(Left::Waiting);
+        // The command is refused if an earlier leader knew a later version of the table than this node does.
+        if node.propose_and_apply(data.group.id(), &Command::Index(command)).await? != Outcome::Noted {
+            return Ok(Backlog::Waiting);
         }
     }
-    Ok(Left::Steps)
+    Ok(Backlog::Steps)
 }
 
-/// Returns the next step towards what the table describes.
+/// Returns the next command that brings the region's state (`derived`) closer to the definition (`details`).
 fn next(tenant: TenantId, table: TableId, derived: &Derived, details: &TableDetails) -> Option<IndexCommand> {
-    // A leader that knew an older description may have dropped an index that is wanted. Its entries are outdated, so it
-    // is built anew after they are gone.
+    // A leader with an older definition may have dropped an index that is wanted. Its entries are outdated, so `Build`
+    // removes them first, and the index is then defined again.
     let is_wanted = |state: &IndexState| details.indexes.iter().any(|index| index.id == state.index.id);
     let is_dropped = derived.indexes.iter().any(|state| state.phase == Phase::Dropped && is_wanted(state));
-    if !is_dropped && !is_as_described(derived, details) {
+    if !is_dropped && !is_up_to_date(derived, details) {
         let (indexes, evolved) = (details.indexes.clone(), details.evolved.clone());
         return Some(IndexCommand::Define { tenant, table, indexes, history_days: details.history_days, evolved });
     }
@@ -115,8 +115,8 @@ fn next(tenant: TenantId, table: TableId, derived: &Derived, details: &TableDeta
     (!is_ready).then_some(IndexCommand::Build { tenant, table })
 }
 
-/// Returns whether the region derives what the table describes, except for indexes that are being removed.
-fn is_as_described(derived: &Derived, details: &TableDetails) -> bool {
+/// Returns whether the region's state matches the definition, except for indexes that are being removed.
+fn is_up_to_date(derived: &Derived, details: &TableDetails) -> bool {
     let mut stored = derived.indexes.iter().filter(|state| state.phase != Phase::Dropped).map(|state| &state.index);
     derived.history_days == details.history_days
         && derived.evolved == details.evolved

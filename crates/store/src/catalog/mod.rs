@@ -1,4 +1,4 @@
-//! Tenants, tables and their schemas, and the tasks that build indexes and copy tables.
+//! Tenants, tables and their schemas, and the tasks that build indexes and copy tables. Start at [`routes`].
 
 mod copies;
 pub mod copy_task;
@@ -21,7 +21,6 @@ pub struct Catalog {
 }
 
 impl Catalog {
-    /// Creates the topic on a node.
     pub fn new(node: Arc<Node>) -> Self {
         Self { node, patterns: Default::default() }
     }

@@ -2,7 +2,7 @@
 
 use machine::command::Command;
 use machine::draft::AuditDraft;
-use machine::forget::{Expired, ForgetCommand};
+use machine::forget::{Expired, PurgeCommand};
 use machine::keys;
 use model::codec::decode;
 use model::{Hlc, Record, TableId, TenantId, limit};
@@ -12,10 +12,10 @@ use std::collections::BTreeMap;
 use std::io;
 use std::ops::Bound;
 
-/// The size in bytes at which reading rows at once ends.
+/// The maximum size of one scan, in bytes.
 const ROWS_BYTES: usize = 1 << 20;
 
-/// Deletes the records from one row to before another. Returns whether there were any.
+/// Deletes the records whose storage keys are in `from..to`. Returns whether there were any.
 pub async fn delete_all<E: From<io::Error> + From<ProposeFailed>>(
     node: &Node,
     tenant: TenantId,
@@ -39,7 +39,7 @@ pub async fn delete_all<E: From<io::Error> + From<ProposeFailed>>(
             has_any = true;
             let before = Hlc::from_bits(u64::MAX);
             let all = Expired { tenant, table, schema_version: 1, keys, before, draft: draft.clone() };
-            node.propose_and_see(node.cluster.group(tenant), &Command::Forget(ForgetCommand::Records(all))).await?;
+            node.propose_and_apply(node.cluster.group(tenant), &Command::Purge(PurgeCommand::Records(all))).await?;
         }
         tokio::task::yield_now().await;
     }

@@ -2,12 +2,13 @@
 
 use super::Catalog;
 use api::ApiResult;
-use api::extract::{InTable, InTenant, Json, NoQuery, State, Who};
+use api::extract::{InTable, InTenant, Json, NoQuery, State};
 use api::openapi::parameters::{TableDoc, TenantDoc};
 use api::problem::Problem;
 use api::response::{empty, json};
 use api::types::{
     NewCopy, NewTable, NewTenant, TableChanges, TableCopy, TableList, TableView, TenantChanges, TenantList, TenantView,
+    Who,
 };
 use axum::response::Response;
 use http::StatusCode;
@@ -15,7 +16,6 @@ use std::sync::Arc;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-/// Returns the routes of this file.
 pub fn router() -> OpenApiRouter<Arc<Catalog>> {
     OpenApiRouter::new()
         .routes(routes!(create_tenant, tenants))
@@ -27,29 +27,28 @@ pub fn router() -> OpenApiRouter<Arc<Catalog>> {
 }
 
 /// Create a tenant
-#[utoipa::path(post, path = "/v1/tenants", tag = "tenants", request_body = NewTenant, security(("session" = [])),
+#[utoipa::path(post, path = "/v1/tenants", tag = "tenants", request_body = NewTenant,
     responses((status = 201, body = TenantView)))]
 async fn create_tenant(topic: State<Catalog>, who: Who, _: NoQuery, request: Json<NewTenant>) -> ApiResult<Response> {
-    json(StatusCode::CREATED, &topic.create_tenant(&who.caller, &who.session, request.value).await?)
+    json(StatusCode::CREATED, &topic.create_tenant(&who, request.value).await?)
 }
 
 /// List the tenants that the session may see
-#[utoipa::path(get, path = "/v1/tenants", tag = "tenants", security(("session" = [])),
-    responses((status = 200, body = TenantList)))]
+#[utoipa::path(get, path = "/v1/tenants", tag = "tenants", responses((status = 200, body = TenantList)))]
 async fn tenants(topic: State<Catalog>, who: Who, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.tenants(&who.caller, &who.session).await?)
+    json(StatusCode::OK, &topic.tenants(&who).await?)
 }
 
 /// Get a tenant
-#[utoipa::path(get, path = "/v1/tenants/{tenant}", tag = "tenants", security(("session" = [])),
-    params(TenantDoc), responses((status = 200, body = TenantView)))]
+#[utoipa::path(get, path = "/v1/tenants/{tenant}", tag = "tenants", params(TenantDoc),
+    responses((status = 200, body = TenantView)))]
 async fn tenant(topic: State<Catalog>, who: Who, InTenant(tenant): InTenant, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.tenant(&who.caller, &who.session, &tenant).await?)
+    json(StatusCode::OK, &topic.tenant(&who, &tenant).await?)
 }
 
 /// Change a tenant
-#[utoipa::path(patch, path = "/v1/tenants/{tenant}", tag = "tenants", request_body = TenantChanges,
-    security(("session" = [])), params(TenantDoc), responses((status = 200, body = TenantView)))]
+#[utoipa::path(patch, path = "/v1/tenants/{tenant}", tag = "tenants", request_body = TenantChanges, params(TenantDoc),
+    responses((status = 200, body = TenantView)))]
 async fn change_tenant(
     topic: State<Catalog>,
     who: Who,
@@ -60,12 +59,12 @@ async fn change_tenant(
     if request.value == TenantChanges::default() {
         return Err(Problem::invalid("body", "nothing to change"));
     }
-    json(StatusCode::OK, &topic.change_tenant(&who.caller, &who.session, &tenant, request.value).await?)
+    json(StatusCode::OK, &topic.change_tenant(&who, &tenant, request.value).await?)
 }
 
 /// Create a table
-#[utoipa::path(post, path = "/v1/tenants/{tenant}/tables", tag = "tables", request_body = NewTable,
-    security(("session" = [])), params(TenantDoc), responses((status = 201, body = TableView)))]
+#[utoipa::path(post, path = "/v1/tenants/{tenant}/tables", tag = "tables", request_body = NewTable, params(TenantDoc),
+    responses((status = 201, body = TableView)))]
 async fn create_table(
     topic: State<Catalog>,
     who: Who,
@@ -73,21 +72,21 @@ async fn create_table(
     _: NoQuery,
     request: Json<NewTable>,
 ) -> ApiResult<Response> {
-    json(StatusCode::CREATED, &topic.create_table(&who.caller, &who.session, &tenant, request.value).await?)
+    json(StatusCode::CREATED, &topic.create_table(&who, &tenant, request.value).await?)
 }
 
 /// List the tables of a tenant
-#[utoipa::path(get, path = "/v1/tenants/{tenant}/tables", tag = "tables", security(("session" = [])),
-    params(TenantDoc), responses((status = 200, body = TableList)))]
+#[utoipa::path(get, path = "/v1/tenants/{tenant}/tables", tag = "tables", params(TenantDoc),
+    responses((status = 200, body = TableList)))]
 async fn tables(topic: State<Catalog>, who: Who, InTenant(tenant): InTenant, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.tables(&who.caller, &who.session, &tenant).await?)
+    json(StatusCode::OK, &topic.tables(&who, &tenant).await?)
 }
 
 /// Get a table
-#[utoipa::path(get, path = "/v1/tenants/{tenant}/tables/{table}", tag = "tables", security(("session" = [])),
-    params(TenantDoc, TableDoc), responses((status = 200, body = TableView)))]
+#[utoipa::path(get, path = "/v1/tenants/{tenant}/tables/{table}", tag = "tables", params(TenantDoc, TableDoc),
+    responses((status = 200, body = TableView)))]
 async fn table(topic: State<Catalog>, who: Who, at: InTable, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.table(&who.caller, &who.session, &at.tenant, &at.table).await?)
+    json(StatusCode::OK, &topic.table(&who, &at.tenant, &at.table).await?)
 }
 
 /// Change a table
@@ -95,7 +94,7 @@ async fn table(topic: State<Catalog>, who: Who, at: InTable, _: NoQuery) -> ApiR
 /// Clients continue reading and writing meanwhile. A new index is built in the background in each region; until it is
 /// `ready`, lists of records do not use it. After `200`, a new constraint holds in every region.
 #[utoipa::path(patch, path = "/v1/tenants/{tenant}/tables/{table}", tag = "tables", request_body = TableChanges,
-    security(("session" = [])), params(TenantDoc, TableDoc), responses((status = 200, body = TableView),
+    params(TenantDoc, TableDoc), responses((status = 200, body = TableView),
     (status = 202, body = TableView, description = "The table is changed, but `pending_regions` may still accept writes \
         that break its new constraints. Repeat the request to learn when they do not.")))]
 async fn change_table(
@@ -108,27 +107,27 @@ async fn change_table(
     if request.value == TableChanges::default() {
         return Err(Problem::invalid("body", "nothing to change"));
     }
-    let changed = topic.change_table(&who.caller, &who.session, &at.tenant, &at.table, request.value).await?;
+    let changed = topic.change_table(&who, &at.tenant, &at.table, request.value).await?;
     json(if changed.pending_regions.is_empty() { StatusCode::OK } else { StatusCode::ACCEPTED }, &changed)
 }
 
 /// Drop a table
 ///
 /// Its records are hidden, and can be restored with it. Another table can have its name.
-#[utoipa::path(delete, path = "/v1/tenants/{tenant}/tables/{table}", tag = "tables",
-    security(("session" = [])), params(TenantDoc, TableDoc), responses((status = 204)))]
+#[utoipa::path(delete, path = "/v1/tenants/{tenant}/tables/{table}", tag = "tables", params(TenantDoc, TableDoc),
+    responses((status = 204)))]
 async fn drop_table(topic: State<Catalog>, who: Who, at: InTable, _: NoQuery) -> ApiResult<Response> {
-    topic.drop_table(&who.caller, &who.session, &at.tenant, &at.table).await?;
+    topic.drop_table(&who, &at.tenant, &at.table).await?;
     Ok(empty(StatusCode::NO_CONTENT))
 }
 
 /// Restore a dropped table
 ///
 /// Restores the table of this name that was dropped last, with its records.
-#[utoipa::path(post, path = "/v1/tenants/{tenant}/tables/{table}/restore", tag = "tables",
-    security(("session" = [])), params(TenantDoc, TableDoc), responses((status = 200, body = TableView)))]
+#[utoipa::path(post, path = "/v1/tenants/{tenant}/tables/{table}/restore", tag = "tables", params(TenantDoc, TableDoc),
+    responses((status = 200, body = TableView)))]
 async fn restore_table(topic: State<Catalog>, who: Who, at: InTable, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.restore_table(&who.caller, &who.session, &at.tenant, &at.table).await?)
+    json(StatusCode::OK, &topic.restore_table(&who, &at.tenant, &at.table).await?)
 }
 
 /// Copy a table
@@ -136,7 +135,7 @@ async fn restore_table(topic: State<Catalog>, who: Who, at: InTable, _: NoQuery)
 /// The new table has the fields, rules, indexes and records that the other one had at one moment. It appears when it
 /// has all records; until then, the list of tables has it under `copying`.
 #[utoipa::path(post, path = "/v1/tenants/{tenant}/tables/{table}/copy", tag = "tables", request_body = NewCopy,
-    security(("session" = [])), params(TenantDoc, TableDoc), responses((status = 202, body = TableCopy)))]
+    params(TenantDoc, TableDoc), responses((status = 202, body = TableCopy)))]
 async fn copy_table(
     topic: State<Catalog>,
     who: Who,
@@ -144,6 +143,6 @@ async fn copy_table(
     _: NoQuery,
     request: Json<NewCopy>,
 ) -> ApiResult<Response> {
-    let begun = topic.copy_table(&who.caller, &who.session, &at.tenant, &at.table, request.value).await?;
+    let begun = topic.copy_table(&who, &at.tenant, &at.table, request.value).await?;
     json(StatusCode::ACCEPTED, &begun)
 }

@@ -6,10 +6,10 @@ use api::ApiResult;
 use api::problem::Problem;
 use api::types::{TableChanges, TableView};
 use machine::command::Select;
+use machine::compat::since;
 use machine::control::erasure::Subject;
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
-use machine::entry::Edition;
 use machine::fence::Fence;
 use model::{Table, Tenant};
 use replica::control::OLD_NODES;
@@ -31,7 +31,7 @@ impl Catalog {
         }
         let other = owner.table(other).filter(|other| other.id != table.id);
         let other = other.ok_or_else(|| Problem::invalid("swap_with", "there is no other table of this name"))?;
-        if self.node.control().edition < Edition::Third {
+        if self.node.control().edition < since::FULL_RESTORES {
             return Err(Problem::conflict(OLD_NODES));
         }
         for (from, to) in [(table, other), (other, table)] {
@@ -42,7 +42,7 @@ impl Catalog {
         else {
             return Err(Problem::not_found("table"));
         };
-        // A node that has not heard of it must not write to the table that had the name.
+        // The fences stop nodes that have not applied the swap yet from writing to the table that had the name.
         let mut pending = BTreeSet::new();
         for former in [table, other] {
             pending.extend(fence::raise(&self.node, owner, Fence::Constraints(former.id, former.version + 1)).await);
@@ -51,7 +51,7 @@ impl Catalog {
         Ok(TableView { pending_regions, ..self.table_view(owner.id, &swapped)? })
     }
 
-    /// Refuses if records that were erased from one table would come back with the other one.
+    /// Refuses if `to` has a record that was erased from `from` and predates that erasure: a swap would bring it back.
     fn refuse_erased(&self, owner: &Tenant, from: &Table, to: &Table) -> ApiResult<()> {
         for (id, erasure) in self.node.control().erasures.iter().filter(|(_, erasure)| erasure.tenant == owner.id) {
             let Subject::Records(records) = &erasure.subject else { continue };

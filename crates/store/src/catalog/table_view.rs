@@ -1,10 +1,10 @@
-//! The description of a table, as clients get it.
+//! Converts a table definition to its API representation.
 
 use api::types::{FieldSpec, IndexView, TableSource, TableView};
 use machine::control::Control;
 use model::{Field, FieldId, Index, Table, TenantId, Value};
 
-/// Returns a table with those of its indexes that consist of the given fields.
+/// Returns the view of a table. Indexes on fields that `table` lacks (hidden by a field mask) are left out.
 pub fn describe_table(
     control: &Control,
     tenant: TenantId,

@@ -1,18 +1,19 @@
-//! Requests on tables: their fields with rules, and their indexes.
+//! Handlers for tables: their fields with rules, and their indexes.
+//! All writes of a `strong` table are made in the tenant's home region, so its constraints hold across regions.
 
 use super::Catalog;
 use crate::replication::fence;
 use api::ApiResult;
 use api::problem::{Problem, Violation};
-use api::types::{Caller, DroppedTable, FieldSpec, NewTable, TableChanges, TableList, TableView};
-use identity::{Action, Session};
+use api::types::{DroppedTable, FieldSpec, NewTable, TableChanges, TableList, TableView, Who};
+use identity::Action;
 use machine::Defect;
+use machine::compat::since;
 use machine::control::destroy::Discarded;
 use machine::control::source::Source;
 use machine::control::table::TableChange;
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
-use machine::entry::Edition;
 use machine::fence::Fence;
 use machine::index::Phase;
 use model::index::INDEXES_MAX;
@@ -25,23 +26,16 @@ use replica::problems::{failed_in_control, internal};
 const HISTORY_DAYS_MAX: u16 = 3650;
 
 impl Catalog {
-    /// Creates a table.
-    pub async fn create_table(
-        &self,
-        caller: &Caller,
-        session: &Session,
-        tenant: &str,
-        request: NewTable,
-    ) -> ApiResult<TableView> {
-        let owner = self.node.own_tenant(caller, session, tenant).await?;
+    pub async fn create_table(&self, who: &Who, tenant: &str, request: NewTable) -> ApiResult<TableView> {
+        let owner = self.node.own_tenant(who, tenant).await?;
         let resource = format!("tenants/{tenant}/tables/{}", request.name);
-        self.node.permit(caller, session, Action::TableManage, owner.id, &resource).await?;
+        self.node.permit(who, Action::TableManage, owner.id, &resource).await?;
         if !(1..=FIELDS_MAX).contains(&request.fields.len()) {
             return Err(Problem::invalid("fields", format!("1 to {FIELDS_MAX}, not {}", request.fields.len())));
         }
         let sizes = [("indexes", request.indexes.len()), ("unique_indexes", request.unique_indexes.len())];
-        bounded(sizes.map(|(name, count)| (name, count, INDEXES_MAX)))?;
-        let draft = self.node.draft(caller, session, audit::Action::TableCreate);
+        check_lengths(sizes.map(|(name, count)| (name, count, INDEXES_MAX)))?;
+        let draft = self.node.draft(who, audit::Action::TableCreate);
         let values = serde_json::json!({"fields": request.fields});
         let is_plain = |spec: &FieldSpec| {
             let plain =
@@ -60,18 +54,22 @@ impl Catalog {
             combine_reads: combine_reads.then_some(true),
             ..TableChanges::default()
         };
-        let is_plain = changes == TableChanges { add_fields: changes.add_fields.clone(), ..TableChanges::default() };
-        // Nodes of earlier editions keep no sources.
-        let command = if let Some(source) = restored_from.filter(|_| self.node.control().edition >= Edition::Third) {
+        let fields_only = changes == TableChanges { add_fields: changes.add_fields.clone(), ..TableChanges::default() };
+        // `MakeTable` is the general command. `MakeRestored` also records the source, and its edition implies upgraded
+        // nodes; before that edition a restored table is an ordinary one. `CreateTable` has only plain fields, and is
+        // used where it suffices, because nodes of the first release understand it.
+        let command = if let Some(source) =
+            restored_from.filter(|_| self.node.control().edition >= since::FULL_RESTORES)
+        {
             let source = Source { table: TableId::new(source.table), moment_ms: source.moment_ms, is_restored: true };
-            let (draft, changes) = (changed(draft, resource, &changes), self.table_changes(&owner, changes)?);
+            let (draft, changes) = (change_draft(draft, resource, &changes), self.table_changes(&owner, changes)?);
             ControlCommand::MakeRestored { tenant: owner.id, name, changes, source, draft }
-        } else if has_plain_fields && is_plain {
+        } else if has_plain_fields && fields_only {
             let fields = changes.add_fields.into_iter().map(|field| (field.name, field.kind, field.merge)).collect();
             ControlCommand::CreateTable { tenant: owner.id, name, fields, draft: described(draft, resource, &values) }
         } else {
             self.node.require_upgraded()?;
-            let draft = changed(draft, resource, &changes);
+            let draft = change_draft(draft, resource, &changes);
             ControlCommand::MakeTable { tenant: owner.id, name, changes: self.table_changes(&owner, changes)?, draft }
         };
         match self.node.command(&command, "table").await? {
@@ -80,18 +78,16 @@ impl Catalog {
         }
     }
 
-    /// Changes a table's definition.
     async fn alter_table(
         &self,
-        caller: &Caller,
-        session: &Session,
+        who: &Who,
         (tenant, table): (&str, &str),
         changes: TableChanges,
     ) -> ApiResult<TableView> {
-        let owner = self.node.own_tenant(caller, session, tenant).await?;
+        let owner = self.node.own_tenant(who, tenant).await?;
         let resource = format!("tenants/{tenant}/tables/{table}");
-        self.node.permit(caller, session, Action::TableManage, owner.id, &resource).await?;
-        bounded([
+        self.node.permit(who, Action::TableManage, owner.id, &resource).await?;
+        check_lengths([
             ("add_fields", changes.add_fields.len(), FIELDS_MAX),
             ("change_fields", changes.change_fields.len(), FIELDS_MAX),
             ("retire_fields", changes.retire_fields.len(), FIELDS_MAX),
@@ -100,11 +96,12 @@ impl Catalog {
             ("drop_indexes", changes.drop_indexes.len(), INDEXES_MAX),
         ])?;
         self.node.require_upgraded()?;
-        let Some(known) = owner.table(table) else { return Err(Problem::not_found("table")) };
-        let draft = changed(self.node.draft(caller, session, audit::Action::TableUpdate), resource, &changes);
+        let Some(existing) = owner.table(table) else { return Err(Problem::not_found("table")) };
+        let draft = change_draft(self.node.draft(who, audit::Action::TableUpdate), resource, &changes);
         if let Some(other) = &changes.swap_with {
-            return self.swap_tables(&owner, known, other, &changes, draft).await;
+            return self.swap_tables(&owner, existing, other, &changes, draft).await;
         }
+        // Other regions may accept writes that break a new constraint until they have a fence for it.
         let has_constraints = changes.strong == Some(true)
             || !changes.add_unique_indexes.is_empty()
             || !changes.change_fields.is_empty()
@@ -112,8 +109,9 @@ impl Catalog {
                 .add_fields
                 .iter()
                 .any(|field| field.required || field.default.is_some() || field.minimum.is_some());
+        // Planted bug: responds without raising the fence.
         let has_constraints = has_constraints && !self.node.home().machine.has(Defect::UniqueEarly);
-        let (id, version, changes) = (known.id, known.version, self.table_changes(&owner, changes)?);
+        let (id, version, changes) = (existing.id, existing.version, self.table_changes(&owner, changes)?);
         let command = ControlCommand::ChangeTable { tenant: owner.id, table: id, version, changes, draft };
         match self.node.propose_control(&command).await.map_err(failed_in_control)? {
             ControlOutcome::Table(table) if has_constraints => {
@@ -130,15 +128,15 @@ impl Catalog {
     }
 
     /// Drops a table. It can be restored until retention destroys it.
-    pub async fn drop_table(&self, caller: &Caller, session: &Session, tenant: &str, table: &str) -> ApiResult<()> {
-        let owner = self.node.own_tenant(caller, session, tenant).await?;
+    pub async fn drop_table(&self, who: &Who, tenant: &str, table: &str) -> ApiResult<()> {
+        let owner = self.node.own_tenant(who, tenant).await?;
         let resource = format!("tenants/{tenant}/tables/{table}");
-        self.node.permit(caller, session, Action::TableManage, owner.id, &resource).await?;
+        self.node.permit(who, Action::TableManage, owner.id, &resource).await?;
         self.node.require_upgraded()?;
-        let Some(known) = owner.table(table) else { return Err(Problem::not_found("table")) };
-        let draft = self.node.draft(caller, session, audit::Action::TableDelete);
+        let Some(existing) = owner.table(table) else { return Err(Problem::not_found("table")) };
+        let draft = self.node.draft(who, audit::Action::TableDelete);
         let draft = AuditDraft { resource: Some(resource), ..draft };
-        let command = ControlCommand::DropTable { tenant: owner.id, table: known.id, draft };
+        let command = ControlCommand::DropTable { tenant: owner.id, table: existing.id, draft };
         match self.node.propose_control(&command).await.map_err(failed_in_control)? {
             ControlOutcome::Table(_) => Ok(()),
             ControlOutcome::Invalid(reason) => Err(Problem::conflict(reason)),
@@ -146,18 +144,11 @@ impl Catalog {
         }
     }
 
-    /// Restores a dropped table.
-    pub async fn restore_table(
-        &self,
-        caller: &Caller,
-        session: &Session,
-        tenant: &str,
-        table: &str,
-    ) -> ApiResult<TableView> {
-        let owner = self.node.own_tenant(caller, session, tenant).await?;
+    pub async fn restore_table(&self, who: &Who, tenant: &str, table: &str) -> ApiResult<TableView> {
+        let owner = self.node.own_tenant(who, tenant).await?;
         let resource = format!("tenants/{tenant}/tables/{table}");
-        self.node.permit(caller, session, Action::TableManage, owner.id, &resource).await?;
-        let draft = self.node.draft(caller, session, audit::Action::TableRestore);
+        self.node.permit(who, Action::TableManage, owner.id, &resource).await?;
+        let draft = self.node.draft(who, audit::Action::TableRestore);
         let draft = AuditDraft { resource: Some(resource), ..draft };
         let command = ControlCommand::RestoreTable { tenant: owner.id, name: table.to_owned(), draft };
         match self.node.propose_control(&command).await.map_err(failed_in_control)? {
@@ -167,17 +158,17 @@ impl Catalog {
         }
     }
 
-    /// Puts the changes of a table in the order in which they make sense: an index may have a new field.
+    /// Converts requested changes to commands in dependency order: an index may use a new field, for example.
     fn table_changes(&self, owner: &Tenant, changes: TableChanges) -> ApiResult<Vec<TableChange>> {
         if changes.history_days.is_some_and(|days| days > HISTORY_DAYS_MAX) {
             return Err(Problem::invalid("history_days", format!("at most {HISTORY_DAYS_MAX}")));
         }
         let mut violations = Vec::new();
-        let mut rules = |specs: &[FieldSpec], member: &str, all: bool| {
+        let mut rules = |specs: &[FieldSpec], member: &str, keeps_empty: bool| {
             let mut found = Vec::new();
             for spec in specs {
-                match self.rule_of(owner, spec) {
-                    Ok(rule) if all || rule != FieldRule::default() => {
+                match self.parse_rule(owner, spec) {
+                    Ok(rule) if keeps_empty || rule != FieldRule::default() => {
                         found.push(TableChange::SetRule(spec.name.clone(), rule));
                     }
                     Ok(_) => {}
@@ -188,7 +179,8 @@ impl Catalog {
             }
             found
         };
-        let ruled =
+        // A changed field gets its rule even if that is empty (`true`), which clears the previous one.
+        let rule_changes =
             [rules(&changes.add_fields, "add_fields", false), rules(&changes.change_fields, "change_fields", true)];
         if !violations.is_empty() {
             return Err(Problem::Invalid { violations });
@@ -206,15 +198,15 @@ impl Catalog {
         let history = changes.history_days.map(TableChange::SetHistory);
         let last = history.into_iter().chain(changes.combine_reads.map(TableChange::SetCombineReads));
         let first = dropped.chain(strong).chain(retired).chain([renamed]).chain(added).chain(changed);
-        Ok(first.chain(ruled.into_iter().flatten()).chain(indexed).chain(unique).chain(last).collect())
+        Ok(first.chain(rule_changes.into_iter().flatten()).chain(indexed).chain(unique).chain(last).collect())
     }
 
-    /// Returns the rules in the description of a field, or the part that is wrong and why.
-    fn rule_of(&self, owner: &Tenant, spec: &FieldSpec) -> Result<FieldRule, (&'static str, String)> {
+    /// Parses the rules of a field. The error names the invalid member and the reason.
+    fn parse_rule(&self, owner: &Tenant, spec: &FieldSpec) -> Result<FieldRule, (&'static str, String)> {
         let value = |part: &'static str, json: &serde_json::Value| {
             Value::from_json(spec.kind, json).map_err(|error| (part, error.to_string()))
         };
-        let one = |part, json: &Option<serde_json::Value>| json.as_ref().map(|json| value(part, json)).transpose();
+        let optional = |part, json: &Option<serde_json::Value>| json.as_ref().map(|json| value(part, json)).transpose();
         if let Some(pattern) = &spec.pattern {
             let text = spec.default.as_ref().and_then(serde_json::Value::as_str);
             let fits = self.patterns.matches(pattern, text.unwrap_or_default()).map_err(|why| ("pattern", why))?;
@@ -228,13 +220,13 @@ impl Catalog {
         };
         let rule = FieldRule {
             required: spec.required,
-            minimum: one("minimum", &spec.minimum)?,
-            maximum: one("maximum", &spec.maximum)?,
+            minimum: optional("minimum", &spec.minimum)?,
+            maximum: optional("maximum", &spec.maximum)?,
             min_length: spec.min_length,
             max_length: spec.max_length,
             pattern: spec.pattern.clone(),
             allowed: spec.allowed.iter().map(|json| value("enum", json)).collect::<Result<_, _>>()?,
-            default: one("default", &spec.default)?,
+            default: optional("default", &spec.default)?,
             references: spec.references.as_ref().map(table).transpose()?,
         };
         let field = Field { id: FieldId::new(0), name: spec.name.clone(), kind: spec.kind, merge: spec.merge };
@@ -242,7 +234,7 @@ impl Catalog {
         Ok(rule)
     }
 
-    /// Returns a table with those of its indexes that consist of the given fields. Their state is that of this region.
+    /// Returns the view of a table, with the readiness of its indexes in this region.
     pub(super) fn table_view(&self, tenant: TenantId, table: &Table) -> ApiResult<TableView> {
         let stored = self.node.data_of(tenant).machine.indexes(tenant, table.id);
         let stored = stored.map_err(|error| internal("the indexes cannot be read", &error))?;
@@ -253,57 +245,55 @@ impl Catalog {
     /// Changes a table. The API has checked only the shape of the JSON.
     pub async fn change_table(
         &self,
-        caller: &Caller,
-        session: &Session,
+        who: &Who,
         tenant: &str,
         table: &str,
         changes: TableChanges,
     ) -> ApiResult<TableView> {
-        self.alter_table(caller, session, (tenant, table), changes).await
+        self.alter_table(who, (tenant, table), changes).await
     }
 
     /// Lists the tables of a tenant, by name. They have only the fields that the session may see.
-    pub async fn tables(&self, caller: &Caller, session: &Session, tenant: &str) -> ApiResult<TableList> {
-        let owner = self.node.own_tenant(caller, session, tenant).await?;
-        let capability = self.node.capability(session);
-        let known = |table: &Table| {
+    pub async fn tables(&self, who: &Who, tenant: &str) -> ApiResult<TableList> {
+        let owner = self.node.own_tenant(who, tenant).await?;
+        let capability = self.node.capability(&who.session);
+        let readable = |table: &Table| {
             capability
                 .allows(Action::TableRead, table.id)
                 .ok()
                 .map(|mask| self.table_view(owner.id, &mask.table(table)))
         };
-        let mut tables: Vec<TableView> = owner.tables.iter().filter_map(known).collect::<ApiResult<_>>()?;
+        let mut tables: Vec<TableView> = owner.tables.iter().filter_map(readable).collect::<ApiResult<_>>()?;
         tables.sort_by(|one, other| one.name.cmp(&other.name));
-        self.node.viewed(caller, session, &format!("tenants/{tenant}/tables")).await?;
+        self.node.viewed(who, &format!("tenants/{tenant}/tables")).await?;
         let may_restore = capability.permits(Action::TableManage, owner.id).is_ok();
-        let details = self.node.control();
+        let control = self.node.control();
         let now_ms = self.node.world.clock.wall_ms();
-        let is_restorable = |table| may_restore && details.is_restorable(Discarded::Table(owner.id, table), now_ms);
-        let dropped = details.dropped_tables(owner.id).filter(|(table, _)| is_restorable(table.id));
+        let is_restorable = |table| may_restore && control.is_restorable(Discarded::Table(owner.id, table), now_ms);
+        let dropped = control.dropped_tables(owner.id).filter(|(table, _)| is_restorable(table.id));
         let dropped = dropped.map(|(table, dropped_ms)| DroppedTable { name: table.name.clone(), dropped_ms });
-        let copies = details.copies(owner.id).filter(|_| may_restore);
+        let copies = control.copies(owner.id).filter(|_| may_restore);
         let copying = copies.map(|(copy, from)| self.copy_view(&owner, copy, from)).collect::<ApiResult<_>>()?;
         Ok(TableList { tables, dropped: dropped.collect(), copying })
     }
 
-    /// Returns one table.
-    pub async fn table(&self, caller: &Caller, session: &Session, tenant: &str, table: &str) -> ApiResult<TableView> {
-        let target = self.node.target(caller, session, Action::TableRead, tenant, table).await?;
-        self.node.viewed(caller, session, &format!("tenants/{tenant}/tables/{table}")).await?;
+    pub async fn table(&self, who: &Who, tenant: &str, table: &str) -> ApiResult<TableView> {
+        let target = self.node.target(who, Action::TableRead, tenant, table).await?;
+        self.node.viewed(who, &format!("tenants/{tenant}/tables/{table}")).await?;
         self.table_view(target.tenant.id, &target.table)
     }
 }
 
-/// Refuses lists that have more items than allowed.
-fn bounded<const COUNT: usize>(lists: [(&str, usize, usize); COUNT]) -> ApiResult<()> {
+/// Refuses lists that are too long. Each is given as its name, its length and its limit.
+fn check_lengths<const COUNT: usize>(lists: [(&str, usize, usize); COUNT]) -> ApiResult<()> {
     match lists.into_iter().find(|(_, count, most)| count > most) {
         Some((name, _, most)) => Err(Problem::invalid(name, format!("at most {most}"))),
         None => Ok(()),
     }
 }
 
-/// Completes the draft about the changes of a table. Rules see no values, so it names the change that weakens them.
-fn changed(draft: AuditDraft, resource: String, changes: &TableChanges) -> AuditDraft {
+/// Completes the audit draft of table changes. Detection rules see no values, so `fields` flags `combine_reads`.
+fn change_draft(draft: AuditDraft, resource: String, changes: &TableChanges) -> AuditDraft {
     let fields = (changes.combine_reads == Some(true)).then(|| "combine_reads".to_owned()).into_iter().collect();
     AuditDraft { fields, ..described(draft, resource, &serde_json::json!(changes)) }
 }

@@ -3,8 +3,8 @@
 use super::Catalog;
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::{Caller, NewTenant, Quota as QuotaView, TenantChanges, TenantList, TenantView};
-use identity::{Action, Session};
+use api::types::{NewTenant, Quota as QuotaView, TenantChanges, TenantList, TenantView, Who};
+use identity::Action;
 use machine::control::{ControlCommand, ControlOutcome};
 use model::{Quota, Tenant, TenantId};
 use replica::Node;
@@ -16,15 +16,15 @@ use std::sync::Arc;
 
 /// The highest continuity class, for tenants that can wait longest.
 const CONTINUITY_CLASS_MAX: u8 = 3;
-/// The range of requests in a second.
+/// The allowed quotas of requests per second.
 const REQUESTS: RangeInclusive<u32> = 1..=1_000_000;
-/// The range of bytes in a second.
+/// The allowed quotas of bytes per second.
 const BYTES: RangeInclusive<u64> = 1_000..=1_000_000_000_000;
 
 impl Catalog {
-    pub async fn create_tenant(&self, caller: &Caller, session: &Session, request: NewTenant) -> ApiResult<TenantView> {
+    pub async fn create_tenant(&self, who: &Who, request: NewTenant) -> ApiResult<TenantView> {
         let resource = format!("tenants/{}", request.name);
-        self.node.permit(caller, session, Action::TenantManage, TenantId::PLATFORM, &resource).await?;
+        self.node.permit(who, Action::TenantManage, TenantId::PLATFORM, &resource).await?;
         let allowed_regions = if request.allowed_regions.is_empty() {
             self.node.cluster.regions.iter().map(|region| region.id).collect()
         } else {
@@ -34,7 +34,7 @@ impl Catalog {
                 || self.node.cluster.regions.iter().map(|region| region.name.as_str()).collect::<Vec<_>>().join(", ");
             let found =
                 found.ok_or_else(|| Problem::invalid("allowed_regions", format!("the cluster has {}", known())))?;
-            // The first one is the home region, so that their order stays.
+            // Removes duplicates but keeps the order, because the first region is the home region.
             let mut named = BTreeSet::new();
             found.into_iter().filter(|region| named.insert(*region)).collect()
         };
@@ -51,7 +51,7 @@ impl Catalog {
             return Err(Problem::conflict("a tenant of this name was deleted, and the audit log still has the name"));
         }
         let values = serde_json::json!({"name": request.name, "allowed_regions": request.allowed_regions, "continuity_class": request.continuity_class});
-        let draft = described(self.node.draft(caller, session, audit::Action::TenantCreate), resource, &values);
+        let draft = described(self.node.draft(who, audit::Action::TenantCreate), resource, &values);
         let command = ControlCommand::CreateTenant {
             name: request.name,
             allowed_regions,
@@ -65,46 +65,38 @@ impl Catalog {
     }
 
     /// Lists the tenants that the session may see, by name.
-    pub async fn tenants(&self, caller: &Caller, session: &Session) -> ApiResult<TenantList> {
-        let capability = self.node.capability(session);
+    pub async fn tenants(&self, who: &Who) -> ApiResult<TenantList> {
+        let capability = self.node.capability(&who.session);
         let control = self.node.control();
-        let seen = |tenant: &&Arc<Tenant>| {
+        let is_visible = |tenant: &&Arc<Tenant>| {
             !control.is_deleted(tenant.id) && capability.permits(Action::TenantRead, tenant.id).is_ok()
         };
         let mut tenants: Vec<_> =
-            control.tenants.values().filter(seen).map(|tenant| tenant_view(&self.node, tenant)).collect();
+            control.tenants.values().filter(is_visible).map(|tenant| tenant_view(&self.node, tenant)).collect();
         tenants.sort_by(|one, other| one.name.cmp(&other.name));
-        self.node.viewed(caller, session, "tenants").await?;
+        self.node.viewed(who, "tenants").await?;
         Ok(TenantList { tenants })
     }
 
-    /// Returns one tenant.
-    pub async fn tenant(&self, caller: &Caller, session: &Session, name: &str) -> ApiResult<TenantView> {
+    pub async fn tenant(&self, who: &Who, name: &str) -> ApiResult<TenantView> {
         let found = self.node.control().tenant(name).cloned();
-        let capability = self.node.capability(session);
+        let capability = self.node.capability(&who.session);
         match found.filter(|tenant| capability.permits(Action::TenantRead, tenant.id).is_ok()) {
             Some(tenant) => {
-                self.node.viewed(caller, session, &format!("tenants/{}", tenant.name)).await?;
+                self.node.viewed(who, &format!("tenants/{}", tenant.name)).await?;
                 Ok(tenant_view(&self.node, &tenant))
             }
             None => {
                 let resource =
                     format!("tenants/{}", name.chars().take(model::limit::NAME_BYTES_MAX).collect::<String>());
-                Err(self.node.deny(caller, session, resource, "no such tenant", Problem::not_found("tenant")).await)
+                Err(self.node.deny(who, resource, "no such tenant", Problem::not_found("tenant")).await)
             }
         }
     }
 
-    /// Changes a tenant's settings.
-    pub async fn change_tenant(
-        &self,
-        caller: &Caller,
-        session: &Session,
-        name: &str,
-        changes: TenantChanges,
-    ) -> ApiResult<TenantView> {
+    pub async fn change_tenant(&self, who: &Who, name: &str, changes: TenantChanges) -> ApiResult<TenantView> {
         let resource = format!("tenants/{name}");
-        self.node.permit(caller, session, Action::TenantManage, TenantId::PLATFORM, &resource).await?;
+        self.node.permit(who, Action::TenantManage, TenantId::PLATFORM, &resource).await?;
         let found = self.node.control().tenant(name).filter(|tenant| tenant.id != TenantId::PLATFORM).cloned();
         let tenant = found.ok_or(Problem::not_found("tenant"))?;
         let Some(wanted) = changes.quota else { return Ok(tenant_view(&self.node, &tenant)) };
@@ -118,7 +110,7 @@ impl Catalog {
         let is_within = bytes_per_second.is_none_or(|bytes| BYTES.contains(&bytes));
         within("bytes_per_second", is_within, *BYTES.start(), *BYTES.end())?;
         self.node.require_upgraded()?;
-        let draft = self.node.draft(caller, session, audit::Action::TenantUpdate);
+        let draft = self.node.draft(who, audit::Action::TenantUpdate);
         let draft = described(draft, resource, &serde_json::json!(changes));
         let quota = Quota { requests_per_second, bytes_per_second };
         let command = ControlCommand::SetQuota { tenant: tenant.id, quota, draft };
@@ -136,12 +128,11 @@ pub(crate) fn tenant_view(node: &Node, tenant: &Tenant) -> TenantView {
         name: tenant.name.clone(),
         allowed_regions: tenant.allowed_regions.iter().map(|region| node.region_name(*region)).collect(),
         continuity_class: tenant.continuity_class,
-        quota: view(node.control().quotas.get(&tenant.id).copied().unwrap_or_default()),
+        quota: quota_view(node.control().quotas.get(&tenant.id).copied().unwrap_or_default()),
     }
 }
 
-/// Returns a quota as the API shows it.
-fn view(quota: Quota) -> QuotaView {
+fn quota_view(quota: Quota) -> QuotaView {
     let Quota { requests_per_second, bytes_per_second } = quota;
     QuotaView { requests_per_second, bytes_per_second }
 }

@@ -1,4 +1,4 @@
-//! Conversion of requested changes of records: names become ids, JSON becomes values, and the rules of fields apply.
+//! Converts a requested change to an operation: names become ids, JSON becomes values, and field rules are checked.
 
 use super::{Records, etag};
 use crate::patterns::Patterns;
@@ -15,11 +15,10 @@ use replication::stamp::SKEW_MS_MAX;
 pub(super) struct Reference {
     pub table: TableId,
     pub key: String,
-    /// The position of the field in the request.
+    /// The path of the field in the request body, for error messages.
     pub at: String,
 }
 
-/// A requested change as an operation of a command.
 pub(super) struct Converted {
     pub operation: RecordOperation,
     pub references: Vec<Reference>,
@@ -28,21 +27,21 @@ pub(super) struct Converted {
     pub table: KnownTable,
 }
 
-/// Reads one change, and collects its faults.
-struct Reading<'a> {
+/// Parses one change, and collects its violations.
+struct Parser<'a> {
     target: &'a Target,
     patterns: &'a Patterns,
-    /// The position of the change in the request, with a point after it, or nothing.
+    /// The path of the change in the request body with a trailing dot, or empty.
     at: String,
     violations: Vec<Violation>,
     references: Vec<Reference>,
 }
 
-type Sets = Vec<(FieldId, Merge, Value)>;
+type Assignments = Vec<(FieldId, Merge, Value)>;
 
 impl Records {
-    /// Converts a requested change. The error lists all faults.
-    pub(super) fn converted(
+    /// Converts a requested change; `None` only checks the precondition. The error lists all violations.
+    pub(super) fn convert(
         &self,
         session: &Session,
         target: &Target,
@@ -54,14 +53,14 @@ impl Records {
         let is_put = matches!(change, Some(Change::Put(_)));
         let at = if at.is_empty() { String::new() } else { format!("{at}.") };
         let (violations, references) = (Vec::new(), Vec::new());
-        let mut reading = Reading { target, patterns: &self.patterns, at, violations, references };
+        let mut parser = Parser { target, patterns: &self.patterns, at, violations, references };
         let change = match change {
             None => OperationChange::Check,
             Some(Change::Delete) => OperationChange::Delete,
-            Some(Change::Put(fields)) => OperationChange::Put(reading.put(fields)),
-            Some(Change::Patch(patch)) => reading.patched(patch),
+            Some(Change::Put(fields)) => OperationChange::Put(parser.parse_put(fields)),
+            Some(Change::Patch(patch)) => parser.parse_patch(patch),
         };
-        let Reading { mut violations, references, .. } = reading;
+        let Parser { mut violations, references, .. } = parser;
         let capability = self.node.capability(session);
         for reference in &references {
             if capability.allows(Action::RecordRead, reference.table).is_err() {
@@ -88,7 +87,8 @@ impl Records {
         Ok(Converted { operation, references, is_strong, table: self.known_table(target) })
     }
 
-    /// Returns the constraints of a table, also those on fields that the session may not see.
+    /// Returns the constraints of a table, also those on fields that the session may not see. `floors` are the counters
+    /// that must not fall below zero. Records expire after the table's retention period, unless a legal hold applies.
     fn known_table(&self, target: &Target) -> KnownTable {
         let (tenant, table, control) = (target.tenant.id, target.table.id, self.node.control());
         let fields = target.tenant.tables.iter().filter(|known| known.id == table).flat_map(|known| &known.fields);
@@ -109,26 +109,26 @@ impl Records {
     }
 }
 
-impl Reading<'_> {
-    fn fault(&mut self, member: &str, name: &str, message: impl Into<String>) {
+impl Parser<'_> {
+    fn reject(&mut self, member: &str, name: &str, message: impl Into<String>) {
         self.violations.push(Violation { at: format!("{}{member}.{name}", self.at), message: message.into() });
     }
 
-    /// Reads all fields of a record. Those that are omitted get their default, if they have one.
-    fn put(&mut self, fields: &Fields) -> Sets {
-        let mut sets = self.values(fields, "fields");
+    /// Parses all fields of a record. Omitted fields get their default, if they have one.
+    fn parse_put(&mut self, fields: &Fields) -> Assignments {
+        let mut sets = self.parse_values(fields, "fields");
         let target = self.target;
         for field in target.table.fields.iter().filter(|field| !fields.contains_key(&field.name)) {
             match target.rule(field.id) {
                 Some(FieldRule { default: Some(value), .. }) => sets.push((field.id, field.merge, value.clone())),
-                Some(FieldRule { required: true, .. }) => self.fault("fields", &field.name, "a value is required"),
+                Some(FieldRule { required: true, .. }) => self.reject("fields", &field.name, "a value is required"),
                 _ => {}
             }
         }
         sets
     }
 
-    fn values(&mut self, fields: &Fields, member: &str) -> Sets {
+    fn parse_values(&mut self, fields: &Fields, member: &str) -> Assignments {
         let mut sets = Vec::with_capacity(fields.len());
         if fields.is_empty() {
             let message = "at least one field is needed".into();
@@ -138,20 +138,19 @@ impl Reading<'_> {
         for (name, json) in fields {
             let Some(field) = target.table.field(name) else {
                 let known: Vec<&str> = target.table.fields.iter().map(|field| field.name.as_str()).collect();
-                self.fault(member, name, format!("no such field; the table has {}", known.join(", ")));
+                self.reject(member, name, format!("no such field; the table has {}", known.join(", ")));
                 continue;
             };
             let value = Value::from_json(field.kind, json).map_err(|error| error.to_string());
-            match value.and_then(|value| self.ruled(field, value, member)) {
+            match value.and_then(|value| self.check_rules(field, value, member)) {
                 Ok(value) => sets.push((field.id, field.merge, value)),
-                Err(message) => self.fault(member, name, message),
+                Err(message) => self.reject(member, name, message),
             }
         }
         sets
     }
 
-    /// Checks a value against the rules of its field.
-    fn ruled(&mut self, field: &Field, value: Value, member: &str) -> Result<Value, String> {
+    fn check_rules(&mut self, field: &Field, value: Value, member: &str) -> Result<Value, String> {
         let Some(rule) = self.target.rule(field.id) else { return Ok(value) };
         rule.check(&value)?;
         let Value::Text(text) = &value else { return Ok(value) };
@@ -167,17 +166,17 @@ impl Reading<'_> {
         Ok(value)
     }
 
-    fn patched(&mut self, patch: &Patch) -> OperationChange {
-        let set = if patch.set.is_empty() { Vec::new() } else { self.values(&patch.set, "set") };
+    fn parse_patch(&mut self, patch: &Patch) -> OperationChange {
+        let set = if patch.set.is_empty() { Vec::new() } else { self.parse_values(&patch.set, "set") };
         let mut increment = Vec::with_capacity(patch.increment.len());
         for (name, by) in &patch.increment {
             match self.target.table.field(name) {
                 Some(field) if field.merge == Merge::Counter => increment.push((field.id, *by)),
-                Some(_) => self.fault("increment", name, "only fields with merge 'counter' can be incremented"),
-                None => self.fault("increment", name, "no such field"),
+                Some(_) => self.reject("increment", name, "only fields with merge 'counter' can be incremented"),
+                None => self.reject("increment", name, "no such field"),
             }
             if patch.set.contains_key(name) {
-                self.fault("set", name, "set and incremented at once");
+                self.reject("set", name, "set and incremented at once");
             }
         }
         if patch.set.is_empty() && patch.increment.is_empty() {

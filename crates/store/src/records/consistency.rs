@@ -1,11 +1,11 @@
-//! Bounded waiting: for changes that a session has seen, and for the durability of writes in other regions.
+//! Consistency tokens, and bounded waits: for the changes in a token, and for a write's durability in other regions.
 
 use super::Records;
-use super::cursor::TABLE_FOLLOWS;
+use super::cursor::TABLE_SEPARATOR;
 use api::ApiResult;
 use api::problem::{Missing, Problem};
-use api::types::{Caller, Durability, Durable};
-use identity::{Session, VectorToken};
+use api::types::{Durability, Durable, Who};
+use identity::VectorToken;
 use model::{RegionId, Stamp, Tenant, TenantId, VersionVector};
 use replica::problems::{RETRY_AFTER, internal, starting};
 use replica::wait::{SEEN_WAIT, until};
@@ -15,7 +15,6 @@ use std::time::Duration;
 const REMOTE_WAIT: Duration = Duration::from_secs(5);
 
 impl Records {
-    /// Returns a signed consistency token for a version vector.
     pub fn sign(&self, tenant: TenantId, vector: VersionVector) -> ApiResult<String> {
         let keys = self.node.session_keys().ok_or_else(starting)?;
         let token = VectorToken { cluster: self.node.cluster.name.clone(), tenant, vector };
@@ -25,12 +24,12 @@ impl Records {
     /// Returns the version vector in a consistency token.
     pub(super) fn seen_by(&self, tenant: TenantId, token: &str) -> ApiResult<VersionVector> {
         let keys = self.node.session_keys().ok_or_else(starting)?;
-        let signed = token.split_once(TABLE_FOLLOWS).map_or(token, |(signed, _)| signed);
+        let signed = token.split_once(TABLE_SEPARATOR).map_or(token, |(signed, _)| signed);
         VectorToken::verify(signed, &keys, &self.node.cluster.name, tenant)
             .map_err(|error| Problem::invalid("Holdfast-Session", error.to_string()))
     }
 
-    /// Waits until this node has everything that the token has seen.
+    /// Waits until this node has all changes in the token, or fails with `Behind`.
     pub(super) async fn catch_up(&self, tenant: TenantId, token: Option<&str>) -> ApiResult<()> {
         let Some(token) = token else { return Ok(()) };
         let wanted = self.seen_by(tenant, token)?;
@@ -40,27 +39,21 @@ impl Records {
         Err(Problem::Behind { missing: self.missing(tenant, &wanted), retry_after: RETRY_AFTER })
     }
 
-    /// Does the same for a write that was made for this session and these tables. If they have changed during the wait,
-    /// it is answered as if it had not waited, and the client sends it again.
-    pub(super) async fn catch_up_to_write(
-        &self,
-        caller: &Caller,
-        session: &Session,
-        tenant: &Tenant,
-        token: Option<&str>,
-    ) -> ApiResult<()> {
+    /// Like `catch_up`, for a write that is already authorised and converted. If the account or the tenant's tables
+    /// change during the wait, it fails with `Behind`, and the client sends it again.
+    pub(super) async fn catch_up_to_write(&self, who: &Who, tenant: &Tenant, token: Option<&str>) -> ApiResult<()> {
         let Some(token) = token else { return Ok(()) };
         let missing = self.missing(tenant.id, &self.seen_by(tenant.id, token)?);
         if missing.is_empty() {
             return Ok(());
         }
         Box::pin(self.catch_up(tenant.id, Some(token))).await?;
-        let is_same = Box::pin(self.node.verified(caller)).await?.account() == session.account()
+        let is_same = Box::pin(self.node.verified(&who.caller)).await?.account() == who.session.account()
             && self.node.control().tenants.get(&tenant.id).is_some_and(|now| now.tables == tenant.tables);
         if is_same { Ok(()) } else { Err(Problem::Behind { missing, retry_after: RETRY_AFTER }) }
     }
 
-    /// Returns those of some changes that this node lacks.
+    /// Returns the origins for which this node has fewer changes than `wanted`.
     fn missing(&self, tenant: TenantId, wanted: &VersionVector) -> Vec<Missing> {
         let known = self.node.data_of(tenant).machine.vector(self.node.cluster.partition(tenant));
         wanted
@@ -83,7 +76,7 @@ impl Records {
     }
 
     /// Waits until the requested number of other regions has made a change durable.
-    pub(super) async fn durable(&self, tenant: &Tenant, stamp: Stamp, durability: Durability) -> Durable {
+    pub(super) async fn wait_durable(&self, tenant: &Tenant, stamp: Stamp, durability: Durability) -> Durable {
         let Durability::Remote(count) = durability else { return Durable::AsAsked };
         let machine = &self.node.data_of(tenant.id).machine;
         let partition = self.node.cluster.partition(tenant.id);

@@ -1,8 +1,8 @@
-//! Lists of records with the same values, for those who want to make these unique.
+//! Lists records that have the same values in some fields, so that users can resolve them for a unique index.
 
 use super::Records;
-use super::cursor::{Basis, bind, entry_of, unbind};
-use super::find::{check_kept, named};
+use super::cursor::{Basis, bind, parse_index_position, unbind};
+use super::find::{check_pinned, fields_basis};
 use super::recheck::Reading;
 use api::ApiResult;
 use api::problem::Problem;
@@ -20,26 +20,25 @@ use std::time::Duration;
 const SEARCH_WAIT: Duration = Duration::from_secs(5);
 
 impl Records {
-    /// Lists the records that have the same values in the given fields.
     pub(super) async fn list_duplicates(
         &self,
         reading: &Reading<'_>,
         names: &[String],
         page: &Page,
     ) -> ApiResult<DuplicateList> {
-        let Reading { caller, session, target, .. } = reading;
+        let Reading { who, target, .. } = reading;
         let (tenant, table) = (target.tenant.id, target.table.id);
-        let bases = [Basis::table(target), named(target, names.iter())];
-        let after = page.after.as_deref().map(|bound| unbind(&bases, bound).and_then(entry_of));
-        let (kept, after) = after.transpose()?.unzip();
-        let index = index_on(target, names, kept)?;
-        // A search that is refused is not in the audit log.
+        let bases = [Basis::table(target), fields_basis(target, names.iter())];
+        let after = page.after.as_deref().map(|bound| unbind(&bases, bound).and_then(parse_index_position));
+        let (pinned, after) = after.transpose()?.unzip();
+        let index = index_on(target, names, pinned)?;
+        // Checked before auditing, so that a refused search leaves no entry, and again below on the snapshot.
         check_ready(self.node.data_of(tenant).machine.indexes(tenant, table), index)?;
         let is_named = |id: &FieldId| index.fields.contains(id);
         let wanted: Vec<_> = target.table.fields.iter().filter(|field| is_named(&field.id)).cloned().collect();
         let resource = format!("{}*", target.resource(""));
-        let draft = self.read_entry(caller, session, audit::Action::RecordQuery, resource, &wanted);
-        self.recorded(tenant, draft).await?;
+        let draft = self.read_draft(who, audit::Action::RecordQuery, resource, &wanted);
+        self.audit_and_sync(tenant, draft).await?;
         let reader = self.reader(tenant)?;
         check_ready(reader.indexes(tenant, table), index)?;
         let (clock, limit, of) = (Arc::clone(&self.node.world.clock), page.limit, index.clone());
@@ -57,20 +56,20 @@ impl Records {
     }
 }
 
-/// Returns an index on these fields in any order: `kept`, if the list has had pages before.
-fn index_on<'a>(target: &'a Target, names: &[String], kept: Option<u16>) -> ApiResult<&'a Index> {
+/// Returns an index on these fields, in any order. After the first page it must be the same one, `pinned`.
+fn index_on<'a>(target: &'a Target, names: &[String], pinned: Option<u16>) -> ApiResult<&'a Index> {
     let id = |name: &String| {
         let field = target.table.field(name).map(|field| field.id);
         field.ok_or_else(|| Problem::invalid("fields", format!("there is no field '{name}'")))
     };
     let fields: Vec<FieldId> = names.iter().map(id).collect::<ApiResult<_>>()?;
-    kept.map_or(Ok(()), |kept| check_kept(target, kept))?;
-    let is_it = |index: &&Index| {
-        kept.is_none_or(|kept| index.id == kept)
+    pinned.map_or(Ok(()), |pinned| check_pinned(target, pinned))?;
+    let is_match = |index: &&Index| {
+        pinned.is_none_or(|pinned| index.id == pinned)
             && index.fields.len() == fields.len()
             && index.fields.iter().all(|field| fields.contains(field))
     };
-    target.details.as_ref().and_then(|details| details.indexes.iter().find(is_it)).ok_or_else(|| {
+    target.details.as_ref().and_then(|details| details.indexes.iter().find(is_match)).ok_or_else(|| {
         let index = serde_json::json!({"add_indexes": [names]});
         let path = format!("/v1/tenants/{}/tables/{}", target.tenant.name, target.table.name);
         Problem::conflict(format!("this needs an index on these fields; PATCH {path} with {index} adds one"))

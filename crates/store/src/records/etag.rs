@@ -3,7 +3,6 @@
 use api::types::Etag;
 use model::{Hlc, Origin, RegionId, Stamp};
 
-/// Returns the tag of a version.
 pub(crate) fn of(stamp: Stamp) -> Etag {
     let Stamp { hlc, origin, sequence } = stamp;
     Etag::new(format!("{:x}-{}.{}-{sequence}", hlc.bits(), origin.region.get(), origin.incarnation))

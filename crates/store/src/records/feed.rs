@@ -1,17 +1,18 @@
 //! The change feed: the changes of a table that a session has not seen, read from this region's change log.
 //!
-//! A consumer's position is a consistency token, so that it continues after any read or write, and in any region.
+//! A consumer's position is a consistency token, so it can continue after any read or write, and in any region.
+//! `Defect` branches are bugs that tests plant.
 
 use super::Records;
 use super::cursor::Position;
-use super::read::{view, wanted};
-use super::recheck::{DESCRIPTION_WAIT, Reading, last_field};
+use super::read::{requested_fields, view};
+use super::recheck::{Reading, SCHEMA_WAIT, last_field};
 use api::ApiResult;
 use api::problem::{Problem, Unavailable};
 use api::types::{ChangeList, ChangeView, Follow, Read, ReadOptions};
 use machine::Defect;
+use machine::compat::since;
 use machine::draft::AuditDraft;
-use machine::entry::Edition;
 use machine::page::PAGE_BYTES;
 use machine::reader::Reader;
 use model::{Field, FieldId};
@@ -23,18 +24,18 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{Instant, timeout, timeout_at};
 
-/// The interval at which a waiting consumer notices that the node is stopping, or that it may not follow any more.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// The time for which a request passes over changes of other tables, unless it waits longer. Then it says `more`.
-const SEARCH_WAIT: Duration = Duration::from_secs(10);
-/// The least number of changes that are read at once, since most may be of other tables.
-const CHANGES_AT_ONCE: usize = 100;
-/// The size in bytes from which on the rest of a transaction comes with the next response.
+/// The interval at which a waiting request checks whether the node is stopping, or its access has ended.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// The time for which a request skips changes of other tables, unless its `wait` is longer. Then it returns `more`.
+const SCAN_WAIT: Duration = Duration::from_secs(10);
+/// The minimum number of changes that are read at once, since most may be for other tables.
+const SCAN_CHANGES_MIN: usize = 100;
+/// The size in bytes beyond which the rest of a transaction is left for the next response.
 const TRANSACTION_BYTES: usize = 16 * PAGE_BYTES;
-/// The size of a change without its key, names and record, in bytes.
+/// The estimated size of a change without its key, names and record, in bytes.
 const CHANGE_BYTES: usize = 128;
 
-/// The changes after a position, from one snapshot of storage.
+/// The changes after a position, from one snapshot of storage, and the position after them.
 struct Step {
     changes: Vec<ChangeView>,
     size_bytes: usize,
@@ -42,16 +43,17 @@ struct Step {
     rest: Rest,
 }
 
-/// The changes that this node has after a step.
+/// The changes that remain on this node after a step.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Rest {
     Nothing,
     More,
     /// The next one writes a field that this node's copy of the control plane does not have yet.
-    Undescribed,
+    UnknownField,
 }
 
 impl Records {
+    /// Long-polls: takes steps until one has changes, or `follow.wait` is over and the log has been scanned.
     pub(super) async fn follow(
         &self,
         mut reading: Reading<'_>,
@@ -63,34 +65,37 @@ impl Records {
         let mut at = match &options.token {
             Some(token) => self.position_in(&reading.target, token)?,
             None => {
-                wanted(&reading.target, options)?;
-                let now = Position { seen: data.machine.vector(partition), begun: None };
+                requested_fields(&reading.target, options)?;
+                let now = Position { seen: data.machine.vector(partition), partial: None };
                 return Ok(Read { value: ChangeList::default(), token: self.sign_position(&reading.target, now)? });
             }
         };
         // A consumer that does not wait has no other chance to see a write that was acknowledged just now.
-        if follow.wait.is_zero() && self.node.edition() >= Edition::Second {
+        if follow.wait.is_zero() && self.node.edition() >= since::READ_INDEX {
             let Some(index) = data.group.read_index().await else {
                 let detail = "this node cannot confirm that it has the latest changes: retry, or use another node";
                 return Err(Problem::unavailable(Unavailable::Timeout, detail, RETRY_AFTER));
             };
             reach(data, index).await?;
         }
-        let (pending, until) = (data.machine.vector(partition), began + follow.wait);
-        let (mut applied, mut described) = (data.machine.changes(), self.node.control.machine.changes());
+        let (at_start, until) = (data.machine.vector(partition), began + follow.wait);
+        let (mut applied, mut schema) = (data.machine.changes(), self.node.control.machine.changes());
         loop {
             applied.mark_unchanged();
-            described.mark_unchanged();
-            let step = self.recorded_step(&reading, &at, follow.limit, options).await;
-            if !data.machine.has(Defect::FeedOutdated) && !reading.holds().await? {
+            schema.mark_unchanged();
+            let step = self.audited_step(&reading, &at, follow.limit, options).await;
+            // The table or the session's permissions have changed: the step is discarded, and taken with the new ones.
+            if !data.machine.has(Defect::FeedOutdated) && !reading.is_current().await? {
                 if reading.target.table.id != table {
                     return Err(Problem::ChangesGone);
                 }
                 continue;
             }
             let Step { changes, at: next, rest, .. } = step?;
-            let is_searched = rest == Rest::Nothing || next.seen.covers(&pending) || began.elapsed() >= SEARCH_WAIT;
-            let is_over = Instant::now() >= until && is_searched && rest != Rest::Undescribed;
+            // An empty response needs the wait to be over, and the log to be scanned up to where it was at the start
+            // (or for `SCAN_WAIT`). A change with an unknown field is waited for instead, and ends in an error.
+            let is_scanned = rest == Rest::Nothing || next.seen.covers(&at_start) || began.elapsed() >= SCAN_WAIT;
+            let is_over = Instant::now() >= until && is_scanned && rest != Rest::UnknownField;
             if !changes.is_empty() || is_over || self.node.stopping.load(Ordering::Relaxed) {
                 let value = ChangeList { changes, more: rest != Rest::Nothing };
                 return Ok(Read { value, token: self.sign_position(&reading.target, next)? });
@@ -98,32 +103,32 @@ impl Records {
             at = next;
             match rest {
                 Rest::More => tokio::task::yield_now().await,
-                Rest::Nothing => _ = timeout_at(until.min(Instant::now() + LOOK_EVERY), applied.changed()).await,
-                Rest::Undescribed if began.elapsed() >= follow.wait.max(DESCRIPTION_WAIT) => {
+                Rest::Nothing => _ = timeout_at(until.min(Instant::now() + POLL_INTERVAL), applied.changed()).await,
+                Rest::UnknownField if began.elapsed() >= follow.wait.max(SCHEMA_WAIT) => {
                     let detail =
                         "the next change has a field that this node does not know yet: retry, or use another node";
                     return Err(Problem::unavailable(Unavailable::Timeout, detail, RETRY_AFTER));
                 }
-                Rest::Undescribed => _ = timeout(LOOK_EVERY, described.changed()).await,
+                Rest::UnknownField => _ = timeout(POLL_INTERVAL, schema.changed()).await,
             }
         }
     }
 
-    /// Takes a step, and records what the consumer sees in it.
-    async fn recorded_step(
+    /// Takes a step, and audits the changes that the consumer gets.
+    async fn audited_step(
         &self,
         reading: &Reading<'_>,
         at: &Position,
         limit: usize,
         options: &ReadOptions,
     ) -> ApiResult<Step> {
-        let Reading { caller, session, target, .. } = reading;
-        let wanted = wanted(target, options)?;
-        let step = self.next_changes(&Follower { target, wanted: &wanted, options }, at, limit)?;
+        let Reading { who, target, .. } = reading;
+        let requested = requested_fields(target, options)?;
+        let step = self.next_changes(&Consumer { target, requested: &requested, options }, at, limit)?;
         if !step.changes.is_empty() {
             let records: Vec<String> = step.changes.iter().map(|one| format!("{}@{}", one.key, one.id)).collect();
             let resource = format!("tenants/{}/tables/{}/changes", target.tenant.name, target.table.name);
-            let draft = self.read_entry(caller, session, audit::Action::RecordQuery, resource, &wanted);
+            let draft = self.read_draft(who, audit::Action::RecordQuery, resource, &requested);
             let values = Some((None, serde_json::to_string(&records).ok()));
             self.node.record(target.tenant.id, AuditDraft { values, ..draft }).await?;
         }
@@ -131,8 +136,8 @@ impl Records {
     }
 
     /// Reads the next changes: at most `limit` transactions, up to the one that brings them to the size of a page.
-    fn next_changes(&self, follower: &Follower<'_>, at: &Position, limit: usize) -> ApiResult<Step> {
-        let tenant = follower.target.tenant.id;
+    fn next_changes(&self, consumer: &Consumer<'_>, at: &Position, limit: usize) -> ApiResult<Step> {
+        let tenant = consumer.target.tenant.id;
         let machine = &self.node.data_of(tenant).machine;
         let mut step = Step { changes: Vec::new(), size_bytes: 0, at: at.clone(), rest: Rest::Nothing };
         if at.seen.covers(&machine.vector(self.node.cluster.partition(tenant))) {
@@ -140,16 +145,16 @@ impl Records {
         }
         let reader = self.reader(tenant)?;
         let (found, _) = reader
-            .changes_beyond(&at.seen, limit.max(CHANGES_AT_ONCE))
+            .changes_beyond(&at.seen, limit.max(SCAN_CHANGES_MIN))
             .map_err(|error| internal("the change log cannot be read", &error))?
             .ok_or(Problem::ChangesGone)?;
-        let (last_field, mut count) = (last_field(follower.target), 0);
+        let (last_field, mut count) = (last_field(consumer.target), 0);
         for change in &found {
-            if follower.ops(change).any(|(_, op)| writes_beyond(op, last_field)) && !machine.has(Defect::FeedOutdated) {
-                return Ok(Step { rest: Rest::Undescribed, ..step });
+            if consumer.ops(change).any(|(_, op)| has_new_field(op, last_field)) && !machine.has(Defect::FeedOutdated) {
+                return Ok(Step { rest: Rest::UnknownField, ..step });
             }
             let before = step.changes.len();
-            self.add_change(&mut step, &reader, follower, change)?;
+            self.add_change(&mut step, &reader, consumer, change)?;
             count += usize::from(step.changes.len() > before);
             if count >= limit || step.size_bytes >= PAGE_BYTES {
                 break;
@@ -159,16 +164,17 @@ impl Records {
         Ok(Step { rest: if is_end { Rest::Nothing } else { Rest::More }, ..step })
     }
 
-    /// Adds those of a transaction's changes that concern the table and that the session may see.
-    fn add_change(&self, step: &mut Step, reader: &Reader, follower: &Follower<'_>, change: &Change) -> ApiResult<()> {
-        let (Follower { target, wanted, options }, header) = (follower, &change.header);
-        let begun =
-            step.at.begun.take_if(|(origin, sequence, _)| (*origin, *sequence) == (header.origin, header.sequence));
-        let (first, full_bytes) = (begun.map_or(0, |(.., op)| op), step.size_bytes + TRANSACTION_BYTES);
-        for (at, op) in follower.ops(change).filter(|(at, _)| *at >= first) {
-            let Some(changed) = changed(target, wanted, op) else { continue };
+    /// Adds the operations of a transaction that the consumer may see, and advances the step's position.
+    fn add_change(&self, step: &mut Step, reader: &Reader, consumer: &Consumer<'_>, change: &Change) -> ApiResult<()> {
+        let (Consumer { target, requested, options }, header) = (consumer, &change.header);
+        let partial =
+            step.at.partial.take_if(|(origin, sequence, _)| (*origin, *sequence) == (header.origin, header.sequence));
+        let (first, full_bytes) = (partial.map_or(0, |(.., op)| op), step.size_bytes + TRANSACTION_BYTES);
+        for (at, op) in consumer.ops(change).filter(|(at, _)| *at >= first) {
+            let Some(changed) = changed(target, requested, op) else { continue };
+            // Splits a large transaction, if all nodes understand tokens that point into one.
             if step.size_bytes >= full_bytes && self.has_positions() {
-                step.at.begun = Some((header.origin, header.sequence, at));
+                step.at.partial = Some((header.origin, header.sequence, at));
                 return Ok(());
             }
             let found = reader.record(target.tenant.id, op.table, &op.key);
@@ -181,7 +187,7 @@ impl Records {
                 region: self.node.region_name(header.origin.region),
                 changed_ms: header.hlc.wall_ms(),
                 changed,
-                record: record.and_then(|record| view(target, wanted, options.values, &op.key, &record)),
+                record: record.and_then(|record| view(target, requested, options.values, &op.key, &record)),
             });
         }
         step.at.seen.raise(header.origin, header.sequence);
@@ -189,14 +195,14 @@ impl Records {
     }
 }
 
-/// The part of a table that a consumer sees.
-struct Follower<'a> {
+/// The table, fields and value format that a consumer requested.
+struct Consumer<'a> {
     target: &'a Target,
-    wanted: &'a [Field],
+    requested: &'a [Field],
     options: &'a ReadOptions,
 }
 
-impl Follower<'_> {
+impl Consumer<'_> {
     /// Returns the operations of a change that concern the table, with their numbers.
     fn ops<'a>(&self, change: &'a Change) -> impl Iterator<Item = (u16, &'a Op)> {
         let body = change.body().filter(|_| change.header.tenant == self.target.tenant.id);
@@ -205,16 +211,16 @@ impl Follower<'_> {
     }
 }
 
-fn writes_beyond(op: &Op, last: FieldId) -> bool {
+fn has_new_field(op: &Op, last: FieldId) -> bool {
     matches!(&op.kind, OpKind::Upsert { fields } if fields.iter().any(|(written, _)| *written > last))
 }
 
 /// Returns the names of the written fields, or `None` if the consumer sees none of them.
-fn changed(target: &Target, wanted: &[Field], op: &Op) -> Option<Vec<String>> {
+fn changed(target: &Target, requested: &[Field], op: &Op) -> Option<Vec<String>> {
     let OpKind::Upsert { fields } = &op.kind else { return Some(Vec::new()) };
     let name = |field: &Field| {
-        let is_written = fields.iter().any(|(written, _)| target.is_place_of(field.id, *written));
+        let is_written = fields.iter().any(|(written, _)| target.is_slot_of(field.id, *written));
         is_written.then(|| field.name.clone())
     };
-    Some(wanted.iter().filter_map(name).collect::<Vec<_>>()).filter(|names| !names.is_empty())
+    Some(requested.iter().filter_map(name).collect::<Vec<_>>()).filter(|names| !names.is_empty())
 }

@@ -1,9 +1,9 @@
-//! Filters of lists: comparisons joined by `AND`, a part of the language of AIP-160.
+//! Parses list filters: comparisons joined by `AND`, a subset of AIP-160, such as `city = "Basel" AND name = "An*"`.
 
 use api::types::Condition;
 use model::index::Compare;
 
-/// The comparisons as written. Those that begin like another one come first.
+/// The operators. `<=` and `>=` must precede their prefixes `<` and `>`.
 const COMPARISONS: [(&str, Compare); 6] = [
     ("!=", Compare::NotEqual),
     ("<=", Compare::LessOrEqual),
@@ -12,10 +12,8 @@ const COMPARISONS: [(&str, Compare); 6] = [
     ("<", Compare::Less),
     (">", Compare::Greater),
 ];
-/// The highest number of conditions.
 const CONDITIONS_MAX: usize = 16;
 
-/// Reads a filter, or returns the reason why it cannot be read.
 pub(crate) fn parse(text: &str) -> Result<Vec<Condition>, String> {
     let mut conditions = Vec::new();
     let mut rest = text.trim_start();
@@ -31,7 +29,7 @@ pub(crate) fn parse(text: &str) -> Result<Vec<Condition>, String> {
         }
         let (word, after) = rest.split_at(rest.find(char::is_whitespace).unwrap_or(rest.len()));
         if !word.eq_ignore_ascii_case("and") {
-            return Err(format!("expected AND, found '{}'", shown(rest)));
+            return Err(format!("expected AND, found '{}'", excerpt(rest)));
         }
         rest = after.trim_start();
     }
@@ -41,19 +39,19 @@ fn condition(text: &str) -> Result<(Condition, &str), String> {
     let is_name = |letter: char| letter.is_ascii_alphanumeric() || matches!(letter, '_' | '-');
     let (field, rest) = text.split_at(text.find(|letter| !is_name(letter)).unwrap_or(text.len()));
     if field.is_empty() {
-        return Err(format!("expected the name of a field, found '{}'", shown(text)));
+        return Err(format!("expected the name of a field, found '{}'", excerpt(text)));
     }
     let rest = rest.trim_start();
     let found = COMPARISONS.iter().find_map(|(sign, compare)| Some((*compare, rest.strip_prefix(sign)?)));
     let (compare, rest) =
-        found.ok_or_else(|| format!("'{}' needs one of =, !=, <, <=, >, >= and a value", shown(field)))?;
+        found.ok_or_else(|| format!("'{}' needs one of =, !=, <, <=, >, >= and a value", excerpt(field)))?;
     let (value, is_quoted, rest) = value(rest.trim_start())?;
     let field = field.to_owned();
     if value == "null" && !is_quoted {
         return Ok((Condition { field, compare, value: None }, rest));
     }
     let (compare, value) = match value.strip_suffix('*') {
-        // A backslash makes the star an ordinary one.
+        // A trailing `*` makes a prefix match, unless a backslash escapes it.
         Some(start) if compare == Compare::Equal => match start.strip_suffix('\\') {
             Some(start) => (compare, format!("{start}*")),
             None => (Compare::Prefix, start.to_owned()),
@@ -69,7 +67,7 @@ fn value(text: &str) -> Result<(String, bool, &str), String> {
         let mut strings = serde_json::Deserializer::from_str(text).into_iter::<String>();
         return match strings.next() {
             Some(Ok(value)) => Ok((value, true, &text[strings.byte_offset()..])),
-            _ => Err(format!("{} is not a valid JSON string", shown(text))),
+            _ => Err(format!("{} is not a valid JSON string", excerpt(text))),
         };
     }
     let (value, rest) = text.split_at(text.find(char::is_whitespace).unwrap_or(text.len()));
@@ -77,13 +75,12 @@ fn value(text: &str) -> Result<(String, bool, &str), String> {
         return Err("a value is missing at the end".into());
     }
     if value.starts_with('\'') {
-        return Err(format!("{} needs double quotes", shown(text)));
+        return Err(format!("{} needs double quotes", excerpt(text)));
     }
     Ok((value.to_owned(), false, rest))
 }
 
-/// Returns the beginning of a text, for a message.
-fn shown(text: &str) -> String {
+fn excerpt(text: &str) -> String {
     text.chars().take(32).collect()
 }
 
@@ -121,8 +118,8 @@ mod tests {
             ("city = 'Basel'", "needs double quotes"),
         ];
         for (text, why) in wrong {
-            let told = parse(text).unwrap_err();
-            assert!(told.contains(why), "{text}: {told}");
+            let message = parse(text).unwrap_err();
+            assert!(message.contains(why), "{text}: {message}");
         }
         assert!(parse(&vec!["a=1"; CONDITIONS_MAX + 1].join(" AND ")).is_err());
     }

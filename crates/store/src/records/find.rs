@@ -1,4 +1,7 @@
-//! Finding records by the values of their fields: selects the index that serves a list.
+//! The query planner: selects the index that serves a filter and an order, and the range to scan in it.
+//!
+//! An index key is its fields' values in order (`append`). So equality conditions on the leading fields fix a prefix,
+//! and comparisons on the next field narrow the range. `after_all` returns the first key after all with a prefix.
 
 use super::cursor::{Basis, outdated};
 use api::ApiResult;
@@ -12,16 +15,16 @@ use model::index::{Compare, Condition, TEXT_BYTES_MAX, after_all, append, append
 use model::{Field, FieldId, FieldKind, Value};
 use replica::auth::authorize::Target;
 
-/// The number of hexadecimal digits by which the fields of a list are recognised.
+/// The number of hexadecimal digits of the hash in [`fields_basis`].
 const BASIS_DIGITS: usize = 16;
 
-/// Returns the range of the index that fits a list best, or of `kept`, the index of its earlier pages. A list that no
+/// Returns a range of the index that fits a list best, or of `pinned`, the index of its earlier pages. A list that no
 /// index serves would read the whole table, so it is refused.
 pub(super) fn by_index(
     target: &Target,
     indexes: &[IndexState],
     range: &KeyRange,
-    kept: Option<u16>,
+    pinned: Option<u16>,
 ) -> ApiResult<IndexRange> {
     let conditions = conditions(target, &range.filter)?;
     let field = |name: &String| {
@@ -29,19 +32,19 @@ pub(super) fn by_index(
     };
     let order = range.order.as_ref().map(field).transpose()?.map(|field| field.id);
     let fitting = |state: &&IndexState| fit(&state.index.fields, &conditions, order).is_some();
-    // After a change of a field's type, its indexes are others.
-    let described = target.details.as_ref().map_or(&[][..], |details| &details.indexes);
-    let is_present = |state: &IndexState| described.iter().any(|index| index.id == state.index.id);
-    kept.map_or(Ok(()), |kept| check_kept(target, kept))?;
+    // A change of a field's type replaces its indexes, and this region may still store the old ones.
+    let defined = target.details.as_ref().map_or(&[][..], |details| &details.indexes);
+    let is_present = |state: &IndexState| defined.iter().any(|index| index.id == state.index.id);
+    pinned.map_or(Ok(()), |pinned| check_pinned(target, pinned))?;
     let best = indexes
         .iter()
         .filter(fitting)
         .filter(|state| state.phase == Phase::Ready && is_present(state))
-        .filter(|state| kept.is_none_or(|kept| state.index.id == kept))
+        .filter(|state| pinned.is_none_or(|pinned| state.index.id == pinned))
         .max_by_key(|state| fit(&state.index.fields, &conditions, order));
     let Some(IndexState { index, .. }) = best else {
-        let is_coming = kept.is_some() || indexes.iter().filter(fitting).any(|state| state.phase != Phase::Dropped);
-        return Err(unserved(target, &conditions, order, is_coming));
+        let is_building = pinned.is_some() || indexes.iter().filter(fitting).any(|state| state.phase != Phase::Dropped);
+        return Err(no_index_error(target, &conditions, order, is_building));
     };
     let (from, to) = bounds(&index.fields, &conditions);
     Ok(IndexRange {
@@ -56,30 +59,30 @@ pub(super) fn by_index(
     })
 }
 
-/// Refuses to go on with a list whose index is gone. One that this node has not heard of yet is still to come.
-pub(super) fn check_kept(target: &Target, kept: u16) -> ApiResult<()> {
+/// Refuses to continue a list whose index was dropped. An id from `next_index` on is only unknown here so far.
+pub(super) fn check_pinned(target: &Target, pinned: u16) -> ApiResult<()> {
     let is_gone =
-        |details: &TableDetails| kept < details.next_index && details.indexes.iter().all(|one| one.id != kept);
+        |details: &TableDetails| pinned < details.next_index && details.indexes.iter().all(|one| one.id != pinned);
     match target.details.as_deref().is_some_and(is_gone) {
         true => Err(outdated("the index of this list was dropped, or rebuilt for another type")),
         false => Ok(()),
     }
 }
 
-/// Returns the basis of a list that names fields: which fields these are, and their types.
-pub(super) fn named<'a>(target: &Target, names: impl Iterator<Item = &'a String>) -> Basis {
+/// Returns the basis of a list that names fields: a hash of their ids and types.
+pub(super) fn fields_basis<'a>(target: &Target, names: impl Iterator<Item = &'a String>) -> Basis {
     let fields: Vec<_> = names.map(|name| target.table.field(name).map(|field| (field.id, field.kind))).collect();
     let id = blake3::hash(&encode(&fields)).to_hex()[..BASIS_DIGITS].to_owned();
-    Basis { id, otherwise: "a field that this list names was renamed, retired or hidden, or has another type" }
+    Basis { id, mismatch: "a field that this list names was renamed, retired or hidden, or has another type" }
 }
 
-/// Leaves out the conditions that all entries of a range fulfil, so that its records need not be read.
-pub(super) fn covered(indexes: &[IndexState], mut range: IndexRange) -> IndexRange {
+/// Drops the conditions that the bounds of a range guarantee, so that its records need not be read.
+pub(super) fn drop_covered(indexes: &[IndexState], mut range: IndexRange) -> IndexRange {
     let Some(state) = indexes.iter().find(|state| state.index.id == range.index) else { return range };
     let fields = &state.index.fields;
-    let exact: Vec<Condition> = equal(fields, &range.conditions).cloned().collect();
-    // Entries have the beginnings of long texts only.
-    let is_whole =
+    let exact: Vec<Condition> = equal_prefix(fields, &range.conditions).cloned().collect();
+    // Index entries contain only a prefix of long values.
+    let is_untruncated =
         |value: &Value| !matches!(value, Value::Text(_) | Value::Bytes(_)) || value.size_bytes() < TEXT_BYTES_MAX;
     let is_covered = |one: &Condition| match one.compare {
         Compare::Equal => exact.contains(one),
@@ -87,11 +90,11 @@ pub(super) fn covered(indexes: &[IndexState], mut range: IndexRange) -> IndexRan
         Compare::LessOrEqual | Compare::GreaterOrEqual | Compare::Prefix => fields.get(exact.len()) == Some(&one.field),
         Compare::NotEqual | Compare::Less | Compare::Greater => false,
     };
-    range.conditions.retain(|one| !(is_covered(one) && is_whole(&one.value)));
+    range.conditions.retain(|one| !(is_covered(one) && is_untruncated(&one.value)));
     range
 }
 
-/// Converts conditions: names become ids, and texts become values. The error lists all faults.
+/// Converts conditions: names become ids, and texts become values. The error lists all violations.
 fn conditions(target: &Target, requested: &[Requested]) -> ApiResult<Vec<Condition>> {
     let (mut conditions, mut violations) = (Vec::with_capacity(requested.len()), Vec::new());
     for request in requested {
@@ -117,19 +120,19 @@ fn value(field: &Field, request: &Requested) -> Result<Value, String> {
     Value::from_json(field.kind, &json).map_err(|error| error.to_string())
 }
 
-/// Returns how well an index fits: the number of its first fields that have one value each, and whether the next one
-/// has a range. Returns `None` if the index does not help, or does not have the order.
+/// Scores an index: the number of its leading fields with an equality condition, and whether the next one has a range.
+/// Returns `None` if the index does not narrow the scan, or cannot provide the order.
 fn fit(fields: &[FieldId], conditions: &[Condition], order: Option<FieldId>) -> Option<(usize, bool)> {
-    let same = equal(fields, conditions).count();
-    let next = fields.get(same);
+    let equal_count = equal_prefix(fields, conditions).count();
+    let next = fields.get(equal_count);
     let has_range = next.is_some_and(|next| conditions.iter().any(|one| one.field == *next && is_range(one.compare)));
-    let is_in_order = order.is_none_or(|order| next == Some(&order) || fields[..same].contains(&order));
-    let helps = if conditions.is_empty() { order.is_some() } else { same > 0 || has_range };
-    (is_in_order && helps).then_some((same, has_range))
+    let is_in_order = order.is_none_or(|order| next == Some(&order) || fields[..equal_count].contains(&order));
+    let helps = if conditions.is_empty() { order.is_some() } else { equal_count > 0 || has_range };
+    (is_in_order && helps).then_some((equal_count, has_range))
 }
 
-/// Returns the conditions that give the first fields of an index one value each.
-fn equal<'a>(fields: &'a [FieldId], conditions: &'a [Condition]) -> impl Iterator<Item = &'a Condition> {
+/// Returns the equality conditions on the leading fields of an index, in index order.
+fn equal_prefix<'a>(fields: &'a [FieldId], conditions: &'a [Condition]) -> impl Iterator<Item = &'a Condition> {
     let is_one = |field: FieldId, one: &&Condition| one.field == field && one.compare == Compare::Equal;
     fields.iter().map_while(move |field| conditions.iter().find(|one| is_one(*field, one)))
 }
@@ -138,16 +141,17 @@ const fn is_range(compare: Compare) -> bool {
     !matches!(compare, Compare::Equal | Compare::NotEqual)
 }
 
-/// Returns the part of an index that has all records which fulfil the conditions. It may have others too.
+/// Returns index keys `from..to` that include all matching records, and maybe others. `None` is unbounded.
 fn bounds(fields: &[FieldId], conditions: &[Condition]) -> (Vec<u8>, Option<Vec<u8>>) {
-    let (mut start, mut same) = (Vec::new(), 0);
-    for condition in equal(fields, conditions) {
+    let (mut start, mut equal_count) = (Vec::new(), 0);
+    for condition in equal_prefix(fields, conditions) {
         append(&mut start, &condition.value);
-        same += 1;
+        equal_count += 1;
     }
     let (mut from, mut to) = (start.clone(), after_all(start.clone()));
-    let next = fields.get(same);
+    let next = fields.get(equal_count);
     for condition in conditions.iter().filter(|one| Some(&one.field) == next && is_range(one.compare)) {
+        // `kind` is the prefix of all values of this type. It bounds the open side of a comparison.
         let (mut kind, mut value) = (start.clone(), start.clone());
         append_kind(&mut kind, &condition.value);
         match (condition.compare, &condition.value) {
@@ -168,9 +172,8 @@ fn bounds(fields: &[FieldId], conditions: &[Condition]) -> (Vec<u8>, Option<Vec<
     (from, to)
 }
 
-/// Explains which index a list needs.
-fn unserved(target: &Target, conditions: &[Condition], order: Option<FieldId>, is_coming: bool) -> Problem {
-    if is_coming {
+fn no_index_error(target: &Target, conditions: &[Condition], order: Option<FieldId>, is_building: bool) -> Problem {
+    if is_building {
         return Problem::conflict("the required index is being built: retry when it is ready");
     }
     let mut fields: Vec<FieldId> = Vec::new();

@@ -1,11 +1,11 @@
-//! Reads that need no log entry of their own: counts, and earlier versions of records.
+//! Counts, and reads of earlier versions of records.
 //!
-//! Each is in the audit log first. Once this node has applied that entry, its own state is recent enough.
+//! Each commits its audit entry first. Once this node has applied that entry, its own state is recent enough to read.
 
 use super::Records;
-use super::cursor::{Basis, bind, foreign, unbind};
-use super::find::{by_index, covered};
-use super::read::{view, wanted};
+use super::cursor::{Basis, bind, invalid_token, unbind};
+use super::find::{by_index, drop_covered};
+use super::read::{requested_fields, view};
 use super::recheck::Reading;
 use api::ApiResult;
 use api::problem::{Problem, Unavailable};
@@ -28,36 +28,35 @@ use std::time::Duration;
 const COUNT_WAIT: Duration = Duration::from_secs(10);
 
 impl Records {
-    /// Records a read, and waits until this node has all that was written before it.
-    pub(super) async fn recorded(&self, tenant: TenantId, draft: AuditDraft) -> ApiResult<()> {
+    /// Commits the audit entry of a read, and waits until this node has applied it, and so all earlier writes.
+    pub(super) async fn audit_and_sync(&self, tenant: TenantId, draft: AuditDraft) -> ApiResult<()> {
         let data = self.node.data_of(tenant);
-        let done = data.proposer.propose(tenant, encode(&Command::Note(draft)).into()).await.map_err(failed)?;
+        let done = data.proposer.propose(tenant, encode(&Command::Audit(draft)).into()).await.map_err(failed)?;
         reach(data, done.index).await
     }
 
-    /// Returns the tenant's partition as it is now.
+    /// Returns a snapshot of the tenant's partition.
     pub(super) fn reader(&self, tenant: TenantId) -> ApiResult<Reader> {
         let reader = self.node.data_of(tenant).machine.reader(self.node.cluster.partition(tenant));
         reader.map_err(|error| internal("the state cannot be read", &error))
     }
 
-    /// Counts the records that match a filter.
     pub(super) async fn count_records(
         &self,
         reading: &Reading<'_>,
         range: &KeyRange,
         options: &ReadOptions,
     ) -> ApiResult<Read<RecordCount>> {
-        let Reading { caller, session, target, .. } = reading;
+        let Reading { who, target, .. } = reading;
         let (id, table) = (target.tenant.id, target.table.id);
         self.catch_up(id, options.token.as_deref()).await?;
-        // A count that is refused is not in the audit log.
-        counted(target, self.node.data_of(id).machine.indexes(id, table), range)?;
+        // Checked before auditing, so that a refused count leaves no entry.
+        range_of(target, self.node.data_of(id).machine.indexes(id, table), range)?;
         let resource = format!("{}*", target.resource(""));
-        let draft = self.read_entry(caller, session, audit::Action::RecordQuery, resource, &[]);
-        self.recorded(id, draft).await?;
+        let draft = self.read_draft(who, audit::Action::RecordQuery, resource, &[]);
+        self.audit_and_sync(id, draft).await?;
         let (reader, clock) = (self.reader(id)?, Arc::clone(&self.node.world.clock));
-        let (found, vector) = (counted(target, reader.indexes(id, table), range)?, reader.vector());
+        let (found, vector) = (range_of(target, reader.indexes(id, table), range)?, reader.vector());
         let until = clock.monotonic() + COUNT_WAIT;
         let count = aside(move || reader.count(id, table, found.as_ref(), || clock.monotonic() < until)).await?;
         match count.map_err(|error| internal("records cannot be counted", &error))? {
@@ -86,7 +85,6 @@ impl Records {
         Ok(Read { value: found.ok_or(Problem::not_found("version of this record"))?, token: versions.token })
     }
 
-    /// Lists the versions of a record.
     pub(super) async fn record_versions(
         &self,
         reading: &Reading<'_>,
@@ -96,7 +94,7 @@ impl Records {
     ) -> ApiResult<Read<VersionPage>> {
         let bases = [Basis::table(&reading.target), Basis::region(&self.node)];
         let last = page.after.as_deref().map(|bound| unbind(&bases, bound)).transpose()?;
-        let last: Option<u64> = last.map(str::parse).transpose().map_err(|_| foreign())?;
+        let last: Option<u64> = last.map(str::parse).transpose().map_err(|_| invalid_token())?;
         let until = Hlc::from_bits(last.map_or(u64::MAX, |last| last.saturating_sub(1)));
         let mut read = self.versions_of(reading, key, until, page.limit, options).await?;
         read.value.next = read.value.next.map(|last| bind(&bases, &last));
@@ -111,19 +109,20 @@ impl Records {
         limit: usize,
         options: &ReadOptions,
     ) -> ApiResult<Read<VersionPage>> {
-        let Reading { caller, session, target, .. } = reading;
-        let (id, wanted) = (target.tenant.id, wanted(target, options)?);
+        let Reading { who, target, .. } = reading;
+        let (id, wanted) = (target.tenant.id, requested_fields(target, options)?);
         self.catch_up(id, options.token.as_deref()).await?;
-        let draft = self.read_entry(caller, session, audit::Action::RecordView, target.resource(key), &wanted);
-        self.recorded(id, draft).await?;
+        let draft = self.read_draft(who, audit::Action::RecordView, target.resource(key), &wanted);
+        self.audit_and_sync(id, draft).await?;
         let reader = self.reader(id)?;
         let (found, vector) = (versions(&reader, target, key, until, limit), reader.vector());
         drop(reader);
         let (found, more) = found.map_err(|error| internal("versions cannot be read", &error))?;
-        if found.iter().any(|(_, record)| reading.lacks_field_of(record)) {
-            Box::pin(reading.wait_for_description()).await;
+        if found.iter().any(|(_, record)| reading.has_unknown_field(record)) {
+            Box::pin(reading.wait_for_schema()).await;
         }
         let next = found.last().filter(|_| more).map(|(began, _)| began.bits().to_string());
+        // An unfinished erasure hides the versions that began before it was requested, or have a value from before.
         let erased = self.node.control().erased_until(self.node.region.id, id, target.table.id, key);
         let is_erased = |(began, record): &Version| {
             erased.is_some_and(|until| *began <= until || record.visible().any(|(_, state)| state.stamp().hlc <= until))
@@ -136,27 +135,28 @@ impl Records {
     }
 }
 
-/// Returns the entries of an index that are counted; none if the records themselves are.
-fn counted(target: &Target, indexes: io::Result<Vec<IndexState>>, range: &KeyRange) -> ApiResult<Option<IndexRange>> {
+/// Returns the index range to count, or `None` to count the records themselves.
+fn range_of(target: &Target, indexes: io::Result<Vec<IndexState>>, range: &KeyRange) -> ApiResult<Option<IndexRange>> {
     let indexes = indexes.map_err(|error| internal("the indexes cannot be read", &error))?;
     if range.filter.is_empty() {
         // Any index has each record once, in fewer bytes than the record.
         let any = indexes.iter().find(|state| state.phase == Phase::Ready);
         return Ok(any.map(|state| IndexRange { index: state.index.id, ..IndexRange::default() }));
     }
-    Ok(Some(covered(&indexes, by_index(target, &indexes, range, None)?)))
+    Ok(Some(drop_covered(&indexes, by_index(target, &indexes, range, None)?)))
 }
 
-/// Returns a page of a record's versions, and whether there may be more.
+/// Returns a page of a record's versions up to `until`, newest first, and whether there may be more.
 fn versions(reader: &Reader, target: &Target, key: &str, until: Hlc, limit: usize) -> io::Result<(Vec<Version>, bool)> {
     let (tenant, table) = (target.tenant.id, target.table.id);
     if keeps_versions(target) {
         let (kept, more) = reader.versions(tenant, table, key, until, limit)?;
+        // An empty page is the answer too if the record has versions, but only after `until`.
         if !kept.is_empty() || !reader.versions(tenant, table, key, Hlc::from_bits(u64::MAX), 1)?.0.is_empty() {
             return Ok((kept, more));
         }
     }
-    // A record that did not change since the table keeps versions has its present one only.
+    // A record that has not changed since history was enabled has only its current version.
     let present = reader.record(tenant, table, key)?.map(|(record, _)| (record.version().hlc, record));
     Ok((present.into_iter().filter(|(began, record)| record.exists() && *began <= until).collect(), false))
 }

@@ -1,4 +1,4 @@
-//! Records: reads, writes, transactions, queries, versions and change feeds.
+//! Records: reads, writes, transactions, queries, versions and change feeds. Start at `read.rs` and `write.rs`.
 
 mod change;
 mod consistency;
@@ -26,7 +26,6 @@ pub struct Records {
 }
 
 impl Records {
-    /// Creates the topic on a node.
     pub fn new(node: Arc<Node>) -> Self {
         Self { node, patterns: Default::default() }
     }

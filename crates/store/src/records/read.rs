@@ -1,21 +1,23 @@
 //! Reads: records, ranges of keys, conflicts, and the durability of writes.
+//!
+//! A read is repeated if its [`Reading`] became outdated meanwhile. `Defect` branches are bugs that tests plant.
 
-use super::cursor::{Basis, Position, bind, entry_of, foreign, unbind};
-use super::find::{by_index, named};
+use super::cursor::{Basis, Position, bind, invalid_token, parse_index_position, unbind};
+use super::find::{by_index, fields_basis};
 use super::recheck::Reading;
 use super::{Records, etag};
-use crate::replication::home::{self, abroad};
+use crate::replication::home::{self, remote_problem};
 use api::ApiResult;
 use api::problem::Problem;
 use api::types::{
-    Caller, ChangeList, ConflictList, ConflictView, DuplicateList, DurabilityView, Follow, KeyRange, Level, Page, Read,
-    ReadOptions, RecordAt, RecordCount, RecordPage, RecordView, ValueForm, VersionPage,
+    ChangeList, ConflictList, ConflictView, DuplicateList, DurabilityView, Follow, KeyRange, Level, Page, Read,
+    ReadOptions, RecordAt, RecordCount, RecordPage, RecordView, ValueForm, VersionPage, Who,
 };
-use identity::{Action, Session};
+use identity::Action;
 use machine::Defect;
 use machine::command::{Command, Found, IndexRange, Outcome, Read as ReadCommand, Select};
+use machine::compat::since;
 use machine::draft::AuditDraft;
-use machine::entry::Edition;
 use model::codec::{CodecError, decode, encode};
 use model::{Field, FieldId, Record, RegionId, Stamp, VersionVector};
 use replica::auth::authorize::Target;
@@ -28,70 +30,59 @@ use std::borrow::Cow;
 use tracing::Instrument as _;
 
 impl Records {
-    /// Reads one record, or returns [`Problem::NotFound`](api::Problem::NotFound). The read is in the audit log
-    /// before this returns.
-    pub async fn get_record(
-        &self,
-        caller: &Caller,
-        session: &Session,
-        at: &RecordAt,
-        options: &ReadOptions,
-    ) -> ApiResult<Read<RecordView>> {
-        let span = trace::continued(tracing::debug_span!("read", node = %self.node.local.name), caller.trace);
+    /// Reads one record, or returns [`Problem::NotFound`]. The read is journaled for the audit log before this returns.
+    pub async fn get_record(&self, who: &Who, at: &RecordAt, options: &ReadOptions) -> ApiResult<Read<RecordView>> {
+        let span = trace::continued(tracing::debug_span!("read", node = %self.node.local.name), who.caller.trace);
         let work = async {
-            let mut reading = Reading::begin(&self.node, caller, session, &at.tenant, &at.table).await?;
+            let mut reading = Reading::begin(&self.node, who, &at.tenant, &at.table).await?;
             loop {
-                let answer = match options.at_ms {
+                let response = match options.at_ms {
                     Some(at_ms) => Box::pin(self.record_at(&reading, &at.key, at_ms, options)).await,
                     None => self.read_one(&reading, &at.key, options).await,
                 };
-                if reading.holds().await? {
-                    return answer;
+                if reading.is_current().await? {
+                    return response;
                 }
             }
         };
         work.instrument(span).await
     }
 
-    /// Reads a range of keys in order. `range.limit` is within bounds; `range.after` comes from the unsealed page
-    /// token.
+    /// Reads a page of records by key or by index. `range.limit` is validated; `range.after` is from the page token.
     pub async fn query(
         &self,
-        caller: &Caller,
-        session: &Session,
+        who: &Who,
         tenant: &str,
         table: &str,
         range: &KeyRange,
         options: &ReadOptions,
     ) -> ApiResult<Read<RecordPage>> {
-        let span = trace::continued(tracing::debug_span!("query", node = %self.node.local.name), caller.trace);
+        let span = trace::continued(tracing::debug_span!("query", node = %self.node.local.name), who.caller.trace);
         let work = async {
-            let mut reading = Reading::begin(&self.node, caller, session, tenant, table).await?;
+            let mut reading = Reading::begin(&self.node, who, tenant, table).await?;
             loop {
-                let answer = self.read_page(&reading, range, options).await;
-                if reading.holds().await? {
-                    return answer;
+                let response = self.read_page(&reading, range, options).await;
+                if reading.is_current().await? {
+                    return response;
                 }
             }
         };
         work.instrument(span).await
     }
 
-    /// Counts the records that `range.filter` describes.
     pub async fn count(
         &self,
-        caller: &Caller,
-        session: &Session,
+        who: &Who,
         tenant: &str,
         table: &str,
         range: &KeyRange,
         options: &ReadOptions,
     ) -> ApiResult<Read<RecordCount>> {
-        let mut reading = Reading::begin(&self.node, caller, session, tenant, table).await?;
+        let mut reading = Reading::begin(&self.node, who, tenant, table).await?;
         loop {
-            let answer = self.count_records(&reading, range, options).await;
-            if reading.holds().await? {
-                return answer;
+            let response = self.count_records(&reading, range, options).await;
+            if reading.is_current().await? {
+                return response;
             }
         }
     }
@@ -99,17 +90,16 @@ impl Records {
     /// Lists the versions of a record, newest first. `page.after` is the `next` of the previous page.
     pub async fn versions(
         &self,
-        caller: &Caller,
-        session: &Session,
+        who: &Who,
         at: &RecordAt,
         page: &Page,
         options: &ReadOptions,
     ) -> ApiResult<Read<VersionPage>> {
-        let mut reading = Reading::begin(&self.node, caller, session, &at.tenant, &at.table).await?;
+        let mut reading = Reading::begin(&self.node, who, &at.tenant, &at.table).await?;
         loop {
-            let answer = self.record_versions(&reading, &at.key, page, options).await;
-            if reading.holds().await? {
-                return answer;
+            let response = self.record_versions(&reading, &at.key, page, options).await;
+            if reading.is_current().await? {
+                return response;
             }
         }
     }
@@ -117,59 +107,50 @@ impl Records {
     /// Lists records that have the same values in these fields. `page.after` is the `next` of the previous page.
     pub async fn duplicates(
         &self,
-        caller: &Caller,
-        session: &Session,
+        who: &Who,
         tenant: &str,
         table: &str,
         fields: &[String],
         page: &Page,
     ) -> ApiResult<DuplicateList> {
-        let mut reading = Reading::begin(&self.node, caller, session, tenant, table).await?;
+        let mut reading = Reading::begin(&self.node, who, tenant, table).await?;
         loop {
-            let answer = self.list_duplicates(&reading, fields, page).await;
-            if reading.holds().await? {
-                return answer;
+            let response = self.list_duplicates(&reading, fields, page).await;
+            if reading.is_current().await? {
+                return response;
             }
         }
     }
 
-    /// Returns the changes of a table that the consistency token (`read.token`) has not seen; without a token, none and
-    /// a token for those to come.
+    /// Returns the changes of a table after the consistency token `options.token`. Without a token it returns no
+    /// changes, only the current position.
     pub async fn changes(
         &self,
-        caller: &Caller,
-        session: &Session,
+        who: &Who,
         tenant: &str,
         table: &str,
         follow: &Follow,
         options: &ReadOptions,
     ) -> ApiResult<Read<ChangeList>> {
-        self.follow(Reading::begin(&self.node, caller, session, tenant, table).await?, follow, options).await
+        self.follow(Reading::begin(&self.node, who, tenant, table).await?, follow, options).await
     }
 
-    /// Lists concurrent overwrites with the values that lost, newest first. `page.after` is the `next` of the previous
-    /// page.
-    pub async fn conflicts(
-        &self,
-        caller: &Caller,
-        session: &Session,
-        tenant: &str,
-        page: &Page,
-        values: ValueForm,
-    ) -> ApiResult<ConflictList> {
-        let tenant = self.node.own_tenant(caller, session, tenant).await?;
+    /// Lists concurrent overwrites with the values that lost, newest first. `page.after` is the previous `next`.
+    pub async fn conflicts(&self, who: &Who, tenant: &str, page: &Page, values: ValueForm) -> ApiResult<ConflictList> {
+        let tenant = self.node.own_tenant(who, tenant).await?;
         let bases = [Basis::region(&self.node)];
         let after = page.after.as_deref().map(|bound| unbind(&bases, bound)).transpose()?;
-        let after = after.map(hex::decode).transpose().map_err(|_| foreign())?;
+        let after = after.map(hex::decode).transpose().map_err(|_| invalid_token())?;
         let machine = &self.node.data_of(tenant.id).machine;
         let (rows, more) = machine
             .conflicts(tenant.id, after.as_deref(), page.limit)
             .map_err(|error| internal("the conflict list cannot be read", &error))?;
         let next = rows.last().filter(|_| more).map(|(id, _)| bind(&bases, &hex::encode(id)));
-        let capability = self.node.capability(session);
+        let capability = self.node.capability(&who.session);
         let conflicts: Vec<ConflictView> = rows
             .iter()
             .filter(|(_, conflict)| {
+                // Hides fields that the session may not read, and values that an unfinished erasure will remove.
                 let mask = capability.allows(Action::RecordRead, conflict.table);
                 let erased =
                     self.node.control().erased_until(self.node.region.id, tenant.id, conflict.table, &conflict.key);
@@ -181,23 +162,14 @@ impl Records {
         let resource = Some(format!("tenants/{}/conflicts", tenant.name));
         let fields = conflicts.iter().map(|conflict| format!("{}/{}", conflict.table, conflict.key)).collect();
         self.node
-            .record(
-                tenant.id,
-                AuditDraft { resource, fields, ..self.node.draft(caller, session, audit::Action::RecordView) },
-            )
+            .record(tenant.id, AuditDraft { resource, fields, ..self.node.draft(who, audit::Action::RecordView) })
             .await?;
         Ok(ConflictList { conflicts, next })
     }
 
     /// Returns which other regions have made the writes of a consistency token (from `Holdfast-Session`) durable.
-    pub async fn durability(
-        &self,
-        caller: &Caller,
-        session: &Session,
-        tenant: &str,
-        token: &str,
-    ) -> ApiResult<DurabilityView> {
-        let tenant = self.node.own_tenant(caller, session, tenant).await?;
+    pub async fn durability(&self, who: &Who, tenant: &str, token: &str) -> ApiResult<DurabilityView> {
+        let tenant = self.node.own_tenant(who, tenant).await?;
         let seen = self.seen_by(tenant.id, token)?;
         let progress = self.node.data_of(tenant.id).machine.progress();
         let partition = self.node.cluster.partition(tenant.id);
@@ -210,25 +182,24 @@ impl Records {
         Ok(DurabilityView { durable_in: names(durable), pending_in: names(pending) })
     }
 
-    pub(super) fn read_entry(
+    pub(super) fn read_draft(
         &self,
-        caller: &Caller,
-        session: &Session,
+        who: &Who,
         action: audit::Action,
         resource: String,
         wanted: &[Field],
     ) -> AuditDraft {
         let fields = wanted.iter().map(|field| field.name.clone()).collect();
-        AuditDraft { resource: Some(resource), fields, ..self.node.draft(caller, session, action) }
+        AuditDraft { resource: Some(resource), fields, ..self.node.draft(who, action) }
     }
 
     async fn read_one(&self, reading: &Reading<'_>, key: &str, options: &ReadOptions) -> ApiResult<Read<RecordView>> {
-        let Reading { caller, session, target, .. } = reading;
-        let wanted = wanted(target, options)?;
-        let draft = self.read_entry(caller, session, audit::Action::RecordView, target.resource(key), &wanted);
-        let found = self.find(target, Select::Key(key.to_owned()), options, draft).await?;
-        if found.records.iter().any(|(_, record)| reading.lacks_field_of(record)) {
-            Box::pin(reading.wait_for_description()).await;
+        let Reading { who, target, .. } = reading;
+        let wanted = requested_fields(target, options)?;
+        let draft = self.read_draft(who, audit::Action::RecordView, target.resource(key), &wanted);
+        let found = self.read_at_level(target, Select::Key(key.to_owned()), options, draft).await?;
+        if found.records.iter().any(|(_, record)| reading.has_unknown_field(record)) {
+            Box::pin(reading.wait_for_schema()).await;
         }
         let view = found.records.iter().find_map(|(key, record)| view(target, &wanted, options.values, key, record));
         let value = view.ok_or(Problem::not_found("record"))?;
@@ -241,42 +212,40 @@ impl Records {
         range: &KeyRange,
         options: &ReadOptions,
     ) -> ApiResult<Read<RecordPage>> {
-        let Reading { caller, session, target, .. } = reading;
+        let Reading { who, target, .. } = reading;
         let bases =
-            [Basis::table(target), named(target, range.filter.iter().map(|one| &one.field).chain(&range.order))];
+            [Basis::table(target), fields_basis(target, range.filter.iter().map(|one| &one.field).chain(&range.order))];
         let after = range.after.as_deref().map(|bound| unbind(&bases, bound)).transpose()?;
-        let wanted = wanted(target, options)?;
+        let wanted = requested_fields(target, options)?;
         let resource = format!("{}*", target.resource(range.prefix.as_deref().unwrap_or("")));
-        let draft = self.read_entry(caller, session, audit::Action::RecordQuery, resource, &wanted);
+        let draft = self.read_draft(who, audit::Action::RecordQuery, resource, &wanted);
         let select = self.select(target, range, after)?;
         let index = if let Select::Index(range) = &select { format!("{} ", range.index) } else { String::new() };
-        let found = self.find(target, select, options, draft).await?;
-        if found.records.iter().any(|(_, record)| reading.lacks_field_of(record)) {
-            Box::pin(reading.wait_for_description()).await;
+        let found = self.read_at_level(target, select, options, draft).await?;
+        if found.records.iter().any(|(_, record)| reading.has_unknown_field(record)) {
+            Box::pin(reading.wait_for_schema()).await;
         }
         let view = |(key, record): &(String, Record)| view(target, &wanted, options.values, key, record);
         let records = found.records.iter().filter_map(view).collect();
         let value = RecordPage { records, more: found.more.map(|last| bind(&bases, &(index + &last))) };
-        Ok(Read { value, token: self.sign_position(target, Position { seen: found.vector, begun: None })? })
+        Ok(Read { value, token: self.sign_position(target, Position { seen: found.vector, partial: None })? })
     }
 
-    /// Returns the selection of a list after a place: a range of keys, or of an index.
+    /// Returns the range of keys, or of an index, in which a list continues after the position `after`.
     fn select(&self, target: &Target, range: &KeyRange, after: Option<&str>) -> ApiResult<Select> {
         if range.filter.is_empty() && range.order.is_none() {
-            return Ok(select(range, after));
+            return Ok(select_keys(range, after));
         }
         let machine = &self.node.data_of(target.tenant.id).machine;
         let indexes = machine.indexes(target.tenant.id, target.table.id);
         let indexes = indexes.map_err(|error| internal("the indexes cannot be read", &error))?;
-        let (kept, after) = after.map(entry_of).transpose()?.unzip();
-        let kept = kept.filter(|_| !machine.has(Defect::IndexRechosen));
-        Ok(Select::Index(IndexRange { after, ..by_index(target, &indexes, range, kept)? }))
+        let (pinned, after) = after.map(parse_index_position).transpose()?.unzip();
+        let pinned = pinned.filter(|_| !machine.has(Defect::IndexRechosen));
+        Ok(Select::Index(IndexRange { after, ..by_index(target, &indexes, range, pinned)? }))
     }
 
-    /// Reads with the requested consistency level. The read is on record when this returns.
-    ///
-    /// The rare ways are boxed, which keeps the future of every read small.
-    async fn find(
+    /// Reads at the requested consistency level, and audits the read. Rare paths are boxed to keep the future small.
+    async fn read_at_level(
         &self,
         target: &Target,
         select: Select,
@@ -288,16 +257,17 @@ impl Records {
         if options.level == Level::Home && home != self.node.region.id {
             let seen = options.token.as_deref().map(|token| self.seen_by(tenant, token)).transpose()?;
             let read = ReadCommand { tenant, table, select, draft };
-            return Box::pin(self.find_in(home, read, seen.unwrap_or_default())).await;
+            return Box::pin(self.read_remote(home, read, seen.unwrap_or_default())).await;
         }
         self.catch_up(tenant, options.token.as_deref()).await?;
-        let (data, has_views) = (self.node.data_of(tenant), self.node.edition() >= Edition::Second);
+        let (data, has_read_index) = (self.node.data_of(tenant), self.node.edition() >= since::READ_INDEX);
+        // These levels wait until this node has applied the leader's read index. Without one, the read is a command.
         if matches!(options.level, Level::Linearizable | Level::Home) {
-            match if has_views { data.group.read_index().await } else { None } {
+            match if has_read_index { data.group.read_index().await } else { None } {
                 Some(index) => reach(data, index).await?,
                 None => {
                     let read = ReadCommand { tenant, table, select: select.clone(), draft: draft.clone() };
-                    if let Some(found) = Box::pin(self.find_in_order(read)).await? {
+                    if let Some(found) = Box::pin(self.read_through_log(read)).await? {
                         return Ok(found);
                     }
                 }
@@ -308,8 +278,9 @@ impl Records {
             std::io::ErrorKind::NotFound => Problem::conflict("the required index has just been dropped"),
             _ => internal("a local read failed", &error),
         })?;
-        let draft = completed(draft, target, &select, &found);
-        if has_views {
+        let draft = with_results(draft, target, &select, &found);
+        // Entries of reads are written in batches. The first edition commits each one before the response.
+        if has_read_index {
             self.node.record_read(tenant, table, draft).await?;
         } else {
             self.node.record(tenant, draft).await?;
@@ -317,20 +288,19 @@ impl Records {
         Ok(found)
     }
 
-    /// Reads in another region.
-    async fn find_in(&self, region: RegionId, read: ReadCommand, seen: VersionVector) -> ApiResult<Found> {
-        match home::ask(&self.node, region, Command::Read(read), seen).await {
+    async fn read_remote(&self, region: RegionId, read: ReadCommand, seen: VersionVector) -> ApiResult<Found> {
+        match home::forward(&self.node, region, Command::Read(read), seen).await {
             Ok((_, Outcome::Records(found))) => Ok(found),
             Ok((_, Outcome::Refused(_))) => Err(Problem::conflict("the index is not ready in the other region")),
             Ok((_, Outcome::Crowded)) => Err(Problem::TooMany { retry_after: RETRY_AFTER }),
             Ok((_, other)) => Err(internal("a read in another region had an unexpected result", &format!("{other:?}"))),
-            Err(error) => Err(abroad(error, &self.node.region_name(region))),
+            Err(error) => Err(remote_problem(error, &self.node.region_name(region))),
         }
     }
 
-    /// Reads through the log. Returns `None` if the result was too large for the entry or for the connection to the
-    /// leader. In that case this node has applied the entry, and its local state is recent enough to read.
-    async fn find_in_order(&self, read: ReadCommand) -> ApiResult<Option<Found>> {
+    /// Reads through the log. Returns `None` if the result was too large for the entry (`Crowded`) or for the link to
+    /// the leader (empty). This node has then applied the entry, and its local state is recent enough to read.
+    async fn read_through_log(&self, read: ReadCommand) -> ApiResult<Option<Found>> {
         let data = self.node.data_of(read.tenant);
         let (tenant, command) = (read.tenant, encode(&Command::Read(read)));
         let done = data.proposer.propose(tenant, command.into()).await.map_err(failed)?;
@@ -345,8 +315,8 @@ impl Records {
     /// Returns the field of a conflict. If the merge rule was changed, records have its values under other ids too.
     fn field_of(&self, tenant: &model::Tenant, conflict: &Conflict) -> FieldId {
         let details = self.node.control().details(tenant.id, conflict.table).unwrap_or_default();
-        let has_place = |field: &model::Evolved| field.slots.iter().any(|place| place.id == conflict.field);
-        details.evolved.iter().find(|(_, field)| has_place(field)).map_or(conflict.field, |(id, _)| *id)
+        let has_slot = |field: &model::Evolved| field.slots.iter().any(|slot| slot.id == conflict.field);
+        details.evolved.iter().find(|(_, field)| has_slot(field)).map_or(conflict.field, |(id, _)| *id)
     }
 
     fn conflict_view(&self, tenant: &model::Tenant, conflict: &Conflict, values: ValueForm) -> ConflictView {
@@ -370,14 +340,14 @@ impl Records {
     }
 }
 
-/// Adds to the draft of a read what it found.
-fn completed(mut draft: AuditDraft, target: &Target, select: &Select, found: &Found) -> AuditDraft {
+/// Adds the records that a read saw to its audit draft, as `KEY@VERSION`.
+fn with_results(mut draft: AuditDraft, target: &Target, select: &Select, found: &Found) -> AuditDraft {
     let mut seen: Vec<String> =
         found.records.iter().map(|(key, record)| format!("{key}@{}", record.version().hlc)).collect();
     if let Select::Key(key) = select {
         draft.refused = seen.is_empty().then(|| "not found".to_owned());
         if target.details.as_ref().is_some_and(|details| details.combines_reads) {
-            // Only the list tells such reads apart, which lets them share an entry.
+            // Reads that differ only in their list of records share an audit entry, so everything else is made equal.
             seen.resize_with(1, || format!("{key}@none"));
             (draft.action, draft.resource) = (audit::Action::RecordQuery, Some(target.resource("*")));
             draft.request_id = None;
@@ -387,7 +357,7 @@ fn completed(mut draft: AuditDraft, target: &Target, select: &Select, found: &Fo
 }
 
 /// Returns the requested fields, or all that the session may see.
-pub(super) fn wanted<'a>(target: &'a Target, options: &ReadOptions) -> ApiResult<Cow<'a, [Field]>> {
+pub(super) fn requested_fields<'a>(target: &'a Target, options: &ReadOptions) -> ApiResult<Cow<'a, [Field]>> {
     let Some(names) = &options.fields else { return Ok(Cow::Borrowed(&target.table.fields)) };
     let field = |name: &String| {
         target.table.field(name).cloned().ok_or_else(|| Problem::invalid("fields", format!("no field '{name}'")))
@@ -419,7 +389,7 @@ pub(super) fn view(
     Some(RecordView { key: key.to_owned(), etag: etag::of(version), updated_ms: version.hlc.wall_ms(), fields })
 }
 
-fn select(range: &KeyRange, after: Option<&str>) -> Select {
+fn select_keys(range: &KeyRange, after: Option<&str>) -> Select {
     let prefix = range.prefix.as_deref().unwrap_or("");
     let from = range.from.as_deref().unwrap_or("").max(prefix).to_owned();
     let end = after_prefix(prefix);

@@ -1,28 +1,29 @@
 //! Retries of writes that have become invalid, because their table was changed after the first attempt.
 //!
-//! A refusal would tell a client that never got the first response that nothing has happened.
+//! A refusal would make a client that missed the first response believe that nothing was written.
 
 use super::Records;
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::{Caller, WriteOptions};
+use api::types::{Who, WriteOptions};
 use identity::Session;
 use machine::command::{Command, Idempotency, KnownTables, Outcome, Transact, Write, Written};
-use machine::entry::Edition;
+use machine::compat::since;
 use model::TenantId;
 use replica::problems::failed;
 
 impl Records {
-    /// Returns the result of an earlier attempt of a request with this many operations, or else the problem.
+    /// Returns the stored result of an earlier attempt, or else `problem`. An empty write with its key finds it.
     pub(super) async fn replayed_or(
         &self,
         problem: Problem,
-        (caller, session): (&Caller, &Session),
+        who: &Who,
         tenant: TenantId,
         write: &WriteOptions,
         operations: usize,
     ) -> ApiResult<Written> {
-        let Some(idempotency) = idempotency(session, write).filter(|_| self.node.control().edition >= Edition::Third)
+        let Some(idempotency) =
+            idempotency(&who.session, write).filter(|_| self.node.control().edition >= since::REPLAYS)
         else {
             return Err(problem);
         };
@@ -31,7 +32,7 @@ impl Records {
             schema_version: 0,
             operations: Vec::new(),
             idempotency: Some(idempotency),
-            draft: self.node.draft(caller, session, audit::Action::RequestReplay),
+            draft: self.node.draft(who, audit::Action::RequestReplay),
             trace: None,
         };
         let (tables, home) = (KnownTables::new(), self.node.region.id);
@@ -43,8 +44,7 @@ impl Records {
     }
 }
 
-/// Returns the idempotency key of a request. It contains the user, so that nobody can find out about requests of
-/// others.
+/// Returns the idempotency key of a request, hashed with the user's id so that nobody can probe others' requests.
 pub(super) fn idempotency(session: &Session, write: &WriteOptions) -> Option<Idempotency> {
     let owned = [session.user().get().to_be_bytes().as_slice(), write.idempotency_key.as_ref()?.as_bytes()].concat();
     let key = blake3::hash(&owned).to_hex().to_string();

@@ -1,17 +1,22 @@
 //! Writes of records, single or in transactions.
+//!
+//! A handler converts the request and commits it. If the state machine knows a newer schema than this node, the handler
+//! waits for that schema and starts again. A request that cannot be converted may be a retry from before a change of
+//! the table, so `replayed_or` looks for its stored result. *Strong* tables are written in the tenant's home region.
+//! `Defect` branches are bugs that tests plant.
 
 use super::change::{Converted, Reference};
 use super::read::view as view_of;
 use super::replay::idempotency;
 use super::{Records, etag};
-use crate::replication::home::{self, HomeFailed, abroad};
+use crate::replication::home::{self, HomeFailed, remote_problem};
 use api::ApiResult;
 use api::problem::{Problem, Unavailable};
 use api::types::{
-    Caller, Change, Durability, Operation, OperationResult, Precondition, RecordAt, Transacted, ValueForm,
-    WriteOptions, Written,
+    Change, Durability, Operation, OperationResult, Precondition, RecordAt, Transacted, ValueForm, Who, WriteOptions,
+    Written,
 };
-use identity::{Action, Session};
+use identity::Action;
 use machine::Defect;
 use machine::command::{
     Command, Condition, Deferral, Exact, KnownTables, OperationChange, Outcome, RecordOperation, Refusal, Transact,
@@ -19,7 +24,6 @@ use machine::command::{
 };
 use machine::control::table::names;
 use machine::draft::AuditDraft;
-use machine::entry::Edition;
 use model::{FieldId, Record, RegionId, Tenant, limit};
 use replica::problems::{RETRY_AFTER, failed, internal};
 use replica::telemetry::trace;
@@ -28,52 +32,52 @@ use std::time::Duration;
 use tracing::Instrument as _;
 
 /// The time that a node has to learn of a constraint that its region enforces already.
-const OUTDATED_WAIT: Duration = Duration::from_secs(2);
-/// The time that a write in the home region has to arrive in the region that was asked, whose reads then see it.
-const ARRIVAL_WAIT: Duration = Duration::from_secs(1);
+const SCHEMA_WAIT: Duration = Duration::from_secs(2);
+/// The time to wait until a write in the home region has replicated to this one, so that local reads see it.
+const REPLICATION_WAIT: Duration = Duration::from_secs(1);
 
-/// A durable transaction, and the records that it leaves if the caller gets them.
+/// A durable transaction, and the resulting records if the caller requested them.
 type Committed = (Done, Vec<Option<Record>>);
 
 impl Records {
     /// Changes one record. See [`Precondition`] for how each precondition applies to each [`Change`].
     pub async fn write_record(
         &self,
-        caller: &Caller,
-        session: &Session,
+        who: &Who,
         at: &RecordAt,
         change: Change,
         precondition: Precondition,
         write: &WriteOptions,
     ) -> ApiResult<Written> {
-        let span = trace::continued(tracing::debug_span!("write", node = %self.node.local.name), caller.trace);
+        let span = trace::continued(tracing::debug_span!("write", node = %self.node.local.name), who.caller.trace);
         let work = async {
             let (target, readable, (done, records)) = loop {
                 let known = self.node.control().version;
-                let target = self.node.target(caller, session, action_of(&change), &at.tenant, &at.table).await?;
+                let target = self.node.target(who, action_of(&change), &at.tenant, &at.table).await?;
                 let mut operations = Vec::with_capacity(1);
+                // "Exists, with none of these tags" takes two operations: a check of existence, then the change.
                 if matches!(precondition, Precondition::ExistsOtherwise(_)) {
-                    operations.push(self.converted(session, &target, &at.key, None, &Precondition::Exists, "")?);
+                    operations.push(self.convert(&who.session, &target, &at.key, None, &Precondition::Exists, "")?);
                 }
-                match self.converted(session, &target, &at.key, Some(&change), &precondition, "") {
+                match self.convert(&who.session, &target, &at.key, Some(&change), &precondition, "") {
                     Ok(operation) => operations.push(operation),
                     Err(problem) => {
-                        let (by, count) = ((caller, session), operations.len() + 1);
+                        let (by, count) = (who, operations.len() + 1);
                         let done = Box::pin(self.replayed_or(problem, by, target.tenant.id, write, count)).await?;
                         break (target, None, (done, Vec::new()));
                     }
                 }
                 let readable = match write.returns {
-                    true => Some(self.node.target(caller, session, Action::RecordRead, &at.tenant, &at.table).await?),
+                    true => Some(self.node.target(who, Action::RecordRead, &at.tenant, &at.table).await?),
                     false => None,
                 };
                 let view = readable.as_ref().map(|readable| {
                     let (resource, fields) = (readable.resource(&at.key), &readable.table.fields);
-                    self.read_entry(caller, session, audit::Action::RecordView, resource, fields)
+                    self.read_draft(who, audit::Action::RecordView, resource, fields)
                 });
-                match self.commit(caller, session, &target.tenant, operations, write, view).await? {
+                match self.commit(who, &target.tenant, operations, write, view).await? {
                     Some(committed) => break (target, readable, committed),
-                    None => self.learn_more(known).await?,
+                    None => self.wait_for_control(known).await?,
                 }
             };
             let (existed, version) = done.operations.last().copied().unwrap_or((false, None));
@@ -82,7 +86,7 @@ impl Records {
                     view_of(readable, &readable.table.fields, ValueForm::Number, &at.key, record)
                 });
             Ok(Written {
-                durable: self.durable(&target.tenant, done.stamp, write.durability).await,
+                durable: self.wait_durable(&target.tenant, done.stamp, write.durability).await,
                 created: !existed && version.is_some(),
                 etag: version.map(etag::of),
                 token: self.sign(target.tenant.id, done.vector)?,
@@ -96,39 +100,38 @@ impl Records {
     /// Changes several records of one tenant: all or nothing.
     pub async fn transact(
         &self,
-        caller: &Caller,
-        session: &Session,
+        who: &Who,
         tenant: &str,
         requested: Vec<Operation>,
         write: &WriteOptions,
     ) -> ApiResult<Transacted> {
-        let span = trace::continued(tracing::debug_span!("transact", node = %self.node.local.name), caller.trace);
+        let span = trace::continued(tracing::debug_span!("transact", node = %self.node.local.name), who.caller.trace);
         let work = async {
             let (owner, (done, _)) = 'attempts: loop {
                 let known = self.node.control().version;
-                let owner = self.node.own_tenant(caller, session, tenant).await?;
+                let owner = self.node.own_tenant(who, tenant).await?;
                 let mut operations = Vec::with_capacity(requested.len());
                 let mut touched = BTreeSet::new();
                 for (index, request) in requested.iter().enumerate() {
                     let action = request.change.as_ref().map_or(Action::RecordRead, action_of);
-                    let target = self.node.target(caller, session, action, tenant, &request.table).await?;
+                    let target = self.node.target(who, action, tenant, &request.table).await?;
                     let at = format!("operations[{index}]");
                     if !touched.insert((target.table.id, &request.key)) {
                         return Err(Problem::invalid(at, "this record already has an operation in the transaction"));
                     }
                     let (change, precondition) = (request.change.as_ref(), &request.precondition);
-                    match self.converted(session, &target, &request.key, change, precondition, &at) {
+                    match self.convert(&who.session, &target, &request.key, change, precondition, &at) {
                         Ok(operation) => operations.push(operation),
                         Err(problem) => {
-                            let (by, count) = ((caller, session), requested.len());
+                            let (by, count) = (who, requested.len());
                             let done = Box::pin(self.replayed_or(problem, by, owner.id, write, count)).await?;
                             break 'attempts (owner, (done, Vec::new()));
                         }
                     }
                 }
-                match self.commit(caller, session, &owner, operations, write, None).await? {
+                match self.commit(who, &owner, operations, write, None).await? {
                     Some(committed) => break (owner, committed),
-                    None => self.learn_more(known).await?,
+                    None => self.wait_for_control(known).await?,
                 }
             };
             let is_check = requested.iter().all(|request| request.change.is_none());
@@ -137,7 +140,7 @@ impl Records {
             // A transaction of checks writes nothing, so that there is no durability to wait for.
             let durability = if is_check { Durability::Region } else { write.durability };
             Ok(Transacted {
-                durable: self.durable(&owner, done.stamp, durability).await,
+                durable: self.wait_durable(&owner, done.stamp, durability).await,
                 results,
                 token: self.sign(owner.id, done.vector)?,
                 replayed: done.replayed,
@@ -146,12 +149,11 @@ impl Records {
         work.instrument(span).await
     }
 
-    /// Commits a transaction. Returns the records that it leaves if `view` is the audit draft of reading them, and
-    /// nothing if the transaction was built from an outdated description of its tables.
+    /// Commits a transaction. With `view`, the audit draft of a read, it also returns the resulting records. Returns
+    /// `None` if the transaction was built from an outdated schema.
     async fn commit(
         &self,
-        caller: &Caller,
-        session: &Session,
+        who: &Who,
         tenant: &Tenant,
         mut changes: Vec<Converted>,
         write: &WriteOptions,
@@ -168,34 +170,38 @@ impl Records {
             tenant: tenant.id,
             schema_version: tenant.tables.iter().map(|table| table.version).max().unwrap_or(0),
             operations,
-            idempotency: idempotency(session, write),
-            draft: self.node.draft(caller, session, audit::Action::OF_EACH_RECORD),
+            idempotency: idempotency(&who.session, write),
+            draft: self.node.draft(who, audit::Action::OF_EACH_RECORD),
             trace: trace::current(),
         };
+        // With one region there is nobody to ask for stock, so a lack of it is final.
         let has_asked = tenant.allowed_regions.len() == 1;
-        let mut command = self.in_edition(Write { transact, tables, home, has_asked, view });
+        // 1. Proposes the command here or in the home region. Earlier editions use `Transact` or `Exact` for `Write`.
+        let mut command = self.node.control().edition.write(Write { transact, tables, home, has_asked, view });
         let mut outcome = if is_strong && home != self.node.region.id {
-            Box::pin(self.commit_in(tenant, home, &command, write)).await?
+            Box::pin(self.commit_remote(tenant, home, &command, write)).await?
         } else {
-            self.catch_up_to_write(caller, session, tenant, write.token.as_deref()).await?;
+            self.catch_up_to_write(who, tenant, write.token.as_deref()).await?;
             let outcome = self.node.propose_for(tenant.id, self.node.cluster.group(tenant.id), &command).await;
             outcome.map_err(failed)?
         };
+        // 2. Retries a command that was deferred here, and fetches stock for it. The home region does so by itself.
         if matches!(outcome, Outcome::Deferred(_)) && (!is_strong || home == self.node.region.id) {
-            outcome = match Box::pin(home::complete(&self.node, &mut command, outcome)).await.map_err(failed)? {
+            outcome = match Box::pin(home::retry_deferred(&self.node, &mut command, outcome)).await.map_err(failed)? {
                 (Outcome::Deferred(Deferral::Stock(_)), Some(silent)) => {
-                    return Err(unasked(&self.node.region_name(silent)));
+                    return Err(stock_unreachable(&self.node.region_name(silent)));
                 }
                 (outcome, _) => outcome,
             };
         }
-        let moves = match &outcome {
+        // 3. In the second edition (`Exact`), a transaction that lacks stock here is tried in the other regions.
+        let should_move = match &outcome {
             Outcome::Refused(Refusal::BelowZero(..)) => matches!(command, Command::Exact(_)) && !is_strong,
             Outcome::Deferred(Deferral::Stock(_)) => machine.has(Defect::TransactionMoved),
             _ => false,
         };
-        if moves {
-            outcome = Box::pin(self.take_elsewhere(tenant, &command, outcome, write)).await?;
+        if should_move {
+            outcome = Box::pin(self.commit_at_stock(tenant, &command, outcome, write)).await?;
         }
         let (Command::Transact(transact)
         | Command::Exact(Exact { transact, .. })
@@ -211,37 +217,20 @@ impl Records {
             Outcome::Deferred(deferral) => return Err(deferred(&deferral)),
             other => return Err(internal("a transaction had an unexpected result", &format!("{other:?}"))),
         };
+        // Drops the results of the existence checks that `with_references` appended.
         done.operations.truncate(count);
         records.truncate(count);
         Ok(Some((done, records)))
     }
 
-    /// Returns the command for a transaction that every node of the cluster knows.
-    fn in_edition(&self, mut write: Write) -> Command {
-        match self.node.control().edition {
-            Edition::Third => return Command::Write(write),
-            // The first release has no floors, and no responses with records.
-            Edition::First => write.view = None,
-            Edition::Second => {}
-        }
-        if !write.is_exact() {
-            return Command::Transact(write.transact);
-        }
-        let Write { transact, tables, view, .. } = write;
-        let floors = tables.iter().flat_map(|(id, table)| table.floors.iter().map(|field| (*id, *field))).collect();
-        let evolved = tables.into_iter().map(|(id, table)| (id, table.evolved)).collect();
-        Command::Exact(Exact { transact, floors, evolved, view })
-    }
-
-    /// Waits until this node's copy of the control plane is newer than this version.
-    async fn learn_more(&self, known: u64) -> ApiResult<()> {
+    /// Waits until this node's copy of the control plane is newer than the version `known`.
+    async fn wait_for_control(&self, known: u64) -> ApiResult<()> {
         let mut changes = self.node.control.machine.changes();
-        let learned = tokio::time::timeout(OUTDATED_WAIT, changes.wait_for(|_| self.node.control().version > known));
+        let learned = tokio::time::timeout(SCHEMA_WAIT, changes.wait_for(|_| self.node.control().version > known));
         if matches!(learned.await, Ok(Ok(_))) { Ok(()) } else { Err(deferred(&Deferral::Outdated)) }
     }
 
-    /// Commits a transaction in another region.
-    async fn commit_in(
+    async fn commit_remote(
         &self,
         tenant: &Tenant,
         region: RegionId,
@@ -249,16 +238,16 @@ impl Records {
         write: &WriteOptions,
     ) -> ApiResult<Outcome> {
         let seen = write.token.as_deref().map(|token| self.seen_by(tenant.id, token)).transpose()?.unwrap_or_default();
-        let asked = home::ask(&self.node, region, command.clone(), seen).await;
-        let (_, outcome) = asked.map_err(|error| abroad(error, &self.node.region_name(region)))?;
+        let response = home::forward(&self.node, region, command.clone(), seen).await;
+        let (_, outcome) = response.map_err(|error| remote_problem(error, &self.node.region_name(region)))?;
         if let Outcome::Written(done) | Outcome::WrittenAs(done, _) = &outcome {
-            self.node.has_seen(tenant.id, &done.vector, ARRIVAL_WAIT).await;
+            self.node.has_seen(tenant.id, &done.vector, REPLICATION_WAIT).await;
         }
         Ok(outcome)
     }
 
-    /// Commits a transaction in a region that has enough stock. The second edition cannot move stock.
-    async fn take_elsewhere(
+    /// Tries the transaction in each other region until one has enough stock. The second edition cannot move stock.
+    async fn commit_at_stock(
         &self,
         tenant: &Tenant,
         command: &Command,
@@ -268,18 +257,19 @@ impl Records {
         let seen = write.token.as_deref().map(|token| self.seen_by(tenant.id, token)).transpose()?.unwrap_or_default();
         let mut refused = Ok(refused);
         for region in self.node.other_regions(tenant) {
-            match home::ask(&self.node, region, command.clone(), seen.clone()).await {
+            match home::forward(&self.node, region, command.clone(), seen.clone()).await {
                 Ok((_, Outcome::Refused(_) | Outcome::Deferred(_))) => {}
                 Ok((_, outcome)) => return Ok(outcome),
                 Err(HomeFailed::Unreachable | HomeFailed::Behind) => {
-                    refused = Err(unasked(&self.node.region_name(region)))
+                    refused = Err(stock_unreachable(&self.node.region_name(region)))
                 }
-                Err(error) => return Err(abroad(error, &self.node.region_name(region))),
+                Err(error) => return Err(remote_problem(error, &self.node.region_name(region))),
             }
         }
         refused
     }
 
+    /// Converts a refusal to a problem. `operations` ends with one existence check for each of `references`.
     fn refused(
         &self,
         tenant: &Tenant,
@@ -294,18 +284,18 @@ impl Records {
             let message = format!("there is no record '{}' to refer to", reference.key);
             return Problem::invalid(reference.at.clone(), message);
         }
-        let Refusal::NotUnique(place, index) = refusal else { return refused(refusal, &operations[..count]) };
-        let operation = &operations[place as usize];
+        let Refusal::NotUnique(at, index) = refusal else { return refused(refusal, &operations[..count]) };
+        let operation = &operations[at as usize];
         let details = self.node.control().details(tenant.id, operation.table);
         let index = details.as_ref().and_then(|details| details.indexes.iter().find(|known| known.id == index));
         let table = tenant.tables.iter().find(|table| table.id == operation.table);
         let names = index.zip(table).map_or_else(String::new, |(index, table)| names(table, index));
-        let place = is_several(&operations[..count]).then_some(place as usize);
-        Problem::conflict(format!("another record has the same {names}, which must be unique")).of_operation(place)
+        let at = is_several(&operations[..count]).then_some(at as usize);
+        Problem::conflict(format!("another record has the same {names}, which must be unique")).of_operation(at)
     }
 }
 
-fn unasked(region: &str) -> Problem {
+fn stock_unreachable(region: &str) -> Problem {
     let detail = format!(
         "a counter's share in this region is too small to stay above zero, and region {region}, which may have more, \
          cannot be reached; nothing was done"
@@ -323,7 +313,7 @@ fn deferred(deferral: &Deferral) -> Problem {
     Problem::unavailable(Unavailable::NoQuorum, format!("{why}; nothing was done"), RETRY_AFTER)
 }
 
-/// Adds checks that the records exist which the changes refer to, unless the transaction writes them itself.
+/// Appends an existence check for each referenced record, unless the transaction writes that record itself.
 fn with_references(tenant: &Tenant, changes: Vec<Converted>) -> (Vec<RecordOperation>, Vec<Reference>) {
     let (mut operations, mut references): (Vec<RecordOperation>, Vec<Reference>) = (Vec::new(), Vec::new());
     for change in changes {
@@ -331,10 +321,10 @@ fn with_references(tenant: &Tenant, changes: Vec<Converted>) -> (Vec<RecordOpera
         references.extend(change.references);
     }
     let is_written = |reference: &Reference| {
-        let is_it = |one: &&RecordOperation| one.table == reference.table && one.key == reference.key;
+        let is_target = |one: &&RecordOperation| one.table == reference.table && one.key == reference.key;
         operations
             .iter()
-            .find(is_it)
+            .find(is_target)
             .is_some_and(|one| !matches!(one.change, OperationChange::Delete | OperationChange::Check))
     };
     references.retain(|reference| !is_written(reference));
@@ -368,7 +358,7 @@ fn refused(refusal: Refusal, operations: &[RecordOperation]) -> Problem {
         Refusal::IdempotencyReuse => Problem::IdempotencyReuse,
         Refusal::TooLarge => Problem::TooLarge { max_bytes: limit::TRANSACTION_BYTES_MAX as u64 },
         Refusal::OutOfRange(index, field) => {
-            let at = operations.get(index as usize).map(|operation| place_of(operation, field)).unwrap_or_default();
+            let at = operations.get(index as usize).map(|operation| path_of(operation, field)).unwrap_or_default();
             let at = if several { format!("operations[{index}].{at}") } else { at };
             let (least, most) = (i64::MIN, i64::MAX);
             Problem::invalid(at, format!("the counter would leave its range, {least} to {most}; nothing was changed"))
@@ -388,8 +378,8 @@ fn refused(refusal: Refusal, operations: &[RecordOperation]) -> Problem {
     }
 }
 
-/// Returns the position in the request body at which an operation changes a field.
-fn place_of(operation: &RecordOperation, field: FieldId) -> String {
+/// Returns the path in the request body at which an operation changes a field.
+fn path_of(operation: &RecordOperation, field: FieldId) -> String {
     let member = match &operation.change {
         OperationChange::Put(_) => "fields",
         OperationChange::Patch { increment, .. } if increment.iter().any(|(id, _)| *id == field) => "increment",

@@ -1,9 +1,10 @@
-//! Raises a fence in all regions of a tenant, and waits until each has the writes that passed before it.
+//! Raises a fence in all regions of a tenant, in two steps: each region commits the fence and returns the changes that
+//! preceded it; then each confirms that it has those changes of all the others.
 
 use super::home;
 use futures::future::join_all;
 use machine::command::{Command, Outcome};
-use machine::entry::Edition;
+use machine::compat::since;
 use machine::fence::Fence;
 use model::{RegionId, Tenant, VersionVector};
 use replica::Node;
@@ -11,39 +12,38 @@ use std::time::Duration;
 
 /// The time that the regions have for each of the two steps.
 const STEP_WAIT: Duration = Duration::from_secs(3);
-/// The pause before a region is asked again.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
 
 /// Returns the regions that have not confirmed the fence; all of them while a node runs an earlier edition.
 pub async fn raise(node: &Node, owner: &Tenant, fence: Fence) -> Vec<RegionId> {
     let mut pending = owner.allowed_regions.clone();
-    if node.control().edition < Edition::Third {
+    if node.control().edition < since::FENCES {
         return pending;
     }
     let command = Command::Fence(owner.id, fence);
-    let mut raised = ask_all(node, &pending, &command, &VersionVector::new()).await;
+    let mut raised = send_to_all(node, &pending, &command, &VersionVector::new()).await;
     if raised.len() > 1 {
         let (regions, mut before) =
             (raised.iter().map(|(region, _)| *region).collect::<Vec<_>>(), VersionVector::new());
         raised.iter().for_each(|(_, changes)| before.join(changes));
-        raised = ask_all(node, &regions, &command, &before).await;
+        raised = send_to_all(node, &regions, &command, &before).await;
     }
     pending.retain(|region| raised.iter().all(|(done, _)| done != region));
     pending
 }
 
 /// Returns the regions that have the fence and the changes `seen`, each with its own changes before the fence.
-async fn ask_all(
+async fn send_to_all(
     node: &Node,
     regions: &[RegionId],
     command: &Command,
     seen: &VersionVector,
 ) -> Vec<(RegionId, VersionVector)> {
-    let ask = async |region: RegionId| {
+    let send = async |region: RegionId| {
         loop {
             let outcome = match region == node.region.id {
-                true => home::carry_out(node, command.clone(), seen).await,
-                false => home::ask(node, region, command.clone(), seen.clone()).await.map(|(_, outcome)| outcome),
+                true => home::execute(node, command.clone(), seen).await,
+                false => home::forward(node, region, command.clone(), seen.clone()).await.map(|(_, outcome)| outcome),
             };
             if let Ok(Outcome::Reached(changes)) = outcome {
                 return (region, changes);
@@ -51,6 +51,6 @@ async fn ask_all(
             tokio::time::sleep(RETRY_AFTER).await;
         }
     };
-    let answers = join_all(regions.iter().map(|region| tokio::time::timeout(STEP_WAIT, ask(*region)))).await;
-    answers.into_iter().flatten().collect()
+    let responses = join_all(regions.iter().map(|region| tokio::time::timeout(STEP_WAIT, send(*region)))).await;
+    responses.into_iter().flatten().collect()
 }

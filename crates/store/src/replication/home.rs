@@ -1,8 +1,8 @@
-//! Commits a transaction in this region: waits while the state machine defers it, and fetches the stock it
-//! lacks.
+//! Executes commands in another region, and retries deferred transactions, fetching the stock that they lack.
 //!
-//! A transaction never goes to the region that has the stock. It would be judged there by another view of unique values
-//! and versions than that of the region in which all their writes meet.
+//! Both regions must be allowed to hold the tenant's data, unless the command is a fence. Stock moves to the
+//! transaction, never the reverse: another region would check unique values and versions against a different state. The
+//! `Defect` branch is a bug that tests plant.
 
 use api::problem::{Problem, Unavailable};
 use futures::StreamExt as _;
@@ -25,10 +25,9 @@ use transport::{LinkError, Peer, Service};
 const DEFERRED_WAIT: Duration = Duration::from_secs(3);
 /// The first pause between two attempts. Each further one is twice as long.
 const PAUSE_FIRST: Duration = Duration::from_millis(10);
-/// The time that the other region has to see what the caller has seen.
+/// The time that a region waits for the changes that the caller has seen.
 const SEEN_WAIT: Duration = Duration::from_secs(2);
-/// The time that the other region has to respond.
-const ANSWER_WAIT: Duration = Duration::from_secs(10);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The result of asking the other regions for stock.
 #[derive(PartialEq)]
@@ -41,23 +40,24 @@ enum Fetched {
     Unanswered(RegionId),
 }
 
-/// Goes on with a command whose first attempt had this outcome. Also returns a region that did not answer the last
-/// request for stock.
-pub async fn complete(
+/// Retries a command while its outcome is a deferral that may end, for at most [`DEFERRED_WAIT`]. Also returns a region
+/// that did not respond to the last request for stock.
+pub async fn retry_deferred(
     node: &Node,
     command: &mut Command,
     mut outcome: Outcome,
 ) -> Result<(Outcome, Option<RegionId>), ProposeFailed> {
-    let (until, mut pause, mut silent) = (Instant::now() + DEFERRED_WAIT, PAUSE_FIRST, None);
+    let (deadline, mut pause, mut unresponsive) = (Instant::now() + DEFERRED_WAIT, PAUSE_FIRST, None);
     let group = node.cluster.group(command.tenant());
     let is_moved = node.data[&group].machine.has(Defect::TransactionMoved);
-    while Instant::now() < until {
+    while Instant::now() < deadline {
         match (&outcome, &mut *command) {
             (Outcome::Deferred(Deferral::Stock(wants)), Command::Write(write)) if !is_moved => {
-                let fetched = fetch(node, write, wants, until).await;
+                let fetched = fetch_stock(node, write, wants, deadline).await;
+                // Once every region has given what it can, a lack of stock is final: the write is refused.
                 write.has_asked = fetched == Fetched::Everything;
-                silent = if let Fetched::Unanswered(region) = fetched { Some(region) } else { None };
-                // Others may take what arrives, or ask for it back.
+                unresponsive = if let Fetched::Unanswered(region) = fetched { Some(region) } else { None };
+                // Backs off, except the first time: other writes may use the stock that arrives, or request it back.
                 tokio::time::sleep(pause - PAUSE_FIRST).await;
             }
             (Outcome::Deferred(Deferral::Index | Deferral::Expiring), _) => tokio::time::sleep(pause).await,
@@ -66,11 +66,11 @@ pub async fn complete(
         pause *= 2;
         outcome = node.propose(group, command).await?;
     }
-    Ok((outcome, silent))
+    Ok((outcome, unresponsive))
 }
 
 /// Asks all other regions of the tenant for stock, and waits until what they hand over is here.
-async fn fetch(node: &Node, write: &Write, wants: &[Want], until: Instant) -> Fetched {
+async fn fetch_stock(node: &Node, write: &Write, wants: &[Want], deadline: Instant) -> Fetched {
     let tenant = write.transact.tenant;
     let mut others = node.control().tenants.get(&tenant).map(|owner| node.other_regions(owner)).unwrap_or_default();
     let evolved = write.tables.iter().map(|(id, table)| (*id, table.evolved.clone())).collect();
@@ -82,14 +82,14 @@ async fn fetch(node: &Node, write: &Write, wants: &[Want], until: Instant) -> Fe
     let regions = u16::try_from(others.len() + 1).unwrap_or(u16::MAX);
     let handover =
         Handover { tenant, to: node.region.id, home: write.home, regions, wants: wants.to_vec(), evolved, draft };
-    let ask = async |region: RegionId| {
-        let asked = ask(node, region, Command::Hand(handover.clone()), VersionVector::new()).await;
-        let Ok((_, Outcome::Handed(changes, is_all))) = asked else { return None };
+    let request = async |region: RegionId| {
+        let result = forward(node, region, Command::Handover(handover.clone()), VersionVector::new()).await;
+        let Ok((_, Outcome::Handed(changes, is_all))) = result else { return None };
         node.has_seen(tenant, &changes, DEFERRED_WAIT).await.then_some((region, is_all))
     };
-    let mut answers: FuturesUnordered<_> = others.iter().copied().map(ask).collect();
-    while let Ok(Some(answer)) = timeout_at(until, answers.next()).await {
-        match answer {
+    let mut responses: FuturesUnordered<_> = others.iter().copied().map(request).collect();
+    while let Ok(Some(response)) = timeout_at(deadline, responses.next()).await {
+        match response {
             Some((_, true)) => return Fetched::Enough,
             Some((region, false)) => others.retain(|other| *other != region),
             None => {}
@@ -107,12 +107,11 @@ pub enum HomeFailed {
     /// The region has not received everything yet that the caller has seen. Nothing was done.
     #[error("the region has not caught up with the consistency token")]
     Behind,
-    /// The region's group could not do it.
+    /// The proposal in the region's group failed.
     #[error(transparent)]
     Group(ProposeFailed),
 }
 
-/// A command for another region.
 #[derive(Serialize, Deserialize)]
 struct Request {
     command: Command,
@@ -120,8 +119,8 @@ struct Request {
     seen: VersionVector,
 }
 
-/// Carries out a command in another region.
-pub async fn ask(
+/// Executes a command in another region, once that has the changes `seen`. Returns the command with its outcome.
+pub async fn forward(
     node: &Node,
     region: RegionId,
     command: Command,
@@ -130,20 +129,20 @@ pub async fn ask(
     let request = Request { command, seen };
     let bytes = bytes::Bytes::from(encode(&request));
     for to in nodes_of(node, region) {
-        let answer = match node.world.link.call(to, Service::Home, bytes.clone(), ANSWER_WAIT).await {
-            Ok(answer) => decode(&answer).unwrap_or(Err(HomeFailed::Group(ProposeFailed::Unknown))),
+        let response = match node.world.link.call(to, Service::Home, bytes.clone(), RESPONSE_TIMEOUT).await {
+            Ok(response) => decode(&response).unwrap_or(Err(HomeFailed::Group(ProposeFailed::Unknown))),
             // Nothing was sent or done, so that another node can be asked.
             Err(LinkError::Unreachable(_) | LinkError::Refused(_)) => continue,
             Err(_) => Err(HomeFailed::Group(ProposeFailed::Unknown)),
         };
-        let outcome: Vec<u8> = answer?;
+        let outcome: Vec<u8> = response?;
         let outcome = decode(&outcome).map_err(|_| HomeFailed::Group(ProposeFailed::Unknown))?;
         return Ok((request.command, outcome));
     }
     Err(HomeFailed::Unreachable)
 }
 
-/// Returns the nodes of a region, beginning with one that differs between the nodes of this region.
+/// Returns the nodes of a region, rotated by this node's own position to spread the load.
 pub(crate) fn nodes_of(node: &Node, region: RegionId) -> Vec<NodeId> {
     let mut nodes: Vec<NodeId> =
         node.cluster.region(region).into_iter().flat_map(|region| &region.nodes).map(|node| node.id).collect();
@@ -153,7 +152,7 @@ pub(crate) fn nodes_of(node: &Node, region: RegionId) -> Vec<NodeId> {
     nodes
 }
 
-/// Answers a node of another region, or refuses it.
+/// Serves a [`forward`] from another region. Returns `None` to refuse it.
 pub async fn answer(node: &Node, peer: &Peer, request: &[u8]) -> Option<Vec<u8>> {
     let Request { command, seen } = decode(request).ok()?;
     let (control, tenant) = (node.control(), command.tenant());
@@ -161,34 +160,33 @@ pub async fn answer(node: &Node, peer: &Peer, request: &[u8]) -> Option<Vec<u8>>
         control.tenants.get(&tenant).filter(|owner| tenant != TenantId::PLATFORM && owner.allows(node.region.id))?;
     let is_allowed = match &command {
         Command::Transact(_) | Command::Read(_) | Command::Exact(_) | Command::Write(_) => owner.allows(peer.region),
-        Command::Hand(handover) => handover.to == peer.region && owner.allows(peer.region),
+        Command::Handover(handover) => handover.to == peer.region && owner.allows(peer.region),
         Command::Fence(..) => true,
         _ => false,
     };
     if !is_allowed {
         return None;
     }
-    Some(encode(&carry_out(node, command, &seen).await.map(|outcome| encode(&outcome))))
+    Some(encode(&execute(node, command, &seen).await.map(|outcome| encode(&outcome))))
 }
 
-/// Carries out a command in this region, once it has the changes `seen`.
-pub async fn carry_out(node: &Node, mut command: Command, seen: &VersionVector) -> Result<Outcome, HomeFailed> {
+/// Executes a command in this region, once it has the changes `seen`.
+pub async fn execute(node: &Node, mut command: Command, seen: &VersionVector) -> Result<Outcome, HomeFailed> {
     let tenant = command.tenant();
     if !node.has_seen(tenant, seen, SEEN_WAIT).await {
         return Err(HomeFailed::Behind);
     }
     let outcome = node.propose(node.cluster.group(tenant), &command).await.map_err(HomeFailed::Group)?;
-    let (outcome, _) = complete(node, &mut command, outcome).await.map_err(HomeFailed::Group)?;
+    let (outcome, _) = retry_deferred(node, &mut command, outcome).await.map_err(HomeFailed::Group)?;
     Ok(outcome)
 }
 
-/// Returns the region in which the strong tables of a tenant are written.
+/// Returns the home region of a tenant, in which its strong tables are written.
 pub fn of(node: &Node, tenant: &Tenant) -> RegionId {
     tenant.allowed_regions.first().copied().unwrap_or(node.region.id)
 }
 
-/// Converts the failure of a command in another region to a problem.
-pub(crate) fn abroad(failure: HomeFailed, region: &str) -> Problem {
+pub(crate) fn remote_problem(failure: HomeFailed, region: &str) -> Problem {
     let detail = match failure {
         HomeFailed::Unreachable => {
             format!("this takes effect in region {region}, which cannot be reached; nothing was done")

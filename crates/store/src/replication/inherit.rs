@@ -1,9 +1,9 @@
-//! The changes of a region's earlier incarnations, which it has to get back after it lost all its disks.
+//! Recovers the changes of a region's earlier incarnations after it has lost all its disks.
 //!
-//! Nobody makes more of them, and each other region has them up to some end. A region that may not hold a tenant can
-//! have the number of a change whose content reached nobody. Later changes depend on that number, so the restored
-//! region has to go on without the content, and the others follow it with a snapshot. It does so only after every
-//! region that could have the content has committed to its end.
+//! No more such changes are made, so each other region has them up to a fixed version vector, its *end*. A region that
+//! may not hold a tenant gets only the headers of its changes, so it may know a sequence number whose content reached
+//! nobody. Later changes depend on that number, so the restored region has to skip the content, and the others follow
+//! it with a snapshot. It does so only after every region that could have the content has reported its end.
 
 use super::home::nodes_of;
 use super::links::Links;
@@ -18,41 +18,40 @@ use replication::wire::Vectors;
 use std::time::Duration;
 use transport::Service;
 
-/// The time that a node has to name its region's ends.
-const ANSWER_WAIT: Duration = Duration::from_secs(3);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Returns a region's incarnation, as far as this node knows.
 pub(super) fn incarnation(node: &Node, region: RegionId) -> u16 {
     node.cluster.region(region).map_or(0, |region| node.control().incarnation(region))
 }
 
-/// Returns this region's changes of a partition, once no more can arrive from the incarnations before `asker`. Only the
-/// leader of the group answers: it alone pulls.
-pub(super) async fn answer(node: &Node, links: &Links, asker: Origin, partition: PartitionId) -> Option<Bytes> {
+/// Returns this region's end for a partition, once no more changes can arrive from the incarnations before `requester`.
+/// Only the leader of the group responds: it alone pulls.
+pub(super) async fn serve_end(node: &Node, links: &Links, requester: Origin, partition: PartitionId) -> Option<Bytes> {
     let group = partition.group(node.cluster.groups);
-    let link = links.views.lock().get(&(group, asker.region)).copied()?;
-    if link.incarnation < asker.incarnation {
+    let link = links.views.lock().get(&(group, requester.region)).copied()?;
+    if link.incarnation < requester.incarnation {
         return None;
     }
     // This changes nothing, and is applied after all that earlier streams have proposed.
-    let barrier = Command::Progress { region: asker.region, vectors: Vectors::new() };
-    node.propose_and_see(group, &barrier).await.ok()?;
+    let barrier = Command::Progress { region: requester.region, vectors: Vectors::new() };
+    node.propose_and_apply(group, &barrier).await.ok()?;
     Some(encode(&node.data[&group].machine.vector(partition)).into())
 }
 
-/// Returns whether `theirs` has changes of this region's earlier incarnations that `ours` has not.
-pub(super) fn lacks(node: &Node, ours: &VersionVector, theirs: &VersionVector) -> bool {
+/// Returns whether `other` has changes of this region's earlier incarnations that `own` has not.
+pub(super) fn lacks(node: &Node, own: &VersionVector, other: &VersionVector) -> bool {
     let is_earlier = |origin: Origin| origin.region == node.region.id && origin != node.region.origin();
-    theirs.iter().any(|(origin, last)| is_earlier(origin) && last > ours.get(origin))
+    other.iter().any(|(origin, last)| is_earlier(origin) && last > own.get(origin))
 }
 
-/// Asks the regions that have not named their ends yet.
-pub(super) async fn ask(node: &Node, request: &Bytes, ends: &mut Ends) {
+/// Requests the ends of the regions that are not in `ends` yet.
+pub(super) async fn ask_ends(node: &Node, request: &Bytes, ends: &mut Ends) {
     for region in node.cluster.regions.iter().map(|region| region.id).filter(|id| *id != node.region.id) {
         for to in nodes_of(node, region) {
             if !ends.contains_key(&region)
-                && let Ok(answer) = node.world.link.call(to, Service::Pull, request.clone(), ANSWER_WAIT).await
-                && let Ok(end) = decode::<VersionVector>(&answer)
+                && let Ok(response) = node.world.link.call(to, Service::Pull, request.clone(), RESPONSE_TIMEOUT).await
+                && let Ok(end) = decode::<VersionVector>(&response)
             {
                 ends.insert(region, end);
             }
@@ -60,7 +59,7 @@ pub(super) async fn ask(node: &Node, request: &Bytes, ends: &mut Ends) {
     }
 }
 
-/// Returns those of the positions that lie beyond all that the regions of some tenant have.
+/// Returns the positions that are past the ends of all other regions of some tenant: content may be lost there.
 pub(super) fn beyond(positions: &Positions, tenants: &[&Tenant], here: RegionId, ends: &Ends) -> Positions {
     let is_beyond =
         |origin, last| tenants.iter().any(|tenant| end_for(tenant, origin, here, ends).is_some_and(|end| end < last));
@@ -71,12 +70,12 @@ pub(super) fn beyond(positions: &Positions, tenants: &[&Tenant], here: RegionId,
         .collect()
 }
 
-/// Returns the audit entry for going on after changes that some tenants' regions never got.
-pub(super) fn loss(node: &Node, partition: PartitionId, beyond: &Positions) -> Command {
+/// Logs a warning, and returns the audit entry for skipping changes that some tenants' regions never received.
+pub(super) fn loss_entry(node: &Node, partition: PartitionId, beyond: &Positions) -> Command {
     let last: Vec<String> = beyond.iter().map(|(origin, last)| format!("{origin}:{}", last.sequence)).collect();
     let last = last.join(", ");
     tracing::warn!(%partition, last, "the region continues, although some of its last changes may be lost");
-    Command::Note(AuditDraft {
+    Command::Audit(AuditDraft {
         resource: Some(format!("regions/{}/partitions/{partition}", node.region.name)),
         values: Some((None, Some(format!("\"goes on after {last}, which not all tenants' regions had received\"")))),
         node: node.local.id,

@@ -12,14 +12,13 @@ use std::sync::OnceLock;
 pub struct Links {
     /// The task of each link updates its entry.
     pub views: Mutex<BTreeMap<(GroupId, RegionId), LinkView>>,
-    /// The name of a region that has changes of this region which this region itself has lost.
+    /// Set if this region has lost changes of its own: the name of a region that has them.
     pub forgotten: OnceLock<String>,
 }
 
 /// The state of a link, for relays, status and metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LinkView {
-    /// The state of its inbox.
     pub state: State,
     /// Whether its stream is open.
     pub connected: bool,
@@ -29,7 +28,7 @@ pub struct LinkView {
     pub has_caught_up: bool,
     /// The time at which the link entered this state, in milliseconds since 1970.
     pub since_ms: u64,
-    /// The incarnation of the peer. Nothing arrives from earlier ones any more. Other nodes are not told.
+    /// The incarnation of the peer. Nothing arrives from earlier ones any more. It is not sent to other nodes.
     #[serde(skip)]
     pub incarnation: u16,
 }

@@ -1,4 +1,8 @@
-//! Drives the inbox of one link: pulls the changes of another region, for one group, while this node leads the group.
+//! Pulls the changes of another region for one group, while this node leads the group.
+//!
+//! The protocol is the state machine [`Inbox`]. A [`Puller`] feeds it inputs (responses, commits, ticks) and executes
+//! its effects (open a stream, send, propose, fetch a snapshot). A *position* is the last applied change of one origin
+//! in one partition. A region's *incarnation* rises when it is restored without its disks; the link then starts anew.
 
 use super::links::{LinkView, Links};
 use super::{inherit, snapshot};
@@ -21,28 +25,28 @@ use transport::{FrameSource, FrameStream, LinkError, Service};
 /// The maximum number of inputs waiting for the inbox. If there are more, the stream waits.
 const INPUTS_MAX: usize = 64;
 /// The maximum number of messages waiting to be sent on a stream.
-const ASKS_MAX: usize = 256;
+const REQUESTS_MAX: usize = 256;
 /// The minimum interval at which an alarm about the same origin is logged and recorded.
-const RECORDED_EVERY: Duration = Duration::from_secs(15 * 60);
-/// A newly elected leader may not have applied yet what another region has. After this time it has.
-const FORGOTTEN_AFTER: Duration = Duration::from_secs(3);
-/// The pause before a snapshot is continued that was interrupted.
-const FETCH_AGAIN_AFTER: Duration = Duration::from_secs(1);
+const ALARM_INTERVAL: Duration = Duration::from_secs(15 * 60);
+/// The time for which a peer may be ahead in this region's own changes: a new leader may not have applied them yet.
+const LOSS_GRACE: Duration = Duration::from_secs(3);
+/// The pause before an interrupted snapshot is resumed.
+const FETCH_RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// The interval at which other links are checked if nothing else happens.
-const LOOK_AROUND: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The events that a link's tasks send to its [`Puller`]. Streams are numbered, so that late events of old streams are
-/// ignored.
+/// ignored. A `response` of `None` ends a stream, `Settled` a proposal, and `Fetched` a snapshot attempt.
 enum Event {
     Opened { stream: u64, opened: Result<Box<dyn FrameStream>, LinkError> },
-    Said { stream: u64, answer: Option<Answer> },
+    Received { stream: u64, response: Option<Answer> },
     Settled { batch: u64 },
     Fetched,
 }
 
 /// Runs until the node stops.
 pub async fn run(node: Arc<Node>, links: Arc<Links>, group: GroupId, peer: RegionId) {
-    let mut pulse = node.data.get(&group).expect("links run for groups that are here").group.changes();
+    let mut status = node.data.get(&group).expect("links run for groups that are here").group.changes();
     loop {
         if node.data[&group].group.is_leader() {
             let puller = Puller::new(Arc::clone(&node), Arc::clone(&links), group, peer);
@@ -54,7 +58,7 @@ pub async fn run(node: Arc<Node>, links: Arc<Links>, group: GroupId, peer: Regio
                 continue;
             }
         }
-        if pulse.changed().await.is_err() {
+        if status.changed().await.is_err() {
             return;
         }
     }
@@ -67,26 +71,28 @@ struct Puller {
     peer: RegionId,
     incarnation: u16,
     inbox: Inbox,
+    /// The committed positions that the inbox has been given.
     known: BTreeMap<(PartitionId, Origin), Position>,
-    sources: BTreeMap<RegionId, bool>,
+    /// Whether this group has an open link to each third region.
+    reachable: BTreeMap<RegionId, bool>,
     stream: u64,
-    asks: Option<mpsc::Sender<Ask>>,
+    requests: Option<mpsc::Sender<Ask>>,
     events: mpsc::Sender<Event>,
-    heard: Option<mpsc::Receiver<Event>>,
+    receiver: Option<mpsc::Receiver<Event>>,
     tasks: JoinSet<()>,
     streams: JoinSet<()>,
     /// The times at which alarms were last recorded.
     recorded: BTreeMap<(audit::Action, Origin), Instant>,
-    /// The last of this region's own changes that the peer has, by partition.
-    ours: BTreeMap<PartitionId, u64>,
+    /// The sequence number of the last of this region's own changes that the peer has, by partition.
+    peer_heads: BTreeMap<PartitionId, u64>,
     /// The time since which the peer has more of them than this region.
-    forgotten: Option<Instant>,
+    behind_since: Option<Instant>,
 }
 
 impl Puller {
     fn new(node: Arc<Node>, links: Arc<Links>, group: GroupId, peer: RegionId) -> Self {
         let region = node.cluster.region(peer).expect("a peer is in the cluster's description");
-        // The nodes of a region are tried in turn. Leaders of different groups begin with different nodes.
+        // The nodes of a region are tried round robin. Leaders of different groups begin with different nodes.
         let mut nodes: Vec<NodeId> = region.nodes.iter().map(|node| node.id).collect();
         let begin = usize::from(group.get()) % nodes.len();
         nodes.rotate_left(begin);
@@ -94,7 +100,7 @@ impl Puller {
         let known = positions(&node, group);
         let inbox =
             Inbox::new(config, known.iter().map(|((partition, origin), position)| (*partition, *origin, *position)));
-        let (events, heard) = mpsc::channel(INPUTS_MAX);
+        let (events, receiver) = mpsc::channel(INPUTS_MAX);
         Self {
             incarnation: inherit::incarnation(&node, peer),
             node,
@@ -103,16 +109,16 @@ impl Puller {
             peer,
             inbox,
             known,
-            sources: BTreeMap::new(),
+            reachable: BTreeMap::new(),
             stream: 0,
-            asks: None,
+            requests: None,
             events,
-            heard: Some(heard),
+            receiver: Some(receiver),
             tasks: JoinSet::new(),
             streams: JoinSet::new(),
             recorded: BTreeMap::new(),
-            ours: BTreeMap::new(),
-            forgotten: None,
+            peer_heads: BTreeMap::new(),
+            behind_since: None,
         }
     }
 
@@ -124,19 +130,19 @@ impl Puller {
     /// Pulls until this node no longer leads the group, or the peer has a new incarnation.
     async fn lead(mut self) {
         let data = &self.node.data[&self.group];
-        let (mut pulse, mut applied) = (data.group.changes(), data.machine.changes());
-        let mut heard = self.heard.take().expect("the receiver is taken once");
+        let (mut status, mut applied) = (data.group.changes(), data.machine.changes());
+        let mut receiver = self.receiver.take().expect("the receiver is taken once");
         self.step(Input::Tick);
         while inherit::incarnation(&self.node, self.peer) == self.incarnation {
             let pause = match self.inbox.next_deadline() {
                 Some(deadline) => {
-                    Duration::from_millis(deadline.saturating_sub(self.now().monotonic_ms)).min(LOOK_AROUND)
+                    Duration::from_millis(deadline.saturating_sub(self.now().monotonic_ms)).min(POLL_INTERVAL)
                 }
-                None => LOOK_AROUND,
+                None => POLL_INTERVAL,
             };
             tokio::select! {
                 biased;
-                changed = pulse.changed() => {
+                changed = status.changed() => {
                     if changed.is_err() || !self.node.data[&self.group].group.is_leader() {
                         return;
                     }
@@ -145,56 +151,56 @@ impl Puller {
                     if changed.is_err() {
                         return;
                     }
-                    self.committed();
+                    self.feed_committed();
                 }
-                Some(event) = heard.recv() => self.hear(event),
+                Some(event) = receiver.recv() => self.handle_event(event),
                 () = tokio::time::sleep(pause) => {
-                    self.compare();
+                    self.detect_loss();
                     self.step(Input::Tick);
                 }
             }
-            self.look_around();
+            self.sync_links();
             while self.tasks.try_join_next().is_some() {}
         }
     }
 
-    fn hear(&mut self, event: Event) {
+    fn handle_event(&mut self, event: Event) {
         match event {
             Event::Opened { stream, opened } if stream == self.stream => match opened {
                 Ok(opened) => {
-                    self.talk(opened);
+                    self.run_stream(opened);
                     self.step(Input::Connected);
                 }
                 Err(_) => self.step(Input::Disconnected),
             },
-            Event::Said { stream, answer } if stream == self.stream => match answer {
-                Some(answer) => {
-                    if let Answer::Heads(heads) = &answer {
-                        let home = self.node.region.origin();
-                        self.ours.extend(heads.iter().map(|(partition, head)| (*partition, head.get(home))));
-                        self.compare();
+            Event::Received { stream, response } if stream == self.stream => match response {
+                Some(response) => {
+                    if let Answer::Heads(heads) = &response {
+                        let own = self.node.region.origin();
+                        self.peer_heads.extend(heads.iter().map(|(partition, head)| (*partition, head.get(own))));
+                        self.detect_loss();
                     }
-                    self.step(Input::Answer(answer));
+                    self.step(Input::Answer(response));
                 }
                 None => {
-                    self.asks = None;
+                    self.requests = None;
                     self.step(Input::Disconnected);
                 }
             },
             Event::Settled { batch } => {
-                self.committed();
+                self.feed_committed();
                 self.step(Input::Settled { batch });
             }
             Event::Fetched => {
-                self.committed();
+                self.feed_committed();
                 self.step(Input::BootstrapEnded);
             }
-            Event::Opened { .. } | Event::Said { .. } => {}
+            Event::Opened { .. } | Event::Received { .. } => {}
         }
     }
 
     /// Passes the positions that were committed since the last call to the inbox.
-    fn committed(&mut self) {
+    fn feed_committed(&mut self) {
         let now = positions(&self.node, self.group);
         let moved: Vec<_> = now
             .iter()
@@ -208,7 +214,7 @@ impl Puller {
     }
 
     /// Reports to the inbox which third regions this group can reach directly, and publishes the state of this link.
-    fn look_around(&mut self) {
+    fn sync_links(&mut self) {
         let others: Vec<(RegionId, bool)> = {
             let links = self.links.views.lock();
             let regions = self.node.cluster.regions.iter().map(|region| region.id);
@@ -216,7 +222,7 @@ impl Puller {
             third.map(|region| (region, links.get(&(self.group, region)).is_some_and(|link| link.connected))).collect()
         };
         for (region, up) in others {
-            if self.sources.insert(region, up) != Some(up) {
+            if self.reachable.insert(region, up) != Some(up) {
                 self.step(if up { Input::SourceUp(region) } else { Input::SourceDown(region) });
             }
         }
@@ -235,13 +241,14 @@ impl Puller {
     /// Detects that this region's disks were lost or restored from an old copy: another region then has more of this
     /// region's changes than the region itself. New changes would reuse sequence numbers, and other regions would
     /// ignore them without notice.
-    fn compare(&mut self) {
-        let home = self.node.region.origin();
-        let has = |partition| self.known.get(&(partition, home)).map_or(0, |position| position.sequence);
-        let lacks = self.ours.iter().any(|(partition, head)| has(*partition) < *head);
+    fn detect_loss(&mut self) {
+        let own = self.node.region.origin();
+        let has = |partition| self.known.get(&(partition, own)).map_or(0, |position| position.sequence);
+        let lacks = self.peer_heads.iter().any(|(partition, head)| has(*partition) < *head);
+        // Only a leader with a quorum can tell. After the grace period, setting `forgotten` stops the node.
         if !lacks || !self.node.data[&self.group].group.is_led() {
-            self.forgotten = None;
-        } else if self.forgotten.get_or_insert_with(Instant::now).elapsed() >= FORGOTTEN_AFTER {
+            self.behind_since = None;
+        } else if self.behind_since.get_or_insert_with(Instant::now).elapsed() >= LOSS_GRACE {
             let _ = self.links.forgotten.set(self.node.region_name(self.peer));
         }
     }
@@ -250,15 +257,15 @@ impl Puller {
         let mut effects = Vec::new();
         self.inbox.step(self.now(), input, &mut effects);
         for effect in effects {
-            self.carry_out(effect);
+            self.execute(effect);
         }
     }
 
-    fn carry_out(&mut self, effect: Effect) {
+    fn execute(&mut self, effect: Effect) {
         match effect {
             Effect::Open(to) => {
                 self.stream += 1;
-                self.asks = None;
+                self.requests = None;
                 self.streams.abort_all();
                 let (link, events, stream) = (Arc::clone(&self.node.world.link), self.events.clone(), self.stream);
                 self.streams.spawn(async move {
@@ -268,13 +275,13 @@ impl Puller {
             }
             Effect::Close => {
                 self.stream += 1;
-                self.asks = None;
+                self.requests = None;
                 self.streams.abort_all();
             }
-            Effect::Send(ask) => {
+            Effect::Send(request) => {
                 // If the queue is full, nothing has been sent for a long time. The stream then ends by itself.
-                if self.asks.as_ref().is_none_or(|asks| asks.try_send(ask).is_err()) {
-                    self.asks = None;
+                if self.requests.as_ref().is_none_or(|requests| requests.try_send(request).is_err()) {
+                    self.requests = None;
                 }
             }
             Effect::Propose { batch, changes } => self.propose(batch, changes),
@@ -294,7 +301,7 @@ impl Puller {
                 Ok(()) => tracing::info!(%partition, from = name, "the snapshot is merged"),
                 Err(error) => {
                     tracing::warn!(%partition, from = name, %error, "the snapshot is incomplete; retrying");
-                    tokio::time::sleep(FETCH_AGAIN_AFTER).await;
+                    tokio::time::sleep(FETCH_RETRY_PAUSE).await;
                 }
             }
             let _ = events.send(Event::Fetched).await;
@@ -303,13 +310,13 @@ impl Puller {
 
     fn alarm(&mut self, alarm: Alarm) {
         let (group, from) = (self.group.name(), self.node.region_name(self.peer));
-        let Some((action, origin, why)) = told(&alarm) else {
+        let Some((action, origin, why)) = audit_fields(&alarm) else {
             tracing::debug!(group, from, ?alarm, "the stream restarts");
             return;
         };
         let now = Instant::now();
         let last = self.recorded.insert((action.clone(), origin), now);
-        if let Some(last) = last.filter(|last| now.duration_since(*last) < RECORDED_EVERY) {
+        if let Some(last) = last.filter(|last| now.duration_since(*last) < ALARM_INTERVAL) {
             self.recorded.insert((action, origin), last);
             return;
         }
@@ -323,7 +330,7 @@ impl Puller {
         };
         let (node, group) = (Arc::clone(&self.node), self.group);
         self.tasks.spawn(async move {
-            if let Err(failed) = node.propose(group, &Command::Note(draft)).await {
+            if let Err(failed) = node.propose(group, &Command::Audit(draft)).await {
                 let group = group.name();
                 tracing::error!(group, %failed, "an alarm of replication could not be recorded");
             }
@@ -334,13 +341,15 @@ impl Puller {
         let control = self.node.control();
         let here = self.node.region.id;
         let traces: Vec<_> = changes.iter().filter_map(|change| change.body()?.trace).collect();
-        let judged = changes.into_iter().map(|change| {
+        // Pairs each change with whether this region may store its tenant's data.
+        let checked = changes.into_iter().map(|change| {
             // The receiver enforces data residency too: content that should not have been sent is dropped unread.
             match control.tenants.get(&change.header.tenant) {
                 Some(tenant) if !tenant.allows(here) => (change.withheld(), false),
                 // The change was made before this region lost its disks. No other region has ever had its content.
                 Some(tenant) if tenant.allowed_regions == [here] && change.body().is_none() => (change, false),
                 Some(_) => (change, true),
+                // The tenant is not known here yet, so the sender's decision counts.
                 None => {
                     let has_content = matches!(change.content, Content::Body(_));
                     (change, has_content)
@@ -348,7 +357,7 @@ impl Puller {
             }
         });
         let is_lagging = self.inbox.state() == State::Lagging;
-        let command = Command::Foreign { from: self.peer, changes: judged.collect() };
+        let command = Command::Foreign { from: self.peer, changes: checked.collect() };
         let (node, group, events) = (Arc::clone(&self.node), self.group, self.events.clone());
         self.tasks.spawn(async move {
             // The spans end when the changes are durable here.
@@ -356,6 +365,7 @@ impl Puller {
                 .into_iter()
                 .map(|to| trace::followed(tracing::debug_span!("replicate", node = %node.local.name, %group), to))
                 .collect();
+            // While catching up, pauses after a batch if clients were served meanwhile: the audit log has grown.
             let (served, proposing) = (|| node.data[&group].machine.audit_head().0, node.propose(group, &command));
             if let Err(failed) =
                 if is_lagging { crate::replication::share::throttled(served, proposing).await } else { proposing.await }
@@ -367,31 +377,31 @@ impl Puller {
     }
 
     /// Reads and writes a stream until it ends.
-    fn talk(&mut self, stream: Box<dyn FrameStream>) {
+    fn run_stream(&mut self, stream: Box<dyn FrameStream>) {
         let (mut sink, source) = stream.split();
-        let (asks, mut waiting) = mpsc::channel::<Ask>(ASKS_MAX);
-        self.asks = Some(asks);
+        let (requests, mut waiting) = mpsc::channel::<Ask>(REQUESTS_MAX);
+        self.requests = Some(requests);
         let (events, number) = (self.events.clone(), self.stream);
         self.streams.spawn(async move {
             let sending = async {
-                while let Some(ask) = waiting.recv().await {
-                    if sink.send(ask.encode().into()).await.is_err() {
+                while let Some(request) = waiting.recv().await {
+                    if sink.send(request.encode().into()).await.is_err() {
                         break;
                     }
                 }
             };
             tokio::select! {
                 biased;
-                () = listen(source, &events, number) => {}
+                () = receive_all(source, &events, number) => {}
                 () = sending => {}
             }
-            let _ = events.send(Event::Said { stream: number, answer: None }).await;
+            let _ = events.send(Event::Received { stream: number, response: None }).await;
         });
     }
 }
 
 /// Returns the action, the origin and the reason for the audit log, or `None` if an alarm is not recorded.
-fn told(alarm: &Alarm) -> Option<(audit::Action, Origin, String)> {
+fn audit_fields(alarm: &Alarm) -> Option<(audit::Action, Origin, String)> {
     match alarm {
         Alarm::FromTheFuture { origin, ahead_ms, .. } => {
             Some((audit::Action::ClockQuarantine, *origin, format!("{ahead_ms} ms ahead of this region")))
@@ -407,13 +417,13 @@ fn told(alarm: &Alarm) -> Option<(audit::Action, Origin, String)> {
     }
 }
 
-async fn listen(mut source: Box<dyn FrameSource>, events: &mpsc::Sender<Event>, stream: u64) {
+async fn receive_all(mut source: Box<dyn FrameSource>, events: &mpsc::Sender<Event>, stream: u64) {
     while let Ok(Some(frame)) = source.receive().await {
-        let Ok(answer) = Answer::decode(&frame) else {
+        let Ok(response) = Answer::decode(&frame) else {
             tracing::warn!("a region sent an invalid response");
             return;
         };
-        if events.send(Event::Said { stream, answer: Some(answer) }).await.is_err() {
+        if events.send(Event::Received { stream, response: Some(response) }).await.is_err() {
             return;
         }
     }
@@ -434,9 +444,9 @@ mod tests {
     #[test]
     fn what_a_clock_or_a_broken_chain_does_is_recorded_and_what_heals_is_not() {
         let origin = Origin { region: RegionId::new(2), incarnation: 0 };
-        let action = |alarm: Alarm| told(&alarm).map(|(action, ..)| action);
+        let action = |alarm: Alarm| audit_fields(&alarm).map(|(action, ..)| action);
         let early = Alarm::FromTheFuture { origin, sequence: 7, ahead_ms: 90_000 };
-        assert_eq!(told(&early).unwrap().2, "90000 ms ahead of this region");
+        assert_eq!(audit_fields(&early).unwrap().2, "90000 ms ahead of this region");
         assert_eq!(action(early), Some(audit::Action::ClockQuarantine));
         assert_eq!(action(Alarm::BrokenChain { origin, sequence: 7 }), Some(audit::Action::ReplicationRefused));
         assert_eq!(action(Alarm::Hole { origin, expected: 1, found: 2 }), None);

@@ -1,7 +1,6 @@
-//! The share of a group's time that catching up with another region may take while clients use the group.
+//! Throttles catching up with another region to a quarter of a group's time while clients use the group.
 //!
-//! It is a quarter, because most of a step's work follows it: followers apply the entry, and all replicas flush and
-//! compact its rows.
+//! The share is small because most of a step's cost comes later: followers apply it, and rows are compacted.
 
 use std::time::Duration;
 use tokio::time::Instant;
@@ -9,8 +8,8 @@ use tokio::time::Instant;
 /// The longest pause. A step that would earn a longer one has mostly waited, for a disk or a quorum.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// Carries out a step, and pauses three times as long as it took if clients were served meanwhile. `served` counts
-/// their operations: the size of the group's audit log does, since changes of other regions add nothing to it.
+/// Runs a step, and pauses three times as long as it took if clients were served meanwhile. `served` counts their
+/// operations. Callers pass the size of the group's audit log, to which changes of other regions add nothing.
 pub(super) async fn throttled<T>(served: impl Fn() -> u64, step: impl Future<Output = T>) -> T {
     let (began, before) = (Instant::now(), served());
     let done = step.await;

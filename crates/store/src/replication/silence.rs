@@ -1,4 +1,4 @@
-//! Writes an audit log entry if another region has been silent for a while. Rules decide what follows from it.
+//! Writes an audit log entry if another region has been silent for a while, so that detection rules can act on it.
 
 use super::links::Links;
 use machine::command::Command;
@@ -10,10 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The interval at which links are checked.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
-/// A region whose link for group 0 has no stream for this long is silent. A restart of a node or of a region takes less
-/// time.
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// A region is silent once its link for group 0 has had no stream for this long. A restart takes less time.
 const SILENT_AFTER: Duration = Duration::from_secs(60);
 
 /// A link without a stream.
@@ -25,23 +23,23 @@ struct Silence {
 
 /// Runs until the node stops. Acts only while this node leads group 0, so that one node records each silence.
 pub async fn run(node: Arc<Node>, links: Arc<Links>) {
-    let first = GroupId::new(0);
+    let group_zero = GroupId::new(0);
     let mut silences: BTreeMap<RegionId, Silence> = BTreeMap::new();
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
-        if !node.data[&first].group.is_leader() {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        if !node.data[&group_zero].group.is_leader() {
             silences.clear();
             continue;
         }
         for peer in node.cluster.regions.iter().map(|region| region.id).filter(|id| *id != node.region.id) {
-            if links.views.lock().get(&(first, peer)).is_some_and(|link| link.connected) {
+            if links.views.lock().get(&(group_zero, peer)).is_some_and(|link| link.connected) {
                 silences.remove(&peer);
                 continue;
             }
             let silence = silences.entry(peer).or_insert(Silence { since: Instant::now(), is_recorded: false });
             if !silence.is_recorded && silence.since.elapsed() >= SILENT_AFTER {
                 // A failed proposal is repeated in the next round.
-                silence.is_recorded = record(&node, first, peer, silence.since.elapsed()).await;
+                silence.is_recorded = record(&node, group_zero, peer, silence.since.elapsed()).await;
             }
         }
     }
@@ -54,5 +52,5 @@ async fn record(node: &Node, group: GroupId, peer: RegionId, silent: Duration) -
         node: node.local.id,
         ..AuditDraft::new(audit::Action::ReplicationSilence)
     };
-    node.propose(group, &Command::Note(draft)).await.is_ok()
+    node.propose(group, &Command::Audit(draft)).await.is_ok()
 }

@@ -7,8 +7,9 @@
 //! - To *join* a piece is to merge it with the local state. The receiver may have writes that the source lacks, so a
 //!   snapshot cannot simply replace its state.
 //! - To *adopt* positions is to advance the receiver's version vector to them, as if it had applied those changes.
+//! - A region's *end* is its version vector once it can get no more changes of the receiver's earlier incarnations.
 //!
-//! 1. The receiver requests the piece at its cursor ([`ask`]), starting with the default cursor.
+//! 1. The receiver requests the piece at its cursor ([`pull`]), starting with the default cursor.
 //! 2. The source responds ([`answer`]) if it has reached the positions. It sends only tenants that both regions may
 //!    hold ([`scope`]).
 //! 3. The receiver verifies the piece and commits it through its own Raft log together with the next cursor ([`join`]).
@@ -23,7 +24,7 @@ use super::links::Links;
 use bytes::Bytes;
 use machine::Defect;
 use machine::command::Command;
-use machine::entry::Edition;
+use machine::compat::since;
 use machine::snapshot::{
     Cursor, Ends, Piece, Positions, Scope, SnapshotCommand, Summary, Transfer, Unsound, adoptable,
 };
@@ -44,16 +45,15 @@ const PIECE_WAIT: Duration = Duration::from_secs(30);
 /// The time to wait for other regions' snapshots if the first one lacks some tenants.
 const OTHERS_WAIT: Duration = Duration::from_secs(30);
 /// If nothing of a partition arrives for this long, the other links are busy with other partitions.
-const STANDSTILL: Duration = Duration::from_secs(3);
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const STALL_TIMEOUT: Duration = Duration::from_secs(3);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The reason why a snapshot was not joined completely. The next attempt continues where this one ended.
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotFailed {
-    /// The state of this node cannot be read.
     #[error("the state cannot be read: {0}")]
     Disk(#[from] io::Error),
-    /// The group cannot take a piece.
+    /// A piece could not be committed.
     #[error(transparent)]
     Group(#[from] ProposeFailed),
     /// No node of the other region has sent the next piece.
@@ -67,12 +67,11 @@ pub enum SnapshotFailed {
     Incomplete,
 }
 
-/// A request for a piece.
 #[derive(Serialize, Deserialize)]
 struct Request {
     partition: PartitionId,
     at: Cursor,
-    /// The changes that the source had when it sent the first piece. A node that has less cannot go on.
+    /// The changes that the source had when it sent the first piece. A node that lacks some refuses the request.
     seen: VersionVector,
 }
 
@@ -95,7 +94,7 @@ pub async fn answer(node: &Arc<Node>, links: &Links, peer: &Peer, request: &[u8]
     let (Request { partition, at, seen }, option) =
         with_option.or_else(|_| decode(request).map(|old| (old, None))).ok()?;
     if let Some(RequestOption::Ends(incarnation)) = option {
-        return inherit::answer(node, links, Origin::new(peer.region, incarnation), partition).await;
+        return inherit::serve_end(node, links, Origin::new(peer.region, incarnation), partition).await;
     }
     let machine = Arc::clone(&node.data.get(&partition.group(node.cluster.groups))?.machine);
     if !machine.vector(partition).covers(&seen) {
@@ -123,7 +122,7 @@ fn scope(node: &Node, partition: PartitionId, to: RegionId) -> Option<Scope> {
             let rules =
                 table.fields.iter().chain(&details.retired).flat_map(|field| match details.evolved.get(&field.id) {
                     // Each slot of a field merges by the rule that the field had then.
-                    Some(evolved) => evolved.slots.iter().map(|place| (place.id, place.merge)).collect(),
+                    Some(evolved) => evolved.slots.iter().map(|slot| (slot.id, slot.merge)).collect(),
                     None => vec![(field.id, field.merge)],
                 });
             // The receiver needs to know the fields with the merge rule `min` to join their values.
@@ -143,9 +142,9 @@ fn tenants_of(node: &Node, partition: PartitionId) -> Vec<Arc<Tenant>> {
 
 /// Joins a snapshot of a partition from another region. Continues where an earlier attempt ended.
 pub async fn fetch(node: &Node, from: RegionId, partition: PartitionId) -> Result<(), SnapshotFailed> {
-    let begun = node.data[&partition.group(node.cluster.groups)].machine.transfers(partition)?.remove(&from);
-    // If everything is joined and still not enough, the rest has to come from other regions.
-    if begun.is_none_or(|begun| begun.next.is_some() || has(node, partition, &begun)) {
+    let stored = node.data[&partition.group(node.cluster.groups)].machine.transfers(partition)?.remove(&from);
+    // Skips the transfer if one is complete but not adopted yet: the rest then has to come from other regions.
+    if stored.is_none_or(|stored| stored.next.is_some() || has_reached(node, partition, &stored)) {
         transfer(node, from, partition).await?;
     }
     adopt(node, from, partition).await
@@ -155,14 +154,15 @@ pub async fn fetch(node: &Node, from: RegionId, partition: PartitionId) -> Resul
 async fn transfer(node: &Node, from: RegionId, partition: PartitionId) -> Result<(), SnapshotFailed> {
     let group = partition.group(node.cluster.groups);
     let machine = &node.data[&group].machine;
-    let begun = machine.transfers(partition)?.remove(&from).filter(|begun| begun.next.is_some());
-    let mut transfer = begun.unwrap_or_else(|| Transfer::begin(machine.vector(partition)));
+    let stored = machine.transfers(partition)?.remove(&from).filter(|stored| stored.next.is_some());
+    let mut transfer = stored.unwrap_or_else(|| Transfer::begin(machine.vector(partition)));
     while let Some(at) = transfer.next.clone() {
         let is_first = at == Cursor::default();
-        let (mut piece, next) = ask(node, from, &Request { partition, at, seen: vector(&transfer.positions) }).await?;
+        let (mut piece, next) = pull(node, from, &Request { partition, at, seen: vector(&transfer.positions) }).await?;
         if is_first {
             transfer.positions.clone_from(&piece.positions);
         }
+        // A piece whose key range has too many local records is joined in parts. Only the last advances the cursor.
         while let Some(rest) = machine.split(&mut piece)? {
             join(node, group, from, std::mem::replace(&mut piece, rest), &transfer).await?;
         }
@@ -174,14 +174,14 @@ async fn transfer(node: &Node, from: RegionId, partition: PartitionId) -> Result
 
 /// Returns whether this region has reached a transfer's positions, so that nothing is left to adopt. Its own current
 /// origin always counts as reached.
-fn has(node: &Node, partition: PartitionId, transfer: &Transfer) -> bool {
+fn has_reached(node: &Node, partition: PartitionId, transfer: &Transfer) -> bool {
     let known = node.data[&partition.group(node.cluster.groups)].machine.vector(partition);
     let is_known = |(origin, sequence)| origin == node.region.origin() || known.get(origin) >= sequence;
     vector(&transfer.positions).iter().all(is_known)
 }
 
 /// Commits a piece together with the progress of its transfer. While clients use the group,
-/// [`throttled`](super::share::quarter) pauses afterwards, so that the transfer takes at most a quarter of its time.
+/// [`throttled`](super::share::throttled) pauses afterwards, so that the transfer takes at most a quarter of its time.
 async fn join(
     node: &Node,
     group: GroupId,
@@ -191,7 +191,7 @@ async fn join(
 ) -> Result<(), SnapshotFailed> {
     let command = SnapshotCommand::Join { from, piece, transfer: transfer.clone() };
     let served = || node.data[&group].machine.audit_head().0;
-    crate::replication::share::throttled(served, node.propose_and_see(group, &Command::Snapshot(command))).await?;
+    crate::replication::share::throttled(served, node.propose_and_apply(group, &Command::Snapshot(command))).await?;
     Ok(())
 }
 
@@ -200,61 +200,70 @@ async fn join(
 async fn adopt(node: &Node, from: RegionId, partition: PartitionId) -> Result<(), SnapshotFailed> {
     let (group, here) = (partition.group(node.cluster.groups), node.region.id);
     let (machine, until) = (&node.data[&group].machine, Instant::now() + OTHERS_WAIT);
-    let (mut ends, mut before, mut moved) = (Ends::new(), (BTreeMap::new(), VersionVector::new()), Instant::now());
+    // `before` is the last seen state of transfers and version vector, and `changed` the time at which it changed.
+    let (mut ends, mut before, mut changed) = (Ends::new(), (BTreeMap::new(), VersionVector::new()), Instant::now());
     loop {
         let (tenants, transfers) = (tenants_of(node, partition), machine.transfers(partition)?);
         let (tenants, known): (Vec<&Tenant>, _) =
             (tenants.iter().map(Arc::as_ref).collect(), machine.vector(partition));
+        // The positions up to which every tenant's data is here. Past all ends, content may be lost: that is audited.
         let positions = adoptable(&transfers, &tenants, here, &known, &ends);
         if !positions.is_empty() {
             let beyond = inherit::beyond(&positions, &tenants, here, &ends);
             if !beyond.is_empty() {
-                node.propose(group, &inherit::loss(node, partition, &beyond)).await?;
+                node.propose(group, &inherit::loss_entry(node, partition, &beyond)).await?;
             }
             let command = SnapshotCommand::Adopt { partition, positions };
-            node.propose_and_see(group, &Command::Snapshot(command)).await?;
+            node.propose_and_apply(group, &Command::Snapshot(command)).await?;
         }
-        let Some(joined) = transfers.get(&from).filter(|transfer| !has(node, partition, transfer)) else {
+        let Some(joined) = transfers.get(&from).filter(|transfer| !has_reached(node, partition, transfer)) else {
             return Ok(());
         };
         if Instant::now() >= until {
             return Err(SnapshotFailed::Incomplete);
         }
-        if inherit::lacks(node, &known, &vector(&joined.positions)) && node.control().edition >= Edition::Third {
+        // Changes of this region's earlier incarnations are missing. The ends tell how many of them still exist.
+        if inherit::lacks(node, &known, &vector(&joined.positions)) && node.control().edition >= since::INHERITANCE {
             let request = Request { partition, at: Cursor::default(), seen: VersionVector::new() };
-            inherit::ask(node, &encode(&(request, RequestOption::Ends(node.region.incarnation))).into(), &mut ends)
-                .await;
+            inherit::ask_ends(
+                node,
+                &encode(&(request, RequestOption::Ends(node.region.incarnation))).into(),
+                &mut ends,
+            )
+            .await;
         }
+        // A region that has changes of this region's earlier incarnations which no complete transfer from it covers.
         let unjoined = ends.iter().find_map(|(region, end)| {
             let whole = transfers.get(region).filter(|transfer| transfer.next.is_none());
-            let mut has = whole.map(|transfer| vector(&transfer.positions)).unwrap_or_default();
-            has.join(&known);
-            inherit::lacks(node, &has, end).then_some(*region)
+            let mut covered = whole.map(|transfer| vector(&transfer.positions)).unwrap_or_default();
+            covered.join(&known);
+            inherit::lacks(node, &covered, end).then_some(*region)
         });
         if (&transfers, &known) != (&before.0, &before.1) {
-            (before, moved) = ((transfers, known), Instant::now());
-        } else if let Some(region) = unjoined.filter(|_| moved.elapsed() >= STANDSTILL) {
+            (before, changed) = ((transfers, known), Instant::now());
+        } else if let Some(region) = unjoined.filter(|_| changed.elapsed() >= STALL_TIMEOUT) {
             transfer(node, region, partition).await?;
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Asks the nodes of a region in turn for a piece, until one passes verification. Returns it with the next cursor.
-async fn ask(node: &Node, region: RegionId, request: &Request) -> Result<(Piece, Option<Cursor>), SnapshotFailed> {
-    let has_summary = node.control().edition >= Edition::Third;
+async fn pull(node: &Node, region: RegionId, request: &Request) -> Result<(Piece, Option<Cursor>), SnapshotFailed> {
+    let has_summary = node.control().edition >= since::INHERITANCE;
     let bytes = Bytes::from(if has_summary { encode(&(request, RequestOption::Summary)) } else { encode(request) });
-    let read = |answer: &[u8]| match has_summary {
-        true => decode::<(Piece, Option<Cursor>, Summary)>(answer).map(|(piece, next, sum)| (piece, next, Some(sum))),
-        false => decode(answer).map(|(piece, next)| (piece, next, None)),
+    let read = |response: &[u8]| match has_summary {
+        true => decode::<(Piece, Option<Cursor>, Summary)>(response).map(|(piece, next, sum)| (piece, next, Some(sum))),
+        false => decode(response).map(|(piece, next)| (piece, next, None)),
     };
     let mut failure = SnapshotFailed::Silent;
     for to in nodes_of(node, region) {
-        let answer = node.world.link.call(to, Service::Pull, bytes.clone(), PIECE_WAIT).await;
-        match answer.and_then(|answer| read(&answer).map_err(|_| LinkError::Refused(to))) {
+        let response = node.world.link.call(to, Service::Pull, bytes.clone(), PIECE_WAIT).await;
+        match response.and_then(|response| read(&response).map_err(|_| LinkError::Refused(to))) {
             Ok((piece, ..)) if !is_permitted(node, &piece, request.partition) => {
                 tracing::warn!(%to, "a node of another region sent a piece that was not requested");
             }
+            // A bug that tests plant.
             Ok((piece, next, _)) if node.home().machine.has(Defect::SnapshotSkips) => return Ok((piece, next)),
             // The source's cursor is ignored: that of older releases skips records.
             Ok((mut piece, _, summary)) => match piece.verify(&request.at, summary) {
@@ -267,7 +276,7 @@ async fn ask(node: &Node, region: RegionId, request: &Request) -> Result<(Piece,
     Err(failure)
 }
 
-/// The receiver enforces data residency too: a piece has data of one tenant only, which may be here.
+/// The receiver enforces data residency too: a piece must have data of at most one tenant, which is allowed here.
 fn is_permitted(node: &Node, piece: &Piece, partition: PartitionId) -> bool {
     let control = node.control();
     let tenants: BTreeSet<TenantId> = piece.tenants().collect();

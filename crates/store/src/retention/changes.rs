@@ -1,10 +1,10 @@
-//! Truncates the change log: changes are purged once all regions have them and the period for change-feed consumers has
-//! passed, and after a longer time in any case. A region that lacks them then gets a snapshot.
+//! Truncates the change log. Changes are purged after `Kept::Changes` (the period for change-feed consumers) if all
+//! regions have them, else after `Kept::MissingChanges`. A region that lacks them then gets a snapshot.
 
 use super::Consumers;
 use super::round::{RetentionError, cutoff, held};
 use machine::control::retention::Kept;
-use machine::forget::ForgetCommand;
+use machine::forget::PurgeCommand;
 use machine::values::ProgressOfRegions;
 use model::{Origin, PartitionId, TenantId};
 use replica::{DataGroup, Node};
@@ -18,16 +18,16 @@ use tokio::time::Instant;
 #[derive(Default)]
 pub(super) struct Ages(BTreeMap<(PartitionId, Origin, Kept), Age>);
 
-/// Two marks in the changes of an origin.
+/// Two samples of an origin's last sequence number, each with the time at which it was taken.
 struct Age {
-    /// The last change that is known to be over, and a time at which it was here.
+    /// The older sample: changes up to it have expired.
     cutoff: (u64, Instant),
-    /// A later one, with a time at which it was here.
+    /// The newer sample, which becomes `cutoff` once it is old enough.
     next: (u64, Instant),
 }
 
 impl Ages {
-    /// Returns a change that has been here for longer than `time`, or 0. It lags by that time at most.
+    /// Returns a sequence number that has been here for longer than `time`, or 0. It lags by `time` at most.
     fn last_expired(&mut self, key: (PartitionId, Origin, Kept), head: u64, time: Duration) -> u64 {
         let now = Instant::now();
         let age = self.0.entry(key).or_insert(Age { cutoff: (0, now), next: (head, now) });
@@ -51,19 +51,23 @@ pub(super) async fn purge(
             continue;
         }
         for (origin, position) in positions {
+            // The last sequence number that is older than a period, by its stamp or by its time on this node.
             let mut last_expired = |kept| -> io::Result<u64> {
                 let time = Duration::from_millis(node.control().retention.time_ms(kept));
                 let stamped = data.machine.last_before(partition, origin, position, cutoff(node, kept))?;
                 Ok(ages.last_expired((partition, origin, kept), position.sequence, time).max(stamped.unwrap_or(0)))
             };
-            let (followed, missed) = (last_expired(Kept::Changes)?, last_expired(Kept::MissingChanges)?);
-            if followed == 0 {
+            let (past_feed, past_limit) = (last_expired(Kept::Changes)?, last_expired(Kept::MissingChanges)?);
+            if past_feed == 0 {
                 continue;
             }
-            let mut last = followed.min(everywhere(node, &progress, partition, origin)).max(missed);
+            // Purges up to `last`: changes past the feed's period that all regions have, and all past the other period.
+            // The platform's changes also stay for the period of events, and until the SIEM has read them.
+            let mut last = past_feed.min(replicated_upto(node, &progress, partition, origin)).max(past_limit);
             if partition == node.cluster.partition(TenantId::PLATFORM) {
                 last = last.min(consumers.unneeded_changes(origin, last_expired(Kept::Events)?)?);
             }
+            // Proposes nothing if the oldest stored change is later than that.
             if data.machine.changes_after(partition, origin, 0, 1)?.iter().any(|first| first.header.sequence <= last) {
                 upto.push((partition, origin, last));
             }
@@ -72,11 +76,11 @@ pub(super) async fn purge(
     if upto.is_empty() {
         return Ok(());
     }
-    crate::retention::round::purge(node, data, ForgetCommand::Changes(upto)).await
+    crate::retention::round::purge(node, data, PurgeCommand::Changes(upto)).await
 }
 
 /// Returns the last change of an origin that every other region has on disk.
-fn everywhere(node: &Node, progress: &ProgressOfRegions, partition: PartitionId, origin: Origin) -> u64 {
+fn replicated_upto(node: &Node, progress: &ProgressOfRegions, partition: PartitionId, origin: Origin) -> u64 {
     let others = node.cluster.regions.iter().filter(|region| region.id != node.region.id);
     let has = |region: &model::cluster::Region| {
         progress.get(&region.id).and_then(|partitions| partitions.get(&partition)).map_or(0, |known| known.get(origin))

@@ -6,7 +6,7 @@ use audit::tile::WIDTH;
 use machine::control::ControlCommand;
 use machine::control::retention::Kept;
 use machine::draft::AuditDraft;
-use machine::forget::ForgetCommand;
+use machine::forget::PurgeCommand;
 use machine::keys;
 use machine::log_writer::first_entry;
 use replica::{DataGroup, Node};
@@ -20,8 +20,8 @@ pub(super) async fn purge(node: &Node, data: &DataGroup, now_ms: u64) -> Result<
         return Ok(());
     }
     let size = data.machine.audit_head().0;
-    if let Some(before) = outdated(node, &*data.machine.read_space(), size, now_ms)? {
-        crate::retention::round::purge(node, data, ForgetCommand::Entries(before, draft(node))).await?;
+    if let Some(before) = first_kept(node, &*data.machine.read_space(), size, now_ms)? {
+        crate::retention::round::purge(node, data, PurgeCommand::Entries(before, draft(node))).await?;
     }
     Ok(())
 }
@@ -31,15 +31,15 @@ pub(super) async fn purge_of_control(node: &Node, now_ms: u64) -> Result<(), Ret
     if !node.control().retention.holds.is_empty() {
         return Ok(());
     }
-    if let Some(before) = outdated(node, &*machine.read_space(), machine.audit_head().0, now_ms)? {
+    if let Some(before) = first_kept(node, &*machine.read_space(), machine.audit_head().0, now_ms)? {
         node.propose_control(&ControlCommand::Truncate { before, draft: draft(node) }).await?;
     }
     Ok(())
 }
 
-/// Returns the first entry that is kept, if a whole bundle before it can go. Entries are nearly in the order of their
-/// times.
-fn outdated(node: &Node, space: &dyn StateStore, size: u64, now_ms: u64) -> io::Result<Option<u64>> {
+/// Returns the first unexpired entry, if at least a whole tile precedes it. A binary search is good enough, because
+/// entries are nearly in time order.
+fn first_kept(node: &Node, space: &dyn StateStore, size: u64, now_ms: u64) -> io::Result<Option<u64>> {
     let (since_ms, first) = (cutoff_at(node, Kept::AuditLog, now_ms).wall_ms(), first_entry(space)?);
     let (mut low, mut high) = (first, size.saturating_sub(1));
     while low < high {

@@ -1,36 +1,37 @@
-//! Removes received events once every archive of the region and detection are past them.
+//! Purges received events that have expired, once all archives of the region and detection have read them.
 
 use super::Consumers;
 use super::round::{RetentionError, cutoff};
+use machine::compat::since;
 use machine::control::retention::Kept;
-use machine::forget::ForgetCommand;
+use machine::forget::PurgeCommand;
 use replica::{DataGroup, Node};
 use std::io;
 
-/// Tells the first event that this node still has to archive, if it has changed.
-pub(super) async fn tell(node: &Node, consumers: &dyn Consumers) -> Result<(), RetentionError> {
+/// Reports the first event that this node still has to archive, if it has changed.
+pub(super) async fn report_position(node: &Node, consumers: &dyn Consumers) -> Result<(), RetentionError> {
     let event = consumers.first_event_for_node();
     let home = node.home();
-    if home.machine.needs()?.get(&node.local.id) == Some(&event) || !home.machine.is_past_first()? {
+    if home.machine.needs()?.get(&node.local.id) == Some(&event) || home.machine.edition()? < since::MANAGEMENT {
         return Ok(());
     }
-    crate::retention::round::purge(node, home, ForgetCommand::Needs { node: node.local.id, event }).await
+    crate::retention::round::purge(node, home, PurgeCommand::Needs { node: node.local.id, event }).await
 }
 
 pub(super) async fn purge(node: &Node, consumers: &dyn Consumers, data: &DataGroup) -> Result<(), RetentionError> {
+    // An event stays if a node has yet to archive it (`needs`), a leased task has yet to read it, or it is unexpired.
     let needs = data.machine.needs()?;
-    let archived = node.region.nodes.iter().map(|place| needs.get(&place.id).copied().unwrap_or(0)).min();
+    let archived = node.region.nodes.iter().map(|member| needs.get(&member.id).copied().unwrap_or(0)).min();
     let before =
-        archived.unwrap_or(0).min(consumers.first_event_for_region()?).min(first_since(node, consumers, data)?);
+        archived.unwrap_or(0).min(consumers.first_event_for_region()?).min(first_unexpired(node, consumers, data)?);
     if data.machine.events(0, 1)?.first().is_some_and(|(first, _)| *first < before) {
-        crate::retention::round::purge(node, data, ForgetCommand::Events(before)).await?;
+        crate::retention::round::purge(node, data, PurgeCommand::Events(before)).await?;
     }
     Ok(())
 }
 
-/// Returns the first event that was received when events are still kept. Events are stored nearly in the order in which
-/// they are received.
-fn first_since(node: &Node, consumers: &dyn Consumers, data: &DataGroup) -> io::Result<u64> {
+/// Returns the first unexpired event. A binary search is good enough: events are nearly in order of receipt.
+fn first_unexpired(node: &Node, consumers: &dyn Consumers, data: &DataGroup) -> io::Result<u64> {
     let since_ms = cutoff(node, Kept::Events).wall_ms();
     let (mut low, mut high) =
         (data.machine.events(0, 1)?.first().map_or(0, |(first, _)| *first), data.machine.event_next());

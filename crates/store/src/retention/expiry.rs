@@ -1,7 +1,7 @@
-//! Deletes the records of destroyed tables, and those that nobody has changed for as long as their table keeps them.
+//! Deletes the records of destroyed tables, and records that were last changed before their table's retention period.
 //!
-//! Another region may have changed a record without this one knowing. So all regions first stop writing to the records
-//! in question, and their earlier writes arrive here.
+//! Another region may have changed a record without this one knowing. So a fence first stops all regions from writing
+//! to the expired records, and waits for their earlier writes. The `Defect` branch is a bug that tests plant.
 
 use super::decide::is_destroyed;
 use super::round::{RetentionError, purge};
@@ -10,52 +10,53 @@ use machine::Defect;
 use machine::control::destroy::Discarded;
 use machine::draft::AuditDraft;
 use machine::fence::Fence;
-use machine::forget::{Expired, ForgetCommand};
+use machine::forget::{Expired, PurgeCommand};
 use model::{Hlc, TableId, TenantId, limit};
 use replica::{DataGroup, Node};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The time before which all records of a destroyed table were changed.
-const EVER: Hlc = Hlc::from_bits(u64::MAX);
+/// The cutoff of a destroyed table: all its records have expired.
+const END_OF_TIME: Hlc = Hlc::from_bits(u64::MAX);
 
 /// The expiry of one round.
 pub(super) struct Expiry<'a> {
     node: &'a Node,
     data: &'a DataGroup,
     now_ms: u64,
-    /// The fences that stand in all regions.
+    /// The cutoffs of the fences that all regions have confirmed.
     fenced: BTreeMap<(TenantId, TableId), Hlc>,
-    /// The tenants of which a region does not respond.
-    waiting: BTreeSet<TenantId>,
+    /// The tenants with a region that did not confirm a fence. They are skipped for the rest of the round.
+    unreachable: BTreeSet<TenantId>,
 }
 
 impl<'a> Expiry<'a> {
     pub fn new(node: &'a Node, data: &'a DataGroup, now_ms: u64) -> Self {
-        Self { node, data, now_ms, fenced: BTreeMap::new(), waiting: BTreeSet::new() }
+        Self { node, data, now_ms, fenced: BTreeMap::new(), unreachable: BTreeSet::new() }
     }
 
     /// Returns the time before which a table's records have expired, if this region deletes them.
-    pub fn before(&self, tenant: TenantId, table: TableId) -> Option<Hlc> {
+    pub fn cutoff(&self, tenant: TenantId, table: TableId) -> Option<Hlc> {
         let control = self.node.control();
         let is_home = home::of(self.node, control.tenants.get(&tenant)?) == self.node.region.id;
         if !is_home || control.retention.holds.contains_key(&tenant) {
             return None;
         }
         if is_destroyed(self.node, Discarded::Table(tenant, table)) {
-            return Some(EVER);
+            return Some(END_OF_TIME);
         }
         Some(Hlc::new(self.now_ms.saturating_sub(*control.retention.tables.get(&(tenant, table))?), 0))
     }
 
-    /// Deletes those of the records that have expired, unless a region keeps them waiting.
+    /// Deletes the records in `keys` that have expired, unless a region does not confirm the fence.
     pub async fn delete(&mut self, tenant: TenantId, table: TableId, keys: &[String]) -> Result<(), RetentionError> {
         let is_early = self.data.machine.has(Defect::ExpiryEarly);
         for keys in keys.chunks(limit::TRANSACTION_OPERATIONS_MAX) {
-            let Some(before) = self.before(tenant, table) else { break };
-            let command = if before == EVER || is_early {
-                ForgetCommand::Records(self.expired(tenant, table, before, keys))
-            } else if self.fence(tenant, table, before).await && self.before(tenant, table) == Some(before) {
-                ForgetCommand::Expire(self.expired(tenant, table, before, keys))
+            let Some(before) = self.cutoff(tenant, table) else { break };
+            // A destroyed table takes no writes, so it needs no fence. A hold or a new period may arrive during one.
+            let command = if before == END_OF_TIME || is_early {
+                PurgeCommand::Records(self.expired(tenant, table, before, keys))
+            } else if self.fence(tenant, table, before).await && self.cutoff(tenant, table) == Some(before) {
+                PurgeCommand::Expire(self.expired(tenant, table, before, keys))
             } else {
                 break;
             };
@@ -64,15 +65,15 @@ impl<'a> Expiry<'a> {
         Ok(())
     }
 
-    /// Returns whether no region writes to records that were last changed before a time.
+    /// Raises a fence for records last changed before `before`. Returns whether all regions have confirmed it.
     async fn fence(&mut self, tenant: TenantId, table: TableId, before: Hlc) -> bool {
         if self.fenced.get(&(tenant, table)) == Some(&before) {
             return true;
         }
         let owner = self.node.control().tenants.get(&tenant).cloned();
-        let Some(owner) = owner.filter(|_| !self.waiting.contains(&tenant)) else { return false };
+        let Some(owner) = owner.filter(|_| !self.unreachable.contains(&tenant)) else { return false };
         if !fence::raise(self.node, &owner, Fence::Expiry(table, before)).await.is_empty() {
-            self.waiting.insert(tenant);
+            self.unreachable.insert(tenant);
             return false;
         }
         self.fenced.insert((tenant, table), before);
@@ -84,10 +85,10 @@ impl<'a> Expiry<'a> {
         let owner = control.tenants.get(&tenant);
         let known = control.all_tables(tenant).find(|known| known.id == table);
         let name = owner.map_or_else(|| tenant.to_string(), |owner| owner.name.clone());
-        let of_table = known.map_or_else(|| table.to_string(), |table| table.name.clone());
+        let table_name = known.map_or_else(|| table.to_string(), |table| table.name.clone());
         let draft = AuditDraft {
             tenant: Some(name.clone()),
-            resource: Some(format!("tenants/{name}/tables/{of_table}")),
+            resource: Some(format!("tenants/{name}/tables/{table_name}")),
             node: self.node.local.id,
             ..AuditDraft::new(audit::Action::RecordExpire)
         };

@@ -1,4 +1,4 @@
-//! Retention: the periods for which data is kept, legal holds, the task that purges expired data, and erasure.
+//! Retention periods, legal holds, the purging of expired data, and erasure. Start at [`task`] and [`erasure`].
 
 mod changes;
 mod decide;
@@ -29,7 +29,6 @@ pub struct Retention {
 }
 
 impl Retention {
-    /// Creates the topic on a node.
     pub fn new(node: Arc<Node>, consumers: Arc<dyn Consumers>, backups_kept_ms: Option<u64>) -> Self {
         Self { node, consumers, backups_kept_ms }
     }

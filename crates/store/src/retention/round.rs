@@ -1,8 +1,8 @@
-//! The steps that all parts of a retention round share.
+//! The error type, proposals and cutoff times that all parts of a retention round share.
 
 use machine::command::Command;
 use machine::control::retention::Kept;
-use machine::forget::ForgetCommand;
+use machine::forget::PurgeCommand;
 use model::{Hlc, PartitionId};
 use replica::raft::batch::ProposeFailed;
 use replica::{DataGroup, Node};
@@ -18,8 +18,8 @@ pub(super) enum RetentionError {
     Refused(#[from] ProposeFailed),
 }
 
-pub(super) async fn purge(node: &Node, data: &DataGroup, command: ForgetCommand) -> Result<(), RetentionError> {
-    node.propose(data.group.id(), &Command::Forget(command)).await?;
+pub(super) async fn purge(node: &Node, data: &DataGroup, command: PurgeCommand) -> Result<(), RetentionError> {
+    node.propose(data.group.id(), &Command::Purge(command)).await?;
     Ok(())
 }
 
@@ -28,12 +28,12 @@ pub(super) fn cutoff(node: &Node, kept: Kept) -> Hlc {
     cutoff_at(node, kept, node.world.clock.wall_ms())
 }
 
-/// Returns the time before which data of a kind was over at a moment.
+/// Like [`cutoff`], as of `now_ms`.
 pub(super) fn cutoff_at(node: &Node, kept: Kept, now_ms: u64) -> Hlc {
     Hlc::new(now_ms.saturating_sub(node.control().retention.time_ms(kept)), 0)
 }
 
-/// Returns the partitions with tenants under a legal hold. Nothing of them is removed.
+/// Returns the partitions with tenants under a legal hold. Their change logs are not truncated.
 pub(super) fn held(node: &Node) -> BTreeSet<PartitionId> {
     node.control().retention.holds.keys().map(|tenant| node.cluster.partition(*tenant)).collect()
 }

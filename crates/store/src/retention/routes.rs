@@ -2,11 +2,11 @@
 
 use super::Retention;
 use api::ApiResult;
-use api::extract::{InTenant, Json, NoQuery, State, Who};
+use api::extract::{InTenant, Json, NoQuery, State};
 use api::openapi::parameters::TenantDoc;
 use api::problem::Problem;
 use api::response::json;
-use api::types::{ErasureList, ErasureView, NewErasure, RetentionChanges, RetentionView, TenantView};
+use api::types::{ErasureList, ErasureView, NewErasure, RetentionChanges, RetentionView, TenantView, Who};
 use axum::response::Response;
 use http::StatusCode;
 use std::sync::Arc;
@@ -16,7 +16,6 @@ use utoipa_axum::routes;
 /// The highest number of tables, and of holds, in one request.
 const CHANGES_MAX: usize = 128;
 
-/// Returns the routes of this file.
 pub fn router() -> OpenApiRouter<Arc<Retention>> {
     OpenApiRouter::new()
         .routes(routes!(delete_tenant))
@@ -30,35 +29,35 @@ pub fn router() -> OpenApiRouter<Arc<Retention>> {
 ///
 /// Its users cannot log in any more, and nobody sees its data. It can be restored until `begins_ms`; then everything is
 /// erased. Its name is never given to another tenant.
-#[utoipa::path(delete, path = "/v1/tenants/{tenant}", tag = "tenants", security(("session" = [])),
-    params(TenantDoc), responses((status = 202, body = ErasureView)))]
+#[utoipa::path(delete, path = "/v1/tenants/{tenant}", tag = "tenants", params(TenantDoc),
+    responses((status = 202, body = ErasureView)))]
 async fn delete_tenant(
     topic: State<Retention>,
     who: Who,
     InTenant(tenant): InTenant,
     _: NoQuery,
 ) -> ApiResult<Response> {
-    json(StatusCode::ACCEPTED, &topic.delete_tenant(&who.caller, &who.session, &tenant).await?)
+    json(StatusCode::ACCEPTED, &topic.delete_tenant(&who, &tenant).await?)
 }
 
 /// Restore a deleted tenant
-#[utoipa::path(post, path = "/v1/tenants/{tenant}/restore", tag = "tenants", security(("session" = [])),
-    params(TenantDoc), responses((status = 200, body = TenantView)))]
+#[utoipa::path(post, path = "/v1/tenants/{tenant}/restore", tag = "tenants", params(TenantDoc),
+    responses((status = 200, body = TenantView)))]
 async fn restore_tenant(
     topic: State<Retention>,
     who: Who,
     InTenant(tenant): InTenant,
     _: NoQuery,
 ) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.restore_tenant(&who.caller, &who.session, &tenant).await?)
+    json(StatusCode::OK, &topic.restore_tenant(&who, &tenant).await?)
 }
 
 /// Erase records
 ///
 /// Deletes the records in all regions, with their earlier versions and their old and new values in the audit log. This
 /// cannot be undone. The entries of the audit log stay, with the keys of the records.
-#[utoipa::path(post, path = "/v1/tenants/{tenant}/erasures", tag = "tenants", security(("session" = [])),
-    params(TenantDoc), request_body = NewErasure, responses((status = 202, body = ErasureView)))]
+#[utoipa::path(post, path = "/v1/tenants/{tenant}/erasures", tag = "tenants", params(TenantDoc),
+    request_body = NewErasure, responses((status = 202, body = ErasureView)))]
 async fn erase(
     topic: State<Retention>,
     who: Who,
@@ -66,30 +65,28 @@ async fn erase(
     _: NoQuery,
     request: Json<NewErasure>,
 ) -> ApiResult<Response> {
-    json(StatusCode::ACCEPTED, &topic.erase(&who.caller, &who.session, &tenant, request.value).await?)
+    json(StatusCode::ACCEPTED, &topic.erase(&who, &tenant, request.value).await?)
 }
 
 /// List erasures
 ///
 /// Each one says which region has removed what, and until when backups have the data.
-#[utoipa::path(get, path = "/v1/erasures", tag = "tenants", security(("session" = [])),
-    responses((status = 200, body = ErasureList)))]
+#[utoipa::path(get, path = "/v1/erasures", tag = "tenants", responses((status = 200, body = ErasureList)))]
 async fn erasures(topic: State<Retention>, who: Who, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.erasures(&who.caller, &who.session).await?)
+    json(StatusCode::OK, &topic.erasures(&who).await?)
 }
 
 /// Get the retention periods and legal holds
-#[utoipa::path(get, path = "/v1/retention", tag = "cluster", security(("session" = [])),
-    responses((status = 200, body = RetentionView)))]
+#[utoipa::path(get, path = "/v1/retention", tag = "cluster", responses((status = 200, body = RetentionView)))]
 async fn retention(topic: State<Retention>, who: Who, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.retention(&who.caller, &who.session).await?)
+    json(StatusCode::OK, &topic.retention(&who).await?)
 }
 
 /// Change retention periods and legal holds
 ///
 /// Data that has expired is removed within minutes and cannot be undone. A legal hold overrides every period.
-#[utoipa::path(patch, path = "/v1/retention", tag = "cluster", security(("session" = [])),
-    request_body = RetentionChanges, responses((status = 200, body = RetentionView)))]
+#[utoipa::path(patch, path = "/v1/retention", tag = "cluster", request_body = RetentionChanges,
+    responses((status = 200, body = RetentionView)))]
 async fn change_retention(
     topic: State<Retention>,
     who: Who,
@@ -100,5 +97,5 @@ async fn change_retention(
     if changes.tables.len() > CHANGES_MAX || changes.holds.len() > CHANGES_MAX {
         return Err(Problem::invalid("", format!("at most {CHANGES_MAX} tables and as many holds")));
     }
-    json(StatusCode::OK, &topic.change_retention(&who.caller, &who.session, changes).await?)
+    json(StatusCode::OK, &topic.change_retention(&who, changes).await?)
 }

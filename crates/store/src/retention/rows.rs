@@ -3,22 +3,21 @@
 use super::records::Sweep;
 use super::round::{RetentionError, cutoff_at, purge};
 use machine::control::retention::Kept;
-use machine::forget::ForgetCommand;
+use machine::forget::PurgeCommand;
 use replica::{DataGroup, Node};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The number of rows that are read at once.
 const ROWS: usize = 1_000;
 /// The time that one round spends on results of requests.
-const WORK: Duration = Duration::from_secs(2);
+const TIME_BUDGET: Duration = Duration::from_secs(2);
 
 pub(super) async fn purge_requests(node: &Node, data: &DataGroup, sweep: &mut Sweep) -> Result<(), RetentionError> {
-    let (now_ms, until) = (node.world.clock.wall_ms(), Instant::now() + WORK);
+    let (now_ms, until) = (node.world.clock.wall_ms(), Instant::now() + TIME_BUDGET);
     loop {
         let (requests, next) = data.machine.outdated_requests(&sweep.request, now_ms, ROWS)?;
         if !requests.is_empty() {
-            purge(node, data, ForgetCommand::Requests(requests)).await?;
+            purge(node, data, PurgeCommand::Requests(requests)).await?;
         }
         let is_end = next.is_none();
         sweep.request = next.unwrap_or_default();
@@ -31,11 +30,11 @@ pub(super) async fn purge_requests(node: &Node, data: &DataGroup, sweep: &mut Sw
 
 pub(super) async fn purge_conflicts(node: &Node, data: &DataGroup, now_ms: u64) -> Result<(), RetentionError> {
     let (control, before) = (node.control(), cutoff_at(node, Kept::Conflicts, now_ms));
-    let is_here =
+    let may_purge =
         |tenant| node.cluster.group(tenant) == data.group.id() && !control.retention.holds.contains_key(&tenant);
-    for tenant in control.tenants.keys().copied().filter(|tenant| is_here(*tenant)) {
+    for tenant in control.tenants.keys().copied().filter(|tenant| may_purge(*tenant)) {
         if data.machine.has_conflicts_before(tenant, before)? {
-            purge(node, data, ForgetCommand::Conflicts(tenant, before)).await?;
+            purge(node, data, PurgeCommand::Conflicts(tenant, before)).await?;
         }
     }
     Ok(())

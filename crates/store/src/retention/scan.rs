@@ -7,14 +7,14 @@ use std::io;
 use std::ops::Bound;
 use std::time::Duration;
 
-/// The number of rows that are read at once.
+/// The maximum number of rows in one scan.
 pub(super) const ROWS: usize = 1_000;
 
-/// The size in bytes at which reading rows at once ends.
+/// The maximum size of one scan, in bytes.
 pub(super) const ROWS_BYTES: usize = 1 << 20;
 
 /// The time that one round spends on records, and on versions. The next round continues.
-pub(super) const WORK: Duration = Duration::from_secs(5);
+pub(super) const TIME_BUDGET: Duration = Duration::from_secs(5);
 
 pub(super) type Rows = Vec<(Vec<u8>, Vec<u8>)>;
 
@@ -32,6 +32,6 @@ pub(super) fn is_end(rows: &Rows) -> bool {
     rows.len() < ROWS && rows.iter().map(|(_, row)| row.len()).sum::<usize>() < ROWS_BYTES
 }
 
-pub(super) fn record(row: &[u8]) -> io::Result<Record> {
+pub(super) fn decode_record(row: &[u8]) -> io::Result<Record> {
     decode(row).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
 }

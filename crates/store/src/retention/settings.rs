@@ -1,13 +1,13 @@
-//! Requests on retention: what is kept, and for how long.
+//! Handlers that read and change retention periods and legal holds.
 
 use super::Retention;
 use api::ApiResult;
 use api::problem::{Problem, Violation};
-use api::types::{Caller, LegalHold, LogRetention, RetentionChanges, RetentionView, TableRetention as TableView};
-use identity::{Action, Session};
+use api::types::{LegalHold, LogRetention, RetentionChanges, RetentionView, TableRetention as TableView, Who};
+use identity::Action;
+use machine::compat::since;
 use machine::control::retention::{Kept, RetentionChange};
 use machine::control::{ControlCommand, ControlOutcome};
-use machine::entry::Edition;
 use model::cluster::Environment;
 use model::duration::DAY_MS;
 use model::{Table, TenantId};
@@ -21,31 +21,24 @@ const REASON_BYTES_MAX: usize = 2048;
 const RESOURCE: &str = "retention";
 
 impl Retention {
-    /// Returns what is kept, and for how long.
-    pub async fn retention(&self, caller: &Caller, session: &Session) -> ApiResult<RetentionView> {
-        self.node.permit(caller, session, Action::ClusterRead, TenantId::PLATFORM, RESOURCE).await?;
-        self.node.viewed(caller, session, RESOURCE).await?;
+    pub async fn retention(&self, who: &Who) -> ApiResult<RetentionView> {
+        self.node.permit(who, Action::ClusterRead, TenantId::PLATFORM, RESOURCE).await?;
+        self.node.viewed(who, RESOURCE).await?;
         Ok(self.retention_view())
     }
 
-    /// Changes it: all changes or none.
-    pub async fn change_retention(
-        &self,
-        caller: &Caller,
-        session: &Session,
-        changes: RetentionChanges,
-    ) -> ApiResult<RetentionView> {
-        self.node.permit(caller, session, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
+    /// Applies all of the changes or none.
+    pub async fn change_retention(&self, who: &Who, changes: RetentionChanges) -> ApiResult<RetentionView> {
+        self.node.permit(who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
         self.node.require_upgraded()?;
         let values = serde_json::json!({
             "logs": changes.logs, "tables": changes.tables, "holds": changes.holds,
         });
         let changes = self.retention_changes(changes)?;
-        let draft = self.node.draft(caller, session, audit::Action::RetentionUpdate);
+        let draft = self.node.draft(who, audit::Action::RetentionUpdate);
         let draft = described(draft, RESOURCE.into(), &values);
         match self.node.command(&ControlCommand::Retain { changes, draft }, "retention").await? {
             ControlOutcome::Noted => Ok(self.retention_view()),
-            ControlOutcome::Invalid(reason) => Err(Problem::conflict(reason)),
             other => Err(internal("a change of retention had an unexpected result", &format!("{other:?}"))),
         }
     }
@@ -81,11 +74,11 @@ impl Retention {
         }
     }
 
-    /// Converts the requested changes. The error lists all faults.
+    /// Converts the requested changes. The error lists all violations.
     fn retention_changes(&self, request: RetentionChanges) -> ApiResult<Vec<RetentionChange>> {
         let control = self.node.control();
         let (mut changes, mut violations) = (Vec::new(), Vec::new());
-        let mut take = |at: String, change: Result<RetentionChange, String>| match change {
+        let mut add = |at: String, change: Result<RetentionChange, String>| match change {
             Ok(change) => changes.push(change),
             Err(message) => violations.push(Violation { at, message }),
         };
@@ -94,14 +87,14 @@ impl Retention {
             let names = || Kept::ALL.map(Kept::name).join(", ");
             let change = kept.ok_or_else(|| format!("unknown; there are {}", names())).and_then(|kept| {
                 let (least, most) = (self.least_ms(kept) / 1_000, DAYS_MAX * DAY_MS / 1_000);
-                let is_fine = (least..=most).contains(&seconds);
-                is_fine
+                let is_in_range = (least..=most).contains(&seconds);
+                is_in_range
                     .then(|| RetentionChange::Time(kept, seconds * 1_000))
                     .ok_or(format!("{least} to {most} seconds"))
             });
-            take(format!("logs.{name}"), change);
+            add(format!("logs.{name}"), change);
         }
-        for (place, TableView { tenant, table, days, seconds }) in request.tables.into_iter().enumerate() {
+        for (index, TableView { tenant, table, days, seconds }) in request.tables.into_iter().enumerate() {
             let owner = control.tenant(&tenant).filter(|owner| owner.id != TenantId::PLATFORM);
             let found: Option<(TenantId, &Table)> = owner.and_then(|owner| Some((owner.id, owner.table(&table)?)));
             let least_ms = self.least_ms(Kept::DroppedTables);
@@ -114,20 +107,20 @@ impl Retention {
                 }
                 (Some((tenant, table)), ms) => Ok(RetentionChange::Table(tenant, table.id, ms)),
             };
-            take(format!("tables[{place}]"), change);
+            add(format!("tables[{index}]"), change);
         }
-        for (place, LegalHold { tenant, reason }) in request.holds.into_iter().enumerate() {
-            let is_long = |reason: &String| reason.trim().is_empty() || reason.len() > REASON_BYTES_MAX;
-            // A hold keeps a deleted tenant too. Earlier editions would not order it against the erasure.
-            let deleted = control.tenant_ids.get(&tenant).filter(|_| control.edition >= Edition::Third);
+        for (index, LegalHold { tenant, reason }) in request.holds.into_iter().enumerate() {
+            let is_invalid = |reason: &String| reason.trim().is_empty() || reason.len() > REASON_BYTES_MAX;
+            // A hold applies to a deleted tenant too. Earlier editions would not order it against the erasure.
+            let deleted = control.tenant_ids.get(&tenant).filter(|_| control.edition >= since::DECIDED_DESTRUCTION);
             let change = match control.tenant(&tenant).map(|tenant| tenant.id).or(deleted.copied()) {
                 None => Err(format!("there is no tenant '{tenant}'")),
-                Some(_) if reason.as_ref().is_some_and(is_long) => {
+                Some(_) if reason.as_ref().is_some_and(is_invalid) => {
                     Err(format!("a reason has 1 to {REASON_BYTES_MAX} bytes"))
                 }
                 Some(tenant) => Ok(RetentionChange::Hold(tenant, reason)),
             };
-            take(format!("holds[{place}]"), change);
+            add(format!("holds[{index}]"), change);
         }
         if violations.is_empty() { Ok(changes) } else { Err(Problem::Invalid { violations }) }
     }

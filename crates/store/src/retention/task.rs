@@ -4,16 +4,16 @@
 //! region once nothing there needs it any more.
 //!
 //! A node's copy of the control plane may lack a restore or a legal hold. So tenants and tables are destroyed only
-//! after a decision there, and other data of tenants only if its time was over at a moment for which the copy is
-//! confirmed.
+//! after a decision there, and other data of tenants only if it had expired at a time up to which the copy is confirmed
+//! to be complete (`now_ms`). The `Defect` branch is a bug that tests plant.
 
 use super::records::{self, Sweep};
 use super::round::RetentionError;
 use super::{Consumers, Retention, changes, decide, entries, events, rows, versions};
 use machine::Defect;
+use machine::compat::since;
 use machine::control::Control;
 use machine::control::retention::Kept;
-use machine::entry::Edition;
 use model::GroupId;
 use replica::{DataGroup, Node};
 use std::collections::BTreeMap;
@@ -25,7 +25,7 @@ use tokio::time::{Instant, timeout_at};
 const ROUND_MAX: Duration = Duration::from_secs(600);
 /// The shortest pause between two rounds.
 const ROUND_MIN: Duration = Duration::from_millis(500);
-/// The number of rounds in the shortest time for which anything is kept.
+/// The number of rounds per shortest retention period.
 const ROUNDS: u32 = 8;
 
 /// Runs until the node stops.
@@ -35,13 +35,13 @@ pub async fn run(topic: Arc<Retention>) {
     let mut changes = node.control.machine.changes();
     loop {
         let ended = Instant::now();
-        // An administrator may shorten a time meanwhile, and with it the pause.
+        // An administrator may shorten a period meanwhile, and with it the pause.
         while let Ok(Ok(())) = timeout_at(ended + pause(&node.control()), changes.changed()).await {}
-        // A node of the first release would neither understand this, nor return after long without changes.
-        if !node.control.machine.is_past_first().unwrap_or(false) {
+        // A node of the first release knows neither purge commands, nor how to catch up without the purged changes.
+        if node.control.machine.edition().unwrap_or_default() < since::MANAGEMENT {
             continue;
         }
-        if let Err(error) = events::tell(node, consumers).await {
+        if let Err(error) = events::report_position(node, consumers).await {
             tracing::debug!(%error, "this node's position in the event log could not be reported");
         }
         let leads = node.control.group.is_leader() || node.data.values().any(|data| data.group.is_leader());
@@ -52,7 +52,7 @@ pub async fn run(topic: Arc<Retention>) {
             tracing::warn!(%error, "expired data of the control plane could not be purged; retrying");
         }
         for (group, data) in &node.data {
-            if !data.group.is_leader() || !data.machine.is_past_first().unwrap_or(false) {
+            if !data.group.is_leader() || data.machine.edition().unwrap_or_default() < since::MANAGEMENT {
                 sweeps.remove(group);
                 continue;
             }
@@ -71,13 +71,14 @@ async fn confirmed_now(node: &Node) -> Option<u64> {
 }
 
 async fn round_of_control(node: &Node, now_ms: u64) -> Result<(), RetentionError> {
-    if node.control().edition >= Edition::Third {
+    if node.control().edition >= since::DECIDED_DESTRUCTION {
         decide::destroy(node, now_ms).await?;
     }
     entries::purge_of_control(node, now_ms).await
 }
 
-/// A region that is cut off still removes its logs, which would fill its disks. The audit log has their values too.
+/// Purges one group. Without `now_ms` (the region is cut off) it purges only the logs and stored responses, which would
+/// fill the disks. The audit log has their values too.
 async fn round(
     node: &Node,
     consumers: &dyn Consumers,

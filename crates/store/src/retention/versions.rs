@@ -1,10 +1,10 @@
-//! Removes versions of records that are older than their table keeps them.
+//! Purges versions of records that are older than their table's `history_days`.
 
 use super::decide::is_destroyed;
 use super::round::{RetentionError, purge};
-use super::scan::{Rows, WORK, is_end, record, rows};
+use super::scan::{Rows, TIME_BUDGET, decode_record, is_end, rows};
 use machine::control::destroy::Discarded;
-use machine::forget::ForgetCommand;
+use machine::forget::PurgeCommand;
 use machine::keys;
 use model::duration::DAY_MS;
 use model::{Hlc, TableId, TenantId};
@@ -15,16 +15,17 @@ use tokio::time::Instant;
 /// The progress of a pass through all versions.
 #[derive(Default)]
 pub(super) struct Pass {
-    /// The last row that was looked at.
+    /// The last row that was scanned.
     after: Option<Vec<u8>>,
-    /// The record of that row, if one of its versions was valid when the kept time began.
-    reached: Option<Vec<u8>>,
+    /// The key prefix of the last record whose newest version before the cutoff has been seen.
+    kept_for: Option<Vec<u8>>,
 }
 
 pub(super) async fn sweep(node: &Node, data: &DataGroup, pass: &mut Pass, now_ms: u64) -> Result<(), RetentionError> {
-    let until = Instant::now() + WORK;
+    let until = Instant::now() + TIME_BUDGET;
     loop {
         let control = node.control();
+        // A table that the control plane has decided to destroy keeps versions for 0 days.
         let days = |tenant, table| {
             let is_kept = !is_destroyed(node, Discarded::Table(tenant, table));
             let details = control.details(tenant, table).filter(|_| is_kept);
@@ -34,7 +35,7 @@ pub(super) async fn sweep(node: &Node, data: &DataGroup, pass: &mut Pass, now_ms
         let rows = rows(data, keys::HISTORY, (pass.after.as_deref().unwrap_or(b"v"), Some(b"w")))?;
         let versions = pass.outdated(&rows, now_ms, days)?;
         if !versions.is_empty() {
-            purge(node, data, ForgetCommand::Versions(versions)).await?;
+            purge(node, data, PurgeCommand::Versions(versions)).await?;
         }
         if pass.after.is_none() || Instant::now() >= until {
             return Ok(());
@@ -44,8 +45,8 @@ pub(super) async fn sweep(node: &Node, data: &DataGroup, pass: &mut Pass, now_ms
 }
 
 impl Pass {
-    /// Returns the outdated ones of the next rows. The first version of a record before the kept time stays, because it was
-    /// valid when that time began. `days` is `None` under a legal hold.
+    /// Returns the keys of the expired versions in `rows`, where each record's are newest first. The first one before
+    /// the cutoff stays, because it was still valid at the cutoff. `days` is `None` under a legal hold.
     fn outdated(
         &mut self,
         rows: &Rows,
@@ -54,17 +55,19 @@ impl Pass {
     ) -> io::Result<Vec<Vec<u8>>> {
         let mut outdated = Vec::new();
         for (row, value) in rows {
-            let (versions, _) = row.split_at(row.len().saturating_sub(8));
+            // A key is `v`, the tenant (8 bytes), the table (4), the record's key with its length, and the time (8).
+            let (prefix, _) = row.split_at(row.len().saturating_sub(8));
             let (tenant, table, _) = keys::parse_record(&row[1..13]);
             let Some(days) = days(tenant, table) else { continue };
             if keys::began(row) >= Hlc::new(now_ms.saturating_sub(u64::from(days) * DAY_MS), 0) {
                 continue;
             }
-            let is_first = self.reached.as_deref() != Some(versions);
+            let is_first = self.kept_for.as_deref() != Some(prefix);
             if is_first {
-                self.reached = Some(versions.to_vec());
+                self.kept_for = Some(prefix.to_vec());
             }
-            if !is_first || days == 0 || !record(value)?.exists() {
+            // Even the newest version before the cutoff goes if the table keeps no history, or if it is a deletion.
+            if !is_first || days == 0 || !decode_record(value)?.exists() {
                 outdated.push(row.clone());
             }
         }

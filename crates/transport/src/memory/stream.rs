@@ -2,7 +2,7 @@
 //!
 //! A frame never overtakes another, and the end of a dead process never looks like a regular end of the stream.
 
-use super::world::{Seat, World};
+use super::world::{Process, World};
 use crate::link::{FRAME_BYTES_MAX, FrameSink, FrameSource, FrameStream, LinkError};
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -18,10 +18,10 @@ const WINDOW_BYTES: u32 = 4 * 1024 * 1024;
 const FRAME_COST_MIN: u32 = 1024;
 
 /// Creates the two ends of a new stream from `from` to `to`.
-pub(super) fn pair(world: Arc<World>, from: Arc<Seat>, to: Arc<Seat>) -> (Stream, Stream) {
-    let fate = Arc::new(AtomicBool::new(false));
-    let out = Arc::new(Wire { world: world.clone(), from: from.clone(), to: to.clone(), broken: fate.clone() });
-    let back = Arc::new(Wire { world, from: to, to: from, broken: fate });
+pub(super) fn pair(world: Arc<World>, from: Arc<Process>, to: Arc<Process>) -> (Stream, Stream) {
+    let broken = Arc::new(AtomicBool::new(false));
+    let out = Arc::new(Wire { world: world.clone(), from: from.clone(), to: to.clone(), broken: broken.clone() });
+    let back = Arc::new(Wire { world, from: to, to: from, broken });
     let (out_sink, out_source) = pipe(&out);
     let (back_sink, back_source) = pipe(&back);
     (Stream { sink: out_sink, source: back_source }, Stream { sink: back_sink, source: out_source })
@@ -31,40 +31,39 @@ fn pipe(wire: &Arc<Wire>) -> (Sink, Source) {
     // The channel is unbounded because the window limits its content.
     let (items, received) = mpsc::unbounded_channel();
     let window = Arc::new(Semaphore::new(WINDOW_BYTES as usize));
-    let begun = wire.arrival(Instant::now(), 0);
+    let opened_at = wire.arrival(Instant::now(), 0);
     (
-        Sink { wire: wire.clone(), items, window: window.clone(), latest: begun },
-        Source { wire: wire.clone(), items: received, window, next: None, finished: false, begun },
+        Sink { wire: wire.clone(), items, window: window.clone(), latest: opened_at },
+        Source { wire: wire.clone(), items: received, window, next: None, finished: false, opened_at },
     )
 }
 
 /// One direction of a stream.
 struct Wire {
     world: Arc<World>,
-    from: Arc<Seat>,
-    to: Arc<Seat>,
+    from: Arc<Process>,
+    to: Arc<Process>,
     /// Set once the stream has broken. Shared by both directions.
     broken: Arc<AtomicBool>,
 }
 
 impl Wire {
-    /// Returns the arrival time of a frame that leaves now, not before `earliest`. A lost frame is resent and arrives
-    /// later.
+    /// Returns the arrival time of a frame that leaves now, not before `earliest`. A lost one is resent, and so late.
     fn arrival(&self, earliest: Instant, size_bytes: usize) -> Instant {
-        let (delay, lost) = self.world.chance(self.from.peer.node, self.to.peer.node, size_bytes);
-        let taken = if lost { delay * 3 } else { delay };
-        earliest.max(Instant::now() + taken)
+        let (delay, lost) = self.world.sample_leg(self.from.peer.node, self.to.peer.node, size_bytes);
+        let latency = if lost { delay * 3 } else { delay };
+        earliest.max(Instant::now() + latency)
     }
 
     /// Waits until the connection is lost.
-    async fn broke(&self) {
+    async fn wait_broken(&self) {
         loop {
             let mut changed = pin!(self.world.changed.notified());
             changed.as_mut().enable();
             if self.broken.load(Ordering::Relaxed) {
                 return;
             }
-            match self.world.gives_up_at(&self.from, &self.to) {
+            match self.world.breaks_at(&self.from, &self.to) {
                 None => changed.await,
                 Some(at) => tokio::select! {
                     biased;
@@ -79,12 +78,12 @@ impl Wire {
     }
 
     /// Waits until `at`, and then until the path is open.
-    async fn passed(&self, at: Instant) {
+    async fn wait_delivered(&self, at: Instant) {
         sleep_until(at).await;
         loop {
             let mut changed = pin!(self.world.changed.notified());
             changed.as_mut().enable();
-            if self.world.passes(&self.from, &self.to) {
+            if self.world.can_deliver(&self.from, &self.to) {
                 return;
             }
             changed.await;
@@ -107,8 +106,8 @@ impl Stream {
     pub(super) async fn arrived(&self) -> bool {
         tokio::select! {
             biased;
-            () = self.source.wire.broke() => false,
-            () = self.source.wire.passed(self.source.begun) => true,
+            () = self.source.wire.wait_broken() => false,
+            () = self.source.wire.wait_delivered(self.source.opened_at) => true,
         }
     }
 }
@@ -144,7 +143,7 @@ impl FrameSink for Sink {
         let cost = u32::try_from(frame.len()).unwrap_or(u32::MAX).clamp(FRAME_COST_MIN, WINDOW_BYTES);
         let cost = tokio::select! {
             biased;
-            () = self.wire.broke() => return Err(closed),
+            () = self.wire.wait_broken() => return Err(closed),
             cost = self.window.clone().acquire_many_owned(cost) => cost.map_err(|_| closed.clone())?,
         };
         self.latest = self.wire.arrival(self.latest, frame.len());
@@ -167,7 +166,7 @@ struct Source {
     /// The next item, kept here until it arrives, so that a cancelled receive loses nothing.
     next: Option<Item>,
     finished: bool,
-    begun: Instant,
+    opened_at: Instant,
 }
 
 #[async_trait]
@@ -180,7 +179,7 @@ impl FrameSource for Source {
         if self.next.is_none() {
             self.next = tokio::select! {
                 biased;
-                () = self.wire.broke() => return Err(closed),
+                () = self.wire.wait_broken() => return Err(closed),
                 item = self.items.recv() => item,
             };
         }
@@ -188,14 +187,14 @@ impl FrameSource for Source {
             Some(Item::Frame { at, .. } | Item::Finish { at }) => *at,
             None => {
                 // The sender's process has died without finishing the stream.
-                self.wire.broke().await;
+                self.wire.wait_broken().await;
                 return Err(closed);
             }
         };
         tokio::select! {
             biased;
-            () = self.wire.broke() => return Err(closed),
-            () = self.wire.passed(at) => {}
+            () = self.wire.wait_broken() => return Err(closed),
+            () = self.wire.wait_delivered(at) => {}
         }
         match self.next.take() {
             Some(Item::Frame { frame, cost, .. }) => {

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 /// Time without a path after which a connection is lost, as over QUIC.
 pub const IDLE_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// The quality of one direction between two nodes.
+/// The latency and loss of one direction between two nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Leg {
     /// The minimum latency.
@@ -46,8 +46,8 @@ pub struct Traffic {
     pub sent_bytes: u64,
 }
 
-/// A node, from its start to its end.
-pub(super) struct Seat {
+/// One run of a node, from its start until it is killed, closed or restarted.
+pub(super) struct Process {
     pub(super) peer: Peer,
     pub(super) ended: Mutex<Option<Ended>>,
     pub(super) handler: Mutex<Option<Arc<dyn Handler>>>,
@@ -58,12 +58,12 @@ pub(super) struct Seat {
 pub(super) struct Ended {
     pub(super) at: Instant,
     /// Whether it closed its connections. If not, others only detect its end after a timeout.
-    told: bool,
+    graceful: bool,
 }
 
-impl Seat {
-    pub(super) fn end(&self, told: bool) {
-        self.ended.lock().expect("no holder panics").get_or_insert_with(|| Ended { at: Instant::now(), told });
+impl Process {
+    pub(super) fn end(&self, graceful: bool) {
+        self.ended.lock().expect("no holder panics").get_or_insert_with(|| Ended { at: Instant::now(), graceful });
         let handler = self.handler.lock().expect("no holder panics").take();
         let mut tasks = std::mem::take(&mut *self.tasks.lock().expect("no holder panics"));
         tasks.abort_all();
@@ -96,14 +96,15 @@ impl Seat {
 pub(super) struct State {
     pub(super) random: u64,
     pub(super) conditions: Arc<dyn Conditions>,
+    /// The blocked directions as (from, to), each with the time at which it was cut.
     pub(super) cuts: BTreeMap<(NodeId, NodeId), Instant>,
-    pub(super) seats: BTreeMap<NodeId, Arc<Seat>>,
+    pub(super) processes: BTreeMap<NodeId, Arc<Process>>,
     pub(super) traffic: Traffic,
 }
 
 impl State {
     /// SplitMix64 (Steele, Lea and Flood, 2014).
-    fn draw(&mut self) -> u64 {
+    fn next_random(&mut self) -> u64 {
         self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.random;
         mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -124,12 +125,12 @@ impl World {
     }
 
     /// Returns the node `to` and its handler, if a connection exists or can be made.
-    pub(super) fn route(&self, from: &Arc<Seat>, to: NodeId) -> Option<(Arc<Seat>, Arc<dyn Handler>)> {
-        let callee = self.state().seats.get(&to).filter(|callee| !Arc::ptr_eq(callee, from))?.clone();
+    pub(super) fn route(&self, from: &Arc<Process>, to: NodeId) -> Option<(Arc<Process>, Arc<dyn Handler>)> {
+        let callee = self.state().processes.get(&to).filter(|callee| !Arc::ptr_eq(callee, from))?.clone();
         if from.ended().is_some() || callee.ended().is_some() {
             return None;
         }
-        if self.gives_up_at(from, &callee).is_some_and(|at| at <= Instant::now()) {
+        if self.breaks_at(from, &callee).is_some_and(|at| at <= Instant::now()) {
             return None;
         }
         let handler = callee.handler.lock().expect("no holder panics").clone()?;
@@ -137,17 +138,18 @@ impl World {
     }
 
     /// Returns the delay of a message that leaves now, or `None` if it is lost.
-    pub(super) fn fate(&self, from: NodeId, to: NodeId, size_bytes: usize) -> Option<Duration> {
-        let (delay, lost) = self.chance(from, to, size_bytes);
+    pub(super) fn delay_or_loss(&self, from: NodeId, to: NodeId, size_bytes: usize) -> Option<Duration> {
+        let (delay, lost) = self.sample_leg(from, to, size_bytes);
         (!lost).then_some(delay)
     }
 
-    pub(super) fn chance(&self, from: NodeId, to: NodeId, size_bytes: usize) -> (Duration, bool) {
+    /// Counts a message, and returns its random delay and whether it is lost.
+    pub(super) fn sample_leg(&self, from: NodeId, to: NodeId, size_bytes: usize) -> (Duration, bool) {
         let mut state = self.state();
         let leg = state.conditions.clone().leg(from, to);
-        let lost = leg.loss_ppm > 0 && state.draw() % 1_000_000 < u64::from(leg.loss_ppm);
+        let lost = leg.loss_ppm > 0 && state.next_random() % 1_000_000 < u64::from(leg.loss_ppm);
         let jitter_us = u64::try_from(leg.jitter.as_micros()).unwrap_or(u64::MAX - 1);
-        let extra = if jitter_us == 0 { 0 } else { state.draw() % (jitter_us + 1) };
+        let extra = if jitter_us == 0 { 0 } else { state.next_random() % (jitter_us + 1) };
         state.traffic.sent += 1;
         state.traffic.lost += u64::from(lost);
         state.traffic.sent_bytes += size_bytes as u64;
@@ -155,24 +157,24 @@ impl World {
     }
 
     /// Returns whether a message that arrives now is delivered.
-    pub(super) fn passes(&self, from: &Seat, to: &Seat) -> bool {
+    pub(super) fn can_deliver(&self, from: &Process, to: &Process) -> bool {
         let cut = self.state().cuts.contains_key(&(from.peer.node, to.peer.node));
         !cut && from.ended().is_none() && to.ended().is_none()
     }
 
-    pub(super) fn is_up(&self, one: &Seat, other: &Seat) -> bool {
-        self.passes(one, other) && self.passes(other, one)
+    pub(super) fn is_up(&self, one: &Process, other: &Process) -> bool {
+        self.can_deliver(one, other) && self.can_deliver(other, one)
     }
 
     /// Returns when the connection between two nodes will break if nothing changes, or `None` if it is intact.
-    pub(super) fn gives_up_at(&self, one: &Seat, other: &Seat) -> Option<Instant> {
+    pub(super) fn breaks_at(&self, one: &Process, other: &Process) -> Option<Instant> {
         let (a, b) = (one.peer.node, other.peer.node);
         let cuts = {
             let state = self.state();
             [state.cuts.get(&(a, b)).copied(), state.cuts.get(&(b, a)).copied()]
         };
         let cut = cuts.into_iter().flatten().min().map(|since| since + IDLE_TIMEOUT);
-        let ended = |seat: &Seat| seat.ended().map(|end| if end.told { end.at } else { end.at + IDLE_TIMEOUT });
+        let ended = |node: &Process| node.ended().map(|end| if end.graceful { end.at } else { end.at + IDLE_TIMEOUT });
         [cut, ended(one), ended(other)].into_iter().flatten().min()
     }
 }

@@ -4,7 +4,7 @@ use super::error::Code;
 use super::hello::{reason, refuse};
 use super::serve::serve_connection;
 use super::shared::Shared;
-use super::slot::{Established, Slot, Way};
+use super::slot::{Established, Route, Slot};
 use crate::frame::{Decoder, HELLO_BYTES_MAX, Hello, length, welcome_decode};
 use crate::identity::{Identity, IdentityError};
 use crate::link::LinkError;
@@ -49,13 +49,14 @@ pub(super) async fn connection(shared: &Arc<Shared>, slot: &Arc<Slot>) -> Result
     loop {
         let mut changed = pin!(slot.changed.notified());
         changed.as_mut().enable();
-        match slot.way(may_dial) {
-            Way::Up(connection) => return Ok(connection),
-            Way::Closed => return Err(LinkError::Unreachable(slot.node())),
-            Way::Dialling => {}
+        match slot.route(may_dial) {
+            Route::Up(connection) => return Ok(connection),
+            Route::Closed => return Err(LinkError::Unreachable(slot.node())),
+            Route::Dialling => {}
             // Dials in a separate task, because the caller may time out before a handshake over a long distance ends.
-            Way::Dial(address) => shared.spawn(run(shared.clone(), slot.clone(), address)),
+            Route::Dial(address) => shared.spawn(run(shared.clone(), slot.clone(), address)),
         }
+        // A caller waits for one dial at most: if that fails, the next round returns `Closed`.
         may_dial = false;
         changed.await;
     }
@@ -65,7 +66,7 @@ async fn run(shared: Arc<Shared>, slot: Arc<Slot>, address: Address) {
     let dialled = timeout(DIAL_TIMEOUT, dial(&shared, slot.node(), &address)).await;
     match dialled.unwrap_or(Err(DialError::Timeout)) {
         Ok((identity, established)) => {
-            slot.adopt(established.clone());
+            slot.register(established.clone());
             serve_connection(shared, slot, identity.peer(), established.connection).await;
         }
         Err(error) => slot.failed(error.to_string(), shared.entropy.number()),
@@ -81,8 +82,8 @@ async fn look_up(address: &Address, local: SocketAddr) -> Result<SocketAddr, Dia
     let unknown = |error| DialError::Name { name: name.clone(), error };
     let found = tokio::net::lookup_host((name.as_str(), address.port)).await.map_err(unknown)?;
     // An IPv4 socket cannot send to IPv6 addresses.
-    let mut fitting = found.filter(|found| found.is_ipv4() || local.is_ipv6());
-    fitting.next().ok_or_else(|| unknown(io::Error::new(io::ErrorKind::NotFound, "it has no address of this kind")))
+    let mut usable = found.filter(|found| found.is_ipv4() || local.is_ipv6());
+    usable.next().ok_or_else(|| unknown(io::Error::new(io::ErrorKind::NotFound, "it has no address of this kind")))
 }
 
 async fn dial(shared: &Shared, to: NodeId, address: &Address) -> Result<(Identity, Established), DialError> {

@@ -12,7 +12,7 @@ pub(super) enum Code {
     Closing = 0,
     Malformed = 1,
     Abandoned = 2,
-    NotLetIn = 3,
+    Rejected = 3,
     Replaced = 4,
 }
 
@@ -45,9 +45,5 @@ pub enum QuicError {
     Tls(#[from] rustls::Error),
     /// The link cannot listen on the address.
     #[error("cannot listen on {address}: {error}")]
-    Bind {
-        address: SocketAddr,
-        /// The I/O error.
-        error: io::Error,
-    },
+    Bind { address: SocketAddr, error: io::Error },
 }

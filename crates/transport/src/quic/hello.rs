@@ -8,7 +8,7 @@ use quinn::Connection;
 /// Describes why a connection ended, including the reason given by the other side.
 pub(super) fn reason(error: &quinn::ConnectionError) -> String {
     match error {
-        quinn::ConnectionError::ApplicationClosed(close) if close.error_code == Code::NotLetIn.into() => {
+        quinn::ConnectionError::ApplicationClosed(close) if close.error_code == Code::Rejected.into() => {
             format!("refused by the other side: {}", printable(&close.reason))
         }
         quinn::ConnectionError::ApplicationClosed(close) => {
@@ -26,11 +26,11 @@ fn printable(bytes: &[u8]) -> String {
 
 /// Closes a connection and sends the reason to the other side.
 pub(super) fn refuse(connection: &Connection, reason: &str) {
-    connection.close(Code::NotLetIn.into(), reason.as_bytes());
+    connection.close(Code::Rejected.into(), reason.as_bytes());
 }
 
 /// Reads the hello of a node that dialled. Returns `None` if it is malformed.
-pub(super) async fn hear(receive: &mut quinn::RecvStream) -> Option<Hello> {
+pub(super) async fn read_hello(receive: &mut quinn::RecvStream) -> Option<Hello> {
     let mut decoder = Decoder::default();
     let bounded = |decoder: &mut Decoder| match decoder.announced()? {
         Some(size_bytes) if size_bytes + LENGTH_BYTES > HELLO_BYTES_MAX => Err(crate::frame::FrameError::Malformed),

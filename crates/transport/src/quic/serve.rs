@@ -3,11 +3,11 @@
 //! A stream that violates the protocol is closed and counted; other streams are not affected.
 
 use super::error::Code;
-use super::hello::{hear, reason, refuse};
-use super::shared::{Places, Shared, report};
+use super::hello::{read_hello, reason, refuse};
+use super::shared::{Limits, Shared, log_panic};
 use super::slot::{Established, Slot};
 use super::stream::{self, COPY_BYTES_MAX, QuicStream, ReadError, SendHalf};
-use crate::frame::{Answer, Decoder, FrameError, LENGTH_BYTES, Opening, length, welcome_encode};
+use crate::frame::{Decoder, FrameError, LENGTH_BYTES, Opening, Response, length, welcome_encode};
 use crate::identity::IdentityError;
 use crate::link::{FRAME_BYTES_MAX, Handler, Peer, Service};
 use bytes::{Bytes, BytesMut};
@@ -27,7 +27,7 @@ const HANDSHAKES_UNPROVEN_MAX: usize = HANDSHAKES_MAX / 2;
 const CONNECTIONS_MAX: usize = 1024;
 /// Timeout of an incoming handshake, including the hello.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Timeout for receiving a request, and for sending its answer.
+/// Timeout for receiving a request, and for sending its response.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Accepts connections until the link is closed.
@@ -38,7 +38,7 @@ pub(super) async fn accept(shared: Arc<Shared>) {
         let incoming = tokio::select! {
             biased;
             Some(done) = tasks.join_next(), if !tasks.is_empty() => {
-                report(done);
+                log_panic(done);
                 continue;
             }
             incoming = shared.endpoint.accept() => incoming,
@@ -46,18 +46,19 @@ pub(super) async fn accept(shared: Arc<Shared>) {
         let Some(incoming) = incoming else {
             break;
         };
-        let place = handshakes.clone().try_acquire_owned();
+        // At either limit a connection is refused. Under load, an unproven address must first answer a QUIC retry.
+        let permit = handshakes.clone().try_acquire_owned();
         let unproven = !incoming.remote_address_validated() && incoming.may_retry();
-        match place {
+        match permit {
             Ok(_) if shared.endpoint.open_connections() >= CONNECTIONS_MAX => incoming.refuse(),
             Ok(_) if unproven && handshakes.available_permits() < HANDSHAKES_UNPROVEN_MAX => {
                 let _ = incoming.retry();
             }
-            Ok(place) => {
+            Ok(permit) => {
                 let shared = shared.clone();
                 tasks.spawn(async move {
                     let welcomed = timeout(HANDSHAKE_TIMEOUT, welcome(&shared, incoming)).await;
-                    drop(place);
+                    drop(permit);
                     if let Ok(Some((slot, peer, connection))) = welcomed {
                         serve_connection(shared, slot, peer, connection).await;
                     }
@@ -67,10 +68,11 @@ pub(super) async fn accept(shared: Arc<Shared>) {
         }
     }
     while let Some(done) = tasks.join_next().await {
-        report(done);
+        log_panic(done);
     }
 }
 
+/// Completes the TLS handshake, checks the peer's identity, responds to its hello, and registers the connection.
 async fn welcome(shared: &Shared, incoming: Incoming) -> Option<(Arc<Slot>, Peer, Connection)> {
     let address = incoming.remote_address();
     let connection = match incoming.accept() {
@@ -83,11 +85,11 @@ async fn welcome(shared: &Shared, incoming: Incoming) -> Option<(Arc<Slot>, Peer
         shared.count_refusal(address, why);
     };
     let identity = shared.authenticate(&connection).map_err(|error| refused(error.to_string())).ok()?;
-    let heard = match connection.accept_bi().await {
-        Ok((send, mut receive)) => hear(&mut receive).await.map(|hello| (send, hello)),
+    let received = match connection.accept_bi().await {
+        Ok((send, mut receive)) => read_hello(&mut receive).await.map(|hello| (send, hello)),
         Err(_) => None,
     };
-    let Some((mut send, hello)) = heard else {
+    let Some((mut send, hello)) = received else {
         match connection.close_reason() {
             // The other side has refused this node.
             Some(error) => shared.count_refusal(address, reason(&error)),
@@ -105,7 +107,7 @@ async fn welcome(shared: &Shared, incoming: Incoming) -> Option<(Arc<Slot>, Peer
     send.finish().ok()?;
     shared.accepted.fetch_add(1, Ordering::Relaxed);
     let slot = shared.slot_or_new(identity.node);
-    slot.adopt(Established { connection: connection.clone(), boot: hello.boot, dialler: identity.node });
+    slot.register(Established { connection: connection.clone(), boot: hello.boot, dialler: identity.node });
     Some((slot, identity.peer(), connection))
 }
 
@@ -117,7 +119,7 @@ pub(super) async fn serve_connection(shared: Arc<Shared>, slot: Arc<Slot>, peer:
         let stream = tokio::select! {
             biased;
             Some(done) = tasks.join_next(), if !tasks.is_empty() => {
-                report(done);
+                log_panic(done);
                 continue;
             }
             stream = connection.accept_bi() => stream,
@@ -133,10 +135,11 @@ pub(super) async fn serve_connection(shared: Arc<Shared>, slot: Arc<Slot>, peer:
     slot.lost(&connection, reason(&error));
     // A handler always runs to its end, even if its caller is gone.
     while let Some(done) = tasks.join_next().await {
-        report(done);
+        log_panic(done);
     }
 }
 
+/// Reads the opening (call or stream, and the service) and runs the handler, unless the service is at its limit.
 async fn serve_stream(shared: &Shared, slot: Arc<Slot>, peer: &Peer, send: SendStream, mut receive: RecvStream) {
     let mut decoder = Decoder::default();
     let send = SendHalf::new(send);
@@ -146,8 +149,8 @@ async fn serve_stream(shared: &Shared, slot: Arc<Slot>, peer: &Peer, send: SendS
         Ok(Ok(None) | Err(ReadError::Frame(_))) => return malformed(&slot, send, receive),
         Ok(Err(ReadError::Stream(_))) | Err(_) => return send.abandon(Code::Abandoned),
     };
-    let places = &shared.services[&opening.service()];
-    let Ok(_place) = places.calls.try_acquire() else {
+    let limits = &shared.services[&opening.service()];
+    let Ok(_permit) = limits.calls.try_acquire() else {
         shared.overloaded.fetch_add(1, Ordering::Relaxed);
         return refuse_stream(opening, send, receive).await;
     };
@@ -160,14 +163,14 @@ async fn serve_stream(shared: &Shared, slot: Arc<Slot>, peer: &Peer, send: SendS
             handler.stream(peer, service, Box::new(stream)).await;
         }
         Opening::Call(service) => {
-            let called = answer_call(places, &**handler, &slot, peer, service, decoder, &mut receive).await;
-            match called {
-                Ok(answer) => {
-                    if let Answer::Done(answer) = &answer {
-                        slot.count_sent(answer.len());
+            let handled = handle_call(limits, &**handler, &slot, peer, service, decoder, &mut receive).await;
+            match handled {
+                Ok(response) => {
+                    if let Response::Done(response) = &response {
+                        slot.count_sent(response.len());
                         stream::read_end(&mut receive);
                     }
-                    let _ = timeout(REQUEST_TIMEOUT, send_answer(send, answer)).await;
+                    let _ = timeout(REQUEST_TIMEOUT, send_response(send, response)).await;
                 }
                 Err(ReadError::Frame(_)) => malformed(&slot, send, receive),
                 Err(ReadError::Stream(_)) => send.abandon(Code::Abandoned),
@@ -186,21 +189,23 @@ async fn refuse_stream(opening: Opening, send: SendHalf, mut receive: RecvStream
     let _ = receive.stop(Code::Abandoned.into());
     match opening {
         Opening::Call(_) => {
-            let _ = timeout(REQUEST_TIMEOUT, send_answer(send, Answer::Refused)).await;
+            let _ = timeout(REQUEST_TIMEOUT, send_response(send, Response::Refused)).await;
         }
         Opening::Stream(_) => send.abandon(Code::Abandoned),
     }
 }
 
-async fn answer_call(
-    places: &Places,
+/// Reads a request once the service has memory for it, and runs the handler. An oversized request is not read.
+async fn handle_call(
+    limits: &Limits,
     handler: &dyn Handler,
     slot: &Slot,
     peer: &Peer,
     service: Service,
     mut decoder: Decoder,
     receive: &mut RecvStream,
-) -> Result<Answer, ReadError> {
+) -> Result<Response, ReadError> {
+    // Yields the request with its memory permits, or as the inner `Err` the size of an oversized request.
     let reading = async {
         let announced = stream::read(&mut decoder, receive, |decoder| decoder.announced()).await;
         let size_bytes = match announced {
@@ -209,40 +214,40 @@ async fn answer_call(
             Err(error) => return Err(error),
         };
         let kib = u32::try_from(size_bytes / 1024).unwrap_or(u32::MAX);
-        let held = places.kib.acquire_many(kib).await.expect("never closed");
+        let permits = limits.kib.acquire_many(kib).await.expect("never closed");
         let request = stream::read(&mut decoder, receive, Decoder::frame).await?.ok_or(FrameError::Malformed)?;
-        Ok(Ok((held, request)))
+        Ok(Ok((permits, request)))
     };
     let read = timeout(REQUEST_TIMEOUT, reading).await.unwrap_or(Err(ReadError::Stream(None)))?;
-    let (_held, request) = match read {
+    let (_permits, request) = match read {
         Ok(read) => read,
         Err(size_bytes) => {
             slot.count_malformed();
             let _ = receive.stop(Code::Malformed.into());
-            return Ok(Answer::TooLarge { size_bytes });
+            return Ok(Response::TooLarge { size_bytes });
         }
     };
     slot.count_received(request.len());
     Ok(match handler.call(peer, service, request).await {
-        Some(answer) if answer.len() > FRAME_BYTES_MAX => Answer::TooLarge { size_bytes: answer.len() },
-        Some(answer) => Answer::Done(answer),
-        None => Answer::Refused,
+        Some(response) if response.len() > FRAME_BYTES_MAX => Response::TooLarge { size_bytes: response.len() },
+        Some(response) => Response::Done(response),
+        None => Response::Refused,
     })
 }
 
-async fn send_answer(mut send: SendHalf, answer: Answer) {
+async fn send_response(mut send: SendHalf, response: Response) {
     let mut head = BytesMut::with_capacity(1 + LENGTH_BYTES + COPY_BYTES_MAX);
-    let body = match answer {
-        Answer::Done(body) => {
+    let body = match response {
+        Response::Done(body) => {
             head.extend_from_slice(&[0]);
             head.extend_from_slice(&length(&body));
             body
         }
-        Answer::Refused => {
+        Response::Refused => {
             head.extend_from_slice(&[1]);
             Bytes::new()
         }
-        Answer::TooLarge { size_bytes } => {
+        Response::TooLarge { size_bytes } => {
             head.extend_from_slice(&[2]);
             head.extend_from_slice(&u32::try_from(size_bytes).unwrap_or(u32::MAX).to_be_bytes());
             Bytes::new()

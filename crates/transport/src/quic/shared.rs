@@ -23,19 +23,21 @@ pub(super) struct Shared {
     pub(super) identity: Identity,
     pub(super) allowed: Arc<dyn Fn(&Peer) -> bool + Send + Sync>,
     pub(super) entropy: Arc<dyn Entropy>,
+    /// A random id of this process, by which peers recognise a restart.
     pub(super) boot: u64,
     pub(super) slots: Mutex<BTreeMap<NodeId, Arc<Slot>>>,
     pub(super) handler: OnceLock<Arc<dyn Handler>>,
     pub(super) tasks: Mutex<JoinSet<()>>,
-    pub(super) services: BTreeMap<Service, Places>,
+    pub(super) services: BTreeMap<Service, Limits>,
     pub(super) accepted: AtomicU64,
     pub(super) refused: AtomicU64,
     pub(super) refusals: Mutex<VecDeque<(SocketAddr, String)>>,
     pub(super) overloaded: AtomicU64,
 }
 
-/// The limits of one service. They are separate, so that services that wait for each other cannot block each other.
-pub(super) struct Places {
+/// The limits of one service: running calls and streams, and KiB of request bodies. They are separate for each service,
+/// so that services that call each other cannot deadlock.
+pub(super) struct Limits {
     pub(super) calls: Semaphore,
     pub(super) kib: Semaphore,
 }
@@ -76,14 +78,14 @@ impl Shared {
     pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         let mut tasks = self.tasks.lock().expect("no holder panics");
         while let Some(done) = tasks.try_join_next() {
-            report(done);
+            log_panic(done);
         }
         tasks.spawn(task);
     }
 }
 
 /// Logs a panic of a task. It is a bug, but must not stop the node.
-pub(super) fn report(done: Result<(), JoinError>) {
+pub(super) fn log_panic(done: Result<(), JoinError>) {
     if let Err(error) = done
         && error.is_panic()
     {

@@ -20,13 +20,14 @@ const BACKOFF_MAX: Duration = Duration::from_secs(1);
 #[derive(Clone)]
 pub(super) struct Established {
     pub connection: Connection,
-    /// The id of the other process's start.
+    /// The random id of the peer's process. It changes with each restart.
     pub boot: u64,
-    /// The node that dialled.
     pub dialler: NodeId,
 }
 
-enum Path {
+/// `Down` becomes `Dialling` when a caller needs a connection, and `Down` again, with a backoff, if the dial fails. A
+/// completed hello in either direction leads to `Up`, and the loss of that connection back to `Down`.
+enum Phase {
     /// Not connected. No attempt is made before `retry_at`.
     Down {
         retry_at: Option<Instant>,
@@ -35,8 +36,8 @@ enum Path {
     Up(Established),
 }
 
-/// The current way to reach a node.
-pub(super) enum Way {
+/// The result of [`Slot::route`]: the connection to use, or what the caller must do instead.
+pub(super) enum Route {
     Up(Connection),
     /// Another caller is dialling; wait for a change.
     Dialling,
@@ -49,7 +50,7 @@ pub(super) enum Way {
 pub(super) struct Slot {
     node: NodeId,
     state: Mutex<State>,
-    /// Notified after each change of the path.
+    /// Notified when a connection is registered or a dial fails.
     pub changed: Notify,
     connects: AtomicU64,
     failures: AtomicU64,
@@ -60,7 +61,7 @@ pub(super) struct Slot {
 
 struct State {
     address: Option<Address>,
-    path: Path,
+    phase: Phase,
     /// Number of consecutive failures.
     failed: u32,
     error: Option<String>,
@@ -70,7 +71,7 @@ impl Slot {
     pub(super) fn new(node: NodeId, address: Option<Address>) -> Arc<Self> {
         Arc::new(Self {
             node,
-            state: Mutex::new(State { address, path: Path::Down { retry_at: None }, failed: 0, error: None }),
+            state: Mutex::new(State { address, phase: Phase::Down { retry_at: None }, failed: 0, error: None }),
             changed: Notify::new(),
             connects: AtomicU64::new(0),
             failures: AtomicU64::new(0),
@@ -89,53 +90,52 @@ impl Slot {
         if state.address != address {
             state.address = address;
             state.failed = 0;
-            if let Path::Down { retry_at } = &mut state.path {
+            if let Phase::Down { retry_at } = &mut state.phase {
                 *retry_at = None;
             }
         }
     }
 
-    /// Returns the current way to reach the node.
-    pub(super) fn way(&self, may_dial: bool) -> Way {
+    pub(super) fn route(&self, may_dial: bool) -> Route {
         let mut state = self.state.lock().expect("no holder panics");
-        if let Path::Up(established) = &state.path {
+        if let Phase::Up(established) = &state.phase {
             if established.connection.close_reason().is_none() {
-                return Way::Up(established.connection.clone());
+                return Route::Up(established.connection.clone());
             }
-            state.path = Path::Down { retry_at: None };
+            state.phase = Phase::Down { retry_at: None };
         }
-        match (&state.path, state.address.clone()) {
-            (Path::Dialling, _) => Way::Dialling,
-            (Path::Down { retry_at }, Some(address))
+        match (&state.phase, state.address.clone()) {
+            (Phase::Dialling, _) => Route::Dialling,
+            (Phase::Down { retry_at }, Some(address))
                 if may_dial && retry_at.is_none_or(|retry_at| retry_at <= Instant::now()) =>
             {
-                state.path = Path::Dialling;
-                Way::Dial(address)
+                state.phase = Phase::Dialling;
+                Route::Dial(address)
             }
-            _ => Way::Closed,
+            _ => Route::Closed,
         }
     }
 
-    /// Registers a new connection. If there are two, both sides choose the same one: see the module `quic`.
-    pub(super) fn adopt(&self, new: Established) {
+    /// Registers a new connection. If both nodes dialled at once, both keep using the one dialled by the lower node id.
+    pub(super) fn register(&self, new: Established) {
         let mut state = self.state.lock().expect("no holder panics");
         self.connects.fetch_add(1, Ordering::Relaxed);
         state.failed = 0;
         state.error = None;
-        let keeps_old = match &state.path {
-            Path::Up(old) if old.connection.close_reason().is_none() => {
-                let same_life = old.boot == new.boot;
-                if !same_life || old.dialler == new.dialler {
-                    // The other side has restarted or dropped the old connection, so its pending calls would never be
-                    // answered.
+        let keeps_old = match &state.phase {
+            Phase::Up(old) if old.connection.close_reason().is_none() => {
+                let same_process = old.boot == new.boot;
+                if !same_process || old.dialler == new.dialler {
+                    // The other side has restarted or dropped the old connection, so its calls would get no answer.
                     old.connection.close(Code::Replaced.into(), b"replaced");
                 }
-                same_life && old.dialler < new.dialler
+                // Both nodes dialled at once: both connections stay open, and the lower node id's is used.
+                same_process && old.dialler < new.dialler
             }
             _ => false,
         };
         if !keeps_old {
-            state.path = Path::Up(new);
+            state.phase = Phase::Up(new);
         }
         drop(state);
         self.changed.notify_waiters();
@@ -145,10 +145,10 @@ impl Slot {
     pub(super) fn failed(&self, error: String, random: u64) {
         let mut state = self.state.lock().expect("no holder panics");
         self.failures.fetch_add(1, Ordering::Relaxed);
-        if matches!(state.path, Path::Dialling) {
+        if matches!(state.phase, Phase::Dialling) {
             tracing::debug!(node = %self.node, %error, "a node cannot be reached");
             let wait = backoff(state.failed, random);
-            state.path = Path::Down { retry_at: Some(Instant::now() + wait) };
+            state.phase = Phase::Down { retry_at: Some(Instant::now() + wait) };
             state.failed = state.failed.saturating_add(1);
             state.error = Some(error);
         }
@@ -156,12 +156,11 @@ impl Slot {
         self.changed.notify_waiters();
     }
 
-    /// Records the end of a connection.
     pub(super) fn lost(&self, connection: &Connection, error: String) {
         let mut state = self.state.lock().expect("no holder panics");
-        if matches!(&state.path, Path::Up(current) if current.connection.stable_id() == connection.stable_id()) {
+        if matches!(&state.phase, Phase::Up(current) if current.connection.stable_id() == connection.stable_id()) {
             tracing::debug!(node = %self.node, %error, "a connection was lost");
-            state.path = Path::Down { retry_at: None };
+            state.phase = Phase::Down { retry_at: None };
             state.error = Some(error);
         }
     }
@@ -169,7 +168,7 @@ impl Slot {
     pub(super) fn close(&self, code: Code, reason: &str) {
         let mut state = self.state.lock().expect("no holder panics");
         state.address = None;
-        if let Path::Up(established) = &state.path {
+        if let Phase::Up(established) = &state.phase {
             established.connection.close(code.into(), reason.as_bytes());
         }
     }
@@ -188,8 +187,8 @@ impl Slot {
 
     pub(super) fn status(&self) -> PeerStatus {
         let state = self.state.lock().expect("no holder panics");
-        let stats = match &state.path {
-            Path::Up(established) if established.connection.close_reason().is_none() => {
+        let stats = match &state.phase {
+            Phase::Up(established) if established.connection.close_reason().is_none() => {
                 Some(established.connection.stats())
             }
             _ => None,

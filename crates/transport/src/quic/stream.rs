@@ -48,8 +48,8 @@ pub(super) async fn read<T>(
     }
 }
 
-/// Reads the end of a call's stream if it has arrived. A stream that is dropped before that asks the sender to stop, in a
-/// packet of its own which has to be acknowledged: twice the packets for each call.
+/// Consumes the end of a call's stream if it has arrived, without waiting. Dropping a stream before its end sends
+/// STOP_SENDING in a packet of its own, which has to be acknowledged: twice the packets for each call.
 pub(super) fn read_end(receive: &mut RecvStream) {
     let _ = pin!(receive.read_chunk(1, true)).poll(&mut Context::from_waker(Waker::noop()));
 }
@@ -112,6 +112,7 @@ impl SendHalf {
 
 impl Drop for SendHalf {
     fn drop(&mut self) {
+        // Resets the stream if it was not ended explicitly and either has unsent data or is dropped by a panic.
         let complete = self.finished || self.pending.iter().all(Bytes::is_empty) && !std::thread::panicking();
         if !complete && let Some(send) = &mut self.send {
             let _ = send.reset(Code::Abandoned.into());

@@ -114,7 +114,7 @@ pub(super) fn configurations(
     Ok((client.try_into().map_err(unfit)?, server.try_into().map_err(unfit)?))
 }
 
-/// Checks the validity of certificates against the node's clock.
+/// Gives rustls the node's clock, against which it checks the validity of certificates.
 struct Time(Arc<dyn Clock>);
 
 impl fmt::Debug for Time {

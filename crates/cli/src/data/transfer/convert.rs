@@ -1,6 +1,6 @@
-//! Conversion between cells of a table file and values of fields.
+//! Conversion between the cells of a CSV or Parquet file and the values of fields.
 
-use super::dates::{Order, ordered};
+use super::dates::{Order, to_iso};
 use super::numbers::{Mark, plain as plain_number};
 use jiff::civil::DateTime;
 use jiff::fmt::temporal::Pieces;
@@ -8,52 +8,48 @@ use jiff::tz::TimeZone;
 use model::{FieldKind, Value};
 use serde_json::Value as Json;
 
-/// The beginnings of a cell that spreadsheets take for a formula.
+/// The first characters that make a spreadsheet treat a cell as a formula (CSV injection).
 const FORMULAS: [char; 6] = ['=', '+', '-', '@', '\t', '\r'];
 const YES: [&str; 5] = ["true", "yes", "y", "1", "on"];
 const NO: [&str; 5] = ["false", "no", "n", "0", "off"];
 
-/// The meaning of cells.
+/// The options for parsing ambiguous cells: `--zone`, `--dates` and `--decimal`.
 #[derive(Clone, Default)]
 pub(super) struct Cells {
-    /// The zone of times that name none.
     pub(super) zone: Option<TimeZone>,
-    /// The part that comes first in dates that could mean two days.
     pub(super) dates: Option<Order>,
-    /// The mark before the fractions of numbers that could mean two.
     pub(super) decimal: Option<Mark>,
 }
 
 impl Cells {
-    /// Returns the JSON value of a cell of a CSV file, or the reason why the field cannot have it. An empty cell has no
-    /// value.
+    /// Parses a CSV cell into JSON; `None` if it is empty. The error says why the value does not fit the field.
     pub(super) fn value(&self, kind: FieldKind, cell: &str) -> Result<Option<Json>, String> {
-        let plain = unguarded(cell.trim());
+        let plain = unescape_formula(cell.trim());
         if plain.is_empty() {
             return Ok(None);
         }
         let word = plain.to_lowercase();
         let json = match kind {
-            FieldKind::Text => unguarded(cell).into(),
+            FieldKind::Text => unescape_formula(cell).into(),
             FieldKind::Bool if YES.contains(&word.as_str()) => true.into(),
             FieldKind::Bool if NO.contains(&word.as_str()) => false.into(),
             FieldKind::Float => number(&plain_number(plain, self.decimal)?).map_or_else(|| plain.into(), Json::from),
             FieldKind::Int | FieldKind::Decimal => plain_number(plain, self.decimal)?.into(),
-            FieldKind::Date => day(&ordered(plain, self.dates)?).into(),
-            FieldKind::Time => self.moment(&ordered(plain, self.dates)?)?.into(),
+            FieldKind::Date => strip_midnight(&to_iso(plain, self.dates)?).into(),
+            FieldKind::Time => self.with_zone(&to_iso(plain, self.dates)?)?.into(),
             FieldKind::List | FieldKind::Map => serde_json::from_str(plain).unwrap_or_else(|_| plain.into()),
             _ => plain.into(),
         };
         checked(kind, json).map(Some)
     }
 
-    /// Does the same for a cell of a file with types, whose texts are exactly what they were.
+    /// Like [`Self::value`], for a Parquet cell: a text is taken verbatim, even an empty one.
     pub(super) fn typed(&self, kind: FieldKind, cell: String) -> Result<Option<Json>, String> {
         if kind == FieldKind::Text { checked(kind, cell.into()).map(Some) } else { self.value(kind, &cell) }
     }
 
-    /// Returns a time with its zone.
-    fn moment(&self, text: &str) -> Result<String, String> {
+    /// Converts a local time to UTC, by `--zone`. Any other text is returned unchanged.
+    fn with_zone(&self, text: &str) -> Result<String, String> {
         let Ok(local) = text.parse::<DateTime>() else { return Ok(text.to_owned()) };
         let has_zone = Pieces::parse(text).is_ok_and(|pieces| pieces.offset().is_some());
         match &self.zone {
@@ -67,19 +63,19 @@ impl Cells {
     }
 }
 
-/// Returns a value as the API takes it, or the reason why the field cannot have it.
+/// Returns the JSON unchanged if it is a valid value of this kind.
 pub(super) fn checked(kind: FieldKind, json: Json) -> Result<Json, String> {
     Value::from_json(kind, &json).map_err(|error| error.to_string())?;
     Ok(json)
 }
 
-/// Returns the value of an argument. Unlike a cell it has one spelling, that of the API.
+/// Parses a value on the command line. Unlike a cell, it must have the API's syntax.
 pub fn literal(kind: FieldKind, text: String) -> Result<Json, String> {
     let is_json = matches!(kind, FieldKind::Bool | FieldKind::Float | FieldKind::List | FieldKind::Map);
     checked(kind, serde_json::from_str(&text).ok().filter(|_| is_json).unwrap_or_else(|| text.into()))
 }
 
-/// Returns a value of a response.
+/// Converts a field of an API response to a typed value.
 pub(super) fn read(kind: FieldKind, json: Option<&Json>) -> anyhow::Result<Option<Value>> {
     Ok(json.map(|json| Value::from_json(kind, json)).transpose()?)
 }
@@ -88,8 +84,8 @@ fn number(text: &str) -> Option<f64> {
     text.parse().ok().filter(|number: &f64| number.is_finite())
 }
 
-/// Returns the day of a time at midnight, which programs without a type for days write.
-fn day(text: &str) -> &str {
+/// Strips a time of midnight from `YYYY-MM-DD 00:00:00`, which programs without a date type write.
+fn strip_midnight(text: &str) -> &str {
     let midnight = text.get(10..).filter(|rest| rest.starts_with(['T', ' ']));
     let is_midnight = midnight.is_some_and(|rest| rest[1..].bytes().all(|byte| b"0:.Z+".contains(&byte)));
     if is_midnight { &text[..10] } else { text }
@@ -116,7 +112,7 @@ fn is_formula(text: &str) -> bool {
 }
 
 /// Returns a text without the apostrophe in front of a formula.
-pub(super) fn unguarded(text: &str) -> &str {
+pub(super) fn unescape_formula(text: &str) -> &str {
     text.strip_prefix('\'').filter(|_| is_formula(text)).unwrap_or(text)
 }
 

@@ -3,7 +3,7 @@
 use jiff::civil::Time;
 use std::borrow::Cow;
 
-/// The ways to write a time of day beside such a date.
+/// The accepted formats of a time of day after the date.
 const TIMES: [&str; 4] = ["%H:%M:%S%.f", "%H:%M", "%I:%M:%S %p", "%I:%M %p"];
 
 /// The part that comes first in dates with slashes or hyphens.
@@ -15,9 +15,9 @@ pub enum Order {
     MonthFirst,
 }
 
-/// Returns a date, with its time if it has one, from the year to the second. Any other text stays as it is. With points
-/// the day always comes first.
-pub(super) fn ordered(text: &str, order: Option<Order>) -> Result<Cow<'_, str>, String> {
+/// Rewrites such a date as `YYYY-MM-DD`, followed by `HH:MM:SS` if it has a time. Any other text is returned unchanged.
+/// With dots the day always comes first; otherwise `order` is required.
+pub(super) fn to_iso(text: &str, order: Option<Order>) -> Result<Cow<'_, str>, String> {
     let (date, time) = text.split_once(' ').unwrap_or((text, ""));
     let date = date.trim_end_matches(',');
     let Some(separator) = date.chars().find(|letter| ['.', '/', '-'].contains(letter)) else { return Ok(text.into()) };
@@ -25,13 +25,13 @@ pub(super) fn ordered(text: &str, order: Option<Order>) -> Result<Cow<'_, str>, 
     let is_number = |part: &str, lengths: std::ops::RangeInclusive<usize>| {
         lengths.contains(&part.len()) && part.bytes().all(|byte| byte.is_ascii_digit())
     };
-    let &[one, other, year] = parts.as_slice() else { return Ok(text.into()) };
-    if !(is_number(one, 1..=2) && is_number(other, 1..=2) && is_number(year, 4..=4)) {
+    let &[first, second, year] = parts.as_slice() else { return Ok(text.into()) };
+    if !(is_number(first, 1..=2) && is_number(second, 1..=2) && is_number(year, 4..=4)) {
         return Ok(text.into());
     }
     let (day, month) = match if separator == '.' { Some(Order::DayFirst) } else { order } {
-        Some(Order::DayFirst) => (one, other),
-        Some(Order::MonthFirst) => (other, one),
+        Some(Order::DayFirst) => (first, second),
+        Some(Order::MonthFirst) => (second, first),
         None => {
             return Err(format!(
                 "'{text}': --dates says what comes first in such dates, for example --dates day-first"
@@ -67,10 +67,10 @@ mod tests {
             ("18.12.2026 soon", None, "18.12.2026 soon"),
             ("", None, ""),
         ] {
-            assert_eq!(ordered(text, order).as_deref(), Ok(expected), "{text}");
+            assert_eq!(to_iso(text, order).as_deref(), Ok(expected), "{text}");
         }
         for text in ["12/18/2026", "02-03-2026 10:00"] {
-            assert!(ordered(text, None).unwrap_err().contains("--dates"), "{text}");
+            assert!(to_iso(text, None).unwrap_err().contains("--dates"), "{text}");
         }
     }
 }

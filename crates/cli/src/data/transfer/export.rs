@@ -46,7 +46,6 @@ enum Format {
     Parquet,
 }
 
-/// A file in one of the formats.
 enum Writer<W: Write + Send> {
     Csv(W),
     Ndjson(W),
@@ -67,7 +66,8 @@ impl Export {
             format.or_else(|| Format::from_str(path.extension()?.to_str()?, true).ok()).with_context(|| {
                 format!("{}: the name does not end with .csv, .ndjson or .parquet: give --format", named())
             })?;
-        // Nobody takes a part of the table for all of it: the file appears when it is whole.
+        // Written under a temporary name and renamed at the end, so that nobody mistakes a partial export for the
+        // table.
         let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
         let mut file = tempfile::Builder::new().permissions(permissions()).tempfile_in(folder).with_context(named)?;
         write(client, table, format, BufWriter::new(file.as_file_mut())).await?;
@@ -76,7 +76,7 @@ impl Export {
     }
 }
 
-/// Returns the permissions of an ordinary new file, from which the system takes those of its mask.
+/// Returns the mode of an ordinary new file, to which the umask applies. A temporary file would have 0600.
 fn permissions() -> std::fs::Permissions {
     std::os::unix::fs::PermissionsExt::from_mode(0o666)
 }

@@ -1,13 +1,12 @@
 //! `holdfast records import`: writes the rows of a file as records, with memory that does not depend on its size.
 //!
-//! The file is read twice: first to find keys that come more than once. Rows are checked here, where their lines are
-//! known, and written in transactions, several at once. Each transaction can be repeated, since it gives records the same
-//! fields again.
+//! The file is read twice: first to find duplicate keys, then to write. Rows are validated here, where their line
+//! numbers are known, and written in concurrent transactions. Repeating one is harmless: it writes the same fields.
 
 use super::convert::{Cells, cell};
-use super::progress::{Progress, Saved, Subject};
+use super::progress::{Progress, ProgressFile, Subject};
 use super::repeated::Keys;
-use super::rows::{Fitting, Reading, Refused, Rows};
+use super::rows::{Refused, RowReader, Rows, ValidRow};
 use super::{dates, numbers};
 use crate::connection::Client;
 use crate::data::name::TableName;
@@ -25,12 +24,11 @@ use std::fs::File;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
-/// The number of records in a transaction, and of refused values that are kept until it is done.
+/// The number of records, or of refused values, at which a batch is full.
 const BATCH_RECORDS: usize = 100;
-/// The size of the fields in a transaction, in bytes, from which on it takes no more records.
+/// The size of the fields at which a batch is full, in bytes.
 const BATCH_BYTES: usize = 256 * 1024;
-/// The number of transactions at once.
-const AT_ONCE: usize = 8;
+const CONCURRENCY: usize = 8;
 
 #[derive(Args)]
 #[command(
@@ -72,10 +70,10 @@ pub struct Import {
     refused: Option<PathBuf>,
 }
 
-/// Rows that follow each other: those of a transaction, and those that were refused between them.
+/// Consecutive rows of the file: the valid ones, which form one transaction, and those refused between them.
 #[derive(Default)]
 struct Batch {
-    rows: Vec<Fitting>,
+    rows: Vec<ValidRow>,
     size_bytes: usize,
     refused: Vec<Refused>,
     next_line: u64,
@@ -84,35 +82,37 @@ struct Batch {
 impl Import {
     pub async fn run(&self, client: &Client) -> Result<()> {
         let (file, fields) = (self.file.as_path(), client.read::<TableView>(&self.table.path()).await?.fields);
-        // The content of a pipe is kept, because it is read twice.
-        let kept = if file.is_file() { None } else { Some(keep(file)?) };
-        let read = kept.as_ref().map_or(file, |kept| kept.path());
-        let subject = Subject::of(read, self.table.to_string(), &self.key)?;
-        let mut saved = kept.is_none().then(|| Saved::beside(file));
+        // A pipe is copied to a temporary file, because it must be read twice. Its progress is not saved.
+        let spooled = if file.is_file() { None } else { Some(spool(file)?) };
+        let input = spooled.as_ref().map_or(file, |spooled| spooled.path());
+        let subject = Subject::of(input, self.table.to_string(), &self.key)?;
+        let mut saved = spooled.is_none().then(|| ProgressFile::beside(file));
         let earlier = match &saved {
             Some(saved) if self.resume => saved.load(&subject)?,
             _ => None,
         };
-        // Rows that were refused in an earlier part are told at the end, with or without its progress.
-        let told_from = earlier.as_ref().map_or(0, |progress| progress.next_line);
+        // Saved progress has counted the earlier refused rows. Without it, those before `--from-line` are reported too.
+        let report_from = earlier.as_ref().map_or(0, |progress| progress.next_line);
         let mut progress = earlier.unwrap_or_else(|| Progress::new(subject, self.from_line));
         let mut report = Report::open(self.refused.as_deref(), &mut progress)?;
-        let reading = self.reading(&fields);
-        let (repeated, count) = check(&reading, read, progress.next_line)?;
+        let reader = self.reader(&fields);
+        let (repeated, count) = scan(&reader, input, progress.next_line)?;
 
         let (bar, before) = (bar("writing", count)?, progress.written + progress.refused);
-        let rows = reading.open(read, &ProgressBar::hidden())?;
-        let batches = batches(rows, progress.next_line, told_from, |row| self.first(row, &repeated));
-        let mut written = stream::iter(batches).map(|batch| self.write(client, batch)).buffered(AT_ONCE);
+        let rows = reader.open(input, &ProgressBar::hidden())?;
+        let batches = batches(rows, progress.next_line, report_from, |row| self.refuse_duplicate(row, &repeated));
+        // `buffered` yields the batches in order, so all rows before `progress.next_line` are done.
+        let mut written = stream::iter(batches).map(|batch| self.write(client, batch)).buffered(CONCURRENCY);
         while let Some(done) = written.next().await {
+            // Refused rows are reported before the progress moves on. An error saves the progress, and ends the import.
             let done = match done.and_then(|batch| report.add(&batch, &mut progress).map(|()| batch)) {
                 Ok(batch) => batch,
                 Err(error) => {
                     let is_saved = saved.as_mut().is_some_and(|saved| saved.save(&progress, true));
                     let way = if is_saved { "--resume, or " } else { "" };
                     let line = progress.next_line;
-                    let told = format!("all rows before line {line} are done; continue with {way}--from-line {line}");
-                    return Err(error.context(told));
+                    let hint = format!("all rows before line {line} are done; continue with {way}--from-line {line}");
+                    return Err(error.context(hint));
                 }
             };
             progress.add(done.next_line, done.rows.len(), &done.refused);
@@ -122,23 +122,23 @@ impl Import {
         }
         drop(written);
         bar.finish_and_clear();
-        saved.iter().for_each(Saved::remove);
-        conclude(&progress)
+        saved.iter().for_each(ProgressFile::remove);
+        print_summary(&progress)
     }
 
-    fn reading<'a>(&'a self, fields: &'a [Field]) -> Reading<'a> {
+    fn reader<'a>(&'a self, fields: &'a [Field]) -> RowReader<'a> {
         let cells = Cells { zone: self.zone.clone(), dates: self.dates, decimal: self.decimal };
-        Reading { key: &self.key, fields, skips_unknown: self.skip_unknown, cells }
+        RowReader { key: &self.key, fields, skips_unknown: self.skip_unknown, cells }
     }
 
     /// Refuses a row whose key an earlier one has.
-    fn first(&self, row: Fitting, repeated: &HashMap<u64, u64>) -> Result<Fitting, Vec<Refused>> {
+    fn refuse_duplicate(&self, row: ValidRow, repeated: &HashMap<u64, u64>) -> Result<ValidRow, Vec<Refused>> {
         let Some(line) = repeated.get(&row.line) else { return Ok(row) };
         let reason = format!("'{}' is the key of line {line} too", row.key);
         Err(vec![Refused { line: row.line, column: self.key.to_owned(), reason }])
     }
 
-    /// Writes a transaction, without the rows that the cluster refuses.
+    /// Writes a batch. If the cluster refuses some rows, moves them to `refused` and retries with the others.
     async fn write(&self, client: &Client, batch: Result<Batch>) -> Result<Batch> {
         let mut batch = batch?;
         while let Err(error) = self.transact(client, &batch.rows).await {
@@ -154,30 +154,31 @@ impl Import {
         Ok(batch)
     }
 
-    async fn transact(&self, client: &Client, rows: &[Fitting]) -> Result<()> {
+    async fn transact(&self, client: &Client, rows: &[ValidRow]) -> Result<()> {
         if rows.is_empty() {
             return Ok(());
         }
         let TableName { tenant, table } = &self.table;
-        let operation = |row: &Fitting| json!({"op": "put", "table": table, "key": row.key, "fields": row.fields, "overwrite": true});
+        let operation = |row: &ValidRow| json!({"op": "put", "table": table, "key": row.key, "fields": row.fields, "overwrite": true});
         let body = json!({"operations": rows.iter().map(operation).collect::<Vec<_>>()});
         client.post(&format!("/v1/tenants/{tenant}/transactions"), &body).await.map(drop)
     }
 }
 
 /// Copies a pipe into a temporary file.
-fn keep(file: &Path) -> Result<tempfile::NamedTempFile> {
-    let mut kept = tempfile::NamedTempFile::new()?;
+fn spool(file: &Path) -> Result<tempfile::NamedTempFile> {
+    let mut spooled = tempfile::NamedTempFile::new()?;
     let mut from = File::open(file).with_context(|| file.display().to_string())?;
-    std::io::copy(&mut from, &mut kept).with_context(|| file.display().to_string())?;
-    Ok(kept)
+    std::io::copy(&mut from, &mut spooled).with_context(|| file.display().to_string())?;
+    Ok(spooled)
 }
 
-/// Returns the lines whose keys an earlier line has, with that line, and the number of rows from a line on.
-fn check(reading: &Reading<'_>, file: &Path, from_line: u64) -> Result<(HashMap<u64, u64>, u64)> {
+/// The first pass. Returns a map from each line with a duplicate key to the first line with that key, and the number of
+/// rows from `from_line` on.
+fn scan(reader: &RowReader<'_>, file: &Path, from_line: u64) -> Result<(HashMap<u64, u64>, u64)> {
     let bar = bar("checking", std::fs::metadata(file)?.len())?;
     let (mut keys, mut count) = (Keys::new()?, 0);
-    for row in reading.open(file, &bar)? {
+    for row in reader.open(file, &bar)? {
         let line = match row? {
             Ok(row) => {
                 keys.add(&row.key, row.line)?;
@@ -191,43 +192,44 @@ fn check(reading: &Reading<'_>, file: &Path, from_line: u64) -> Result<(HashMap<
     Ok((keys.repeated()?, count))
 }
 
-fn bar(doing: &'static str, length: u64) -> Result<ProgressBar> {
+fn bar(label: &'static str, length: u64) -> Result<ProgressBar> {
     let style = ProgressStyle::with_template("{prefix} {bar:30} {percent}%, {eta} left {msg}")?;
-    Ok(ProgressBar::new(length).with_style(style).with_prefix(doing))
+    Ok(ProgressBar::new(length).with_style(style).with_prefix(label))
 }
 
-/// Returns the rows of a transaction that the cluster refuses, with its reasons; none if the reason is not in the rows.
-fn refused(problem: &Problem, rows: &[Fitting]) -> Vec<Refused> {
-    let one = |place: usize, column: &str, reason: &str| {
-        let line = rows.get(place)?.line;
+/// Returns the rows of a transaction that a problem blames; none if it blames no row. The column `all` is a whole row.
+fn refused(problem: &Problem, rows: &[ValidRow]) -> Vec<Refused> {
+    let refusal = |index: usize, column: &str, reason: &str| {
+        let line = rows.get(index)?.line;
         Some(Refused { line, column: column.to_owned(), reason: reason.to_owned() })
     };
     match (problem.kind, problem.operation) {
-        (Kind::Conflict, _) if rows.len() == 1 => one(0, "all", &problem.detail).into_iter().collect(),
-        (Kind::Conflict, Some(place)) => {
-            let prefix = format!("operations[{place}]: ");
+        (Kind::Conflict, _) if rows.len() == 1 => refusal(0, "all", &problem.detail).into_iter().collect(),
+        (Kind::Conflict, Some(index)) => {
+            let prefix = format!("operations[{index}]: ");
             let reason = problem.detail.strip_prefix(&prefix).unwrap_or(&problem.detail);
-            one(place, "all", reason).into_iter().collect()
+            refusal(index, "all", reason).into_iter().collect()
         }
         (Kind::Invalid, _) => {
             let violation = |one: &Violation| {
-                let (place, column) = one.at.strip_prefix("operations[")?.split_once(']')?;
+                let (index, column) = one.at.strip_prefix("operations[")?.split_once(']')?;
                 let column = column.rsplit('.').next().filter(|column| !column.is_empty()).unwrap_or("all");
-                Some((place.parse::<usize>().ok()?, column.to_owned()))
+                Some((index.parse::<usize>().ok()?, column.to_owned()))
             };
             let violations = problem.violations.iter().filter_map(|found| Some((violation(found)?, &found.message)));
-            violations.filter_map(|((place, column), reason)| one(place, &column, reason)).collect()
+            violations.filter_map(|((index, column), reason)| refusal(index, &column, reason)).collect()
         }
         _ => Vec::new(),
     }
 }
 
-/// Groups rows into transactions: those from one line on, with what is refused from another line on.
+/// Groups rows into batches. Skips valid rows before `from_line`, and refused rows before `report_from`. A batch whose
+/// `next_line` is still 0 got no row, so the file has ended.
 fn batches<'a>(
     mut rows: Rows<'a>,
     from_line: u64,
-    told_from: u64,
-    check: impl Fn(Fitting) -> Result<Fitting, Vec<Refused>> + 'a,
+    report_from: u64,
+    check: impl Fn(ValidRow) -> Result<ValidRow, Vec<Refused>> + 'a,
 ) -> impl Iterator<Item = Result<Batch>> + 'a {
     std::iter::from_fn(move || {
         let mut batch = Batch::default();
@@ -238,7 +240,7 @@ fn batches<'a>(
                 Err(error) => return Some(Err(error)),
                 Ok(row) => match row.and_then(&check) {
                     Ok(row) if row.line < from_line => continue,
-                    Err(refused) if refused[0].line < told_from => continue,
+                    Err(refused) if refused[0].line < report_from => continue,
                     Ok(row) => {
                         let size = row.fields.values().map(|value| value.as_str().map_or(8, str::len)).sum::<usize>();
                         batch.size_bytes += size;
@@ -257,7 +259,7 @@ fn batches<'a>(
     })
 }
 
-/// The file with all refused values, if there is to be one.
+/// The CSV file of `--refused`. Without that option, writes do nothing.
 struct Report {
     file: Option<File>,
 }
@@ -267,7 +269,7 @@ impl Report {
         let Some(path) = path else { return Ok(Self { file: None }) };
         let named = || path.display().to_string();
         let file = File::options().create(true).append(true).open(path).with_context(named)?;
-        // Lines after the saved progress are written again. A shorter file is not that of the earlier part.
+        // Truncated to the saved length, since later lines are written again. A shorter file is another one: restart.
         if file.metadata().with_context(named)?.len() < progress.refused_bytes {
             progress.refused_bytes = 0;
         }
@@ -297,8 +299,7 @@ impl Report {
     }
 }
 
-/// Says what was written and what was not.
-fn conclude(progress: &Progress) -> Result<()> {
+fn print_summary(progress: &Progress) -> Result<()> {
     println!("{} records written", progress.written);
     if progress.refused == 0 {
         return Ok(());

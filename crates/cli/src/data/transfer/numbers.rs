@@ -9,29 +9,31 @@ pub enum Mark {
     Point,
 }
 
-/// Signs that only ever separate thousands.
-const GAPS: [char; 5] = [' ', '\u{a0}', '\u{202f}', '\'', '’'];
+/// Characters that separate thousands and are never a decimal mark.
+const GROUP_SEPARATORS: [char; 5] = [' ', '\u{a0}', '\u{202f}', '\'', '’'];
 
-/// Returns a number without separators of thousands, and with a point before its fraction. Any other text stays as it is.
+/// Removes thousands separators, and makes the decimal mark a point. Any other text is returned unchanged. Without
+/// `mark`, the decimal mark is inferred; `1,234` is ambiguous and an error, but `1.234` is a fraction.
 pub(super) fn plain(text: &str, mark: Option<Mark>) -> Result<String, String> {
     let unsigned = text.trim_start_matches(['-', '+']);
     let (commas, points) = (unsigned.matches(',').count(), unsigned.matches('.').count());
     let mark = match mark {
         Some(mark) => mark,
-        None if commas == 1 && points == 0 && is_whole(unsigned, ',') => {
+        None if commas == 1 && points == 0 && is_grouped(unsigned, ',') => {
             return Err(format!(
                 "'{text}' can mean two numbers: --decimal says whether a comma or a point is before fractions"
             ));
         }
+        // The comma is the mark in `1,5` and in `1.234,5`, and also if several points can only be grouping.
         None if commas == 1 && points == 0 || points > 1 => Mark::Comma,
         None if commas == 1 && unsigned.rfind(',') > unsigned.rfind('.') => Mark::Comma,
         None => Mark::Point,
     };
-    let (before, between) = if mark == Mark::Comma { (',', '.') } else { ('.', ',') };
-    let (whole, fraction) = unsigned.split_once(before).map_or((unsigned, None), |(whole, rest)| (whole, Some(rest)));
-    let gap = whole.chars().find(|letter| *letter == between || GAPS.contains(letter));
-    let whole = match gap {
-        Some(gap) if is_whole(whole, gap) => whole.replace(gap, ""),
+    let (decimal, grouping) = if mark == Mark::Comma { (',', '.') } else { ('.', ',') };
+    let (whole, fraction) = unsigned.split_once(decimal).map_or((unsigned, None), |(whole, rest)| (whole, Some(rest)));
+    let found = whole.chars().find(|letter| *letter == grouping || GROUP_SEPARATORS.contains(letter));
+    let whole = match found {
+        Some(found) if is_grouped(whole, found) => whole.replace(found, ""),
         Some(_) => return Ok(text.to_owned()),
         None => whole.to_owned(),
     };
@@ -39,9 +41,9 @@ pub(super) fn plain(text: &str, mark: Option<Mark>) -> Result<String, String> {
     Ok(fraction.map_or_else(|| format!("{sign}{whole}"), |fraction| format!("{sign}{whole}.{fraction}")))
 }
 
-/// Returns whether a number consists of thousands with this sign between them.
-fn is_whole(text: &str, between: char) -> bool {
-    let mut groups = text.split(between);
+/// Returns whether a text is an integer in groups of three digits, such as `1,234,567`.
+fn is_grouped(text: &str, grouping: char) -> bool {
+    let mut groups = text.split(grouping);
     let first = groups.next().unwrap_or_default();
     let is_number = |group: &str| group.bytes().all(|byte| byte.is_ascii_digit());
     (1..=3).contains(&first.len())

@@ -8,14 +8,12 @@ use std::time::{Duration, SystemTime};
 use tokio::time::Instant;
 
 const VERSION: u32 = 1;
-/// The end of the file's name.
 const SUFFIX: &str = ".progress";
-/// The interval between two writes.
-const SAVE_EVERY: Duration = Duration::from_secs(1);
-/// The number of refused values that are remembered for the end.
+const SAVE_INTERVAL: Duration = Duration::from_secs(1);
+/// The number of refused values that the final summary lists.
 const SHOWN_MAX: usize = 20;
 
-/// The import that a progress belongs to.
+/// Identifies an import: the table, the key column, and the size and modification time of the file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Subject {
     pub(super) table: String,
@@ -24,7 +22,6 @@ pub(super) struct Subject {
     changed_ms: u128,
 }
 
-/// The progress of an import.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Progress {
     version: u32,
@@ -32,12 +29,13 @@ pub(super) struct Progress {
     /// All rows before this line are written or refused.
     pub(super) next_line: u64,
     pub(super) written: u64,
-    /// The number of refused rows, and the first refused values.
+    /// The number of refused rows.
     pub(super) refused: u64,
+    /// The first refused values, for the summary.
     pub(super) shown: Vec<Refused>,
-    /// The number of refused values.
+    /// The number of refused values; a row can have several.
     pub(super) reasons: u64,
-    /// The length of the file with all refused values.
+    /// The length of the file of `--refused`.
     pub(super) refused_bytes: u64,
 }
 
@@ -66,14 +64,14 @@ impl Progress {
     }
 }
 
-/// The file beside the imported one.
-pub(super) struct Saved {
+/// The file `NAME.progress` beside the imported one.
+pub(super) struct ProgressFile {
     path: PathBuf,
     /// The time of the last write. The first one does not wait.
     last: Option<Instant>,
 }
 
-impl Saved {
+impl ProgressFile {
     pub(super) fn beside(file: &Path) -> Self {
         let mut name = file.file_name().unwrap_or_default().to_owned();
         name.push(SUFFIX);
@@ -97,9 +95,9 @@ impl Saved {
         Ok(Some(progress))
     }
 
-    /// Saves the progress, unless that happened just before. Returns whether it could be saved.
-    pub(super) fn save(&mut self, progress: &Progress, is_last: bool) -> bool {
-        if !is_last && self.last.is_some_and(|last| last.elapsed() < SAVE_EVERY) {
+    /// Saves the progress: at most once per [`SAVE_INTERVAL`], unless `force` is set. Returns false if the write fails.
+    pub(super) fn save(&mut self, progress: &Progress, force: bool) -> bool {
+        if !force && self.last.is_some_and(|last| last.elapsed() < SAVE_INTERVAL) {
             return true;
         }
         self.last = Some(Instant::now());

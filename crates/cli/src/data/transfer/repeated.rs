@@ -1,7 +1,7 @@
-//! Keys that a file has more than once, found with memory that does not depend on the number of rows.
+//! Finds the duplicate keys of a file without holding all keys in memory.
 //!
-//! Hashes of all keys go into temporary files by their first bits. Equal keys are in the same file, and each file is
-//! small enough to be sorted in memory.
+//! A 128-bit hash stands for each key, and is partitioned into temporary files. Equal keys land in the same file, and
+//! each file is small enough to be sorted in memory.
 
 use anyhow::{Result, ensure};
 use std::collections::HashMap;
@@ -9,14 +9,12 @@ use std::fs::File;
 use std::hash::{BuildHasher as _, RandomState};
 use std::io::{BufReader, BufWriter, Read as _, Seek as _, Write as _};
 
-/// The number of temporary files.
 const FILES: usize = 128;
-/// The size of an entry: two hashes of a key, and its line.
+/// The size of an entry: `[hash, hash, line]`, as three `u64`.
 const ENTRY_BYTES: usize = 24;
-/// The number of repeated keys from which on the column is certainly not that of the keys.
+/// The number of duplicates above which the import fails: the column is certainly not the key column.
 const REPEATED_MAX: usize = 1_000_000;
 
-/// The keys of a file.
 pub(super) struct Keys {
     hashers: [RandomState; 2],
     files: Vec<BufWriter<File>>,
@@ -28,14 +26,13 @@ impl Keys {
         Ok(Self { hashers: [RandomState::new(), RandomState::new()], files: files.collect::<Result<_>>()? })
     }
 
-    /// Adds the key of a line.
     pub(super) fn add(&mut self, key: &str, line: u64) -> Result<()> {
-        let [first, second] = [0, 1].map(|place| self.hashers[place].hash_one(key));
+        let [first, second] = [0, 1].map(|index| self.hashers[index].hash_one(key));
         let file = &mut self.files[first as usize % FILES];
         Ok([first, second, line].iter().try_for_each(|number| file.write_all(&number.to_le_bytes()))?)
     }
 
-    /// Returns the lines whose keys an earlier line has, with that line.
+    /// Returns a map from each line with a duplicate key to the first line with that key.
     pub(super) fn repeated(self) -> Result<HashMap<u64, u64>> {
         let mut repeated = HashMap::new();
         for file in self.files {

@@ -1,6 +1,6 @@
-//! Rows of a file in any format, checked against the table.
+//! Reads the rows of a CSV, JSON or Parquet file, and validates them against the table. Start at [`RowReader::open`].
 
-use super::convert::{Cells, checked, unguarded};
+use super::convert::{Cells, checked, unescape_formula};
 use anyhow::{Context as _, Result, bail};
 use api::types::FieldSpec as Field;
 use archive::table;
@@ -20,7 +20,7 @@ const TOTALS: [&str; 6] = ["total", "totals", "grand total", "sum", "summe", "ge
 /// The beginning of the names of columns that pandas adds for its row numbers.
 const INDEX: &str = "__index_level_";
 
-/// A value that does not fit, with its place in the file.
+/// A refused value, with its position in the file. The column `all` stands for the whole row.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Refused {
     pub(super) line: u64,
@@ -28,16 +28,15 @@ pub(super) struct Refused {
     pub(super) reason: String,
 }
 
-/// A row that fits the table.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Fitting {
+pub(super) struct ValidRow {
     pub(super) line: u64,
     pub(super) key: String,
     pub(super) fields: Map<String, Value>,
 }
 
-/// The meaning of a file's columns.
-pub(super) struct Reading<'a> {
+/// The settings that map the columns of a file to the key and the fields of a table.
+pub(super) struct RowReader<'a> {
     /// The column with the keys.
     pub(super) key: &'a str,
     pub(super) fields: &'a [Field],
@@ -47,20 +46,19 @@ pub(super) struct Reading<'a> {
 }
 
 /// A row of a file, or all reasons why it does not fit.
-pub(super) type Checked = Result<Fitting, Vec<Refused>>;
-/// The rows of a file. An error ends it.
+pub(super) type Checked = Result<ValidRow, Vec<Refused>>;
+/// The rows of a file. An outer error means that the file cannot be read any further.
 pub(super) type Rows<'a> = Box<dyn Iterator<Item = Result<Checked>> + 'a>;
 
-/// The meaning of a column.
 enum Column<'a> {
     Key,
     Field(&'a Field),
-    /// A column without a name, as spreadsheets leave them behind.
-    Nothing,
+    /// A column without a name, as spreadsheets leave them behind, or the row numbers of pandas.
+    Ignored,
     Unknown(String),
 }
 
-impl<'a> Reading<'a> {
+impl<'a> RowReader<'a> {
     /// Opens a file, whichever of the formats it has. `bar` shows how much of it was read.
     pub(super) fn open(&'a self, path: &Path, bar: &ProgressBar) -> Result<Rows<'a>> {
         let named = || path.display().to_string();
@@ -77,11 +75,11 @@ impl<'a> Reading<'a> {
     fn text(&'a self, from: impl std::io::Read + Send + 'static) -> Result<Rows<'a>> {
         match sheet::File::open(from, self.key) {
             Ok(sheet::File::Objects(objects)) => {
-                Ok(Box::new(objects.map(|object| Ok(object.map(|(line, text)| self.object(line, &text))?))))
+                Ok(Box::new(objects.map(|object| Ok(object.map(|(line, text)| self.json_row(line, &text))?))))
             }
             Ok(sheet::File::Sheet(sheet)) => {
                 let columns = self.columns(sheet.names())?;
-                Ok(Box::new(sheet.map(move |row| Ok(self.row(&row?, &columns)))))
+                Ok(Box::new(sheet.map(move |row| Ok(self.csv_row(&row?, &columns)))))
             }
             Err(OpenError::NoHeader(names)) => Err(self.no_key(&names)),
             Err(error) => Err(error.into()),
@@ -104,7 +102,7 @@ impl<'a> Reading<'a> {
         Ok(Box::new(rows.map(move |row| {
             let row = row?;
             bar.set_position(row.number);
-            Ok(self.values(row.number, &columns, row.cells))
+            Ok(self.parquet_row(row.number, &columns, row.cells))
         })))
     }
 
@@ -112,7 +110,6 @@ impl<'a> Reading<'a> {
         anyhow::anyhow!("no column is named '{}'; --key names the one with the keys: {}", self.key, names.join(", "))
     }
 
-    /// Returns the meaning of the columns with these names.
     fn columns(&self, names: &[String]) -> Result<Vec<Column<'a>>> {
         let columns: Vec<Column<'a>> = names.iter().map(|name| self.column(name)).collect();
         let unknown = columns.iter().find(|column| !self.skips_unknown && matches!(column, Column::Unknown(_)));
@@ -130,49 +127,48 @@ impl<'a> Reading<'a> {
         if name.eq_ignore_ascii_case(self.key) {
             return Column::Key;
         }
-        let is_it = |field: &&Field| {
+        let has_name = |field: &&Field| {
             field.name.eq_ignore_ascii_case(name) || field.name == name.to_lowercase().replace(' ', "_")
         };
-        match self.fields.iter().find(is_it) {
+        match self.fields.iter().find(has_name) {
             Some(field) => Column::Field(field),
-            None if name.is_empty() || name.starts_with(INDEX) => Column::Nothing,
+            None if name.is_empty() || name.starts_with(INDEX) => Column::Ignored,
             None => Column::Unknown(name.to_owned()),
         }
     }
 
-    /// Checks a row of a CSV file.
-    fn row(&self, row: &Row, columns: &[Column<'_>]) -> Checked {
+    fn csv_row(&self, row: &Row, columns: &[Column<'_>]) -> Checked {
         let Row { line, cells, is_last, is_open } = row;
         let line = *line;
         if *is_open {
             let reason = "a quote is never closed, so that the rows after it belong to this one".to_owned();
             return Err(vec![Refused { line, column: "all".to_owned(), reason }]);
         }
-        let (mut found, mut fields, mut refused) = (String::new(), Map::new(), Vec::new());
+        let (mut key, mut fields, mut refused) = (String::new(), Map::new(), Vec::new());
         for (column, cell) in columns.iter().zip(cells) {
             match column {
-                Column::Key => unguarded(cell.trim()).clone_into(&mut found),
+                Column::Key => unescape_formula(cell.trim()).clone_into(&mut key),
                 Column::Field(field) => match self.cells.value(field.kind, cell) {
                     Ok(Some(value)) => drop(fields.insert(field.name.clone(), value)),
                     Ok(None) => {}
                     Err(reason) => refused.push(Refused { line, column: field.name.clone(), reason }),
                 },
-                Column::Nothing | Column::Unknown(_) => {}
+                Column::Ignored | Column::Unknown(_) => {}
             }
         }
-        if *is_last && TOTALS.contains(&found.to_lowercase().as_str()) {
-            let reason = format!("'{found}' in the last row is taken for a sum, not for a key");
+        if *is_last && TOTALS.contains(&key.to_lowercase().as_str()) {
+            let reason = format!("'{key}' in the last row is taken for a sum, not for a key");
             refused.push(Refused { line, column: self.key.to_owned(), reason });
         }
-        self.fitting(line, found, fields, refused)
+        self.finish_row(line, key, fields, refused)
     }
 
-    /// Checks a row with typed values. Its texts are as they were, also empty ones.
-    fn values(&self, line: u64, columns: &[Column<'_>], cells: Vec<Option<String>>) -> Checked {
-        let (mut found, mut fields, mut refused) = (String::new(), Map::new(), Vec::new());
+    /// Validates a row of a Parquet file. Its texts are taken verbatim, even empty ones.
+    fn parquet_row(&self, line: u64, columns: &[Column<'_>], cells: Vec<Option<String>>) -> Checked {
+        let (mut key, mut fields, mut refused) = (String::new(), Map::new(), Vec::new());
         for (column, cell) in columns.iter().zip(cells) {
             match (column, cell) {
-                (Column::Key, cell) => found = cell.unwrap_or_default(),
+                (Column::Key, cell) => key = cell.unwrap_or_default(),
                 (Column::Field(field), Some(cell)) => match self.cells.typed(field.kind, cell) {
                     Ok(Some(value)) => drop(fields.insert(field.name.clone(), value)),
                     Ok(None) => {}
@@ -181,18 +177,17 @@ impl<'a> Reading<'a> {
                 _ => {}
             }
         }
-        self.fitting(line, found, fields, refused)
+        self.finish_row(line, key, fields, refused)
     }
 
-    /// Checks a JSON object.
-    fn object(&self, line: u64, text: &str) -> Checked {
+    fn json_row(&self, line: u64, text: &str) -> Checked {
         let refuse = |column: &str, reason: String| Refused { line, column: column.to_owned(), reason };
         let object: Map<String, Value> =
             serde_json::from_str(text).map_err(|error| vec![refuse("all", format!("no JSON object: {error}"))])?;
-        let (mut found, mut given, mut refused) = (String::new(), Map::new(), Vec::new());
+        let (mut key, mut given, mut refused) = (String::new(), Map::new(), Vec::new());
         for (name, json) in object {
             if name == self.key {
-                found = crate::terminal::show::text(&json);
+                key = crate::terminal::show::text(&json);
                 continue;
             }
             let Some(field) = self.fields.iter().find(|field| field.name == name) else {
@@ -211,17 +206,18 @@ impl<'a> Reading<'a> {
                 Err(reason) => refused.push(refuse(&name, reason)),
             }
         }
-        self.fitting(line, found, given, refused)
+        self.finish_row(line, key, given, refused)
     }
 
-    fn fitting(&self, line: u64, found: String, fields: Map<String, Value>, mut refused: Vec<Refused>) -> Checked {
-        if found.is_empty() || found.len() > model::limit::KEY_BYTES_MAX || found == "." || found == ".." {
+    /// Checks the key, and that the row has a value. `refused` has the errors of its cells.
+    fn finish_row(&self, line: u64, key: String, fields: Map<String, Value>, mut refused: Vec<Refused>) -> Checked {
+        if key.is_empty() || key.len() > model::limit::KEY_BYTES_MAX || key == "." || key == ".." {
             let reason = format!("a key has 1 to {} bytes, and is not '.' or '..'", model::limit::KEY_BYTES_MAX);
             refused.push(Refused { line, column: self.key.to_owned(), reason });
         } else if fields.is_empty() && refused.is_empty() {
             refused.push(Refused { line, column: "all".into(), reason: "a record needs at least one value".into() });
         }
-        if refused.is_empty() { Ok(Fitting { line, key: found, fields }) } else { Err(refused) }
+        if refused.is_empty() { Ok(ValidRow { line, key, fields }) } else { Err(refused) }
     }
 }
 
@@ -234,8 +230,8 @@ mod tests {
     fn read(text: &'static str) -> Vec<Checked> {
         let field = |name: &str, kind| Field { name: name.into(), kind, ..Field::default() };
         let fields = [field("first_name", FieldKind::Text), field("age", FieldKind::Int)];
-        let reading = Reading { key: "id", fields: &fields, skips_unknown: false, cells: Cells::default() };
-        reading.text(text.as_bytes()).unwrap().collect::<Result<_>>().unwrap()
+        let reader = RowReader { key: "id", fields: &fields, skips_unknown: false, cells: Cells::default() };
+        reader.text(text.as_bytes()).unwrap().collect::<Result<_>>().unwrap()
     }
 
     #[test]
@@ -245,7 +241,7 @@ mod tests {
             read("{\"id\":7,\"first_name\":\"Ann\",\"age\":\"40\"}\n{\"id\":\"8\",\"age\":\"old\"}\n{\"x\":1}\nno\n");
         let ann = |line| {
             let fields = json!({"first_name": "Ann", "age": "40"}).as_object().unwrap().clone();
-            Ok(Fitting { line, key: "7".into(), fields })
+            Ok(ValidRow { line, key: "7".into(), fields })
         };
         assert_eq!((&sheet[0], &lines[0]), (&ann(2), &ann(1)));
         let sums = read("id,age\ntotal,1\nTotal,1\n");
@@ -280,9 +276,9 @@ mod tests {
         ];
         let fields = kinds.map(|(name, kind)| Field { name: name.into(), kind, ..Field::default() });
         let cells = Cells { zone: Some(jiff::tz::TimeZone::UTC), ..Cells::default() };
-        let reading = Reading { key: "id", fields: &fields, skips_unknown: false, cells };
+        let reader = RowReader { key: "id", fields: &fields, skips_unknown: false, cells };
         let path = Path::new("tests/tables").join(file);
-        let rows = reading.open(&path, &ProgressBar::hidden()).unwrap();
+        let rows = reader.open(&path, &ProgressBar::hidden()).unwrap();
         let rows = rows.map(|row| match row.unwrap() {
             Ok(row) => {
                 let typed = |(name, value)| {

@@ -17,7 +17,6 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use transport::{Authority, Identity};
 
-/// The Prometheus alerts for Holdfast's metrics.
 const ALERTS: &str = include_str!("../../../../../deploy/alerts.yml");
 
 /// The inputs that the files of all nodes share.
@@ -44,6 +43,7 @@ pub(super) fn write(init: &Init, plan: &Plan, bootstrap: &Bootstrap) -> anyhow::
     write_text(&folder.join("alerts.yml"), ALERTS)?;
     let secrets = toml::to_string(bootstrap)?;
     write_secret(&folder.join("bootstrap.toml"), &secrets)?;
+    // The members are in the order of the description's nodes.
     let mut members = plan.members.iter();
     for region in &cluster.regions {
         let audit_key = SigningKey::generate(&SystemEntropy);
@@ -59,7 +59,7 @@ pub(super) fn write(init: &Init, plan: &Plan, bootstrap: &Bootstrap) -> anyhow::
 }
 
 impl Writer<'_> {
-    /// Returns the section of a node's configuration that names the rules.
+    /// Returns the `[detection]` section of node.toml; an empty text without `--rules`.
     fn rules(&self) -> anyhow::Result<String> {
         let Some(rules) = &self.init.rules else {
             return Ok(String::new());
@@ -115,7 +115,8 @@ impl Writer<'_> {
     }
 }
 
-/// Returns the text of a node's configuration.
+/// Returns the text of node.toml. `shared` is the relative path to cluster.toml and ca.pem; `rules` is its last
+/// section.
 fn config(member: &Member, shared: &str, has_pack: bool, rules: &str) -> String {
     let pack = if has_pack { "# Detect by the rules that come with the program.\nrule_pack = true\n" } else { "" };
     let mut listen = String::new();

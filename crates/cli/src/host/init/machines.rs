@@ -14,25 +14,23 @@ const FILE_BYTES_MAX: u64 = 1024 * 1024;
 const DATA: &str = "/var/lib/holdfast";
 
 /// The addresses at which others reach a node.
-pub(super) struct Place {
+pub(super) struct Endpoints {
     pub link: Address,
     pub api: Address,
     pub metrics: Address,
 }
 
-/// The settings of a node.
 pub(super) struct Member {
     pub name: String,
     pub zone: Option<String>,
-    pub place: Place,
+    pub endpoints: Endpoints,
     /// The names and addresses in the API's certificate.
     pub names: Vec<Host>,
-    /// The addresses to listen on for nodes, clients and metrics, if they differ from `place`.
+    /// The addresses to listen on for nodes, clients and metrics, if they differ from `endpoints`.
     pub listen: [Option<SocketAddr>; PORTS as usize],
     pub data: PathBuf,
 }
 
-/// The content of the file.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Document {
@@ -77,13 +75,13 @@ pub(super) fn read(path: &Path, base_port: u16) -> anyhow::Result<Vec<(String, V
 
 /// Decodes a text file as editors save it: UTF-8 with or without a byte order mark, or UTF-16 with one.
 fn text(bytes: Vec<u8>) -> Result<String, String> {
-    let wide = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
+    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
         let units: Vec<u16> = bytes.chunks_exact(2).map(|pair| unit([pair[0], pair[1]])).collect();
         String::from_utf16(&units).map_err(|_| "this is not text".to_owned())
     };
     match bytes.as_slice() {
-        [0xff, 0xfe, rest @ ..] => wide(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => wide(rest, u16::from_be_bytes),
+        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
+        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
         [0xef, 0xbb, 0xbf, rest @ ..] => String::from_utf8(rest.to_vec()).map_err(|_| "this is not UTF-8".to_owned()),
         _ => String::from_utf8(bytes).map_err(|_| "this is not UTF-8".to_owned()),
     }
@@ -99,8 +97,8 @@ fn parse(text: &str, base_port: u16) -> Result<Vec<(String, Vec<Member>)>, Strin
         for (number, machine) in (1..).zip(region.nodes) {
             let name = machine.name.clone().unwrap_or_else(|| format!("{}-{number}", region.name));
             let member = member(name, machine, base_port, count > 1)?;
-            let place = &member.place;
-            for address in [&place.link, &place.api, &place.metrics] {
+            let endpoints = &member.endpoints;
+            for address in [&endpoints.link, &endpoints.api, &endpoints.metrics] {
                 if let Some(other) = owners.insert(address.clone(), member.name.clone()) {
                     return Err(format!("{other} and {} have the same address, {address}", member.name));
                 }
@@ -137,7 +135,7 @@ fn member(name: String, machine: Machine, base_port: u16, has_peers: bool) -> Re
     }
     let at = |host: &Host, port: u16| Address { host: host.clone(), port };
     let clients = if machine.clients.is_empty() { vec![machine.address.clone()] } else { machine.clients };
-    let place = Place {
+    let endpoints = Endpoints {
         link: at(&machine.address, first),
         api: at(&clients[0], first + 1),
         metrics: at(&machine.address, first + 2),
@@ -156,7 +154,7 @@ fn member(name: String, machine: Machine, base_port: u16, has_peers: bool) -> Re
     if !names.contains(&machine.address) {
         names.push(machine.address);
     }
-    Ok(Member { name, zone: machine.zone, place, names, listen, data })
+    Ok(Member { name, zone: machine.zone, endpoints, names, listen, data })
 }
 
 #[cfg(test)]
@@ -175,15 +173,15 @@ mod tests {
         let [first, second] = &regions[0].1[..] else { panic!("two nodes") };
         assert_eq!(regions[0].0, "eu");
         assert_eq!(first.name, "eu-1");
-        assert_eq!(first.place.link.to_string(), "10.1.0.11:7400");
-        assert_eq!(first.place.api.to_string(), "eu.example.com:7401");
+        assert_eq!(first.endpoints.link.to_string(), "10.1.0.11:7400");
+        assert_eq!(first.endpoints.api.to_string(), "eu.example.com:7401");
         assert_eq!(
             first.names.iter().map(ToString::to_string).collect::<Vec<_>>(),
             ["eu.example.com", "203.0.113.11", "10.1.0.11"]
         );
         assert_eq!(first.listen[1], Some("0.0.0.0:7401".parse().unwrap()));
         assert_eq!(first.listen[0], None);
-        assert_eq!(second.place.metrics.to_string(), "eu-b.internal:9002");
+        assert_eq!(second.endpoints.metrics.to_string(), "eu-b.internal:9002");
         assert_eq!(second.listen[2], Some("0.0.0.0:9002".parse().unwrap()));
         assert_eq!(second.data, Path::new("/var/lib/holdfast/b"));
     }

@@ -1,6 +1,6 @@
 //! The plan of a new cluster: its description, and the settings of each node's own files.
 
-use super::machines::{self, Member, PORTS, Place};
+use super::machines::{self, Endpoints, Member, PORTS};
 use super::options::Init;
 use anyhow::bail;
 use model::address::{Address, Host};
@@ -39,7 +39,7 @@ pub(super) fn plan(init: &Init) -> anyhow::Result<Plan> {
         let mut nodes = Vec::new();
         for member in of_region {
             id += 1;
-            let Place { link, api, metrics } = &member.place;
+            let Endpoints { link, api, metrics } = &member.endpoints;
             nodes.push(Node {
                 id: NodeId::new(id),
                 name: member.name.clone(),
@@ -98,7 +98,7 @@ fn on_this_machine(init: &Init) -> anyhow::Result<Vec<(String, Vec<Member>)>> {
     let mut member = |name: String| Member {
         name,
         zone: None,
-        place: Place { link: next(), api: next(), metrics: next() },
+        endpoints: Endpoints { link: next(), api: next(), metrics: next() },
         names: vec![Host::Ip(IpAddr::V4(Ipv4Addr::LOCALHOST))],
         listen: [None; PORTS as usize],
         data: "data".into(),
@@ -119,11 +119,11 @@ fn ports(base: u16, count: usize) -> anyhow::Result<Vec<u16>> {
         }
         return Ok((base..).take(count).collect());
     }
-    let mut drawn = [0; 2];
-    SystemEntropy.fill(&mut drawn);
-    let many = FREE_PORTS.end - FREE_PORTS.start;
-    let begin = u16::from_be_bytes(drawn) % many;
-    let candidates = (0..many).map(|step| FREE_PORTS.start + (begin + step) % many);
+    let mut random = [0; 2];
+    SystemEntropy.fill(&mut random);
+    let range_size = FREE_PORTS.end - FREE_PORTS.start;
+    let begin = u16::from_be_bytes(random) % range_size;
+    let candidates = (0..range_size).map(|step| FREE_PORTS.start + (begin + step) % range_size);
     // The port must be free for UDP too, because nodes connect over UDP.
     let hold = |port| Some((TcpListener::bind(("127.0.0.1", port)).ok()?, UdpSocket::bind(("127.0.0.1", port)).ok()?));
     let held: Vec<(u16, (TcpListener, UdpSocket))> =

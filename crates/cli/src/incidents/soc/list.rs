@@ -16,7 +16,7 @@ const TITLE_MIN: u16 = 25;
 /// The width of the frame, in cells.
 const FRAME: u16 = 2;
 
-/// A column of the list. Columns with a low rank are the last to be left out.
+/// A column of the list. `width` is its minimum. The highest ranks are dropped first, and rank 0 never.
 struct Column {
     title: &'static str,
     width: u16,
@@ -73,31 +73,32 @@ pub fn due(due_ms: Option<u64>, now_ms: u64) -> Span<'static> {
 /// Returns the columns that are not empty and fit, each with its width. Each gets its minimum width, or less if its
 /// cells are shorter. The remaining space goes to columns with longer cells.
 fn columns(list: &[IncidentSummary], width: u16, now_ms: u64) -> Vec<(&'static Column, u16)> {
-    let says = |column: &&Column| {
+    let shows = |column: &&Column| {
         let cells: BTreeSet<String> = list.iter().map(|one| (column.cell)(one, now_ms).content.into_owned()).collect();
         // The tenant is only shown if there are several.
         if column.title == "tenant" { cells.len() > 1 } else { cells.iter().any(|cell| !cell.is_empty()) }
     };
-    let whole = |column: &Column| {
+    let full = |column: &Column| {
         let cells = list.iter().map(|one| (column.cell)(one, now_ms).width());
         cells.fold(column.title.len(), usize::max).try_into().unwrap_or(u16::MAX)
     };
-    let mut wanted: Vec<(&Column, u16)> = COLUMNS.iter().filter(says).map(|column| (column, whole(column))).collect();
+    let mut wanted: Vec<(&Column, u16)> = COLUMNS.iter().filter(shows).map(|column| (column, full(column))).collect();
     wanted.sort_by_key(|(column, _)| column.rank);
-    let mut left = width.saturating_sub(FRAME);
-    wanted.retain(|(column, whole)| {
-        let least = column.width.min(*whole);
-        let fits = column.rank == 0 || left > least;
-        left = if fits { left.saturating_sub(least + 1) } else { left };
+    // In the order of rank: first each column that fits takes its minimum and a gap, then they share what is spare.
+    let mut spare = width.saturating_sub(FRAME);
+    wanted.retain(|(column, full)| {
+        let minimum = column.width.min(*full);
+        let fits = column.rank == 0 || spare > minimum;
+        spare = if fits { spare.saturating_sub(minimum + 1) } else { spare };
         fits
     });
     for (column, width) in &mut wanted {
-        let least = column.width.min(*width);
-        let more = left.min(*width - least);
-        (*width, left) = (least + more, left - more);
+        let minimum = column.width.min(*width);
+        let more = spare.min(*width - minimum);
+        (*width, spare) = (minimum + more, spare - more);
     }
-    let place = |title: &str| COLUMNS.iter().position(|column| column.title == title);
-    wanted.sort_by_key(|(column, _)| place(column.title));
+    let position = |title: &str| COLUMNS.iter().position(|column| column.title == title);
+    wanted.sort_by_key(|(column, _)| position(column.title));
     wanted
 }
 

@@ -1,7 +1,7 @@
 //! Draws the state. Pure: the output depends only on the state, the time and the size of the terminal.
 
 use super::list::{self, colour, due};
-use super::state::{Events, Open, Part, State, Typing};
+use super::state::{Events, Open, State, Tab, Typing};
 use crate::incidents::view::{is_open, note};
 use crate::terminal::show::{self, plain, short, text, time};
 use api::types::{EntityGraph, IncidentStatus, IncidentSummary, IncidentView, Moment, Severity, Timeline};
@@ -11,7 +11,7 @@ use ratatui::style::{Color, Stylize as _};
 use ratatui::text::{Line, Span};
 use ratatui::widgets::{Block, Paragraph, Wrap};
 
-/// The explanations of the keys, one on each line.
+/// The help screen: each key with its explanation.
 const KEYS: [(&str, &str); 19] = [
     ("↑ ↓ j k", "choose, or scroll"),
     ("Enter", "open the incident"),
@@ -40,16 +40,16 @@ const BAR_MAX: u64 = 20;
 pub fn draw(frame: &mut Frame<'_>, state: &State, now_ms: u64) {
     let [head, body, foot] =
         Layout::vertical([Constraint::Length(1), Constraint::Min(3), Constraint::Length(1)]).areas(frame.area());
-    frame.render_widget(headline(state, now_ms), head);
+    frame.render_widget(header(state, now_ms), head);
     match &state.open {
-        _ if state.helps => frame.render_widget(help(), body),
-        Some(open) => one(frame, body, state, open, now_ms),
+        _ if state.shows_help => frame.render_widget(help(), body),
+        Some(open) => detail(frame, body, state, open, now_ms),
         None => list::draw(frame, body, state, now_ms),
     }
-    frame.render_widget(footline(state), foot);
+    frame.render_widget(footer(state), foot);
 }
 
-fn headline(state: &State, now_ms: u64) -> Paragraph<'_> {
+fn header(state: &State, now_ms: u64) -> Paragraph<'_> {
     let count = |is: &dyn Fn(&IncidentSummary) -> bool| {
         state.list.iter().filter(|one| is(one)).map(|one| 1 + one.alike.len()).sum::<usize>()
     };
@@ -77,10 +77,10 @@ fn headline(state: &State, now_ms: u64) -> Paragraph<'_> {
     ]))
 }
 
-fn footline(state: &State) -> Paragraph<'_> {
+fn footer(state: &State) -> Paragraph<'_> {
     match &state.typing {
         Some((typing, typed)) => {
-            let asks = match typing {
+            let label = match typing {
                 Typing::Filter => "filter",
                 Typing::Assignee => "assign to",
                 Typing::Comment => "comment",
@@ -89,7 +89,7 @@ fn footline(state: &State) -> Paragraph<'_> {
                 Typing::Cause => "close: root cause",
                 Typing::Actions { .. } => "close: actions taken",
             };
-            Paragraph::new(Line::from(vec![Span::raw(format!("{asks}> ")).bold(), plain(typed).into(), "▏".into()]))
+            Paragraph::new(Line::from(vec![Span::raw(format!("{label}> ")).bold(), plain(typed).into(), "▏".into()]))
         }
         None => match &state.error {
             Some(error) => Paragraph::new(plain(error)).fg(Color::LightRed),
@@ -105,7 +105,7 @@ fn help() -> Paragraph<'static> {
     Paragraph::new(KEYS.map(line).to_vec()).block(Block::bordered().title(" keys "))
 }
 
-fn one(frame: &mut Frame<'_>, area: Rect, state: &State, open: &Open, now_ms: u64) {
+fn detail(frame: &mut Frame<'_>, area: Rect, state: &State, open: &Open, now_ms: u64) {
     let Some(incident) = &open.incident else {
         frame.render_widget(Paragraph::new("loading …").block(Block::bordered()), area);
         return;
@@ -128,11 +128,11 @@ fn one(frame: &mut Frame<'_>, area: Rect, state: &State, open: &Open, now_ms: u6
     let title = format!(" {} {} ", short(&one.id), plain(&one.title));
     let lines = vec![words.collect(), Line::from(times), acknowledged];
     frame.render_widget(Paragraph::new(lines).block(Block::bordered().title(title)), top);
-    let (name, lines) = match state.part {
-        Part::Timeline => (" timeline │ entities │ facts │ events ", open.timeline.as_ref().map(timeline)),
-        Part::Entities => (" entities │ facts │ events │ timeline ", Some(entities(&incident.graph))),
-        Part::Facts => (" facts │ events │ timeline │ entities ", Some(facts(incident, now_ms))),
-        Part::Events => (" events │ timeline │ entities │ facts ", open.events.as_ref().map(events)),
+    let (name, lines) = match state.tab {
+        Tab::Timeline => (" timeline │ entities │ facts │ events ", open.timeline.as_ref().map(timeline)),
+        Tab::Entities => (" entities │ facts │ events │ timeline ", Some(entities(&incident.graph))),
+        Tab::Facts => (" facts │ events │ timeline │ entities ", Some(facts(incident, now_ms))),
+        Tab::Events => (" events │ timeline │ entities │ facts ", open.events.as_ref().map(events)),
     };
     let body = Paragraph::new(lines.unwrap_or_else(|| vec!["loading …".into()]));
     frame.render_widget(
@@ -196,6 +196,7 @@ fn facts(incident: &IncidentView, now_ms: u64) -> Vec<Line<'static>> {
     let item = |text: &str| Line::from(format!("  {}", plain(text)));
     let tactics = format!("version {}  {}", attack.version, attack.tactics.join(", "));
     let mut lines = vec![title("ATT&CK"), item(&tactics), item(&attack.techniques.join(", ")), title("Risk")];
+    // The API gives thousandths of a point.
     lines.extend(risk.rules.iter().map(|(rule, points)| item(&format!("{:>7.1}  {rule}", *points as f64 / 1_000.0))));
     lines.push(item(&format!("level {}, assets {}, {}", risk.level, risk.criticality, risk.tactics.join(", "))));
     lines.extend(incident.clocks.first().map(|_| title("Deadlines")));
@@ -248,7 +249,7 @@ mod tests {
             })
         };
         let list = [one("aaaaaaaa11", "critical", "Door\u{1b}[2J forced"), one("bbbbbbbb22", "low", "Log wiped")];
-        state.listed(of(json!({"total": 2, "incidents": list})));
+        state.set_list(of(json!({"total": 2, "incidents": list})));
         state
     }
 
@@ -312,13 +313,13 @@ mod tests {
             events: Some(events),
         });
         let parts = [
-            (Part::Timeline, ["crowbar", "Door forced [high]", "ann commented seen", "and 2 more events"]),
-            (Part::Entities, ["user:ann", "risk 90 ████", "├─ address:10.0.0.1 ×1", "├─ user:ann ×1"]),
-            (Part::Facts, ["T1110", "30.0  r1", "CNIL: overdue", "OVERDUE 5s"]),
-            (Part::Events, ["2026", "ann  curl", "left out", "events │"]),
+            (Tab::Timeline, ["crowbar", "Door forced [high]", "ann commented seen", "and 2 more events"]),
+            (Tab::Entities, ["user:ann", "risk 90 ████", "├─ address:10.0.0.1 ×1", "├─ user:ann ×1"]),
+            (Tab::Facts, ["T1110", "30.0  r1", "CNIL: overdue", "OVERDUE 5s"]),
+            (Tab::Events, ["2026", "ann  curl", "left out", "events │"]),
         ];
         for (part, expected) in parts {
-            state.part = part;
+            state.tab = part;
             let screen = drawn(&state, 120, 24);
             for expect in expected {
                 assert!(screen.contains(expect), "{expect}\n{screen}");
@@ -336,7 +337,7 @@ mod tests {
             }
         }
         state.open = None;
-        state.helps = true;
+        state.shows_help = true;
         assert!(drawn(&state, 80, 20).contains("acknowledge"));
     }
 }

@@ -1,4 +1,7 @@
-//! The state of the terminal view, and its changes when a key is pressed. Pure: it sends no requests and draws nothing.
+//! The state of the terminal view, and its changes when a key is pressed. It sends no requests and draws nothing.
+//!
+//! [`State::press`] gives a key to the first active mode: text input (`typing`), a y/n prompt (`unconfirmed`), the help
+//! screen, or else the list or the `open` incident. The caller executes the returned [`Effect`].
 
 use crate::connection::query;
 use crate::terminal::show::{now_ms, parse_span, short, text};
@@ -25,7 +28,6 @@ pub enum Typing {
     Filter,
     /// The login of the new assignee.
     Assignee,
-    /// A comment.
     Comment,
     /// The beginning of the id of an incident to merge into this one.
     Merge,
@@ -35,14 +37,13 @@ pub enum Typing {
     Cause,
     /// The actions that were taken, to close the incident. The cause was typed before.
     Actions {
-        /// The cause of the incident.
         cause: String,
     },
 }
 
-/// A section of the view of one incident.
+/// A tab of the view of one incident.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-pub enum Part {
+pub enum Tab {
     /// The events, alerts and actions in the order of time.
     #[default]
     Timeline,
@@ -54,10 +55,9 @@ pub enum Part {
     Events,
 }
 
-/// One incident with the data that was last fetched.
+/// The incident that is open in the detail view, with the data that was last fetched.
 #[derive(Default)]
 pub struct Open {
-    /// The incident's id.
     pub id: String,
     /// The incident as the API returns it; `None` until it is fetched.
     pub incident: Option<IncidentView>,
@@ -73,12 +73,11 @@ pub struct Events {
     pub notes: Vec<String>,
 }
 
-/// Returns the ids of the incidents in a row.
+/// Returns the ids of a row. The list combines similar (`alike`) incidents into one row.
 fn ids(row: &IncidentSummary) -> impl Iterator<Item = &String> {
     std::iter::once(&row.id).chain(&row.alike)
 }
 
-/// The state of the terminal view.
 #[derive(Default)]
 pub struct State {
     /// The login of the user, to assign incidents to.
@@ -87,79 +86,69 @@ pub struct State {
     pub list: Vec<IncidentSummary>,
     /// The number of rows in the whole list.
     pub total: u64,
-    /// The id of the chosen incident. The choice moves with the incident, and is `None` once it is not in the list any
-    /// more.
-    pub chosen: Option<String>,
-    /// Whether this list was fetched before. Only the first response chooses an incident by itself.
-    is_known: bool,
+    /// The id of the selected incident. The selection follows it from row to row, and is cleared if it leaves the list.
+    pub selected: Option<String>,
+    /// Whether a response has arrived for the current filter and order. Only the first one selects an incident.
+    is_loaded: bool,
     /// The incident that the typed text is for, in the state that it had when typing began.
     subject: Option<Subject>,
-    /// A command for a row of several incidents, until the user says whether it is for all of them.
-    asked: Option<Act>,
-    /// The incident that the last command removed from the list, and the reason in a word.
-    done: Option<(String, &'static str)>,
+    /// An action on a row of several incidents, until the user says whether it is for all of them.
+    unconfirmed: Option<Action>,
+    /// The first incident of the last action, and the words that explain it if that incident leaves the list.
+    last_outcome: Option<(String, &'static str)>,
     /// The index of the filter by status in [`STATUSES`].
     status: usize,
     /// The index of the order in [`SORTS`].
     sort: usize,
     /// The text that incidents must contain.
     pub filter: String,
-    /// The open incident.
     pub open: Option<Open>,
-    /// The shown section of the open incident.
-    pub part: Part,
+    pub tab: Tab,
     /// The number of lines that the open incident is scrolled by.
     pub scroll: u16,
     /// The kind of text that is being typed, and the text so far.
     pub typing: Option<(Typing, String)>,
-    /// The result of the last command.
+    /// The text of the status line, such as the result of the last action.
     pub message: String,
     /// The time of the last successful response.
     pub updated_ms: u64,
     /// The error of the last request, if it failed.
     pub error: Option<String>,
-    /// Whether the explanation of the keys is shown.
-    pub helps: bool,
+    pub shows_help: bool,
 }
 
-/// The incident that a command is for, in the state that the user saw.
+/// The incident that an action is for, in the state that the user saw.
 #[derive(Clone, Debug, PartialEq)]
 struct Subject {
     id: String,
     /// The entity tag, if the incident was fetched in full.
-    seen: Option<String>,
+    etag: Option<String>,
     /// The other incidents in its row.
     alike: Vec<String>,
 }
 
-/// A command on incidents.
+/// A POST to `/v1/incidents/{id}/{verb}` for each of `ids`.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Act {
-    /// The ids of the incidents.
+pub struct Action {
     pub ids: Vec<String>,
-    /// The command's part of the URL.
-    pub act: &'static str,
-    /// The body of the request.
+    pub verb: &'static str,
     pub body: Value,
-    /// The entity tag that the incident must still have, if the command could overwrite another change.
-    pub seen: Option<String>,
+    /// The value of `If-Match`, if the action could overwrite another user's change.
+    pub etag: Option<String>,
 }
 
-/// The reaction to a key.
+/// The work that a key leaves to the event loop.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Effect {
-    /// Only a change of the view.
+    /// Only a redraw.
     Nothing,
-    /// The end of the program.
     Quit,
-    /// A new request for the view.
+    /// A refresh of the list and the open incident.
     Read,
-    /// A command on incidents.
-    Act(Act),
+    Action(Action),
 }
 
 impl State {
-    /// Creates the state before anything is fetched.
     pub fn new(login: String) -> Self {
         Self { login, message: "? explains the keys".into(), ..Self::default() }
     }
@@ -177,103 +166,104 @@ impl State {
         format!("{}, by {}{filter}", STATUSES[self.status], SORTS[self.sort])
     }
 
-    /// Takes over a new list.
-    pub fn listed(&mut self, found: IncidentList) {
+    /// Replaces the list with a response.
+    pub fn set_list(&mut self, found: IncidentList) {
         self.list = found.incidents;
         self.total = found.total;
-        if !std::mem::replace(&mut self.is_known, true) {
-            self.chosen = self.list.first().map(|one| one.id.clone());
+        // The first response selects the first row. In a later one, the selected incident may have left the list.
+        if !std::mem::replace(&mut self.is_loaded, true) {
+            self.selected = self.list.first().map(|one| one.id.clone());
         } else if self.row().is_none()
-            && let Some(gone) = self.chosen.take()
+            && let Some(gone) = self.selected.take()
         {
-            // The choice is cleared, so that the next key does not affect the incident that took its place.
-            self.message = match self.done.take_if(|(id, _)| *id == gone) {
+            // The selection is cleared, so that the next key does not affect the incident that took its place.
+            self.message = match self.last_outcome.take_if(|(id, _)| *id == gone) {
                 Some((_, done)) => format!("{} is {done}; o shows closed incidents", short(&gone)),
                 None => "the chosen incident is not in this list any more: somebody else worked on it".into(),
             };
         }
     }
 
-    /// Records that a command was carried out.
-    pub fn did(&mut self, act: &Act) {
-        let left = match (act.act, act.body["status"].as_str()) {
+    /// Records that an action has succeeded.
+    pub fn record_success(&mut self, action: &Action) {
+        let outcome = match (action.verb, action.body["status"].as_str()) {
             ("close", _) => "closed",
             ("merge", _) => "merged",
             ("status", Some("resolved")) => "resolved",
             _ => "not in this list any more",
         };
-        self.done = act.ids.first().map(|id| (id.clone(), left));
-        let of = if act.ids.len() > 1 { format!(" to {} incidents", act.ids.len()) } else { String::new() };
-        self.message = format!("{}: done{of}", act.act);
+        self.last_outcome = action.ids.first().map(|id| (id.clone(), outcome));
+        let of = if action.ids.len() > 1 { format!(" to {} incidents", action.ids.len()) } else { String::new() };
+        self.message = format!("{}: done{of}", action.verb);
     }
 
-    /// Returns the row that contains the chosen incident.
+    /// Returns the index of the row that contains the selected incident.
     pub fn row(&self) -> Option<usize> {
-        let chosen = self.chosen.as_deref()?;
-        self.list.iter().position(|row| ids(row).any(|id| id == chosen))
+        let selected = self.selected.as_deref()?;
+        self.list.iter().position(|row| ids(row).any(|id| id == selected))
     }
 
-    /// Prepares for another list. The message about the old list is cleared.
-    fn list_anew(&mut self) -> Effect {
-        self.is_known = false;
+    /// Starts over after the filter or the order has changed.
+    fn reload_list(&mut self) -> Effect {
+        self.is_loaded = false;
         self.message.clear();
         Effect::Read
     }
 
-    /// Handles a key.
+    /// Handles a key. The last argument of [`Self::act`] says whether the action is conditional on the entity tag.
     pub fn press(&mut self, key: KeyEvent) -> Effect {
         if key.modifiers.contains(KeyModifiers::CONTROL) && matches!(key.code, KeyCode::Char('c' | 'd')) {
             return Effect::Quit;
         }
         if let Some((typing, typed)) = self.typing.take() {
-            return self.type_on(typing, typed, key.code);
+            return self.edit_text(typing, typed, key.code);
         }
-        if let Some(mut asked) = self.asked.take() {
+        if let Some(mut unconfirmed) = self.unconfirmed.take() {
             match key.code {
-                KeyCode::Char('y') => return Effect::Act(asked),
+                KeyCode::Char('y') => return Effect::Action(unconfirmed),
                 KeyCode::Char('n') => {
-                    asked.ids.truncate(1);
-                    return Effect::Act(asked);
+                    unconfirmed.ids.truncate(1);
+                    return Effect::Action(unconfirmed);
                 }
                 _ => self.message = "nothing is done".into(),
             }
             return Effect::Nothing;
         }
-        if std::mem::take(&mut self.helps) {
+        if std::mem::take(&mut self.shows_help) {
             return Effect::Nothing;
         }
         match key.code {
             KeyCode::Char('q') => return Effect::Quit,
-            KeyCode::Char('?') => self.helps = true,
+            KeyCode::Char('?') => self.shows_help = true,
             KeyCode::Char('r') => return Effect::Read,
             KeyCode::Char('/') => self.typing = Some((Typing::Filter, self.filter.clone())),
             KeyCode::Char('o') if self.open.is_none() => {
                 self.status = (self.status + 1) % STATUSES.len();
-                return self.list_anew();
+                return self.reload_list();
             }
             KeyCode::Char('t') if self.open.is_none() => {
                 self.sort = (self.sort + 1) % SORTS.len();
-                return self.list_anew();
+                return self.reload_list();
             }
             KeyCode::Char('a') => return self.act("acknowledge", json!({}), false),
             KeyCode::Char('m') => return self.act("assign", json!(Assign { assignee: self.login.clone() }), true),
-            KeyCode::Char('s') => self.begin(Typing::Assignee),
-            KeyCode::Char('c') => self.begin(Typing::Comment),
-            KeyCode::Char('x') => self.begin(Typing::Cause),
-            KeyCode::Char('g') => self.begin(Typing::Merge),
-            KeyCode::Char('z') => self.begin(Typing::Mute),
+            KeyCode::Char('s') => self.begin_typing(Typing::Assignee),
+            KeyCode::Char('c') => self.begin_typing(Typing::Comment),
+            KeyCode::Char('x') => self.begin_typing(Typing::Cause),
+            KeyCode::Char('g') => self.begin_typing(Typing::Merge),
+            KeyCode::Char('z') => self.begin_typing(Typing::Mute),
             KeyCode::Char('i') => return self.set_status(IncidentStatus::InProgress),
             KeyCode::Char('h') => return self.set_status(IncidentStatus::OnHold),
             KeyCode::Char('d') => return self.set_status(IncidentStatus::Resolved),
             KeyCode::Char('l') if self.open.is_some() => {
-                (self.part, self.scroll) = (Part::Facts, 0);
+                (self.tab, self.scroll) = (Tab::Facts, 0);
             }
             KeyCode::Char('e') if self.open.is_some() => {
-                (self.part, self.scroll) = (Part::Events, 0);
+                (self.tab, self.scroll) = (Tab::Events, 0);
                 return Effect::Read;
             }
-            KeyCode::Tab | KeyCode::Right => self.turn(true),
-            KeyCode::BackTab | KeyCode::Left => self.turn(false),
+            KeyCode::Tab | KeyCode::Right => self.switch_tab(true),
+            KeyCode::BackTab | KeyCode::Left => self.switch_tab(false),
             KeyCode::Down | KeyCode::Char('j') => self.step(1),
             KeyCode::Up | KeyCode::Char('k') => self.step(-1),
             KeyCode::PageDown => self.step(20),
@@ -284,7 +274,7 @@ impl State {
                 if self.row().is_none() {
                     self.step(0);
                 }
-                if let Some(id) = self.chosen.clone() {
+                if let Some(id) = self.selected.clone() {
                     self.open = Some(Open { id, ..Open::default() });
                     self.scroll = 0;
                     return Effect::Read;
@@ -293,48 +283,48 @@ impl State {
             KeyCode::Esc if self.open.is_some() => self.open = None,
             KeyCode::Esc if !self.filter.is_empty() => {
                 self.filter.clear();
-                return self.list_anew();
+                return self.reload_list();
             }
             _ => {}
         }
-        if self.part == Part::Events && self.open.as_ref().is_some_and(|open| open.events.is_none()) {
+        // The events are searched only once their tab is shown.
+        if self.tab == Tab::Events && self.open.as_ref().is_some_and(|open| open.events.is_none()) {
             return Effect::Read;
         }
         Effect::Nothing
     }
 
-    /// Returns the incident that a command is for: the open one, else the chosen one with the others in its row.
+    /// Returns the incident that an action is for: the open one, else the selected one with the others in its row.
     fn subject(&self) -> Option<Subject> {
         if let Some(open) = &self.open {
-            let seen = open.incident.as_ref().map(|incident| text(&incident.etag));
-            return Some(Subject { id: open.id.clone(), seen, alike: Vec::new() });
+            let etag = open.incident.as_ref().map(|incident| text(&incident.etag));
+            return Some(Subject { id: open.id.clone(), etag, alike: Vec::new() });
         }
-        let (id, row) = (self.chosen.clone()?, &self.list[self.row()?]);
+        let (id, row) = (self.selected.clone()?, &self.list[self.row()?]);
         let all = ids(row).cloned();
         let alike = all.filter(|other| *other != id).collect();
-        Some(Subject { id, seen: None, alike })
+        Some(Subject { id, etag: None, alike })
     }
 
-    fn begin(&mut self, typing: Typing) {
+    fn begin_typing(&mut self, typing: Typing) {
         self.subject = self.subject();
         if self.subject.is_some() {
             self.typing = Some((typing, String::new()));
         }
     }
 
-    /// Returns a command on the subject. With `as_seen`, the incident must still have the entity tag that the user saw,
-    /// if it was fetched in full. Typed text is for the incident that was chosen when typing began, even if the list
-    /// has changed.
-    fn act(&mut self, act: &'static str, body: Value, as_seen: bool) -> Effect {
+    /// Returns an action on the subject, or asks for confirmation if its row has several incidents. With
+    /// `is_conditional`, the incident must still have the entity tag that the user saw, if it was fetched in full.
+    fn act(&mut self, verb: &'static str, body: Value, is_conditional: bool) -> Effect {
         let Some(subject) = self.subject.take().or_else(|| self.subject()) else { return Effect::Nothing };
         let count = subject.alike.len() + 1;
         let ids = std::iter::once(subject.id).chain(subject.alike).collect();
-        let act = Act { ids, act, body, seen: subject.seen.filter(|_| as_seen) };
+        let action = Action { ids, verb, body, etag: subject.etag.filter(|_| is_conditional) };
         if count == 1 {
-            return Effect::Act(act);
+            return Effect::Action(action);
         }
-        self.message = format!("{} for all {count} of this row? y: all, n: only the first, Esc: nothing", act.act);
-        self.asked = Some(act);
+        self.message = format!("{} for all {count} of this row? y: all, n: only the first, Esc: nothing", action.verb);
+        self.unconfirmed = Some(action);
         Effect::Nothing
     }
 
@@ -342,14 +332,14 @@ impl State {
         self.act("status", json!(SetStatus { status, why: None }), false)
     }
 
-    fn turn(&mut self, forward: bool) {
-        const PARTS: [Part; 4] = [Part::Timeline, Part::Entities, Part::Facts, Part::Events];
+    fn switch_tab(&mut self, forward: bool) {
+        const TABS: [Tab; 4] = [Tab::Timeline, Tab::Entities, Tab::Facts, Tab::Events];
         self.scroll = 0;
-        let place = PARTS.iter().position(|part| *part == self.part).unwrap_or(0);
-        self.part = PARTS[(place + if forward { 1 } else { PARTS.len() - 1 }) % PARTS.len()];
+        let index = TABS.iter().position(|tab| *tab == self.tab).unwrap_or(0);
+        self.tab = TABS[(index + if forward { 1 } else { TABS.len() - 1 }) % TABS.len()];
     }
 
-    /// Moves the choice in the list, or scrolls the open incident.
+    /// Moves the selection in the list, or scrolls the open incident.
     fn step(&mut self, by: isize) {
         if self.open.is_some() {
             let to = isize::from(i16::try_from(self.scroll).unwrap_or(i16::MAX)).saturating_add(by);
@@ -357,18 +347,17 @@ impl State {
             return;
         }
         let last = self.list.len().saturating_sub(1);
-        let to = self.row().map_or(0, |place| place.saturating_add_signed(by)).min(last);
-        self.chosen = self.list.get(to).map(|one| one.id.clone());
+        let to = self.row().map_or(0, |index| index.saturating_add_signed(by)).min(last);
+        self.selected = self.list.get(to).map(|one| one.id.clone());
     }
 
-    /// Handles a key while text is typed.
-    fn type_on(&mut self, typing: Typing, mut typed: String, code: KeyCode) -> Effect {
+    fn edit_text(&mut self, typing: Typing, mut typed: String, code: KeyCode) -> Effect {
         match code {
             KeyCode::Esc => {
                 self.subject = None;
                 return Effect::Nothing;
             }
-            KeyCode::Enter => return self.typed(typing, typed.trim().to_owned()),
+            KeyCode::Enter => return self.submit_text(typing, typed.trim().to_owned()),
             KeyCode::Backspace => drop(typed.pop()),
             KeyCode::Char(character) if typed.chars().count() < TYPED_MAX => typed.push(character),
             _ => {}
@@ -377,12 +366,12 @@ impl State {
         Effect::Nothing
     }
 
-    fn typed(&mut self, typing: Typing, typed: String) -> Effect {
+    fn submit_text(&mut self, typing: Typing, typed: String) -> Effect {
         match typing {
             Typing::Filter => {
                 self.filter = typed;
                 self.open = None;
-                self.list_anew()
+                self.reload_list()
             }
             _ if typed.is_empty() => {
                 self.subject = None;
@@ -405,13 +394,13 @@ impl State {
 
     /// Merges another incident of the list into this one, given by the beginning of its id.
     fn merge(&mut self, typed: &str) -> Effect {
-        let fits: Vec<String> = self.list.iter().flat_map(ids).filter(|id| id.starts_with(typed)).cloned().collect();
-        match fits.len() {
+        let found: Vec<String> = self.list.iter().flat_map(ids).filter(|id| id.starts_with(typed)).cloned().collect();
+        match found.len() {
             1 => {
                 if let Some(subject) = &mut self.subject {
                     subject.alike.clear();
                 }
-                self.act("merge", json!(Merge { incidents: fits, why: None }), false)
+                self.act("merge", json!(Merge { incidents: found, why: None }), false)
             }
             _ => {
                 self.subject = None;
@@ -450,7 +439,7 @@ mod tests {
 
     fn state() -> State {
         let mut state = State::new("ann".into());
-        state.listed(of(json!({"total": 2, "incidents": [{"id": "i1"}, {"id": "i2"}]})));
+        state.set_list(of(json!({"total": 2, "incidents": [{"id": "i1"}, {"id": "i2"}]})));
         state
     }
 
@@ -471,13 +460,13 @@ mod tests {
         let mut state = state();
         press(&mut state, "j");
         assert_eq!(state.row(), Some(1));
-        state.listed(of(json!({"incidents": [{"id": "i3"}, {"id": "i4"}, {"id": "i2"}]})));
-        assert_eq!((state.row(), state.chosen.as_deref()), (Some(2), Some("i2")));
-        state.listed(of(json!({"incidents": [{"id": "i5"}]})));
+        state.set_list(of(json!({"incidents": [{"id": "i3"}, {"id": "i4"}, {"id": "i2"}]})));
+        assert_eq!((state.row(), state.selected.as_deref()), (Some(2), Some("i2")));
+        state.set_list(of(json!({"incidents": [{"id": "i5"}]})));
         assert_eq!(press(&mut state, "a"), Effect::Nothing);
-        assert_eq!(state.chosen, None);
+        assert_eq!(state.selected, None);
         press(&mut state, "j");
-        assert_eq!(state.chosen.as_deref(), Some("i5"));
+        assert_eq!(state.selected.as_deref(), Some("i5"));
     }
 
     #[test]
@@ -485,22 +474,22 @@ mod tests {
         let mut state = state();
         press(&mut state, "jxdrill\n");
         // Meanwhile a colleague closes the chosen incident, and another one comes first.
-        state.listed(of(json!({"incidents": [{"id": "i9"}, {"id": "i1"}]})));
+        state.set_list(of(json!({"incidents": [{"id": "i9"}, {"id": "i1"}]})));
         let close = json!({"cause": "drill", "actions": "none"});
-        let expected = Act { ids: vec!["i2".into()], act: "close", body: close, seen: None };
-        assert_eq!(press(&mut state, "none\n"), Effect::Act(expected));
+        let expected = Action { ids: vec!["i2".into()], verb: "close", body: close, etag: None };
+        assert_eq!(press(&mut state, "none\n"), Effect::Action(expected));
         press(&mut state, "j\n");
         state.open.as_mut().unwrap().incident = Some(of(json!({"etag": "v7"})));
         press(&mut state, "seve");
         state.open.as_mut().unwrap().incident = Some(of(json!({"etag": "v8"})));
-        let Effect::Act(Act { seen, .. }) = press(&mut state, "\n") else { panic!("an act") };
-        assert_eq!(seen.as_deref(), Some("v7"), "as it was when they began");
+        let Effect::Action(Action { etag, .. }) = press(&mut state, "\n") else { panic!("an act") };
+        assert_eq!(etag.as_deref(), Some("v7"), "as it was when they began");
     }
 
     #[test]
     fn keys_ask_for_acts_on_what_is_chosen_or_open() {
-        let act = |id: &str, act, body, seen: Option<&str>| {
-            Effect::Act(Act { ids: vec![id.into()], act, body, seen: seen.map(str::to_owned) })
+        let act = |id: &str, verb, body, etag: Option<&str>| {
+            Effect::Action(Action { ids: vec![id.into()], verb, body, etag: etag.map(str::to_owned) })
         };
         let mut state = state();
         assert_eq!(press(&mut state, "a"), act("i1", "acknowledge", json!({}), None));
@@ -531,27 +520,27 @@ mod tests {
     fn an_act_on_a_row_of_several_asks_whether_it_is_for_all() {
         let mut state = state();
         let row = json!({"total": 1, "incidents": [{"id": "i1", "alike": ["i2", "i3"]}, {"id": "i4", "alike": []}]});
-        state.listed(of(row));
+        state.set_list(of(row));
         assert_eq!(press(&mut state, "a"), Effect::Nothing);
         assert!(state.message.contains("all 3"), "{}", state.message);
-        let Effect::Act(all) = press(&mut state, "y") else { panic!("an act") };
+        let Effect::Action(all) = press(&mut state, "y") else { panic!("an act") };
         assert_eq!(all.ids, ["i1", "i2", "i3"]);
         press(&mut state, "a");
-        assert!(matches!(press(&mut state, "n"), Effect::Act(one) if one.ids == ["i1"]));
+        assert!(matches!(press(&mut state, "n"), Effect::Action(one) if one.ids == ["i1"]));
         press(&mut state, "a");
         assert_eq!((press(&mut state, "\u{1b}"), press(&mut state, "y")), (Effect::Nothing, Effect::Nothing));
-        assert!(matches!(press(&mut state, "ji"), Effect::Act(one) if one.ids == ["i4"]));
+        assert!(matches!(press(&mut state, "ji"), Effect::Action(one) if one.ids == ["i4"]));
     }
 
     #[test]
     fn what_one_closed_is_called_closed_and_enter_goes_on_with_the_first() {
         let mut state = state();
-        state.did(&Act { ids: vec!["i1".into()], act: "close", body: json!({}), seen: None });
-        state.listed(of(json!({"incidents": [{"id": "i2"}]})));
+        state.record_success(&Action { ids: vec!["i1".into()], verb: "close", body: json!({}), etag: None });
+        state.set_list(of(json!({"incidents": [{"id": "i2"}]})));
         assert!(state.message.starts_with("i1 is closed"), "{}", state.message);
         press(&mut state, "t");
         assert_eq!(state.message, "");
-        state.chosen = None;
+        state.selected = None;
         assert_eq!(press(&mut state, "\n"), Effect::Read);
         assert_eq!(state.open.as_ref().map(|open| open.id.as_str()), Some("i2"));
     }
@@ -559,11 +548,11 @@ mod tests {
     #[test]
     fn merging_and_muting_say_what_they_need() {
         let mut state = state();
-        let Effect::Act(merge) = press(&mut state, "gi2\n") else { panic!("an act") };
+        let Effect::Action(merge) = press(&mut state, "gi2\n") else { panic!("an act") };
         assert_eq!((merge.ids, merge.body), (vec!["i1".to_owned()], json!({"incidents": ["i2"], "why": null})));
         assert_eq!(press(&mut state, "gi\n"), Effect::Nothing, "two begin so");
-        let Effect::Act(rest) = press(&mut state, "z2h a drill\n") else { panic!("an act") };
-        assert_eq!((rest.act, &rest.body["why"]), ("suppress", &json!("a drill")));
+        let Effect::Action(rest) = press(&mut state, "z2h a drill\n") else { panic!("an act") };
+        assert_eq!((rest.verb, &rest.body["why"]), ("suppress", &json!("a drill")));
         assert_eq!(press(&mut state, "z2h\n"), Effect::Nothing);
         assert!(state.message.contains("reason"), "{}", state.message);
     }

@@ -9,10 +9,9 @@ use detection::report::{
 use serde::Serialize;
 use std::io::Write;
 
-/// The JSON output.
 #[derive(Serialize)]
 struct Output {
-    /// For each event, the rules that match or were asked about.
+    /// For each event, the rules that match, or the one that `--rule` names.
     events: Vec<Line>,
     /// The correlations over all events.
     correlations: Vec<CorrelationExplained>,
@@ -38,22 +37,22 @@ pub(super) fn explain(rules: &Rules, rule: Option<&str>, events: &Events) -> Res
         }
     }
     let mut output = Output { events: Vec::new(), correlations: Vec::new() };
-    let mut read = Vec::new();
-    for (place, raw) in events.read()?.iter().enumerate() {
-        let event = place + 1;
+    let mut accepted = Vec::new();
+    for (index, raw) in events.read()?.iter().enumerate() {
+        let event = index + 1;
         match normalise(raw) {
             Ok(normalised) => {
                 let rules = report::explain_all(&set, rule, &normalised);
                 output.events.push(Line { event, rejected: None, rules });
-                read.push(normalised);
+                accepted.push(normalised);
             }
             Err(reject) => {
                 output.events.push(Line { event, rejected: Some(reject.reason.to_string()), rules: Vec::new() });
             }
         }
     }
-    output.correlations = report::explain_correlations(&set, rule, &read);
-    if !rules.printed(&output)? {
+    output.correlations = report::explain_correlations(&set, rule, &accepted);
+    if !rules.print_json(&output)? {
         let mut out = std::io::stdout().lock();
         for line in &output.events {
             match &line.rejected {
@@ -87,14 +86,14 @@ fn print(out: &mut impl Write, explanation: &Explanation) -> Result<()> {
         print_selection(out, "", selection)?;
     }
     for added in &explanation.added {
-        let who = if added.is_filter { "added by the filter " } else { "added: " };
-        print_selection(out, who, &added.selection)?;
+        let prefix = if added.is_filter { "added by the filter " } else { "added: " };
+        print_selection(out, prefix, &added.selection)?;
     }
     Ok(())
 }
 
-fn print_selection(out: &mut impl Write, what: &str, selection: &SelectionExplained) -> Result<()> {
-    writeln!(out, "  {} {what}{}", mark(selection.holds), selection.name)?;
+fn print_selection(out: &mut impl Write, prefix: &str, selection: &SelectionExplained) -> Result<()> {
+    writeln!(out, "  {} {prefix}{}", mark(selection.holds), selection.name)?;
     print_part(out, &selection.part, 2)
 }
 

@@ -60,6 +60,7 @@ pub enum Format {
 }
 
 impl Rules {
+    /// Loads the rules, and returns the errors of refused documents with them.
     pub fn load(&self) -> Result<(RuleSet, Vec<RuleError>)> {
         let (rules, errors) = if self.nested || !self.pipeline.is_empty() {
             anyhow::ensure!(
@@ -92,7 +93,7 @@ impl Rules {
     }
 
     /// Returns the folder that contains the rules or their `packs.toml`.
-    pub fn home(&self) -> &Path {
+    pub fn base_folder(&self) -> &Path {
         if self.folder.is_file() { self.folder.parent().unwrap_or(Path::new("")) } else { &self.folder }
     }
 
@@ -101,7 +102,7 @@ impl Rules {
         self.load_and_count().map(|(rules, _)| rules)
     }
 
-    /// Does the same, and also returns the number of refused documents.
+    /// Like [`Self::load_all`], and also returns the number of refused documents.
     pub fn load_and_count(&self) -> Result<(RuleSet, usize)> {
         let (rules, errors) = self.load()?;
         for error in &errors {
@@ -114,7 +115,7 @@ impl Rules {
     }
 
     /// Prints the report as JSON if `--json` was given. Returns whether it did.
-    pub fn printed(&self, report: &impl Serialize) -> Result<bool> {
+    pub fn print_json(&self, report: &impl Serialize) -> Result<bool> {
         if self.json {
             println!("{}", serde_json::to_string_pretty(report)?);
         }
@@ -128,10 +129,14 @@ impl Events {
         let mut text = Vec::new();
         let name = self.events.as_ref().map_or_else(|| "standard input".to_owned(), |path| path.display().to_string());
         let read = match &self.events {
-            Some(path) => std::fs::File::open(path).and_then(|file| file.take(EVENTS_BYTES_MAX).read_to_end(&mut text)),
-            None => std::io::stdin().lock().take(EVENTS_BYTES_MAX).read_to_end(&mut text),
+            Some(path) => {
+                std::fs::File::open(path).and_then(|file| file.take(EVENTS_BYTES_MAX + 1).read_to_end(&mut text))
+            }
+            None => std::io::stdin().lock().take(EVENTS_BYTES_MAX + 1).read_to_end(&mut text),
         };
-        read.with_context(|| name.clone())?;
+        if read.with_context(|| name.clone())? as u64 > EVENTS_BYTES_MAX {
+            bail!("{name}: more than {EVENTS_BYTES_MAX} bytes of events: split them");
+        }
         let source = match self.format {
             Format::Json => SourceKind::Ndjson,
             Format::Syslog => SourceKind::Syslog,
@@ -143,6 +148,7 @@ impl Events {
             ndjson::read(&text, usize::MAX).into_iter().map(|found| found.bytes).collect()
         } else {
             let lines = text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii).filter(|line| !line.is_empty());
+            // `Last` expands syslog's "last message repeated N times".
             let mut last = Last::default();
             lines.flat_map(|line| last.said(text.slice_ref(line))).collect()
         };

@@ -1,4 +1,4 @@
-//! `holdfast rules list|show|promote`: the rules that a cluster has loaded, and their rollout.
+//! `holdfast rules list|show|promote`: the rules that a cluster has loaded. The API calls a rollout a `trial`.
 
 use crate::connection::Remote;
 use crate::terminal::show::{self, cells, list, plain, text, time};
@@ -60,7 +60,7 @@ fn promoted(rule: RuleView) -> String {
     })
 }
 
-/// Formats a rule's status, with the end of the rollout's phase. The API's words are released, and translated here.
+/// Formats a rule's status in the glossary's terms instead of the API's, with the end of the rollout's phase.
 fn status(rule: &RuleView) -> String {
     let status = rule.status.replace("in charge", "active").replace("on trial", "in rollout");
     match &rule.trial {

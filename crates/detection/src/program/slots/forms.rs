@@ -1,9 +1,10 @@
-//! The forms of an event's texts: unescaped, folded, and as the line shows them. Each is made on request, because most
-//! values are never looked at.
+//! The three forms of a value: unescaped, case-folded, and case-folded with JSON escapes (the JSON form). Each is
+//! appended to the arena on first request, because most values are never looked at.
+//! The arena is one string: the event's JSON line up to `line_end`, then derived texts. An item is a range of it.
 
 use super::Slots;
 use crate::program::escape::{escaped, is_unusual};
-use crate::program::item::{Item, Kind, NONE, Part};
+use crate::program::item::{Item, Kind, NONE, Span};
 use crate::program::scan::Escapes;
 use crate::sigma::FieldId;
 use events::source::text::fold_character;
@@ -12,10 +13,10 @@ use events::source::text::fold_character;
 const FOLDED_TO_ASCII: [&str; 3] = ["\u{130}", "\u{17f}", "\u{212a}"];
 
 impl Slots {
-    /// Returns the event's line with its ASCII letters in lower case. Returns `None` if a value may contain an ASCII
-    /// text without quotes and slashes that the line does not show unchanged.
+    /// Returns the line with ASCII letters in lower case, so that all values can be searched at once. Returns `None` if
+    /// that could miss a literal: a value is not in the line, has `\u` escapes, or has a character that folds to ASCII.
     pub(crate) fn plain_line(&mut self) -> Option<&str> {
-        if !self.is_line_whole || self.escapes.numbers {
+        if !self.is_line_complete || self.escapes.numbers {
             return None;
         }
         let (start, is_ascii) = self.lowered();
@@ -36,98 +37,100 @@ impl Slots {
     }
 
     /// Unescapes the values of a field.
-    pub(crate) fn ready(&mut self, field: FieldId) {
-        self.each(field, Self::ready_item);
+    pub(crate) fn prepare_text(&mut self, field: FieldId) {
+        self.for_each_item(field, Self::unescape_item);
     }
 
     /// Folds the values of a field.
-    pub(crate) fn ready_folded(&mut self, field: FieldId) {
-        self.each(field, Self::fold_item);
+    pub(crate) fn prepare_folded(&mut self, field: FieldId) {
+        self.for_each_item(field, Self::fold_item);
     }
 
     /// Folds the values of a field but keeps their escapes, because most values are never unescaped.
-    pub(crate) fn ready_shown(&mut self, field: FieldId) {
-        self.each(field, Self::show_item);
+    pub(crate) fn prepare_json_form(&mut self, field: FieldId) {
+        self.for_each_item(field, Self::json_form_item);
     }
 
-    fn each(&mut self, field: FieldId, act: impl Fn(&mut Self, usize)) {
+    fn for_each_item(&mut self, field: FieldId, apply: impl Fn(&mut Self, usize)) {
         if field == FieldId::ANY {
-            (0..self.items.len()).for_each(|place| act(self, place));
+            (0..self.items.len()).for_each(|index| apply(self, index));
             return;
         }
-        let mut place = self.slots.get(field.0 as usize).map_or(NONE, |slot| slot.first);
-        while place != NONE {
-            act(self, place as usize);
-            place = self.items[place as usize].next;
+        let mut index = self.slots.get(field.0 as usize).map_or(NONE, |slot| slot.first);
+        while index != NONE {
+            apply(self, index as usize);
+            index = self.items[index as usize].next;
         }
     }
 
-    fn ready_item(&mut self, place: usize) {
-        let item = self.items[place];
+    fn unescape_item(&mut self, index: usize) {
+        let item = self.items[index];
         if item.kind != Kind::Escaped {
             return;
         }
         let start = self.arena.len();
         self.unescape(item.start as usize, item.end as usize, false);
         let text = Item::new(start, self.arena.len(), Kind::Text);
-        self.items[place] = Item { start: text.start, end: text.end, kind: Kind::Text, ..item };
+        self.items[index] = Item { start: text.start, end: text.end, kind: Kind::Text, ..item };
     }
 
-    fn fold_item(&mut self, place: usize) {
-        let item = self.items[place];
-        if item.folded != Part::NONE {
+    fn fold_item(&mut self, index: usize) {
+        let item = self.items[index];
+        if item.folded != Span::NONE {
             return;
         }
         let lowered = self.lowered_item(item);
-        self.items[place].folded = match lowered {
+        // ASCII values come from the line's lower-case copy; all others are unescaped first and then folded.
+        self.items[index].folded = match lowered {
             Some(lowered) if item.kind == Kind::Escaped => {
                 let start = self.arena.len();
                 self.unescape(lowered.start as usize, lowered.end as usize, true);
-                Part::new(start, self.arena.len())
+                Span::new(start, self.arena.len())
             }
             Some(lowered) => lowered,
             None => {
-                self.ready_item(place);
-                let Item { start, end, .. } = self.items[place];
+                self.unescape_item(index);
+                let Item { start, end, .. } = self.items[index];
                 self.fold(start as usize, end as usize)
             }
         };
     }
 
-    fn show_item(&mut self, place: usize) {
-        let item = self.items[place];
-        if item.shown != Part::NONE {
+    fn json_form_item(&mut self, index: usize) {
+        let item = self.items[index];
+        if item.json_form != Span::NONE {
             return;
         }
-        self.items[place].shown = match self.lowered_item(item) {
-            Some(lowered) if self.is_shown(item) => lowered,
-            None if self.is_shown(item) => self.fold(item.start as usize, item.end as usize),
+        self.items[index].json_form = match self.lowered_item(item) {
+            Some(lowered) if self.is_json_form(item) => lowered,
+            None if self.is_json_form(item) => self.fold(item.start as usize, item.end as usize),
             _ => {
-                self.fold_item(place);
-                let folded = self.items[place].folded;
+                self.fold_item(index);
+                let folded = self.items[index].folded;
                 match escaped(&self.arena[folded.range()]) {
                     None => folded,
                     Some(text) => {
                         let start = self.arena.len();
                         self.arena.push_str(&text);
-                        Part::new(start, self.arena.len())
+                        Span::new(start, self.arena.len())
                     }
                 }
             }
         };
     }
 
-    /// Returns whether the line shows an item as [`crate::program::escape::shown`] does, apart from its case.
-    fn is_shown(&self, item: Item) -> bool {
+    /// Returns whether an item's text is already its JSON form, apart from case: it is a word (number, flag or null),
+    /// or lies in the line and has no `\u` or `\/` escape.
+    fn is_json_form(&self, item: Item) -> bool {
         let (start, end) = (item.start as usize, item.end as usize);
         let is_usual = || self.escapes == Escapes::default() || !is_unusual(&self.arena.as_bytes()[start..end]);
         item.kind.is_word() || end <= self.line_end && (item.kind != Kind::Escaped || is_usual())
     }
 
-    /// Returns the existing lower-case copy of an item, which may have escapes.
-    fn lowered_item(&mut self, item: Item) -> Option<Part> {
+    /// Returns the span of an item in the line's lower-case copy, escapes included, if that is its correct folding.
+    fn lowered_item(&mut self, item: Item) -> Option<Span> {
         if item.kind.is_word() {
-            return Some(Part { start: item.start, end: item.end });
+            return Some(Span { start: item.start, end: item.end });
         }
         let (start, end) = (item.start as usize, item.end as usize);
         if end > self.line_end {
@@ -135,11 +138,11 @@ impl Slots {
         }
         let (lowered, is_ascii) = self.lowered();
         let is_ascii = is_ascii || self.arena.as_bytes()[start..end].is_ascii();
-        is_ascii.then(|| Part::new(lowered + start, lowered + end))
+        is_ascii.then(|| Span::new(lowered + start, lowered + end))
     }
 
     /// Appends a folded copy of a text. Runs of ASCII are converted many bytes at a time.
-    fn fold(&mut self, mut from: usize, end: usize) -> Part {
+    fn fold(&mut self, mut from: usize, end: usize) -> Span {
         let begin = self.arena.len();
         while from < end {
             let rest = &self.arena.as_bytes()[from..end];
@@ -154,7 +157,7 @@ impl Slots {
                 from += character.len_utf8();
             }
         }
-        Part::new(begin, self.arena.len())
+        Span::new(begin, self.arena.len())
     }
 
     /// Appends the unescaped text of a JSON string. If `folds` is set, the string is in lower case and decoded

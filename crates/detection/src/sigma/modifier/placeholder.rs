@@ -3,18 +3,18 @@
 //! A rule with a placeholder that has no values is refused. The placeholder would never match, so its negation would
 //! match everything.
 
-use crate::sigma::effect::Reading;
+use crate::sigma::effect::ParseContext;
 use crate::sigma::error::Reason;
 use crate::sigma::pipeline::{Filling, PLACEHOLDER_VALUES_MAX};
 
 /// Replaces the placeholders of a text and returns one text for each combination of their values.
-pub(super) fn expand(text: &str, is_regex: bool, reading: &mut Reading<'_>) -> Result<Vec<String>, Reason> {
+pub(super) fn expand(text: &str, is_regex: bool, ctx: &mut ParseContext<'_>) -> Result<Vec<String>, Reason> {
     let mut texts = vec![String::new()];
     let mut rest = text;
-    while let Some((before, name, after)) = next(rest) {
-        let taxonomy = reading.taxonomy.clone();
+    while let Some((before, name, after)) = next_placeholder(rest) {
+        let taxonomy = ctx.taxonomy.clone();
         let filling = taxonomy.pipeline.fill(&taxonomy.source, name);
-        reading.effect.filled(name, &filling);
+        ctx.effect.filled(name, &filling);
         let values: Vec<String> = match filling {
             Filling::Values(values) if is_regex => values.iter().map(|value| regex::escape(value)).collect(),
             Filling::Values(values) => values.to_vec(),
@@ -24,28 +24,28 @@ pub(super) fn expand(text: &str, is_regex: bool, reading: &mut Reading<'_>) -> R
         if texts.len().saturating_mul(values.len()) > PLACEHOLDER_VALUES_MAX {
             return Err(Reason::Wrong { key: text.to_owned(), expected: "at most 10000 values" });
         }
-        let before = plain(before);
+        let before = unescaped(before);
         let before = before.as_str();
         let longest = |texts: &[String]| texts.iter().map(String::len).max().unwrap_or(0);
         let length = longest(&texts) + before.len() + longest(&values);
-        reading.budget.spend(length.saturating_mul(texts.len() * values.len()))?;
+        ctx.budget.spend(length.saturating_mul(texts.len() * values.len()))?;
         texts =
             texts.iter().flat_map(|text| values.iter().map(move |value| format!("{text}{before}{value}"))).collect();
         rest = after;
     }
-    let rest = plain(rest);
+    let rest = unescaped(rest);
     texts.iter_mut().for_each(|text| text.push_str(&rest));
     Ok(texts)
 }
 
 /// Returns the text before the first placeholder, its name, and the text after it.
-fn next(text: &str) -> Option<(&str, &str, &str)> {
+fn next_placeholder(text: &str) -> Option<(&str, &str, &str)> {
     let is_name =
         |name: &str| !name.is_empty() && name.chars().all(|c| c.is_alphanumeric() || matches!(c, '_' | '-' | '.'));
-    for (place, _) in text.match_indices('%') {
-        let (name, after) = text[place + 1..].split_once('%')?;
-        if is_name(name) && !is_escaped(&text[..place]) {
-            return Some((&text[..place], name, after));
+    for (offset, _) in text.match_indices('%') {
+        let (name, after) = text[offset + 1..].split_once('%')?;
+        if is_name(name) && !is_escaped(&text[..offset]) {
+            return Some((&text[..offset], name, after));
         }
     }
     None
@@ -57,18 +57,18 @@ fn is_escaped(before: &str) -> bool {
 }
 
 /// Returns the text without the backslashes that escape a `%`.
-fn plain(text: &str) -> String {
-    let mut plain = String::with_capacity(text.len());
-    for (place, part) in text.split('%').enumerate() {
-        if place > 0 {
-            if is_escaped(&plain) {
-                plain.pop();
+fn unescaped(text: &str) -> String {
+    let mut unescaped = String::with_capacity(text.len());
+    for (index, part) in text.split('%').enumerate() {
+        if index > 0 {
+            if is_escaped(&unescaped) {
+                unescaped.pop();
             }
-            plain.push('%');
+            unescaped.push('%');
         }
-        plain.push_str(part);
+        unescaped.push_str(part);
     }
-    plain
+    unescaped
 }
 
 #[cfg(test)]
@@ -77,12 +77,12 @@ mod tests {
 
     #[test]
     fn an_escaped_percent_sign_begins_no_placeholder() {
-        assert_eq!(next(r"\%plain%name%"), Some((r"\%plain", "name", "")));
-        assert_eq!(next(r"\\%name%x"), Some((r"\\", "name", "x")));
-        assert_eq!(next(r"\\\%name%x"), None);
-        assert_eq!(next("100% of %a b% and %c%"), Some(("100% of %a b% and ", "c", "")));
+        assert_eq!(next_placeholder(r"\%plain%name%"), Some((r"\%plain", "name", "")));
+        assert_eq!(next_placeholder(r"\\%name%x"), Some((r"\\", "name", "x")));
+        assert_eq!(next_placeholder(r"\\\%name%x"), None);
+        assert_eq!(next_placeholder("100% of %a b% and %c%"), Some(("100% of %a b% and ", "c", "")));
         for (text, expect) in [(r"\%a\\%b", r"%a\\%b"), (r"\\\%", r"\\%"), ("%", "%"), (r"a\", r"a\")] {
-            assert_eq!(plain(text), expect, "{text}");
+            assert_eq!(unescaped(text), expect, "{text}");
         }
     }
 }

@@ -5,14 +5,14 @@ use crate::sigma::error::Reason;
 use crate::sigma::matcher::{Order, Part};
 use crate::sigma::moment::MomentPart;
 
-/// The modifiers of one key.
 #[derive(Debug, Default)]
 pub(super) struct Modifiers {
+    /// Set by `contains`, `startswith` or `endswith`.
     pub(super) part: Option<Part>,
     pub(super) all: bool,
     pub(super) cased: bool,
     pub(super) negated: bool,
-    /// The flags of a regular expression.
+    /// Set by `re`; holds the flags `i`, `m` and `s` that follow it.
     pub(super) regex: Option<String>,
     pub(super) windash: bool,
     pub(super) expand: bool,
@@ -38,7 +38,7 @@ impl Modifiers {
     pub(super) fn read<'a>(words: impl Iterator<Item = &'a str>) -> Result<Self, Reason> {
         let mut modifiers = Self::default();
         for word in words {
-            modifiers.take(word)?;
+            modifiers.add(word)?;
         }
         match modifiers.without_effect() {
             Some(word) => Err(conflict(word)),
@@ -46,10 +46,11 @@ impl Modifiers {
         }
     }
 
-    fn take(&mut self, word: &str) -> Result<(), Reason> {
+    /// Adds a modifier. One that is repeated, or that competes with an earlier one, is a conflict.
+    fn add(&mut self, word: &str) -> Result<(), Reason> {
         // Modifiers that change the text must come before those that encode it.
         let is_encoded = !self.encodings.is_empty();
-        let is_new = match word {
+        let is_allowed = match word {
             "contains" => self.part.replace(Part::Anywhere).is_none(),
             "startswith" => self.part.replace(Part::Start).is_none(),
             "endswith" => self.part.replace(Part::End).is_none(),
@@ -79,24 +80,25 @@ impl Modifiers {
                 (None, None) => return Err(Reason::UnknownModifier { modifier: other.to_owned() }),
             },
         };
-        if is_new { Ok(()) } else { Err(conflict(word)) }
+        if is_allowed { Ok(()) } else { Err(conflict(word)) }
     }
 
     /// Returns a modifier that has no effect in combination with the others.
     fn without_effect(&self) -> Option<&'static str> {
+        // `re`, encodings and `windash` need a comparison of texts; `contains` and `cased` also work with `fieldref`.
         let is_text = self.special.is_none() && self.moment.is_none();
-        let refers = self.special == Some(Special::FieldReference) && self.moment.is_none();
+        let is_reference = self.special == Some(Special::FieldReference) && self.moment.is_none();
         let compares = matches!(self.special, None | Some(Special::Compare(_)));
         let is_value = matches!(self.special, None | Some(Special::Cidr | Special::FieldReference));
         let is_regex = self.regex.is_some();
         let ignores_case = self.regex.as_ref().is_some_and(|flags| flags.contains('i'));
         let wrong = [
             ("re", is_regex && (!is_text || self.part.is_some() || !self.encodings.is_empty() || self.windash)),
-            ("contains", self.part.is_some() && !is_text && !refers),
+            ("contains", self.part.is_some() && !is_text && !is_reference),
             ("a part of a time", self.moment.is_some() && !compares),
             ("an encoding", !self.encodings.is_empty() && !is_text),
             ("windash", self.windash && !is_text),
-            ("cased", self.cased && (!is_text && !refers || ignores_case)),
+            ("cased", self.cased && (!is_text && !is_reference || ignores_case)),
             ("expand", self.expand && (!is_value || self.moment.is_some())),
             ("all", self.all && (self.negated || self.special == Some(Special::Exists))),
         ];

@@ -27,17 +27,17 @@ pub(crate) fn weigh(text: &str, weight_max: usize) -> Result<(), Reason> {
     if !text.contains('&') || !text.contains('*') {
         return Ok(());
     }
-    let left = Cell::new(weight_max);
-    let _ = Weigher(&left).deserialize(serde_yaml_ng::Deserializer::from_str(text));
-    if left.get() == 0 { Err(Reason::TooLarge) } else { Ok(()) }
+    let remaining = Cell::new(weight_max);
+    let _ = Weigher(&remaining).deserialize(serde_yaml_ng::Deserializer::from_str(text));
+    if remaining.get() == 0 { Err(Reason::TooLarge) } else { Ok(()) }
 }
 
-/// Subtracts the weight of a value and of its content from the remaining weight. Zero is an error.
+/// Visits a value and subtracts its weight (approximate bytes) from the remainder. Fails once that reaches zero.
 #[derive(Clone, Copy)]
 struct Weigher<'a>(&'a Cell<usize>);
 
 impl Weigher<'_> {
-    fn take<E: Error>(self, text_bytes: usize) -> Result<(), E> {
+    fn charge<E: Error>(self, text_bytes: usize) -> Result<(), E> {
         self.0.set(self.0.get().saturating_sub(VALUE_WEIGHT + text_bytes));
         if self.0.get() == 0 { Err(E::custom("too large")) } else { Ok(()) }
     }
@@ -56,42 +56,42 @@ impl<'de> Visitor<'de> for Weigher<'_> {
         f.write_str("anything")
     }
     fn visit_bool<E: Error>(self, _: bool) -> Result<(), E> {
-        self.take(0)
+        self.charge(0)
     }
     fn visit_i64<E: Error>(self, _: i64) -> Result<(), E> {
-        self.take(0)
+        self.charge(0)
     }
     fn visit_u64<E: Error>(self, _: u64) -> Result<(), E> {
-        self.take(0)
+        self.charge(0)
     }
     fn visit_i128<E: Error>(self, _: i128) -> Result<(), E> {
-        self.take(0)
+        self.charge(0)
     }
     fn visit_u128<E: Error>(self, _: u128) -> Result<(), E> {
-        self.take(0)
+        self.charge(0)
     }
     fn visit_f64<E: Error>(self, _: f64) -> Result<(), E> {
-        self.take(0)
+        self.charge(0)
     }
     fn visit_str<E: Error>(self, text: &str) -> Result<(), E> {
-        self.take(text.len())
+        self.charge(text.len())
     }
     fn visit_unit<E: Error>(self) -> Result<(), E> {
-        self.take(0)
+        self.charge(0)
     }
     fn visit_none<E: Error>(self) -> Result<(), E> {
-        self.take(0)
+        self.charge(0)
     }
     fn visit_some<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
         deserializer.deserialize_any(self)
     }
     fn visit_seq<A: SeqAccess<'de>>(self, mut values: A) -> Result<(), A::Error> {
-        self.take(0)?;
+        self.charge(0)?;
         while values.next_element_seed(self)?.is_some() {}
         Ok(())
     }
     fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<(), A::Error> {
-        self.take(0)?;
+        self.charge(0)?;
         while fields.next_key_seed(self)?.is_some() {
             fields.next_value_seed(self)?;
         }

@@ -2,6 +2,7 @@
 #![allow(dead_code, reason = "each test program uses some of it")]
 
 use detection::engine::{Detector, Effect, Input};
+use detection::rules::{RuleSet, load_texts};
 use detection::{Alert, AlertId};
 use events::normalise::normalise;
 use events::{Event, Position, RawEvent, SourceKind};
@@ -168,4 +169,24 @@ pub fn bursts(events: &[Event]) -> usize {
         }
     }
     bursts
+}
+
+/// Loads the rules of one file, which must have no errors.
+#[track_caller]
+pub fn rules(text: &str) -> RuleSet {
+    let (rules, errors) = load_texts(vec![("r.yml".to_owned(), text.to_owned())]);
+    assert!(errors.is_empty(), "{errors:?}");
+    rules
+}
+
+pub fn raw(body: &Value) -> RawEvent {
+    let position = Some(Position { stream: "s".into(), sequence: 1 });
+    RawEvent { source: SourceKind::Ndjson, received_ms: NOW_MS, position, bytes: body.to_string().into() }
+}
+
+/// Returns the indexes of the rules that match an event.
+pub fn hits(rules: &RuleSet, body: &Value) -> Vec<usize> {
+    let mut worker = rules.program().worker();
+    rules.program().run_raw(&mut worker, &raw(body)).unwrap();
+    worker.hits().collect()
 }

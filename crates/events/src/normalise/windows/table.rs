@@ -5,9 +5,7 @@
 pub struct Known {
     /// The product: `windows`, except for Sysmon on Linux.
     pub product: &'static str,
-    /// The services of its channel.
     pub services: Vec<&'static str>,
-    /// The categories of the event.
     pub categories: &'static [&'static str],
 }
 
@@ -86,8 +84,7 @@ pub(super) fn is_channel(channel: &str) -> bool {
     channel.starts_with("microsoft-windows-") || !services(&channel).is_empty()
 }
 
-/// Returns the Sigma names for an event, by its channel, its id and the type that Sysmon gives to changes of a registry
-/// key.
+/// Returns the Sigma names for an event. `event_type` is Sysmon's type for changes of a registry key.
 pub fn known(channel: &str, event_id: u32, event_type: &str) -> Known {
     let channel = channel.to_lowercase();
     let (product, services) = match channel.as_str() {

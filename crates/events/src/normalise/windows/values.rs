@@ -25,8 +25,8 @@ static NAMES: LazyLock<HashMap<(&str, u32), Vec<Vec<&str>>>> = LazyLock::new(|| 
 /// If the event has had several versions, the number of values selects one. If no version fits, the latest one is used,
 /// because newer versions add values at the end.
 pub(super) fn names(service: &'static str, event_id: u32, count: usize) -> Option<&'static [&'static str]> {
-    let forms = NAMES.get(&(service, event_id))?;
-    let fitting = forms.iter().find(|form| form.len() == count).or_else(|| forms.last());
+    let versions = NAMES.get(&(service, event_id))?;
+    let fitting = versions.iter().find(|version| version.len() == count).or_else(|| versions.last());
     fitting.map(Vec::as_slice)
 }
 
@@ -37,6 +37,7 @@ pub(super) fn of_message(message: &str, values: &[Value]) -> Vec<(String, Value)
     by_values(lines, values).unwrap_or_else(|| by_lines(lines))
 }
 
+/// Reads the name before each of the known values. Returns `None` if the message does not contain them in order.
 fn by_values(mut rest: &str, values: &[Value]) -> Option<Vec<(String, Value)>> {
     let mut found = Vec::with_capacity(values.len());
     for value in values {

@@ -126,7 +126,7 @@ fn a_year_that_is_missing_is_the_one_around_the_receipt() {
 #[test]
 fn times_without_a_zone_are_of_their_senders() {
     let berlin = TimeZone::get("Europe/Berlin").unwrap();
-    let around = Around { received_ms: THEN_MS, zone: Some(&berlin) };
+    let around = TimeContext { received_ms: THEN_MS, zone: Some(&berlin) };
     assert_eq!(of_text("2026-06-15 04:04:59", around), Some(THEN_S));
     assert_eq!(of_text("Jun 15 04:04:59", around), Some(THEN_S));
     assert_eq!(of_text("2026-06-15 02:04:59Z", around), Some(THEN_S));

@@ -2,7 +2,7 @@
 
 use crate::accounts::Accounts;
 use api::ApiResult;
-use api::extract::{Anyone, NoQuery, State, StrangersJson};
+use api::extract::{AnonymousJson, Anyone, NoQuery, State};
 use api::response::json;
 use api::types::{LoggedIn, OidcLogin, OidcOptions, OidcStart};
 use axum::response::Response;
@@ -22,7 +22,7 @@ async fn oidc_options(
     topic: State<Accounts>,
     Anyone(caller): Anyone,
     _: NoQuery,
-    StrangersJson(request): StrangersJson<OidcStart>,
+    AnonymousJson(request): AnonymousJson<OidcStart>,
 ) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.oidc_options(&caller, request).await?)
 }
@@ -36,7 +36,7 @@ async fn oidc_login(
     topic: State<Accounts>,
     Anyone(caller): Anyone,
     _: NoQuery,
-    StrangersJson(request): StrangersJson<OidcLogin>,
+    AnonymousJson(request): AnonymousJson<OidcLogin>,
 ) -> ApiResult<Response> {
     json(StatusCode::CREATED, &topic.oidc_login(&caller, request).await?)
 }

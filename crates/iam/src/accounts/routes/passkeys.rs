@@ -2,10 +2,10 @@
 
 use crate::accounts::Accounts;
 use api::ApiResult;
-use api::extract::{Anyone, Json, NoQuery, Path, State, StrangersJson, Who};
+use api::extract::{AnonymousJson, Anyone, Json, NoQuery, Path, State};
 use api::openapi::parameters::IdDoc;
 use api::response::{empty, json};
-use api::types::{EnrolledPasskey, LoggedIn, NewPasskey, PasskeyList, PasskeyLogin, PasskeyOptions};
+use api::types::{EnrolledPasskey, LoggedIn, NewPasskey, PasskeyList, PasskeyLogin, PasskeyOptions, Who};
 use axum::response::Response;
 use http::StatusCode;
 use std::sync::Arc;
@@ -37,7 +37,7 @@ async fn passkey_login(
     topic: State<Accounts>,
     Anyone(caller): Anyone,
     _: NoQuery,
-    StrangersJson(request): StrangersJson<PasskeyLogin>,
+    AnonymousJson(request): AnonymousJson<PasskeyLogin>,
 ) -> ApiResult<Response> {
     json(StatusCode::CREATED, &topic.passkey_login(&caller, request).await?)
 }
@@ -45,34 +45,32 @@ async fn passkey_login(
 /// Get the challenge for a new passkey of the current user
 ///
 /// Needs a login of the last ten minutes.
-#[utoipa::path(post, path = "/v1/me/passkeys/options", tag = "sessions", security(("session" = [])),
+#[utoipa::path(post, path = "/v1/me/passkeys/options", tag = "sessions",
     responses((status = 200, body = PasskeyOptions)))]
 async fn passkey_options(topic: State<Accounts>, who: Who, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.passkey_options(&who.caller, &who.session).await?)
+    json(StatusCode::OK, &topic.passkey_options(&who).await?)
 }
 
 /// Enrol a passkey for the current user
 ///
 /// Needs a login of the last ten minutes. The password alone begins no session afterwards.
 #[utoipa::path(post, path = "/v1/me/passkeys", tag = "sessions", request_body = NewPasskey,
-    security(("session" = [])), responses((status = 201, body = EnrolledPasskey)))]
+    responses((status = 201, body = EnrolledPasskey)))]
 async fn add_passkey(topic: State<Accounts>, who: Who, _: NoQuery, request: Json<NewPasskey>) -> ApiResult<Response> {
-    json(StatusCode::CREATED, &topic.add_passkey(&who.caller, &who.session, request.value).await?)
+    json(StatusCode::CREATED, &topic.add_passkey(&who, request.value).await?)
 }
 
 /// List the passkeys of the current user
-#[utoipa::path(get, path = "/v1/me/passkeys", tag = "sessions", security(("session" = [])),
-    responses((status = 200, body = PasskeyList)))]
+#[utoipa::path(get, path = "/v1/me/passkeys", tag = "sessions", responses((status = 200, body = PasskeyList)))]
 async fn passkeys(topic: State<Accounts>, who: Who, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.passkeys(&who.caller, &who.session).await?)
+    json(StatusCode::OK, &topic.passkeys(&who).await?)
 }
 
 /// Remove a passkey of the current user
 ///
 /// Needs a login of the last ten minutes. Ends all sessions of the user, including this one.
-#[utoipa::path(delete, path = "/v1/me/passkeys/{id}", tag = "sessions", security(("session" = [])), params(IdDoc),
-    responses((status = 204)))]
+#[utoipa::path(delete, path = "/v1/me/passkeys/{id}", tag = "sessions", params(IdDoc), responses((status = 204)))]
 async fn remove_passkey(topic: State<Accounts>, who: Who, Path(id): Path<String>, _: NoQuery) -> ApiResult<Response> {
-    topic.remove_passkey(&who.caller, &who.session, &id).await?;
+    topic.remove_passkey(&who, &id).await?;
     Ok(empty(StatusCode::NO_CONTENT))
 }

@@ -3,10 +3,10 @@
 
 use crate::accounts::Accounts;
 use api::ApiResult;
-use api::extract::{Path, State, Who, body, is_of, parse_json};
+use api::extract::{Path, State, body, is_of, parse_json};
 use api::problem::Problem;
 use api::response::{empty, header, raw};
-use api::types::{ScimChange, ScimUser};
+use api::types::{ScimChange, ScimUser, Who};
 use axum::extract::Request;
 use axum::response::Response;
 use http::StatusCode;
@@ -42,36 +42,36 @@ async fn serve(
     path: Result<Path<String>, Problem>,
     request: Request,
 ) -> Response {
-    let answered = async { answer(&topic, who?, path?.0.trim_end_matches('/'), request).await };
-    answered.await.unwrap_or_else(|problem| refusal(&problem))
+    let response = async { dispatch(&topic, who?, path?.0.trim_end_matches('/'), request).await };
+    response.await.unwrap_or_else(|problem| error_response(&problem))
 }
 
-async fn answer(topic: &Accounts, Who { caller, session }: Who, path: &str, request: Request) -> ApiResult<Response> {
+async fn dispatch(topic: &Accounts, who: Who, path: &str, request: Request) -> ApiResult<Response> {
     let host =
         request.uri().authority().map(|host| host.as_str()).or_else(|| request.headers().get(HOST)?.to_str().ok());
     let base = host.map(|host| format!("https://{host}")).unwrap_or_default() + "/scim/v2";
     let (method, search) = (request.method().clone(), Search::of_query(request.uri().query().unwrap_or_default())?);
     let found = match (method.as_str(), path, path.strip_prefix("Users/")) {
-        ("GET", "Users", _) => search.page(&topic.scim_users(&caller, &session).await?, &base)?,
+        ("GET", "Users", _) => search.page(&topic.scim_users(&who).await?, &base)?,
         ("POST", "Users/.search" | ".search", _) => {
-            document::<Search>(request).await?.page(&topic.scim_users(&caller, &session).await?, &base)?
+            read_body::<Search>(request).await?.page(&topic.scim_users(&who).await?, &base)?
         }
         ("POST", "Users", _) => {
-            let user = User::parse(&document(request).await?)?;
-            let made = topic.scim_create(&caller, &session, user).await?;
-            let mut response = raw(StatusCode::CREATED, MEDIA_TYPE, search.shown(&made, &base).to_string().into());
-            response.headers_mut().insert(LOCATION, header(&format!("{base}/Users/{}", made.login))?);
+            let user = User::parse(&read_body(request).await?)?;
+            let created = topic.scim_create(&who, user).await?;
+            let mut response = raw(StatusCode::CREATED, MEDIA_TYPE, search.render(&created, &base).to_string().into());
+            response.headers_mut().insert(LOCATION, header(&format!("{base}/Users/{}", created.login))?);
             return Ok(response);
         }
-        ("GET", _, Some(id)) => search.shown(&topic.scim_user(&caller, &session, id).await?, &base),
+        ("GET", _, Some(id)) => search.render(&topic.scim_user(&who, id).await?, &base),
         (verb @ ("PUT" | "PATCH"), _, Some(id)) => {
-            let given: Value = document(request).await?;
+            let given: Value = read_body(request).await?;
             let change =
                 if verb == "PUT" { ScimChange::Replace(User::parse(&given)?) } else { ScimChange::Patch(given) };
-            search.shown(&topic.scim_change(&caller, &session, id, change).await?, &base)
+            search.render(&topic.scim_change(&who, id, change).await?, &base)
         }
         ("DELETE", _, Some(id)) => {
-            return topic.scim_delete(&caller, &session, id).await.map(|()| empty(StatusCode::NO_CONTENT));
+            return topic.scim_delete(&who, id).await.map(|()| empty(StatusCode::NO_CONTENT));
         }
         (_, "Users", _) | (_, _, Some(_)) => return Err(Problem::MethodNotAllowed),
         (verb, ..) => {
@@ -83,7 +83,7 @@ async fn answer(topic: &Accounts, Who { caller, session }: Who, path: &str, requ
     Ok(raw(StatusCode::OK, MEDIA_TYPE, found.to_string().into()))
 }
 
-async fn document<T: serde::de::DeserializeOwned>(request: Request) -> Result<T, Problem> {
+async fn read_body<T: serde::de::DeserializeOwned>(request: Request) -> Result<T, Problem> {
     let expected = if is_of(request.headers(), "application/json") { "application/json" } else { MEDIA_TYPE };
     parse_json(&body(request, expected).await?).map_err(|problem| match problem {
         Problem::Invalid { violations } => {
@@ -113,7 +113,7 @@ impl Search {
         Ok(search)
     }
 
-    fn shown(&self, one: &ScimUser, base: &str) -> Value {
+    fn render(&self, one: &ScimUser, base: &str) -> Value {
         let mut resource = one.user.resource(&one.login, base);
         scim::project(&mut resource, &self.attributes, &self.excluded_attributes);
         resource
@@ -125,18 +125,18 @@ impl Search {
             return Err(Problem::TooLarge { max_bytes: SEARCH_BYTES_MAX as u64 });
         }
         let filter = self.filter.as_deref().map(Filter::parse).transpose()?;
-        let is_meant =
+        let matches =
             |one: &&ScimUser| filter.as_ref().is_none_or(|filter| filter.matches(&one.user.resource(&one.login, base)));
-        let found: Vec<&ScimUser> = all.iter().filter(is_meant).collect();
+        let found: Vec<&ScimUser> = all.iter().filter(matches).collect();
         let start = self.start_index.unwrap_or(1).max(1) as usize;
         let count = self.count.map_or(PAGE_MAX, |count| count.clamp(0, PAGE_MAX as i64) as usize);
-        let page: Vec<Value> = found.iter().skip(start - 1).take(count).map(|one| self.shown(one, base)).collect();
+        let page: Vec<Value> = found.iter().skip(start - 1).take(count).map(|one| self.render(one, base)).collect();
         Ok(scim::list(&page, start, found.len()))
     }
 }
 
 /// Returns a problem as an error of SCIM, with the headers that it has everywhere.
-fn refusal(problem: &Problem) -> Response {
+fn error_response(problem: &Problem) -> Response {
     let mut response = empty(problem.status());
     problem.write(&mut response, 0);
     let mut error =

@@ -2,11 +2,11 @@
 
 use crate::accounts::Accounts;
 use api::ApiResult;
-use api::extract::{InUser, Json, NoQuery, State, Who};
+use api::extract::{InUser, Json, NoQuery, State};
 use api::openapi::parameters::ProgramDoc;
 use api::problem::Problem;
 use api::response::json;
-use api::types::{NewProgram, NewSecret, ProgramChanges, ProgramList, ProgramView};
+use api::types::{NewProgram, NewSecret, ProgramChanges, ProgramList, ProgramView, Who};
 use axum::response::Response;
 use http::StatusCode;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ pub(super) fn router() -> OpenApiRouter<Arc<Accounts>> {
 ///
 /// A service account is for software. Its secret is its bearer token: it needs no login, and works in every
 /// region.
-#[utoipa::path(post, path = "/v1/programs", tag = "programs", request_body = NewProgram, security(("session" = [])),
+#[utoipa::path(post, path = "/v1/programs", tag = "programs", request_body = NewProgram,
     responses((status = 201, body = NewSecret)))]
 async fn create_program(
     topic: State<Accounts>,
@@ -32,19 +32,18 @@ async fn create_program(
     _: NoQuery,
     request: Json<NewProgram>,
 ) -> ApiResult<Response> {
-    json(StatusCode::CREATED, &topic.create_service_account(&who.caller, &who.session, request.value).await?)
+    json(StatusCode::CREATED, &topic.create_service_account(&who, request.value).await?)
 }
 
 /// List the service accounts that the session may manage
-#[utoipa::path(get, path = "/v1/programs", tag = "programs", security(("session" = [])),
-    responses((status = 200, body = ProgramList)))]
+#[utoipa::path(get, path = "/v1/programs", tag = "programs", responses((status = 200, body = ProgramList)))]
 async fn programs(topic: State<Accounts>, who: Who, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.service_accounts(&who.caller, &who.session).await?)
+    json(StatusCode::OK, &topic.service_accounts(&who).await?)
 }
 
 /// Change a service account
 #[utoipa::path(patch, path = "/v1/programs/{program}", tag = "programs", request_body = ProgramChanges,
-    security(("session" = [])), params(ProgramDoc), responses((status = 200, body = ProgramView)))]
+    params(ProgramDoc), responses((status = 200, body = ProgramView)))]
 async fn change_program(
     topic: State<Accounts>,
     who: Who,
@@ -55,14 +54,14 @@ async fn change_program(
     if request.value == ProgramChanges::default() {
         return Err(Problem::invalid("body", "nothing to change"));
     }
-    json(StatusCode::OK, &topic.change_service_account(&who.caller, &who.session, &name, request.value).await?)
+    json(StatusCode::OK, &topic.change_service_account(&who, &name, request.value).await?)
 }
 
 /// Rotate a service account's secret
 ///
 /// The previous secret stays valid for a day. A service account may rotate its own secret.
-#[utoipa::path(post, path = "/v1/programs/{program}/secret", tag = "programs", security(("session" = [])),
-    params(ProgramDoc), responses((status = 201, body = NewSecret)))]
+#[utoipa::path(post, path = "/v1/programs/{program}/secret", tag = "programs", params(ProgramDoc),
+    responses((status = 201, body = NewSecret)))]
 async fn rotate_secret(topic: State<Accounts>, who: Who, InUser(name): InUser, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::CREATED, &topic.rotate_secret(&who.caller, &who.session, &name).await?)
+    json(StatusCode::CREATED, &topic.rotate_secret(&who, &name).await?)
 }

@@ -2,10 +2,10 @@
 
 use crate::accounts::Accounts;
 use api::ApiResult;
-use api::extract::{Anyone, Json, NoQuery, State, StrangersJson, Who};
+use api::extract::{AnonymousJson, Anyone, Json, NoQuery, State};
 use api::headers::{PREFERENCE_APPLIED, PreferDoc, wants_representation};
 use api::response::{empty, json};
-use api::types::{ChangePassword, ChangeSecondFactor, LoggedIn, Login, Me, PasswordChanged, RecoveryCodes};
+use api::types::{ChangePassword, ChangeSecondFactor, LoggedIn, Login, Me, PasswordChanged, RecoveryCodes, Who};
 use axum::response::Response;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use std::sync::Arc;
@@ -33,32 +33,29 @@ async fn login(
     topic: State<Accounts>,
     Anyone(caller): Anyone,
     _: NoQuery,
-    StrangersJson(request): StrangersJson<Login>,
+    AnonymousJson(request): AnonymousJson<Login>,
 ) -> ApiResult<Response> {
     json(StatusCode::CREATED, &topic.login(&caller, request).await?)
 }
 
 /// End the session in every region
-#[utoipa::path(delete, path = "/v1/sessions/current", tag = "sessions", security(("session" = [])),
-    responses((status = 204)))]
+#[utoipa::path(delete, path = "/v1/sessions/current", tag = "sessions", responses((status = 204)))]
 async fn logout(topic: State<Accounts>, who: Who, _: NoQuery) -> ApiResult<Response> {
-    topic.logout(&who.caller, &who.session).await?;
+    topic.logout(&who).await?;
     Ok(empty(StatusCode::NO_CONTENT))
 }
 
 /// Get the current session and its user
-#[utoipa::path(get, path = "/v1/me", tag = "sessions", security(("session" = [])),
-    responses((status = 200, body = Me)))]
+#[utoipa::path(get, path = "/v1/me", tag = "sessions", responses((status = 200, body = Me)))]
 async fn me(topic: State<Accounts>, who: Who, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.me(&who.caller, &who.session).await?)
+    json(StatusCode::OK, &topic.me(&who).await?)
 }
 
 /// Change the password of the current user
 ///
 /// Ends all sessions of the user, including this one. A password that is similar to the current one is accepted with a
 /// warning.
-#[utoipa::path(put, path = "/v1/me/password", tag = "sessions", request_body = ChangePassword,
-    security(("session" = [])), params(PreferDoc),
+#[utoipa::path(put, path = "/v1/me/password", tag = "sessions", request_body = ChangePassword, params(PreferDoc),
     responses((status = 200, body = PasswordChanged), (status = 204, headers(("Holdfast-Warning" = String)))))]
 async fn change_password(
     topic: State<Accounts>,
@@ -67,7 +64,7 @@ async fn change_password(
     headers: HeaderMap,
     request: Json<ChangePassword>,
 ) -> ApiResult<Response> {
-    let changed = topic.change_password(&who.caller, &who.session, request.value).await?;
+    let changed = topic.change_password(&who, request.value).await?;
     if wants_representation(&headers) {
         let mut response = json(StatusCode::OK, &changed)?;
         response.headers_mut().insert(PREFERENCE_APPLIED, HeaderValue::from_static("return=representation"));
@@ -85,12 +82,12 @@ async fn change_password(
 ///
 /// Logins then need a code. Ends all sessions of the user, including this one.
 #[utoipa::path(put, path = "/v1/me/second-factor", tag = "sessions", request_body = ChangeSecondFactor,
-    security(("session" = [])), responses((status = 200, body = RecoveryCodes)))]
+    responses((status = 200, body = RecoveryCodes)))]
 async fn change_second_factor(
     topic: State<Accounts>,
     who: Who,
     _: NoQuery,
     request: Json<ChangeSecondFactor>,
 ) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.change_second_factor(&who.caller, &who.session, request.value).await?)
+    json(StatusCode::OK, &topic.change_second_factor(&who, request.value).await?)
 }

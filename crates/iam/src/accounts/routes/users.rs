@@ -2,11 +2,11 @@
 
 use crate::accounts::Accounts;
 use api::ApiResult;
-use api::extract::{InUser, Json, NoQuery, State, Who};
+use api::extract::{InUser, Json, NoQuery, State};
 use api::openapi::parameters::UserDoc;
 use api::problem::Problem;
 use api::response::json;
-use api::types::{CreatedUser, NewUser, UserChanges, UserList};
+use api::types::{CreatedUser, NewUser, UserChanges, UserList, Who};
 use axum::response::Response;
 use http::StatusCode;
 use std::sync::Arc;
@@ -21,18 +21,18 @@ pub(super) fn router() -> OpenApiRouter<Arc<Accounts>> {
 ///
 /// For roles that need a second factor, the response contains the TOTP enrolment, which is not shown again. The user
 /// must change the password at the first login.
-#[utoipa::path(post, path = "/v1/users", tag = "users", request_body = NewUser, security(("session" = [])),
+#[utoipa::path(post, path = "/v1/users", tag = "users", request_body = NewUser,
     responses((status = 201, body = CreatedUser)))]
 async fn create_user(topic: State<Accounts>, who: Who, _: NoQuery, request: Json<NewUser>) -> ApiResult<Response> {
-    json(StatusCode::CREATED, &topic.create_user(&who.caller, &who.session, request.value).await?)
+    json(StatusCode::CREATED, &topic.create_user(&who, request.value).await?)
 }
 
 /// Change a user
 ///
 /// Ends all sessions of the user, in other regions once it has replicated. If the user gets a second factor, the
 /// response contains its TOTP enrolment, which is not shown again.
-#[utoipa::path(patch, path = "/v1/users/{login}", tag = "users", request_body = UserChanges,
-    security(("session" = [])), params(UserDoc), responses((status = 200, body = CreatedUser)))]
+#[utoipa::path(patch, path = "/v1/users/{login}", tag = "users", request_body = UserChanges, params(UserDoc),
+    responses((status = 200, body = CreatedUser)))]
 async fn change_user(
     topic: State<Accounts>,
     who: Who,
@@ -40,15 +40,15 @@ async fn change_user(
     _: NoQuery,
     request: Json<UserChanges>,
 ) -> ApiResult<Response> {
+    // `change` only names a change request (a ticket), so it is no change by itself.
     if request.value == (UserChanges { change: request.value.change.clone(), ..UserChanges::default() }) {
         return Err(Problem::invalid("body", "nothing to change"));
     }
-    json(StatusCode::OK, &topic.change_user(&who.caller, &who.session, &login, request.value).await?)
+    json(StatusCode::OK, &topic.change_user(&who, &login, request.value).await?)
 }
 
 /// List the users that the session may see
-#[utoipa::path(get, path = "/v1/users", tag = "users", security(("session" = [])),
-    responses((status = 200, body = UserList)))]
+#[utoipa::path(get, path = "/v1/users", tag = "users", responses((status = 200, body = UserList)))]
 async fn users(topic: State<Accounts>, who: Who, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.users(&who.caller, &who.session).await?)
+    json(StatusCode::OK, &topic.users(&who).await?)
 }

@@ -13,19 +13,19 @@ impl Reader<'_> {
     pub(super) fn schedule(&mut self, raw: Spanned<RawSchedule>) {
         let (at, raw) = (raw.span(), raw.into_inner());
         let Some(zone) = zone(raw.time_zone.get_ref()) else {
-            return self.fault(raw.time_zone.span(), Reason::BadZone { name: shown(raw.time_zone.get_ref()) });
+            return self.error(raw.time_zone.span(), Reason::BadZone { name: shown(raw.time_zone.get_ref()) });
         };
-        if !self.within(at.clone(), raw.layer.len(), LAYERS_MAX, "layers") {
+        if !self.check_count(at.clone(), raw.layer.len(), LAYERS_MAX, "layers") {
             return;
         }
         if raw.stand_in.len() > OVERRIDES_MAX {
-            return self.fault(at, Reason::TooMany { what: "overrides", max: OVERRIDES_MAX });
+            return self.error(at, Reason::TooMany { what: "overrides", max: OVERRIDES_MAX });
         }
         let layers: Vec<Layer> = raw.layer.into_iter().filter_map(|layer| self.layer(layer)).collect();
-        let overrides = raw.stand_in.into_iter().filter_map(|one| self.stand_in(&zone, one)).collect();
+        let overrides = raw.stand_in.into_iter().filter_map(|one| self.read_override(&zone, one)).collect();
         let Some(name) = self.name(&raw.name, "the schedule's name") else { return };
         if self.config.schedules.insert(name.clone(), Schedule { name, zone, layers, overrides }).is_some() {
-            self.twice(&raw.name);
+            self.duplicate(&raw.name);
         }
     }
 
@@ -34,7 +34,7 @@ impl Reader<'_> {
         let members = self.members(raw.members.span(), raw.members.get_ref());
         let every_days = *raw.every_days.get_ref();
         if !(1..=TURN_DAYS_MAX).contains(&every_days) {
-            self.fault(raw.every_days.span(), Reason::OutOfRange { what: "every_days", range: "1 to 366" });
+            self.error(raw.every_days.span(), Reason::OutOfRange { what: "every_days", range: "1 to 366" });
         }
         let mut days = [raw.days.is_none(); 7];
         for name in raw.days.iter().flatten() {
@@ -51,7 +51,7 @@ impl Reader<'_> {
                 (from != to).then_some((from, to))
             }
             Some((at, _)) => {
-                self.fault(
+                self.error(
                     at,
                     Reason::OutOfRange { what: "hours", range: "two times of day, such as 08:00 and 18:00" },
                 );
@@ -60,7 +60,7 @@ impl Reader<'_> {
         };
         if !days.contains(&true) {
             let at = raw.days.as_ref().and_then(|days| days.first()).map_or(raw.members.span(), Spanned::span);
-            self.fault(at, Reason::Empty { what: "days" });
+            self.error(at, Reason::Empty { what: "days" });
         }
         let from = civil::<Date>(raw.from.get_ref(), 10);
         if from.is_none() {
@@ -69,7 +69,7 @@ impl Reader<'_> {
         Some(Layer { members, from: from?, hand_over: self.time(&raw.hand_over)?, every_days, days, hours })
     }
 
-    fn stand_in(&mut self, zone: &TimeZone, raw: Spanned<RawOverride>) -> Option<Override> {
+    fn read_override(&mut self, zone: &TimeZone, raw: Spanned<RawOverride>) -> Option<Override> {
         let raw = raw.into_inner();
         let mut at = |name: &Name| {
             let local = civil::<DateTime>(name.get_ref(), 16).and_then(|local| zone.to_timestamp(local).ok());
@@ -81,7 +81,7 @@ impl Reader<'_> {
         };
         let (from_ms, to_ms) = (at(&raw.from)?, at(&raw.to)?);
         if to_ms <= from_ms {
-            self.fault(raw.to.span(), Reason::Backwards);
+            self.error(raw.to.span(), Reason::Backwards);
         }
         let Some((login, _)) = self.config.people.get_key_value(raw.login.get_ref().as_str()) else {
             self.unknown("person", &raw.login);
@@ -91,7 +91,7 @@ impl Reader<'_> {
     }
 
     fn bad_time(&mut self, name: &Name, expected: &'static str) {
-        self.fault(name.span(), Reason::BadTime { text: shown(name.get_ref()), expected });
+        self.error(name.span(), Reason::BadTime { text: shown(name.get_ref()), expected });
     }
 
     fn time(&mut self, name: &Name) -> Option<Time> {

@@ -7,7 +7,7 @@ type Text = Spanned<String>;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct RawBook {
+pub(super) struct RawDocument {
     pub version: Spanned<u32>,
     #[serde(default)]
     pub person: Vec<Spanned<RawPerson>>,

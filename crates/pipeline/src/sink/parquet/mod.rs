@@ -7,7 +7,7 @@ mod store;
 
 pub use store::BucketConfig;
 
-use super::{Bulk, Notice, Refused, Roll, Sink, Wants};
+use super::{Bulk, Notification, Refused, Roll, Sink, Wants};
 use crate::resource::{Invalid, OpenError};
 use archive::export::{self, Row};
 use async_trait::async_trait;
@@ -106,12 +106,11 @@ impl ParquetConfig {
     }
 
     /// Reads the secrets and certificates to check them. Creates nothing.
-    pub(super) fn look(&self) -> Result<(), OpenError> {
+    pub(super) fn check_secrets(&self) -> Result<(), OpenError> {
         self.bucket.iter().try_for_each(|bucket| bucket.open().map(drop))
     }
 }
 
-/// A sink that writes Parquet files.
 pub struct Parquet {
     name: String,
     store: Store,
@@ -142,10 +141,10 @@ impl Sink for Parquet {
     fn name(&self) -> &str {
         &self.name
     }
-    fn wants(&self, notice: &Notice) -> bool {
-        self.wants.admit(notice)
+    fn wants(&self, notification: &Notification) -> bool {
+        self.wants.admit(notification)
     }
-    async fn deliver(&self, _notices: &[Notice]) -> (usize, Result<(), Refused>) {
+    async fn deliver(&self, _notifications: &[Notification]) -> (usize, Result<(), Refused>) {
         (0, Err(Refused::Never("files of Parquet hold events, and nothing else".to_owned())))
     }
     fn bulk(&self) -> Option<&dyn Bulk> {
@@ -160,8 +159,8 @@ impl Bulk for Parquet {
     }
     async fn put(&self, rows: Arc<Vec<Row>>) -> Result<(), Refused> {
         let with_lines = self.raw;
-        let made = tokio::task::spawn_blocking(move || export::objects(&rows, with_lines));
-        let objects = match made.await {
+        let encoded = tokio::task::spawn_blocking(move || export::objects(&rows, with_lines));
+        let objects = match encoded.await {
             Ok(Ok(objects)) => objects,
             Ok(Err(error)) => return Err(Refused::Never(error.to_string())),
             Err(error) => return Err(Refused::Later(error.to_string())),

@@ -46,7 +46,6 @@ pub struct BucketConfig {
     /// Whether the role of the machine, container or pod is used instead of a key.
     #[serde(default)]
     pub role: bool,
-    /// The TLS settings.
     #[serde(default)]
     pub tls: ClientTls,
     /// The time limit for one attempt, in seconds.
@@ -77,6 +76,7 @@ impl BucketConfig {
         if self.url.contains(['?', '#']) {
             problems.push(Invalid::new("bucket", "url: write the address of the bucket, without `?` and `#`"));
         }
+        // Both files are required without `role`, and neither is allowed with it.
         if [&self.key_id, &self.key_secret].iter().any(|file| file.is_some() == self.role) {
             problems.push(Invalid::new("bucket", "name either `key_id` and `key_secret`, or `role = true`"));
         }
@@ -103,16 +103,15 @@ impl BucketConfig {
         Ok(Store::Bucket(Box::new(Bucket { url, region, credentials, client, no_checksum: AtomicBool::new(false) })))
     }
 
-    /// Returns the source of the role's keys. It asks for them with the first file.
+    /// Returns the provider of the role's credentials. It fetches them when the first file is written.
     fn role(&self) -> Result<AwsCredentialProvider, Invalid> {
-        // The library gives this source away only as a part of a client.
+        // `object_store` exposes the provider only through a client, so this builds one for a dummy bucket.
         let builder = AmazonS3Builder::from_env().with_bucket_name("-").with_region(&self.region);
         let s3 = builder.with_retry(RetryConfig { max_retries: 0, ..RetryConfig::default() }).build();
         Ok(Arc::clone(s3.map_err(|error| Invalid::new("bucket", format!("role: {error}")))?.credentials()))
     }
 }
 
-/// A storage for files.
 pub(super) enum Store {
     Folder(PathBuf),
     Bucket(Box<Bucket>),
@@ -157,15 +156,15 @@ impl Bucket {
         let digest = tokio::task::spawn_blocking(move || keyring::mac::sha256(&signed));
         let digest = digest.await.map_err(|error| Refused::Later(error.to_string()))?;
         let no_checksum = self.no_checksum.load(Ordering::Relaxed);
-        let answer = self.send(&path, &bytes, &digest, !no_checksum).await;
-        match answer {
+        let result = self.send(&path, &bytes, &digest, !no_checksum).await;
+        match result {
             Err(refused) if refused.wait().is_some_and(|(_, why)| is_about_checksums(why)) => {
                 // The store rejects the header or requires it, so this tries the opposite.
                 self.send(&path, &bytes, &digest, no_checksum).await?;
                 self.no_checksum.store(!no_checksum, Ordering::Relaxed);
                 Ok(())
             }
-            answer => answer,
+            result => result,
         }
     }
 
@@ -182,11 +181,11 @@ impl Bucket {
         let credential = self.credentials.get_credential().await.map_err(later)?;
         AwsAuthorizer::new(&credential, "s3", &self.region).try_authorize(&mut signed, Some(digest)).map_err(later)?;
         let request = self.client.put(address).headers(signed.into_parts().0.headers).body(bytes.clone());
-        let answer = request.send().await.map_err(|error| http::later(&error))?;
-        match http::taken(answer).await {
+        let response = request.send().await.map_err(|error| http::transport_error(&error))?;
+        match http::check_response(response).await {
             // Operators can correct faults of a store, so the file is tried again.
             Err(Refused::Never(why)) => Err(Refused::Later(why)),
-            answer => answer.map(drop),
+            result => result.map(drop),
         }
     }
 }
@@ -202,11 +201,11 @@ fn write(root: &Path, object: &Object) -> io::Result<()> {
     let path = root.join(&object.path);
     let folder = path.parent().unwrap_or(root);
     std::fs::create_dir_all(folder)?;
-    let fresh = path.with_extension("parquet.new");
-    let mut file = File::create(&fresh)?;
+    let temporary = path.with_extension("parquet.new");
+    let mut file = File::create(&temporary)?;
     file.write_all(&object.bytes)?;
     file.sync_all()?;
-    std::fs::rename(&fresh, &path)?;
+    std::fs::rename(&temporary, &path)?;
     // Syncs the directory entries of the file and of new folders.
     folder
         .ancestors()

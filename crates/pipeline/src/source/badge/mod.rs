@@ -8,12 +8,12 @@ mod row;
 pub use row::{BadgeConfig, Column};
 
 use super::counters::add;
-use super::file::{self, Chunk, Cut, Follow};
-use super::{Batch, Source, Surroundings};
-use crate::moment::Times;
+use super::file::{self, Chunk, Follow, Framing};
+use super::{Batch, Context, Source};
+use crate::moment::TimeParser;
 use crate::resource::{Invalid, OpenError};
 use events::{Position, RawEvent, Reject, RejectReason, SourceKind};
-use row::{Header, Reading};
+use row::{Header, RowParser};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -30,10 +30,10 @@ impl BadgeConfig {
         if !self.delimiter.is_ascii() || matches!(self.delimiter, '"' | '\n' | '\r') {
             problems.push(Invalid::new("delimiter", "write one ASCII character, such as \",\" or \";\""));
         }
-        if Times::new(None, &self.time_zone).is_err() {
+        if TimeParser::new(None, &self.time_zone).is_err() {
             problems.push(Invalid::new("time_zone", "name a zone of the IANA database, such as \"Europe/Berlin\""));
         }
-        if let Err(error) = Times::new(self.time_format.as_deref(), "UTC") {
+        if let Err(error) = TimeParser::new(self.time_format.as_deref(), "UTC") {
             let advice = format!("{error}; write it as for strftime: \"%d.%m.%Y %H:%M\"");
             problems.push(Invalid::new("time_format", advice));
         }
@@ -45,31 +45,32 @@ impl BadgeConfig {
     }
 
     /// Reads the checkpoint of earlier runs.
-    pub(super) fn open(&self, name: &str, around: &Surroundings) -> Result<Box<dyn Source>, OpenError> {
-        let reading = Reading::of(self).map_err(|error| Invalid::new("time_zone", error.to_string()))?;
-        let cut = Cut::Csv { delimiter: self.delimiter as u8 };
-        let settings = file::settings(name, &self.paths, cut, false, around);
+    pub(super) fn open(&self, name: &str, ctx: &Context) -> Result<Box<dyn Source>, OpenError> {
+        let parser = RowParser::of(self).map_err(|error| Invalid::new("time_zone", error.to_string()))?;
+        let framing = Framing::Csv { delimiter: self.delimiter as u8 };
+        let settings = file::settings(name, &self.paths, framing, /* from_end */ false, ctx);
         let poll = Duration::from_millis(self.poll_milliseconds);
-        let counters = Arc::clone(&around.counters);
-        Ok(Box::new(Follow::open(settings, poll, around, move |chunk, received_ms| {
+        let counters = Arc::clone(&ctx.counters);
+        Ok(Box::new(Follow::open(settings, poll, ctx, move |chunk, received_ms| {
             let mut unread = 0;
-            let batch = rows(&reading, chunk, received_ms, &mut unread);
+            let batch = rows(&parser, chunk, received_ms, &mut unread);
             add(&counters.unread, unread);
             batch
         })?))
     }
 }
 
-/// Converts rows into events.
-fn rows(reading: &Reading, chunk: Chunk, received_ms: u64, unread: &mut u64) -> Batch {
-    let header = reading.table(&chunk.beginning);
-    let first = header.as_ref().map_or(1, |header| header.line);
+/// Converts the rows below the header into events; without a valid header, every row after the first is rejected.
+/// `chunk.beginning` is the start of the file. Adds the number of unknown directions and outcomes to `unread`.
+fn rows(parser: &RowParser, chunk: Chunk, received_ms: u64, unread: &mut u64) -> Batch {
+    let header = parser.locate(&chunk.beginning);
+    let header_line = header.as_ref().map_or(1, |header| header.line);
     let mut batch = Batch::default();
-    for record in chunk.records.into_iter().filter(|record| record.line > first) {
+    for record in chunk.records.into_iter().filter(|record| record.line > header_line) {
         let position = Some(Position { stream: chunk.stream.clone(), sequence: record.offset });
         let bytes = record.bytes.clone().unwrap_or_default();
         let mut raw = RawEvent { source: SourceKind::Badge, received_ms, position, bytes };
-        let read = |bytes: bytes::Bytes| line(reading, &header, (&bytes, record.line), received_ms, unread);
+        let read = |bytes: bytes::Bytes| to_json(parser, &header, (&bytes, record.line), received_ms, unread);
         match record.bytes.and_then(read) {
             Ok(Some(line)) => {
                 raw.bytes = line.into();
@@ -87,32 +88,32 @@ pub(super) fn fuzz(file: &[u8]) {
     use std::sync::LazyLock;
     const TEXT: &str = "paths = ['x.csv']\ntime_zone = 'Europe/Berlin'\n\
         columns = { time = 'When', person = 'Who', badge = 'No', outcome = 'Result', direction = 'Way' }\n";
-    static READINGS: LazyLock<[Reading; 2]> = LazyLock::new(|| {
+    static PARSERS: LazyLock<[RowParser; 2]> = LazyLock::new(|| {
         ["", "time_format = '%d.%m.%Y %H:%M'"].map(|more| {
             let config = toml::from_str(&format!("{TEXT}{more}")).expect("the description is sound");
-            Reading::of(&config).expect("the zone is known")
+            RowParser::of(&config).expect("the zone is known")
         })
     });
-    for reading in READINGS.iter() {
-        let (mut rest, header, cut) = (file, reading.table(file), Cut::Csv { delimiter: b',' });
+    for parser in PARSERS.iter() {
+        let (mut rest, header, framing) = (file, parser.locate(file), Framing::Csv { delimiter: b',' });
         for number in 1.. {
-            let Some(end) = cut.end(rest) else { break };
+            let Some(end) = framing.end(rest) else { break };
             let row;
             (row, rest) = rest.split_at(end);
-            let _ = line(reading, &header, (row, number), 1, &mut 0);
+            let _ = to_json(parser, &header, (row, number), 1, &mut 0);
         }
     }
 }
 
 /// Converts a row into one line of JSON. Returns `None` for a repeated header or an empty row.
-fn line(
-    reading: &Reading,
+fn to_json(
+    parser: &RowParser,
     header: &Result<Header, RejectReason>,
     row: (&[u8], u64),
     received_ms: u64,
     unread: &mut u64,
 ) -> Result<Option<String>, RejectReason> {
-    let used = reading.read(header.as_ref().map_err(Clone::clone)?, row, received_ms, unread)?;
-    let json = used.map(|used| serde_json::to_string(&used)).transpose();
+    let badge_use = parser.read(header.as_ref().map_err(Clone::clone)?, row, received_ms, unread)?;
+    let json = badge_use.map(|badge_use| serde_json::to_string(&badge_use)).transpose();
     json.map_err(|_| RejectReason::BadRow { line: row.1, column: "all".to_owned() })
 }

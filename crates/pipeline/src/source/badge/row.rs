@@ -3,7 +3,7 @@
 //! Pure. The table begins with the first row that contains all configured column names. Rows above it are ignored, and
 //! it also determines the delimiter. Every later row becomes an event or an error with its line and column.
 
-use crate::moment::Times;
+use crate::moment::TimeParser;
 use crate::source::file;
 use crate::table;
 use events::RejectReason;
@@ -17,34 +17,33 @@ const OTHER_MAX: usize = 64;
 /// The maximum number of columns in a table.
 const COLUMNS_MAX: usize = 256;
 
-/// The settings for reading tables.
+/// A parser for the rows of badge files. `names` has the name in the file of each configured column.
 #[derive(Clone, Debug)]
-pub(super) struct Reading {
+pub(super) struct RowParser {
     names: BTreeMap<Column, String>,
     delimiter: u8,
-    times: Times,
-    /// The meaning of the table's own words, in lower case.
+    times: TimeParser,
+    /// The setting `translate`, with its keys in lower case.
     words: BTreeMap<String, String>,
 }
 
-/// The parsed header of a table.
+/// The header of a table: `indexes` locates the configured columns, and `other` has index and name of the rest.
 #[derive(Debug)]
 pub(super) struct Header {
-    /// The line of the header.
     pub(super) line: u64,
     delimiter: u8,
-    places: BTreeMap<Column, usize>,
+    indexes: BTreeMap<Column, usize>,
     other: Vec<(usize, String)>,
     row: csv::StringRecord,
 }
 
-impl Reading {
+impl RowParser {
     pub(super) fn of(config: &BadgeConfig) -> Result<Self, jiff::Error> {
         Ok(Self {
             names: config.columns.clone(),
             delimiter: config.delimiter as u8,
-            times: Times::new(config.time_format.as_deref(), &config.time_zone)?,
-            words: config.translate.iter().map(|(theirs, ours)| (theirs.to_lowercase(), ours.clone())).collect(),
+            times: TimeParser::new(config.time_format.as_deref(), &config.time_zone)?,
+            words: config.translate.iter().map(|(word, meaning)| (word.to_lowercase(), meaning.clone())).collect(),
         })
     }
 
@@ -52,7 +51,7 @@ impl Reading {
     ///
     /// # Errors
     /// The column that the first row lacks, if no row contains all of them.
-    pub(super) fn table(&self, beginning: &[u8]) -> Result<Header, RejectReason> {
+    pub(super) fn locate(&self, beginning: &[u8]) -> Result<Header, RejectReason> {
         let found = table::find(beginning, self.delimiter, |row, delimiter, line| self.header(row, delimiter, line));
         found.map(|(header, _)| header).map_err(|first| first.unwrap_or(RejectReason::Empty))
     }
@@ -60,17 +59,17 @@ impl Reading {
     /// Parses a row as the header.
     fn header(&self, bytes: &[u8], delimiter: u8, line: u64) -> Result<Header, RejectReason> {
         let row = row(bytes, delimiter, line)?;
-        let plain = |text: &str| text.trim().to_lowercase();
-        let mut places = BTreeMap::new();
+        let fold = |text: &str| text.trim().to_lowercase();
+        let mut indexes = BTreeMap::new();
         for (column, name) in &self.names {
-            let place = row.iter().position(|found| plain(found) == plain(name));
-            let lacks = || RejectReason::BadRow { line, column: name.clone() };
-            places.insert(*column, place.ok_or_else(lacks)?);
+            let index = row.iter().position(|found| fold(found) == fold(name));
+            let missing = || RejectReason::BadRow { line, column: name.clone() };
+            indexes.insert(*column, index.ok_or_else(missing)?);
         }
-        let taken: Vec<usize> = places.values().copied().collect();
-        let other = row.iter().enumerate().filter(|(place, name)| !taken.contains(place) && !name.trim().is_empty());
-        let other = other.take(OTHER_MAX).map(|(place, name)| (place, plain(name))).collect();
-        Ok(Header { line, delimiter, places, other, row })
+        let mapped: Vec<usize> = indexes.values().copied().collect();
+        let other = row.iter().enumerate().filter(|(index, name)| !mapped.contains(index) && !name.trim().is_empty());
+        let other = other.take(OTHER_MAX).map(|(index, name)| (index, fold(name))).collect();
+        Ok(Header { line, delimiter, indexes, other, row })
     }
 
     /// Converts a row. Returns `None` for a repeated header or an empty row. Keeps unknown words unchanged and counts
@@ -88,8 +87,8 @@ impl Reading {
         }
         let bad = |column: Column| RejectReason::BadRow { line, column: self.names[&column].clone() };
         let text = |column| {
-            let place = header.places.get(&column)?;
-            row.get(*place).map(str::trim).filter(|text| !text.is_empty()).map(str::to_owned)
+            let index = header.indexes.get(&column)?;
+            row.get(*index).map(str::trim).filter(|text| !text.is_empty()).map(str::to_owned)
         };
         let word = |column| {
             let word = text(column)?.to_lowercase();
@@ -112,14 +111,14 @@ impl Reading {
             _ => None,
         };
         let mut other: BTreeMap<String, String> =
-            header.other.iter().filter_map(|(place, name)| Some((name.clone(), row.get(*place)?.into()))).collect();
+            header.other.iter().filter_map(|(index, name)| Some((name.clone(), row.get(*index)?.into()))).collect();
         for (column, is_read) in [(Column::Direction, direction.is_some()), (Column::Outcome, outcome.is_some())] {
             if let Some(word) = text(column).filter(|_| !is_read) {
                 other.insert(self.names[&column].to_lowercase(), word);
                 *unread += 1;
             }
         }
-        let used = BadgeUse {
+        let badge_use = BadgeUse {
             time_ms,
             badge: text(Column::Badge),
             person: text(Column::Person),
@@ -133,18 +132,18 @@ impl Reading {
             reason: text(Column::Reason),
             other,
         };
-        if used.badge.is_none() && used.person.is_none() {
+        if badge_use.badge.is_none() && badge_use.person.is_none() {
             let named = if self.names.contains_key(&Column::Badge) { Column::Badge } else { Column::Person };
             return Err(bad(named));
         }
-        Ok(Some(used))
+        Ok(Some(badge_use))
     }
 }
 
 fn row(bytes: &[u8], delimiter: u8, line: u64) -> Result<csv::StringRecord, RejectReason> {
     let row = table::cells(bytes, delimiter);
-    let is_fine = (1..=COLUMNS_MAX).contains(&row.len());
-    if is_fine { Ok(row) } else { Err(RejectReason::BadRow { line, column: "all".to_owned() }) }
+    let is_valid = (1..=COLUMNS_MAX).contains(&row.len());
+    if is_valid { Ok(row) } else { Err(RejectReason::BadRow { line, column: "all".to_owned() }) }
 }
 
 /// The meaning of a column, as used by rules.
@@ -217,14 +216,14 @@ mod tests {
 
     const NOW_MS: u64 = 1_795_508_100_000;
 
-    fn reading(more: &str) -> Reading {
+    fn parser(more: &str) -> RowParser {
         let config = format!(
             "paths = ['x.csv']\ncolumns = {{ time = 'When', person = 'Who', badge = 'No', outcome = 'Result' }}\n{more}"
         );
-        Reading::of(&toml::from_str::<BadgeConfig>(&config).unwrap()).unwrap()
+        RowParser::of(&toml::from_str::<BadgeConfig>(&config).unwrap()).unwrap()
     }
 
-    impl Reading {
+    impl RowParser {
         fn one(&self, header: &Header, row: &[u8]) -> Result<Option<BadgeUse>, RejectReason> {
             self.read(header, (row, 5), NOW_MS, &mut 0)
         }
@@ -232,20 +231,20 @@ mod tests {
 
     #[test]
     fn quoted_fields_and_unknown_columns_are_read() {
-        let reading = reading("");
-        let header = reading.table(b"\xef\xbb\xbfwhen, WHO ,No,Result,Floor").unwrap();
+        let parser = parser("");
+        let header = parser.locate(b"\xef\xbb\xbfwhen, WHO ,No,Result,Floor").unwrap();
         let row = b"2026-11-24 08:15:00,\"Lovelace, \"\"Ada\"\"\",7,Denied,\"3\nnorth\"";
-        let used = reading.one(&header, row).unwrap().unwrap();
+        let used = parser.one(&header, row).unwrap().unwrap();
         assert_eq!(used.time_ms, 1_795_508_100_000);
         assert_eq!((used.person.as_deref(), used.badge.as_deref()), (Some("Lovelace, \"Ada\""), Some("7")));
         assert_eq!((used.outcome, used.other["floor"].as_str()), (Some(Outcome::Denied), "3\nnorth"));
-        assert_eq!(reading.one(&header, b"when, WHO ,No,Result,Floor").unwrap(), None);
-        assert_eq!(reading.one(&header, b", ,,,").unwrap(), None);
+        assert_eq!(parser.one(&header, b"when, WHO ,No,Result,Floor").unwrap(), None);
+        assert_eq!(parser.one(&header, b", ,,,").unwrap(), None);
     }
 
     #[test]
     fn a_table_begins_with_its_names_whatever_stands_above_them() {
-        let reading = reading("");
+        let parser = parser("");
         for (above, between) in [
             ("", ","),
             ("sep=;\r\n", ";"),
@@ -253,21 +252,21 @@ mod tests {
             ("Use,,Person,\n", "|"),
         ] {
             let names = ["When", "Who", "No", "Result"].join(between);
-            let header = reading.table(format!("{above}{names}\n1,2\n").as_bytes()).unwrap();
+            let header = parser.locate(format!("{above}{names}\n1,2\n").as_bytes()).unwrap();
             assert_eq!(header.line, above.matches('\n').count() as u64 + 1, "{above}");
             let row = ["2026-11-24 08:15:00", "M\u{fc}ller", "7", "granted"].join(between);
             let row: Vec<u8> = row.chars().map(|character| character as u8).collect();
-            assert_eq!(reading.one(&header, &row).unwrap().unwrap().person.as_deref(), Some("M\u{fc}ller"));
+            assert_eq!(parser.one(&header, &row).unwrap().unwrap().person.as_deref(), Some("M\u{fc}ller"));
         }
-        assert_eq!(reading.table(b"When,Who\n").unwrap_err(), RejectReason::BadRow { line: 1, column: "No".into() });
+        assert_eq!(parser.locate(b"When,Who\n").unwrap_err(), RejectReason::BadRow { line: 1, column: "No".into() });
     }
 
     #[test]
     fn times_are_of_the_zone_unless_they_name_one() {
         let time = |more: &str, text: &str| {
-            let reading = reading(&format!("time_zone = 'Europe/Berlin'\n{more}"));
-            let header = reading.table(b"When,Who,No,Result").unwrap();
-            reading.one(&header, format!("{text},ann,7,granted").as_bytes()).ok().map(|used| used.unwrap().time_ms)
+            let parser = parser(&format!("time_zone = 'Europe/Berlin'\n{more}"));
+            let header = parser.locate(b"When,Who,No,Result").unwrap();
+            parser.one(&header, format!("{text},ann,7,granted").as_bytes()).ok().map(|used| used.unwrap().time_ms)
         };
         let format = "time_format = '%d/%m/%Y %H:%M'";
         for (more, text, expect) in [
@@ -289,10 +288,10 @@ mod tests {
         let config = "paths = ['x.csv']\ntime_format = '%d/%m/%Y %H:%M'\n\
             columns = { date = 'Datum', time = 'Zeit', person = 'Wer', outcome = 'Ergebnis', direction = 'Weg' }\n\
             translate = { 'Zutritt verweigert' = 'denied', Kommt = 'in' }";
-        let reading = Reading::of(&toml::from_str(config).unwrap()).unwrap();
-        let header = reading.table(b"Datum;Zeit;Wer;Ergebnis;Weg").unwrap();
+        let parser = RowParser::of(&toml::from_str(config).unwrap()).unwrap();
+        let header = parser.locate(b"Datum;Zeit;Wer;Ergebnis;Weg").unwrap();
         let mut unread = 0;
-        let mut read = |row: &str| reading.read(&header, (row.as_bytes(), 5), NOW_MS, &mut unread).unwrap().unwrap();
+        let mut read = |row: &str| parser.read(&header, (row.as_bytes(), 5), NOW_MS, &mut unread).unwrap().unwrap();
         let used = read("12/01/2026;09:15;ann;zutritt verweigert;kommt");
         assert_eq!((used.time_ms, used.outcome), (1_768_209_300_000, Some(Outcome::Denied)));
         assert_eq!(used.direction, Some(Direction::In));
@@ -302,11 +301,11 @@ mod tests {
 
     #[test]
     fn a_bad_row_says_its_line_and_its_column() {
-        let reading = reading("");
-        let header = reading.table(b"When,Who,No,Result").unwrap();
+        let parser = parser("");
+        let header = parser.locate(b"When,Who,No,Result").unwrap();
         let bad = |row: &[u8], column: &str| {
             let expect = RejectReason::BadRow { line: 5, column: column.to_owned() };
-            assert_eq!(reading.one(&header, row).unwrap_err(), expect);
+            assert_eq!(parser.one(&header, row).unwrap_err(), expect);
         };
         bad(b"yesterday,ann,7,granted", "When");
         bad(b"2026-11-24 08:15:00,,,granted", "No");
@@ -316,15 +315,15 @@ mod tests {
     proptest! {
         #[test]
         fn arbitrary_bytes_never_panic(head: Vec<u8>, row: Vec<u8>) {
-            let reading = reading("");
-            let _ = reading.table(&head);
-            let header = reading.table(b"When,Who,No,Result").unwrap();
-            let _ = reading.one(&header, &row);
+            let parser = parser("");
+            let _ = parser.locate(&head);
+            let header = parser.locate(b"When,Who,No,Result").unwrap();
+            let _ = parser.one(&header, &row);
         }
         #[test]
         fn arbitrary_times_never_panic(text in "\\PC{0,40}|[0-9:. T+-]{0,40}", format in "\\PC{0,20}|(%[a-zA-Z]){1,8}") {
             for format in [None, Some(format.as_str())] {
-                if let Ok(times) = Times::new(format, "Europe/Berlin") {
+                if let Ok(times) = TimeParser::new(format, "Europe/Berlin") {
                     times.read(&text.clone().into(), NOW_MS);
                 }
             }

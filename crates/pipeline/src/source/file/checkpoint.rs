@@ -22,16 +22,15 @@ pub(super) struct Checkpoint {
     /// The time at which the checkpoint was created, in milliseconds since 1970. It is part of the streams' names, so
     /// that a new checkpoint never reuses a stream.
     pub(super) born_ms: u64,
-    /// The number of the next file.
+    /// The number that the next new file gets.
     pub(super) next: u64,
     /// The files by number.
-    pub(super) files: BTreeMap<u64, Mark>,
+    pub(super) files: BTreeMap<u64, FileEntry>,
 }
 
-/// The state of one file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Mark {
+pub(super) struct FileEntry {
     pub(super) device: u64,
     pub(super) inode: u64,
     /// The last known path.
@@ -39,10 +38,10 @@ pub(super) struct Mark {
     /// The size when the file was last checked.
     pub(super) size: u64,
     /// The position up to which all records are durable in the pipeline.
-    pub(super) place: Place,
+    pub(super) place: Cursor,
 }
 
-impl Mark {
+impl FileEntry {
     pub(super) fn key(&self) -> (u64, u64) {
         (self.device, self.inode)
     }
@@ -51,27 +50,27 @@ impl Mark {
 /// A position in a file, with hashes that identify the file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Place {
+pub(crate) struct Cursor {
     pub(super) offset: u64,
     /// The number of lines before the position.
     pub(super) lines: u64,
     /// Whether the position is inside an oversized line, whose rest is skipped.
     pub(super) skips: bool,
     /// The hash of the file's first bytes.
-    pub(super) head: Print,
+    pub(super) head: Digest,
     /// The hash of the bytes just before the position.
-    pub(super) tail: Print,
+    pub(super) tail: Digest,
 }
 
-/// The hash and number of some bytes.
+/// The hash and length of a byte string.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Print {
+pub(super) struct Digest {
     pub(super) size: u64,
     hash: String,
 }
 
-impl Print {
+impl Digest {
     pub(super) fn of(bytes: &[u8]) -> Self {
         Self { size: bytes.len() as u64, hash: hex::encode(&blake3::hash(bytes).as_bytes()[..16]) }
     }
@@ -123,8 +122,8 @@ mod tests {
         let files = encryption::suite::encrypted(1);
         let (mut new, is_new) = Checkpoint::load(&path, &files, 7).unwrap();
         assert!(is_new);
-        let place = Place { offset: 3, lines: 1, skips: false, head: Print::of(b"a\nb"), tail: Print::of(b"b") };
-        new.files.insert(0, Mark { device: 1, inode: 2, path: "/var/log/a".into(), size: 9, place });
+        let place = Cursor { offset: 3, lines: 1, skips: false, head: Digest::of(b"a\nb"), tail: Digest::of(b"b") };
+        new.files.insert(0, FileEntry { device: 1, inode: 2, path: "/var/log/a".into(), size: 9, place });
         new.store(&path, &files).unwrap();
         assert_eq!(Checkpoint::load(&path, &files, 8).unwrap(), (new, false));
         std::fs::write(&path, b"{\"version\":1,").unwrap();

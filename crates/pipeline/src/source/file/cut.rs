@@ -10,7 +10,7 @@ pub(crate) const DELIMITERS: [u8; 4] = *b",;\t|";
 
 /// The format of a file's records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Cut {
+pub(crate) enum Framing {
     /// Every line is a record.
     Lines,
     /// A record is a line or an object over several lines.
@@ -22,7 +22,7 @@ pub(crate) enum Cut {
     },
 }
 
-impl Cut {
+impl Framing {
     /// Returns the maximum size of a record, in bytes. JSON has a higher limit, because cloud services write all events
     /// of a file into one line.
     pub(crate) fn size_bytes_max(self) -> usize {
@@ -41,16 +41,16 @@ impl Cut {
         };
         // A quote is special only at the beginning of a field. Inside a quoted field, a doubled quote closes and
         // reopens it.
-        let (mut quoted, mut begins) = (false, true);
-        for (place, &byte) in bytes.iter().enumerate() {
+        let (mut quoted, mut at_field_start) = (false, true);
+        for (offset, &byte) in bytes.iter().enumerate() {
             match byte {
-                b'"' if quoted => (quoted, begins) = (false, true),
-                b'"' if begins => quoted = true,
+                b'"' if quoted => (quoted, at_field_start) = (false, true),
+                b'"' if at_field_start => quoted = true,
                 _ if quoted => {}
-                b'\n' => return Some(place + 1),
+                b'\n' => return Some(offset + 1),
                 // Spreadsheets on Macs may end rows with a carriage return only.
-                b'\r' if bytes.get(place + 1).is_some_and(|next| *next != b'\n') => return Some(place + 1),
-                _ => begins = byte == delimiter || DELIMITERS.contains(&byte),
+                b'\r' if bytes.get(offset + 1).is_some_and(|next| *next != b'\n') => return Some(offset + 1),
+                _ => at_field_start = byte == delimiter || DELIMITERS.contains(&byte),
             }
         }
         None
@@ -65,12 +65,14 @@ fn line_end(bytes: &[u8]) -> Option<usize> {
 fn object_end(bytes: &[u8]) -> Option<usize> {
     let line = line_end(bytes)?;
     // Skips a byte-order mark, and the brackets and commas of a list.
-    let is_before = |byte: &u8| byte.is_ascii_whitespace() || b"[,\xef\xbb\xbf".contains(byte);
-    let begin = bytes[..line].iter().position(|byte| !is_before(byte)).filter(|begin| bytes[*begin] == b'{');
+    let is_prefix = |byte: &u8| byte.is_ascii_whitespace() || b"[,\xef\xbb\xbf".contains(byte);
+    let begin = bytes[..line].iter().position(|byte| !is_prefix(byte)).filter(|begin| bytes[*begin] == b'{');
     let Some(begin) = begin else { return Some(line) };
+    // A line that ends with `}` is not parsed. Otherwise the object continues only if the parser runs out of input.
     if bytes[begin..line].trim_ascii_end().ends_with(b"}") || !is_unfinished(&bytes[begin..line]) {
         return Some(line);
     }
+    // Waits for the rest of an incomplete object. Of an invalid one, the first line is a record of its own.
     match first_value(&bytes[begin..]) {
         Ok(size) => Some(begin + size + line_end(&bytes[begin + size..])?),
         Err(error) if error.is_eof() => None,
@@ -98,7 +100,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    const CSV: Cut = Cut::Csv { delimiter: b',' };
+    const CSV: Framing = Framing::Csv { delimiter: b',' };
 
     #[test]
     fn a_quoted_field_may_hold_newlines_and_quotes() {
@@ -106,7 +108,7 @@ mod tests {
         assert_eq!(CSV.end(b"a \"quote\n inside\n"), Some(9));
         assert_eq!(CSV.end(b"\"open\n"), None);
         assert_eq!((CSV.end(b"a,\"b\rc\"\rd"), CSV.end(b"a\r"), CSV.end(b"a\r\n")), (Some(8), None, Some(3)));
-        assert_eq!(Cut::Lines.end(b"a,\"b\nc\""), Some(5));
+        assert_eq!(Framing::Lines.end(b"a,\"b\nc\""), Some(5));
     }
 
     #[test]
@@ -124,7 +126,7 @@ mod tests {
             ("no json\n{\n", Some(8)),
             ("]\n", Some(2)),
         ] {
-            assert_eq!(Cut::Json.end(bytes.as_bytes()), end, "{bytes}");
+            assert_eq!(Framing::Json.end(bytes.as_bytes()), end, "{bytes}");
         }
     }
 
@@ -140,8 +142,8 @@ mod tests {
         }
         #[test]
         fn arbitrary_bytes_are_cut_within_bounds(bytes: Vec<u8>) {
-            for cut in [Cut::Lines, Cut::Json, CSV] {
-                prop_assert!(cut.end(&bytes).is_none_or(|end| b"\r\n".contains(&bytes[end - 1])));
+            for framing in [Framing::Lines, Framing::Json, CSV] {
+                prop_assert!(framing.end(&bytes).is_none_or(|end| b"\r\n".contains(&bytes[end - 1])));
             }
         }
     }

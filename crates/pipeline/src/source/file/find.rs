@@ -27,7 +27,7 @@ pub(super) fn matching(patterns: &[String]) -> BTreeMap<(u64, u64), PathBuf> {
 }
 
 /// Finds a file that was renamed within its folder.
-pub(super) fn beside(path: &Path, key: (u64, u64)) -> Option<PathBuf> {
+pub(super) fn find_renamed(path: &Path, key: (u64, u64)) -> Option<PathBuf> {
     let entries = std::fs::read_dir(path.parent()?).ok()?.take(ENTRIES_MAX);
     entries.flatten().map(|entry| entry.path()).find(|path| {
         std::fs::metadata(path).is_ok_and(|metadata| metadata.is_file() && (metadata.dev(), metadata.ino()) == key)

@@ -1,11 +1,12 @@
 //! The source that follows files. It reads records, sends them, and stores the position up to which they are durable.
 //!
-//! Files are read on threads for blocking work. The number and size of unacknowledged batches are limited.
+//! Each round reads chunks from the files (`Tail`) on a thread for blocking work, sends each as a batch, and collects
+//! acknowledgements in the order of sending. The number and size of unacknowledged batches are limited.
 
 use super::super::counters::add;
 use super::super::handover::send;
-use super::super::{Batch, Counters, Source, Surroundings};
-use super::checkpoint::Place;
+use super::super::{Batch, Context, Counters, Source};
+use super::checkpoint::Cursor;
 use super::tail::{Chunk, Settings, Tail};
 use crate::resource::OpenError;
 use futures::future::BoxFuture;
@@ -25,15 +26,15 @@ const PENDING_MAX: usize = 64;
 const ROUND_MAX: usize = 16;
 const ROUND_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// The number of durable batches after which the checkpoint is stored even if there is more to read.
-const STORE_EVERY: u32 = 64;
+const STORE_AFTER_BATCHES: u32 = 64;
 
-/// A source that follows files. The caller's `turn` converts records into events.
+/// A source that follows files. `convert` turns a chunk of records and its time of receipt into a batch of events.
 pub(in super::super) struct Follow<T> {
     tail: Tail,
     poll: Duration,
     clock: Arc<dyn Clock>,
     counters: Arc<Counters>,
-    turn: T,
+    convert: T,
 }
 
 impl<T: FnMut(Chunk, u64) -> Batch + Send + 'static> Follow<T> {
@@ -41,13 +42,13 @@ impl<T: FnMut(Chunk, u64) -> Batch + Send + 'static> Follow<T> {
     pub(in super::super) fn open(
         settings: Settings,
         poll: Duration,
-        around: &Surroundings,
-        turn: T,
+        ctx: &Context,
+        convert: T,
     ) -> Result<Self, OpenError> {
         let path = settings.checkpoint.clone();
-        let clock = Arc::clone(&around.clock);
+        let clock = Arc::clone(&ctx.clock);
         let tail = Tail::open(settings, clock.wall_ms()).map_err(|error| OpenError::File { path, error })?;
-        Ok(Self { tail, poll, clock, counters: Arc::clone(&around.counters), turn })
+        Ok(Self { tail, poll, clock, counters: Arc::clone(&ctx.counters), convert })
     }
 }
 
@@ -57,15 +58,17 @@ impl<T: FnMut(Chunk, u64) -> Batch + Send + 'static> Source for Follow<T> {
     }
     fn run(self: Box<Self>, out: Sender<Batch>) -> BoxFuture<'static, io::Result<()>> {
         Box::pin(async move {
-            let Self { mut tail, poll, clock, counters, mut turn } = *self;
+            let Self { mut tail, poll, clock, counters, mut convert } = *self;
             let mut pending: VecDeque<Pending> = VecDeque::new();
-            let (mut unstored, mut rests) = (0, false);
+            // `unstored` counts the batches acknowledged since the last forced store of the checkpoint. `must_pause`
+            // skips one round of reading after a lost batch.
+            let (mut unstored, mut must_pause) = (0, false);
             loop {
                 let pending_bytes: usize = pending.iter().map(|pending| pending.size_bytes).sum();
-                let has_room = !rests && pending_bytes <= ROUND_BYTES_MAX;
-                let room = if has_room { ROUND_MAX.min(PENDING_MAX - pending.len()) } else { 0 };
-                let (now, must_store) = (clock.monotonic(), unstored >= STORE_EVERY);
-                let read = tokio::task::spawn_blocking(move || round(tail, now, room, must_store));
+                let may_read = !must_pause && pending_bytes <= ROUND_BYTES_MAX;
+                let batches_max = if may_read { ROUND_MAX.min(PENDING_MAX - pending.len()) } else { 0 };
+                let (now, must_store) = (clock.monotonic(), unstored >= STORE_AFTER_BATCHES);
+                let read = tokio::task::spawn_blocking(move || read_round(tail, now, batches_max, must_store));
                 let chunks;
                 (tail, chunks) = read.await.map_err(io::Error::other)?;
                 if must_store {
@@ -78,10 +81,9 @@ impl<T: FnMut(Chunk, u64) -> Batch + Send + 'static> Source for Follow<T> {
                     let (done, durable) = oneshot::channel();
                     let (file, end, size_bytes) = (chunk.file, chunk.end.clone(), chunk.size_bytes);
                     pending.push_back(Pending { file, end, size_bytes, durable });
-                    let mut batch = turn(chunk, clock.wall_ms());
+                    let mut batch = convert(chunk, clock.wall_ms());
                     if batch.events.is_empty() && batch.rejects.is_empty() {
-                        // The records contain no events. The position still advances only after all earlier batches are
-                        // durable.
+                        // The chunk has no events. It stays in `pending`, so that positions advance in order.
                         let _ = done.send(());
                         continue;
                     }
@@ -90,13 +92,14 @@ impl<T: FnMut(Chunk, u64) -> Batch + Send + 'static> Source for Follow<T> {
                         return Ok(());
                     }
                 }
+                // Waits for the oldest outcome for at most `pause`, then handles all outcomes that are known.
                 let mut first = tokio::select! {
                     biased;
                     () = out.closed() => return Ok(()),
-                    first = wait(&mut pending) => Some(first),
+                    first = wait_oldest(&mut pending) => Some(first),
                     () = tokio::time::sleep(pause) => None,
                 };
-                rests = false;
+                must_pause = false;
                 while let Some((Pending { file, end, .. }, is_durable)) = first {
                     if is_durable {
                         tail.acknowledge(file, end);
@@ -107,9 +110,9 @@ impl<T: FnMut(Chunk, u64) -> Batch + Send + 'static> Source for Follow<T> {
                         // would leave a gap.
                         pending.retain(|later| later.file != file);
                         tail.rewind(file);
-                        rests = true;
+                        must_pause = true;
                     }
-                    first = settled(&mut pending);
+                    first = try_oldest(&mut pending);
                 }
             }
         })
@@ -117,11 +120,11 @@ impl<T: FnMut(Chunk, u64) -> Batch + Send + 'static> Source for Follow<T> {
 }
 
 /// Checks the files and reads batches. Stores the checkpoint if there was nothing to read or if `must_store` is set.
-fn round(mut tail: Tail, now: Duration, room: usize, must_store: bool) -> (Tail, Vec<Chunk>) {
-    tail.look(now);
+fn read_round(mut tail: Tail, now: Duration, batches_max: usize, must_store: bool) -> (Tail, Vec<Chunk>) {
+    tail.scan(now);
     let (mut chunks, mut bytes) = (Vec::new(), 0);
     let mut failed = None;
-    while chunks.len() < room && bytes < ROUND_BYTES_MAX && failed.is_none() {
+    while chunks.len() < batches_max && bytes < ROUND_BYTES_MAX && failed.is_none() {
         match tail.next() {
             Ok(Some(chunk)) => {
                 bytes += chunk.size_bytes;
@@ -143,13 +146,13 @@ fn round(mut tail: Tail, now: Duration, room: usize, must_store: bool) -> (Tail,
 /// A batch that was sent and not yet acknowledged.
 struct Pending {
     file: u64,
-    end: Place,
+    end: Cursor,
     size_bytes: usize,
     durable: oneshot::Receiver<()>,
 }
 
-/// Waits until the first batch is acknowledged or lost, and removes it. Never returns if there is no batch.
-async fn wait(pending: &mut VecDeque<Pending>) -> (Pending, bool) {
+/// Waits for the outcome of the oldest batch and removes it; `true` means durable. Never returns if there is none.
+async fn wait_oldest(pending: &mut VecDeque<Pending>) -> (Pending, bool) {
     if let Some(first) = pending.front_mut() {
         let is_durable = (&mut first.durable).await.is_ok();
         if let Some(first) = pending.pop_front() {
@@ -159,8 +162,8 @@ async fn wait(pending: &mut VecDeque<Pending>) -> (Pending, bool) {
     std::future::pending().await
 }
 
-/// Removes the first batch if it is acknowledged or lost.
-fn settled(pending: &mut VecDeque<Pending>) -> Option<(Pending, bool)> {
+/// Removes the oldest batch if its outcome is known; `true` means durable.
+fn try_oldest(pending: &mut VecDeque<Pending>) -> Option<(Pending, bool)> {
     let is_durable = match pending.front_mut()?.durable.try_recv() {
         Ok(()) => true,
         Err(TryRecvError::Closed) => false,

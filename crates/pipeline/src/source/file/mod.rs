@@ -1,8 +1,9 @@
 //! Log files, followed across rotations by renaming or by copying and truncating.
 //!
-//! The position of a record is its offset in the file, so it stays the same however often the record is read. The
-//! checkpoint advances only when records are durable in the pipeline. Rotation by copying and truncating loses the
-//! lines that are written in between, with any reader.
+//! `tail` finds and reads the files, and `follow` is the task that drives it. The position of a record is its offset in
+//! the file, so it stays the same however often the record is read. The checkpoint advances only when records are
+//! durable in the pipeline. Rotation by copying and truncating loses the lines that are written in between, with any
+//! reader.
 
 mod checkpoint;
 mod cut;
@@ -10,12 +11,12 @@ mod find;
 mod follow;
 mod tail;
 
-pub(crate) use cut::{Cut, DELIMITERS, line_count};
+pub(crate) use cut::{DELIMITERS, Framing, line_count};
 pub(super) use follow::Follow;
 use tail::Record;
 pub(super) use tail::{Chunk, Settings};
 
-use super::{Batch, Last, Source, Surroundings};
+use super::{Batch, Context, Last, Source};
 use crate::resource::{self, Invalid, OpenError};
 use events::{Position, RawEvent, Reject, SourceKind};
 use serde::{Deserialize, Serialize};
@@ -31,7 +32,6 @@ pub const POLL_MILLISECONDS: u64 = 250;
 /// The maximum number of path patterns of one source.
 pub const PATTERNS_MAX: usize = 64;
 
-/// The format of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Format {
@@ -45,7 +45,6 @@ pub enum Format {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Start {
-    /// The beginning of the file.
     #[default]
     Beginning,
     /// The end of the file, so that only new lines are read.
@@ -79,26 +78,27 @@ impl FileConfig {
     }
 
     /// Reads the checkpoint of earlier runs.
-    pub(super) fn open(&self, name: &str, around: &Surroundings) -> Result<Box<dyn Source>, OpenError> {
-        let (kind, cut) = match self.format {
-            Format::Syslog => (SourceKind::Syslog, Cut::Lines),
-            Format::Ndjson => (SourceKind::Ndjson, Cut::Json),
+    pub(super) fn open(&self, name: &str, ctx: &Context) -> Result<Box<dyn Source>, OpenError> {
+        let (kind, framing) = match self.format {
+            Format::Syslog => (SourceKind::Syslog, Framing::Lines),
+            Format::Ndjson => (SourceKind::Ndjson, Framing::Json),
         };
-        let settings = settings(name, &self.paths, cut, self.from == Start::End, around);
+        let settings = settings(name, &self.paths, framing, self.from == Start::End, ctx);
         let poll = Duration::from_millis(self.poll_milliseconds);
+        // The last line of each file, to expand "last message repeated". Cleared to forget files that are gone.
         let mut last: BTreeMap<u64, Last> = BTreeMap::new();
-        let follow = Follow::open(settings, poll, around, move |chunk, received_ms| {
+        let follow = Follow::open(settings, poll, ctx, move |chunk, received_ms| {
             if last.len() > find::FILES_MAX {
                 last.clear();
             }
-            lines(kind, last.entry(chunk.file).or_default(), chunk, received_ms)
+            to_batch(kind, last.entry(chunk.file).or_default(), chunk, received_ms)
         })?;
         Ok(Box::new(follow))
     }
 }
 
 /// Converts records into events.
-fn lines(kind: SourceKind, last: &mut Last, chunk: Chunk, received_ms: u64) -> Batch {
+fn to_batch(kind: SourceKind, last: &mut Last, chunk: Chunk, received_ms: u64) -> Batch {
     let mut batch = Batch::default();
     for Record { offset, bytes, .. } in chunk.records {
         // Every event has at least one byte, so the positions of a record's events end before the next record.
@@ -121,16 +121,16 @@ fn lines(kind: SourceKind, last: &mut Last, chunk: Chunk, received_ms: u64) -> B
 }
 
 /// Returns the settings that log files and badge files share.
-pub(super) fn settings(name: &str, paths: &[PathBuf], cut: Cut, from_end: bool, around: &Surroundings) -> Settings {
+pub(super) fn settings(name: &str, paths: &[PathBuf], framing: Framing, from_end: bool, ctx: &Context) -> Settings {
     Settings {
         name: name.to_owned(),
         // Paths that are not UTF-8 were rejected with the settings.
         patterns: paths.iter().filter_map(|path| path.to_str().map(str::to_owned)).collect(),
-        cut,
+        framing,
         from_end,
         quiet: QUIET,
-        checkpoint: around.checkpoint(name),
-        files: around.files.clone(),
+        checkpoint: ctx.checkpoint(name),
+        files: ctx.files.clone(),
     }
 }
 

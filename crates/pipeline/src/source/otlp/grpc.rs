@@ -2,8 +2,8 @@
 
 use super::super::counters::add;
 use super::super::net::Peer;
-use super::super::web::{Broken, Metered, Share};
-use super::intake::{Form, Intake, Refusal};
+use super::super::web::{BadBody, Metered, Reservation};
+use super::intake::{Format, Intake, Refusal};
 use bytes::{Buf as _, Bytes};
 use futures::future::BoxFuture;
 use http_body_util::BodyExt as _;
@@ -30,52 +30,51 @@ impl From<Refusal> for Status {
     }
 }
 
-/// Answers a request.
-pub(super) async fn answer(
+pub(super) async fn respond(
     intake: Intake,
     peer: Peer,
     request: Request<Incoming>,
 ) -> Result<Response<Body>, Infallible> {
-    let counters = Arc::clone(&intake.handover.counters);
-    let answer = match request.uri().path() {
-        PATH => match share(&intake, peer, &request) {
-            Ok(share) => export(intake, share, request).await,
+    let counters = Arc::clone(&intake.batcher.counters);
+    let response = match request.uri().path() {
+        PATH => match reserve(&intake, peer, &request) {
+            Ok(reservation) => export(intake, reservation, request).await,
             Err(refusal) => Status::from(refusal).into_http(),
         },
         _ => Status::unimplemented(format!("only {PATH}")).into_http(),
     };
     // Only refusals have their status in the header.
-    if answer.headers().get("grpc-status").is_some_and(|status| status != "0") {
+    if response.headers().get("grpc-status").is_some_and(|status| status != "0") {
         add(&counters.refused, 1);
     }
-    Ok(answer)
+    Ok(response)
 }
 
 /// Reserves memory for a request. A compressed message reserves the maximum size before it is read, because its real
 /// size is known only after decompression.
-fn share(intake: &Intake, peer: Peer, request: &Request<Incoming>) -> Result<Share, Refusal> {
-    let busy = |_| Refusal::Broken(Broken::Busy);
-    let mut share = intake.budget.share(peer).map_err(busy)?;
+fn reserve(intake: &Intake, peer: Peer, request: &Request<Incoming>) -> Result<Reservation, Refusal> {
+    let busy = |_| Refusal::BadBody(BadBody::Busy);
+    let mut reservation = intake.budget.reserve(peer).map_err(busy)?;
     if request.headers().get("grpc-encoding").is_some_and(|encoding| encoding != "identity") {
-        share.grow(intake.body_size_bytes_max).map_err(busy)?;
+        reservation.grow(intake.body_size_bytes_max).map_err(busy)?;
     }
-    Ok(share)
+    Ok(reservation)
 }
 
-async fn export(intake: Intake, share: Share, request: Request<Incoming>) -> Response<Body> {
+async fn export(intake: Intake, reservation: Reservation, request: Request<Incoming>) -> Response<Body> {
     let limit = intake.body_size_bytes_max;
-    let share = Arc::new(Mutex::new(share));
+    let reservation = Arc::new(Mutex::new(reservation));
     let request = request.map(|body| {
-        let metered = Metered::new(body, limit + FRAME_BYTES_MAX, &share);
-        metered.map_err(|broken| Status::from(Refusal::Broken(broken)))
+        let metered = Metered::new(body, limit + FRAME_BYTES_MAX, &reservation);
+        metered.map_err(|error| Status::from(Refusal::BadBody(error)))
     });
-    let mut grpc = Grpc::new(Plain).max_decoding_message_size(limit).accept_compressed(CompressionEncoding::Gzip);
-    grpc.unary(Export { intake, share }, request).await
+    let mut grpc = Grpc::new(RawCodec).max_decoding_message_size(limit).accept_compressed(CompressionEncoding::Gzip);
+    grpc.unary(Export { intake, reservation }, request).await
 }
 
 struct Export {
     intake: Intake,
-    share: Arc<Mutex<Share>>,
+    reservation: Arc<Mutex<Reservation>>,
 }
 
 impl UnaryService<Bytes> for Export {
@@ -83,18 +82,18 @@ impl UnaryService<Bytes> for Export {
     type Future = BoxFuture<'static, Result<tonic::Response<ExportLogsServiceResponse>, Status>>;
 
     fn call(&mut self, request: tonic::Request<Bytes>) -> Self::Future {
-        let (intake, share) = (self.intake.clone(), Arc::clone(&self.share));
+        let (intake, reservation) = (self.intake.clone(), Arc::clone(&self.reservation));
         Box::pin(async move {
-            let answer = intake.take(Form::Protobuf, request.into_inner(), &share).await?;
-            Ok(tonic::Response::new(answer))
+            let response = intake.take(Format::Protobuf, request.into_inner(), &reservation).await?;
+            Ok(tonic::Response::new(response))
         })
     }
 }
 
 /// A codec that leaves requests undecoded.
-struct Plain;
+struct RawCodec;
 
-impl Codec for Plain {
+impl Codec for RawCodec {
     type Encode = ExportLogsServiceResponse;
     type Decode = Bytes;
     type Encoder = Self;
@@ -107,15 +106,15 @@ impl Codec for Plain {
     }
 }
 
-impl Encoder for Plain {
+impl Encoder for RawCodec {
     type Item = ExportLogsServiceResponse;
     type Error = Status;
-    fn encode(&mut self, answer: ExportLogsServiceResponse, to: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        answer.encode(to).map_err(|error| Status::internal(error.to_string()))
+    fn encode(&mut self, response: ExportLogsServiceResponse, to: &mut EncodeBuf<'_>) -> Result<(), Status> {
+        response.encode(to).map_err(|error| Status::internal(error.to_string()))
     }
 }
 
-impl Decoder for Plain {
+impl Decoder for RawCodec {
     type Item = Bytes;
     type Error = Status;
     fn decode(&mut self, from: &mut DecodeBuf<'_>) -> Result<Option<Bytes>, Status> {

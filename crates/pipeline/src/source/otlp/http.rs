@@ -5,8 +5,8 @@
 
 use super::super::counters::add;
 use super::super::net::Peer;
-use super::super::web::{Broken, read};
-use super::intake::{Form, Intake, PATH, Refusal};
+use super::super::web::{BadBody, read};
+use super::intake::{Format, Intake, PATH, Refusal};
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::body::Incoming;
@@ -27,10 +27,10 @@ impl Refusal {
         match self {
             Self::Path => StatusCode::NOT_FOUND,
             Self::Method => StatusCode::METHOD_NOT_ALLOWED,
-            Self::Form | Self::Encoding => StatusCode::UNSUPPORTED_MEDIA_TYPE,
-            Self::TooMuch(_) | Self::TooMany(_) | Self::Broken(Broken::TooLarge(_)) => StatusCode::PAYLOAD_TOO_LARGE,
-            Self::Broken(Broken::BrokeOff | Broken::NotGzip) | Self::Malformed => StatusCode::BAD_REQUEST,
-            Self::Broken(Broken::Busy | Broken::Slow) | Self::NotDurable(_) => StatusCode::SERVICE_UNAVAILABLE,
+            Self::Format | Self::Encoding => StatusCode::UNSUPPORTED_MEDIA_TYPE,
+            Self::TooMuch(_) | Self::TooMany(_) | Self::BadBody(BadBody::TooLarge(_)) => StatusCode::PAYLOAD_TOO_LARGE,
+            Self::BadBody(BadBody::Aborted | BadBody::NotGzip) | Self::Malformed => StatusCode::BAD_REQUEST,
+            Self::BadBody(BadBody::Busy | BadBody::Slow) | Self::NotDurable(_) => StatusCode::SERVICE_UNAVAILABLE,
         }
     }
 }
@@ -44,47 +44,46 @@ struct Refused {
     message: String,
 }
 
-/// Answers a request.
-pub(super) async fn answer(
+pub(super) async fn respond(
     intake: Intake,
     peer: Peer,
     request: Request<Incoming>,
 ) -> Result<Response<Body>, Infallible> {
-    let form = form(&request);
-    let answer = match taken(&intake, peer, request, form).await {
-        Ok(answer) => answer,
+    let format = format(&request);
+    let response = match handle(&intake, peer, request, format).await {
+        Ok(response) => response,
         Err(refusal) => {
-            add(&intake.handover.counters.refused, 1);
+            add(&intake.batcher.counters.refused, 1);
             let refused = Refused { code: refusal.code(), message: refusal.to_string() };
-            let mut answer = written(form.unwrap_or(Form::Json), &refused);
-            *answer.status_mut() = refusal.status();
-            let mut say =
-                |name: HeaderName, value| answer.headers_mut().insert(name, http::HeaderValue::from_static(value));
+            let mut response = build_response(format.unwrap_or(Format::Json), &refused);
+            *response.status_mut() = refusal.status();
+            let mut set_header =
+                |name: HeaderName, value| response.headers_mut().insert(name, http::HeaderValue::from_static(value));
             match refusal.status() {
-                StatusCode::METHOD_NOT_ALLOWED => drop(say(ALLOW, "POST")),
-                StatusCode::SERVICE_UNAVAILABLE => drop(say(RETRY_AFTER, RETRY_SECONDS)),
+                StatusCode::METHOD_NOT_ALLOWED => drop(set_header(ALLOW, "POST")),
+                StatusCode::SERVICE_UNAVAILABLE => drop(set_header(RETRY_AFTER, RETRY_SECONDS)),
                 _ => {}
             }
-            answer
+            response
         }
     };
-    Ok(answer)
+    Ok(response)
 }
 
-fn form(request: &Request<Incoming>) -> Option<Form> {
+fn format(request: &Request<Incoming>) -> Option<Format> {
     let kind = request.headers().get(CONTENT_TYPE)?.to_str().ok()?.split(';').next()?.trim();
     match kind {
-        "application/x-protobuf" => Some(Form::Protobuf),
-        "application/json" => Some(Form::Json),
+        "application/x-protobuf" => Some(Format::Protobuf),
+        "application/json" => Some(Format::Json),
         _ => None,
     }
 }
 
-async fn taken(
+async fn handle(
     intake: &Intake,
     peer: Peer,
     request: Request<Incoming>,
-    form: Option<Form>,
+    format: Option<Format>,
 ) -> Result<Response<Body>, Refusal> {
     if request.uri().path() != PATH {
         return Err(Refusal::Path);
@@ -92,22 +91,22 @@ async fn taken(
     if request.method() != Method::POST {
         return Err(Refusal::Method);
     }
-    let form = form.ok_or(Refusal::Form)?;
+    let format = format.ok_or(Refusal::Format)?;
     let is_gzip = match request.headers().get(CONTENT_ENCODING).map(|value| value.as_bytes()) {
         None | Some(b"identity") => false,
         Some(b"gzip") => true,
         Some(_) => return Err(Refusal::Encoding),
     };
-    let share = intake.budget.share(peer).map_err(Broken::from)?;
-    let share = Arc::new(Mutex::new(share));
-    let body = read(request.into_body(), is_gzip, intake.body_size_bytes_max, &share).await?;
-    Ok(written(form, &intake.take(form, body, &share).await?))
+    let reservation = intake.budget.reserve(peer).map_err(BadBody::from)?;
+    let reservation = Arc::new(Mutex::new(reservation));
+    let body = read(request.into_body(), is_gzip, intake.body_size_bytes_max, &reservation).await?;
+    Ok(build_response(format, &intake.take(format, body, &reservation).await?))
 }
 
-fn written(form: Form, answer: &(impl Message + Serialize)) -> Response<Body> {
-    let (kind, body) = match form {
-        Form::Protobuf => ("application/x-protobuf", answer.encode_to_vec()),
-        Form::Json => ("application/json", serde_json::to_vec(answer).unwrap_or_default()),
+fn build_response(format: Format, response: &(impl Message + Serialize)) -> Response<Body> {
+    let (kind, body) = match format {
+        Format::Protobuf => ("application/x-protobuf", response.encode_to_vec()),
+        Format::Json => ("application/json", serde_json::to_vec(response).unwrap_or_default()),
     };
     let mut response = Response::new(Body::new(Full::new(Bytes::from(body))));
     response.headers_mut().insert(CONTENT_TYPE, http::HeaderValue::from_static(kind));

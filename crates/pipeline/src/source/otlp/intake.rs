@@ -1,8 +1,8 @@
-//! Takes the body of an OTLP request, over either protocol, and hands its records over.
+//! Processes the body of an OTLP request, from gRPC or HTTP: estimates its memory, decodes it, and submits its records.
 
 use super::{json, measure, record};
-use crate::source::handover::{Framed, Handover, NotDurable};
-use crate::source::web::{Broken, Budget, Share};
+use crate::source::handover::{Batcher, Framed, NotDurable};
+use crate::source::web::{BadBody, Budget, Reservation};
 use bytes::Bytes;
 use opentelemetry_proto::tonic::collector::logs::v1::{
     ExportLogsPartialSuccess, ExportLogsServiceRequest, ExportLogsServiceResponse,
@@ -21,7 +21,7 @@ pub(super) const EXPANSION_MAX: usize = 4;
 
 /// The encoding of a request and its response.
 #[derive(Clone, Copy)]
-pub(super) enum Form {
+pub(super) enum Format {
     Protobuf,
     Json,
 }
@@ -34,11 +34,11 @@ pub(super) enum Refusal {
     #[error("only POST")]
     Method,
     #[error("only application/x-protobuf and application/json")]
-    Form,
+    Format,
     #[error("only gzip and identity")]
     Encoding,
     #[error(transparent)]
-    Broken(#[from] Broken),
+    BadBody(#[from] BadBody),
     #[error("not an export request")]
     Malformed,
     #[error("it would take {0} bytes of memory: send fewer records at once")]
@@ -50,13 +50,14 @@ pub(super) enum Refusal {
 }
 
 impl Refusal {
-    /// Returns the gRPC status code.
+    /// Returns the gRPC status code: 3 is INVALID_ARGUMENT, 4 DEADLINE_EXCEEDED, 8 RESOURCE_EXHAUSTED, 12
+    /// UNIMPLEMENTED, 14 UNAVAILABLE.
     pub(super) const fn code(&self) -> i32 {
         match self {
             Self::Path | Self::Method => 12,
-            Self::TooMuch(_) | Self::TooMany(_) | Self::Broken(Broken::TooLarge(_)) => 8,
-            Self::Broken(Broken::Slow) => 4,
-            Self::Broken(Broken::Busy) | Self::NotDurable(_) => 14,
+            Self::TooMuch(_) | Self::TooMany(_) | Self::BadBody(BadBody::TooLarge(_)) => 8,
+            Self::BadBody(BadBody::Slow) => 4,
+            Self::BadBody(BadBody::Busy) | Self::NotDurable(_) => 14,
             _ => 3,
         }
     }
@@ -65,7 +66,7 @@ impl Refusal {
 /// The shared state of all requests.
 #[derive(Clone)]
 pub(super) struct Intake {
-    pub(super) handover: Handover,
+    pub(super) batcher: Batcher,
     pub(super) body_size_bytes_max: usize,
     pub(super) budget: Arc<Budget>,
 }
@@ -75,15 +76,15 @@ impl Intake {
     /// rejected records.
     pub(super) async fn take(
         &self,
-        form: Form,
+        format: Format,
         body: Bytes,
-        share: &Mutex<Share>,
+        reservation: &Mutex<Reservation>,
     ) -> Result<ExportLogsServiceResponse, Refusal> {
-        let (lines, handover) = self.lines(form, &body, share)?;
+        let (lines, batcher) = self.lines(format, &body, reservation)?;
         drop(body);
         let rejected = lines.iter().filter(|line| line.is_err()).count();
-        let reason = lines.iter().find_map(|line| line.as_ref().err().map(|spoiled| spoiled.reason.to_string()));
-        handover.give_durably(handover.batches(lines)).await?;
+        let reason = lines.iter().find_map(|line| line.as_ref().err().map(|bad| bad.reason.to_string()));
+        batcher.submit_durably(batcher.batches(lines)).await?;
         let partial_success = reason.map(|reason| ExportLogsPartialSuccess {
             rejected_log_records: rejected as i64,
             error_message: format!("the first of them: {reason}"),
@@ -91,41 +92,42 @@ impl Intake {
         Ok(ExportLogsServiceResponse { partial_success })
     }
 
-    /// Converts a body into lines, and returns them with the handover to use. Releases the memory that is no longer
-    /// needed.
+    /// Converts a body into one JSON line for each log record. Reserves the estimated memory, at most half of a peer's
+    /// budget, before decoding, and then keeps only that of the lines. Also returns the batcher to use.
     pub(super) fn lines(
         &self,
-        form: Form,
+        format: Format,
         body: &[u8],
-        share: &Mutex<Share>,
-    ) -> Result<(Vec<Framed>, Handover), Refusal> {
-        let weight = match form {
-            Form::Protobuf => measure::protobuf(body).ok_or(Refusal::Malformed)?,
-            Form::Json => measure::json(body),
+        reservation: &Mutex<Reservation>,
+    ) -> Result<(Vec<Framed>, Batcher), Refusal> {
+        let memory = match format {
+            Format::Protobuf => measure::protobuf(body).ok_or(Refusal::Malformed)?,
+            Format::Json => measure::json(body),
         };
-        if weight > share.lock().most() / 2 {
-            return Err(Refusal::TooMuch(weight));
+        if memory > reservation.lock().peer_bytes_max() / 2 {
+            return Err(Refusal::TooMuch(memory));
         }
-        share.lock().grow(weight).map_err(Broken::from)?;
-        let request = decoded(form, body)?;
+        reservation.lock().grow(memory).map_err(BadBody::from)?;
+        let request = decode_request(format, body)?;
         let groups = || request.resource_logs.iter().flat_map(|group| &group.scope_logs);
         let count: usize = groups().map(|group| group.log_records.len()).sum();
         if count > RECORDS_MAX {
             return Err(Refusal::TooMany(count));
         }
         let lines = record::lines(&request, EXPANSION_MAX * self.body_size_bytes_max);
-        share.lock().shrink_to(lines.iter().flatten().map(Bytes::len).sum());
-        // Without timestamps, equal requests may report separate events, so they are not deduplicated.
+        reservation.lock().shrink_to(lines.iter().flatten().map(Bytes::len).sum());
+        // `for_request` derives event ids from the body, so that a repeated request counts once. Without timestamps,
+        // equal requests may report separate events.
         let is_timed = |record: &LogRecord| record.time_unix_nano > 0 || record.observed_time_unix_nano > 0;
-        let is_known = groups().flat_map(|group| &group.log_records).any(is_timed);
-        Ok((lines, if is_known { self.handover.of_request(&[body]) } else { self.handover.clone() }))
+        let is_deduplicated = groups().flat_map(|group| &group.log_records).any(is_timed);
+        Ok((lines, if is_deduplicated { self.batcher.for_request(&[body]) } else { self.batcher.clone() }))
     }
 }
 
-pub(super) fn decoded(form: Form, body: &[u8]) -> Result<ExportLogsServiceRequest, Refusal> {
-    match form {
-        Form::Protobuf => ExportLogsServiceRequest::decode(body).map_err(|_| Refusal::Malformed),
-        Form::Json => json::decode(body).map_err(|_| Refusal::Malformed),
+pub(super) fn decode_request(format: Format, body: &[u8]) -> Result<ExportLogsServiceRequest, Refusal> {
+    match format {
+        Format::Protobuf => ExportLogsServiceRequest::decode(body).map_err(|_| Refusal::Malformed),
+        Format::Json => json::decode(body).map_err(|_| Refusal::Malformed),
     }
 }
 

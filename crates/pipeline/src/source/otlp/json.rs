@@ -19,31 +19,31 @@ const NUMBERS: [&str; 3] = ["droppedAttributesCount", "flags", "severityNumber"]
 pub(super) fn decode(body: &[u8]) -> serde_json::Result<ExportLogsServiceRequest> {
     serde_json::from_slice(body).or_else(|_| {
         let mut request = serde_json::from_slice(body)?;
-        complete(&mut request);
+        fill_defaults(&mut request);
         serde_json::from_value(request)
     })
 }
 
-fn complete(value: &mut Value) {
+fn fill_defaults(value: &mut Value) {
     match value {
-        Value::Array(values) => values.iter_mut().for_each(complete),
+        Value::Array(values) => values.iter_mut().for_each(fill_defaults),
         Value::Object(fields) => {
             fields.retain(|_, value| !value.is_null());
-            if let Some(text) = double(fields) {
+            if let Some(text) = parse_double(fields) {
                 *fields = Map::from_iter([("stringValue".to_owned(), text)]);
             }
             for (name, value) in fields.iter_mut() {
-                complete_field(name, value);
-                complete(value);
+                fill_field(name, value);
+                fill_defaults(value);
             }
         }
         _ => {}
     }
 }
 
-/// Converts a number written as a string. Returns values that JSON cannot express as numbers, such as `NaN`, to be kept
-/// as strings.
-fn double(fields: &mut Map<String, Value>) -> Option<Value> {
+/// Converts a `doubleValue` written as a string into a number, in place. Returns the string instead if JSON has no such
+/// number, as for `NaN`.
+fn parse_double(fields: &mut Map<String, Value>) -> Option<Value> {
     let value = fields.get_mut("doubleValue")?;
     match value.as_str()?.parse::<f64>() {
         Ok(number) if number.is_finite() => *value = number.into(),
@@ -52,7 +52,7 @@ fn double(fields: &mut Map<String, Value>) -> Option<Value> {
     None
 }
 
-fn complete_field(name: &str, value: &mut Value) {
+fn fill_field(name: &str, value: &mut Value) {
     let fill = |value: &mut Value, defaults: Value| {
         if let (Value::Object(fields), Value::Object(defaults)) = (value, defaults) {
             for (name, default) in defaults {

@@ -10,7 +10,7 @@ use prost::encoding::{WireType, decode_key, decode_varint};
 /// The maximum ratio of a growing list's memory to the size of its elements.
 const GROWTH: usize = 2;
 /// The initial capacity of a list, in elements.
-const ROOM_MIN: usize = 4;
+const CAPACITY_MIN: usize = 4;
 /// The maximum nesting of messages, which is also the decoder's limit.
 const DEPTH_MAX: usize = 100;
 /// The memory of a string or byte list in addition to its bytes.
@@ -35,7 +35,8 @@ enum Kind {
 }
 
 impl Kind {
-    /// Returns the message type of a field; `None` for strings and for unknown fields, which are skipped.
+    /// Returns the message type of a field by its protobuf number; `None` for strings and for unknown fields, which are
+    /// skipped.
     const fn field(self, number: u32) -> Option<Self> {
         match (self, number) {
             (Self::Request, 1) => Some(Self::ResourceLogs),
@@ -73,9 +74,11 @@ pub(super) fn protobuf(bytes: &[u8]) -> Option<usize> {
     Some(sum)
 }
 
+/// Adds the memory of a message to `sum`. `depth` is the nesting that is still allowed.
 fn message(kind: Kind, mut bytes: &[u8], depth: usize, sum: &mut usize) -> Option<()> {
     let deeper = depth.checked_sub(1)?;
-    let mut lists = 0_u16;
+    // A bit for each kind of element that this message has had.
+    let mut seen_lists = 0_u16;
     while !bytes.is_empty() {
         let (number, wire) = decode_key(&mut bytes).ok()?;
         match wire {
@@ -90,9 +93,9 @@ fn message(kind: Kind, mut bytes: &[u8], depth: usize, sum: &mut usize) -> Optio
                     Some(element) => {
                         // The first element of a list allocates the initial capacity.
                         let (bytes, list) = (kind.element_bytes(element), 1 << element as u16);
-                        let room = if lists & list == 0 { ROOM_MIN } else { 0 };
-                        lists |= list;
-                        *sum = sum.saturating_add(bytes * (GROWTH + room));
+                        let initial = if seen_lists & list == 0 { CAPACITY_MIN } else { 0 };
+                        seen_lists |= list;
+                        *sum = sum.saturating_add(bytes * (GROWTH + initial));
                         message(element, inner, deeper, sum)?;
                     }
                     None => *sum = sum.saturating_add(TEXT_BYTES),
@@ -173,8 +176,8 @@ mod tests {
         let attributes = vec![attribute(text("GET /index.html")); 6];
         let body = Some(text("10.0.0.1 - - [24/Nov/2026] GET /index.html HTTP/1.1 200 4711"));
         let bytes = request(vec![LogRecord { body, attributes, ..LogRecord::default() }; 1_000]).encode_to_vec();
-        let (weight, size) = (protobuf(&bytes).unwrap(), bytes.len());
-        assert!(weight < 16 * size, "{weight} for {size} bytes: what is let in is sixteen times a body");
+        let (memory, size) = (protobuf(&bytes).unwrap(), bytes.len());
+        assert!(memory < 16 * size, "{memory} for {size} bytes: what is let in is sixteen times a body");
         let line =
             r#"{"body":{"stringValue":"x"},"attributes":[{"key":"http.method","value":{"stringValue":"GET"}}]},"#;
         assert!(json(line.as_bytes()) < 32 * line.len());
@@ -189,12 +192,12 @@ mod tests {
             near[at] = byte;
             for bytes in [bytes, near] {
                 json(&bytes);
-                let weight = protobuf(&bytes);
+                let memory = protobuf(&bytes);
                 let has_group = bytes.iter().any(|byte| matches!(byte & 7, 3 | 4));
                 if let Ok(request) = ExportLogsServiceRequest::decode(bytes.as_slice()) {
                     let records = request.resource_logs.iter().flat_map(|group| &group.scope_logs);
                     let count: usize = records.map(|scope| scope.log_records.len()).sum();
-                    prop_assert!(has_group || weight.unwrap() >= count * size_of::<LogRecord>());
+                    prop_assert!(has_group || memory.unwrap() >= count * size_of::<LogRecord>());
                 }
             }
         }

@@ -1,8 +1,9 @@
 //! OpenTelemetry logs: OTLP 1.x over gRPC, and over HTTP as protobuf or JSON, on separate ports.
 //!
-//! The success response is sent only when all records are durable. If the response is lost, the client repeats the
-//! request, which is recognised by its content. The response has the number of rejected records. Each request reserves
-//! memory from its peer's budget: while it is read, and for the decoded form before it is decoded.
+//! `grpc` and `http` pass each body to `intake`. The success response is sent only when all records are durable. If the
+//! response is lost, the client repeats the request, which is recognised by its content. The response has the number of
+//! rejected records. Each request reserves memory from its peer's budget: while it is read, and for the decoded form
+//! before it is decoded.
 
 mod grpc;
 mod http;
@@ -13,10 +14,10 @@ mod record;
 
 pub use intake::RECORDS_MAX;
 
-use super::handover::Handover;
+use super::handover::Batcher;
 use super::net::{Listener, peer_connections_max, peer_problem};
 use super::web::{Budget, Versions, body_problem, connection};
-use super::{Batch, Counters, Source, Surroundings};
+use super::{Batch, Context, Counters, Source};
 use crate::resource::{Invalid, OpenError, Resource};
 use crate::tls::ServerTls;
 use events::SourceKind;
@@ -80,12 +81,12 @@ impl OtlpConfig {
     }
 
     /// Binds the addresses.
-    pub(super) async fn open(&self, name: &str, around: &Surroundings) -> Result<Box<dyn Source>, OpenError> {
-        let counters = Arc::clone(&around.counters);
+    pub(super) async fn open(&self, name: &str, ctx: &Context) -> Result<Box<dyn Source>, OpenError> {
+        let counters = Arc::clone(&ctx.counters);
         let bind = async |address: Option<SocketAddr>, protocols| match address {
             None => Ok::<_, OpenError>(None),
             Some(address) => {
-                let (clock, counters) = (Arc::clone(&around.clock), Arc::clone(&counters));
+                let (clock, counters) = (Arc::clone(&ctx.clock), Arc::clone(&counters));
                 let mut listener = Listener::bind(address, self.tls.as_ref(), protocols, clock, counters).await?;
                 listener.peer_connections_max(self.peer_connections_max);
                 Ok(Some(listener))
@@ -96,7 +97,7 @@ impl OtlpConfig {
             grpc: bind(self.grpc, &[b"h2"]).await?,
             http: bind(self.http, &[b"h2", b"http/1.1"]).await?,
             body_size_bytes_max: self.body_size_bytes_max,
-            clock: Arc::clone(&around.clock),
+            clock: Arc::clone(&ctx.clock),
             counters,
         }))
     }
@@ -122,16 +123,16 @@ impl Source for Otlp {
     fn run(self: Box<Self>, out: Sender<Batch>) -> BoxFuture<'static, io::Result<()>> {
         Box::pin(async move {
             let Self { name, grpc: grpc_listener, http: http_listener, body_size_bytes_max, clock, counters } = *self;
-            let handover = Handover::new(SourceKind::Otlp, &name, clock, counters, out.clone());
+            let batcher = Batcher::new(SourceKind::Otlp, &name, clock, counters, out.clone());
             let budget = Budget::new((IN_FLIGHT_MAX * body_size_bytes_max).max(IN_FLIGHT_BYTES));
-            let intake = Intake { handover, body_size_bytes_max, budget };
+            let intake = Intake { batcher, body_size_bytes_max, budget };
             let (grpc, http) = (intake.clone(), intake);
             let until = || async { out.closed().await };
             let grpc = async {
                 let Some(listener) = grpc_listener else { return };
                 let serve = move |stream, peer| {
                     let intake = grpc.clone();
-                    let service = service_fn(move |request| grpc::answer(intake.clone(), peer, request));
+                    let service = service_fn(move |request| grpc::respond(intake.clone(), peer, request));
                     connection(Versions::Http2, stream, service)
                 };
                 listener.run(until(), serve).await;
@@ -140,7 +141,7 @@ impl Source for Otlp {
                 let Some(listener) = http_listener else { return };
                 let serve = move |stream, peer| {
                     let intake = http.clone();
-                    let service = service_fn(move |request| http::answer(intake.clone(), peer, request));
+                    let service = service_fn(move |request| http::respond(intake.clone(), peer, request));
                     connection(Versions::Both, stream, service)
                 };
                 listener.run(until(), serve).await;
@@ -153,29 +154,29 @@ impl Source for Otlp {
 
 #[cfg(fuzzing)]
 pub(super) fn fuzz(body: &[u8]) {
-    use intake::{EXPANSION_MAX, Form, decoded};
+    use intake::{EXPANSION_MAX, Format, decode_request};
     use opentelemetry_proto::tonic::logs::v1::LogRecord;
     let whole = body.len();
-    for (form, weight) in [(Form::Protobuf, measure::protobuf(body)), (Form::Json, Some(measure::json(body)))] {
+    for (format, memory) in [(Format::Protobuf, measure::protobuf(body)), (Format::Json, Some(measure::json(body)))] {
         // A body that cannot be measured is refused before decoding.
-        let (Some(weight), Ok(request)) = (weight, decoded(form, body)) else { continue };
+        let (Some(memory), Ok(request)) = (memory, decode_request(format, body)) else { continue };
         let groups = request.resource_logs.iter().flat_map(|group| &group.scope_logs);
         let count: usize = groups.map(|group| group.log_records.len()).sum();
         let records_bytes = count * size_of::<LogRecord>();
-        assert!(weight >= whole + records_bytes, "{weight} for {count} records");
+        assert!(memory >= whole + records_bytes, "{memory} for {count} records");
         assert_eq!(record::lines(&request, EXPANSION_MAX * BODY_SIZE_BYTES).len(), count);
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::intake::{Form, decoded};
+    use super::intake::{Format, decode_request};
     use proptest::prelude::*;
 
     proptest! {
         #[test]
         fn arbitrary_bytes_never_panic(bytes: Vec<u8>) {
-            let _ = (decoded(Form::Json, &bytes).is_ok(), decoded(Form::Protobuf, &bytes).is_ok());
+            let _ = (decode_request(Format::Json, &bytes).is_ok(), decode_request(Format::Protobuf, &bytes).is_ok());
         }
     }
 }

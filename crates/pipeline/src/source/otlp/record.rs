@@ -2,7 +2,7 @@
 //!
 //! Pure. Equal records give equal lines, so that duplicates can be detected. The content is validated later.
 
-use super::super::handover::{Framed, Spoiled};
+use super::super::handover::{BadFrame, Framed};
 use events::RejectReason;
 use events::event::RAW_SIZE_BYTES_MAX;
 use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
@@ -12,31 +12,32 @@ use serde_json::{Map, Value};
 
 /// Returns the lines of a request's records. Rejects those that exceed a total of `size_bytes_max`.
 pub(super) fn lines(request: &ExportLogsServiceRequest, size_bytes_max: usize) -> Vec<Framed> {
-    let (mut lines, mut room) = (Vec::new(), size_bytes_max);
+    let (mut lines, mut remaining) = (Vec::new(), size_bytes_max);
     for group in &request.resource_logs {
-        let resource = group.resource.as_ref().map(|resource| map(&resource.attributes)).unwrap_or_default();
+        let resource = group.resource.as_ref().map(|resource| to_map(&resource.attributes)).unwrap_or_default();
         for scope in &group.scope_logs {
-            let mut named = Map::new();
+            let mut scope_fields = Map::new();
             if let Some(scope) = &scope.scope {
-                text(&mut named, "name", &scope.name);
-                text(&mut named, "version", &scope.version);
-                object(&mut named, "attributes", map(&scope.attributes));
+                insert_text(&mut scope_fields, "name", &scope.name);
+                insert_text(&mut scope_fields, "version", &scope.version);
+                insert_object(&mut scope_fields, "attributes", to_map(&scope.attributes));
             }
             // Equal for all records of the group, so it is serialised only once.
             let mut shared = Map::new();
-            object(&mut shared, "resource", resource.clone());
-            object(&mut shared, "scope", named);
+            insert_object(&mut shared, "resource", resource.clone());
+            insert_object(&mut shared, "scope", scope_fields);
             let shared = Value::Object(shared).to_string();
             for record in &scope.log_records {
-                let limit = RAW_SIZE_BYTES_MAX.min(room);
+                let limit = RAW_SIZE_BYTES_MAX.min(remaining);
                 let too_large = RejectReason::TooLarge { limit_bytes: limit as u64 };
+                // If the shared part alone is too large, the line is only needed as a sample for the dead letter.
                 let line = if shared.len() > limit { line(record, "{}") } else { line(record, &shared) };
                 lines.push(match shared.len() <= limit && line.len() <= limit {
                     true => {
-                        room -= line.len();
+                        remaining -= line.len();
                         Ok(line.into())
                     }
-                    false => Err(Spoiled::of(too_large, &line.into())),
+                    false => Err(BadFrame::of(too_large, &line.into())),
                 });
             }
         }
@@ -56,15 +57,16 @@ fn line(record: &LogRecord, shared: &str) -> String {
             fields.insert(name.to_owned(), number.into());
         }
     }
-    text(&mut fields, "severity_text", &record.severity_text);
-    text(&mut fields, "event_name", &record.event_name);
-    text(&mut fields, "trace_id", &hex::encode(&record.trace_id));
-    text(&mut fields, "span_id", &hex::encode(&record.span_id));
+    insert_text(&mut fields, "severity_text", &record.severity_text);
+    insert_text(&mut fields, "event_name", &record.event_name);
+    insert_text(&mut fields, "trace_id", &hex::encode(&record.trace_id));
+    insert_text(&mut fields, "span_id", &hex::encode(&record.span_id));
     if let Some(body) = &record.body {
         fields.insert("body".to_owned(), value(body));
     }
-    object(&mut fields, "attributes", map(&record.attributes));
+    insert_object(&mut fields, "attributes", to_map(&record.attributes));
     let own = Value::Object(fields).to_string();
+    // Joins the texts of two JSON objects: `{a}` and `{b}` give `{a,b}`.
     match (own.as_str(), shared) {
         (own, "{}") => own.to_owned(),
         ("{}", shared) => shared.to_owned(),
@@ -72,24 +74,24 @@ fn line(record: &LogRecord, shared: &str) -> String {
     }
 }
 
-fn text(fields: &mut Map<String, Value>, name: &str, value: &str) {
+fn insert_text(fields: &mut Map<String, Value>, name: &str, value: &str) {
     if !value.is_empty() {
         fields.insert(name.to_owned(), value.into());
     }
 }
 
-fn object(fields: &mut Map<String, Value>, name: &str, value: Map<String, Value>) {
+fn insert_object(fields: &mut Map<String, Value>, name: &str, value: Map<String, Value>) {
     if !value.is_empty() {
         fields.insert(name.to_owned(), Value::Object(value));
     }
 }
 
-fn map(attributes: &[KeyValue]) -> Map<String, Value> {
-    let one = |attribute: &KeyValue| {
+fn to_map(attributes: &[KeyValue]) -> Map<String, Value> {
+    let pair = |attribute: &KeyValue| {
         let value = attribute.value.as_ref().map_or(Value::Null, value);
         (attribute.key.clone(), value)
     };
-    attributes.iter().map(one).collect()
+    attributes.iter().map(pair).collect()
 }
 
 /// Converts a value into JSON. The decoders limit its nesting (100 in protobuf, 128 in JSON).
@@ -102,7 +104,7 @@ fn value(any: &AnyValue) -> Value {
         // NaN and infinity become null, because JSON cannot express them.
         Some(any_value::Value::DoubleValue(number)) => (*number).into(),
         Some(any_value::Value::ArrayValue(array)) => array.values.iter().map(value).collect(),
-        Some(any_value::Value::KvlistValue(list)) => Value::Object(map(&list.values)),
+        Some(any_value::Value::KvlistValue(list)) => Value::Object(to_map(&list.values)),
         Some(any_value::Value::BytesValue(bytes)) => hex::encode(bytes).into(),
         // Only profiles use tables of strings.
         Some(any_value::Value::StringValueStrindex(index)) => (*index).into(),

@@ -1,7 +1,7 @@
 //! Request bodies: read within limits of time and size, and charged to the sender's memory budget.
 
 use super::READ_TIME_MAX;
-use super::budget::{NoRoom, Share};
+use super::budget::{Exhausted, Reservation};
 use crate::resource::Invalid;
 use bytes::Bytes;
 use http_body_util::BodyExt;
@@ -36,7 +36,7 @@ pub(in super::super) fn body_problem(body_size_bytes_max: usize) -> Option<Inval
 
 /// The reason why a body could not be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(in super::super) enum Broken {
+pub(in super::super) enum BadBody {
     #[error("larger than {0} bytes")]
     TooLarge(usize),
     #[error("not read in time")]
@@ -44,13 +44,13 @@ pub(in super::super) enum Broken {
     #[error("too much at once: send it again")]
     Busy,
     #[error("the body broke off")]
-    BrokeOff,
+    Aborted,
     #[error("not gzip")]
     NotGzip,
 }
 
-impl From<NoRoom> for Broken {
-    fn from(_: NoRoom) -> Self {
+impl From<Exhausted> for BadBody {
+    fn from(_: Exhausted) -> Self {
         Self::Busy
     }
 }
@@ -63,38 +63,38 @@ pub(in super::super) struct Metered {
     /// The deadline for the next part. It is never later than `end`, the deadline for the whole body.
     until: Pin<Box<Sleep>>,
     end: Instant,
-    share: Arc<Mutex<Share>>,
+    reservation: Arc<Mutex<Reservation>>,
 }
 
 impl Metered {
-    /// Creates a body of at most `limit` bytes, charged to a share of the budget.
-    pub(in super::super) fn new(body: Incoming, limit: usize, share: &Arc<Mutex<Share>>) -> Self {
+    /// Creates a body of at most `limit` bytes, charged to a reservation.
+    pub(in super::super) fn new(body: Incoming, limit: usize, memory: &Arc<Mutex<Reservation>>) -> Self {
         let until = Box::pin(tokio::time::sleep(READ_TIME_MAX));
-        Self { body, left: limit, limit, until, end: Instant::now() + BODY_TIME_MAX, share: Arc::clone(share) }
+        Self { body, left: limit, limit, until, end: Instant::now() + BODY_TIME_MAX, reservation: Arc::clone(memory) }
     }
 }
 
 impl Body for Metered {
     type Data = Bytes;
-    type Error = Broken;
+    type Error = BadBody;
 
-    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Broken>>> {
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BadBody>>> {
         let frame = match Pin::new(&mut self.body).poll_frame(cx) {
-            Poll::Pending if self.until.as_mut().poll(cx).is_ready() => return Poll::Ready(Some(Err(Broken::Slow))),
+            Poll::Pending if self.until.as_mut().poll(cx).is_ready() => return Poll::Ready(Some(Err(BadBody::Slow))),
             Poll::Pending => return Poll::Pending,
             Poll::Ready(None) => return Poll::Ready(None),
-            Poll::Ready(Some(Err(_))) => return Poll::Ready(Some(Err(Broken::BrokeOff))),
+            Poll::Ready(Some(Err(_))) => return Poll::Ready(Some(Err(BadBody::Aborted))),
             Poll::Ready(Some(Ok(frame))) => frame,
         };
         let size = frame.data_ref().map_or(0, Bytes::len);
         let Some(left) = self.left.checked_sub(size) else {
-            return Poll::Ready(Some(Err(Broken::TooLarge(self.limit))));
+            return Poll::Ready(Some(Err(BadBody::TooLarge(self.limit))));
         };
         self.left = left;
         let until = (Instant::now() + READ_TIME_MAX).min(self.end);
         self.until.as_mut().reset(until);
-        let paid = self.share.lock().grow(size);
-        Poll::Ready(Some(paid.map(|()| frame).map_err(Broken::from)))
+        let reserved = self.reservation.lock().grow(size);
+        Poll::Ready(Some(reserved.map(|()| frame).map_err(BadBody::from)))
     }
 
     fn is_end_stream(&self) -> bool {
@@ -111,27 +111,28 @@ pub(in super::super) async fn read(
     body: Incoming,
     is_gzip: bool,
     limit: usize,
-    share: &Arc<Mutex<Share>>,
-) -> Result<Bytes, Broken> {
+    reservation: &Arc<Mutex<Reservation>>,
+) -> Result<Bytes, BadBody> {
     if body.size_hint().lower() > limit as u64 {
-        return Err(Broken::TooLarge(limit));
+        return Err(BadBody::TooLarge(limit));
     }
-    let bytes = Metered::new(body, limit, share).collect().await?.to_bytes();
+    let bytes = Metered::new(body, limit, reservation).collect().await?.to_bytes();
     if !is_gzip {
         return Ok(bytes);
     }
-    share.lock().grow(limit)?;
-    let unzipped = unzipped(&bytes, limit)?;
-    share.lock().shrink_to(unzipped.len());
-    Ok(unzipped.into())
+    // The decompressed size is unknown, so the maximum is reserved first.
+    reservation.lock().grow(limit)?;
+    let decompressed = gunzip(&bytes, limit)?;
+    reservation.lock().shrink_to(decompressed.len());
+    Ok(decompressed.into())
 }
 
 /// Decompresses a body of at most `limit` bytes.
-fn unzipped(body: &[u8], limit: usize) -> Result<Vec<u8>, Broken> {
+fn gunzip(body: &[u8], limit: usize) -> Result<Vec<u8>, BadBody> {
     let mut bytes = Vec::new();
     let mut reader = flate2::read::MultiGzDecoder::new(body).take(limit as u64 + 1);
-    reader.read_to_end(&mut bytes).map_err(|_| Broken::NotGzip)?;
-    if bytes.len() > limit { Err(Broken::TooLarge(limit)) } else { Ok(bytes) }
+    reader.read_to_end(&mut bytes).map_err(|_| BadBody::NotGzip)?;
+    if bytes.len() > limit { Err(BadBody::TooLarge(limit)) } else { Ok(bytes) }
 }
 
 #[cfg(test)]
@@ -150,15 +151,15 @@ mod tests {
     fn a_bomb_is_refused_before_it_goes_off() {
         let bomb = gzip(&vec![0; 64 << 20]);
         assert!(bomb.len() < 100_000);
-        assert_eq!(unzipped(&bomb, 1 << 20), Err(Broken::TooLarge(1 << 20)));
-        assert_eq!(unzipped(&gzip(b"small"), 5).unwrap(), b"small");
+        assert_eq!(gunzip(&bomb, 1 << 20), Err(BadBody::TooLarge(1 << 20)));
+        assert_eq!(gunzip(&gzip(b"small"), 5).unwrap(), b"small");
     }
 
     proptest! {
         #[test]
         fn arbitrary_bytes_never_panic(bytes: Vec<u8>) {
-            let _ = unzipped(&bytes, 1 << 16);
-            let _ = unzipped(&[gzip(&bytes), bytes.clone()].concat(), 1 << 16);
+            let _ = gunzip(&bytes, 1 << 16);
+            let _ = gunzip(&[gzip(&bytes), bytes.clone()].concat(), 1 << 16);
         }
     }
 }

@@ -6,8 +6,8 @@ mod body;
 mod budget;
 
 pub use body::{BODY_SIZE_BYTES, BODY_SIZE_BYTES_MAX};
-pub(super) use body::{Broken, Metered, body_problem, body_size_bytes_max, read};
-pub(super) use budget::{Budget, Share};
+pub(super) use body::{BadBody, Metered, body_problem, body_size_bytes_max, read};
+pub(super) use budget::{Budget, Reservation};
 
 use super::net::Stream;
 use hyper::body::Incoming;
@@ -29,7 +29,7 @@ pub(super) const READ_TIME_MAX: Duration = Duration::from_secs(20);
 /// The maximum number of concurrent requests on an HTTP/2 connection.
 const STREAMS_MAX: u32 = 16;
 /// The time within which a new connection must start its first request.
-const FIRST_TIME_MAX: Duration = Duration::from_secs(30);
+const FIRST_REQUEST_TIME_MAX: Duration = Duration::from_secs(30);
 /// The time without a request after which a connection is closed.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(120);
 /// The time within which an HTTP/2 peer must answer a ping.
@@ -63,12 +63,12 @@ where
         .keep_alive_timeout(PING_TIME_MAX)
         .max_concurrent_streams(STREAMS_MAX);
     let activity = Arc::new(Activity::new());
-    let seen = Arc::clone(&activity);
+    let tracked = Arc::clone(&activity);
     let service = service_fn(move |request| {
-        let (under_way, answer) = (UnderWay::new(&seen), service.call(request));
+        let (in_flight, response) = (InFlight::new(&tracked), service.call(request));
         async move {
-            let _under_way = under_way;
-            answer.await
+            let _in_flight = in_flight;
+            response.await
         }
     });
     let serving = builder.serve_connection(TokioIo::new(stream), service);
@@ -85,14 +85,14 @@ where
 
 /// The number of running requests on a connection, and the time when one last started or ended.
 struct Activity {
-    under_way: AtomicUsize,
+    in_flight: AtomicUsize,
     last: watch::Sender<Option<Instant>>,
     opened: Instant,
 }
 
 impl Activity {
     fn new() -> Self {
-        Self { under_way: AtomicUsize::new(0), last: watch::Sender::new(None), opened: Instant::now() }
+        Self { in_flight: AtomicUsize::new(0), last: watch::Sender::new(None), opened: Instant::now() }
     }
 
     /// Returns when no request is running and the idle timeout has passed.
@@ -100,32 +100,32 @@ impl Activity {
         let mut last = self.last.subscribe();
         loop {
             let until = match *last.borrow_and_update() {
-                None => self.opened + FIRST_TIME_MAX,
+                None => self.opened + FIRST_REQUEST_TIME_MAX,
                 Some(at) => at + IDLE_TIME_MAX,
             };
             tokio::select! {
                 biased;
                 _ = last.changed() => {}
-                () = tokio::time::sleep_until(until), if self.under_way.load(Ordering::Acquire) == 0 => return,
+                () = tokio::time::sleep_until(until), if self.in_flight.load(Ordering::Acquire) == 0 => return,
             }
         }
     }
 }
 
 /// A running request, counted until this is dropped.
-struct UnderWay(Arc<Activity>);
+struct InFlight(Arc<Activity>);
 
-impl UnderWay {
+impl InFlight {
     fn new(activity: &Arc<Activity>) -> Self {
-        activity.under_way.fetch_add(1, Ordering::AcqRel);
+        activity.in_flight.fetch_add(1, Ordering::AcqRel);
         activity.last.send_replace(Some(Instant::now()));
         Self(Arc::clone(activity))
     }
 }
 
-impl Drop for UnderWay {
+impl Drop for InFlight {
     fn drop(&mut self) {
-        self.0.under_way.fetch_sub(1, Ordering::AcqRel);
+        self.0.in_flight.fetch_sub(1, Ordering::AcqRel);
         self.0.last.send_replace(Some(Instant::now()));
     }
 }

@@ -29,6 +29,7 @@ pub(super) type Columns = BTreeSet<String>;
 /// A list, indexed for lookups.
 #[derive(Debug)]
 pub(super) enum List {
+    /// Rows by key, trimmed and in lower case.
     Folded(BTreeMap<Box<str>, Row>),
     Exact(BTreeMap<Box<str>, Row>),
     /// Rows by prefix length, longest first, and by address bits. IPv4 addresses are mapped to IPv6.
@@ -50,6 +51,7 @@ impl Stamp {
 }
 
 impl List {
+    /// Loads a list, indexed by the column `key`. Keeps only `columns`, or all columns if that is empty.
     pub(super) fn read(
         path: &Path,
         key: &str,
@@ -64,9 +66,9 @@ impl List {
             return Err(bad((1, format!("larger than {BYTES_MAX} bytes"))));
         }
         let text = text::document(std::fs::read(path).map_err(file)?);
-        let is_toml = path.extension().is_some_and(|ending| ending == "toml");
-        let (list, of_all) = Self::parse(&text, is_toml, key, columns, matches, check).map_err(bad)?;
-        Ok((list, of_all, stamp))
+        let is_toml = path.extension().is_some_and(|extension| extension == "toml");
+        let (list, offered) = Self::parse(&text, is_toml, key, columns, matches, check).map_err(bad)?;
+        Ok((list, offered, stamp))
     }
 
     /// Parses the text of a list. An error has the line and the reason.
@@ -84,13 +86,13 @@ impl List {
             Matches::Exactly => Self::Exact(BTreeMap::new()),
             Matches::Network => Self::Networks(BTreeMap::new()),
         };
-        let mut of_all = Columns::new();
+        let mut offered = Columns::new();
         for (line, row) in rows {
             let wanted = row.keys().filter(|column| *column != key && is_wanted(column, columns));
-            of_all.extend(wanted.filter(|column| !of_all.contains(column.as_str())).cloned().collect::<Vec<_>>());
+            offered.extend(wanted.filter(|column| !offered.contains(column.as_str())).cloned().collect::<Vec<_>>());
             list.add(row, key, columns, check).map_err(|why| (line, why))?;
         }
-        Ok((list, of_all))
+        Ok((list, offered))
     }
 
     fn add(&mut self, mut row: Map<String, Value>, key: &str, columns: &[String], check: Check) -> Result<(), String> {
@@ -157,13 +159,14 @@ fn mask(length: u8) -> u128 {
     if length == 0 { 0 } else { u128::MAX << (128 - u32::from(length)) }
 }
 
-/// Returns the address bits of a network and the length of its prefix.
+/// Returns the address bits of a network and the length of its prefix. IPv4 is mapped into `::ffff:0:0/96`.
 fn network(text: &str) -> Option<(u128, u8)> {
     let (address, length) = text.trim().parse::<Network>().ok()?.parts();
     let length = if address.is_ipv4() { 96 + length } else { length };
     Some((bits(address) & mask(length), length))
 }
 
+/// Parsed rows, each with its line number.
 type Rows = Vec<(u64, Map<String, Value>)>;
 
 fn csv_reader(delimiter: u8, text: &[u8]) -> csv::Reader<&[u8]> {
@@ -177,14 +180,15 @@ fn csv_reader(delimiter: u8, text: &[u8]) -> csv::Reader<&[u8]> {
 fn csv_rows(text: &str, key: &str, columns: &[String]) -> Result<Rows, (u64, String)> {
     let found = table::find(text.as_bytes(), b',', |row, delimiter, line| {
         let first = csv_reader(delimiter, row).into_records().next().and_then(Result::ok).unwrap_or_default();
-        let given = |name: &str| {
+        let configured_name = |name: &str| {
             let mut known = std::iter::once(key).chain(columns.iter().map(String::as_str));
             known.find(|known| fold(known) == fold(name)).unwrap_or(name).to_owned()
         };
-        let header: Vec<String> = first.iter().map(given).collect();
+        let header: Vec<String> = first.iter().map(configured_name).collect();
         let end = line + memchr::memchr_iter(b'\n', row).count() as u64;
         if header.iter().any(|name| name == key) { Ok((header, delimiter, end)) } else { Err(()) }
     });
+    // `first` and `begin` are the line number and the offset at which the rows after the header start.
     let Ok(((header, delimiter, first), begin)) = found else { return Err((1, no_column(key))) };
     let mut rows = Vec::new();
     for record in csv_reader(delimiter, &text.as_bytes()[begin..]).into_records() {
@@ -212,8 +216,8 @@ fn toml_rows(text: &str) -> Result<Rows, (u64, String)> {
         #[serde(default)]
         row: Vec<toml::Spanned<Map<String, Value>>>,
     }
-    let line_at = |place: usize| {
-        text.as_bytes()[..place.min(text.len())].iter().filter(|byte| **byte == b'\n').count() as u64 + 1
+    let line_at = |offset: usize| {
+        text.as_bytes()[..offset.min(text.len())].iter().filter(|byte| **byte == b'\n').count() as u64 + 1
     };
     let file: File = toml::from_str(text)
         .map_err(|error| (error.span().map_or(1, |span| line_at(span.start)), error.message().to_owned()))?;

@@ -18,7 +18,7 @@ pub(super) fn parse(text: &str) -> Result<Fields, Refusal> {
     let mut rest = &text[start + "CEF:".len()..];
     let mut fields = Fields::new();
     for name in HEADER {
-        let end = unescaped(rest, '|').ok_or(Refusal::NotCef("the header has fewer than seven fields"))?;
+        let end = find_unescaped(rest, '|').ok_or(Refusal::NotCef("the header has fewer than seven fields"))?;
         fields.insert(format!("cef.{name}"), unescape(rest[..end].trim()).into());
         rest = &rest[end + 1..];
     }
@@ -31,13 +31,13 @@ pub(super) fn parse(text: &str) -> Result<Fields, Refusal> {
 }
 
 /// Returns the offset of the first unescaped occurrence of a character.
-fn unescaped(text: &str, wanted: char) -> Option<usize> {
+fn find_unescaped(text: &str, wanted: char) -> Option<usize> {
     let mut escaped = false;
-    for (place, character) in text.char_indices() {
+    for (offset, character) in text.char_indices() {
         match character {
             _ if escaped => escaped = false,
             '\\' => escaped = true,
-            found if found == wanted => return Some(place),
+            found if found == wanted => return Some(offset),
             _ => {}
         }
     }
@@ -46,7 +46,7 @@ fn unescaped(text: &str, wanted: char) -> Option<usize> {
 
 fn extension(text: &str, fields: &mut Fields) -> Result<(), Refusal> {
     let mut rest = text.trim_start();
-    while let Some(equals) = unescaped(rest, '=') {
+    while let Some(equals) = find_unescaped(rest, '=') {
         let key = rest[..equals].trim();
         if key.is_empty() || key.contains(char::is_whitespace) {
             return Err(Refusal::NotCef("a key of the extension is missing"));
@@ -65,13 +65,13 @@ fn extension(text: &str, fields: &mut Fields) -> Result<(), Refusal> {
 /// Returns the end of a value, which is before the next key. If the word before an unescaped equals sign is not a key,
 /// as in a URL, both belong to the value.
 fn value_end(text: &str) -> usize {
-    let (mut word, mut escaped) = (None, false);
-    for (place, character) in text.char_indices() {
-        match (character, word) {
+    let (mut word_start, mut escaped) = (None, false);
+    for (offset, character) in text.char_indices() {
+        match (character, word_start) {
             _ if escaped => escaped = false,
             ('\\', _) => escaped = true,
-            ('=', Some(word)) if is_key(&text[word..place]) => return word,
-            (space, _) if space.is_whitespace() => word = Some(place + space.len_utf8()),
+            ('=', Some(word_start)) if is_key(&text[word_start..offset]) => return word_start,
+            (space, _) if space.is_whitespace() => word_start = Some(offset + space.len_utf8()),
             _ => {}
         }
     }

@@ -18,14 +18,14 @@ pub(super) fn parse(text: &str) -> Result<Fields, Refusal> {
         fields.insert(format!("leef.{name}"), value.trim().into());
         rest = after;
     }
-    let mut between = '\t';
+    let mut separator = '\t';
     // Some products use version 2 without the field for the delimiter.
     if fields["leef.version"].as_str().is_some_and(|version| version.starts_with('2'))
-        && let Some((named, after)) = rest.split_once('|').filter(|(named, _)| !named.contains('='))
+        && let Some((field, after)) = rest.split_once('|').filter(|(field, _)| !field.contains('='))
     {
-        (between, rest) = (delimiter(named).unwrap_or(between), after);
+        (separator, rest) = (delimiter(field).unwrap_or(separator), after);
     }
-    for pair in rest.split(between) {
+    for pair in rest.split(separator) {
         let Some((key, value)) = pair.split_once('=') else { continue };
         if fields.len() >= FIELDS_MAX {
             return Err(RejectReason::TooManyFields.into());
@@ -36,12 +36,12 @@ pub(super) fn parse(text: &str) -> Result<Fields, Refusal> {
 }
 
 /// Parses a delimiter: the character itself, such as `^`, or its code, such as `x5E` or `0x5E`.
-fn delimiter(named: &str) -> Option<char> {
-    let mut characters = named.chars();
+fn delimiter(field: &str) -> Option<char> {
+    let mut characters = field.chars();
     match (characters.next(), characters.next()) {
         (one, None) => one,
         _ => {
-            let digits = named.trim_start_matches('0').strip_prefix(['x', 'X'])?;
+            let digits = field.trim_start_matches('0').strip_prefix(['x', 'X'])?;
             u32::from_str_radix(digits, 16).ok().and_then(char::from_u32)
         }
     }

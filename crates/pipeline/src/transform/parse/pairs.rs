@@ -6,28 +6,30 @@ use events::RejectReason;
 use events::event::{FIELDS_MAX, Fields};
 use events::source::syslog::priority;
 
-pub(super) fn parse(text: &str, between_pairs: char, between: char) -> Result<Fields, Refusal> {
+/// A space as `pair_separator` stands for any white space. With another one, unquoted values may contain spaces.
+pub(super) fn parse(text: &str, pair_separator: char, key_separator: char) -> Result<Fields, Refusal> {
     let mut fields = Fields::new();
-    let is_gap = |character: char| character == between_pairs || character.is_whitespace();
-    let ends = |character: char| {
-        character == between_pairs || (between_pairs == ' ' && character.is_whitespace()) || character == '\n'
+    let is_gap = |character: char| character == pair_separator || character.is_whitespace();
+    let ends_value = |character: char| {
+        character == pair_separator || (pair_separator == ' ' && character.is_whitespace()) || character == '\n'
     };
     let (_, text) = priority(text.trim_matches(is_gap));
     let text = text.strip_prefix('[').and_then(|inner| inner.strip_suffix(']')).unwrap_or(text);
     let mut rest = text.trim_start_matches(is_gap);
     while !rest.is_empty() {
-        let stop = rest.find(|character| character == between || ends(character));
+        let stop = rest.find(|character| character == key_separator || ends_value(character));
         let Some(stop) = stop else { break };
         let (key, after) = rest.split_at(stop);
-        let Some(after) = after.strip_prefix(between) else {
+        // The word ended before a key separator, so it has no value.
+        let Some(after) = after.strip_prefix(key_separator) else {
             rest = after.trim_start_matches(is_gap);
             continue;
         };
-        let after = if between_pairs == ' ' { after } else { after.trim_start_matches(' ') };
+        let after = if pair_separator == ' ' { after } else { after.trim_start_matches(' ') };
         let (value, after) = match after.strip_prefix('"') {
             Some(quoted) => unquote(quoted),
             None => {
-                let end = after.find(ends).unwrap_or(after.len());
+                let end = after.find(ends_value).unwrap_or(after.len());
                 (after[..end].trim_end().to_owned(), &after[end..])
             }
         };
@@ -47,9 +49,9 @@ pub(super) fn parse(text: &str, between_pairs: char, between: char) -> Result<Fi
 fn unquote(text: &str) -> (String, &str) {
     let mut value = String::new();
     let mut characters = text.char_indices();
-    while let Some((place, character)) = characters.next() {
+    while let Some((offset, character)) = characters.next() {
         match character {
-            '"' => return (value, &text[place + 1..]),
+            '"' => return (value, &text[offset + 1..]),
             '\\' => match characters.next() {
                 Some((_, escaped @ ('"' | '\\'))) => value.push(escaped),
                 Some((_, other)) => value.extend(['\\', other]),

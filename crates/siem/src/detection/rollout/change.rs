@@ -1,4 +1,4 @@
-//! Changes of the active rules or in shadow, as they are reported to people.
+//! The phase changes of rules in a rollout, as they are reported in logs, the audit log and alerts.
 
 use detection::alert::{EventSummary, RuleReference};
 use detection::rollout::{Fault, SetId};
@@ -8,23 +8,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
-/// The maximum number of rules that are listed by name.
 const NAMED_MAX: usize = 10;
 
-/// The kind of a change.
+/// The phase that rules have entered. The usual order is `Shadow`, `Active`, `Settled`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     /// The rules run in shadow.
     Shadow,
     /// The rules are active, and watched.
-    InCharge,
+    Active,
     /// The rules were watched for long enough.
     Settled,
-    /// The rules are active at once, since they raise no new alerts.
-    Otherwise,
+    /// The rules skip the rollout, since they raise no new alerts.
+    Immediate,
     /// The rules were active, and the previous ones have replaced them.
-    Back,
-    /// The rules were discarded before they came into charge.
+    RolledBack,
+    /// The rules were discarded in shadow, before they became active.
     Discarded,
 }
 
@@ -35,48 +34,48 @@ pub(crate) struct Change {
     /// The identity of the first changed rules.
     set: SetId,
     rules: Vec<Arc<str>>,
-    why: Vec<Fault>,
+    faults: Vec<Fault>,
 }
 
 impl Change {
-    /// Describes a change of the rules of a set.
     pub fn of<'a>(kind: Kind, set: SetId, rules: impl IntoIterator<Item = &'a Arc<str>>, why: Option<Fault>) -> Self {
-        Self { kind, set, rules: rules.into_iter().cloned().collect(), why: why.into_iter().collect() }
+        Self { kind, set, rules: rules.into_iter().cloned().collect(), faults: why.into_iter().collect() }
     }
 
     /// Replaces the ids of the first rules by their names.
-    pub fn named(mut self, known: &RuleSet) -> Self {
+    pub fn named(mut self, rules: &RuleSet) -> Self {
         for id in self.rules.iter_mut().take(NAMED_MAX) {
-            if let Some(name) = known.header(id).and_then(|header| header.name.clone()) {
+            if let Some(name) = rules.header(id).and_then(|header| header.name.clone()) {
                 *id = name;
             }
         }
         self
     }
 
-    /// Merges a change of the same kind into this one. Returns the other change if the kinds differ.
-    pub(super) fn absorb(&mut self, other: Self) -> Result<(), Self> {
-        if self.kind != other.kind || self.is_wrong() != other.is_wrong() {
+    /// Merges another change into this one. Returns it instead if the kinds differ, or if only one is a failure.
+    pub(super) fn merge(&mut self, other: Self) -> Result<(), Self> {
+        if self.kind != other.kind || self.is_failure() != other.is_failure() {
             return Err(other);
         }
         self.rules.extend(other.rules);
-        self.why.extend(other.why);
+        self.faults.extend(other.faults);
         Ok(())
     }
 
-    fn is_wrong(&self) -> bool {
-        self.why.iter().any(|why| !why.is_wish())
+    /// Returns whether the rollout failed, as opposed to being replaced or reverted by newer rules.
+    fn is_failure(&self) -> bool {
+        self.faults.iter().any(|fault| !fault.is_wish())
     }
 
     /// Returns the reason why the new rules failed, or `None` if they did not.
     pub(crate) fn refusal(&self) -> Option<String> {
-        self.is_wrong().then(|| self.why())
+        self.is_failure().then(|| self.reasons())
     }
 
-    fn why(&self) -> String {
-        let mut all: Vec<Arc<str>> = self.why.iter().map(|why| told(why).into()).collect();
+    fn reasons(&self) -> String {
+        let mut all: Vec<Arc<str>> = self.faults.iter().map(|fault| fault_text(fault).into()).collect();
         all.dedup();
-        listed(&all, "; ")
+        join_first(&all, "; ")
     }
 
     /// Returns an alert if the new rules have failed, since people rely on the rules that they requested.
@@ -101,16 +100,16 @@ impl Change {
     }
 }
 
-fn listed(all: &[Arc<str>], between: &str) -> String {
-    let first = all[..all.len().min(NAMED_MAX)].join(between);
+fn join_first(all: &[Arc<str>], separator: &str) -> String {
+    let first = all[..all.len().min(NAMED_MAX)].join(separator);
     match all.len().saturating_sub(NAMED_MAX) {
         0 => first,
-        more => format!("{first}{between}and {more} more"),
+        more => format!("{first}{separator}and {more} more"),
     }
 }
 
-pub(super) fn told(why: &Fault) -> String {
-    match why {
+pub(super) fn fault_text(fault: &Fault) -> String {
+    match fault {
         Fault::Refused { documents } => format!("{documents} documents were refused"),
         Fault::Failed { rule, why } => format!("{rule} went wrong: {why}"),
         Fault::Volume { rule, alerts, allowed } => {
@@ -126,18 +125,18 @@ impl fmt::Display for Change {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let became = match self.kind {
             Kind::Shadow => "on trial in shadow",
-            Kind::InCharge => "in charge, and watched",
+            Kind::Active => "in charge, and watched",
             Kind::Settled => "in charge",
-            Kind::Otherwise => "in charge at once",
-            Kind::Back => "rolled back",
+            Kind::Immediate => "in charge at once",
+            Kind::RolledBack => "rolled back",
             Kind::Discarded => "discarded",
         };
         write!(formatter, "{became}")?;
         if !self.rules.is_empty() {
-            write!(formatter, ": {}", listed(&self.rules, ", "))?;
+            write!(formatter, ": {}", join_first(&self.rules, ", "))?;
         }
-        if !self.why.is_empty() {
-            write!(formatter, " ({})", self.why())?;
+        if !self.faults.is_empty() {
+            write!(formatter, " ({})", self.reasons())?;
         }
         Ok(())
     }

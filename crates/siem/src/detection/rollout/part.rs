@@ -1,6 +1,9 @@
 //! A part of a shard's rules in a rollout: rules that depend on each other.
+//!
+//! Its trial has two phases: in shadow its alerts are only counted, and then it is active but watched. It is held back,
+//! so that its previous rules stay active, while it is in shadow and after it has failed.
 
-use super::change::{Change, Kind, told};
+use super::change::{Change, Kind, fault_text};
 use crate::detection::status::Standing;
 use crate::rules::snapshot::Forecasts;
 use detection::SemanticHash;
@@ -10,14 +13,15 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// A part that is on trial, is watched, or has failed.
+/// A part that is in rollout, is watched, or has failed.
 pub(super) struct Part {
     /// The ids of its rules and correlations, before and after the change.
     pub(super) ids: BTreeSet<Arc<str>>,
     /// The rules whose alerts count: those that raise alerts now and did not before.
     pub(super) raises: BTreeSet<Arc<str>>,
-    /// The current meaning of each of its rules.
+    /// The semantic hash of each of its new rules.
     meanings: BTreeSet<(Arc<str>, SemanticHash)>,
+    /// The semantic hashes of the part before and after the change.
     was: SetId,
     pub(super) now: SetId,
     /// The previous rules, including those of other parts that changed at the same time.
@@ -25,10 +29,9 @@ pub(super) struct Part {
     rollout: Rollout,
     limits: RolloutLimits,
     /// The reason why the rollout failed. It is not repeated until the part changes.
-    pub(super) wrong: Option<String>,
-    /// Whether the detectors know the part's phase.
-    pub(super) is_settled: bool,
-    /// Whether the rollout is complete.
+    pub(super) failure: Option<String>,
+    /// Whether the detectors run the rules of the current phase.
+    pub(super) is_applied: bool,
     pub(super) is_over: bool,
 }
 
@@ -38,28 +41,26 @@ impl Part {
         let Difference { ids, before: was, now, meanings, raises } = difference;
         let mut rollout = Rollout::new(was, limits.clone());
         rollout.step(now_ms, Input::Propose { set: now, refused: 0 }, &mut Vec::new());
-        let (before, wrong) = (Arc::clone(before), None);
-        Self { ids, raises, meanings, was, now, before, rollout, limits, wrong, is_settled: false, is_over: false }
+        let (before, failure) = (Arc::clone(before), None);
+        Self { ids, raises, meanings, was, now, before, rollout, limits, failure, is_applied: false, is_over: false }
     }
 
-    /// Does one step of the rollout. Returns the resulting change, if any.
     pub fn step(&mut self, now_ms: u64, input: Input) -> Option<(Kind, Option<Fault>)> {
         let mut effects = Vec::new();
         self.rollout.step(now_ms, input, &mut effects);
-        let came = match effects.pop()? {
+        let change = match effects.pop()? {
             Effect::Shadow(_) => (Kind::Shadow, None),
-            Effect::Promote(_) => (Kind::InCharge, None),
-            Effect::RollBack { why, .. } => (Kind::Back, Some(why)),
+            Effect::Promote(_) => (Kind::Active, None),
+            Effect::RollBack { why, .. } => (Kind::RolledBack, Some(why)),
             Effect::Discard { why, .. } => (Kind::Discarded, Some(why)),
             Effect::Settled(_) => (Kind::Settled, None),
         };
-        self.is_settled = false;
-        self.is_over = matches!(came.0, Kind::Settled);
-        self.wrong = came.1.as_ref().map(told);
-        Some(came)
+        self.is_applied = false;
+        self.is_over = matches!(change.0, Kind::Settled);
+        self.failure = change.1.as_ref().map(fault_text);
+        Some(change)
     }
 
-    /// Describes a change of this part.
     pub fn change(&self, kind: Kind, why: Option<Fault>) -> Change {
         Change::of(kind, self.now, &self.raises, why)
     }
@@ -84,17 +85,17 @@ impl Part {
 
     /// Returns whether the previous rules are still active.
     pub(super) fn is_held_back(&self) -> bool {
-        self.rollout.in_charge() != self.now
+        self.rollout.active() != self.now
     }
 
-    /// Returns whether an operator wants one of its rules active at once.
-    pub(super) fn is_wanted(&self, wanted: &[Wanted]) -> bool {
+    /// Returns whether the part is in shadow and an operator has promoted one of its rules.
+    pub(super) fn is_promoted(&self, promotions: &[Promotion]) -> bool {
         let since_ms = self.trial().map_or(0, rollout::Trial::since_ms);
-        let is_wanted = |one: &Wanted| {
-            one.at_ms.saturating_add(WANTED_BEFORE_MS) >= since_ms
+        let applies = |one: &Promotion| {
+            one.at_ms.saturating_add(PROMOTION_LEAD_MS) >= since_ms
                 && self.meanings.contains(&(one.rule.clone(), one.meaning))
         };
-        self.is_in_shadow() && wanted.iter().any(is_wanted)
+        self.is_in_shadow() && promotions.iter().any(applies)
     }
 
     /// Returns the number of alerts of each rule in this phase.
@@ -121,28 +122,28 @@ impl Part {
 /// The differences between the active rules and the requested ones.
 pub(super) struct Differences {
     all: Vec<Option<Difference>>,
-    places: BTreeMap<Arc<str>, usize>,
+    indexes: BTreeMap<Arc<str>, usize>,
 }
 
 impl Differences {
     pub fn new(all: Vec<Difference>) -> Self {
-        let places = all.iter().enumerate().flat_map(|(place, one)| one.ids.iter().map(move |id| (id.clone(), place)));
-        Self { places: places.collect(), all: all.into_iter().map(Some).collect() }
+        let indexes = all.iter().enumerate().flat_map(|(index, one)| one.ids.iter().map(move |id| (id.clone(), index)));
+        Self { indexes: indexes.collect(), all: all.into_iter().map(Some).collect() }
     }
 
     /// Returns the difference that concerns any rule of a part.
-    fn about(&mut self, part: &Part) -> Option<&mut Option<Difference>> {
-        let place = part.ids.iter().find_map(|id| self.places.get(id))?;
-        self.all.get_mut(*place)
+    fn overlapping(&mut self, part: &Part) -> Option<&mut Option<Difference>> {
+        let index = part.ids.iter().find_map(|id| self.indexes.get(id))?;
+        self.all.get_mut(*index)
     }
 
-    /// Decides whether a part continues under the requested rules. If not, the error contains the change to report, if
-    /// any.
-    pub(super) fn go_on(&mut self, part: &mut Part) -> Result<(), Option<(Kind, Fault)>> {
+    /// Decides whether a part continues under the requested rules (`Ok`) or ends (`Err`, with the change to report, if
+    /// any). A difference that is dealt with here is removed; the others start new parts.
+    pub(super) fn reconcile(&mut self, part: &mut Part) -> Result<(), Option<(Kind, Fault)>> {
         let is_held_back = part.is_held_back();
-        let Some(found) = self.about(part) else {
-            // The active rules are the requested ones.
-            return match (is_held_back, &part.wrong) {
+        let Some(found) = self.overlapping(part) else {
+            // The active rules are the requested ones. So a watched part goes on, and a held-back one was withdrawn.
+            return match (is_held_back, &part.failure) {
                 (false, _) => Ok(()),
                 (true, None) => Err(Some((Kind::Discarded, Fault::TakenBack))),
                 (true, Some(_)) => Err(None),
@@ -150,8 +151,10 @@ impl Differences {
         };
         let is_same = |one: &&mut Difference| one.ids == part.ids;
         match found.as_mut().filter(is_same) {
+            // The same change is requested again. It continues, unless the rules that raise alerts are gone, or differ
+            // after a failure.
             Some(one) if is_held_back && one.now == part.now => {
-                let is_repaired = one.raises.is_empty() || part.wrong.is_some() && one.raises != part.raises;
+                let is_repaired = one.raises.is_empty() || part.failure.is_some() && one.raises != part.raises;
                 if is_repaired {
                     return Err(None);
                 }
@@ -159,12 +162,13 @@ impl Differences {
                 *found = None;
                 Ok(())
             }
-            // The previous rules are still available, so they need no trial.
+            // An active change is reverted. The previous rules are still available, so they need no trial.
             Some(one) if !is_held_back && one.now == part.was => {
                 *found = None;
-                Err(Some((Kind::Back, Fault::TakenBack)))
+                Err(Some((Kind::RolledBack, Fault::TakenBack)))
             }
-            _ if is_held_back && part.wrong.is_none() => Err(Some((Kind::Discarded, Fault::Replaced))),
+            // Another change replaces the part. That is reported only if it was in shadow.
+            _ if is_held_back && part.failure.is_none() => Err(Some((Kind::Discarded, Fault::Replaced))),
             _ => Err(None),
         }
     }
@@ -175,16 +179,14 @@ impl Differences {
     }
 }
 
-/// The time by which a request to promote a rule may precede the rule's trial. Nodes load changed rules one after
-/// the other.
-pub(super) const WANTED_BEFORE_MS: u64 = 3_600_000;
+/// The time by which a promotion may precede the rule's trial, since nodes load changed rules at different times.
+pub(super) const PROMOTION_LEAD_MS: u64 = 3_600_000;
 
 /// An operator's request to promote a rule at once, whatever its trial has shown.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Wanted {
-    /// The rule's id.
+pub(crate) struct Promotion {
     pub(crate) rule: Arc<str>,
-    /// The rule's meaning. Another rule with the same id remains on trial.
+    /// The rule's semantic hash. Another version of the rule remains in shadow.
     pub(crate) meaning: SemanticHash,
     pub(crate) at_ms: u64,
     pub(crate) by: String,

@@ -45,7 +45,7 @@ fn knock_at(number: u64, door: u64) -> RawEvent {
 
 /// A shard without a node: its detector and its rollout.
 struct Shard {
-    trial: Trial,
+    rollouts: Rollouts,
     detector: Detector,
     number: u64,
 }
@@ -53,37 +53,37 @@ struct Shard {
 impl Shard {
     fn new(known: Arc<RuleSet>, limits: RolloutLimits) -> Self {
         let detector = Detector::new(Arc::clone(&known), Options::default());
-        Self { trial: Trial::new(known, limits), detector, number: 0 }
+        Self { rollouts: Rollouts::new(known, limits), detector, number: 0 }
     }
 
     fn knock(&mut self, now_ms: u64, door: u64) -> Vec<Effect> {
         let (mut effects, raw) = (Vec::new(), knock_at(self.number, door));
         self.number += 1;
         self.detector.raw(now_ms, &raw, &mut effects).unwrap();
-        self.trial.take(now_ms, &raw, detection::Owner::Itself);
-        self.trial.saw(now_ms, 1, &effects);
+        self.rollouts.process(now_ms, &raw, detection::Owner::Itself);
+        self.rollouts.observe(now_ms, 1, &effects);
         effects
     }
 
     /// Requests rules with an empty forecast.
     fn propose(&mut self, now_ms: u64, new: &Arc<RuleSet>) {
-        self.trial.propose(now_ms, Arc::clone(new), Some(&Forecasts::new()));
+        self.rollouts.propose(now_ms, Arc::clone(new), Some(&Forecasts::new()));
     }
 
     /// Requests rules whose forecast is not available yet.
     fn propose_early(&mut self, now_ms: u64, new: &Arc<RuleSet>) {
-        self.trial.propose(now_ms, Arc::clone(new), None);
+        self.rollouts.propose(now_ms, Arc::clone(new), None);
     }
 
     /// Applies the decisions, and returns the changes as text.
     fn settle(&mut self) -> Vec<String> {
-        let told = self.trial.changes();
-        self.trial.settle(&mut self.detector);
+        let told = self.rollouts.changes();
+        self.rollouts.apply(&mut self.detector);
         told.iter().map(ToString::to_string).collect()
     }
 
     fn works_with(&self, rules: &RuleSet) -> bool {
-        self.detector.rules().identity() == rules.identity() && self.trial.in_charge().identity() == rules.identity()
+        self.detector.rules().identity() == rules.identity() && self.rollouts.active().identity() == rules.identity()
     }
 }
 
@@ -98,10 +98,10 @@ fn new_rules_run_in_shadow_and_then_are_in_charge() {
     shard.propose(0, &old);
     assert_eq!(shard.settle(), Vec::<String>::new(), "the same rules are nothing new");
     shard.propose(0, &new);
-    shard.trial.tick(5_000, 5_000);
+    shard.rollouts.tick(5_000, 5_000);
     assert_eq!(shard.settle(), ["on trial in shadow: knocks"]);
     assert!(shard.works_with(&old));
-    shard.trial.tick(10_000, 10_000);
+    shard.rollouts.tick(10_000, 10_000);
     assert_eq!(shard.settle(), ["in charge, and watched: knocks"]);
     assert!(shard.works_with(&new));
 }
@@ -119,13 +119,13 @@ fn an_edit_of_another_rule_neither_begins_a_trial_again_nor_ends_it() {
     let last = doors(&["d1, d9", "d2"]);
     shard.propose(9_000, &last);
     shard.settle();
-    let trial = shard.trial.status(9_000).trial.unwrap();
+    let trial = shard.rollouts.status(9_000).trial.unwrap();
     let standing = |rule: &str| (trial.standing[rule].since_ms, trial.standing[rule].until_ms);
     assert_eq!((standing("d2"), standing("d1")), ((0, 10_000), (8_000, 18_000)));
-    shard.trial.tick(10_000, 10_000);
+    shard.rollouts.tick(10_000, 10_000);
     assert_eq!(shard.settle(), ["in charge, and watched: d2"]);
     assert_eq!((shard.knock(10_001, 2).len(), shard.knock(10_001, 9).len()), (1, 0));
-    shard.trial.tick(18_000, 18_000);
+    shard.rollouts.tick(18_000, 18_000);
     assert_eq!(shard.settle(), ["in charge, and watched: d1"]);
     assert!(shard.works_with(&last));
     assert_eq!(shard.knock(18_001, 9).len(), 1);
@@ -140,10 +140,10 @@ fn a_rule_that_raises_too_much_does_not_keep_others_out_of_charge() {
     (0..6).for_each(|number| assert!(shard.knock(number, 2).is_empty()));
     let told = shard.settle();
     assert!(told.len() == 1 && told[0].starts_with("discarded: d2 (d2 raised"), "{told:?}");
-    shard.trial.tick(10_000, 10_000);
+    shard.rollouts.tick(10_000, 10_000);
     assert_eq!(shard.settle(), ["in charge, and watched: d3"]);
     assert_eq!((shard.knock(10_001, 2).len(), shard.knock(10_001, 3).len()), (0, 1));
-    let rejected = shard.trial.status(10_001).rejected.unwrap();
+    let rejected = shard.rollouts.status(10_001).rejected.unwrap();
     assert_eq!(rejected.rules, [Arc::from("d2")]);
     // The rule is tried again only after its meaning has changed.
     shard.propose(10_002, &doors(&["d1", "d2", "d3", "d4"]));
@@ -159,11 +159,11 @@ fn a_rule_that_somebody_wants_in_charge_comes_into_charge_at_once_and_is_watched
     shard.propose_early(5_000, &new);
     shard.settle();
     let meaning = new.header("d2").unwrap().reference.semantic_hash;
-    let wanted = Wanted { rule: "d2".into(), meaning, at_ms: 4_000, by: "ann".into(), why: None };
-    let other = Wanted { meaning: shard.trial.in_charge_id, ..wanted.clone() };
-    shard.trial.charge(6_000, &[other]);
+    let wanted = Promotion { rule: "d2".into(), meaning, at_ms: 4_000, by: "ann".into(), why: None };
+    let other = Promotion { meaning: shard.rollouts.active_id, ..wanted.clone() };
+    shard.rollouts.promote(6_000, &[other]);
     assert_eq!(shard.settle(), Vec::<String>::new(), "that rule is no more");
-    shard.trial.charge(6_000, &[wanted]);
+    shard.rollouts.promote(6_000, &[wanted]);
     assert_eq!(shard.settle(), ["in charge, and watched: d2"]);
     assert_eq!((shard.knock(6_001, 2).len(), shard.knock(6_001, 3).len()), (1, 0));
     (0..5).for_each(|_| assert_eq!(shard.knock(6_002, 2).len(), 1));
@@ -179,7 +179,7 @@ fn a_rule_that_is_taken_away_is_gone_at_once() {
     let less = doors(&["d1"]);
     shard.propose(0, &less);
     assert_eq!(shard.settle(), ["in charge at once: d2"]);
-    assert!(shard.works_with(&less) && shard.trial.phase() == "steady");
+    assert!(shard.works_with(&less) && shard.rollouts.phase() == "steady");
 }
 
 #[test]
@@ -191,7 +191,7 @@ fn rules_that_would_raise_too_much_never_come_into_charge_and_are_not_tried_agai
     for number in 0..6 {
         shard.knock(number, number);
     }
-    let changes = shard.trial.changes();
+    let changes = shard.rollouts.changes();
     assert!(changes.len() == 1 && changes[0].kind == Kind::Discarded, "{changes:?}");
     assert!(changes[0].refusal().unwrap().contains("knocks") && changes[0].alert(0).is_some(), "{changes:?}");
     shard.settle();
@@ -211,11 +211,11 @@ fn what_is_raised_in_no_rules_name_says_nothing_about_rules_that_are_watched() {
     let mut shard = Shard::new(old, limits(10_000));
     shard.propose(0, &new);
     shard.settle();
-    shard.trial.tick(10_000, 10_000);
+    shard.rollouts.tick(10_000, 10_000);
     assert_eq!(shard.settle(), ["in charge, and watched: knocks"]);
     let degraded = |n: u64| detection::engine::coverage_degraded("platform".into(), n, "a", format!("{n} were lost"));
     let effects: Vec<Effect> = (0..100).map(|n| Effect::Alert(Arc::new(degraded(n)))).collect();
-    shard.trial.saw(10_001, 100, &effects);
+    shard.rollouts.observe(10_001, 100, &effects);
     assert_eq!(shard.settle(), Vec::<String>::new());
     assert!(shard.works_with(&new));
 }
@@ -228,12 +228,12 @@ fn what_a_backtest_saw_may_be_raised_and_until_it_is_known_rules_stay_in_shadow(
         shard.propose_early(0, &new);
         shard.settle();
         (0..100).for_each(|number| assert_eq!(shard.knock(number, number), Vec::new()));
-        shard.trial.tick(50_000, 50_000);
+        shard.rollouts.tick(50_000, 50_000);
         assert_eq!(shard.settle(), Vec::<String>::new(), "whatever it would raise");
         assert!(shard.works_with(&old));
         let of = |rule: &str| (rule.into(), Forecast::of(expected, 86_400_000));
         let forecast = Forecasts::from([of("knocks"), of("another shard's")]);
-        shard.trial.propose(50_000, Arc::clone(&new), Some(&forecast));
+        shard.rollouts.propose(50_000, Arc::clone(&new), Some(&forecast));
         let told = shard.settle();
         assert!(told.len() == 1 && told[0].starts_with(change), "{told:?}");
     }
@@ -245,14 +245,14 @@ fn rules_in_charge_that_raise_too_much_are_rolled_back() {
     let mut shard = Shard::new(Arc::clone(&old), limits(0));
     shard.propose(0, &new);
     shard.settle();
-    shard.trial.tick(0, 0);
+    shard.rollouts.tick(0, 0);
     shard.settle();
     assert!(shard.works_with(&new));
     for number in 0..6 {
         shard.knock(10, number);
     }
-    let changes = shard.trial.changes();
-    assert!(changes.len() == 1 && changes[0].kind == Kind::Back && changes[0].alert(0).is_some(), "{changes:?}");
+    let changes = shard.rollouts.changes();
+    assert!(changes.len() == 1 && changes[0].kind == Kind::RolledBack && changes[0].alert(0).is_some(), "{changes:?}");
     shard.settle();
     assert!(shard.works_with(&old));
 }
@@ -264,7 +264,7 @@ fn rules_may_change_again_while_those_before_are_watched() {
     for (place, now_ms) in [(1, 0), (2, 20_000)] {
         shard.propose(now_ms, &sets[place]);
         shard.settle();
-        shard.trial.tick(now_ms + 10_000, now_ms + 10_000);
+        shard.rollouts.tick(now_ms + 10_000, now_ms + 10_000);
         shard.settle();
         assert!(shard.works_with(&sets[place]), "{place}");
     }
@@ -277,16 +277,16 @@ fn a_change_that_is_taken_back_is_over_in_shadow_and_in_charge() {
     shard.propose(0, &new);
     shard.settle();
     shard.propose(1_000, &old);
-    let changes = shard.trial.changes();
+    let changes = shard.rollouts.changes();
     assert!(changes.len() == 1 && changes[0].kind == Kind::Discarded, "{changes:?}");
     assert!(changes[0].alert(0).is_none() && changes[0].refusal().is_none(), "that is what was asked for");
-    shard.trial.tick(20_000, 20_000);
+    shard.rollouts.tick(20_000, 20_000);
     shard.settle();
     assert!(shard.works_with(&old));
     // The change is undone, and then requested again.
     shard.propose(20_000, &new);
     shard.settle();
-    shard.trial.tick(30_000, 30_000);
+    shard.rollouts.tick(30_000, 30_000);
     shard.settle();
     assert!(shard.works_with(&new));
     shard.propose(31_000, &old);
@@ -313,7 +313,7 @@ fn what_began_under_one_set_goes_on_under_the_next_and_back_again() {
     shard.propose(0, &new);
     shard.settle();
     (0..2).for_each(|_| assert!(shard.knock(1, 1).is_empty()));
-    shard.trial.tick(10_000, 10_000);
+    shard.rollouts.tick(10_000, 10_000);
     shard.settle();
     assert!(shard.works_with(&new));
     // The fourth event raises the alert, counting those that were seen in shadow.
@@ -366,7 +366,7 @@ proptest! {
                 }
                 Happening::Foretell(alerts) => {
                     let forecast = Forecasts::from([("knocks".into(), Forecast::of(alerts, 86_400_000))]);
-                    shard.trial.propose(now_ms, Arc::clone(&asked), Some(&forecast));
+                    shard.rollouts.propose(now_ms, Arc::clone(&asked), Some(&forecast));
                 }
                 Happening::Knock(door) => {
                     shard.knock(now_ms, door);
@@ -374,25 +374,25 @@ proptest! {
                 Happening::Tick(ms) => {
                     now_ms += ms;
                     shard.detector.step(now_ms, detection::engine::Input::Tick, &mut Vec::new());
-                    shard.trial.tick(now_ms, now_ms);
+                    shard.rollouts.tick(now_ms, now_ms);
                 }
                 Happening::Settle => {
                     shard.settle();
                 }
             }
-            let in_charge = shard.trial.in_charge().fingerprint();
-            prop_assert!(sets.iter().any(|set| set.fingerprint() == in_charge), "a set that was asked for is in charge");
-            prop_assert!(shard.trial.parts.len() <= 1, "what is tied to each other is one part");
+            let active = shard.rollouts.active().fingerprint();
+            prop_assert!(sets.iter().any(|set| set.fingerprint() == active), "a set that was asked for is in charge");
+            prop_assert!(shard.rollouts.parts.len() <= 1, "what is tied to each other is one part");
         }
         // From here on, only the forecast arrives and time passes.
         shard.propose(now_ms, &asked);
         for _ in 0..3 {
             now_ms += 100_000;
-            shard.trial.tick(now_ms, now_ms);
+            shard.rollouts.tick(now_ms, now_ms);
             shard.settle();
         }
-        let is_rejected = shard.trial.status(now_ms).rejected.is_some();
+        let is_rejected = shard.rollouts.status(now_ms).rejected.is_some();
         prop_assert!(is_rejected != shard.works_with(&asked));
-        prop_assert_eq!((shard.trial.phase(), shard.trial.beside.is_none()), ("steady", true));
+        prop_assert_eq!((shard.rollouts.phase(), shard.rollouts.secondary.is_none()), ("steady", true));
     }
 }

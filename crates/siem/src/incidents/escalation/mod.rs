@@ -1,4 +1,4 @@
-//! Escalation: pages people until somebody acknowledges an incident.
+//! Escalation: pages people until somebody acknowledges an incident. Start with [`task`]; the outbox sends the pages.
 
 pub(crate) mod policy;
 mod reach;

@@ -16,7 +16,6 @@ pub(crate) const VERSION: u32 = 1;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct PolicyDocument {
     pub(crate) version: u32,
-    /// The revision number.
     pub(crate) revision: u64,
     pub(crate) text: String,
     pub(crate) by: String,
@@ -30,7 +29,6 @@ impl PolicyDocument {
         format!("{PREFIX}{:016x}", u64::MAX - revision)
     }
 
-    /// Parses the document.
     pub fn config(&self) -> Result<EscalationConfig, Vec<incidents::escalation::PolicyError>> {
         incidents::escalation::parse("policy", self.text.as_bytes())
     }

@@ -2,7 +2,7 @@
 //! lost unnoticed.
 
 use incidents::escalation::{Channel, EscalationConfig, Policy};
-use pipeline::sink::{Notice, Sink, Topic};
+use pipeline::sink::{Notification, Sink, Topic};
 use replica::Node;
 use std::sync::Arc;
 
@@ -13,16 +13,16 @@ pub(crate) fn unreached(config: &EscalationConfig, sinks: &[Arc<dyn Sink>]) -> V
         for (target, channel) in config.reaches(policy) {
             let is_served = probes(policy, &channel)
                 .iter()
-                .all(|probe| sinks.iter().any(|sink| sink.calls_people() && sink.wants(probe)));
+                .all(|probe| sinks.iter().any(|sink| sink.can_page() && sink.wants(probe)));
             if !is_served {
-                found.push((policy.name.to_string(), format!("{target} by {}", way(&channel))));
+                found.push((policy.name.to_string(), format!("{target} by {}", channel_name(&channel))));
             }
         }
     }
     found
 }
 
-fn way(channel: &Channel) -> &'static str {
+fn channel_name(channel: &Channel) -> &'static str {
     match channel {
         Channel::Email { .. } => "mail",
         Channel::Webhook { .. } => "webhook",
@@ -30,11 +30,11 @@ fn way(channel: &Channel) -> &'static str {
 }
 
 /// Returns sample notifications with the lowest severity of a policy, one for each tenant that it names.
-fn probes(policy: &Policy, channel: &Channel) -> Vec<Notice> {
+fn probes(policy: &Policy, channel: &Channel) -> Vec<Notification> {
     let everyone = [Arc::from("")];
     let tenants = if policy.tenants.is_empty() { &everyone[..] } else { &policy.tenants };
-    let (to, receiver) = reached(channel);
-    let probe = |tenant: &Arc<str>| Notice {
+    let (to, receiver) = recipients(channel);
+    let probe = |tenant: &Arc<str>| Notification {
         key: "page/probe".to_owned(),
         topic: Topic::Page,
         tenant: tenant.to_string(),
@@ -59,9 +59,8 @@ pub(super) fn observe(node: &Node, sinks: &[Arc<dyn Sink>], config: &EscalationC
     }
 }
 
-/// Returns the e-mail addresses that a channel reaches, and the receiver for the notification's body if it is a
-/// webhook.
-pub(super) fn reached(channel: &Channel) -> (Vec<String>, serde_json::Value) {
+/// Returns a notification's `to` for a mail channel, and the `receiver` member of its body for a webhook.
+pub(super) fn recipients(channel: &Channel) -> (Vec<String>, serde_json::Value) {
     match channel {
         Channel::Email { address } => (vec![address.to_string()], serde_json::Value::Null),
         Channel::Webhook { name, url } => (Vec::new(), serde_json::json!({"name": name, "url": url})),
@@ -76,7 +75,7 @@ mod tests {
 
     struct Takes {
         calls: bool,
-        wants: fn(&Notice) -> bool,
+        wants: fn(&Notification) -> bool,
     }
 
     #[async_trait]
@@ -84,18 +83,18 @@ mod tests {
         fn name(&self) -> &'static str {
             "takes"
         }
-        fn wants(&self, notice: &Notice) -> bool {
+        fn wants(&self, notice: &Notification) -> bool {
             (self.wants)(notice)
         }
-        fn calls_people(&self) -> bool {
+        fn can_page(&self) -> bool {
             self.calls
         }
-        async fn deliver(&self, notices: &[Notice]) -> (usize, Result<(), Refused>) {
+        async fn deliver(&self, notices: &[Notification]) -> (usize, Result<(), Refused>) {
             (notices.len(), Ok(()))
         }
     }
 
-    fn found(calls: bool, wants: fn(&Notice) -> bool) -> Vec<String> {
+    fn found(calls: bool, wants: fn(&Notification) -> bool) -> Vec<String> {
         let text = "version = 1\n[[webhook]]\nname = \"pager\"\nurl = \"https://pager.example\"\n\
             [[person]]\nlogin = \"ann\"\nemail = \"ann@example.org\"\n\
             [[policy]]\nname = \"all\"\nseverity_min = \"medium\"\nfallback = [\"webhook:pager\"]\n\

@@ -7,15 +7,13 @@ use crate::permission::{may_manage, may_see};
 use api::ApiResult;
 use api::problem::{Problem, Violation};
 use api::types::{
-    ApplyPolicy, Caller, EscalationList, EscalationView, Etag, OnCallList, OnCallView, PolicyView, Precondition,
+    ApplyPolicy, EscalationList, EscalationView, Etag, OnCallList, OnCallView, PolicyView, Precondition, Who,
 };
-use identity::Session;
 use incidents::escalation::{EscalationConfig, Run, Standing, Stop};
 use machine::command::Condition;
 use machine::control::platform;
 use machine::draft::AuditDraft;
 
-/// The highest number of warnings in a response.
 const WARNINGS_MAX: usize = 100;
 /// The highest number of escalations in a response.
 const SHOWN_MAX: usize = 500;
@@ -36,9 +34,8 @@ impl PolicyDocument {
 }
 
 impl Incidents {
-    /// Returns the current escalation policy.
-    pub async fn escalation_policy(&self, caller: &Caller, session: &Session) -> ApiResult<PolicyView> {
-        may_see(&self.node, caller, session, "escalation/policy").await?;
+    pub async fn escalation_policy(&self, who: &Who) -> ApiResult<PolicyView> {
+        may_see(&self.node, who, "escalation/policy").await?;
         policy_document(&self.node)?.ok_or(Problem::not_found("policy"))?.view(self)
     }
 
@@ -46,20 +43,19 @@ impl Incidents {
     /// existing policy needs a precondition.
     pub async fn apply_escalation_policy(
         &self,
-        caller: &Caller,
-        session: &Session,
+        who: &Who,
         request: ApplyPolicy,
         precondition: Precondition,
     ) -> ApiResult<PolicyView> {
         let what = "escalation/policy";
-        may_manage(&self.node, caller, session, what).await?;
-        let done = self.replace_policy(caller, session, request, precondition).await;
-        self.node.audit_refusal(caller, session, audit::Action::EscalationPolicy, what.to_owned(), done).await
+        may_manage(&self.node, who, what).await?;
+        let done = self.replace_policy(who, request, precondition).await;
+        self.node.audit_refusal(who, audit::Action::EscalationPolicy, what.to_owned(), done).await
     }
 
     /// Lists who is on call at a time; now if `at_ms` is `None`.
-    pub async fn on_call(&self, caller: &Caller, session: &Session, at_ms: Option<u64>) -> ApiResult<OnCallList> {
-        may_see(&self.node, caller, session, "escalation/on-call").await?;
+    pub async fn on_call(&self, who: &Who, at_ms: Option<u64>) -> ApiResult<OnCallList> {
+        may_see(&self.node, who, "escalation/on-call").await?;
         let at_ms = at_ms.unwrap_or_else(|| self.node.world.clock.wall_ms());
         let config = match policy_document(&self.node)? {
             Some(document) => document.config().unwrap_or_default(),
@@ -77,9 +73,8 @@ impl Incidents {
         Ok(OnCallList { at_ms, schedules: schedules.collect() })
     }
 
-    /// Lists the escalations of incidents.
-    pub async fn escalations(&self, caller: &Caller, session: &Session) -> ApiResult<EscalationList> {
-        may_see(&self.node, caller, session, "escalations").await?;
+    pub async fn escalations(&self, who: &Who) -> ApiResult<EscalationList> {
+        may_see(&self.node, who, "escalations").await?;
         let runs = self.node.json_records::<Run>(platform::ESCALATIONS, "")?;
         let mut runs: Vec<Run> = runs.into_iter().map(|(_, _, run)| run).collect();
         runs.sort_by_key(|run| {
@@ -91,30 +86,30 @@ impl Incidents {
 
     async fn replace_policy(
         &self,
-        caller: &Caller,
-        session: &Session,
+        who: &Who,
         request: ApplyPolicy,
         precondition: Precondition,
     ) -> ApiResult<PolicyView> {
-        let known = policy_document(&self.node)?.map_or(0, |document| document.revision);
-        let is_known = |tags: &[Etag]| tags.iter().any(|tag| tag.as_str() == known.to_string());
+        // Revisions count from 1, so 0 means that there is no policy yet.
+        let current = policy_document(&self.node)?.map_or(0, |document| document.revision);
+        let is_current = |tags: &[Etag]| tags.iter().any(|tag| tag.as_str() == current.to_string());
         let holds = match &precondition {
-            Precondition::Unstated if known > 0 => return Err(Problem::PreconditionRequired),
+            Precondition::Unstated if current > 0 => return Err(Problem::PreconditionRequired),
             Precondition::Unstated => true,
-            Precondition::Exists => known > 0,
-            Precondition::Absent => known == 0,
-            Precondition::Matches(tags) => known > 0 && is_known(tags),
-            Precondition::Differs(tags) => !is_known(tags),
-            Precondition::ExistsOtherwise(tags) => known > 0 && !is_known(tags),
+            Precondition::Exists => current > 0,
+            Precondition::Absent => current == 0,
+            Precondition::Matches(tags) => current > 0 && is_current(tags),
+            Precondition::Differs(tags) => !is_current(tags),
+            Precondition::ExistsOtherwise(tags) => current > 0 && !is_current(tags),
         };
         if !holds {
             return Err(Problem::PreconditionFailed { operation: None });
         }
         let document = PolicyDocument {
             version: VERSION,
-            revision: known + 1,
+            revision: current + 1,
             text: request.text,
-            by: session.account().login.as_str().to_owned(),
+            by: who.session.account().login.as_str().to_owned(),
             at_ms: self.node.now_ms(),
             why: request.why,
         };
@@ -126,7 +121,7 @@ impl Incidents {
             Problem::Invalid { violations: errors.iter().map(violation).collect() }
         })?;
         let resource = Some(format!("escalation/policy/{}", document.revision));
-        let draft = AuditDraft { resource, ..self.node.draft(caller, session, audit::Action::EscalationPolicy) };
+        let draft = AuditDraft { resource, ..self.node.draft(who, audit::Action::EscalationPolicy) };
         let key = PolicyDocument::key(document.revision);
         // A concurrent change uses the same key, so that only one of them succeeds.
         match self.node.keep_json(platform::POLICIES, key, Condition::BeAbsent, &document, draft).await {

@@ -3,20 +3,23 @@
 //! There are no timers that could be lost: the due steps are a function of the policy, the incident and the time. The
 //! state of an escalation, the notifications of its next step and their entries in the incident's history are stored
 //! atomically under the lease. Only stored notifications are sent. The next leaseholder continues from the records.
+//!
+//! A `Run` is the stored state of one incident's escalation, and its `Standing` says whether it goes on. Reminders are
+//! pages about an incident's legal reporting deadlines (its `clocks`), and are independent of runs.
 
 use super::policy::{active_mutes, policy_document};
-use super::reach::{self, reached};
+use super::reach::{self, recipients};
 use crate::incidents::cache::Cache;
 use crate::incidents::change_log;
-use crate::incidents::outbox::page::{self, Call as CallRecord, PAGE};
-use crate::incidents::tickets::stored::untold_tickets;
+use crate::incidents::outbox::page::{self, PAGE, PageRecord};
+use crate::incidents::tickets::stored::unsent_tickets;
 use api::ApiResult;
 use api::problem::Problem;
 use async_trait::async_trait;
 use detection::{IncidentId, NotificationId, entity};
 use incidents::breach::{Clock, ClockState};
 use incidents::escalation::{
-    Advance, Channel, EscalationConfig, Mark, Notification, Reminder, Run, Standing, State, Stop, advance, remind,
+    Advance, Channel, DuePage, EscalationConfig, Mark, Reminder, Run, Standing, State, Stop, advance, remind,
 };
 use incidents::mute::{Mute, quiet_until_ms};
 use incidents::risk::Weights;
@@ -25,7 +28,7 @@ use machine::command::Condition;
 use machine::control::platform;
 use model::duration::format as span;
 use model::{RegionId, TenantId, VersionVector};
-use pipeline::sink::{Notice, Sink, Topic};
+use pipeline::sink::{Notification, Sink, Topic};
 use replica::Node;
 use replica::audit_log::record::draft;
 use replica::leases::handle::{LeaseHandle, LeaseLost, LeasedTask};
@@ -37,13 +40,12 @@ use std::time::Duration;
 
 /// The author of these entries in the history of incidents.
 const BY: &str = "escalation";
-/// The maximum time between two checks.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// The minimum time between two checks.
-const LOOK_AFTER: Duration = Duration::from_millis(200);
+/// The maximum and the minimum time between two checks.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(200);
 /// The time for which a region leaves an incident to the region that opened it, before it pages people itself. Both use
 /// the same deduplication keys.
-const ELSEWHERE_WAIT_MS: u64 = 120_000;
+const OTHER_REGION_DELAY_MS: u64 = 120_000;
 /// The interval at which tickets are checked for concurrent changes of several regions.
 const TICKETS_EVERY_MS: u64 = 10_000;
 /// The maximum number of reminders in one transaction, below its limits for operations and bytes.
@@ -51,7 +53,6 @@ const REMINDERS_AT_ONCE: usize = 32;
 /// The maximum number of entities that a notification names.
 const NAMED_MAX: usize = 8;
 
-/// The leased task that pages people.
 pub struct Escalation {
     pub(crate) cache: Arc<Cache>,
     pub(crate) sinks: Vec<Arc<dyn Sink>>,
@@ -64,21 +65,21 @@ impl LeasedTask for Escalation {
     }
 
     async fn work(&self, mut lease: LeaseHandle) -> LeaseLost {
-        let mut watch = Watch::default();
-        let mut tickets = 0u64;
+        let mut planner = Planner::default();
+        let mut tickets_due_ms = 0u64;
         let _gauges = Gauges(Arc::clone(&lease.node.metrics));
         loop {
-            let Ok(wait) = watch.turn(self, &mut lease).await else { return LeaseLost };
+            let Ok(wait) = planner.run_due(self, &mut lease).await else { return LeaseLost };
             let now_ms = lease.node.now_ms();
-            if now_ms >= tickets {
-                tickets = now_ms.saturating_add(TICKETS_EVERY_MS);
-                if tell_tickets(&self.cache, &mut lease).await.is_err() {
+            if now_ms >= tickets_due_ms {
+                tickets_due_ms = now_ms.saturating_add(TICKETS_EVERY_MS);
+                if notify_tickets(&self.cache, &mut lease).await.is_err() {
                     return LeaseLost;
                 }
             }
             // During a flood of alerts, incidents are checked at intervals and not after each alert.
-            tokio::time::sleep(LOOK_AFTER).await;
-            change_log::more(&lease.node, wait.min(lease.node.world.until_beat(LOOK_EVERY))).await;
+            tokio::time::sleep(POLL_INTERVAL_MIN).await;
+            change_log::wait_for_changes(&lease.node, wait.min(lease.node.world.until_beat(POLL_INTERVAL))).await;
         }
     }
 }
@@ -94,9 +95,9 @@ impl Drop for Gauges {
     }
 }
 
-/// The state between two checks. It only saves work.
+/// A cache between two checks: planning is skipped until the records differ from `read_at`, or `next_ms` is reached.
 #[derive(Default)]
-struct Watch {
+struct Planner {
     read_at: Option<VersionVector>,
     next_ms: u64,
     /// The escalation policies and their revision.
@@ -109,8 +110,8 @@ pub(crate) fn weights(config: &EscalationConfig) -> Weights {
     Weights { assets: config.assets.clone(), half_life_ms: config.half_life_ms.unwrap_or(usual.half_life_ms), ..usual }
 }
 
-/// The properties of an incident that are needed to page people about it.
-struct Call {
+/// An incident that may need pages, with the properties that they show.
+struct Candidate {
     state: State,
     opened_in: Option<RegionId>,
     title: String,
@@ -118,21 +119,22 @@ struct Call {
     alerts: usize,
 }
 
-/// A step and its notifications.
-type Called = (Step, Vec<Notice>);
+/// A step, and its pages as the outbox sends them.
+type PlannedStep = (Step, Vec<Notification>);
 
 /// The changes of one step, which are stored atomically.
 struct Step {
     run: Run,
-    was: Option<Standing>,
-    notifications: Vec<Notification>,
-    /// The targets that no sink notified in time.
-    untold: Vec<String>,
+    /// The standing of the stored run, if there is one.
+    previous: Option<Standing>,
+    notifications: Vec<DuePage>,
+    /// The targets of earlier pages that no sink accepted in time.
+    missed: Vec<String>,
 }
 
-impl Watch {
-    /// Does what is due. Returns how long to wait, unless something changes before.
-    async fn turn(&mut self, task: &Escalation, lease: &mut LeaseHandle) -> Result<Duration, LeaseLost> {
+impl Planner {
+    /// Stores the due steps and reminders. Returns how long to wait, unless something changes before.
+    async fn run_due(&mut self, task: &Escalation, lease: &mut LeaseHandle) -> Result<Duration, LeaseLost> {
         let node = Arc::clone(&lease.node);
         let now_ms = node.now_ms();
         // Read before the records, which are therefore at least as new.
@@ -140,82 +142,89 @@ impl Watch {
         if self.read_at.as_ref() != Some(&vector) || now_ms >= self.next_ms {
             match self.plan(task, &node, now_ms).await {
                 Ok((steps, reminders, next_ms)) => {
-                    let mut is_whole = true;
+                    let mut all_stored = true;
                     for step in steps {
-                        is_whole &= store(&task.cache, lease, step).await?;
+                        all_stored &= store(&task.cache, lease, step).await?;
                     }
                     for reminders in reminders {
                         store_reminders(lease, reminders).await?;
                     }
                     // If a step was not stored, everything is planned again from the current state.
-                    (self.read_at, self.next_ms) = (Some(vector).filter(|_| is_whole), next_ms);
+                    (self.read_at, self.next_ms) = (Some(vector).filter(|_| all_stored), next_ms);
                 }
                 Err(problem) => {
                     tracing::error!(%problem, "nobody can be paged: the incidents cannot be read");
-                    return Ok(LOOK_EVERY);
+                    return Ok(POLL_INTERVAL);
                 }
             }
         }
         let left_ms = self.next_ms.saturating_sub(node.now_ms());
-        Ok(Duration::from_millis(left_ms).min(LOOK_EVERY))
+        Ok(Duration::from_millis(left_ms).min(POLL_INTERVAL))
     }
 
-    /// Returns the due steps of all incidents, the due reminders of each incident, and the latest time of the next
-    /// check.
+    /// Returns the due steps, the due reminders of each incident, and the time at which the next one is due.
     async fn plan(
         &mut self,
         task: &Escalation,
         node: &Node,
         now_ms: u64,
-    ) -> ApiResult<(Vec<Called>, Vec<Vec<Notice>>, u64)> {
+    ) -> ApiResult<(Vec<PlannedStep>, Vec<Vec<Notification>>, u64)> {
         let config = self.policy(node, &task.sinks)?;
         let (mutes, weights) = (active_mutes(node)?, config.has_conditions().then(|| weights(config)));
         let runs = node.json_records::<Run>(platform::ESCALATIONS, "")?;
         let runs: BTreeMap<IncidentId, Run> = runs.into_iter().map(|(_, _, run)| (run.incident, run)).collect();
-        let calls = task.cache.look(|engine| {
+        // Collect the reminders, and the incidents that may need a step: those that nobody has acknowledged, ended or
+        // merged (`stop`), and those whose stored run has yet to be stopped.
+        let candidates = task.cache.look(|engine| {
             observe(node, config, engine.iter(), now_ms);
             let is_running = |id| runs.get(&id).is_some_and(|run| !matches!(run.standing, Standing::Stopped(_)));
-            let calls = engine.iter().map(|incident| Call::of(incident, (&mutes[..], weights.as_ref()), now_ms));
-            let calls = calls.filter(|call| call.state.stop.is_none() || is_running(call.state.incident));
+            let all = engine.iter().map(|incident| Candidate::of(incident, (&mutes[..], weights.as_ref()), now_ms));
+            let candidates = all.filter(|item| item.state.stop.is_none() || is_running(item.state.incident));
             let reminded = engine.iter().filter(|incident| incident.merged_into.is_none());
             let reminded = reminded.map(|incident| (incident, wait_ms(node, opened_in(incident))));
             let (mut reminders, mut next) = (Vec::new(), u64::MAX);
             for (incident, wait_ms) in reminded {
                 let (due, next_ms) = remind(config, incident, now_ms.saturating_sub(wait_ms));
-                reminders.push(due.iter().map(|one| reminder(incident, one)).collect::<Vec<Notice>>());
+                reminders.push(due.iter().map(|one| reminder(incident, one)).collect::<Vec<Notification>>());
                 next = next.min(next_ms.map_or(u64::MAX, |next_ms| next_ms.saturating_add(wait_ms)));
             }
-            (calls.collect::<Vec<Call>>(), reminders, next)
+            (candidates.collect::<Vec<Candidate>>(), reminders, next)
         });
-        let (calls, mut reminders, mut next) = calls.await?;
-        let is_new =
-            |notice: &Notice| !matches!(node.json_record::<Notice>(platform::NOTICES, &notice.key), Ok(Some(_)));
-        reminders.iter_mut().for_each(|of_incident| of_incident.retain(is_new));
-        let mut steps: Vec<(Step, Call)> = Vec::new();
-        for call in calls {
-            let wait_ms = wait_ms(node, call.opened_in);
+        let (candidates, mut reminders, mut next) = candidates.await?;
+        // Drop the reminders that are stored already.
+        let is_new = |reminder: &Notification| {
+            !matches!(node.json_record::<Notification>(platform::NOTICES, &reminder.key), Ok(Some(_)))
+        };
+        reminders.iter_mut().for_each(|due| due.retain(is_new));
+        let mut steps: Vec<(Step, Candidate)> = Vec::new();
+        for item in candidates {
+            let wait_ms = wait_ms(node, item.opened_in);
+            // The delay is implemented by evaluating the incident at an earlier time.
             let now_ms = now_ms.saturating_sub(wait_ms);
-            let stored = runs.get(&call.state.incident);
-            let heard = stored.map(|run| run.heard(now_ms, |id| is_told(node, id)));
-            let (known, late) = heard.map_or((None, Vec::new()), |(run, late)| (Some(run), late));
-            let Advance { run, notifications, next_ms } = advance(known.as_ref(), config, &call.state, now_ms);
+            let stored = runs.get(&item.state.incident);
+            // `heard` stops waiting for pages that have an outcome or have timed out, and returns the latter as `late`.
+            let updated = stored.map(|run| run.heard(now_ms, |id| has_outcome(node, id)));
+            let (known, late) = updated.map_or((None, Vec::new()), |(run, late)| (Some(run), late));
+            let Advance { run, notifications, next_ms } = advance(known.as_ref(), config, &item.state, now_ms);
             next = next.min(next_ms.map_or(u64::MAX, |next_ms| next_ms.saturating_add(wait_ms)));
+            // There is a step to store if `advance` has changed the run, or else if `heard` has.
             if let Some(run) = run.or_else(|| known.filter(|known| Some(known) != stored)) {
                 let is_over = matches!(run.standing, Standing::Stopped(_));
-                let untold = late.iter().filter(|_| !is_over).map(|id| target_of(node, *id)).collect();
-                steps.push((Step { run, was: stored.map(|known| known.standing), notifications, untold }, call));
+                let missed = late.iter().filter(|_| !is_over).map(|id| target_of(node, *id)).collect();
+                steps.push((Step { run, previous: stored.map(|known| known.standing), notifications, missed }, item));
             }
         }
+        // Each page says how many go to its channel at once, so that the outbox can combine them.
         let mut together: BTreeMap<&Channel, usize> = BTreeMap::new();
         for one in steps.iter().flat_map(|(step, _)| &step.notifications) {
             *together.entry(&one.channel).or_default() += 1;
         }
-        let told = |(step, call): &(Step, Call)| {
-            let notice = |one: &Notification| notice(call, one, together.get(&one.channel).copied().unwrap_or(1));
-            step.notifications.iter().map(notice).collect()
+        let pages_of = |(step, item): &(Step, Candidate)| {
+            let page = |one: &DuePage| page_notification(item, one, together.get(&one.channel).copied().unwrap_or(1));
+            step.notifications.iter().map(page).collect()
         };
-        let notices: Vec<Vec<Notice>> = steps.iter().map(told).collect();
-        Ok((steps.into_iter().map(|(step, _)| step).zip(notices).collect(), reminders, next))
+        let pages: Vec<Vec<Notification>> = steps.iter().map(pages_of).collect();
+        Ok((steps.into_iter().map(|(step, _)| step).zip(pages).collect(), reminders, next))
     }
 
     /// Returns the escalation policies that were applied last. Without any, nobody is paged.
@@ -239,24 +248,22 @@ impl Watch {
 }
 
 /// Returns whether the outcome of a notification is known: accepted, permanently rejected or withdrawn.
-fn is_told(node: &Node, id: NotificationId) -> bool {
-    matches!(node.json_record::<CallRecord>(platform::CALLS, &format!("{PAGE}{id}")), Ok(Some(_)))
+fn has_outcome(node: &Node, id: NotificationId) -> bool {
+    matches!(node.json_record::<PageRecord>(platform::CALLS, &format!("{PAGE}{id}")), Ok(Some(_)))
 }
 
-/// Returns the outcome of a notification as one word.
 pub(crate) fn outcome(node: &Node, id: NotificationId) -> &'static str {
-    let call = node.json_record::<CallRecord>(platform::CALLS, &format!("{PAGE}{id}"));
-    call.ok().flatten().map_or("waits", |(_, call)| call.outcome())
+    let record = node.json_record::<PageRecord>(platform::CALLS, &format!("{PAGE}{id}"));
+    record.ok().flatten().map_or("waits", |(_, record)| record.outcome())
 }
 
-/// Returns the target of a notification.
 fn target_of(node: &Node, id: NotificationId) -> String {
-    let notice = node.json_record::<Notice>(platform::NOTICES, &format!("{PAGE}{id}"));
-    notice.ok().flatten().map(|(_, notice)| page::target(&notice)).unwrap_or_default()
+    let found = node.json_record::<Notification>(platform::NOTICES, &format!("{PAGE}{id}"));
+    found.ok().flatten().map(|(_, notification)| page::target(&notification)).unwrap_or_default()
 }
 
-impl Call {
-    /// Computes the risk only if weights are given.
+impl Candidate {
+    /// Computes the incident's risk only if weights are given.
     fn of(incident: &Incident, (mutes, weights): (&[Mute], Option<&Weights>), now_ms: u64) -> Self {
         let state = weights.map_or_else(|| State::of(incident), |weights| State::at(incident, weights, now_ms));
         let state = State { quiet_until_ms: quiet_until_ms(incident, mutes, now_ms), ..state };
@@ -274,38 +281,36 @@ fn opened_in(incident: &Incident) -> Option<RegionId> {
     incident.history.first().map(|entry| entry.change.region)
 }
 
-/// Returns by how much this region delays its steps for an incident, in milliseconds. The region that opened it does
-/// not wait.
+/// Returns the delay of this region's steps for an incident. The region that opened it has none.
 fn wait_ms(node: &Node, opened_in: Option<RegionId>) -> u64 {
-    if opened_in.is_some_and(|region| region != node.region.id) { ELSEWHERE_WAIT_MS } else { 0 }
+    if opened_in.is_some_and(|region| region != node.region.id) { OTHER_REGION_DELAY_MS } else { 0 }
 }
 
-/// Stores a step: the escalation's state, its notifications and their entries in the incident's history. Stores nothing
-/// if people have stopped or resumed the escalation since the step was planned. Returns `false` if the step must be
-/// planned again.
-async fn store(cache: &Cache, lease: &mut LeaseHandle, (step, notices): Called) -> Result<bool, LeaseLost> {
+/// Stores a step: the escalation's state, its pages and their entries in the incident's history. Stores nothing and
+/// returns `false` if people have stopped or resumed the escalation meanwhile: the step must then be planned again.
+async fn store(cache: &Cache, lease: &mut LeaseHandle, (step, pages): PlannedStep) -> Result<bool, LeaseLost> {
     let node = Arc::clone(&lease.node);
     let id = step.run.incident;
     let draft = draft(&node, audit::Action::EscalationStep, format!("escalations/{id}"));
     let run = put(platform::ESCALATIONS, id.to_string(), Condition::Nothing, &step.run, format!("escalations/{id}"));
-    let notices = notices.iter().map(|notice| {
+    let pages = pages.iter().map(|page| {
         // Another region may have stored the notification already. It is then left unchanged.
-        put(platform::NOTICES, notice.key.clone(), Condition::BeAbsent, notice, notice.key.clone())
+        put(platform::NOTICES, page.key.clone(), Condition::BeAbsent, page, page.key.clone())
     });
-    let operations: ApiResult<Vec<_>> = std::iter::once(run).chain(notices).collect();
+    let operations: ApiResult<Vec<_>> = std::iter::once(run).chain(pages).collect();
     let Ok(operations) = operations else { return Ok(true) };
-    let told = step.notifications.iter().map(|one| Input::Command {
+    let notified = step.notifications.iter().map(|one| Input::Command {
         incident: id,
         by: BY.into(),
         why: None,
         seen: None,
         command: IncidentCommand::Notified {
             notification: one.id,
-            target: page::named(&one.target, one.person.as_deref()),
+            target: page::target_name(&one.target, one.person.as_deref()),
         },
     });
-    let untold = step.untold.iter().map(|target| page::of_incident(id, BY, target.clone(), "no sink took it in time"));
-    let inputs: Vec<Input> = told.chain(untold).collect();
+    let missed = step.missed.iter().map(|target| page::not_notified(id, BY, target.clone(), "no sink took it in time"));
+    let inputs: Vec<Input> = notified.chain(missed).collect();
     let stops = matches!(step.run.standing, Standing::Stopped(_));
     let is_as_planned =
         |engine: &IncidentEngine| engine.get(id).is_some_and(|now| State::of(now).stop.is_some() == stops);
@@ -321,29 +326,29 @@ async fn store(cache: &Cache, lease: &mut LeaseHandle, (step, notices): Called) 
 fn count(node: &Node, step: &Step) {
     let (pages, id) = (&node.metrics.pages, step.run.incident);
     pages.with_label_values(&["queued"]).inc_by(step.notifications.len() as u64);
-    pages.with_label_values(&["untold"]).inc_by(step.untold.len() as u64);
-    for target in &step.untold {
+    pages.with_label_values(&["untold"]).inc_by(step.missed.len() as u64);
+    for target in &step.missed {
         tracing::error!(incident = %id, target_of_call = target, "no sink accepted a page in time");
     }
-    let was_running = step.was.is_some_and(|was| !matches!(was, Standing::Stopped(_)));
+    let was_running = step.previous.is_some_and(|previous| !matches!(previous, Standing::Stopped(_)));
     if was_running && step.run.standing == Standing::Stopped(Stop::Acknowledged) {
         pages.with_label_values(&["acknowledged"]).inc();
     }
     // Nobody has acknowledged, whether or not there is a fallback.
-    if step.run.standing == Standing::Exhausted && step.was != Some(Standing::Exhausted) {
+    if step.run.standing == Standing::Exhausted && step.previous != Some(Standing::Exhausted) {
         tracing::error!(incident = %id, "all escalation steps are over and nobody has acknowledged");
         pages.with_label_values(&["exhausted"]).inc();
     }
 }
 
 /// Stores notifications about tickets that two regions changed at the same time.
-async fn tell_tickets(cache: &Cache, lease: &mut LeaseHandle) -> Result<(), LeaseLost> {
+async fn notify_tickets(cache: &Cache, lease: &mut LeaseHandle) -> Result<(), LeaseLost> {
     let node = Arc::clone(&lease.node);
     if node.cluster.regions.len() == 1 {
         return Ok(());
     }
-    let notices = untold_tickets(cache).await.unwrap_or_default();
-    for one in notices {
+    let notifications = unsent_tickets(cache).await.unwrap_or_default();
+    for one in notifications {
         let Ok(operation) = put(platform::NOTICES, one.key.clone(), Condition::BeAbsent, &one, one.key.clone()) else {
             continue;
         };
@@ -354,11 +359,12 @@ async fn tell_tickets(cache: &Cache, lease: &mut LeaseHandle) -> Result<(), Leas
 }
 
 /// Stores the due reminders of an incident. Each has a fixed key and is therefore sent only once.
-async fn store_reminders(lease: &mut LeaseHandle, reminders: Vec<Notice>) -> Result<(), LeaseLost> {
+async fn store_reminders(lease: &mut LeaseHandle, reminders: Vec<Notification>) -> Result<(), LeaseLost> {
     let node = Arc::clone(&lease.node);
     // A transaction has a size limit, and the reminders of one incident must not block those of others.
     for some in reminders.chunks(REMINDERS_AT_ONCE) {
-        let put = |one: &Notice| put(platform::NOTICES, one.key.clone(), Condition::BeAbsent, one, one.key.clone());
+        let put =
+            |one: &Notification| put(platform::NOTICES, one.key.clone(), Condition::BeAbsent, one, one.key.clone());
         let operations: Vec<_> = some.iter().filter_map(|one| put(one).ok()).collect();
         let (count, draft) =
             (operations.len() as u64, draft(&node, audit::Action::EscalationStep, "escalations/reminders".to_owned()));
@@ -368,9 +374,8 @@ async fn store_reminders(lease: &mut LeaseHandle, reminders: Vec<Notice>) -> Res
     Ok(())
 }
 
-/// Returns the notification for a reminder.
-fn reminder(incident: &Incident, one: &Reminder) -> Notice {
-    let (to, receiver) = reached(&one.channel);
+fn reminder(incident: &Incident, one: &Reminder) -> Notification {
+    let (to, receiver) = recipients(&one.channel);
     let gone = match one.mark {
         Mark::Half => "half of the time to report is gone",
         Mark::ThreeQuarters => "three quarters of the time to report are gone",
@@ -389,7 +394,7 @@ fn reminder(incident: &Incident, one: &Reminder) -> Notice {
         "person": one.person,
         "receiver": receiver,
     });
-    Notice {
+    Notification {
         key: format!("reminder/{}", one.id),
         topic: Topic::Page,
         tenant: incident.tenant.to_string(),
@@ -401,23 +406,22 @@ fn reminder(incident: &Incident, one: &Reminder) -> Notice {
     }
 }
 
-/// Returns the notification for a page.
-fn notice(call: &Call, one: &Notification, together: usize) -> Notice {
-    let severity = call.state.severity;
+fn page_notification(candidate: &Candidate, one: &DuePage, together: usize) -> Notification {
+    let severity = candidate.state.severity;
     let within_ms = one.acknowledge_by_ms.saturating_sub(one.due_ms);
-    let urge = match within_ms {
+    let prompt = match within_ms {
         0 => "nobody has acknowledged".to_owned(),
         _ => format!("acknowledge within {}", span(within_ms)),
     };
-    let (to, receiver) = reached(&one.channel);
+    let (to, receiver) = recipients(&one.channel);
     let body = serde_json::json!({
         "incident": one.incident,
-        "title": call.title,
+        "title": candidate.title,
         "severity": severity.name(),
-        "tenant": call.state.tenant,
-        "cause": call.state.cause,
-        "alerts": call.alerts,
-        "entities": call.entities,
+        "tenant": candidate.state.tenant,
+        "cause": candidate.state.cause,
+        "alerts": candidate.alerts,
+        "entities": candidate.entities,
         "policy": one.policy,
         "round": one.round + 1,
         "step": one.step + 1,
@@ -428,13 +432,13 @@ fn notice(call: &Call, one: &Notification, together: usize) -> Notice {
         "due_ms": one.due_ms,
         "acknowledge_by_ms": one.acknowledge_by_ms,
     });
-    Notice {
+    Notification {
         key: format!("{PAGE}{}", one.id),
         topic: Topic::Page,
-        tenant: call.state.tenant.to_string(),
+        tenant: candidate.state.tenant.to_string(),
         at_ms: one.due_ms,
         severity,
-        subject: format!("[{}] {}: {urge}", severity.name(), call.title),
+        subject: format!("[{}] {}: {prompt}", severity.name(), candidate.title),
         to,
         body: body.to_string(),
     }

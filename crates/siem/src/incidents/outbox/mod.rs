@@ -1,4 +1,4 @@
-//! Notifications to sinks, each delivered at least once.
+//! Notifications to sinks, each delivered at least once. Start with [`task`]; `queue` decides on order and retries.
 
 pub(crate) mod page;
 mod queue;

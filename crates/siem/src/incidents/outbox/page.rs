@@ -8,25 +8,23 @@ use api::ApiResult;
 use detection::IncidentId;
 use incidents::breach::ClockKind;
 use incidents::escalation::{State, Stop};
-use incidents::{IncidentCommand as Said, IncidentEngine, Input};
+use incidents::{IncidentCommand, IncidentEngine, Input};
 use machine::command::{Condition, RecordOperation};
 use machine::control::platform;
-use pipeline::sink::Notice;
+use pipeline::sink::Notification;
 use replica::platform::put;
 use serde::{Deserialize, Serialize};
 
-/// The current version of the stored format.
 const VERSION: u32 = 1;
 /// The author of these entries in the history of incidents.
 const BY: &str = "outbox";
 /// The longest reason in the history in characters.
 const REASON_CHARACTERS_MAX: usize = 300;
 /// The minimum number of simultaneous pages to the same contact that are combined into one.
-const CROWD_MIN: usize = 4;
+const BURST_MIN: usize = 4;
 /// The key prefix of pages about an incident. The notification's id follows.
 pub(crate) const PAGE: &str = "page/";
 
-/// The outcome of a page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Outcome {
@@ -40,15 +38,14 @@ pub(crate) enum Outcome {
 
 /// The outcome of a page as it is stored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Call {
+pub(crate) struct PageRecord {
     version: u32,
     sink: String,
     outcome: Outcome,
     at_ms: u64,
 }
 
-impl Call {
-    /// Returns the outcome as one word.
+impl PageRecord {
     pub(crate) const fn outcome(&self) -> &'static str {
         match self.outcome {
             Outcome::Taken => "taken",
@@ -58,9 +55,9 @@ impl Call {
     }
 
     /// Returns the operation that stores the outcome.
-    pub fn put(notice: &Notice, sink: &str, outcome: Outcome, at_ms: u64) -> ApiResult<RecordOperation> {
-        let call = Self { version: VERSION, sink: sink.to_owned(), outcome, at_ms };
-        put(platform::CALLS, notice.key.clone(), Condition::Nothing, &call, format!("sinks/{sink}/{}", notice.key))
+    pub fn put(page: &Notification, sink: &str, outcome: Outcome, at_ms: u64) -> ApiResult<RecordOperation> {
+        let record = Self { version: VERSION, sink: sink.to_owned(), outcome, at_ms };
+        put(platform::CALLS, page.key.clone(), Condition::Nothing, &record, format!("sinks/{sink}/{}", page.key))
     }
 }
 
@@ -83,21 +80,23 @@ struct Body {
     subject: String,
 }
 
-fn body(notice: &Notice) -> Option<Body> {
-    serde_json::from_str(&notice.body).ok()
+fn body(page: &Notification) -> Option<Body> {
+    serde_json::from_str(&page.body).ok()
 }
 
-/// Returns the reason why a page is no longer wanted, or `None` if it still is.
-pub(super) fn unwanted<'a>(
+/// Returns the reason why a page is no longer wanted, or `None` if it still is. `others` are the queued pages.
+pub(super) fn obsolete_reason<'a>(
     engine: &IncidentEngine,
-    notice: &Notice,
-    mut others: impl Iterator<Item = &'a Notice>,
+    page: &Notification,
+    mut others: impl Iterator<Item = &'a Notification>,
 ) -> Option<String> {
-    let call = body(notice)?;
-    let incident = engine.incidents().get(call.incident)?;
-    if let Some(kind) = call.clock {
+    let fields = body(page)?;
+    let incident = engine.incidents().get(fields.incident)?;
+    // A reminder is wanted while its deadline is open. Any other page is wanted until the escalation stops, or until a
+    // later page about the same incident waits for the same contact.
+    if let Some(kind) = fields.clock {
         let is_open =
-            incident.clocks.iter().any(|one| one.kind == kind && one.subject == call.subject && one.is_open());
+            incident.clocks.iter().any(|one| one.kind == kind && one.subject == fields.subject && one.is_open());
         return (!is_open).then(|| "the duty is met or does not exist any more".to_owned());
     }
     match State::of(incident).stop {
@@ -106,62 +105,60 @@ pub(super) fn unwanted<'a>(
         Some(Stop::Merged) => return Some("the incident went up in another in the meantime".to_owned()),
         None => {}
     }
-    let is_newer = |other: &Notice| {
-        let is_same_way = other.to == notice.to && other.key.starts_with(PAGE);
-        is_same_way
-            && other.at_ms > notice.at_ms
-            && body(other).is_some_and(|one| one.incident == call.incident && one.receiver == call.receiver)
+    let is_newer = |other: &Notification| {
+        let is_same_contact = other.to == page.to && other.key.starts_with(PAGE);
+        is_same_contact
+            && other.at_ms > page.at_ms
+            && body(other).is_some_and(|one| one.incident == fields.incident && one.receiver == fields.receiver)
     };
     others.any(is_newer).then(|| "a later call to the same waits".to_owned())
 }
 
 /// Returns the command that records in the incident's history that somebody was not notified.
-pub(super) fn not_told(notice: &Notice, reason: &str) -> Option<Input> {
-    Some(of_incident(body(notice)?.incident, BY, target(notice), reason))
+pub(super) fn not_sent(page: &Notification, reason: &str) -> Option<Input> {
+    Some(not_notified(body(page)?.incident, BY, target(page), reason))
 }
 
-/// See [`not_told`].
-pub(crate) fn of_incident(incident: IncidentId, by: &str, target: String, reason: &str) -> Input {
+/// Like [`not_sent`], for a given incident, author and target.
+pub(crate) fn not_notified(incident: IncidentId, by: &str, target: String, reason: &str) -> Input {
     let reason = reason.chars().filter(|c| !c.is_control()).take(REASON_CHARACTERS_MAX).collect();
-    let command = Said::NotNotified { target, reason };
+    let command = IncidentCommand::NotNotified { target, reason };
     Input::Command { incident, by: by.to_owned(), why: None, seen: None, command }
 }
 
-/// Returns the target of a page.
-pub(crate) fn target(notice: &Notice) -> String {
-    body(notice).map(|body| named(&body.target, body.person.as_deref())).unwrap_or_default()
+pub(crate) fn target(page: &Notification) -> String {
+    body(page).map(|body| target_name(&body.target, body.person.as_deref())).unwrap_or_default()
 }
 
 /// Returns a target, with the person on call if it is a schedule: `schedule:primary/ann`.
-pub(crate) fn named(target: &str, person: Option<&str>) -> String {
+pub(crate) fn target_name(target: &str, person: Option<&str>) -> String {
     match person {
         Some(person) if target.starts_with("schedule:") => format!("{target}/{person}"),
         _ => target.to_owned(),
     }
 }
 
-/// Returns the contact of a page, and how many pages to it were planned at the same time. Returns `None` if they are
-/// too few to be combined.
-pub(super) fn crowd(notice: &Notice) -> Option<(String, usize)> {
-    let call = notice.key.starts_with(PAGE).then(|| body(notice)).flatten()?;
-    (call.together >= CROWD_MIN).then(|| (format!("{:?} {}", notice.to, call.receiver), call.together))
+/// Returns a page's contact and the number of pages planned for it at once, or `None` if too few to be combined.
+pub(super) fn burst(page: &Notification) -> Option<(String, usize)> {
+    let fields = page.key.starts_with(PAGE).then(|| body(page)).flatten()?;
+    (fields.together >= BURST_MIN).then(|| (format!("{:?} {}", page.to, fields.receiver), fields.together))
 }
 
 /// Combines pages to the same contact: the most severe one, with a list of the others.
-pub(super) fn bundled(notices: &[Notice]) -> Option<Notice> {
-    let gravest = notices.iter().max_by_key(|notice| (notice.severity, std::cmp::Reverse(notice.at_ms)))?;
-    let mut body: serde_json::Value = serde_json::from_str(&gravest.body).ok()?;
-    let others = notices.iter().filter(|notice| notice.key != gravest.key);
-    let other = |notice: &Notice| {
-        let said: serde_json::Value = serde_json::from_str(&notice.body).unwrap_or_default();
-        let mut other = serde_json::Map::from_iter([("key".to_owned(), notice.key.as_str().into())]);
+pub(super) fn combine(pages: &[Notification]) -> Option<Notification> {
+    let most_severe = pages.iter().max_by_key(|page| (page.severity, std::cmp::Reverse(page.at_ms)))?;
+    let mut body: serde_json::Value = serde_json::from_str(&most_severe.body).ok()?;
+    let others = pages.iter().filter(|page| page.key != most_severe.key);
+    let other = |page: &Notification| {
+        let other_body: serde_json::Value = serde_json::from_str(&page.body).unwrap_or_default();
+        let mut other = serde_json::Map::from_iter([("key".to_owned(), page.key.as_str().into())]);
         for name in ["incident", "title", "severity", "tenant", "entities", "acknowledge_by_ms"] {
-            other.insert(name.to_owned(), said[name].clone());
+            other.insert(name.to_owned(), other_body[name].clone());
         }
         serde_json::Value::from(other)
     };
     body["also"] = others.clone().map(other).collect::<Vec<_>>().into();
-    let (title, urge) = gravest.subject.rsplit_once(": ").unwrap_or((&gravest.subject, "acknowledge"));
-    let subject = format!("{title} and {} more incidents: {urge}", others.count());
-    Some(Notice { subject, body: body.to_string(), ..gravest.clone() })
+    let (title, prompt) = most_severe.subject.rsplit_once(": ").unwrap_or((&most_severe.subject, "acknowledge"));
+    let subject = format!("{title} and {} more incidents: {prompt}", others.count());
+    Some(Notification { subject, body: body.to_string(), ..most_severe.clone() })
 }

@@ -1,55 +1,52 @@
-//! The unsent notifications of one lane of a sink. New ones are sent in order, and postponed ones by turns. None is
-//! kept forever.
+//! The unsent notifications of one lane of a sink. Does no I/O.
 //!
-//! Pure. A receiver that asks for a later attempt delays nobody else: its notification is postponed, and the next one
-//! is sent.
+//! New notifications are sent in order. One that fails is postponed with exponential backoff, so that it delays no
+//! other, and is given up after a day. The whole lane backs off as well while the sink accepts nothing. Pages that were
+//! planned together for one contact form a burst, and are returned together so that they can be combined.
 
 use super::page;
 use model::TableId;
-use pipeline::sink::Notice;
+use pipeline::sink::Notification;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 /// The maximum number of postponed notifications. Beyond it, the oldest is given up if the lane sends pages, or if a
 /// notification was postponed because of its own receiver. Otherwise no more are read.
-pub(super) const WAITING_MAX: usize = 256;
+pub(super) const POSTPONED_MAX: usize = 256;
 /// The maximum number of notifications that are sent at once.
 const BATCH_MAX: usize = 64;
-/// The time that one of several simultaneous pages to the same contact waits for the others.
-const CROWD_WAIT_MS: u64 = 3_000;
+/// The time for which a page waits for the rest of its burst.
+const BURST_WAIT_MS: u64 = 3_000;
 /// The age at which a notification that was never accepted is given up.
-const KEPT_MS: u64 = 24 * 3_600_000;
+const AGE_MS_MAX: u64 = 24 * 3_600_000;
 /// The pause after a failed attempt. It doubles each time, up to the longest one.
 const PAUSE_MS_MIN: u64 = 500;
 /// The longest pause of a notification, and of a sink that accepts nothing.
 const PAUSE_MS_MAX: u64 = 60_000;
 /// The longest pause of a lane of pages whose sink accepts nothing.
-const CALL_PAUSE_MS_MAX: u64 = 10_000;
+const PAGE_PAUSE_MS_MAX: u64 = 10_000;
 
-/// The kind of notifications that a lane sends.
+/// Each sink has two lanes, so that pages to people never wait for other notifications.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lane {
-    /// Pages to people.
-    Calls,
-    /// All other notifications.
-    Rest,
+    Pages,
+    Other,
 }
 
-/// An unsent notification.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Item {
-    /// The record that it reports.
     pub(super) source: Source,
-    pub(super) notice: Notice,
+    pub(super) notification: Notification,
     /// The time since which it waits to be sent, in milliseconds since 1970.
     pub(super) since_ms: u64,
     /// The sink's last error.
     pub(super) reason: String,
-    /// The contact, and the number of simultaneous pages to it, if this is one of many.
-    crowd: Option<(String, usize)>,
+    /// The contact and the size of the burst, if this page belongs to one.
+    burst: Option<(String, usize)>,
     attempts: u32,
-    again_ms: u64,
+    /// The time of its next attempt, while it is postponed.
+    retry_ms: u64,
 }
 
 /// A record of the platform that a notification reports.
@@ -60,122 +57,120 @@ pub(crate) struct Source {
 }
 
 impl Item {
-    pub fn new(source: Source, notice: Notice, since_ms: u64) -> Self {
-        let crowd = page::crowd(&notice);
-        Self { source, notice, since_ms, reason: String::new(), crowd, attempts: 0, again_ms: since_ms }
+    pub fn new(source: Source, notification: Notification, since_ms: u64) -> Self {
+        let burst = page::burst(&notification);
+        Self { source, notification, since_ms, reason: String::new(), burst, attempts: 0, retry_ms: since_ms }
     }
 
-    /// Returns the contact, if this is one of many pages to it.
-    fn way(&self) -> Option<&str> {
-        self.crowd.as_ref().map(|(way, _)| way.as_str())
+    /// Returns the contact, if this page belongs to a burst.
+    fn contact(&self) -> Option<&str> {
+        self.burst.as_ref().map(|(contact, _)| contact.as_str())
     }
 
-    /// Returns the time until which it waits for the others.
+    /// Returns the time until which it waits for the rest of its burst.
     fn waits_until_ms(&self) -> u64 {
-        if self.crowd.is_some() { self.since_ms.saturating_add(CROWD_WAIT_MS) } else { 0 }
+        if self.burst.is_some() { self.since_ms.saturating_add(BURST_WAIT_MS) } else { 0 }
     }
 
-    /// Sets the sink's error.
-    pub(super) fn because(self, reason: String) -> Self {
+    pub(super) fn with_reason(self, reason: String) -> Self {
         Self { reason, ..self }
     }
 }
 
-/// The unsent notifications of a lane.
 pub(super) struct Queue {
     lane: Lane,
-    fresh: VecDeque<Item>,
+    incoming: VecDeque<Item>,
     /// The postponed notifications, by key.
-    waiting: BTreeMap<String, Item>,
+    postponed: BTreeMap<String, Item>,
     /// The number of failed attempts since the sink last accepted something.
-    failed: u32,
-    again_ms: u64,
+    failures: u32,
+    /// The time before which the lane sends nothing.
+    retry_ms: u64,
 }
 
 impl Queue {
     pub const fn new(lane: Lane) -> Self {
-        Self { lane, fresh: VecDeque::new(), waiting: BTreeMap::new(), failed: 0, again_ms: 0 }
+        Self { lane, incoming: VecDeque::new(), postponed: BTreeMap::new(), failures: 0, retry_ms: 0 }
     }
 
     /// Adds a notification, unless one with the same key is here already.
     pub fn push(&mut self, item: Item) {
-        if !self.has(&item.notice.key) {
-            self.fresh.push_back(item);
+        if !self.has(&item.notification.key) {
+            self.incoming.push_back(item);
         }
     }
 
-    /// Adds a postponed notification.
     pub fn restore(&mut self, item: Item) {
-        self.waiting.insert(item.notice.key.clone(), item);
+        self.postponed.insert(item.notification.key.clone(), item);
     }
 
     pub fn has(&self, key: &str) -> bool {
-        self.waiting.contains_key(key) || self.fresh.iter().any(|item| item.notice.key == key)
+        self.postponed.contains_key(key) || self.incoming.iter().any(|item| item.notification.key == key)
     }
 
-    /// Returns all unsent notifications.
     pub fn iter(&self) -> impl Iterator<Item = &Item> {
-        self.fresh.iter().chain(self.waiting.values())
+        self.incoming.iter().chain(self.postponed.values())
     }
 
     /// Returns whether all new notifications were sent or postponed, so that the position may be stored.
-    pub(super) fn is_read(&self) -> bool {
-        self.fresh.is_empty()
+    pub(super) fn is_drained(&self) -> bool {
+        self.incoming.is_empty()
     }
 
-    /// Returns whether more may be read. While pages wait for others to the same contact, those must be read.
+    /// Returns whether more may be read. While only incomplete bursts wait, reading must go on to complete them.
     pub(super) fn has_room(&self) -> bool {
         match self.lane {
-            Lane::Calls => self.fresh.len() < WAITING_MAX && self.fresh.iter().all(|item| item.crowd.is_some()),
-            Lane::Rest => self.is_read() && self.waiting.len() < WAITING_MAX,
+            Lane::Pages => self.incoming.len() < POSTPONED_MAX && self.incoming.iter().all(|item| item.burst.is_some()),
+            Lane::Other => self.is_drained() && self.postponed.len() < POSTPONED_MAX,
         }
     }
 
-    /// Returns the notifications to send now: new ones before postponed ones. Pages are sent one by one, except those
-    /// to the same contact.
+    /// Returns the notifications to send now: new ones before postponed ones. Pages go one by one, or as a burst.
     pub fn next(&mut self, now_ms: u64) -> Vec<Item> {
-        if now_ms < self.again_ms {
+        if now_ms < self.retry_ms {
             return Vec::new();
         }
-        if self.lane == Lane::Calls {
-            return self.next_calls(now_ms);
+        if self.lane == Lane::Pages {
+            return self.next_pages(now_ms);
         }
-        if !self.fresh.is_empty() {
-            return self.fresh.drain(..BATCH_MAX.min(self.fresh.len())).collect();
+        if !self.incoming.is_empty() {
+            return self.incoming.drain(..BATCH_MAX.min(self.incoming.len())).collect();
         }
         let due = self.due(now_ms);
-        due.into_iter().take(BATCH_MAX).filter_map(|key| self.waiting.remove(&key)).collect()
+        due.into_iter().take(BATCH_MAX).filter_map(|key| self.postponed.remove(&key)).collect()
     }
 
-    fn next_calls(&mut self, now_ms: u64) -> Vec<Item> {
-        let mut there: BTreeMap<&str, usize> = BTreeMap::new();
-        self.fresh.iter().filter_map(Item::way).for_each(|way| *there.entry(way).or_default() += 1);
-        let is_whole = |(way, size): &(String, usize)| there.get(way.as_str()) >= Some(&(*size).min(BATCH_MAX));
-        let is_ready = |item: &Item| now_ms >= item.waits_until_ms() || item.crowd.as_ref().is_some_and(is_whole);
-        if let Some(place) = self.fresh.iter().position(is_ready) {
-            let Some(first) = self.fresh.remove(place) else { return Vec::new() };
-            let mut together = vec![first];
-            for item in std::mem::take(&mut self.fresh) {
-                let is_with = item.way().is_some() && item.way() == together[0].way() && together.len() < BATCH_MAX;
-                if is_with { together.push(item) } else { self.fresh.push_back(item) }
+    /// Returns the first new page that is ready, or else the first due one, together with the rest of its burst.
+    fn next_pages(&mut self, now_ms: u64) -> Vec<Item> {
+        // A new page is ready if it is in no burst, if its wait is over, or if its whole burst or a full batch is here.
+        let mut arrived: BTreeMap<&str, usize> = BTreeMap::new();
+        self.incoming.iter().filter_map(Item::contact).for_each(|contact| *arrived.entry(contact).or_default() += 1);
+        let is_complete = |(to, size): &(String, usize)| arrived.get(to.as_str()) >= Some(&(*size).min(BATCH_MAX));
+        let is_ready = |item: &Item| now_ms >= item.waits_until_ms() || item.burst.as_ref().is_some_and(is_complete);
+        if let Some(index) = self.incoming.iter().position(is_ready) {
+            let Some(first) = self.incoming.remove(index) else { return Vec::new() };
+            let mut batch = vec![first];
+            for item in std::mem::take(&mut self.incoming) {
+                let joins = item.contact().is_some() && item.contact() == batch[0].contact() && batch.len() < BATCH_MAX;
+                if joins { batch.push(item) } else { self.incoming.push_back(item) }
             }
-            return together;
+            return batch;
         }
         let mut due = self.due(now_ms).into_iter();
-        let Some(first) = due.next().and_then(|key| self.waiting.remove(&key)) else { return Vec::new() };
-        let is_with = |key: &String| first.way().is_some() && self.waiting[key].way() == first.way();
-        let others: Vec<String> = due.filter(is_with).take(BATCH_MAX - 1).collect();
-        let others: Vec<Item> = others.into_iter().filter_map(|key| self.waiting.remove(&key)).collect();
+        let Some(first) = due.next().and_then(|key| self.postponed.remove(&key)) else { return Vec::new() };
+        let joins = |key: &String| first.contact().is_some() && self.postponed[key].contact() == first.contact();
+        let others: Vec<String> = due.filter(joins).take(BATCH_MAX - 1).collect();
+        let others: Vec<Item> = others.into_iter().filter_map(|key| self.postponed.remove(&key)).collect();
         std::iter::once(first).chain(others).collect()
     }
 
     /// Returns the keys of the postponed notifications that are due, in the order in which they became due.
     fn due(&self, now_ms: u64) -> Vec<String> {
         let mut due: Vec<(u64, String)> = self
-            .waiting
+            .postponed
             .iter()
-            .filter(|(_, item)| item.again_ms <= now_ms)
-            .map(|(key, item)| (item.again_ms, key.clone()))
+            .filter(|(_, item)| item.retry_ms <= now_ms)
+            .map(|(key, item)| (item.retry_ms, key.clone()))
             .collect();
         due.sort_unstable();
         due.into_iter().map(|(_, key)| key).collect()
@@ -183,60 +178,61 @@ impl Queue {
 
     /// Returns the time at which the next notification is due.
     pub(super) fn next_ms(&self) -> Option<u64> {
-        let fresh = self.fresh.iter().map(Item::waits_until_ms);
-        let first = fresh.chain(self.waiting.values().map(|item| item.again_ms)).min()?;
-        Some(first.max(self.again_ms))
+        let incoming = self.incoming.iter().map(Item::waits_until_ms);
+        let first = incoming.chain(self.postponed.values().map(|item| item.retry_ms)).min()?;
+        Some(first.max(self.retry_ms))
     }
 
     /// Puts back notifications that were not attempted.
     pub(super) fn put_back(&mut self, items: Vec<Item>) {
         for item in items.into_iter().rev() {
-            self.fresh.push_front(item);
+            self.incoming.push_front(item);
         }
     }
 
     /// Ends the sink's pause, since it has accepted something.
-    pub(super) const fn took(&mut self) {
-        (self.failed, self.again_ms) = (0, 0);
+    pub(super) const fn reset_backoff(&mut self) {
+        (self.failures, self.retry_ms) = (0, 0);
     }
 
     /// Postpones a notification that the sink has rejected, if the rejection could not be stored.
     pub(super) fn hold(&mut self, mut item: Item, now_ms: u64) {
-        item.again_ms = now_ms.saturating_add(PAUSE_MS_MAX);
+        item.retry_ms = now_ms.saturating_add(PAUSE_MS_MAX);
         self.restore(item);
     }
 
     /// Pauses the lane because the sink accepts nothing now, at least for as long as the sink has asked for.
-    pub fn rest(&mut self, wait: Duration, now_ms: u64) {
-        let least_ms = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
-        let most_ms = if self.lane == Lane::Calls { CALL_PAUSE_MS_MAX } else { PAUSE_MS_MAX };
-        self.again_ms = now_ms.saturating_add(pause_ms(self.failed, most_ms).max(least_ms));
-        self.failed = self.failed.saturating_add(1);
+    pub fn back_off(&mut self, wait: Duration, now_ms: u64) {
+        let min_ms = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
+        let max_ms = if self.lane == Lane::Pages { PAGE_PAUSE_MS_MAX } else { PAUSE_MS_MAX };
+        self.retry_ms = now_ms.saturating_add(pause_ms(self.failures, max_ms).max(min_ms));
+        self.failures = self.failures.saturating_add(1);
     }
 
-    /// Postpones a notification. Returns the one that is given up for it, which may be the same.
-    pub(super) fn later(&mut self, mut item: Item, reason: String, now_ms: u64) -> Option<Item> {
-        item.again_ms = now_ms.saturating_add(pause_ms(item.attempts, PAUSE_MS_MAX));
+    /// Postpones a notification. Returns one that is given up: this one if it is too old, or the oldest page if too
+    /// many are postponed.
+    pub(super) fn postpone(&mut self, mut item: Item, reason: String, now_ms: u64) -> Option<Item> {
+        item.retry_ms = now_ms.saturating_add(pause_ms(item.attempts, PAUSE_MS_MAX));
         item.attempts = item.attempts.saturating_add(1);
         item.reason = reason;
-        if now_ms.saturating_sub(item.since_ms) >= KEPT_MS {
+        if now_ms.saturating_sub(item.since_ms) >= AGE_MS_MAX {
             return Some(item);
         }
-        self.waiting.insert(item.notice.key.clone(), item);
-        if self.lane == Lane::Calls { self.oldest_beyond(WAITING_MAX) } else { None }
+        self.postponed.insert(item.notification.key.clone(), item);
+        if self.lane == Lane::Pages { self.evict_oldest(POSTPONED_MAX) } else { None }
     }
 
-    /// Removes and returns the oldest postponed notification, if there are more than `most`.
-    pub(super) fn oldest_beyond(&mut self, most: usize) -> Option<Item> {
-        let oldest = self.waiting.iter().map(|(key, item)| (item.since_ms, key)).min();
-        let (_, oldest) = oldest.filter(|_| self.waiting.len() > most)?;
+    /// Removes and returns the oldest postponed notification, if there are more than `count_max`.
+    pub(super) fn evict_oldest(&mut self, count_max: usize) -> Option<Item> {
+        let oldest = self.postponed.iter().map(|(key, item)| (item.since_ms, key)).min();
+        let (_, oldest) = oldest.filter(|_| self.postponed.len() > count_max)?;
         let oldest = oldest.clone();
-        self.waiting.remove(&oldest)
+        self.postponed.remove(&oldest)
     }
 }
 
-fn pause_ms(attempts: u32, most_ms: u64) -> u64 {
-    PAUSE_MS_MIN.saturating_mul(1 << attempts.min(16)).min(most_ms)
+fn pause_ms(attempts: u32, max_ms: u64) -> u64 {
+    PAUSE_MS_MIN.saturating_mul(1 << attempts.min(16)).min(max_ms)
 }
 
 #[cfg(test)]
@@ -247,7 +243,7 @@ mod tests {
     use proptest::prelude::*;
 
     fn item(key: &str, since_ms: u64) -> Item {
-        let notice = Notice {
+        let notification = Notification {
             key: key.into(),
             topic: Topic::Page,
             tenant: "acme".into(),
@@ -257,37 +253,37 @@ mod tests {
             to: Vec::new(),
             body: "{}".into(),
         };
-        Item::new(Source { table: TableId::new(6), key: key.into() }, notice, since_ms)
+        Item::new(Source { table: TableId::new(6), key: key.into() }, notification, since_ms)
     }
 
     fn keys(items: &[Item]) -> Vec<&str> {
-        items.iter().map(|item| item.notice.key.as_str()).collect()
+        items.iter().map(|item| item.notification.key.as_str()).collect()
     }
 
     #[test]
     fn one_receiver_that_says_later_keeps_nobody_else_waiting() {
-        let mut queue = Queue::new(Lane::Calls);
+        let mut queue = Queue::new(Lane::Pages);
         ["ann", "bob"].into_iter().for_each(|key| queue.push(item(key, 0)));
         let ann = queue.next(0).pop().unwrap();
-        queue.rest(Duration::ZERO, 0);
-        assert_eq!(queue.later(ann, "mailbox full".into(), 0), None);
+        queue.back_off(Duration::ZERO, 0);
+        assert_eq!(queue.postpone(ann, "mailbox full".into(), 0), None);
         assert!(queue.next(499).is_empty(), "the sink rests for a moment");
         assert_eq!(keys(&queue.next(500)), ["bob"]);
-        queue.took();
-        assert!(queue.is_read() && queue.has_room());
+        queue.reset_backoff();
+        assert!(queue.is_drained() && queue.has_room());
         assert_eq!((queue.next_ms(), keys(&queue.next(500))), (Some(500), vec!["ann"]));
     }
 
     #[test]
     fn a_sink_is_left_alone_for_as_long_as_it_says() {
-        for lane in [Lane::Calls, Lane::Rest] {
+        for lane in [Lane::Pages, Lane::Other] {
             let mut queue = Queue::new(lane);
             ["ann", "bob"].into_iter().for_each(|key| queue.push(item(key, 0)));
             let mut items = queue.next(0);
             let ann = items.remove(0);
             queue.put_back(items);
-            queue.rest(Duration::from_secs(300), 0);
-            assert_eq!(queue.later(ann, "answer 429".into(), 0), None);
+            queue.back_off(Duration::from_secs(300), 0);
+            assert_eq!(queue.postpone(ann, "answer 429".into(), 0), None);
             assert!(queue.next(299_999).is_empty());
             assert_eq!((queue.next_ms(), queue.next(300_000).len()), (Some(300_000), 1));
         }
@@ -297,29 +293,29 @@ mod tests {
     fn many_calls_to_the_same_way_are_told_at_once_and_one_alone_waits_for_nobody() {
         let page = |key: &str, receiver: &str, together: usize| {
             let mut item = item(&format!("page/{key}"), 0);
-            item.notice.body = serde_json::json!({
+            item.notification.body = serde_json::json!({
                 "incident": detection::IncidentId::from_bytes([7; 16]),
                 "receiver": receiver,
                 "together": together,
             })
             .to_string();
-            Item::new(item.source, item.notice, 0)
+            Item::new(item.source, item.notification, 0)
         };
-        let mut queue = Queue::new(Lane::Calls);
+        let mut queue = Queue::new(Lane::Pages);
         ["a", "b", "c"].into_iter().for_each(|key| queue.push(page(key, "pager", 5)));
         queue.push(page("z", "other", 1));
         assert_eq!(keys(&queue.next(1)), ["page/z"]);
-        assert!(queue.next(1).is_empty() && queue.has_room() && queue.next_ms() == Some(CROWD_WAIT_MS));
+        assert!(queue.next(1).is_empty() && queue.has_room() && queue.next_ms() == Some(BURST_WAIT_MS));
         queue.push(page("x", "other", 5));
         ["d", "e"].into_iter().for_each(|key| queue.push(page(key, "pager", 5)));
         let told = queue.next(1);
         assert_eq!(keys(&told), ["page/a", "page/b", "page/c", "page/d", "page/e"]);
-        queue.rest(Duration::ZERO, 1);
-        told.into_iter().for_each(|item| assert!(queue.later(item, "busy".into(), 1).is_none()));
+        queue.back_off(Duration::ZERO, 1);
+        told.into_iter().for_each(|item| assert!(queue.postpone(item, "busy".into(), 1).is_none()));
         assert_eq!(queue.next(501).len(), 5, "they stay together");
-        assert_eq!(keys(&queue.next(CROWD_WAIT_MS)), ["page/x"]);
+        assert_eq!(keys(&queue.next(BURST_WAIT_MS)), ["page/x"]);
         // Pages to two contacts arrive by turns. They are read until all pages to one contact are here.
-        let mut queue = Queue::new(Lane::Calls);
+        let mut queue = Queue::new(Lane::Pages);
         for number in 0..80 {
             assert!(queue.has_room());
             queue.push(page(&number.to_string(), ["pager", "other"][number % 2], 40));
@@ -329,53 +325,53 @@ mod tests {
 
     #[test]
     fn what_nobody_takes_for_a_day_is_given_up_with_the_reason() {
-        let mut queue = Queue::new(Lane::Rest);
+        let mut queue = Queue::new(Lane::Other);
         queue.push(item("a", 0));
         let mut now_ms = 0;
         let given_up = loop {
             let item = queue.next(now_ms).pop().unwrap();
-            queue.rest(Duration::ZERO, now_ms);
-            if let Some(given_up) = queue.later(item, "answer 500".into(), now_ms) {
+            queue.back_off(Duration::ZERO, now_ms);
+            if let Some(given_up) = queue.postpone(item, "answer 500".into(), now_ms) {
                 break given_up;
             }
             now_ms = queue.next_ms().unwrap();
         };
         assert_eq!((given_up.reason.as_str(), queue.next_ms()), ("answer 500", None));
-        assert!((KEPT_MS..KEPT_MS + PAUSE_MS_MAX).contains(&now_ms), "{now_ms}");
+        assert!((AGE_MS_MAX..AGE_MS_MAX + PAUSE_MS_MAX).contains(&now_ms), "{now_ms}");
     }
 
     #[test]
     fn a_call_finds_room_and_all_else_is_not_read_while_too_much_waits() {
-        for (lane, gives_up) in [(Lane::Calls, true), (Lane::Rest, false)] {
+        for (lane, gives_up) in [(Lane::Pages, true), (Lane::Other, false)] {
             let mut queue = Queue::new(lane);
-            for number in 0..=WAITING_MAX as u64 {
+            for number in 0..=POSTPONED_MAX as u64 {
                 let put_off = item(&number.to_string(), number);
-                let gone = queue.later(put_off, String::new(), number);
-                let expected = (gives_up && number == WAITING_MAX as u64).then_some("0");
-                assert_eq!(gone.as_ref().map(|item| item.notice.key.as_str()), expected);
+                let gone = queue.postpone(put_off, String::new(), number);
+                let expected = (gives_up && number == POSTPONED_MAX as u64).then_some("0");
+                assert_eq!(gone.as_ref().map(|item| item.notification.key.as_str()), expected);
             }
             assert_eq!(queue.has_room(), gives_up);
-            while queue.oldest_beyond(WAITING_MAX - 1).is_some() {}
+            while queue.evict_oldest(POSTPONED_MAX - 1).is_some() {}
             assert!(queue.has_room());
         }
     }
 
     proptest! {
         #[test]
-        fn nothing_is_lost_and_nothing_is_told_twice(answers in proptest::collection::vec(any::<bool>(), 0..60)) {
-            let mut queue = Queue::new(Lane::Calls);
+        fn nothing_is_lost_and_nothing_is_told_twice(responses in proptest::collection::vec(any::<bool>(), 0..60)) {
+            let mut queue = Queue::new(Lane::Pages);
             (0..20).for_each(|number| queue.push(item(&number.to_string(), 0)));
             let (mut told, mut now_ms) = (Vec::new(), 0);
-            let mut answers = answers.into_iter();
+            let mut responses = responses.into_iter();
             while let Some(next_ms) = queue.next_ms() {
                 now_ms = next_ms.max(now_ms);
                 let item = queue.next(now_ms).pop().unwrap();
-                if answers.next().unwrap_or(true) {
-                    queue.took();
-                    told.push(item.notice.key.parse::<u32>().unwrap());
+                if responses.next().unwrap_or(true) {
+                    queue.reset_backoff();
+                    told.push(item.notification.key.parse::<u32>().unwrap());
                 } else {
-                    queue.rest(Duration::ZERO, now_ms);
-                    prop_assert!(queue.later(item, String::new(), now_ms).is_none());
+                    queue.back_off(Duration::ZERO, now_ms);
+                    prop_assert!(queue.postpone(item, String::new(), now_ms).is_none());
                 }
             }
             told.sort_unstable();

@@ -1,8 +1,7 @@
 //! Notifications that a sink rejected permanently. They are stored by sink and key until an operator has them sent
 //! again or drops them.
 //!
-//! Instead of the notification, the stored record names the record that it reports. That one exists for at least as
-//! long.
+//! The stored record has no copy of the notification. It names the record to rebuild it from, which lives as long.
 
 use super::queue::{Item, Source};
 use api::ApiResult;
@@ -18,10 +17,9 @@ use replica::platform::{put, transact};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The current version of the stored format.
 const VERSION: u32 = 1;
 /// The maximum number of rejected notifications per sink. Beyond it, the oldest one is deleted and counted as lost.
-const LETTERS_MAX: usize = 10_000;
+const REJECTED_MAX: usize = 10_000;
 /// The longest subject and the longest reason in characters.
 const TEXT_CHARACTERS_MAX: usize = 300;
 
@@ -30,7 +28,6 @@ const TEXT_CHARACTERS_MAX: usize = 300;
 pub struct RejectedNotification {
     version: u32,
     pub(crate) sink: String,
-    /// The notification's key.
     pub key: String,
     pub(crate) source: Source,
     /// The region whose outbox sent the notification.
@@ -50,18 +47,18 @@ pub struct RejectedNotification {
 impl RejectedNotification {
     pub(super) fn of(node: &Node, sink: &str, item: &Item) -> Self {
         let cut = |text: &str| text.chars().take(TEXT_CHARACTERS_MAX).collect();
-        let notice = &item.notice;
+        let notification = &item.notification;
         Self {
             version: VERSION,
             sink: sink.to_owned(),
-            key: notice.key.clone(),
+            key: notification.key.clone(),
             source: item.source.clone(),
             region: node.region.id,
-            topic: notice.topic,
-            tenant: cut(&notice.tenant),
-            severity: notice.severity,
-            subject: cut(&notice.subject),
-            at_ms: notice.at_ms,
+            topic: notification.topic,
+            tenant: cut(&notification.tenant),
+            severity: notification.severity,
+            subject: cut(&notification.subject),
+            at_ms: notification.at_ms,
             refused_ms: node.now_ms(),
             reason: cut(&item.reason),
             is_asked_for: false,
@@ -69,7 +66,7 @@ impl RejectedNotification {
     }
 
     /// Returns a copy that is marked to be sent again.
-    pub(crate) fn asked_for(&self) -> Self {
+    pub(crate) fn for_replay(&self) -> Self {
         Self { is_asked_for: true, ..self.clone() }
     }
 
@@ -82,13 +79,11 @@ impl RejectedNotification {
         format!("sinks/{sink}/{key}")
     }
 
-    /// Returns the operation that stores it.
     pub fn put(&self) -> ApiResult<RecordOperation> {
         let key = Self::record_key(&self.sink, &self.key);
         put(platform::REFUSED, key, Condition::Nothing, self, Self::resource(&self.sink, &self.key))
     }
 
-    /// Returns the operation that deletes it.
     pub fn delete(sink: &str, key: &str) -> RecordOperation {
         RecordOperation {
             table: platform::REFUSED,
@@ -102,29 +97,29 @@ impl RejectedNotification {
     }
 }
 
-/// Returns the rejected notifications of one sink, or of all.
+/// Returns the rejected notifications ("dead letters") of one sink, or of all.
 pub fn letters(node: &Node, sink: Option<&str>) -> ApiResult<Vec<RejectedNotification>> {
     let prefix = sink.map(|sink| format!("{sink}/")).unwrap_or_default();
     let found = node.json_records::<RejectedNotification>(platform::REFUSED, &prefix)?;
-    Ok(found.into_iter().map(|(_, _, letter)| letter).collect())
+    Ok(found.into_iter().map(|(_, _, rejected)| rejected).collect())
 }
 
 /// Returns the transactions that store a permanently rejected notification, with the reason in the audit log.
 pub(super) fn refused(node: &Node, sink: &str, item: &Item) -> ApiResult<Vec<Transact>> {
-    let letter = RejectedNotification::of(node, sink, item);
+    let rejected = RejectedNotification::of(node, sink, item);
     let mut writes = Vec::new();
-    let known = letters(node, Some(sink))?;
-    if known.len() >= LETTERS_MAX
-        && let Some(oldest) = known.iter().min_by_key(|letter| letter.refused_ms)
+    let stored = letters(node, Some(sink))?;
+    if stored.len() >= REJECTED_MAX
+        && let Some(oldest) = stored.iter().min_by_key(|rejected| rejected.refused_ms)
     {
         tracing::error!(sink, key = oldest.key, "too many notifications were rejected: the oldest is lost");
         node.metrics.notices.with_label_values(&[sink, "lost"]).inc();
-        let why = Some(format!("more than {LETTERS_MAX} were refused"));
+        let why = Some(format!("more than {REJECTED_MAX} were refused"));
         let draft = AuditDraft { refused: why, ..draft(node, audit::Action::NoticeRefused, String::new()) };
         writes.push(transact(vec![RejectedNotification::delete(sink, &oldest.key)], draft));
     }
-    let action = if letter.topic == Topic::Page { audit::Action::CallRefused } else { audit::Action::NoticeRefused };
-    let draft = AuditDraft { refused: Some(letter.reason.clone()), ..draft(node, action, String::new()) };
-    writes.push(transact(vec![letter.put()?], draft));
+    let action = if rejected.topic == Topic::Page { audit::Action::CallRefused } else { audit::Action::NoticeRefused };
+    let draft = AuditDraft { refused: Some(rejected.reason.clone()), ..draft(node, action, String::new()) };
+    writes.push(transact(vec![rejected.put()?], draft));
     Ok(writes)
 }

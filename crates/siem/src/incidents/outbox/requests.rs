@@ -7,8 +7,7 @@ use crate::list::paged;
 use crate::permission::{may_manage, may_see};
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::{Caller, ChosenNotices, NoticesDone, RefusedFilter, RefusedList, RefusedNotice, WaitingNotice};
-use identity::Session;
+use api::types::{ChosenNotices, NoticesDone, RefusedFilter, RefusedList, RefusedNotice, WaitingNotice, Who};
 use machine::command::RecordOperation;
 use replica::problems::internal;
 use std::collections::BTreeSet;
@@ -20,40 +19,23 @@ const AT_ONCE: usize = 64;
 
 impl Incidents {
     /// Lists notifications that a sink has permanently rejected.
-    pub async fn refused_notices(
-        &self,
-        caller: &Caller,
-        session: &Session,
-        filter: &RefusedFilter,
-    ) -> ApiResult<RefusedList> {
-        may_see(&self.node, caller, session, "notices/refused").await?;
-        let mut letters = letters(&self.node, filter.sink.as_deref())?;
-        letters.sort_by(|one, other| (other.refused_ms, &other.key).cmp(&(one.refused_ms, &one.key)));
-        let total = letters.len() as u64;
-        let (letters, next) = paged(letters, &filter.page)?;
-        let notices = letters.into_iter().map(|letter| self.refused_view(letter)).collect();
+    pub async fn refused_notices(&self, who: &Who, filter: &RefusedFilter) -> ApiResult<RefusedList> {
+        may_see(&self.node, who, "notices/refused").await?;
+        let mut all = letters(&self.node, filter.sink.as_deref())?;
+        all.sort_by(|one, other| (other.refused_ms, &other.key).cmp(&(one.refused_ms, &one.key)));
+        let total = all.len() as u64;
+        let (page, next) = paged(all, &filter.page)?;
+        let notices = page.into_iter().map(|rejected| self.refused_view(rejected)).collect();
         Ok(RefusedList { notices, total, waiting: self.waiting_notices(filter.sink.as_deref())?, next })
     }
 
-    /// Sends rejected notifications again.
-    pub async fn replay_notices(
-        &self,
-        caller: &Caller,
-        session: &Session,
-        chosen: ChosenNotices,
-    ) -> ApiResult<NoticesDone> {
-        self.to_letters(caller, session, chosen, |letter| letter.asked_for().put()).await
+    /// Marks rejected notifications, so that the outbox sends them again.
+    pub async fn replay_notices(&self, who: &Who, chosen: ChosenNotices) -> ApiResult<NoticesDone> {
+        self.change_rejected(who, chosen, |rejected| rejected.for_replay().put()).await
     }
 
-    /// Deletes rejected notifications.
-    pub async fn drop_notices(
-        &self,
-        caller: &Caller,
-        session: &Session,
-        chosen: ChosenNotices,
-    ) -> ApiResult<NoticesDone> {
-        self.to_letters(caller, session, chosen, |letter| Ok(RejectedNotification::delete(&letter.sink, &letter.key)))
-            .await
+    pub async fn drop_notices(&self, who: &Who, chosen: ChosenNotices) -> ApiResult<NoticesDone> {
+        self.change_rejected(who, chosen, |one| Ok(RejectedNotification::delete(&one.sink, &one.key))).await
     }
 
     /// Lists notifications that wait for their sink in this region.
@@ -70,43 +52,43 @@ impl Incidents {
         Ok(waiting)
     }
 
-    fn refused_view(&self, letter: RejectedNotification) -> RefusedNotice {
+    fn refused_view(&self, rejected: RejectedNotification) -> RefusedNotice {
         RefusedNotice {
-            region: self.node.region_name(letter.region),
-            topic: letter.topic.name().to_owned(),
-            severity: crate::incidents::kinds::severity(letter.severity),
-            sink: letter.sink,
-            key: letter.key,
-            tenant: letter.tenant,
-            subject: letter.subject,
-            at_ms: letter.at_ms,
-            refused_ms: letter.refused_ms,
-            reason: letter.reason,
-            is_asked_for: letter.is_asked_for,
+            region: self.node.region_name(rejected.region),
+            topic: rejected.topic.name().to_owned(),
+            severity: crate::incidents::kinds::severity(rejected.severity),
+            sink: rejected.sink,
+            key: rejected.key,
+            tenant: rejected.tenant,
+            subject: rejected.subject,
+            at_ms: rejected.at_ms,
+            refused_ms: rejected.refused_ms,
+            reason: rejected.reason,
+            is_asked_for: rejected.is_asked_for,
         }
     }
 
-    async fn to_letters(
+    /// Applies an operation to the chosen notifications, or to all of the sink if no keys are given.
+    async fn change_rejected(
         &self,
-        caller: &Caller,
-        session: &Session,
+        who: &Who,
         chosen: ChosenNotices,
         operation: impl Fn(&RejectedNotification) -> ApiResult<RecordOperation>,
     ) -> ApiResult<NoticesDone> {
         let ChosenNotices { sink, keys } = chosen;
-        may_manage(&self.node, caller, session, &crate::list::resource("sinks", &sink)).await?;
-        let known = letters(&self.node, Some(&sink))?;
+        may_manage(&self.node, who, &crate::list::resource("sinks", &sink)).await?;
+        let stored = letters(&self.node, Some(&sink))?;
         let wanted: Option<BTreeSet<String>> = keys.map(|keys| keys.into_iter().collect());
         if let Some(wanted) = &wanted
-            && !wanted.iter().all(|key| known.iter().any(|letter| letter.key == *key))
+            && !wanted.iter().all(|key| stored.iter().any(|rejected| rejected.key == *key))
         {
             return Err(Problem::not_found("notice"));
         }
         let is_wanted =
-            |letter: &&RejectedNotification| wanted.as_ref().is_none_or(|wanted| wanted.contains(&letter.key));
-        let operations = known.iter().filter(is_wanted).map(operation).collect::<ApiResult<Vec<RecordOperation>>>()?;
+            |rejected: &&RejectedNotification| wanted.as_ref().is_none_or(|wanted| wanted.contains(&rejected.key));
+        let operations = stored.iter().filter(is_wanted).map(operation).collect::<ApiResult<Vec<RecordOperation>>>()?;
         for some in operations.chunks(AT_ONCE) {
-            self.node.keep_all(some.to_vec(), self.node.draft(caller, session, audit::Action::NoticeUpdate)).await?;
+            self.node.keep_all(some.to_vec(), self.node.draft(who, audit::Action::NoticeUpdate)).await?;
         }
         Ok(NoticesDone { count: operations.len() as u64 })
     }

@@ -1,16 +1,15 @@
-//! Notifies external receivers about stored records. One node of the region does this for each sink, and sends pages
-//! separately from everything else.
+//! Notifies external receivers about stored records. Each sink has two leased tasks: for pages, and for the rest.
 //!
-//! Reads the change log of alerts, incidents and notifications. A notification has the same key at every attempt, so
-//! receivers can recognise duplicates. The stored position moves only after all notifications before it were accepted,
-//! postponed or rejected, and that is stored. So none is lost.
+//! Each reads the change log of alerts, incidents and notifications. A notification has the same key at every attempt,
+//! so receivers can recognise duplicates. The stored position moves past a notification only after it was accepted, or
+//! atomically with the row or record that says that it was postponed or rejected. So none is lost.
 
-use super::page::{self, Call, Outcome};
-use super::queue::{Item, Lane, Queue, Source, WAITING_MAX};
+use super::page::{self, Outcome, PageRecord};
+use super::queue::{Item, Lane, POSTPONED_MAX, Queue, Source};
 use super::rejected::{self, RejectedNotification, letters};
 use crate::incidents::cache::Cache;
-use crate::incidents::change_log::{self, ChangeLogEntry, PLACE, STORED_EVERY};
-use crate::incidents::tickets::stored::{self, ticket_heard};
+use crate::incidents::change_log::{self, ChangeLogEntry, POSITION, STORE_EVERY};
+use crate::incidents::tickets::stored::{self, ticket_response};
 use api::ApiResult;
 use async_trait::async_trait;
 use detection::Alert;
@@ -19,7 +18,7 @@ use machine::command::{Row, Select, Transact};
 use machine::control::platform::{self, ONLY};
 use model::codec::{decode, encode};
 use model::{FieldState, TenantId, Value, VersionVector};
-use pipeline::sink::{Notice, Refused, Sink, Topic};
+use pipeline::sink::{Notification, Refused, Sink, Topic};
 use replica::Node;
 use replica::audit_log::record::draft;
 use replica::leases::handle::{LeaseHandle, LeaseLost, LeasedTask};
@@ -32,10 +31,8 @@ use std::time::Duration;
 
 /// The key prefix of rows for postponed notifications. The notification's key follows.
 const WAITING: &[u8] = b"w";
-/// The format version of such a row.
 const WAITING_VERSION: u8 = 1;
-/// The maximum time between two checks.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The age of the oldest records that a new sink is notified about.
 const LOOK_BACK_MS: u64 = 3_600_000;
 
@@ -52,16 +49,16 @@ type Waiting = (u8, Source, u64);
 impl Outbox {
     /// Returns the leased tasks of a sink: one for pages, which wait for nothing else, and one for the rest.
     pub fn lanes(sink: &Arc<dyn Sink>, cache: &Arc<Cache>) -> [Self; 2] {
-        [Lane::Calls, Lane::Rest].map(|lane| Self { sink: Arc::clone(sink), lane, cache: Arc::clone(cache) })
+        [Lane::Pages, Lane::Other].map(|lane| Self { sink: Arc::clone(sink), lane, cache: Arc::clone(cache) })
     }
 
-    fn wants(&self, notice: &Notice) -> bool {
-        self.sends(notice) && self.sink.wants(notice)
+    fn wants(&self, notification: &Notification) -> bool {
+        self.sends(notification) && self.sink.wants(notification)
     }
 
     /// Returns whether this lane sends a notification, if the sink wants it.
-    fn sends(&self, notice: &Notice) -> bool {
-        (notice.topic == Topic::Page) == (self.lane == Lane::Calls)
+    fn sends(&self, notification: &Notification) -> bool {
+        (notification.topic == Topic::Page) == (self.lane == Lane::Pages)
     }
 }
 
@@ -69,13 +66,13 @@ impl Outbox {
 impl LeasedTask for Outbox {
     fn task(&self) -> String {
         match self.lane {
-            Lane::Calls => format!("sink/{}/calls", self.sink.name()),
-            Lane::Rest => format!("sink/{}", self.sink.name()),
+            Lane::Pages => format!("sink/{}/calls", self.sink.name()),
+            Lane::Other => format!("sink/{}", self.sink.name()),
         }
     }
 
     async fn work(&self, lease: LeaseHandle) -> LeaseLost {
-        let Err(lost) = NotificationSender::take_over(lease, self).await;
+        let Err(lost) = NotificationSender::run(lease, self).await;
         lost
     }
 }
@@ -93,57 +90,56 @@ pub(crate) fn waiting(node: &Node, sink: &str) -> io::Result<Vec<(String, u64)>>
     Ok(found)
 }
 
-/// The state of a running outbox.
 struct NotificationSender<'a> {
     lease: LeaseHandle,
     outbox: &'a Outbox,
     queue: Queue,
     /// The position in the change log up to which entries were read.
-    place: u64,
+    position: u64,
     /// The position that was stored last.
     stored: u64,
     /// The time of the oldest change to notify about, in milliseconds since 1970.
     since_ms: u64,
     /// Whether there were notifications for this sink since the last stored position.
-    has_told: bool,
-    /// Rows to be stored together with the position, like `writes` and `inputs`.
+    has_queued: bool,
+    /// The rows, transactions and incident commands that the next report stores.
     rows: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
     /// The keys of postponed notifications that have a row.
-    put_off: BTreeSet<String>,
+    postponed: BTreeSet<String>,
     writes: Vec<Transact>,
     inputs: Vec<Input>,
-    /// The version of the records when rejected notifications were last checked.
-    letters_at: Option<VersionVector>,
+    /// The platform's version vector when rejected notifications were last checked for replay requests.
+    replays_read_at: Option<VersionVector>,
 }
 
 impl<'a> NotificationSender<'a> {
-    async fn take_over(lease: LeaseHandle, outbox: &'a Outbox) -> Result<std::convert::Infallible, LeaseLost> {
-        let stored = change_log::place(&lease, PLACE).await;
+    async fn run(lease: LeaseHandle, outbox: &'a Outbox) -> Result<std::convert::Infallible, LeaseLost> {
+        let stored = change_log::position(&lease, POSITION).await;
         let now_ms = lease.node.now_ms();
-        let mut teller = Self {
+        let mut sender = Self {
             outbox,
             queue: Queue::new(outbox.lane),
-            place: stored.unwrap_or(0),
+            position: stored.unwrap_or(0),
             stored: stored.unwrap_or(0),
             since_ms: if stored.is_some() { 0 } else { now_ms.saturating_sub(LOOK_BACK_MS) },
-            has_told: false,
+            has_queued: false,
             rows: BTreeMap::new(),
-            put_off: BTreeSet::new(),
+            postponed: BTreeSet::new(),
             writes: Vec::new(),
             inputs: Vec::new(),
-            letters_at: None,
+            replays_read_at: None,
             lease,
         };
-        while let Err(error) = teller.restore().await {
+        while let Err(error) = sender.restore().await {
             tracing::error!(%error, "the postponed notifications cannot be read");
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         loop {
-            teller.turn().await?;
+            sender.step().await?;
         }
     }
 
-    /// Loads the postponed notifications.
+    /// Queues the notifications that earlier leaseholders postponed, and deletes the rows of those that are gone.
     async fn restore(&mut self) -> ApiResult<()> {
         let rows = self.lease.rows(WAITING).map_err(|error| internal("a task's state cannot be read", &error))?;
         for (key, value) in rows {
@@ -151,10 +147,10 @@ impl<'a> NotificationSender<'a> {
                 tracing::error!(key = %String::from_utf8_lossy(&key), "a postponed notification cannot be decoded");
                 continue;
             };
-            match notice_of(&self.outbox.cache, &source).await? {
-                Some(notice) => {
-                    self.put_off.insert(notice.key.clone());
-                    self.queue.restore(Item::new(source, notice, since_ms));
+            match from_source(&self.outbox.cache, &source).await? {
+                Some(notification) => {
+                    self.postponed.insert(notification.key.clone());
+                    self.queue.restore(Item::new(source, notification, since_ms));
                 }
                 None => drop(self.rows.insert(key, None)),
             }
@@ -162,11 +158,12 @@ impl<'a> NotificationSender<'a> {
         Ok(())
     }
 
-    async fn turn(&mut self) -> Result<(), LeaseLost> {
+    /// Reads new notifications if the queue has room, sends one batch, stores the results, and waits if it was idle.
+    async fn step(&mut self) -> Result<(), LeaseLost> {
         let node = Arc::clone(&self.lease.node);
         let mut is_idle = true;
         if self.queue.has_room() {
-            match self.read_on().await {
+            match self.read_new().await {
                 Ok(has_read) => is_idle = !has_read,
                 // The position does not move, so the records are read again later.
                 Err(problem) => tracing::error!(%problem, task = self.lease.task(), "new notifications cannot be read"),
@@ -175,78 +172,78 @@ impl<'a> NotificationSender<'a> {
         let items = self.queue.next(node.now_ms());
         if !items.is_empty() {
             is_idle = false;
-            self.tell(items).await;
+            self.deliver(items).await;
         }
         self.store().await?;
         if is_idle {
             let left = self.queue.next_ms().map(|at_ms| at_ms.saturating_sub(node.now_ms()).max(1));
-            let left = left.map_or(Duration::MAX, Duration::from_millis).min(node.world.until_beat(LOOK_EVERY));
-            change_log::more(&node, left).await;
+            let left = left.map_or(Duration::MAX, Duration::from_millis).min(node.world.until_beat(POLL_INTERVAL));
+            change_log::wait_for_changes(&node, left).await;
         }
         Ok(())
     }
 
-    /// Reads new change log entries, and rejected notifications that an operator wants sent again. Returns whether
-    /// there were new entries.
-    async fn read_on(&mut self) -> ApiResult<bool> {
+    /// Queues new notifications, and rejected ones that an operator replays. Returns whether the position has moved.
+    async fn read_new(&mut self) -> ApiResult<bool> {
         let node = Arc::clone(&self.lease.node);
         // Read before the records, which are therefore at least as new.
         let vector = node.home().machine.vector(node.cluster.partition(TenantId::PLATFORM));
-        if self.letters_at.as_ref() != Some(&vector) {
+        if self.replays_read_at.as_ref() != Some(&vector) {
             let sink = self.outbox.sink.name();
-            let ours = |letter: &RejectedNotification| letter.is_asked_for && letter.region == node.region.id;
-            for letter in letters(&node, Some(sink))?.into_iter().filter(ours) {
+            let is_replay = |one: &RejectedNotification| one.is_asked_for && one.region == node.region.id;
+            for rejection in letters(&node, Some(sink))?.into_iter().filter(is_replay) {
                 // The sink's filter does not count, since an operator has asked for the notification.
-                if let Some(notice) =
-                    notice_of(&self.outbox.cache, &letter.source).await?.filter(|one| self.outbox.sends(one))
+                if let Some(notification) =
+                    from_source(&self.outbox.cache, &rejection.source).await?.filter(|one| self.outbox.sends(one))
                 {
-                    self.queue.push(Item::new(letter.source, notice, node.now_ms()));
+                    self.queue.push(Item::new(rejection.source, notification, node.now_ms()));
                 }
             }
-            self.letters_at = Some(vector);
+            self.replays_read_at = Some(vector);
         }
-        let read = change_log::after(&node, self.place);
-        let (wrote, end) = read.map_err(|error| internal("the change log cannot be read", &error))?;
+        let read = change_log::after(&node, self.position);
+        let (entries, end) = read.map_err(|error| internal("the change log cannot be read", &error))?;
         let mut items = Vec::new();
-        // Pages are stored as notifications, so other records need not be converted into some.
-        let may_be_of_lane = |one: &&ChangeLogEntry| self.outbox.lane == Lane::Rest || one.table == platform::NOTICES;
-        for one in wrote.iter().filter(may_be_of_lane).filter(|one| one.at_ms >= self.since_ms) {
-            if let Some(notice) = notice(&self.outbox.cache, one).await?.filter(|notice| self.outbox.wants(notice)) {
+        // All pages are in the table of notifications, so their lane skips the other tables.
+        let may_be_of_lane = |one: &&ChangeLogEntry| self.outbox.lane == Lane::Other || one.table == platform::NOTICES;
+        for one in entries.iter().filter(may_be_of_lane).filter(|one| one.at_ms >= self.since_ms) {
+            if let Some(found) = from_entry(&self.outbox.cache, one).await?.filter(|found| self.outbox.wants(found)) {
                 let source = Source { table: one.table, key: one.key.clone() };
-                items.push(Item::new(source, notice, node.now_ms()));
+                items.push(Item::new(source, found, node.now_ms()));
             }
         }
-        self.has_told |= !items.is_empty();
+        self.has_queued |= !items.is_empty();
         items.into_iter().for_each(|item| self.queue.push(item));
-        let has_read = end != self.place;
-        self.place = end;
+        let has_read = end != self.position;
+        self.position = end;
         Ok(has_read)
     }
 
     /// Sends notifications in order until one is not accepted.
-    async fn tell(&mut self, items: Vec<Item>) {
+    async fn deliver(&mut self, items: Vec<Item>) {
         let node = Arc::clone(&self.lease.node);
         let mut wanted = Vec::with_capacity(items.len());
         for item in items {
-            match self.unwanted(&item).await {
+            match self.obsolete_reason(&item).await {
                 None => wanted.push(item),
-                Some(why) => self.withdrawn(&node, &item, &why),
+                Some(why) => self.on_withdrawn(&node, &item, &why),
             }
         }
         if wanted.is_empty() {
             return;
         }
-        let notices: Vec<Notice> = wanted.iter().map(|item| item.notice.clone()).collect();
-        let bundled = page::bundled(&notices).filter(|_| self.outbox.lane == Lane::Calls && notices.len() > 1);
-        if let Some(bundled) = bundled {
-            return self.tell_bundled(&node, wanted, &bundled).await;
+        let batch: Vec<Notification> = wanted.iter().map(|item| item.notification.clone()).collect();
+        let combined = page::combine(&batch).filter(|_| self.outbox.lane == Lane::Pages && batch.len() > 1);
+        if let Some(combined) = combined {
+            return self.deliver_combined(&node, wanted, &combined).await;
         }
-        let (taken, outcome) = self.outbox.sink.deliver(&notices).await;
-        let mut rest = wanted.split_off(taken.min(wanted.len()));
+        let (accepted, outcome) = self.outbox.sink.deliver(&batch).await;
+        let mut rest = wanted.split_off(accepted.min(wanted.len()));
         if !wanted.is_empty() {
-            self.queue.took();
+            self.queue.reset_backoff();
         }
-        wanted.iter().for_each(|item| self.taken(&node, item));
+        wanted.iter().for_each(|item| self.on_accepted(&node, item));
+        // `wanted` now has the accepted ones. An error is about the first of `rest`; the others were not attempted.
         let Err(refused) = outcome else { return self.queue.put_back(rest) };
         if rest.is_empty() {
             return;
@@ -254,164 +251,169 @@ impl<'a> NotificationSender<'a> {
         let item = rest.remove(0);
         self.queue.put_back(rest);
         match refused {
-            Refused::Never(reason) => self.refused(&node, item.because(reason)),
-            refused => self.later(&node, vec![item], &refused),
+            Refused::Never(reason) => self.on_rejected(&node, item.with_reason(reason)),
+            refused => self.postpone(&node, vec![item], &refused),
         }
     }
 
     /// Sends several pages to the same contact as one. The sink's response counts for each of them.
-    async fn tell_bundled(&mut self, node: &Node, items: Vec<Item>, bundled: &Notice) {
-        let (taken, outcome) = self.outbox.sink.deliver(std::slice::from_ref(bundled)).await;
+    async fn deliver_combined(&mut self, node: &Node, items: Vec<Item>, combined: &Notification) {
+        let (accepted, outcome) = self.outbox.sink.deliver(std::slice::from_ref(combined)).await;
         match outcome {
-            _ if taken > 0 => {
-                self.queue.took();
-                items.iter().for_each(|item| self.taken(node, item));
+            _ if accepted > 0 => {
+                self.queue.reset_backoff();
+                items.iter().for_each(|item| self.on_accepted(node, item));
             }
             Ok(()) => self.queue.put_back(items),
             Err(Refused::Never(reason)) => {
-                items.into_iter().for_each(|item| self.refused(node, item.because(reason.clone())));
+                items.into_iter().for_each(|item| self.on_rejected(node, item.with_reason(reason.clone())));
             }
-            Err(refused) => self.later(node, items, &refused),
+            Err(refused) => self.postpone(node, items, &refused),
         }
     }
 
-    /// Postpones notifications that the sink does not accept now. If only these are affected, the others are sent
-    /// meanwhile.
-    fn later(&mut self, node: &Node, items: Vec<Item>, refused: &Refused) {
+    /// Postpones notifications that the sink does not accept now. The lane backs off too, unless only these failed.
+    fn postpone(&mut self, node: &Node, items: Vec<Item>, refused: &Refused) {
         let Some((wait, reason)) = refused.wait() else { return };
-        let is_aside = matches!(refused, Refused::Aside(_));
-        if is_aside {
-            self.queue.took()
+        let is_only_these = matches!(refused, Refused::Aside(_));
+        if is_only_these {
+            self.queue.reset_backoff()
         } else {
-            self.queue.rest(wait, node.now_ms())
+            self.queue.back_off(wait, node.now_ms())
         }
         for item in items {
             self.count("later");
-            tracing::warn!(sink = self.outbox.sink.name(), key = item.notice.key, reason, "a notification waits");
-            self.keep(&item);
-            let given_up = self.queue.later(item, reason.to_owned(), node.now_ms());
-            let beyond = || if is_aside { self.queue.oldest_beyond(WAITING_MAX - 1) } else { None };
+            tracing::warn!(sink = self.outbox.sink.name(), key = item.notification.key, reason, "a notification waits");
+            self.insert_row(&item);
+            let given_up = self.queue.postpone(item, reason.to_owned(), node.now_ms());
+            // A full queue stops reading, so one failing receiver must not fill it and block the others.
+            let beyond = || if is_only_these { self.queue.evict_oldest(POSTPONED_MAX - 1) } else { None };
             if let Some(given_up) = given_up.or_else(beyond) {
                 let reason = format!("given up: {}", given_up.reason);
-                self.refused(node, given_up.because(reason));
+                self.on_rejected(node, given_up.with_reason(reason));
             }
         }
     }
 
-    async fn unwanted(&self, item: &Item) -> Option<String> {
-        if item.notice.topic != Topic::Page || !self.outbox.sink.calls_people() {
+    async fn obsolete_reason(&self, item: &Item) -> Option<String> {
+        if item.notification.topic != Topic::Page || !self.outbox.sink.can_page() {
             return None;
         }
         // If the incidents cannot be read, people are paged: one page too many is better than one too few.
-        let others = self.queue.iter().map(|other| &other.notice);
-        self.outbox.cache.look(|engine| page::unwanted(engine, &item.notice, others)).await.ok().flatten()
+        let others = self.queue.iter().map(|other| &other.notification);
+        self.outbox.cache.look(|engine| page::obsolete_reason(engine, &item.notification, others)).await.ok().flatten()
     }
 
     fn count(&self, what: &str) {
         self.lease.node.metrics.notices.with_label_values(&[self.outbox.sink.name(), what]).inc();
     }
 
-    fn taken(&mut self, node: &Node, item: &Item) {
+    fn on_accepted(&mut self, node: &Node, item: &Item) {
         self.count("taken");
-        self.forget(&item.notice.key);
-        self.called(node, &item.notice, Outcome::Taken, "taken");
-        self.heard(node, &item.notice, None);
-        self.without_letter(node, &item.notice);
+        self.delete_row(&item.notification.key);
+        self.record_page(node, &item.notification, Outcome::Taken, "taken");
+        self.record_ticket(node, &item.notification, None);
+        self.clear_rejections(node, &item.notification);
     }
 
-    fn withdrawn(&mut self, node: &Node, item: &Item, why: &str) {
+    fn on_withdrawn(&mut self, node: &Node, item: &Item, why: &str) {
         self.count("withdrawn");
-        self.forget(&item.notice.key);
-        self.called(node, &item.notice, Outcome::Withdrawn, "withdrawn");
-        self.inputs.extend(page::not_told(&item.notice, why));
-        self.without_letter(node, &item.notice);
+        self.delete_row(&item.notification.key);
+        self.record_page(node, &item.notification, Outcome::Withdrawn, "withdrawn");
+        self.inputs.extend(page::not_sent(&item.notification, why));
+        self.clear_rejections(node, &item.notification);
     }
 
-    fn refused(&mut self, node: &Node, item: Item) {
+    fn on_rejected(&mut self, node: &Node, item: Item) {
         let sink = self.outbox.sink.name();
         match rejected::refused(node, sink, &item) {
             Ok(writes) => self.writes.extend(writes),
             Err(problem) => {
-                // The notification is sent again, rejected again and then stored. Its row makes the next leaseholder do
-                // the same.
-                tracing::error!(%problem, key = item.notice.key, "a rejected notification cannot be stored yet");
-                self.keep(&item);
+                // Keep it postponed, also for the next leaseholder: the next attempt stores the rejection.
+                tracing::error!(%problem, key = item.notification.key, "a rejected notification cannot be stored yet");
+                self.insert_row(&item);
                 return self.queue.hold(item, node.now_ms());
             }
         }
-        tracing::error!(sink, key = item.notice.key, reason = item.reason, "a notification was rejected permanently");
+        tracing::error!(
+            sink,
+            key = item.notification.key,
+            reason = item.reason,
+            "a notification was rejected permanently"
+        );
         self.count("refused");
-        self.forget(&item.notice.key);
-        self.called(node, &item.notice, Outcome::Refused, "refused");
-        if item.notice.topic == Topic::Page && self.outbox.sink.calls_people() {
-            self.inputs.extend(page::not_told(&item.notice, &format!("{sink}: {}", item.reason)));
+        self.delete_row(&item.notification.key);
+        self.record_page(node, &item.notification, Outcome::Refused, "refused");
+        if item.notification.topic == Topic::Page && self.outbox.sink.can_page() {
+            self.inputs.extend(page::not_sent(&item.notification, &format!("{sink}: {}", item.reason)));
         }
-        self.heard(node, &item.notice, Some(item.reason));
+        self.record_ticket(node, &item.notification, Some(item.reason));
     }
 
     /// Deletes the record of a rejected notification that is now accepted or no longer wanted. For a ticket, this
     /// includes the records of earlier revisions.
-    fn without_letter(&mut self, node: &Node, notice: &Notice) {
+    fn clear_rejections(&mut self, node: &Node, notification: &Notification) {
         let sink = self.outbox.sink.name();
-        let told = stored::told(&notice.key);
-        let ticket = notice.key.rsplit_once('/').filter(|_| told.is_some());
-        let prefix = ticket.map_or(notice.key.as_str(), |(ticket, _)| ticket);
-        let is_done = |letter: &RejectedNotification| match (told, stored::told(&letter.key)) {
-            (Some((_, told)), Some((_, refused))) => refused <= told,
-            _ => letter.key == notice.key,
+        let revision = stored::parse_key(&notification.key);
+        let ticket = notification.key.rsplit_once('/').filter(|_| revision.is_some());
+        let prefix = ticket.map_or(notification.key.as_str(), |(ticket, _)| ticket);
+        let is_done = |rejection: &RejectedNotification| match (revision, stored::parse_key(&rejection.key)) {
+            (Some((_, sent)), Some((_, refused))) => refused <= sent,
+            _ => rejection.key == notification.key,
         };
         let found = node
             .json_records::<RejectedNotification>(platform::REFUSED, &RejectedNotification::record_key(sink, prefix));
-        let letters = found.unwrap_or_default().into_iter().map(|(_, _, letter)| letter);
-        for letter in letters.filter(is_done) {
+        let rejections = found.unwrap_or_default().into_iter().map(|(_, _, rejection)| rejection);
+        for rejection in rejections.filter(is_done) {
             let draft = draft(node, audit::Action::NoticeUpdate, String::new());
-            self.writes.push(transact(vec![RejectedNotification::delete(sink, &letter.key)], draft));
+            self.writes.push(transact(vec![RejectedNotification::delete(sink, &rejection.key)], draft));
         }
     }
 
-    /// Stores that a notification waits, so that the position in the change log may move past it.
-    fn keep(&mut self, item: &Item) {
-        if self.put_off.insert(item.notice.key.clone()) {
+    /// Adds the row of a postponed notification, so that the position in the change log may move past it.
+    fn insert_row(&mut self, item: &Item) {
+        if self.postponed.insert(item.notification.key.clone()) {
             let row = encode(&(WAITING_VERSION, item.source.clone(), item.since_ms));
-            self.rows.insert(row_of(&item.notice.key), Some(row));
+            self.rows.insert(row_key(&item.notification.key), Some(row));
         }
     }
 
-    fn forget(&mut self, key: &str) {
-        if self.put_off.remove(key) {
-            self.rows.insert(row_of(key), None);
+    fn delete_row(&mut self, key: &str) {
+        if self.postponed.remove(key) {
+            self.rows.insert(row_key(key), None);
         }
     }
 
-    /// Stores the outcome of a page. Does nothing for other notifications.
-    fn called(&mut self, node: &Node, notice: &Notice, outcome: Outcome, what: &str) {
-        if notice.topic != Topic::Page || !self.outbox.sink.calls_people() {
+    /// Stores the outcome of a page, if the sink reaches people (`can_page`), which a file or a log does not.
+    fn record_page(&mut self, node: &Node, notification: &Notification, outcome: Outcome, what: &str) {
+        if notification.topic != Topic::Page || !self.outbox.sink.can_page() {
             return;
         }
         node.metrics.pages.with_label_values(&[what]).inc();
-        if let Ok(operation) = Call::put(notice, self.outbox.sink.name(), outcome, node.now_ms()) {
+        if let Ok(operation) = PageRecord::put(notification, self.outbox.sink.name(), outcome, node.now_ms()) {
             self.writes.push(transact(vec![operation], draft(node, audit::Action::EscalationStep, String::new())));
         }
     }
 
     /// Stores the sink's response in the ticket that the notification is about, if any.
-    fn heard(&mut self, node: &Node, notice: &Notice, refused: Option<String>) {
-        if notice.topic == Topic::Ticket {
-            let draft = draft(node, audit::Action::TicketUpdate, notice.key.clone());
-            self.writes.extend(ticket_heard(node, self.outbox.sink.name(), notice, refused, &draft));
+    fn record_ticket(&mut self, node: &Node, notification: &Notification, refused: Option<String>) {
+        if notification.topic == Topic::Ticket {
+            let draft = draft(node, audit::Action::TicketUpdate, notification.key.clone());
+            self.writes.extend(ticket_response(node, self.outbox.sink.name(), notification, refused, &draft));
         }
     }
 
     /// Stores pending changes, and the position if all new notifications were sent or postponed.
     async fn store(&mut self) -> Result<(), LeaseLost> {
-        let is_far = self.place >= self.stored + STORED_EVERY;
-        let is_further = self.queue.is_read() && (self.has_told || is_far) && self.place != self.stored;
-        if !is_further && self.rows.is_empty() && self.writes.is_empty() && self.inputs.is_empty() {
+        // A new position alone is worth a report only if it passes notifications, or many other changes.
+        let is_far = self.position >= self.stored + STORE_EVERY;
+        let has_advanced = self.queue.is_drained() && (self.has_queued || is_far) && self.position != self.stored;
+        if !has_advanced && self.rows.is_empty() && self.writes.is_empty() && self.inputs.is_empty() {
             return Ok(());
         }
-        if self.queue.is_read() {
-            self.rows.insert(PLACE.to_vec(), Some(encode(&self.place)));
-            (self.stored, self.has_told) = (self.place, false);
+        if self.queue.is_drained() {
+            self.rows.insert(POSITION.to_vec(), Some(encode(&self.position)));
+            (self.stored, self.has_queued) = (self.position, false);
         }
         let rows: Vec<Row> = std::mem::take(&mut self.rows).into_iter().collect();
         let (writes, inputs) = (std::mem::take(&mut self.writes), std::mem::take(&mut self.inputs));
@@ -419,42 +421,41 @@ impl<'a> NotificationSender<'a> {
             return self.lease.report(rows, writes).await;
         }
         let draft = draft(&self.lease.node, audit::Action::IncidentUpdate, String::new());
+        // Commands for incidents go through the cache, which returns `false` while the incidents cannot be read.
         while !self
             .outbox
             .cache
             .report(&mut self.lease, rows.clone(), writes.clone(), &inputs, &draft, |_| true)
             .await?
         {
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }
 }
 
-fn row_of(key: &str) -> Vec<u8> {
+fn row_key(key: &str) -> Vec<u8> {
     [WAITING, key.as_bytes()].concat()
 }
 
-/// Returns the notification about a change log entry, if there is one.
-async fn notice(cache: &Cache, wrote: &ChangeLogEntry) -> ApiResult<Option<Notice>> {
-    match wrote.text(ONLY) {
-        Some(json) => made(cache, &Source { table: wrote.table, key: wrote.key.clone() }, json).await,
+async fn from_entry(cache: &Cache, entry: &ChangeLogEntry) -> ApiResult<Option<Notification>> {
+    match entry.text(ONLY) {
+        Some(json) => from_json(cache, &Source { table: entry.table, key: entry.key.clone() }, json).await,
         None => Ok(None),
     }
 }
 
-/// Returns the notification about a stored record, if there is one.
-async fn notice_of(cache: &Cache, source: &Source) -> ApiResult<Option<Notice>> {
+async fn from_source(cache: &Cache, source: &Source) -> ApiResult<Option<Notification>> {
     let found = cache.node.platform_records(source.table, &Select::Key(source.key.clone()))?;
     let field = found.records.first().and_then(|(_, record)| record.fields.get(&ONLY)).map(FieldState::value);
     match field {
-        Some(Value::Text(json)) => made(cache, source, &json).await,
+        Some(Value::Text(json)) => from_json(cache, source, &json).await,
         _ => Ok(None),
     }
 }
 
 /// Converts a record into a notification. Logs and skips records that cannot be decoded, since retrying is useless.
-async fn made(cache: &Cache, source: &Source, json: &str) -> ApiResult<Option<Notice>> {
+async fn from_json(cache: &Cache, source: &Source, json: &str) -> ApiResult<Option<Notification>> {
     let node = &*cache.node;
     let unreadable = |error: &dyn std::fmt::Display| {
         tracing::error!(%error, key = source.key, "a record to notify about cannot be decoded");
@@ -462,7 +463,7 @@ async fn made(cache: &Cache, source: &Source, json: &str) -> ApiResult<Option<No
     match source.table {
         platform::ALERTS => {
             let alert = serde_json::from_str::<Alert>(json).inspect_err(|error| unreadable(error));
-            Ok(alert.ok().map(|alert| Notice::of_alert(&alert)))
+            Ok(alert.ok().map(|alert| Notification::of_alert(&alert)))
         }
         platform::INCIDENTS => {
             let Ok(change) = Change::decode(json.as_bytes()).inspect_err(|error| unreadable(error)) else {
@@ -473,14 +474,14 @@ async fn made(cache: &Cache, source: &Source, json: &str) -> ApiResult<Option<No
                 return Ok(None);
             };
             let entry = incident.history.iter().find(|entry| entry.id == change.id());
-            Ok(entry.map(|entry| Notice::of_incident(incident, entry)))
+            Ok(entry.map(|entry| Notification::of_incident(incident, entry)))
         }
         platform::NOTICES => {
-            let notice = serde_json::from_str(json).inspect_err(|error| unreadable(error));
+            let notification = serde_json::from_str(json).inspect_err(|error| unreadable(error));
             // A stored notification about access names people by their logins.
-            Ok(notice.ok().map(|notice: Notice| match notice.topic {
-                Topic::Access => Notice { to: node.email_addresses(&notice.to), ..notice },
-                _ => notice,
+            Ok(notification.ok().map(|notification: Notification| match notification.topic {
+                Topic::Access => Notification { to: node.email_addresses(&notification.to), ..notification },
+                _ => notification,
             }))
         }
         _ => Ok(None),

@@ -6,14 +6,14 @@
 use super::incidents::tagged;
 use crate::incidents::Incidents;
 use api::ApiResult;
-use api::extract::{Id, Json, NoQuery, Who};
+use api::extract::{Id, Json, NoQuery};
 use api::headers::{Conditions, ReadHead, SeenHeaderDoc};
 use api::openapi::parameters::IdDoc;
 use api::problem::Problem;
 use api::response::REASON_BYTES_MAX;
 use api::types::{
     Assign, Close, Comment, IncidentAction, IncidentView, MeetClock, Merge, Precondition, SetPriority, SetSeverity,
-    SetStatus, Split, StartClock, StopClock, Suppress, Undo,
+    SetStatus, Split, StartClock, StopClock, Suppress, Undo, Who,
 };
 use axum::extract::FromRequestParts;
 use axum::response::Response;
@@ -25,7 +25,7 @@ use utoipa_axum::routes;
 /// The size limit of a comment or post-mortem, in bytes.
 pub(crate) const TEXT_BYTES_MAX: usize = 8 * 1024;
 /// The highest number of incidents to merge, or of alerts to split off, in one request.
-const TOGETHER_MAX: usize = 256;
+const ITEMS_MAX: usize = 256;
 
 pub(super) fn router() -> OpenApiRouter<Arc<Incidents>> {
     OpenApiRouter::new()
@@ -49,14 +49,14 @@ pub(super) fn router() -> OpenApiRouter<Arc<Incidents>> {
 }
 
 /// The parts that all requests for an action have.
-struct Subject {
+struct ActionRequest {
     topic: Arc<Incidents>,
     who: Who,
     id: Id,
     head: ReadHead,
 }
 
-impl FromRequestParts<Arc<Incidents>> for Subject {
+impl FromRequestParts<Arc<Incidents>> for ActionRequest {
     type Rejection = Problem;
     async fn from_request_parts(parts: &mut Parts, topic: &Arc<Incidents>) -> Result<Self, Problem> {
         let who = Who::from_request_parts(parts, topic).await?;
@@ -66,14 +66,14 @@ impl FromRequestParts<Arc<Incidents>> for Subject {
     }
 }
 
-impl Subject {
+impl ActionRequest {
     async fn act(self, action: IncidentAction) -> ApiResult<Response> {
         let Self { topic, who, id, head } = self;
         let precondition = head.conditions.precondition();
         if matches!(precondition, Precondition::Absent | Precondition::Differs(_) | Precondition::ExistsOtherwise(_)) {
             return Err(Problem::invalid("If-None-Match", "not supported for actions: use If-Match"));
         }
-        let view = topic.act_on_incident(&who.caller, &who.session, &id.0, action, precondition).await?;
+        let view = topic.act_on_incident(&who, &id.0, action, precondition).await?;
         tagged(&view, Some(&view.etag), &Conditions::default())
     }
 }
@@ -99,43 +99,41 @@ fn check_why(why: Option<&str>) -> Result<(), Problem> {
     why.map_or(Ok(()), |why| check_reason("why", why))
 }
 
-fn check_several(at: &str, items: &[String]) -> Result<(), Problem> {
+fn check_count(at: &str, items: &[String]) -> Result<(), Problem> {
     match items.len() {
-        1..=TOGETHER_MAX => Ok(()),
-        count => Err(Problem::invalid(at, format!("1 to {TOGETHER_MAX} of them, not {count}"))),
+        1..=ITEMS_MAX => Ok(()),
+        count => Err(Problem::invalid(at, format!("1 to {ITEMS_MAX} of them, not {count}"))),
     }
 }
 
 /// Acknowledge an incident
 ///
 /// Stops the notifications about it until its severity rises or it is reopened.
-#[utoipa::path(post, path = "/v1/incidents/{id}/acknowledge", tag = "incidents", security(("session" = [])),
-    params(IdDoc, SeenHeaderDoc), responses((status = 200, body = IncidentView)))]
-async fn acknowledge(on: Subject) -> ApiResult<Response> {
+#[utoipa::path(post, path = "/v1/incidents/{id}/acknowledge", tag = "incidents", params(IdDoc, SeenHeaderDoc),
+    responses((status = 200, body = IncidentView)))]
+async fn acknowledge(on: ActionRequest) -> ApiResult<Response> {
     on.act(IncidentAction::Acknowledge).await
 }
 
 /// Assign an incident to a user
-#[utoipa::path(post, path = "/v1/incidents/{id}/assign", tag = "incidents", security(("session" = [])),
-    params(IdDoc, SeenHeaderDoc), request_body = Assign,
-    responses((status = 200, body = IncidentView)))]
-async fn assign(on: Subject, request: Json<Assign>) -> ApiResult<Response> {
+#[utoipa::path(post, path = "/v1/incidents/{id}/assign", tag = "incidents", params(IdDoc, SeenHeaderDoc),
+    request_body = Assign, responses((status = 200, body = IncidentView)))]
+async fn assign(on: ActionRequest, request: Json<Assign>) -> ApiResult<Response> {
     check_reason("assignee", &request.value.assignee)?;
     on.act(IncidentAction::Assign(request.value)).await
 }
 
 /// Remove the assignee of an incident
-#[utoipa::path(post, path = "/v1/incidents/{id}/unassign", tag = "incidents", security(("session" = [])),
-    params(IdDoc, SeenHeaderDoc), responses((status = 200, body = IncidentView)))]
-async fn unassign(on: Subject) -> ApiResult<Response> {
+#[utoipa::path(post, path = "/v1/incidents/{id}/unassign", tag = "incidents", params(IdDoc, SeenHeaderDoc),
+    responses((status = 200, body = IncidentView)))]
+async fn unassign(on: ActionRequest) -> ApiResult<Response> {
     on.act(IncidentAction::Unassign).await
 }
 
 /// Comment on an incident
-#[utoipa::path(post, path = "/v1/incidents/{id}/comments", tag = "incidents", security(("session" = [])),
-    params(IdDoc, SeenHeaderDoc), request_body = Comment,
-    responses((status = 200, body = IncidentView)))]
-async fn comment(on: Subject, request: Json<Comment>) -> ApiResult<Response> {
+#[utoipa::path(post, path = "/v1/incidents/{id}/comments", tag = "incidents", params(IdDoc, SeenHeaderDoc),
+    request_body = Comment, responses((status = 200, body = IncidentView)))]
+async fn comment(on: ActionRequest, request: Json<Comment>) -> ApiResult<Response> {
     check_text("text", &request.value.text)?;
     on.act(IncidentAction::Comment(request.value)).await
 }
@@ -144,28 +142,25 @@ async fn comment(on: Subject, request: Json<Comment>) -> ApiResult<Response> {
 ///
 /// The new status is `in_progress`, `on_hold` or `resolved`. Closing has its own route. Reopening an incident needs a
 /// reason.
-#[utoipa::path(post, path = "/v1/incidents/{id}/status", tag = "incidents", security(("session" = [])),
-    params(IdDoc, SeenHeaderDoc), request_body = SetStatus,
-    responses((status = 200, body = IncidentView)))]
-async fn set_status(on: Subject, request: Json<SetStatus>) -> ApiResult<Response> {
+#[utoipa::path(post, path = "/v1/incidents/{id}/status", tag = "incidents", params(IdDoc, SeenHeaderDoc),
+    request_body = SetStatus, responses((status = 200, body = IncidentView)))]
+async fn set_status(on: ActionRequest, request: Json<SetStatus>) -> ApiResult<Response> {
     check_why(request.value.why.as_deref())?;
     on.act(IncidentAction::SetStatus(request.value)).await
 }
 
 /// Set the severity of an incident
-#[utoipa::path(post, path = "/v1/incidents/{id}/severity", tag = "incidents", security(("session" = [])),
-    params(IdDoc, SeenHeaderDoc), request_body = SetSeverity,
-    responses((status = 200, body = IncidentView)))]
-async fn set_severity(on: Subject, request: Json<SetSeverity>) -> ApiResult<Response> {
+#[utoipa::path(post, path = "/v1/incidents/{id}/severity", tag = "incidents", params(IdDoc, SeenHeaderDoc),
+    request_body = SetSeverity, responses((status = 200, body = IncidentView)))]
+async fn set_severity(on: ActionRequest, request: Json<SetSeverity>) -> ApiResult<Response> {
     check_why(request.value.why.as_deref())?;
     on.act(IncidentAction::SetSeverity(request.value)).await
 }
 
 /// Set the priority of an incident
-#[utoipa::path(post, path = "/v1/incidents/{id}/priority", tag = "incidents", security(("session" = [])),
-    params(IdDoc, SeenHeaderDoc), request_body = SetPriority,
-    responses((status = 200, body = IncidentView)))]
-async fn set_priority(on: Subject, request: Json<SetPriority>) -> ApiResult<Response> {
+#[utoipa::path(post, path = "/v1/incidents/{id}/priority", tag = "incidents", params(IdDoc, SeenHeaderDoc),
+    request_body = SetPriority, responses((status = 200, body = IncidentView)))]
+async fn set_priority(on: ActionRequest, request: Json<SetPriority>) -> ApiResult<Response> {
     check_why(request.value.why.as_deref())?;
     on.act(IncidentAction::SetPriority(request.value)).await
 }
@@ -173,10 +168,9 @@ async fn set_priority(on: Subject, request: Json<SetPriority>) -> ApiResult<Resp
 /// Write the post-mortem of an incident
 ///
 /// A later one replaces it; the history keeps both.
-#[utoipa::path(post, path = "/v1/incidents/{id}/post-mortem", tag = "incidents", security(("session" = [])),
-    params(IdDoc, SeenHeaderDoc), request_body = Comment,
-    responses((status = 200, body = IncidentView)))]
-async fn post_mortem(on: Subject, request: Json<Comment>) -> ApiResult<Response> {
+#[utoipa::path(post, path = "/v1/incidents/{id}/post-mortem", tag = "incidents", params(IdDoc, SeenHeaderDoc),
+    request_body = Comment, responses((status = 200, body = IncidentView)))]
+async fn post_mortem(on: ActionRequest, request: Json<Comment>) -> ApiResult<Response> {
     check_text("text", &request.value.text)?;
     on.act(IncidentAction::PostMortem(request.value)).await
 }
@@ -185,10 +179,9 @@ async fn post_mortem(on: Subject, request: Json<Comment>) -> ApiResult<Response>
 ///
 /// Needs the cause and the actions taken, which are appended to the post-mortem, unless a post-mortem was written
 /// before. Refused while a reporting deadline is open.
-#[utoipa::path(post, path = "/v1/incidents/{id}/close", tag = "incidents", security(("session" = [])),
-    params(IdDoc, SeenHeaderDoc), request_body = Close,
-    responses((status = 200, body = IncidentView)))]
-async fn close(on: Subject, request: Json<Close>) -> ApiResult<Response> {
+#[utoipa::path(post, path = "/v1/incidents/{id}/close", tag = "incidents", params(IdDoc, SeenHeaderDoc),
+    request_body = Close, responses((status = 200, body = IncidentView)))]
+async fn close(on: ActionRequest, request: Json<Close>) -> ApiResult<Response> {
     match (&request.value.cause, &request.value.actions) {
         (Some(cause), Some(actions)) => {
             check_text("cause", cause)?;
@@ -208,30 +201,27 @@ async fn close(on: Subject, request: Json<Close>) -> ApiResult<Response> {
 /// Merge incidents into this one
 ///
 /// Each merge is a separate change that can be undone. If one of them is refused, the previous ones remain.
-#[utoipa::path(post, path = "/v1/incidents/{id}/merge", tag = "incidents", security(("session" = [])),
-    params(IdDoc, SeenHeaderDoc), request_body = Merge,
-    responses((status = 200, body = IncidentView)))]
-async fn merge(on: Subject, request: Json<Merge>) -> ApiResult<Response> {
-    check_several("incidents", &request.value.incidents)?;
+#[utoipa::path(post, path = "/v1/incidents/{id}/merge", tag = "incidents", params(IdDoc, SeenHeaderDoc),
+    request_body = Merge, responses((status = 200, body = IncidentView)))]
+async fn merge(on: ActionRequest, request: Json<Merge>) -> ApiResult<Response> {
+    check_count("incidents", &request.value.incidents)?;
     check_why(request.value.why.as_deref())?;
     on.act(IncidentAction::Merge(request.value)).await
 }
 
 /// Move some alerts to a new incident
-#[utoipa::path(post, path = "/v1/incidents/{id}/split", tag = "incidents", security(("session" = [])),
-    params(IdDoc, SeenHeaderDoc), request_body = Split,
-    responses((status = 200, body = IncidentView)))]
-async fn split(on: Subject, request: Json<Split>) -> ApiResult<Response> {
-    check_several("alerts", &request.value.alerts)?;
+#[utoipa::path(post, path = "/v1/incidents/{id}/split", tag = "incidents", params(IdDoc, SeenHeaderDoc),
+    request_body = Split, responses((status = 200, body = IncidentView)))]
+async fn split(on: ActionRequest, request: Json<Split>) -> ApiResult<Response> {
+    check_count("alerts", &request.value.alerts)?;
     check_why(request.value.why.as_deref())?;
     on.act(IncidentAction::Split(request.value)).await
 }
 
 /// Undo a merge, a split or an undo
-#[utoipa::path(post, path = "/v1/incidents/{id}/undo", tag = "incidents", security(("session" = [])),
-    params(IdDoc, SeenHeaderDoc), request_body = Undo,
-    responses((status = 200, body = IncidentView)))]
-async fn undo(on: Subject, request: Json<Undo>) -> ApiResult<Response> {
+#[utoipa::path(post, path = "/v1/incidents/{id}/undo", tag = "incidents", params(IdDoc, SeenHeaderDoc),
+    request_body = Undo, responses((status = 200, body = IncidentView)))]
+async fn undo(on: ActionRequest, request: Json<Undo>) -> ApiResult<Response> {
     check_reason("why", &request.value.why)?;
     on.act(IncidentAction::Undo(request.value)).await
 }
@@ -239,48 +229,44 @@ async fn undo(on: Subject, request: Json<Undo>) -> ApiResult<Response> {
 /// Mute the notifications of an incident for a while
 ///
 /// Its risk is still computed, and a rise in severity still notifies people.
-#[utoipa::path(post, path = "/v1/incidents/{id}/suppress", tag = "incidents", security(("session" = [])),
-    params(IdDoc, SeenHeaderDoc), request_body = Suppress,
-    responses((status = 200, body = IncidentView)))]
-async fn suppress(on: Subject, request: Json<Suppress>) -> ApiResult<Response> {
+#[utoipa::path(post, path = "/v1/incidents/{id}/suppress", tag = "incidents", params(IdDoc, SeenHeaderDoc),
+    request_body = Suppress, responses((status = 200, body = IncidentView)))]
+async fn suppress(on: ActionRequest, request: Json<Suppress>) -> ApiResult<Response> {
     check_reason("why", &request.value.why)?;
     on.act(IncidentAction::Suppress(request.value)).await
 }
 
 /// Unmute the notifications of an incident
-#[utoipa::path(post, path = "/v1/incidents/{id}/unsuppress", tag = "incidents", security(("session" = [])),
-    params(IdDoc, SeenHeaderDoc), responses((status = 200, body = IncidentView)))]
-async fn unsuppress(on: Subject) -> ApiResult<Response> {
+#[utoipa::path(post, path = "/v1/incidents/{id}/unsuppress", tag = "incidents", params(IdDoc, SeenHeaderDoc),
+    responses((status = 200, body = IncidentView)))]
+async fn unsuppress(on: ActionRequest) -> ApiResult<Response> {
     on.act(IncidentAction::Unsuppress).await
 }
 
 /// Start a reporting deadline
 ///
 /// The time runs from the moment the incident became known. An incident cannot be closed while a deadline is open.
-#[utoipa::path(post, path = "/v1/incidents/{id}/clocks", tag = "incidents", security(("session" = [])),
-    params(IdDoc, SeenHeaderDoc), request_body = StartClock,
-    responses((status = 200, body = IncidentView)))]
-async fn start_clock(on: Subject, request: Json<StartClock>) -> ApiResult<Response> {
+#[utoipa::path(post, path = "/v1/incidents/{id}/clocks", tag = "incidents", params(IdDoc, SeenHeaderDoc),
+    request_body = StartClock, responses((status = 200, body = IncidentView)))]
+async fn start_clock(on: ActionRequest, request: Json<StartClock>) -> ApiResult<Response> {
     check_reason("subject", &request.value.subject)?;
     check_why(request.value.why.as_deref())?;
     on.act(IncidentAction::StartClock(request.value)).await
 }
 
 /// Record that a report was made
-#[utoipa::path(post, path = "/v1/incidents/{id}/clocks/met", tag = "incidents", security(("session" = [])),
-    params(IdDoc, SeenHeaderDoc), request_body = MeetClock,
-    responses((status = 200, body = IncidentView)))]
-async fn meet_clock(on: Subject, request: Json<MeetClock>) -> ApiResult<Response> {
+#[utoipa::path(post, path = "/v1/incidents/{id}/clocks/met", tag = "incidents", params(IdDoc, SeenHeaderDoc),
+    request_body = MeetClock, responses((status = 200, body = IncidentView)))]
+async fn meet_clock(on: ActionRequest, request: Json<MeetClock>) -> ApiResult<Response> {
     check_reason("subject", &request.value.subject)?;
     check_reason("reference", &request.value.reference)?;
     on.act(IncidentAction::MeetClock(request.value)).await
 }
 
 /// Cancel a reporting deadline because no report is needed
-#[utoipa::path(post, path = "/v1/incidents/{id}/clocks/stopped", tag = "incidents", security(("session" = [])),
-    params(IdDoc, SeenHeaderDoc), request_body = StopClock,
-    responses((status = 200, body = IncidentView)))]
-async fn stop_clock(on: Subject, request: Json<StopClock>) -> ApiResult<Response> {
+#[utoipa::path(post, path = "/v1/incidents/{id}/clocks/stopped", tag = "incidents", params(IdDoc, SeenHeaderDoc),
+    request_body = StopClock, responses((status = 200, body = IncidentView)))]
+async fn stop_clock(on: ActionRequest, request: Json<StopClock>) -> ApiResult<Response> {
     check_reason("subject", &request.value.subject)?;
     check_reason("why", &request.value.why)?;
     on.act(IncidentAction::StopClock(request.value)).await

@@ -2,13 +2,13 @@
 
 use crate::incidents::Incidents;
 use api::ApiResult;
-use api::extract::{NoQuery, Path, Query, State, Who};
+use api::extract::{NoQuery, Path, Query, State};
 use api::list::{bounded, entity, page, seal_next};
 use api::openapi::parameters::IdDoc;
 use api::page::Seal;
 use api::problem::Problem;
 use api::response::json;
-use api::types::{AlertDetail, AlertFilter, AlertList, EventExplanation, Severity};
+use api::types::{AlertDetail, AlertFilter, AlertList, EventExplanation, Severity, Who};
 use axum::response::Response;
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
@@ -43,16 +43,16 @@ pub(crate) struct AlertQuery {
     )]
     entity: Option<String>,
     /// Return only alerts completed at or after this time, in Unix milliseconds or RFC 3339.
-    #[serde(default, deserialize_with = "api::number::some_moment")]
+    #[serde(default, deserialize_with = "api::number::optional_time")]
     from_ms: Option<u64>,
     /// Return only alerts completed before this time.
-    #[serde(default, deserialize_with = "api::number::some_moment")]
+    #[serde(default, deserialize_with = "api::number::optional_time")]
     to_ms: Option<u64>,
     /// Whether to include alerts that a late event invalidated.
     superseded: Option<bool>,
     /// The highest number of alerts to return: 1 to 500, default 100.
     #[serde(skip_serializing)]
-    #[serde(default, deserialize_with = "api::number::some_whole")]
+    #[serde(default, deserialize_with = "api::number::optional_integer")]
     #[param(minimum = 1, maximum = 500)]
     limit: Option<usize>,
     /// The `next_page_token` of the previous page. All other parameters must be the same.
@@ -83,29 +83,28 @@ impl AlertQuery {
 }
 
 /// List alerts, newest first
-#[utoipa::path(get, path = "/v1/alerts", tag = "detection", security(("session" = [])), params(AlertQuery),
+#[utoipa::path(get, path = "/v1/alerts", tag = "detection", params(AlertQuery),
     responses((status = 200, body = AlertList)))]
 async fn alerts(topic: State<Incidents>, who: Who, Query(query): Query<AlertQuery>) -> ApiResult<Response> {
     let sealed = query.sealed()?;
     let seal = Seal::new(topic.node.page_secret(), &who.session, "alerts", &[Some(&sealed)]);
-    let mut list = topic.alerts(&who.caller, &who.session, &query.filter(&seal)?).await?;
+    let mut list = topic.alerts(&who, &query.filter(&seal)?).await?;
     seal_next(&seal, &mut list.next);
     json(StatusCode::OK, &list)
 }
 
 /// Get an alert with its events
-#[utoipa::path(get, path = "/v1/alerts/{id}", tag = "detection", security(("session" = [])),
-    params(IdDoc),
+#[utoipa::path(get, path = "/v1/alerts/{id}", tag = "detection", params(IdDoc),
     responses((status = 200, body = AlertDetail)))]
 async fn alert(topic: State<Incidents>, who: Who, Path(id): Path<String>, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.alert(&who.caller, &who.session, &id).await?)
+    json(StatusCode::OK, &topic.alert(&who, &id).await?)
 }
 
 /// Explain why an event is part of an alert
 ///
 /// The event is read from the archive of the responding node, and audited like a search. The response is 404 if the
 /// archive does not have it, or if a search of the session would leave it out.
-#[utoipa::path(get, path = "/v1/alerts/{id}/events/{event}", tag = "detection", security(("session" = [])),
+#[utoipa::path(get, path = "/v1/alerts/{id}/events/{event}", tag = "detection",
     params(IdDoc, ("event" = String, Path, description = "The id of one of the alert's events.")),
     responses((status = 200, body = EventExplanation)))]
 async fn explain_event(
@@ -114,5 +113,5 @@ async fn explain_event(
     Path((id, event)): Path<(String, String)>,
     _: NoQuery,
 ) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.explain_event(&who.caller, &who.session, &id, &event).await?)
+    json(StatusCode::OK, &topic.explain_event(&who, &id, &event).await?)
 }

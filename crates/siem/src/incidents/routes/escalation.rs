@@ -3,11 +3,11 @@
 use super::incidents::tagged;
 use crate::incidents::Incidents;
 use api::ApiResult;
-use api::extract::{Json, NoQuery, Query, State, Who};
+use api::extract::{Json, NoQuery, Query, State};
 use api::headers::{Conditions, KnownHeaderDoc, PreconditionDoc, ReadHead};
 use api::problem::Problem;
 use api::response::{check_reason_size, json};
-use api::types::{ApplyPolicy, EscalationList, OnCallList, PolicyView};
+use api::types::{ApplyPolicy, EscalationList, OnCallList, PolicyView, Who};
 use axum::response::Response;
 use http::StatusCode;
 use serde::Deserialize;
@@ -24,10 +24,10 @@ pub(super) fn router() -> OpenApiRouter<Arc<Incidents>> {
 }
 
 /// Get the current escalation policy
-#[utoipa::path(get, path = "/v1/escalation/policy", tag = "escalation", security(("session" = [])),
-    params(KnownHeaderDoc), responses((status = 200, body = PolicyView, headers(("ETag" = String))), (status = 304)))]
+#[utoipa::path(get, path = "/v1/escalation/policy", tag = "escalation", params(KnownHeaderDoc),
+    responses((status = 200, body = PolicyView, headers(("ETag" = String))), (status = 304)))]
 async fn policy(topic: State<Incidents>, who: Who, _: NoQuery, head: ReadHead) -> ApiResult<Response> {
-    let view = topic.escalation_policy(&who.caller, &who.session).await?;
+    let view = topic.escalation_policy(&who).await?;
     tagged(&view, Some(&view.etag), &head.conditions)
 }
 
@@ -35,9 +35,8 @@ async fn policy(topic: State<Incidents>, who: Who, _: NoQuery, head: ReadHead) -
 ///
 /// The whole document is checked. If it has faults, it is refused, and the response lists each fault with its line.
 /// Replacing an existing policy needs `If-Match`. Earlier revisions are kept.
-#[utoipa::path(put, path = "/v1/escalation/policy", tag = "escalation", security(("session" = [])),
-    params(PreconditionDoc), request_body = ApplyPolicy,
-    responses((status = 200, body = PolicyView, headers(("ETag" = String)))))]
+#[utoipa::path(put, path = "/v1/escalation/policy", tag = "escalation", params(PreconditionDoc),
+    request_body = ApplyPolicy, responses((status = 200, body = PolicyView, headers(("ETag" = String)))))]
 async fn apply_policy(
     topic: State<Incidents>,
     who: Who,
@@ -50,8 +49,7 @@ async fn apply_policy(
         return Err(Problem::invalid("text", format!("1 to {POLICY_BYTES_MAX} bytes of TOML")));
     }
     check_reason_size(why.as_ref())?;
-    let (caller, session) = (&who.caller, &who.session);
-    let view = topic.apply_escalation_policy(caller, session, request.value, head.conditions.precondition()).await?;
+    let view = topic.apply_escalation_policy(&who, request.value, head.conditions.precondition()).await?;
     tagged(&view, Some(&view.etag), &Conditions::default())
 }
 
@@ -61,20 +59,19 @@ async fn apply_policy(
 #[serde(deny_unknown_fields)]
 pub(crate) struct OnCallQuery {
     /// The time to query, in Unix milliseconds or RFC 3339; now if absent.
-    #[serde(default, deserialize_with = "api::number::some_moment")]
+    #[serde(default, deserialize_with = "api::number::optional_time")]
     at_ms: Option<u64>,
 }
 
 /// List who is on call
-#[utoipa::path(get, path = "/v1/escalation/on-call", tag = "escalation", security(("session" = [])),
-    params(OnCallQuery), responses((status = 200, body = OnCallList)))]
+#[utoipa::path(get, path = "/v1/escalation/on-call", tag = "escalation", params(OnCallQuery),
+    responses((status = 200, body = OnCallList)))]
 async fn on_call(topic: State<Incidents>, who: Who, Query(query): Query<OnCallQuery>) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.on_call(&who.caller, &who.session, query.at_ms).await?)
+    json(StatusCode::OK, &topic.on_call(&who, query.at_ms).await?)
 }
 
 /// List the escalations of incidents
-#[utoipa::path(get, path = "/v1/escalations", tag = "escalation", security(("session" = [])),
-    responses((status = 200, body = EscalationList)))]
+#[utoipa::path(get, path = "/v1/escalations", tag = "escalation", responses((status = 200, body = EscalationList)))]
 async fn escalations(topic: State<Incidents>, who: Who, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.escalations(&who.caller, &who.session).await?)
+    json(StatusCode::OK, &topic.escalations(&who).await?)
 }

@@ -2,7 +2,7 @@
 
 use crate::incidents::Incidents;
 use api::ApiResult;
-use api::extract::{Id, Json, NoQuery, Query, State, Who};
+use api::extract::{Id, Json, NoQuery, Query, State};
 use api::headers::{Conditions, KnownHeaderDoc, ReadHead};
 use api::list::{bounded, entity, page, seal_next};
 use api::openapi::parameters::IdDoc;
@@ -11,7 +11,7 @@ use api::problem::Problem;
 use api::response::{empty, json, quoted, raw, serialised};
 use api::types::{
     Etag, IncidentFilter, IncidentList, IncidentSort, IncidentStatus, IncidentView, IncidentsRevision, MuteList,
-    MuteView, NewMute, Priority, Severity, Timeline,
+    MuteView, NewMute, Priority, Severity, Timeline, Who,
 };
 use axum::response::Response;
 use http::StatusCode;
@@ -74,7 +74,7 @@ pub(crate) struct IncidentQuery {
     #[param(inline)]
     sort: Option<IncidentSort>,
     /// The highest number of incidents to return: 1 to 500, default 100.
-    #[serde(default, deserialize_with = "api::number::some_whole")]
+    #[serde(default, deserialize_with = "api::number::optional_integer")]
     #[param(minimum = 1, maximum = 500)]
     limit: Option<usize>,
     /// The `next_page_token` of the previous page. All other parameters must be the same.
@@ -122,8 +122,7 @@ impl IncidentQuery {
 ///
 /// Incidents that were merged into others are not listed. A client that polls can send the `ETag` as `If-None-Match`
 /// and gets 304 while the response is unchanged.
-#[utoipa::path(get, path = "/v1/incidents", tag = "incidents", security(("session" = [])),
-    params(IncidentQuery, KnownHeaderDoc),
+#[utoipa::path(get, path = "/v1/incidents", tag = "incidents", params(IncidentQuery, KnownHeaderDoc),
     responses((status = 200, body = IncidentList, headers(("ETag" = String))), (status = 304)))]
 async fn incidents(
     topic: State<Incidents>,
@@ -139,7 +138,7 @@ async fn incidents(
     let words = [&severity, &priority, &sort, &alike];
     let parameters: Vec<Option<&str>> = texts.into_iter().chain(words).map(Option::as_deref).collect();
     let seal = Seal::new(topic.node.page_secret(), &who.session, "incidents", &parameters);
-    let mut list = topic.incidents(&who.caller, &who.session, &query.filter(&seal)?).await?;
+    let mut list = topic.incidents(&who, &query.filter(&seal)?).await?;
     seal_next(&seal, &mut list.next);
     tagged(&list, None, &head.conditions)
 }
@@ -147,10 +146,10 @@ async fn incidents(
 /// Get the revision of all incidents
 ///
 /// A live view polls this, and reads incidents again when it changes. It shows no data and is not in the audit log.
-#[utoipa::path(get, path = "/v1/incidents/revision", tag = "incidents", security(("session" = [])),
+#[utoipa::path(get, path = "/v1/incidents/revision", tag = "incidents",
     responses((status = 200, body = IncidentsRevision)))]
 async fn incidents_revision(topic: State<Incidents>, who: Who, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.incidents_revision(&who.caller, &who.session).await?)
+    json(StatusCode::OK, &topic.incidents_revision(&who).await?)
 }
 
 /// Returns a response with an entity tag, or 304 if the client already has this version. If `etag` is `None`, the tag
@@ -171,17 +170,16 @@ pub(crate) fn tagged(value: &impl Serialize, etag: Option<&Etag>, conditions: &C
 ///
 /// The response contains its alerts, events, entity graph, risk, ATT&CK techniques, reporting deadlines and history.
 /// The `ETag` changes with actions and alerts, but not while the risk decreases or a burst continues.
-#[utoipa::path(get, path = "/v1/incidents/{id}", tag = "incidents", security(("session" = [])),
-    params(IdDoc, KnownHeaderDoc),
+#[utoipa::path(get, path = "/v1/incidents/{id}", tag = "incidents", params(IdDoc, KnownHeaderDoc),
     responses((status = 200, body = IncidentView, headers(("ETag" = String))), (status = 304)))]
 async fn incident(topic: State<Incidents>, who: Who, id: Id, _: NoQuery, head: ReadHead) -> ApiResult<Response> {
-    let view = topic.incident(&who.caller, &who.session, &id.0).await?;
+    let view = topic.incident(&who, &id.0).await?;
     tagged(&view, Some(&view.etag), &head.conditions)
 }
 
 /// Get the timeline of an incident: events, alerts and actions in chronological order
-#[utoipa::path(get, path = "/v1/incidents/{id}/timeline", tag = "incidents", security(("session" = [])),
-    params(IdDoc, KnownHeaderDoc), responses((status = 200, body = Timeline, headers(("ETag" = String))), (status = 304)))]
+#[utoipa::path(get, path = "/v1/incidents/{id}/timeline", tag = "incidents", params(IdDoc, KnownHeaderDoc),
+    responses((status = 200, body = Timeline, headers(("ETag" = String))), (status = 304)))]
 async fn incident_timeline(
     topic: State<Incidents>,
     who: Who,
@@ -189,30 +187,28 @@ async fn incident_timeline(
     _: NoQuery,
     head: ReadHead,
 ) -> ApiResult<Response> {
-    let timeline = topic.incident_timeline(&who.caller, &who.session, &id.0).await?;
+    let timeline = topic.incident_timeline(&who, &id.0).await?;
     tagged(&timeline, None, &head.conditions)
 }
 
 /// List the entities and rules whose notifications are muted
-#[utoipa::path(get, path = "/v1/mutes", tag = "incidents", security(("session" = [])),
-    responses((status = 200, body = MuteList)))]
+#[utoipa::path(get, path = "/v1/mutes", tag = "incidents", responses((status = 200, body = MuteList)))]
 async fn mutes(topic: State<Incidents>, who: Who, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.mutes(&who.caller, &who.session).await?)
+    json(StatusCode::OK, &topic.mutes(&who).await?)
 }
 
 /// Mute notifications about an entity or a rule for a while
 ///
 /// Its alerts still open and join incidents and add to their risk, but nobody is notified.
-#[utoipa::path(post, path = "/v1/mutes", tag = "incidents", security(("session" = [])), request_body = NewMute,
+#[utoipa::path(post, path = "/v1/mutes", tag = "incidents", request_body = NewMute,
     responses((status = 201, body = MuteView)))]
 async fn mute(topic: State<Incidents>, who: Who, _: NoQuery, request: Json<NewMute>) -> ApiResult<Response> {
-    json(StatusCode::CREATED, &topic.mute(&who.caller, &who.session, request.value).await?)
+    json(StatusCode::CREATED, &topic.mute(&who, request.value).await?)
 }
 
 /// Unmute notifications about an entity or a rule
-#[utoipa::path(delete, path = "/v1/mutes/{id}", tag = "incidents", security(("session" = [])),
-    params(IdDoc), responses((status = 204)))]
+#[utoipa::path(delete, path = "/v1/mutes/{id}", tag = "incidents", params(IdDoc), responses((status = 204)))]
 async fn unmute(topic: State<Incidents>, who: Who, id: Id, _: NoQuery) -> ApiResult<Response> {
-    topic.unmute(&who.caller, &who.session, &id.0).await?;
+    topic.unmute(&who, &id.0).await?;
     Ok(empty(StatusCode::NO_CONTENT))
 }

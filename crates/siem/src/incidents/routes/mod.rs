@@ -11,7 +11,6 @@ use super::Incidents;
 use std::sync::Arc;
 use utoipa_axum::router::OpenApiRouter;
 
-/// Returns all routes of the topic.
 pub fn router() -> OpenApiRouter<Arc<Incidents>> {
     actions::router()
         .merge(alerts::router())

@@ -2,12 +2,12 @@
 
 use crate::incidents::Incidents;
 use api::ApiResult;
-use api::extract::{Json, NoQuery, Query, State, Who};
+use api::extract::{Json, NoQuery, Query, State};
 use api::list::{bounded, named, page, seal_next};
 use api::page::Seal;
 use api::problem::Problem;
 use api::response::json;
-use api::types::{ChosenNotices, NoticesDone, RefusedFilter, RefusedList};
+use api::types::{ChosenNotices, NoticesDone, RefusedFilter, RefusedList, Who};
 use axum::response::Response;
 use http::StatusCode;
 use serde::Deserialize;
@@ -32,7 +32,7 @@ pub(crate) struct RefusedQuery {
     #[param(max_length = 512)]
     sink: Option<String>,
     /// The highest number of notifications to return: 1 to 500, default 100.
-    #[serde(default, deserialize_with = "api::number::some_whole")]
+    #[serde(default, deserialize_with = "api::number::optional_integer")]
     #[param(minimum = 1, maximum = 500)]
     limit: Option<usize>,
     /// The `next_page_token` of the previous page. All other parameters must be the same.
@@ -41,14 +41,14 @@ pub(crate) struct RefusedQuery {
 }
 
 /// List notifications that a sink permanently rejected, newest first
-#[utoipa::path(get, path = "/v1/notices/refused", tag = "notices", security(("session" = [])), params(RefusedQuery),
+#[utoipa::path(get, path = "/v1/notices/refused", tag = "notices", params(RefusedQuery),
     responses((status = 200, body = RefusedList)))]
 async fn refused(topic: State<Incidents>, who: Who, Query(query): Query<RefusedQuery>) -> ApiResult<Response> {
     bounded([("sink", &query.sink)])?;
     let seal = Seal::new(topic.node.page_secret(), &who.session, "notices/refused", &[query.sink.as_deref()]);
     let page = page(&seal, query.limit, query.page_token.as_deref())?;
     let filter = RefusedFilter { sink: query.sink, page };
-    let mut list = topic.refused_notices(&who.caller, &who.session, &filter).await?;
+    let mut list = topic.refused_notices(&who, &filter).await?;
     seal_next(&seal, &mut list.next);
     json(StatusCode::OK, &list)
 }
@@ -56,16 +56,16 @@ async fn refused(topic: State<Incidents>, who: Who, Query(query): Query<RefusedQ
 /// Send rejected notifications again
 ///
 /// They keep their keys. Pages that are no longer needed are deleted instead.
-#[utoipa::path(post, path = "/v1/notices/refused/replay", tag = "notices", security(("session" = [])),
-    request_body = ChosenNotices, responses((status = 200, body = NoticesDone)))]
+#[utoipa::path(post, path = "/v1/notices/refused/replay", tag = "notices", request_body = ChosenNotices,
+    responses((status = 200, body = NoticesDone)))]
 async fn replay(topic: State<Incidents>, who: Who, _: NoQuery, request: Json<ChosenNotices>) -> ApiResult<Response> {
     check(&request.value)?;
-    json(StatusCode::OK, &topic.replay_notices(&who.caller, &who.session, request.value).await?)
+    json(StatusCode::OK, &topic.replay_notices(&who, request.value).await?)
 }
 
 /// Delete rejected notifications
-#[utoipa::path(post, path = "/v1/notices/refused/drop", tag = "notices", security(("session" = [])),
-    request_body = ChosenNotices, responses((status = 200, body = NoticesDone)))]
+#[utoipa::path(post, path = "/v1/notices/refused/drop", tag = "notices", request_body = ChosenNotices,
+    responses((status = 200, body = NoticesDone)))]
 async fn drop_refused(
     topic: State<Incidents>,
     who: Who,
@@ -73,7 +73,7 @@ async fn drop_refused(
     request: Json<ChosenNotices>,
 ) -> ApiResult<Response> {
     check(&request.value)?;
-    json(StatusCode::OK, &topic.drop_notices(&who.caller, &who.session, request.value).await?)
+    json(StatusCode::OK, &topic.drop_notices(&who, request.value).await?)
 }
 
 fn check(chosen: &ChosenNotices) -> Result<(), Problem> {

@@ -4,14 +4,14 @@ use super::actions::{TEXT_BYTES_MAX, check_text};
 use super::incidents::tagged;
 use crate::incidents::Incidents;
 use api::ApiResult;
-use api::extract::{Id, Json, NoQuery, Query, State, Who};
+use api::extract::{Id, Json, NoQuery, Query, State};
 use api::headers::{Conditions, KnownHeaderDoc, ReadHead, SeenHeaderDoc};
 use api::list::{bounded, named, page, seal_next};
 use api::openapi::parameters::IdDoc;
 use api::page::Seal;
 use api::problem::Problem;
 use api::response::json;
-use api::types::{ChangeTicket, NewTicket, TicketFilter, TicketList, TicketState, TicketView};
+use api::types::{ChangeTicket, NewTicket, TicketFilter, TicketList, TicketState, TicketView, Who};
 use axum::response::Response;
 use http::StatusCode;
 use serde::Deserialize;
@@ -39,7 +39,7 @@ pub(crate) struct TicketQuery {
     #[param(inline)]
     state: Option<TicketState>,
     /// The highest number of tickets to return: 1 to 500, default 100.
-    #[serde(default, deserialize_with = "api::number::some_whole")]
+    #[serde(default, deserialize_with = "api::number::optional_integer")]
     #[param(minimum = 1, maximum = 500)]
     limit: Option<usize>,
     /// The `next_page_token` of the previous page. All other parameters must be the same.
@@ -48,7 +48,7 @@ pub(crate) struct TicketQuery {
 }
 
 /// List tickets, most recently changed first
-#[utoipa::path(get, path = "/v1/tickets", tag = "tickets", security(("session" = [])), params(TicketQuery),
+#[utoipa::path(get, path = "/v1/tickets", tag = "tickets", params(TicketQuery),
     responses((status = 200, body = TicketList)))]
 async fn tickets(topic: State<Incidents>, who: Who, Query(query): Query<TicketQuery>) -> ApiResult<Response> {
     bounded([("incident", &query.incident), ("queue", &query.queue)])?;
@@ -57,7 +57,7 @@ async fn tickets(topic: State<Incidents>, who: Who, Query(query): Query<TicketQu
     let seal = Seal::new(topic.node.page_secret(), &who.session, "tickets", &parameters);
     let page = page(&seal, query.limit, query.page_token.as_deref())?;
     let filter = TicketFilter { incident: query.incident, queue: query.queue, state: query.state, page };
-    let mut list = topic.tickets(&who.caller, &who.session, &filter).await?;
+    let mut list = topic.tickets(&who, &filter).await?;
     seal_next(&seal, &mut list.next);
     json(StatusCode::OK, &list)
 }
@@ -66,7 +66,7 @@ async fn tickets(topic: State<Incidents>, who: Who, Query(query): Query<TicketQu
 ///
 /// An incident can have one ticket in each queue. Each revision is sent to the sinks that accept tickets, under the
 /// same key for every attempt.
-#[utoipa::path(post, path = "/v1/tickets", tag = "tickets", security(("session" = [])), request_body = NewTicket,
+#[utoipa::path(post, path = "/v1/tickets", tag = "tickets", request_body = NewTicket,
     responses((status = 201, body = TicketView)))]
 async fn open_ticket(topic: State<Incidents>, who: Who, _: NoQuery, request: Json<NewTicket>) -> ApiResult<Response> {
     named("queue", Some(&request.value.queue))?;
@@ -74,24 +74,22 @@ async fn open_ticket(topic: State<Incidents>, who: Who, _: NoQuery, request: Jso
     if request.value.description.len() > TEXT_BYTES_MAX {
         return Err(Problem::invalid("description", format!("at most {TEXT_BYTES_MAX} bytes")));
     }
-    json(StatusCode::CREATED, &topic.open_ticket(&who.caller, &who.session, request.value).await?)
+    json(StatusCode::CREATED, &topic.open_ticket(&who, request.value).await?)
 }
 
 /// Get a ticket with its synchronisation status
-#[utoipa::path(get, path = "/v1/tickets/{id}", tag = "tickets", security(("session" = [])),
-    params(IdDoc, KnownHeaderDoc),
+#[utoipa::path(get, path = "/v1/tickets/{id}", tag = "tickets", params(IdDoc, KnownHeaderDoc),
     responses((status = 200, body = TicketView, headers(("ETag" = String))), (status = 304)))]
 async fn ticket(topic: State<Incidents>, who: Who, id: Id, _: NoQuery, head: ReadHead) -> ApiResult<Response> {
-    let view = topic.ticket(&who.caller, &who.session, &id.0).await?;
+    let view = topic.ticket(&who, &id.0).await?;
     tagged(&view, Some(&view.etag), &head.conditions)
 }
 
 /// Change a ticket
 ///
 /// Makes all requested changes or none.
-#[utoipa::path(patch, path = "/v1/tickets/{id}", tag = "tickets", security(("session" = [])),
-    params(IdDoc, SeenHeaderDoc), request_body = ChangeTicket,
-    responses((status = 200, body = TicketView, headers(("ETag" = String)))))]
+#[utoipa::path(patch, path = "/v1/tickets/{id}", tag = "tickets", params(IdDoc, SeenHeaderDoc),
+    request_body = ChangeTicket, responses((status = 200, body = TicketView, headers(("ETag" = String)))))]
 async fn change_ticket(
     topic: State<Incidents>,
     who: Who,
@@ -108,7 +106,6 @@ async fn change_ticket(
     named("link", link.as_deref())?;
     named("unlink", unlink.as_deref())?;
     comment.as_deref().map_or(Ok(()), |comment| check_text("comment", comment))?;
-    let (caller, session) = (&who.caller, &who.session);
-    let view = topic.change_ticket(caller, session, &id.0, request.value, head.conditions.precondition()).await?;
+    let view = topic.change_ticket(&who, &id.0, request.value, head.conditions.precondition()).await?;
     tagged(&view, Some(&view.etag), &Conditions::default())
 }

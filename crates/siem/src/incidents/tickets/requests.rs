@@ -1,16 +1,16 @@
-//! Requests on tickets.
+//! Requests on tickets. A ticket is computed from its stored changes (`Ticket::fold`). Its `Head` names the latest one
+//! and the sinks that get it, and is replaced conditionally, so that one of two concurrent requests in a region fails.
 
 use super::stored::{
-    Head, state, stored, stored_ticket, ticket_change, ticket_changes, ticket_head, ticket_notice, view,
+    Head, put_change, state, stored_ticket, ticket_change, ticket_changes, ticket_head, ticket_notification, view,
 };
 use crate::incidents::Incidents;
 use crate::incidents::act::incident_id;
 use crate::list::{paged, resource};
 use crate::permission::{may_manage, may_see};
 use api::problem::Problem;
-use api::types::{Caller, ChangeTicket, Etag, NewTicket, Precondition, TicketFilter, TicketList, TicketView};
-use api::{ApiResult, types as said};
-use identity::Session;
+use api::types::{ChangeTicket, Etag, NewTicket, Precondition, TicketFilter, TicketList, TicketView, Who};
+use api::{ApiResult, types as wire};
 use incidents::escalation::ticket::{NotDone, Sync, Ticket, TicketAct, TicketChange, TicketState, ticket_id};
 use machine::command::Condition;
 use machine::control::platform;
@@ -24,8 +24,8 @@ const ATTEMPTS: usize = 16;
 
 impl Incidents {
     /// Lists tickets, most recently changed first.
-    pub async fn tickets(&self, caller: &Caller, session: &Session, filter: &TicketFilter) -> ApiResult<TicketList> {
-        may_see(&self.node, caller, session, "tickets").await?;
+    pub async fn tickets(&self, who: &Who, filter: &TicketFilter) -> ApiResult<TicketList> {
+        may_see(&self.node, who, "tickets").await?;
         let wanted = |ticket: &Ticket| {
             filter.incident.as_ref().is_none_or(|id| *id == ticket.incident.to_string())
                 && filter.queue.as_ref().is_none_or(|queue| *queue == ticket.queue)
@@ -40,39 +40,36 @@ impl Incidents {
         Ok(TicketList { tickets: tickets.into_iter().map(seen).collect::<ApiResult<_>>()?, next })
     }
 
-    /// Returns one ticket.
-    pub async fn ticket(&self, caller: &Caller, session: &Session, id: &str) -> ApiResult<TicketView> {
-        may_see(&self.node, caller, session, &resource("tickets", id)).await?;
+    pub async fn ticket(&self, who: &Who, id: &str) -> ApiResult<TicketView> {
+        may_see(&self.node, who, &resource("tickets", id)).await?;
         let ticket = stored_ticket(&self.node, id)?.0;
         view(ticket, &ticket_head(&self.node, id)?)
     }
 
-    /// Opens a ticket for an incident in a queue.
-    pub async fn open_ticket(&self, caller: &Caller, session: &Session, request: NewTicket) -> ApiResult<TicketView> {
+    pub async fn open_ticket(&self, who: &Who, request: NewTicket) -> ApiResult<TicketView> {
         let what = resource("tickets", &request.incident);
-        may_manage(&self.node, caller, session, &what).await?;
-        let done = self.open_new_ticket(caller, session, request).await;
-        self.node.audit_refusal(caller, session, audit::Action::TicketUpdate, what, done).await
+        may_manage(&self.node, who, &what).await?;
+        let done = self.open_new_ticket(who, request).await;
+        self.node.audit_refusal(who, audit::Action::TicketUpdate, what, done).await
     }
 
     /// Changes a ticket: all requested changes or none.
     pub async fn change_ticket(
         &self,
-        caller: &Caller,
-        session: &Session,
+        who: &Who,
         id: &str,
         request: ChangeTicket,
         precondition: Precondition,
     ) -> ApiResult<TicketView> {
         let what = resource("tickets", id);
-        may_manage(&self.node, caller, session, &what).await?;
-        let done = self.do_to_ticket(caller, session, id, request, precondition).await;
-        self.node.audit_refusal(caller, session, audit::Action::TicketUpdate, what, done).await
+        may_manage(&self.node, who, &what).await?;
+        let done = self.apply_changes(who, id, request, precondition).await;
+        self.node.audit_refusal(who, audit::Action::TicketUpdate, what, done).await
     }
 
-    async fn open_new_ticket(&self, caller: &Caller, session: &Session, request: NewTicket) -> ApiResult<TicketView> {
+    async fn open_new_ticket(&self, who: &Who, request: NewTicket) -> ApiResult<TicketView> {
         let incident = incident_id(&request.incident)?;
-        let known_title = self.cache.look_at(incident, |_, incident| Ok(incident.title.to_string())).await?;
+        let known_title = self.cache.read_one(incident, |_, incident| Ok(incident.title.to_string())).await?;
         if stored_ticket(&self.node, &ticket_id(incident, &request.queue).to_string()).is_ok() {
             return Err(Problem::conflict("the incident has a ticket in this queue"));
         }
@@ -82,16 +79,15 @@ impl Incidents {
             title: request.title.unwrap_or(known_title),
             description: request.description,
         };
-        opened.check().map_err(not_done)?;
-        let change = ticket_change(&self.node, Hlc::ZERO, session.account().login.as_str(), opened);
+        opened.check().map_err(problem_of)?;
+        let change = ticket_change(&self.node, Hlc::ZERO, who.session.account().login.as_str(), opened);
         let ticket = Ticket::fold([change.clone()]).ok_or(Problem::Internal)?;
-        self.keep_ticket(caller, session, ticket, vec![change], Head::default()).await
+        self.store_ticket(who, ticket, vec![change], Head::default()).await
     }
 
-    async fn do_to_ticket(
+    async fn apply_changes(
         &self,
-        caller: &Caller,
-        session: &Session,
+        who: &Who,
         id: &str,
         request: ChangeTicket,
         precondition: Precondition,
@@ -101,24 +97,24 @@ impl Incidents {
             let head = ticket_head(&self.node, id)?;
             let (mut ticket, mut last) = stored_ticket(&self.node, id)?;
             let revision = ticket.revision.to_string();
-            let is_it = |tags: &[Etag]| tags.iter().any(|tag| tag.as_str() == revision);
-            if matches!(&precondition, Precondition::Matches(tags) if !is_it(tags)) {
+            let is_current = |tags: &[Etag]| tags.iter().any(|tag| tag.as_str() == revision);
+            if matches!(&precondition, Precondition::Matches(tags) if !is_current(tags)) {
                 return Err(Problem::PreconditionFailed { operation: None });
             }
             let mut changes = Vec::new();
             for act in acts(request.clone()) {
-                act.check().map_err(not_done)?;
+                act.check().map_err(problem_of)?;
+                // Sending again is pointless once every sink has accepted the current revision.
                 if act == TicketAct::Retried && ticket.sync(&head.sinks) == Sync::Sent {
-                    return Err(not_done(NotDone::NoEffect));
+                    return Err(problem_of(NotDone::NoEffect));
                 }
-                let change = ticket_change(&self.node, last, session.account().login.as_str(), act);
-                ticket.apply(&change).map_err(not_done)?;
+                let change = ticket_change(&self.node, last, who.session.account().login.as_str(), act);
+                ticket.apply(&change).map_err(problem_of)?;
                 last = change.hlc;
                 changes.push(change);
             }
-            match self.keep_ticket(caller, session, ticket, changes, head).await {
-                // Someone else changed the ticket at the same time. Try again with its new state, if the precondition
-                // still holds.
+            match self.store_ticket(who, ticket, changes, head).await {
+                // Someone else changed the ticket at the same time: retry on its new state.
                 Err(Problem::Conflict { .. }) => {}
                 other => return other,
             }
@@ -127,32 +123,31 @@ impl Incidents {
     }
 
     /// Stores changes, together with a notification about the new state of the ticket.
-    async fn keep_ticket(
+    async fn store_ticket(
         &self,
-        caller: &Caller,
-        session: &Session,
+        who: &Who,
         ticket: Ticket,
         changes: Vec<TicketChange>,
         head: Head,
     ) -> ApiResult<TicketView> {
         let id = ticket.id.to_string();
-        let mut acts = Vec::with_capacity(changes.len() + 2);
+        let mut operations = Vec::with_capacity(changes.len() + 2);
         for change in &changes {
-            acts.push(stored(&id, change)?);
+            operations.push(put_change(&id, change)?);
         }
         let when = changes.last().map(|change| change.hlc).unwrap_or_default();
-        // The key contains time and region, because concurrent changes in two regions create two revisions with the
-        // same number.
-        let notice =
-            ticket_notice(&self.cache, &ticket, &format!("{:x}-{}", when.bits(), self.node.region.id.get())).await?;
-        let wants = |sink: &&Arc<dyn Sink>| sink.wants(&notice);
+        // The key contains time and region, because two regions can create revisions with the same number.
+        let update =
+            ticket_notification(&self.cache, &ticket, &format!("{:x}-{}", when.bits(), self.node.region.id.get()))
+                .await?;
+        let wants = |sink: &&Arc<dyn Sink>| sink.wants(&update);
         let sinks = self.sinks.iter().filter(wants).map(|sink| sink.name().to_owned()).collect();
         let condition = head.version.map_or(Condition::BeAbsent, |version| Condition::BeAt(vec![version]));
         let head = Head { last: when, sinks, ..Head::default() };
         let view = view(ticket, &head)?;
-        acts.push(put(platform::TICKET_HEADS, id.clone(), condition, &head, format!("tickets/{id}"))?);
-        acts.push(put(platform::NOTICES, notice.key.clone(), Condition::BeAbsent, &notice, notice.key.clone())?);
-        self.node.keep_all(acts, self.node.draft(caller, session, audit::Action::TicketUpdate)).await?;
+        operations.push(put(platform::TICKET_HEADS, id.clone(), condition, &head, format!("tickets/{id}"))?);
+        operations.push(put(platform::NOTICES, update.key.clone(), Condition::BeAbsent, &update, update.key.clone())?);
+        self.node.keep_all(operations, self.node.draft(who, audit::Action::TicketUpdate)).await?;
         Ok(view)
     }
 }
@@ -161,10 +156,10 @@ impl Incidents {
 fn acts(request: ChangeTicket) -> Vec<TicketAct> {
     let ChangeTicket { title, state, fields, comment, link, unlink, retry } = request;
     let state = state.map(|state| match state {
-        said::TicketState::Open => TicketState::Open,
-        said::TicketState::InProgress => TicketState::InProgress,
-        said::TicketState::Waiting => TicketState::Waiting,
-        said::TicketState::Done => TicketState::Done,
+        wire::TicketState::Open => TicketState::Open,
+        wire::TicketState::InProgress => TicketState::InProgress,
+        wire::TicketState::Waiting => TicketState::Waiting,
+        wire::TicketState::Done => TicketState::Done,
     });
     let fields = fields.into_iter().map(|(name, value)| TicketAct::FieldSet { name, value });
     let single = [
@@ -178,7 +173,7 @@ fn acts(request: ChangeTicket) -> Vec<TicketAct> {
     fields.chain(single.into_iter().flatten()).collect()
 }
 
-fn not_done(why: NotDone) -> Problem {
+fn problem_of(why: NotDone) -> Problem {
     match why {
         NotDone::BadText => Problem::invalid("body", why.to_string()),
         NotDone::NoEffect | NotDone::Full => Problem::conflict(why.to_string()),

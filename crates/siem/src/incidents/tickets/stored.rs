@@ -6,14 +6,14 @@
 use crate::incidents::cache::Cache;
 use api::problem::Problem;
 use api::types::{Etag, TicketComment, TicketSink, TicketSync, TicketView};
-use api::{ApiResult, types as said};
+use api::{ApiResult, types as wire};
 use detection::{Severity, TicketId};
 use incidents::escalation::ticket::{OUTBOX, Sync, SyncState, Ticket, TicketAct, TicketChange, TicketState, VERSION};
 use machine::command::{Condition, RecordOperation, Transact};
 use machine::control::platform;
 use machine::draft::AuditDraft;
 use model::{Hlc, Stamp};
-use pipeline::sink::{Notice, Topic};
+use pipeline::sink::{Notification, Topic};
 use replica::Node;
 use replica::platform::{put, transact};
 use replica::problems::internal;
@@ -21,14 +21,13 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The size limit of a notification's JSON, in bytes: the limit of a field minus a reserve.
-const NOTICE_BYTES_MAX: usize = model::limit::VALUE_BYTES_MAX - 1024;
+const NOTIFICATION_BYTES_MAX: usize = model::limit::VALUE_BYTES_MAX - 1024;
 /// The prefix of the keys of notifications about tickets.
-const NOTICE: &str = "ticket/";
-/// The time without further changes after which a combined notification about concurrent changes of several regions is
-/// sent, in milliseconds.
+const KEY_PREFIX: &str = "ticket/";
+/// The time without further changes after which concurrent changes of several regions are notified as one.
 const SETTLED_MS: u64 = 3_000;
 
-/// The latest change of a ticket, stored beside its changes. It makes one of two concurrent changes fail.
+/// The latest change of a ticket. Changes overwrite it conditionally, so one of two concurrent ones in a region fails.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Head {
     pub(crate) last: Hlc,
@@ -63,13 +62,13 @@ pub(crate) fn stored_ticket(node: &Node, id: &str) -> ApiResult<(Ticket, Hlc)> {
     Ok((ticket.ok_or(Problem::not_found("ticket"))?, last))
 }
 
-/// Returns the notification about the current state of a ticket.
-pub(crate) async fn ticket_notice(cache: &Cache, ticket: &Ticket, of: &str) -> ApiResult<Notice> {
-    let about = cache.look_at(ticket.incident, |_, one| Ok((one.severity, one.tenant.to_string()))).await;
+/// Returns the notification about the current state of a ticket. Its key is `ticket/ID/REVISION-SUFFIX`.
+pub(crate) async fn ticket_notification(cache: &Cache, ticket: &Ticket, suffix: &str) -> ApiResult<Notification> {
+    let about = cache.read_one(ticket.incident, |_, one| Ok((one.severity, one.tenant.to_string()))).await;
     let (severity, tenant) = about.unwrap_or((Severity::Medium, "platform".into()));
     let view = view(ticket.clone(), &Head::default())?;
-    let notice = Notice {
-        key: format!("{NOTICE}{}/{}-{of}", view.id, view.revision),
+    let notification = Notification {
+        key: format!("{KEY_PREFIX}{}/{}-{suffix}", view.id, view.revision),
         topic: Topic::Ticket,
         tenant,
         at_ms: view.updated_ms,
@@ -78,7 +77,7 @@ pub(crate) async fn ticket_notice(cache: &Cache, ticket: &Ticket, of: &str) -> A
         to: Vec::new(),
         body: String::new(),
     };
-    fitting(notice, view)
+    fit_to_field(notification, view)
 }
 
 /// Returns the latest change of a ticket and its receivers, or an empty head if there is none.
@@ -87,38 +86,38 @@ pub(crate) fn ticket_head(node: &Node, id: &str) -> ApiResult<Head> {
     Ok(found.map_or_else(Head::default, |(version, head)| Head { version: Some(version), ..head }))
 }
 
-/// Returns notifications about tickets that several regions changed at the same time. Each region has notified the
-/// sinks of its own changes, but not of the combined result. The key is the same whichever node creates the
-/// notification.
-pub(crate) async fn untold_tickets(cache: &Cache) -> ApiResult<Vec<Notice>> {
+/// Returns notifications about tickets that several regions changed concurrently. Each region has notified the sinks of
+/// its own changes, but not of the merged result. Every node computes the same key for it.
+pub(crate) async fn unsent_tickets(cache: &Cache) -> ApiResult<Vec<Notification>> {
     let node = &*cache.node;
-    let mut notices = Vec::new();
+    let mut notifications = Vec::new();
     for (id, changes) in ticket_changes(node)? {
-        let done = || changes.iter().filter(|change| change.by != OUTBOX);
-        let regions: BTreeSet<_> = done().map(|change| change.region).collect();
-        let last = done().map(|change| change.hlc).max().unwrap_or_default();
+        // Changes by `OUTBOX` only record the responses of sinks.
+        let by_people = || changes.iter().filter(|change| change.by != OUTBOX);
+        let regions: BTreeSet<_> = by_people().map(|change| change.region).collect();
+        let last = by_people().map(|change| change.hlc).max().unwrap_or_default();
         let is_quiet = last.wall_ms().saturating_add(SETTLED_MS) < node.now_ms();
+        // Only tickets that people changed in several regions, and then left alone, can lack a notification.
         let Some(ticket) = Ticket::fold(changes.iter().cloned()).filter(|_| regions.len() > 1 && is_quiet) else {
             continue;
         };
-        let told = format!("{NOTICE}{id}/{}-", ticket.revision);
-        if node.first_json_record::<Notice>(platform::NOTICES, &told)?.is_none() {
-            notices.push(ticket_notice(cache, &ticket, &format!("{:x}-0", last.bits())).await?);
+        let prefix = format!("{KEY_PREFIX}{id}/{}-", ticket.revision);
+        if node.first_json_record::<Notification>(platform::NOTICES, &prefix)?.is_none() {
+            notifications.push(ticket_notification(cache, &ticket, &format!("{:x}-0", last.bits())).await?);
         }
     }
-    Ok(notices)
+    Ok(notifications)
 }
 
-/// Returns the transaction that stores a sink's response to a notification, or `None` if the notification is not
-/// about a ticket.
-pub(crate) fn ticket_heard(
+/// Returns the transaction that stores a sink's response, or `None` if the notification is not about a ticket.
+pub(crate) fn ticket_response(
     node: &Node,
     sink: &str,
-    notice: &Notice,
+    notification: &Notification,
     refused: Option<String>,
     draft: &AuditDraft,
 ) -> Option<Transact> {
-    let (id, revision) = told(&notice.key)?;
+    let (id, revision) = parse_key(&notification.key)?;
     let (_, last) = stored_ticket(node, id).ok()?;
     let sink = sink.to_owned();
     let act = match refused {
@@ -126,23 +125,23 @@ pub(crate) fn ticket_heard(
         None => TicketAct::Sent { sink, revision },
     };
     let change = ticket_change(node, last, OUTBOX, act);
-    Some(transact(vec![stored(id, &change).ok()?], draft.clone()))
+    Some(transact(vec![put_change(id, &change).ok()?], draft.clone()))
 }
 
 /// Returns the ticket and the revision from a notification's key, or `None` if it is not about a ticket.
-pub(crate) fn told(key: &str) -> Option<(&str, u64)> {
-    let (id, rest) = key.strip_prefix(NOTICE)?.split_once('/')?;
+pub(crate) fn parse_key(key: &str) -> Option<(&str, u64)> {
+    let (id, rest) = key.strip_prefix(KEY_PREFIX)?.split_once('/')?;
     Some((id, rest.split('-').next()?.parse().ok()?))
 }
 
 /// Shortens a notification to the size limit of a field. Removes the oldest comments first, then the description,
 /// fields and links. The other system has them from earlier revisions, and the ticket keeps them.
-fn fitting(notice: Notice, mut view: TicketView) -> ApiResult<Notice> {
+fn fit_to_field(notification: Notification, mut view: TicketView) -> ApiResult<Notification> {
     let json = |error| internal("a ticket cannot be encoded as JSON", &error);
     loop {
-        let notice = Notice { body: serde_json::to_string(&view).map_err(json)?, ..notice.clone() };
-        if serde_json::to_string(&notice).map_err(json)?.len() <= NOTICE_BYTES_MAX {
-            return Ok(notice);
+        let notification = Notification { body: serde_json::to_string(&view).map_err(json)?, ..notification.clone() };
+        if serde_json::to_string(&notification).map_err(json)?.len() <= NOTIFICATION_BYTES_MAX {
+            return Ok(notification);
         }
         if view.comments.is_empty() {
             (view.description, view.fields, view.links) = (String::new(), BTreeMap::new(), Vec::new());
@@ -152,18 +151,17 @@ fn fitting(notice: Notice, mut view: TicketView) -> ApiResult<Notice> {
     }
 }
 
-/// Returns the operation that stores a change.
-pub(crate) fn stored(id: &str, change: &TicketChange) -> ApiResult<RecordOperation> {
+pub(crate) fn put_change(id: &str, change: &TicketChange) -> ApiResult<RecordOperation> {
     let ticket = id.parse().map_err(|_| Problem::not_found("ticket"))?;
     put(platform::TICKETS, change.key(ticket), Condition::BeAbsent, change, format!("tickets/{id}"))
 }
 
-pub(crate) const fn state(state: TicketState) -> said::TicketState {
+pub(crate) const fn state(state: TicketState) -> wire::TicketState {
     match state {
-        TicketState::Open => said::TicketState::Open,
-        TicketState::InProgress => said::TicketState::InProgress,
-        TicketState::Waiting => said::TicketState::Waiting,
-        TicketState::Done => said::TicketState::Done,
+        TicketState::Open => wire::TicketState::Open,
+        TicketState::InProgress => wire::TicketState::InProgress,
+        TicketState::Waiting => wire::TicketState::Waiting,
+        TicketState::Done => wire::TicketState::Done,
     }
 }
 

@@ -2,11 +2,11 @@
 
 use crate::search::Search;
 use api::ApiResult;
-use api::extract::{Json, NoQuery, Path, Query, State, Who};
+use api::extract::{Json, NoQuery, Path, Query, State};
 use api::openapi::parameters::JobDoc;
 use api::problem::Problem;
 use api::response::{empty, json};
-use api::types::{ArchiveView, EventHunt, EventSearch, JobList, JobState, JobView};
+use api::types::{ArchiveView, EventHunt, EventSearch, JobList, JobState, JobView, Who};
 use axum::response::Response;
 use http::StatusCode;
 use model::limit::NAME_BYTES_MAX;
@@ -36,7 +36,7 @@ pub(super) fn router() -> OpenApiRouter<Arc<Search>> {
         .routes(routes!(event_archive))
 }
 
-fn check(tenant: Option<&String>, texts: &[(&str, Option<&String>, usize)]) -> Result<(), Problem> {
+fn check_sizes(tenant: Option<&String>, texts: &[(&str, Option<&String>, usize)]) -> Result<(), Problem> {
     if tenant.is_some_and(|tenant| tenant.len() > NAME_BYTES_MAX) {
         return Err(Problem::not_found("tenant"));
     }
@@ -44,7 +44,7 @@ fn check(tenant: Option<&String>, texts: &[(&str, Option<&String>, usize)]) -> R
     too_long.map_or(Ok(()), |(at, _, max)| Err(Problem::invalid(*at, format!("more than {max} bytes"))))
 }
 
-fn answer(view: &JobView) -> ApiResult<Response> {
+fn job_response(view: &JobView) -> ApiResult<Response> {
     let status = if view.state == JobState::Running { StatusCode::ACCEPTED } else { StatusCode::OK };
     json(status, view)
 }
@@ -53,27 +53,27 @@ fn answer(view: &JobView) -> ApiResult<Response> {
 ///
 /// If the result is ready in time, the response is 200 with the result. Otherwise it is 202 with a job, from which the
 /// result can be read later.
-#[utoipa::path(post, path = "/v1/events/search", tag = "events", security(("session" = [])),
-    request_body = EventSearch, responses((status = 200, body = JobView), (status = 202, body = JobView)))]
+#[utoipa::path(post, path = "/v1/events/search", tag = "events", request_body = EventSearch,
+    responses((status = 200, body = JobView), (status = 202, body = JobView)))]
 async fn search_events(topic: State<Search>, who: Who, _: NoQuery, request: Json<EventSearch>) -> ApiResult<Response> {
     let request = request.value;
     let texts = [("query", request.query.as_ref(), QUERY_BYTES_MAX), ("sql", request.sql.as_ref(), QUERY_BYTES_MAX)];
-    check(request.tenant.as_ref(), &texts)?;
+    check_sizes(request.tenant.as_ref(), &texts)?;
     if request.query.is_some() == request.sql.is_some() {
         return Err(Problem::invalid("query", "either query or sql"));
     }
     if request.interval_ms.is_some_and(|interval_ms| interval_ms == 0 || request.sql.is_some()) {
         return Err(Problem::invalid("interval_ms", "at least 1, and only with query"));
     }
-    answer(&topic.search_events(&who.caller, &who.session, request).await?)
+    job_response(&topic.search_events(&who, request).await?)
 }
 
 /// Run detection rules over stored events
-#[utoipa::path(post, path = "/v1/events/hunt", tag = "events", security(("session" = [])),
-    request_body = EventHunt, responses((status = 200, body = JobView), (status = 202, body = JobView)))]
+#[utoipa::path(post, path = "/v1/events/hunt", tag = "events", request_body = EventHunt,
+    responses((status = 200, body = JobView), (status = 202, body = JobView)))]
 async fn hunt_events(topic: State<Search>, who: Who, _: NoQuery, request: Json<EventHunt>) -> ApiResult<Response> {
     let request = request.value;
-    check(request.tenant.as_ref(), &[("rules", request.rules.as_ref(), RULES_BYTES_MAX)])?;
+    check_sizes(request.tenant.as_ref(), &[("rules", request.rules.as_ref(), RULES_BYTES_MAX)])?;
     if request.only.len() > ONLY_MAX {
         return Err(Problem::invalid("only", format!("more than {ONLY_MAX} rules")));
     }
@@ -85,14 +85,13 @@ async fn hunt_events(topic: State<Search>, who: Who, _: NoQuery, request: Json<E
     if request.rules.is_none() && !pipelines.is_empty() {
         return Err(Problem::invalid("pipelines", "pipelines apply only to rules sent with the request"));
     }
-    answer(&topic.hunt_events(&who.caller, &who.session, request).await?)
+    job_response(&topic.hunt_events(&who, request).await?)
 }
 
 /// List searches and hunts that are running or ended within the last hour
-#[utoipa::path(get, path = "/v1/events/jobs", tag = "events", security(("session" = [])),
-    responses((status = 200, body = JobList)))]
+#[utoipa::path(get, path = "/v1/events/jobs", tag = "events", responses((status = 200, body = JobList)))]
 async fn event_jobs(topic: State<Search>, who: Who, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.event_jobs(&who.caller, &who.session).await?)
+    json(StatusCode::OK, &topic.event_jobs(&who).await?)
 }
 
 /// The parameters of a read of a job's rows.
@@ -101,10 +100,10 @@ async fn event_jobs(topic: State<Search>, who: Who, _: NoQuery) -> ApiResult<Res
 #[serde(deny_unknown_fields)]
 pub(crate) struct JobQuery {
     /// The number of rows to skip: the `next` of the previous page.
-    #[serde(default, deserialize_with = "api::number::some_whole")]
+    #[serde(default, deserialize_with = "api::number::optional_integer")]
     after: Option<usize>,
     /// The highest number of rows to return: 1 to 1000, default 1000.
-    #[serde(default, deserialize_with = "api::number::some_whole")]
+    #[serde(default, deserialize_with = "api::number::optional_integer")]
     #[param(minimum = 1, maximum = 1000)]
     limit: Option<usize>,
 }
@@ -115,8 +114,8 @@ fn id(text: &str) -> Result<u128, Problem> {
 }
 
 /// Get the progress and the results of a search or hunt
-#[utoipa::path(get, path = "/v1/events/jobs/{id}", tag = "events", security(("session" = [])),
-    params(JobDoc, JobQuery), responses((status = 200, body = JobView)))]
+#[utoipa::path(get, path = "/v1/events/jobs/{id}", tag = "events", params(JobDoc, JobQuery),
+    responses((status = 200, body = JobView)))]
 async fn event_job(
     topic: State<Search>,
     who: Who,
@@ -127,21 +126,19 @@ async fn event_job(
     if !(1..=PAGE_ROWS_MAX).contains(&limit) {
         return Err(Problem::invalid("limit", format!("1 to {PAGE_ROWS_MAX}")));
     }
-    let view = topic.event_job(&who.caller, &who.session, id(&text)?, query.after.unwrap_or(0), limit).await?;
+    let view = topic.event_job(&who, id(&text)?, query.after.unwrap_or(0), limit).await?;
     json(StatusCode::OK, &view)
 }
 
 /// Cancel a search or hunt, or delete one that has ended
-#[utoipa::path(delete, path = "/v1/events/jobs/{id}", tag = "events", security(("session" = [])),
-    params(JobDoc), responses((status = 204)))]
+#[utoipa::path(delete, path = "/v1/events/jobs/{id}", tag = "events", params(JobDoc), responses((status = 204)))]
 async fn cancel_event_job(topic: State<Search>, who: Who, Path(text): Path<String>, _: NoQuery) -> ApiResult<Response> {
-    topic.cancel_event_job(&who.caller, &who.session, id(&text)?).await?;
+    topic.cancel_event_job(&who, id(&text)?).await?;
     Ok(empty(StatusCode::NO_CONTENT))
 }
 
 /// Describe the event archive of the responding node
-#[utoipa::path(get, path = "/v1/events/archive", tag = "events", security(("session" = [])),
-    responses((status = 200, body = ArchiveView)))]
+#[utoipa::path(get, path = "/v1/events/archive", tag = "events", responses((status = 200, body = ArchiveView)))]
 async fn event_archive(topic: State<Search>, who: Who, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.event_archive(&who.caller, &who.session).await?)
+    json(StatusCode::OK, &topic.event_archive(&who).await?)
 }

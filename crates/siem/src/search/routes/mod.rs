@@ -7,7 +7,6 @@ use super::Search;
 use std::sync::Arc;
 use utoipa_axum::router::OpenApiRouter;
 
-/// Returns all routes of the topic.
 pub fn router() -> OpenApiRouter<Arc<Search>> {
     jobs::router().merge(saved::router())
 }

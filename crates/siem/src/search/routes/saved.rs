@@ -2,11 +2,11 @@
 
 use crate::search::Search;
 use api::ApiResult;
-use api::extract::{Id, Json, NoQuery, State, Who};
+use api::extract::{Id, Json, NoQuery, State};
 use api::openapi::parameters::IdDoc;
 use api::problem::Problem;
 use api::response::{empty, json};
-use api::types::{NewSavedSearch, SavedSearch, SavedSearchList};
+use api::types::{NewSavedSearch, SavedSearch, SavedSearchList, Who};
 use axum::response::Response;
 use http::StatusCode;
 use std::sync::Arc;
@@ -23,15 +23,14 @@ pub(super) fn router() -> OpenApiRouter<Arc<Search>> {
 }
 
 /// List the saved searches of one's own tenant
-#[utoipa::path(get, path = "/v1/events/searches", tag = "events", security(("session" = [])),
-    responses((status = 200, body = SavedSearchList)))]
+#[utoipa::path(get, path = "/v1/events/searches", tag = "events", responses((status = 200, body = SavedSearchList)))]
 async fn saved_searches(topic: State<Search>, who: Who, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.saved_searches(&who.caller, &who.session).await?)
+    json(StatusCode::OK, &topic.saved_searches(&who).await?)
 }
 
 /// Save a search for all analysts of one's own tenant
-#[utoipa::path(post, path = "/v1/events/searches", tag = "events", security(("session" = [])),
-    request_body = NewSavedSearch, responses((status = 200, body = SavedSearch)))]
+#[utoipa::path(post, path = "/v1/events/searches", tag = "events", request_body = NewSavedSearch,
+    responses((status = 200, body = SavedSearch)))]
 async fn save_search(topic: State<Search>, who: Who, _: NoQuery, request: Json<NewSavedSearch>) -> ApiResult<Response> {
     let request = request.value;
     if request.name.trim().is_empty() || request.name.len() > NAME_BYTES_MAX {
@@ -40,13 +39,12 @@ async fn save_search(topic: State<Search>, who: Who, _: NoQuery, request: Json<N
     if request.text.len() > TEXT_BYTES_MAX {
         return Err(Problem::invalid("text", format!("at most {TEXT_BYTES_MAX} bytes")));
     }
-    json(StatusCode::OK, &topic.save_search(&who.caller, &who.session, request).await?)
+    json(StatusCode::OK, &topic.save_search(&who, request).await?)
 }
 
 /// Delete a saved search
-#[utoipa::path(delete, path = "/v1/events/searches/{id}", tag = "events", security(("session" = [])),
-    params(IdDoc), responses((status = 204)))]
+#[utoipa::path(delete, path = "/v1/events/searches/{id}", tag = "events", params(IdDoc), responses((status = 204)))]
 async fn delete_saved_search(topic: State<Search>, who: Who, id: Id, _: NoQuery) -> ApiResult<Response> {
-    topic.delete_saved_search(&who.caller, &who.session, &id.0).await?;
+    topic.delete_saved_search(&who, &id.0).await?;
     Ok(empty(StatusCode::NO_CONTENT))
 }

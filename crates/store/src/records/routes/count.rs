@@ -3,12 +3,12 @@
 use super::records::read_options;
 use crate::records::{Records, filter};
 use api::ApiResult;
-use api::extract::{InTable, Query, State, Who};
+use api::extract::{InTable, Query, State};
 use api::headers::{ReadHead, ReadHeaderDoc, SESSION};
 use api::openapi::parameters::{TableDoc, TenantDoc};
 use api::problem::Problem;
 use api::response::{header, json};
-use api::types::{KeyRange, RecordCount};
+use api::types::{KeyRange, RecordCount, Who};
 use axum::response::Response;
 use http::StatusCode;
 use serde::Deserialize;
@@ -35,7 +35,6 @@ pub(crate) struct CountQuery {
 ///
 /// The number is that of one moment, which the `Holdfast-Session` of the response names.
 #[utoipa::path(get, path = "/v1/tenants/{tenant}/tables/{table}/count", tag = "records",
-    security(("session" = [])),
     params(TenantDoc, TableDoc, CountQuery, ReadHeaderDoc),
     responses((status = 200, body = RecordCount, headers(("Holdfast-Session" = String)))))]
 async fn count_records(
@@ -49,7 +48,7 @@ async fn count_records(
     let filter = filter.map_err(|message| Problem::invalid("filter", message))?.unwrap_or_default();
     let options = read_options(None, None, None, head.token)?;
     let range = KeyRange { filter, ..KeyRange::default() };
-    let read = topic.count(&who.caller, &who.session, &at.tenant, &at.table, &range, &options).await?;
+    let read = topic.count(&who, &at.tenant, &at.table, &range, &options).await?;
     let mut response = json(StatusCode::OK, &read.value)?;
     response.headers_mut().insert(SESSION, header(&read.token)?);
     Ok(response)

@@ -2,12 +2,12 @@
 
 use crate::records::Records;
 use api::ApiResult;
-use api::extract::{InTable, Query, State, Who};
+use api::extract::{InTable, Query, State};
 use api::list::{page, seal_next};
 use api::openapi::parameters::{TableDoc, TenantDoc};
 use api::page::Seal;
 use api::response::json;
-use api::types::DuplicateList;
+use api::types::{DuplicateList, Who};
 use axum::response::Response;
 use http::StatusCode;
 use serde::Deserialize;
@@ -29,7 +29,7 @@ pub(crate) struct DuplicatesQuery {
     #[param(pattern = "^[a-z][a-z0-9_-]{0,63}(,[a-z][a-z0-9_-]{0,63}){0,255}$", example = "name,city")]
     fields: String,
     /// The highest number of values to return: 1 to 500, default 100.
-    #[serde(default, deserialize_with = "api::number::some_whole")]
+    #[serde(default, deserialize_with = "api::number::optional_integer")]
     #[param(minimum = 1, maximum = 500)]
     limit: Option<usize>,
     /// The `next_page_token` of the previous page.
@@ -42,8 +42,7 @@ pub(crate) struct DuplicatesQuery {
 /// A unique index refuses new duplicates and leaves those that exist. This lists them, in this region, so that they can be
 /// changed. Null is never a duplicate. A page can have none before the last one.
 #[utoipa::path(get, path = "/v1/tenants/{tenant}/tables/{table}/duplicates", tag = "records",
-    security(("session" = [])), params(TenantDoc, TableDoc, DuplicatesQuery),
-    responses((status = 200, body = DuplicateList)))]
+    params(TenantDoc, TableDoc, DuplicatesQuery), responses((status = 200, body = DuplicateList)))]
 async fn duplicates(
     topic: State<Records>,
     who: Who,
@@ -54,7 +53,7 @@ async fn duplicates(
     let seal = Seal::new(topic.node.page_secret(), &who.session, "duplicates/2", &parameters);
     let page = page(&seal, query.limit, query.page_token.as_deref())?;
     let fields: Vec<String> = query.fields.split(',').map(str::to_owned).collect();
-    let mut list = topic.duplicates(&who.caller, &who.session, &at.tenant, &at.table, &fields, &page).await?;
+    let mut list = topic.duplicates(&who, &at.tenant, &at.table, &fields, &page).await?;
     seal_next(&seal, &mut list.next);
     json(StatusCode::OK, &list)
 }

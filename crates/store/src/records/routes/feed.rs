@@ -3,12 +3,12 @@
 use super::records::read_options;
 use crate::records::Records;
 use api::ApiResult;
-use api::extract::{InTable, Query, State, Who, page_limit};
-use api::headers::{FollowHeaderDoc, SESSION, follower_token};
+use api::extract::{InTable, Query, State, page_limit};
+use api::headers::{FollowHeaderDoc, SESSION, consumer_token};
 use api::openapi::parameters::{TableDoc, TenantDoc};
 use api::problem::Problem;
 use api::response::{header, json, raw, serialised};
-use api::types::{ChangeList, Follow, ValueForm};
+use api::types::{ChangeList, Follow, ValueForm, Who};
 use axum::response::Response;
 use bytes::Bytes;
 use http::header::ACCEPT;
@@ -37,12 +37,12 @@ pub(super) fn router() -> OpenApiRouter<Arc<Records>> {
 #[serde(deny_unknown_fields)]
 pub(crate) struct FollowQuery {
     /// The time in seconds to wait for the first change: 0 to 20, default 20.
-    #[serde(default, deserialize_with = "api::number::some_whole")]
+    #[serde(default, deserialize_with = "api::number::optional_integer")]
     #[param(maximum = 20)]
     wait: Option<u64>,
     /// The highest number of transactions to return: 1 to 500, default 100. A response ends with the one that brings it
     /// to 1 MiB. A transaction is divided only if its records have more than 16 MiB.
-    #[serde(default, deserialize_with = "api::number::some_whole")]
+    #[serde(default, deserialize_with = "api::number::optional_integer")]
     #[param(minimum = 1, maximum = 500)]
     limit: Option<usize>,
     /// The names of the fields to return, separated by commas; all if absent.
@@ -60,7 +60,7 @@ pub(crate) struct FollowQuery {
 /// With `Accept: text/event-stream`, changes come as server-sent events named `change`, followed by one named
 /// `position`; clients connect again by themselves.
 #[utoipa::path(get, path = "/v1/tenants/{tenant}/tables/{table}/changes", tag = "records",
-    security(("session" = [])), params(TenantDoc, TableDoc, FollowQuery, FollowHeaderDoc),
+    params(TenantDoc, TableDoc, FollowQuery, FollowHeaderDoc),
     responses((status = 200, headers(("Holdfast-Session" = String)),
         content((ChangeList = "application/json"), (String = "text/event-stream")))))]
 async fn follow(
@@ -75,8 +75,8 @@ async fn follow(
         return Err(Problem::invalid("wait", format!("0 to {WAIT_S_MAX} seconds")));
     }
     let follow = Follow { wait: Duration::from_secs(wait), limit: page_limit(query.limit)? };
-    let options = read_options(None, query.fields.as_deref(), query.values, follower_token(&headers)?)?;
-    let read = topic.changes(&who.caller, &who.session, &at.tenant, &at.table, &follow, &options).await?;
+    let options = read_options(None, query.fields.as_deref(), query.values, consumer_token(&headers)?)?;
+    let read = topic.changes(&who, &at.tenant, &at.table, &follow, &options).await?;
     let accepted = headers.get(ACCEPT).and_then(|accepted| accepted.to_str().ok()).unwrap_or_default();
     let mut response = match accepted.contains(EVENT_STREAM) {
         true => raw(StatusCode::OK, EVENT_STREAM, events(&read.value, &read.token)?),
@@ -94,7 +94,7 @@ fn events(list: &ChangeList, token: &str) -> Result<Bytes, Problem> {
         // JSON has no line breaks, which would divide the data.
         text.extend([b"event: change\ndata: ", &*serialised(change)?, b"\n\n"].concat());
     }
-    // Some clients drop the id of a block without data. The name keeps the event from listeners for changes.
+    // Some clients drop the id of a block without data. The event name hides it from handlers of `change` events.
     text.extend(format!("event: position\nid: {token}\ndata: {{\"more\":{}}}\n\n", list.more).into_bytes());
     Ok(text.into())
 }

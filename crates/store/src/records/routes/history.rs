@@ -3,12 +3,12 @@
 use super::records::read_options;
 use crate::records::Records;
 use api::ApiResult;
-use api::extract::{At, Query, State, Who, page_limit};
+use api::extract::{At, Query, State, page_limit};
 use api::headers::{ReadHead, ReadHeaderDoc, SESSION};
 use api::openapi::parameters::{RecordDoc, TableDoc, TenantDoc};
 use api::page::Seal;
 use api::response::{header, json};
-use api::types::{Page, ValueForm, VersionView};
+use api::types::{Page, ValueForm, VersionView, Who};
 use axum::response::Response;
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
@@ -31,7 +31,7 @@ pub(crate) struct VersionsQuery {
     #[param(inline)]
     values: Option<ValueForm>,
     /// The highest number of versions to return: 1 to 500, default 100.
-    #[serde(default, deserialize_with = "api::number::some_whole")]
+    #[serde(default, deserialize_with = "api::number::optional_integer")]
     #[param(minimum = 1, maximum = 500)]
     limit: Option<usize>,
     /// The `next_page_token` of the previous page.
@@ -53,7 +53,6 @@ pub(crate) struct VersionList {
 /// Only tables with `history_days` keep earlier versions. The times are those at which the changes took effect in this
 /// region, so a page token works only here. A page ends with the version that brings it to 1 MiB.
 #[utoipa::path(get, path = "/v1/tenants/{tenant}/tables/{table}/records/{key}/versions", tag = "records",
-    security(("session" = [])),
     params(TenantDoc, TableDoc, RecordDoc, VersionsQuery, ReadHeaderDoc),
     responses((status = 200, body = VersionList, headers(("Holdfast-Session" = String)))))]
 async fn record_versions(
@@ -67,7 +66,7 @@ async fn record_versions(
     let parameters = [Some(at.tenant.as_str()), Some(&at.table), Some(&at.key)];
     let seal = Seal::new(topic.node.page_secret(), &who.session, "versions/2", &parameters);
     let page = Page { after: seal.open(query.page_token.as_deref())?, limit: page_limit(query.limit)? };
-    let read = topic.versions(&who.caller, &who.session, &at, &page, &options).await?;
+    let read = topic.versions(&who, &at, &page, &options).await?;
     let next_page_token = read.value.next.map(|after| seal.seal(&after));
     let mut response = json(StatusCode::OK, &VersionList { versions: read.value.versions, next_page_token })?;
     response.headers_mut().insert(SESSION, header(&read.token)?);

@@ -2,7 +2,7 @@
 
 use crate::records::{Records, filter};
 use api::ApiResult;
-use api::extract::{At, InTable, Json, NoQuery, Query, State, Who, check_key, check_new_key, page_limit, parameters};
+use api::extract::{At, InTable, Json, NoQuery, Query, State, check_key, check_new_key, page_limit, parameters};
 use api::headers::{
     KnownHeaderDoc, PREFERENCE_APPLIED, PreconditionDoc, REPLAYED, ReadHead, ReadHeaderDoc, SESSION, WriteHead,
     WriteHeaderDoc,
@@ -11,11 +11,11 @@ use api::openapi::parameters::{RecordDoc, TableDoc, TenantDoc};
 use api::page::Seal;
 use api::problem::Problem;
 use api::response::{empty, header, json, quoted};
-use api::types::RecordList;
 use api::types::{
     Change, Durable, Etag, KeyRange, Level, Patch, Precondition, PutBody, ReadOptions, RecordAt, RecordView, ValueForm,
     Written,
 };
+use api::types::{RecordList, Who};
 use axum::extract::FromRequestParts;
 use axum::response::Response;
 use http::header::{ETAG, LOCATION};
@@ -51,7 +51,7 @@ pub(crate) struct ReadQuery {
     values: Option<ValueForm>,
     /// Return the record as it was at this time in this region: RFC 3339, or milliseconds since 1970 UTC. The table
     /// must keep earlier versions.
-    #[serde(default, deserialize_with = "api::number::some_moment")]
+    #[serde(default, deserialize_with = "api::number::optional_time")]
     #[param(value_type = Option<String>, example = "2026-12-18T01:00:00Z")]
     at: Option<u64>,
 }
@@ -89,7 +89,7 @@ pub(crate) struct RangeQuery {
     #[param(pattern = "^[a-z][a-z0-9_-]{0,63}( (asc|desc))?$", example = "name")]
     order: Option<String>,
     /// The highest number of records to return: 1 to 500, default 100.
-    #[serde(default, deserialize_with = "api::number::some_whole")]
+    #[serde(default, deserialize_with = "api::number::optional_integer")]
     #[param(minimum = 1, maximum = 500)]
     limit: Option<usize>,
     /// The `next_page_token` of the previous page. All other parameters except `limit` and `values` must be the same.
@@ -149,10 +149,9 @@ pub(crate) fn read_options(
 ///
 /// The audit log has the read a moment after the response, and before it that the session reads this table.
 #[utoipa::path(get, path = "/v1/tenants/{tenant}/tables/{table}/records/{key}", tag = "records",
-    security(("session" = [])),
     params(TenantDoc, TableDoc, RecordDoc, ReadQuery, ReadHeaderDoc, KnownHeaderDoc),
-    responses((status = 200, body = RecordView,
-        headers(("ETag" = String), ("Holdfast-Session" = String))), (status = 304)))]
+    responses((status = 200, body = RecordView, headers(("ETag" = String), ("Holdfast-Session" = String))),
+        (status = 304)))]
 async fn get_record(
     topic: State<Records>,
     who: Who,
@@ -162,7 +161,7 @@ async fn get_record(
 ) -> ApiResult<Response> {
     let options = read_options(query.level, query.fields.as_deref(), query.values, head.token)?;
     let options = ReadOptions { at_ms: query.at, ..options };
-    let read = topic.get_record(&who.caller, &who.session, &at, &options).await?;
+    let read = topic.get_record(&who, &at, &options).await?;
     let etag = &read.value.etag;
     let mut response = match head.conditions.is_known(etag)? {
         true => empty(StatusCode::NOT_MODIFIED),
@@ -176,10 +175,8 @@ async fn get_record(
 /// Create or replace a record
 ///
 /// Without a precondition, the request only creates: replacing an existing record needs `If-Match`.
-#[utoipa::path(put, path = "/v1/tenants/{tenant}/tables/{table}/records/{key}", tag = "records",
-    request_body = PutBody, security(("session" = [])),
-    params(TenantDoc, TableDoc, RecordDoc, PreconditionDoc,
-        WriteHeaderDoc),
+#[utoipa::path(put, path = "/v1/tenants/{tenant}/tables/{table}/records/{key}", tag = "records", request_body = PutBody,
+    params(TenantDoc, TableDoc, RecordDoc, PreconditionDoc, WriteHeaderDoc),
     responses((status = 200, body = WriteView), (status = 201, body = WriteView),
         (status = 202, description = "Durable in this region only, so far", body = WriteView)))]
 async fn put_record(
@@ -195,10 +192,8 @@ async fn put_record(
 }
 
 /// Change fields of a record, or increment its counters
-#[utoipa::path(patch, path = "/v1/tenants/{tenant}/tables/{table}/records/{key}", tag = "records",
-    request_body = Patch, security(("session" = [])),
-    params(TenantDoc, TableDoc, RecordDoc, PreconditionDoc,
-        WriteHeaderDoc),
+#[utoipa::path(patch, path = "/v1/tenants/{tenant}/tables/{table}/records/{key}", tag = "records", request_body = Patch,
+    params(TenantDoc, TableDoc, RecordDoc, PreconditionDoc, WriteHeaderDoc),
     responses((status = 200, body = WriteView),
         (status = 202, description = "Durable in this region only, so far", body = WriteView)))]
 async fn patch_record(
@@ -209,16 +204,14 @@ async fn patch_record(
     head: WriteHead,
     body: Json<Patch>,
 ) -> ApiResult<Response> {
-    stated(&head)?;
+    require_precondition(&head)?;
     check_patch("body", &body.value)?;
     write(&topic, &who, &at, "PATCH", Change::Patch(body.value), head, &body.bytes).await
 }
 
 /// Delete a record
 #[utoipa::path(delete, path = "/v1/tenants/{tenant}/tables/{table}/records/{key}", tag = "records",
-    security(("session" = [])),
-    params(TenantDoc, TableDoc, RecordDoc, PreconditionDoc,
-        WriteHeaderDoc),
+    params(TenantDoc, TableDoc, RecordDoc, PreconditionDoc, WriteHeaderDoc),
     responses((status = 204), (status = 202, description = "Durable in this region only, so far", body = WriteView)))]
 async fn delete_record(
     topic: State<Records>,
@@ -227,12 +220,12 @@ async fn delete_record(
     _: NoQuery,
     head: WriteHead,
 ) -> ApiResult<Response> {
-    stated(&head)?;
+    require_precondition(&head)?;
     write(&topic, &who, &at, "DELETE", Change::Delete, head, &[]).await
 }
 
 /// Refuses changes without a precondition, because they could overwrite changes that the client has not seen.
-fn stated(head: &WriteHead) -> Result<(), Problem> {
+fn require_precondition(head: &WriteHead) -> Result<(), Problem> {
     match head.precondition {
         Precondition::Unstated => Err(Problem::PreconditionMissing),
         _ => Ok(()),
@@ -261,7 +254,7 @@ async fn write(
 ) -> ApiResult<Response> {
     let options = head.headers.options(method, &[&at.tenant, &at.table, &at.key], &head.precondition, body);
     let deleted = change == Change::Delete;
-    let written = topic.write_record(&who.caller, &who.session, at, change, head.precondition, &options).await?;
+    let written = topic.write_record(who, at, change, head.precondition, &options).await?;
     written_response(&at.tenant, written, deleted)
 }
 
@@ -286,13 +279,12 @@ fn written_response(tenant: &str, written: Written, deleted: bool) -> ApiResult<
     if let Some(etag) = &written.etag {
         response.headers_mut().insert(ETAG, quoted(etag)?);
     }
-    seen(&mut response, tenant, written.durable, &written.token, written.replayed)?;
+    add_write_headers(&mut response, tenant, written.durable, &written.token, written.replayed)?;
     Ok(response)
 }
 
-/// Adds the headers of every response to a write: the consistency token, the address to poll if the write is durable
-/// only locally, and a mark on stored responses.
-pub(crate) fn seen(
+/// Adds the consistency token, the address to poll if the write is durable only locally, and the mark of a replay.
+pub(crate) fn add_write_headers(
     response: &mut Response,
     tenant: &str,
     durable: Durable,
@@ -313,7 +305,6 @@ pub(crate) fn seen(
 
 /// List records, by key or by the values of their fields
 #[utoipa::path(get, path = "/v1/tenants/{tenant}/tables/{table}/records", tag = "records",
-    security(("session" = [])),
     params(TenantDoc, TableDoc, RangeQuery, ReadHeaderDoc),
     responses((status = 200, body = RecordList, headers(("Holdfast-Session" = String)))))]
 async fn query_records(
@@ -354,7 +345,7 @@ async fn query_records(
         order,
         descending,
     };
-    let read = topic.query(&who.caller, &who.session, &at.tenant, &at.table, &range, &options).await?;
+    let read = topic.query(&who, &at.tenant, &at.table, &range, &options).await?;
     let next_page_token = read.value.more.map(|after| seal.seal(&after));
     let mut response = json(StatusCode::OK, &RecordList { records: read.value.records, next_page_token })?;
     response.headers_mut().insert(SESSION, header(&read.token)?);

@@ -1,9 +1,9 @@
 //! Routes for transactions on several records, for concurrent overwrites and for the durability of writes.
 
-use super::records::{check_patch, seen};
+use super::records::{add_write_headers, check_patch};
 use crate::records::Records;
 use api::ApiResult;
-use api::extract::{InTenant, Json, NoQuery, Query, State, Who, check_key, check_new_key};
+use api::extract::{InTenant, Json, NoQuery, Query, State, check_key, check_new_key};
 use api::headers::{ReadHead, SESSION, TokenHeaderDoc, WriteHeaderDoc, WriteHeaders};
 use api::list::{page, seal_next};
 use api::openapi::parameters::TenantDoc;
@@ -12,7 +12,7 @@ use api::problem::Problem;
 use api::response::{header, json};
 use api::types::{
     Change, ConflictList, DurabilityView, Durable, Etag, Fields, Operation, OperationResult, Patch, Precondition,
-    ValueForm,
+    ValueForm, Who,
 };
 use axum::response::Response;
 use http::StatusCode;
@@ -134,7 +134,7 @@ impl OperationBody {
         let (table, key, precondition, change) = match self {
             Self::Put { table, key, fields, if_match, if_none_match, overwrite } => {
                 let precondition = match (precondition(&at, if_match, if_none_match)?, overwrite) {
-                    // No version is excluded, so that this holds for every record, and for one that does not exist.
+                    // Differing from no tags is always true, also for a record that does not exist.
                     (Precondition::Unstated, true) => Precondition::Differs(Vec::new()),
                     (_, true) => return Err(Problem::invalid(at, "a precondition and overwrite exclude each other")),
                     (precondition, false) => precondition,
@@ -168,7 +168,7 @@ impl OperationBody {
 ///
 /// The changes are made all or not at all, in this region and in every other.
 #[utoipa::path(post, path = "/v1/tenants/{tenant}/transactions", tag = "records", request_body = Transaction,
-    security(("session" = [])), params(TenantDoc, WriteHeaderDoc),
+    params(TenantDoc, WriteHeaderDoc),
     responses((status = 200, body = TransactionView),
         (status = 202, description = "Durable in this region only, so far", body = TransactionView)))]
 async fn transact(
@@ -187,13 +187,13 @@ async fn transact(
     let operations = body.value.operations.into_iter().enumerate().map(|(index, operation)| operation.read(index));
     let operations = operations.collect::<Result<Vec<_>, _>>()?;
     let options = headers.options("POST", &[&tenant, "transactions"], &Precondition::Unstated, &body.bytes);
-    let done = topic.transact(&who.caller, &who.session, &tenant, operations, &options).await?;
+    let done = topic.transact(&who, &tenant, operations, &options).await?;
     let status = match done.durable {
         Durable::AsAsked => StatusCode::OK,
         Durable::Locally => StatusCode::ACCEPTED,
     };
     let mut response = json(status, &TransactionView { results: done.results, durable: done.durable })?;
-    seen(&mut response, &tenant, done.durable, &done.token, done.replayed)?;
+    add_write_headers(&mut response, &tenant, done.durable, &done.token, done.replayed)?;
     Ok(response)
 }
 
@@ -207,7 +207,7 @@ pub(crate) struct ConflictQuery {
     #[param(inline)]
     values: Option<ValueForm>,
     /// The highest number of overwrites to return: 1 to 500, default 100.
-    #[serde(default, deserialize_with = "api::number::some_whole")]
+    #[serde(default, deserialize_with = "api::number::optional_integer")]
     #[param(minimum = 1, maximum = 500)]
     limit: Option<usize>,
     /// The `next_page_token` of the previous page.
@@ -218,8 +218,8 @@ pub(crate) struct ConflictQuery {
 /// List concurrent overwrites, newest first
 ///
 /// If two regions write a field at the same time, one value wins. The value that lost is kept here.
-#[utoipa::path(get, path = "/v1/tenants/{tenant}/conflicts", tag = "records", security(("session" = [])),
-    params(TenantDoc, ConflictQuery), responses((status = 200, body = ConflictList)))]
+#[utoipa::path(get, path = "/v1/tenants/{tenant}/conflicts", tag = "records", params(TenantDoc, ConflictQuery),
+    responses((status = 200, body = ConflictList)))]
 async fn conflicts(
     topic: State<Records>,
     who: Who,
@@ -229,7 +229,7 @@ async fn conflicts(
     let seal = Seal::new(topic.node.page_secret(), &who.session, "conflicts/2", &[Some(&tenant)]);
     let page = page(&seal, query.limit, query.page_token.as_deref())?;
     let values = query.values.unwrap_or_default();
-    let mut list = topic.conflicts(&who.caller, &who.session, &tenant, &page, values).await?;
+    let mut list = topic.conflicts(&who, &tenant, &page, values).await?;
     seal_next(&seal, &mut list.next);
     json(StatusCode::OK, &list)
 }
@@ -237,8 +237,8 @@ async fn conflicts(
 /// Get the durability of writes in other regions
 ///
 /// Send a write's consistency token as `Holdfast-Session`.
-#[utoipa::path(get, path = "/v1/tenants/{tenant}/durability", tag = "records", security(("session" = [])),
-    params(TenantDoc, TokenHeaderDoc), responses((status = 200, body = DurabilityView)))]
+#[utoipa::path(get, path = "/v1/tenants/{tenant}/durability", tag = "records", params(TenantDoc, TokenHeaderDoc),
+    responses((status = 200, body = DurabilityView)))]
 async fn durability(
     topic: State<Records>,
     who: Who,
@@ -247,7 +247,7 @@ async fn durability(
     head: ReadHead,
 ) -> ApiResult<Response> {
     let token = head.token.ok_or_else(|| Problem::invalid("Holdfast-Session", "a write's consistency token"))?;
-    let view = topic.durability(&who.caller, &who.session, &tenant, &token).await?;
+    let view = topic.durability(&who, &tenant, &token).await?;
     let mut response = json(StatusCode::OK, &view)?;
     response.headers_mut().insert(SESSION, header(&token)?);
     Ok(response)

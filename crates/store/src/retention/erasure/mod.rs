@@ -1,4 +1,4 @@
-//! Erasure of tenants, and of the records of persons.
+//! Erasure of tenants, and of the records of persons. Start at [`task`], which lists the steps.
 
 mod records;
 mod requests;

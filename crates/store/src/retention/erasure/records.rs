@@ -1,9 +1,9 @@
-//! The rows that the deletions of an erasure leave.
+//! Purges the rows that remain after an erasure's deletions: tombstones, versions, conflicts and stored responses.
 
 use super::task::{ErasureError, Work};
 use machine::command::Command;
 use machine::erase::EraseCommand;
-use machine::forget::ForgetCommand;
+use machine::forget::PurgeCommand;
 use machine::keys;
 use model::codec::decode;
 use model::{FieldState, Hlc, Record, Stamp, TableId, VersionVector};
@@ -14,33 +14,33 @@ use std::io;
 use std::ops::Bound;
 use storage::Keyspace;
 
-/// The number of rows that are read at once.
+/// The maximum number of rows in one scan.
 const ROWS: usize = 1_000;
-/// The size in bytes at which reading rows at once ends.
+/// The maximum size of one scan, in bytes.
 const ROWS_BYTES: usize = 1 << 20;
 
 type Rows = Vec<(Vec<u8>, Vec<u8>)>;
 
-/// A range of rows that is read piece by piece.
+/// A range of rows that is read in batches.
 struct Range {
     keyspace: Keyspace,
     from: Bound<Vec<u8>>,
     to: Vec<u8>,
 }
 
-fn stored<T: DeserializeOwned>(row: &[u8]) -> io::Result<T> {
+fn decode_row<T: DeserializeOwned>(row: &[u8]) -> io::Result<T> {
     decode(row).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
 }
 
 impl Work<'_> {
     /// Returns the rows of a keyspace that belong to the tenant.
-    fn of_tenant(&self, keyspace: Keyspace) -> Range {
+    fn tenant_range(&self, keyspace: Keyspace) -> Range {
         let id = self.owner.id.get();
         Range { keyspace, from: Bound::Included(id.to_be_bytes().into()), to: (id + 1).to_be_bytes().into() }
     }
 
     /// Reads the next rows; none at the end.
-    async fn next(&self, range: &mut Range) -> io::Result<Rows> {
+    async fn next_rows(&self, range: &mut Range) -> io::Result<Rows> {
         tokio::task::yield_now().await;
         let (from, to) = (range.from.as_ref().map(Vec::as_slice), Bound::Excluded(range.to.as_slice()));
         let rows = self.data.machine.read_space().scan_within(range.keyspace, from, to, false, ROWS, ROWS_BYTES)?;
@@ -51,16 +51,16 @@ impl Work<'_> {
     }
 
     pub async fn erase(&self, command: EraseCommand) -> Result<(), ErasureError> {
-        let command = Command::Forget(ForgetCommand::Erase(command));
-        self.node.propose_and_see(self.data.group.id(), &command).await?;
+        let command = Command::Purge(PurgeCommand::Erase(command));
+        self.node.propose_and_apply(self.data.group.id(), &command).await?;
         Ok(())
     }
 
-    /// Removes the rows of a tenant's deleted records. Returns whether no row is left.
+    /// Removes the rows of a tenant's deleted records. Returns `true` if there were none.
     pub(super) async fn purge_remains(&self) -> Result<bool, ErasureError> {
-        let (mut range, mut is_empty) = (self.of_tenant(keys::DATA), true);
+        let (mut range, mut is_empty) = (self.tenant_range(keys::DATA), true);
         loop {
-            let rows = self.next(&mut range).await?;
+            let rows = self.next_rows(&mut range).await?;
             if rows.is_empty() {
                 return Ok(is_empty);
             }
@@ -69,50 +69,53 @@ impl Work<'_> {
         }
     }
 
-    /// Removes earlier versions and conflicts of records, and the responses to the tenant's requests, which may have
-    /// them. Those of a new record with the same key stay: it has nothing of the changes `deleted`.
+    /// Removes earlier versions and conflicts of the erased records, and the tenant's stored responses that contain
+    /// records. A new record with the same key keeps its own: they contain no value from the changes in `deleted`.
     pub(super) async fn purge_traces(
         &self,
         records: &BTreeMap<TableId, BTreeSet<String>>,
         deleted: &VersionVector,
     ) -> Result<(), ErasureError> {
-        // If a restore has begun the erasure again, `deleted` has the changes of new records too.
+        // If a restore has restarted the erasure, `deleted` covers new records too, so the first fences decide, which
+        // `cuts` keeps by region: a write is erased if it precedes its region's first fence, or the erasure's request.
         let cut = self.node.control().cuts.get(&self.id).cloned().unwrap_or_default();
         let is_erased = |stamp: Stamp| match cut.fences.get(&stamp.origin.region) {
             Some(first) => stamp.sequence <= first.get(stamp.origin) || stamp.hlc.wall_ms() < self.erasure.at_ms,
             None => stamp.sequence <= deleted.get(stamp.origin),
         };
+        // A version stays only if the record exists and has just plain values (registers) written after the erasure.
         // The value of a counter or an extreme may be older than its stamp.
-        let has_erased = |version: Record| {
-            let is_old =
+        let has_erased_data = |version: Record| {
+            let may_be_erased =
                 |state: &FieldState| !matches!(state, FieldState::Register { stamp, .. } if !is_erased(*stamp));
-            !version.exists() || version.visible().any(|(_, state)| is_old(state))
+            !version.exists() || version.visible().any(|(_, state)| may_be_erased(state))
         };
         for (table, keys) in records {
             for key in keys {
                 let from = keys::versions(self.owner.id, *table, key);
+                // Versions sort newest first, so the range ends just after that of time zero.
                 let to = [keys::version(&from, Hlc::ZERO), vec![0]].concat();
                 let versions = Range { keyspace: keys::HISTORY, from: Bound::Included(from), to };
-                self.forget_rows(versions, |_, row| stored(row).map(has_erased)).await?;
+                self.purge_rows(versions, |_, row| decode_row(row).map(has_erased_data)).await?;
             }
         }
-        let is_of = |row: &[u8]| {
-            let conflict: Conflict = stored(row)?;
+        let is_erased_conflict = |row: &[u8]| {
+            let conflict: Conflict = decode_row(row)?;
             let is_named = records.get(&conflict.table).is_some_and(|keys| keys.contains(&conflict.key));
             Ok(is_named && (is_erased(conflict.loser.stamp) || is_erased(conflict.winner.stamp)))
         };
-        self.forget_rows(self.of_tenant(keys::CONFLICT), |_, row| is_of(row)).await?;
-        let answers = self.of_tenant(keys::IDEMPOTENCY);
-        self.forget_rows(answers, |key, _| Ok(key.ends_with(machine::forget::RECORDS))).await
+        self.purge_rows(self.tenant_range(keys::CONFLICT), |_, row| is_erased_conflict(row)).await?;
+        let responses = self.tenant_range(keys::IDEMPOTENCY);
+        self.purge_rows(responses, |key, _| Ok(key.ends_with(machine::forget::RECORDS))).await
     }
 
-    async fn forget_rows(
+    async fn purge_rows(
         &self,
         mut range: Range,
         is_wanted: impl Fn(&[u8], &[u8]) -> io::Result<bool>,
     ) -> Result<(), ErasureError> {
         loop {
-            let rows = self.next(&mut range).await?;
+            let rows = self.next_rows(&mut range).await?;
             if rows.is_empty() {
                 return Ok(());
             }

@@ -1,4 +1,4 @@
-//! Requests to erase tenants and records.
+//! Handlers for deleting and restoring tenants, and for erasing records. [`super::task`] does the erasing.
 
 use super::task::fence_of;
 use crate::catalog::tenants::tenant_view;
@@ -6,8 +6,8 @@ use crate::replication::fence;
 use crate::retention::Retention;
 use api::ApiResult;
 use api::problem::{Problem, Violation};
-use api::types::{Caller, ErasedRegion, ErasedTable, ErasureList, ErasureView, NewErasure, TenantView};
-use identity::{Action, Session};
+use api::types::{ErasedRegion, ErasedTable, ErasureList, ErasureView, NewErasure, TenantView, Who};
+use identity::Action;
 use machine::Defect;
 use machine::control::destroy::Discarded;
 use machine::control::erasure::{Erasure, ErasureChange, Subject};
@@ -25,25 +25,25 @@ const RECORDS_MAX: usize = 1_000;
 
 impl Retention {
     /// Deletes a tenant: nobody sees it any more, and later its data is erased.
-    pub async fn delete_tenant(&self, caller: &Caller, session: &Session, name: &str) -> ApiResult<ErasureView> {
+    pub async fn delete_tenant(&self, who: &Who, name: &str) -> ApiResult<ErasureView> {
         let resource = format!("tenants/{name}");
-        self.node.permit(caller, session, Action::TenantManage, TenantId::PLATFORM, &resource).await?;
+        self.node.permit(who, Action::TenantManage, TenantId::PLATFORM, &resource).await?;
         self.node.require_upgraded()?;
         let found =
             self.node.control().tenant(name).filter(|tenant| tenant.id != TenantId::PLATFORM).map(|tenant| tenant.id);
         let tenant = found.ok_or(Problem::not_found("tenant"))?;
-        let draft = self.node.draft(caller, session, audit::Action::TenantDelete);
+        let draft = self.node.draft(who, audit::Action::TenantDelete);
         self.begin_erasure(ErasureChange::Tenant(tenant), AuditDraft { resource: Some(resource), ..draft }).await
     }
 
-    /// Takes a deleted tenant back.
-    pub async fn restore_tenant(&self, caller: &Caller, session: &Session, name: &str) -> ApiResult<TenantView> {
+    /// Restores a deleted tenant during its grace period.
+    pub async fn restore_tenant(&self, who: &Who, name: &str) -> ApiResult<TenantView> {
         let resource = format!("tenants/{name}");
-        self.node.permit(caller, session, Action::TenantManage, TenantId::PLATFORM, &resource).await?;
+        self.node.permit(who, Action::TenantManage, TenantId::PLATFORM, &resource).await?;
         let control = self.node.control();
         let found = control.tenant_ids.get(name).filter(|tenant| control.is_deleted(**tenant));
         let tenant = *found.ok_or(Problem::not_found("deleted tenant"))?;
-        let draft = self.node.draft(caller, session, audit::Action::TenantRestore);
+        let draft = self.node.draft(who, audit::Action::TenantRestore);
         let draft = AuditDraft { resource: Some(resource), ..draft };
         let command = ControlCommand::Erase { change: ErasureChange::TakeBack(tenant), draft };
         match self.node.propose_control(&command).await.map_err(failed_in_control)? {
@@ -52,39 +52,32 @@ impl Retention {
         }
     }
 
-    /// Erases records of a tenant.
-    pub async fn erase(
-        &self,
-        caller: &Caller,
-        session: &Session,
-        name: &str,
-        request: NewErasure,
-    ) -> ApiResult<ErasureView> {
-        let owner = self.node.own_tenant(caller, session, name).await?;
+    pub async fn erase(&self, who: &Who, name: &str, request: NewErasure) -> ApiResult<ErasureView> {
+        let owner = self.node.own_tenant(who, name).await?;
         let resource = format!("tenants/{name}/erasures");
-        self.node.permit(caller, session, Action::TableManage, owner.id, &resource).await?;
+        self.node.permit(who, Action::TableManage, owner.id, &resource).await?;
         self.node.require_upgraded()?;
-        let records = records(&owner, request)?;
-        // The audit log would keep the keys longer than anything else.
+        let records = parse_records(&owner, request)?;
+        // The entry has only counts: the audit log would keep the keys longer than anything else.
         let count = |(table, keys): (&TableId, &BTreeSet<String>)| {
             let table = owner.tables.iter().find(|known| known.id == *table);
             (table.map(|table| table.name.clone()).unwrap_or_default(), keys.len())
         };
         let values = serde_json::json!(records.iter().map(count).collect::<BTreeMap<_, _>>());
-        let draft = described(self.node.draft(caller, session, audit::Action::RecordErase), resource, &values);
+        let draft = described(self.node.draft(who, audit::Action::RecordErase), resource, &values);
         self.begin_erasure(ErasureChange::Records(owner.id, records), draft).await
     }
 
     /// Lists the erasures that the session may see, newest first.
-    pub async fn erasures(&self, caller: &Caller, session: &Session) -> ApiResult<ErasureList> {
-        let is_of_platform = session.tenant() == TenantId::PLATFORM;
+    pub async fn erasures(&self, who: &Who) -> ApiResult<ErasureList> {
+        let is_of_platform = who.session.tenant() == TenantId::PLATFORM;
         let action = if is_of_platform { Action::TenantManage } else { Action::TableManage };
-        self.node.permit(caller, session, action, session.tenant(), "erasures").await?;
-        self.node.viewed(caller, session, "erasures").await?;
+        self.node.permit(who, action, who.session.tenant(), "erasures").await?;
+        self.node.viewed(who, "erasures").await?;
         let control = self.node.control();
-        // A restore keeps the erasures of tenants that were created after its moment.
+        // After a restore, erasures may refer to tenants that were created after the restore point and do not exist.
         let seen = control.erasures.iter().rev().filter(|(_, erasure)| control.tenants.contains_key(&erasure.tenant));
-        let seen = seen.filter(|(_, erasure)| is_of_platform || erasure.tenant == session.tenant());
+        let seen = seen.filter(|(_, erasure)| is_of_platform || erasure.tenant == who.session.tenant());
         let erasures = seen.map(|(id, erasure)| self.erasure_view(*id, erasure, !is_of_platform)).collect();
         Ok(ErasureList { erasures })
     }
@@ -102,7 +95,8 @@ impl Retention {
         }
     }
 
-    /// Has the regions delete the records of an erasure before its response. Returns those that will do so later.
+    /// Raises the erasure's fence, which deletes the records, before the response. Returns the regions still pending.
+    /// The `Defect` is a bug that tests plant.
     async fn delete_at_once(&self, id: u64, erasure: &Erasure) -> Vec<String> {
         let is_wanted = erasure.subject != Subject::Tenant && !self.node.home().machine.has(Defect::ErasedOnce);
         let owner = self.node.control().tenants.get(&erasure.tenant).cloned();
@@ -152,18 +146,18 @@ impl Retention {
     }
 }
 
-/// Converts names of tables to ids. The error lists all faults.
-fn records(owner: &Tenant, request: NewErasure) -> ApiResult<BTreeMap<TableId, BTreeSet<String>>> {
+/// Converts names of tables to ids, and validates the keys. The error lists all violations.
+fn parse_records(owner: &Tenant, request: NewErasure) -> ApiResult<BTreeMap<TableId, BTreeSet<String>>> {
     let (mut records, mut violations) = (BTreeMap::new(), Vec::new());
-    let mut wrong = |at: String, message: String| violations.push(Violation { at, message });
+    let mut reject = |at: String, message: String| violations.push(Violation { at, message });
     for (name, keys) in request.records {
         let at = format!("records.{name}");
-        for (place, _) in keys.iter().enumerate().filter(|(_, key)| !(1..=limit::KEY_BYTES_MAX).contains(&key.len())) {
-            wrong(format!("{at}[{place}]"), format!("a key has 1 to {} bytes", limit::KEY_BYTES_MAX));
+        for (index, _) in keys.iter().enumerate().filter(|(_, key)| !(1..=limit::KEY_BYTES_MAX).contains(&key.len())) {
+            reject(format!("{at}[{index}]"), format!("a key has 1 to {} bytes", limit::KEY_BYTES_MAX));
         }
         match owner.table(&name) {
             Some(table) => drop(records.insert(table.id, keys.into_iter().collect::<BTreeSet<_>>())),
-            None => wrong(at, "no such table".into()),
+            None => reject(at, "no such table".into()),
         }
     }
     let count: usize = records.values().map(BTreeSet::len).sum();
@@ -173,13 +167,14 @@ fn records(owner: &Tenant, request: NewErasure) -> ApiResult<BTreeMap<TableId, B
     if violations.is_empty() { Ok(records) } else { Err(Problem::Invalid { violations }) }
 }
 
-/// Returns the names of the relatives of a table that an erasure has left its records in.
+/// Returns the names of tables that are related to `table` by a copy or restore, and may still have the erased records.
 fn copies(control: &Control, erasure: &Erasure, table: TableId) -> Vec<String> {
     let (tenant, relatives) = (erasure.tenant, control.relatives(erasure.tenant, table));
     let keys_in = |of: &Erasure, table| match &of.subject {
         Subject::Records(records) if of.tenant == tenant => records.get(&table).cloned().unwrap_or_default(),
         _ => BTreeSet::new(),
     };
+    // A relative is clean if it was made from a state after the request, is destroyed, or has all these keys erased.
     let has_records = |other: &&Table| {
         let is_later =
             other.id > table && control.sources.get(&(tenant, other.id)).is_some_and(|of| of.moment_ms > erasure.at_ms);
@@ -192,7 +187,7 @@ fn copies(control: &Control, erasure: &Erasure, table: TableId) -> Vec<String> {
     others.filter(has_records).map(|other| other.name.clone()).collect()
 }
 
-/// Returns the time at which all nodes of a region had destroyed the keys of an erasure.
+/// Returns the time at which all nodes of a region had destroyed their old keys, in the key rotation for an erasure.
 fn keys_destroyed_ms(node: &Node, erasure: u64, region: RegionId) -> Option<u64> {
     let control = node.control();
     let rotation = control.rotations.values().find(|rotation| rotation.erasures.contains(&erasure))?;

@@ -1,21 +1,27 @@
 //! Erases deleted tenants, and records of persons, from everything that a region has.
 //!
-//! Each region of the tenant first raises a fence, after which it writes no more of the data, and tells the control
-//! plane which changes came before. The records of a person go with that fence; those of a tenant are deleted by its
-//! home region once it has all these changes. Then the leader of the tenant's group removes in each region what the
-//! deletions leave: earlier versions, conflicts, responses to requests, and the old and new values in the audit log.
-//! Changes leave in their time. At last the leader tells the control plane, where the erasure is kept as a certificate.
+//! 1. Each region of the tenant raises a fence, after which it writes no more of the data, and reports to the control
+//!    plane which changes came before.
+//! 2. The fence itself deletes the records of a person. Those of a tenant are deleted by its home region, once that has
+//!    all the reported changes.
+//! 3. In each region, the leader of the tenant's group purges earlier versions, conflicts, stored responses, and the
+//!    old and new values in the audit log. It waits until retention has truncated the change log past the deletions.
+//! 4. It reports to the control plane, which keeps the erasure as a certificate.
+//!
+//! An [`Erasure`] holds the reports: `deleted` is a version vector that covers the deletions of step 2, and `regions`
+//! are those that have done step 4. A restore from backups restarts an erasure; its entry in `control.cuts` then keeps
+//! the first fences. `Defect` branches are bugs that tests plant.
 
 use crate::catalog::purge;
 use crate::replication::home;
 use crate::retention::Retention;
 use crate::retention::decide::is_destroyed;
 use machine::command::{Command, Outcome};
+use machine::compat::since;
 use machine::control::ControlCommand;
 use machine::control::destroy::Discarded;
 use machine::control::erasure::{Erased, Erasure, ErasureChange, Subject};
 use machine::draft::AuditDraft;
-use machine::entry::Edition;
 use machine::erase::EraseCommand;
 use machine::fence::{ErasedRecords, Fence};
 use machine::{Defect, keys};
@@ -27,12 +33,11 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The interval at which erasures go on.
-const TICK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause while there is nothing to erase.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
-/// The reason why an erasure does not go on. It is tried again.
+/// The reason why an erasure is delayed. It is retried.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ErasureError {
     #[error("the state cannot be read: {0}")]
@@ -44,11 +49,11 @@ pub(crate) enum ErasureError {
 /// The progress of the leader of a tenant's group with one erasure. Another leader begins again.
 #[derive(Default)]
 struct Progress {
-    /// The changes of this region before its fence, until they are told.
+    /// The changes of this region before its fence, until they are reported.
     fenced: Option<VersionVector>,
-    /// The changes up to the deletion of a tenant's last record, until they are told.
+    /// The changes up to the deletion of a tenant's last record, until they are reported.
     deleting: Option<VersionVector>,
-    /// The deletions that `values` is about.
+    /// The value of `Erasure::deleted` for which `values` was counted. If that changes, the purge starts again.
     deleted: Option<VersionVector>,
     /// The number of removed old and new values, once all are removed.
     values: Option<u64>,
@@ -67,22 +72,22 @@ pub async fn run(topic: Arc<Retention>) {
         for (id, erasure) in &due {
             let Some(owner) = control.tenants.get(&erasure.tenant) else { continue };
             let work = Work { node, topic: &topic, id: *id, erasure, owner, data: node.data_of(owner.id) };
-            if let Err(error) = work.go_on(progress.entry(*id).or_default()).await {
+            if let Err(error) = work.advance(progress.entry(*id).or_default()).await {
                 tracing::debug!(%error, erasure = id, "an erasure is delayed");
             }
         }
         let is_open = control.erasures.values().any(|erasure| erasure.ended_ms.is_none());
-        let _ = tokio::time::timeout(if is_open { TICK } else { PAUSE_MAX }, changes.changed()).await;
+        let _ = tokio::time::timeout(if is_open { POLL_INTERVAL } else { PAUSE_MAX }, changes.changed()).await;
     }
 }
 
-/// Returns whether data has to leave now.
+/// Returns whether an erasure is unfinished and may proceed. A tenant's needs the control plane's decision to destroy
+/// it, which follows the grace period. All wait for the edition that has such decisions.
 fn is_due(node: &Node, erasure: &Erasure) -> bool {
     let is_decided = erasure.subject != Subject::Tenant || is_destroyed(node, Discarded::Tenant(erasure.tenant));
-    erasure.ended_ms.is_none() && is_decided && node.control().edition >= Edition::Third
+    erasure.ended_ms.is_none() && is_decided && node.control().edition >= since::DECIDED_DESTRUCTION
 }
 
-/// Returns the fence of an erasure.
 pub(crate) fn fence_of(node: &Node, id: u64, erasure: &Erasure) -> Fence {
     let Subject::Records(keys) = &erasure.subject else { return Fence::Tenant };
     let draft = draft(node, id, erasure.tenant, audit::Action::RecordErase);
@@ -105,8 +110,8 @@ pub async fn raise_fences(node: &Node) {
         let is_here = control.tenants.get(&erasure.tenant).is_some_and(|owner| owner.allows(node.region.id));
         if is_here && erasure.ended_ms.is_none() && erasure.subject != Subject::Tenant {
             let (group, command) = (node.cluster.group(erasure.tenant), own_fence(node, *id, erasure));
-            while node.propose_and_see(group, &command).await.is_err() {
-                tokio::time::sleep(TICK).await;
+            while node.propose_and_apply(group, &command).await.is_err() {
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
     }
@@ -132,18 +137,23 @@ pub(super) struct Work<'a> {
 }
 
 impl Work<'_> {
-    async fn go_on(&self, progress: &mut Progress) -> Result<(), ErasureError> {
-        // The fence of an erasure that came before a hold stands nevertheless: clients may use the keys again.
+    /// Takes the steps that are possible now, and returns early at the first one that has to wait.
+    async fn advance(&self, progress: &mut Progress) -> Result<(), ErasureError> {
+        // Step 1. The leader stops here until its fence is reported, and every node while a legal hold suspends the
+        // erasure. The fence is raised even under a later hold, because clients may use the keys again.
         let is_leader = self.data.group.is_leader();
         if is_leader && !self.fence(progress).await? || self.node.control().is_held(self.id) {
             return Ok(());
         }
+        // The control plane's own audit log is purged by its leader.
         if !self.erasure.has_all_values && self.node.control.group.is_leader() {
-            self.forget_values_of_control().await?;
+            self.purge_values_of_control().await?;
         }
+        // The rest is for the leader of the tenant's group, in a region that has not done step 4.
         if !is_leader || self.erasure.regions.contains_key(&self.node.region.id) {
             return Ok(());
         }
+        // Step 2 for a tenant. Then every region waits until the deletions are reported and have arrived here.
         if self.erasure.subject == Subject::Tenant && self.is_home() && !self.delete_tenant(progress).await? {
             return Ok(());
         }
@@ -153,6 +163,7 @@ impl Work<'_> {
         if progress.deleted.as_ref() != Some(deleted) {
             *progress = Progress { deleted: Some(deleted.clone()), ..Progress::default() };
         }
+        // Step 3: purges rows and audit values once, and again if late changes have brought rows back.
         let values = match progress.values {
             Some(values) if self.is_empty()? => values,
             _ => {
@@ -162,12 +173,13 @@ impl Work<'_> {
                 *progress.values.insert(self.purge_values().await?)
             }
         };
+        // Step 4, once retention has purged the changes up to the deletions, and a deleted tenant's events.
         if self.data.machine.has_changes_upto(self.partition(), deleted)? || self.has_events()? {
             return Ok(());
         }
         let now_ms = self.node.world.clock.wall_ms();
         let backups_until_ms = self.topic.backups_kept_ms.map(|kept_ms| now_ms + kept_ms);
-        self.tell(ErasureChange::Erased(
+        self.report(ErasureChange::Erased(
             self.id,
             self.node.region.id,
             Erased { at_ms: now_ms, values, backups_until_ms },
@@ -175,7 +187,7 @@ impl Work<'_> {
         .await
     }
 
-    /// Raises this region's fence and tells the control plane. Returns whether that is done.
+    /// Raises this region's fence and reports it. Returns `true` once the control plane has it, or none is needed.
     async fn fence(&self, progress: &mut Progress) -> Result<bool, ErasureError> {
         let here = self.node.region.id;
         if let Subject::Records(records) = &self.erasure.subject
@@ -188,11 +200,11 @@ impl Work<'_> {
                         self.delete((row.clone(), [row, vec![0]].concat())).await?;
                     }
                 }
-                self.tell(ErasureChange::Deleted(self.id, self.vector())).await?;
+                self.report(ErasureChange::Deleted(self.id, self.vector())).await?;
             }
             return Ok(true);
         }
-        // An earlier edition has deleted the records if they are deleted without this fence.
+        // Records that are deleted already need no fence. Earlier editions delete them without one.
         let is_deleted = self.erasure.subject != Subject::Tenant && self.erasure.deleted.is_some();
         if is_deleted || !self.owner.allows(here) || self.node.control().is_fenced(self.id, here) {
             return Ok(true);
@@ -203,23 +215,24 @@ impl Work<'_> {
                 progress.fenced = Some(changes);
             }
         }
-        // All regions will wait for these changes, so they must outlive this one's disks.
-        let is_safe = |changes: &VersionVector| self.node.cluster.regions.len() == 1 || self.having(changes) > 0;
+        // All regions will wait for these changes, so another region must have them in case this one loses its disks.
+        let is_safe = |changes: &VersionVector| self.node.cluster.regions.len() == 1 || self.regions_with(changes) > 0;
         if let Some(changes) = progress.fenced.clone().filter(is_safe) {
-            self.tell(ErasureChange::Fenced(self.id, here, changes)).await?;
+            self.report(ErasureChange::Fenced(self.id, here, changes)).await?;
         }
         Ok(false)
     }
 
-    /// Deletes a tenant's records, once all its writes are here. Returns whether the control plane knows of the
-    /// deletions.
+    /// Deletes a tenant's records, once all its writes are here. Returns whether the deletions are reported.
     async fn delete_tenant(&self, progress: &mut Progress) -> Result<bool, ErasureError> {
+        // `written_before` joins the fences of the tenant's regions, and is `None` until all are reported.
         if !self.node.control().written_before(self.id).is_some_and(|written| self.vector().covers(&written)) {
             return Ok(false);
         }
         if progress.deleting.is_none() {
             let id = self.owner.id.get();
             let had_any = self.delete((id.to_be_bytes().into(), (id + 1).to_be_bytes().into())).await?;
+            // Done only when a pass after the report finds no record. Otherwise the deletions are reported (again).
             if !had_any && self.erasure.deleted.is_some() {
                 return Ok(true);
             }
@@ -227,8 +240,8 @@ impl Work<'_> {
         }
         // A snapshot from a region that lacks the deletions would bring counters back.
         let others = self.node.cluster.regions.len() - 1;
-        if let Some(changes) = progress.deleting.take_if(|changes| self.having(changes) == others) {
-            self.tell(ErasureChange::Deleted(self.id, changes)).await?;
+        if let Some(changes) = progress.deleting.take_if(|changes| self.regions_with(changes) == others) {
+            self.report(ErasureChange::Deleted(self.id, changes)).await?;
         }
         Ok(false)
     }
@@ -239,14 +252,13 @@ impl Work<'_> {
     }
 
     /// Returns the number of other regions that have these changes.
-    fn having(&self, changes: &VersionVector) -> usize {
+    fn regions_with(&self, changes: &VersionVector) -> usize {
         let (progress, nothing) = (self.data.machine.progress(), VersionVector::new());
         let others = self.node.cluster.regions.iter().filter(|region| region.id != self.node.region.id);
         let known = others.map(|region| progress.get(&region.id).and_then(|all| all.get(&self.partition())));
         known.filter(|known| known.unwrap_or(&nothing).covers(changes)).count()
     }
 
-    /// Returns whether this region deletes the records for all.
     fn is_home(&self) -> bool {
         home::of(self.node, self.owner) == self.node.region.id
     }
@@ -259,17 +271,17 @@ impl Work<'_> {
         self.data.machine.vector(self.partition())
     }
 
-    /// Returns whether nothing of a tenant has come since it was removed, with late changes.
+    /// Returns `false` if late changes have brought back rows of an erased tenant.
     fn is_empty(&self) -> io::Result<bool> {
         let is_whole = self.erasure.subject == Subject::Tenant;
-        Ok(!is_whole || !self.data.machine.has_records(self.owner.id)? && !self.has_more()?)
+        Ok(!is_whole || !self.data.machine.has_records(self.owner.id)? && !self.has_other_rows()?)
     }
 
-    fn has_more(&self) -> io::Result<bool> {
+    fn has_other_rows(&self) -> io::Result<bool> {
         self.data.machine.has_more_than_records(self.owner.id)
     }
 
-    /// Removes what deleted records leave. Returns whether nothing of it is there any more.
+    /// Purges the rows that deleted records leave. Returns whether none are left.
     async fn purge_rest(&self, deleted: &VersionVector) -> Result<bool, ErasureError> {
         match &self.erasure.subject {
             Subject::Records(records) => self.purge_traces(records, deleted).await?,
@@ -277,7 +289,7 @@ impl Work<'_> {
                 if !self.purge_remains().await? {
                     return Ok(false);
                 }
-                if self.has_more()? {
+                if self.has_other_rows()? {
                     self.erase(EraseCommand::Tenant(self.owner.id)).await?;
                 }
             }
@@ -293,14 +305,14 @@ impl Work<'_> {
             && received_ms.is_some_and(|received_ms| received_ms <= self.erasure.at_ms))
     }
 
-    pub(super) async fn tell(&self, change: ErasureChange) -> Result<(), ErasureError> {
+    pub(super) async fn report(&self, change: ErasureChange) -> Result<(), ErasureError> {
         let draft = draft(self.node, self.id, self.owner.id, audit::Action::DataErased);
         self.node.propose_control(&ControlCommand::Erase { change, draft }).await?;
         Ok(())
     }
 }
 
-/// Returns whether a tenant's data has to leave, or has left.
+/// Returns whether a tenant's erasure is due or finished, and not under a legal hold.
 pub fn is_erased(node: &Node, tenant: TenantId) -> bool {
     let control = node.control();
     let whole = control.erasures.iter().filter(|(_, one)| one.tenant == tenant && one.subject == Subject::Tenant);

@@ -1,4 +1,4 @@
-//! Old and new values in the audit log. The entries stay, with the hashes of their values, so that every proof still holds.
+//! Erases old and new values from the audit log. The entries keep the values' hashes, so proofs still verify.
 
 use super::task::{ErasureError, Work};
 use audit::AuditEvent;
@@ -12,16 +12,16 @@ use storage::StateStore;
 
 /// The number of entries that are read at once.
 const ENTRIES: usize = 1_000;
-/// The size in bytes at which no more values are removed at once. Each replica reads them to find their chunks.
+/// The maximum size of the values that one command removes, in bytes. Each replica reads them to find their chunks.
 const VALUES_BYTES: usize = 4 << 20;
 
-/// Recognises the entries whose values have to go.
+/// Matches the audit entries whose values must be erased.
 #[derive(Default)]
-struct Wanted {
+struct Matcher {
     tenant: String,
-    /// The records; none for everything of the tenant.
+    /// The resource names of the erased records; `None` if the whole tenant is erased.
     records: Option<BTreeSet<String>>,
-    /// The keys of these records in lists of what was read, by the resource of the read.
+    /// Pairs of a table's resource name and the text `"KEY@`, by which entries of reads list an erased record.
     listed: Vec<(String, String)>,
     /// The accounts of a deleted tenant, which administrators of the platform may have created.
     users: BTreeSet<String>,
@@ -29,8 +29,9 @@ struct Wanted {
     until_ms: Option<u64>,
 }
 
-impl Wanted {
-    fn has(&self, event: &AuditEvent, detail: impl FnOnce() -> io::Result<Option<Vec<u8>>>) -> io::Result<bool> {
+impl Matcher {
+    /// Returns whether an entry is about the erased data. `detail` reads its old and new values.
+    fn matches(&self, event: &AuditEvent, detail: impl FnOnce() -> io::Result<Option<Vec<u8>>>) -> io::Result<bool> {
         let resource = event.resource.as_deref().unwrap_or_default();
         let is_of_tenant = event.tenant.as_deref() == Some(&self.tenant);
         let Some(records) = &self.records else {
@@ -40,6 +41,8 @@ impl Wanted {
         if self.until_ms.is_some_and(|until_ms| event.time_ms > until_ms) {
             return Ok(false);
         }
+        // Another tenant's entry never matches, and one that names an erased record does. Other entries match only if
+        // they are about its table, and their values list its key.
         if !is_of_tenant || records.contains(resource) {
             return Ok(is_of_tenant);
         }
@@ -54,37 +57,38 @@ impl Wanted {
 }
 
 impl Work<'_> {
-    fn wanted(&self) -> Wanted {
+    fn matcher(&self) -> Matcher {
         let tenant = self.owner.name.clone();
         let Subject::Records(records) = &self.erasure.subject else {
             let control = self.node.control();
             let users = control.users.values().filter(|account| account.tenant == self.owner.id);
             let users = users.map(|account| format!("users/{}", account.login)).collect();
-            return Wanted { tenant, records: None, listed: Vec::new(), users, until_ms: None };
+            return Matcher { tenant, records: None, listed: Vec::new(), users, until_ms: None };
         };
         let (mut named, mut listed) = (BTreeSet::new(), Vec::new());
         let control = self.node.control();
         for (table, keys) in records {
             let Some(table) = control.all_tables(self.owner.id).find(|known| known.id == *table) else { continue };
             let former = control.former_names.get(&(self.owner.id, table.id)).into_iter().flatten();
-            for place in former.chain([&table.name]).map(|name| format!("tenants/{tenant}/tables/{name}")) {
-                named.extend(keys.iter().map(|key| format!("{place}/records/{key}")));
+            for location in former.chain([&table.name]).map(|name| format!("tenants/{tenant}/tables/{name}")) {
+                named.extend(keys.iter().map(|key| format!("{location}/records/{key}")));
                 // Reads list what was seen as `KEY@VERSION`.
                 let quoted =
                     |key: &String| serde_json::json!(format!("{key}@")).to_string().trim_end_matches('"').to_owned();
-                listed.extend(keys.iter().map(|key| (place.clone(), quoted(key))));
+                listed.extend(keys.iter().map(|key| (location.clone(), quoted(key))));
             }
         }
+        // Only an erasure that a restore has restarted is in `cuts`.
         let until_ms = control.cuts.get(&self.id).and_then(|cut| cut.ended_ms);
-        Wanted { tenant, records: Some(named), listed, users: BTreeSet::new(), until_ms }
+        Matcher { tenant, records: Some(named), listed, users: BTreeSet::new(), until_ms }
     }
 
     /// Removes the values from the log of the tenant's group. Returns how many there were.
     pub(super) async fn purge_values(&self) -> Result<u64, ErasureError> {
-        let (space, wanted) = (self.data.machine.read_space(), self.wanted());
+        let (space, matcher) = (self.data.machine.read_space(), self.matcher());
         let (size, mut next, mut count) = (self.data.machine.audit_head().0, 0, 0);
         while next < size {
-            let found = find(&*space, &wanted, &mut next, size)?;
+            let found = find(&*space, &matcher, &mut next, size)?;
             if !found.is_empty() {
                 count += found.len() as u64;
                 let row = |entry: u64| (keys::AUDIT_DETAIL.0, keys::number(entry).to_vec());
@@ -95,16 +99,16 @@ impl Work<'_> {
         Ok(count)
     }
 
-    /// Removes the values from the control plane's log, in which tables and accounts are described.
-    pub(super) async fn forget_values_of_control(&self) -> Result<(), ErasureError> {
+    /// Removes the values from the control plane's audit log, whose entries describe tables and accounts.
+    pub(super) async fn purge_values_of_control(&self) -> Result<(), ErasureError> {
         let machine = &self.node.control.machine;
-        let (space, wanted) = (machine.read_space(), self.wanted());
+        let (space, matcher) = (machine.read_space(), self.matcher());
         let (size, mut next) = (machine.audit_head().0, 0);
         loop {
-            let found = find(&*space, &wanted, &mut next, size)?;
+            let found = find(&*space, &matcher, &mut next, size)?;
             let is_end = next >= size;
             if is_end || !found.is_empty() {
-                self.tell(ErasureChange::Values(self.id, found, is_end)).await?;
+                self.report(ErasureChange::Values(self.id, found, is_end)).await?;
             }
             if is_end {
                 return Ok(());
@@ -114,8 +118,8 @@ impl Work<'_> {
     }
 }
 
-/// Returns the entries with wanted values among the next ones.
-fn find(space: &dyn StateStore, wanted: &Wanted, next: &mut u64, size: u64) -> io::Result<Vec<u64>> {
+/// Scans one batch of entries from `next`, which it advances. Returns the indexes of those with values to erase.
+fn find(space: &dyn StateStore, matcher: &Matcher, next: &mut u64, size: u64) -> io::Result<Vec<u64>> {
     let (from, to) = (keys::number(*next), keys::number(size));
     let range = (Bound::Included(&from[..]), Bound::Excluded(&to[..]));
     let leaves = space.scan(keys::AUDIT_LEAF, range.0, range.1, false, ENTRIES)?;
@@ -125,7 +129,7 @@ fn find(space: &dyn StateStore, wanted: &Wanted, next: &mut u64, size: u64) -> i
         let event = AuditEvent::decode(&leaf).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
         let index = key.as_slice().try_into().map_or(size, u64::from_be_bytes);
         if event.detail_digest.is_some()
-            && wanted.has(&event, detail)?
+            && matcher.matches(&event, detail)?
             && let Some(values) = detail()?
         {
             found.push(index);
@@ -159,9 +163,9 @@ mod tests {
             batch.put(keys::AUDIT_DETAIL, keys::number(index), vec![0; VALUES_BYTES / 2]);
         }
         space.write(batch).unwrap();
-        let wanted = Wanted { tenant: "acme".into(), ..Wanted::default() };
+        let matcher = Matcher { tenant: "acme".into(), ..Matcher::default() };
         let mut next = 0;
-        assert_eq!([(); 2].map(|()| find(&*space, &wanted, &mut next, 3).unwrap()), [vec![0, 1], vec![2]]);
+        assert_eq!([(); 2].map(|()| find(&*space, &matcher, &mut next, 3).unwrap()), [vec![0, 1], vec![2]]);
         assert_eq!(next, 3);
     }
 }

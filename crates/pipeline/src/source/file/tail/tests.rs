@@ -10,7 +10,7 @@ const LINE_SIZE_BYTES_MAX: usize = 64 * 1024;
 /// A folder with a log file, its writer and its reader.
 struct World {
     folder: tempfile::TempDir,
-    cut: Cut,
+    framing: Framing,
     pattern: &'static str,
     tail: Option<Tail>,
     now: Duration,
@@ -28,7 +28,7 @@ impl World {
         let folder = tempfile::tempdir().unwrap();
         let (taken, pending) = (BTreeMap::new(), Vec::new());
         let now = Duration::ZERO;
-        Self { folder, cut: Cut::Lines, pattern, tail: None, now, rotations: 0, written: 0, taken, pending }
+        Self { folder, framing: Framing::Lines, pattern, tail: None, now, rotations: 0, written: 0, taken, pending }
     }
     fn path(&self, name: &str) -> PathBuf {
         self.folder.path().join(name)
@@ -37,7 +37,7 @@ impl World {
         let settings = Settings {
             name: "t".into(),
             patterns: vec![self.path(self.pattern).to_str().unwrap().to_owned()],
-            cut: self.cut,
+            framing: self.framing,
             from_end: false,
             quiet: QUIET,
             checkpoint: self.path("checkpoint"),
@@ -59,8 +59,8 @@ impl World {
     fn is_known(&self) -> bool {
         let Ok(metadata) = std::fs::metadata(self.path("log")) else { return true };
         let stored = || Checkpoint::load(&self.path("checkpoint"), &Files::plain(), 1).unwrap().0;
-        let book = self.tail.as_ref().map_or_else(stored, |tail| tail.book.clone());
-        book.files.values().any(|mark| mark.inode == metadata.ino())
+        let state = self.tail.as_ref().map_or_else(stored, |tail| tail.state.clone());
+        state.files.values().any(|mark| mark.inode == metadata.ino())
     }
     fn rename(&mut self) {
         if !self.is_known() {
@@ -78,7 +78,7 @@ impl World {
     }
     fn read(&mut self, chunks: usize) {
         let now = self.now;
-        self.tail().look(now);
+        self.tail().scan(now);
         for _ in 0..chunks {
             match self.tail().next().unwrap() {
                 Some(chunk) => self.pending.push(chunk),
@@ -234,7 +234,7 @@ fn the_last_line_of_a_file_counts_once_nobody_writes_and_whole_if_it_goes_on() {
     world.append(b"a\nb");
     world.drain();
     assert_eq!(world.taken.len(), 1, "somebody may be writing it");
-    world.now += STILL;
+    world.now += FLUSH_AFTER;
     world.drain();
     // The record is not lost, even after a restart.
     world.crash(false);
@@ -246,7 +246,7 @@ fn the_last_line_of_a_file_counts_once_nobody_writes_and_whole_if_it_goes_on() {
     assert_eq!(texts, ["a", "b", "bcd", "e"]);
     world.append(b"f");
     world.drain();
-    world.now += STILL;
+    world.now += FLUSH_AFTER;
     world.drain();
     world.append(b"\r\ng\n");
     world.drain();
@@ -276,7 +276,7 @@ fn files_in_utf_16_are_read_line_by_line() {
 #[test]
 fn an_object_over_many_lines_or_megabytes_is_one_record() {
     let mut world = World::new("log");
-    world.cut = Cut::Json;
+    world.framing = Framing::Json;
     let record = format!("{{\"a\":\"{}\"}}", "x".repeat(1000));
     let large = format!("{{\"Records\":[{}]}}\n", vec![record; 3000].join(","));
     world.append(large.as_bytes());
@@ -296,7 +296,7 @@ fn a_line_too_long_is_rejected_alone_and_over_a_restart() {
     world.read(9);
     let reasons: Vec<bool> = world.pending.iter().flat_map(|c| &c.records).map(|r| r.bytes.is_ok()).collect();
     assert_eq!(reasons, [true, false]);
-    let ends: Vec<(u64, Place)> = world.pending.drain(..).map(|chunk| (chunk.file, chunk.end)).collect();
+    let ends: Vec<(u64, Cursor)> = world.pending.drain(..).map(|chunk| (chunk.file, chunk.end)).collect();
     ends.into_iter().for_each(|(file, end)| world.tail().acknowledge(file, end));
     world.store();
     world.crash(false);
@@ -310,7 +310,7 @@ fn a_line_too_long_is_rejected_alone_and_over_a_restart() {
 #[test]
 fn a_quote_that_is_never_closed_costs_one_line() {
     let mut world = World::new("log");
-    world.cut = Cut::Csv { delimiter: b',' };
+    world.framing = Framing::Csv { delimiter: b',' };
     world.append(b"time,badge\n1,\"open\n");
     let row = b"2,b\n";
     (0..=LINE_SIZE_BYTES_MAX / row.len()).for_each(|_| world.append(row));
@@ -330,7 +330,7 @@ fn reading_from_the_end_begins_with_the_next_whole_line() {
     let settings = Settings {
         name: "t".into(),
         patterns: settings,
-        cut: Cut::Lines,
+        framing: Framing::Lines,
         from_end: true,
         quiet: QUIET,
         checkpoint: world.path("other"),

@@ -1,13 +1,13 @@
 //! Tests of backups: whatever regions write and exchange, the state that is rebuilt is the one that was backed up.
 
-use crate::command::remove::ForgetCommand;
+use super::{COUNT, Fixture, NAME, TENANT, cluster, text, transact};
+use crate::command::remove::PurgeCommand;
 use crate::command::{Command, Condition, OperationChange};
 use crate::draft::AuditDraft;
 use crate::keys::{self, KEYSPACES};
 use crate::log_writer::{AuditLogWriter, first_entry};
 use crate::moment::{self, Moment};
 use crate::rebuild::Rebuild;
-use crate::tests::{COUNT, Fixture, NAME, TENANT, cluster, text, transact};
 use model::codec::{decode, encode};
 use model::{GroupId, Hlc, Merge, Origin, RegionId};
 use proptest::prelude::*;
@@ -137,7 +137,7 @@ fn a_truncated_audit_log_comes_back_with_its_root() {
     };
     fixture.apply(&(0..600).map(command).collect::<Vec<_>>());
     let draft = AuditDraft::new(audit::Action::AuditTruncate);
-    fixture.one(Command::Forget(ForgetCommand::Entries(599, draft)));
+    fixture.one(Command::Purge(PurgeCommand::Entries(599, draft)));
     let rebuilt = restore(&[back_up(&fixture, None)]);
     let space = rebuilt.machine().read_space();
     assert_eq!((rows(&*space, keys::AUDIT_LEAF).len(), first_entry(&*space).unwrap()), (601 - 512, 512));

@@ -1,8 +1,8 @@
 //! Tests of copies: they have the records of one moment, whatever is written meanwhile.
 
+use super::{COUNT, Fixture, NAME, TABLE, TENANT, text, transact};
 use crate::command::{Command, Condition, CopyCommand, OperationChange, RecordOperation, Select};
 use crate::draft::AuditDraft;
-use crate::tests::{COUNT, Fixture, NAME, TABLE, TENANT, text, transact};
 use model::{Defect, Merge, TableId, Value};
 use proptest::prelude::*;
 use std::collections::BTreeMap;

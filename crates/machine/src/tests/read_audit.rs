@@ -1,8 +1,8 @@
 //! Tests of answered reads that reach the audit log later.
 
-use crate::command::{Command, Outcome, Views};
+use super::Fixture;
+use crate::command::{Command, Outcome, ReadAudits};
 use crate::draft::AuditDraft;
-use crate::tests::Fixture;
 use model::NodeId;
 
 #[test]
@@ -14,8 +14,8 @@ fn each_read_is_written_once_however_often_it_arrives() {
             (number, AuditDraft { resource, ..AuditDraft::new(audit::Action::RecordView) })
         };
         let drafts = (first..first + count).map(view).collect();
-        let views = Views { node: NodeId::new(1), boot_id, first, drafts };
-        assert_eq!(fixture.apply(&[Command::Views(views)]), [Outcome::Noted]);
+        let views = ReadAudits { node: NodeId::new(1), boot_id, first, drafts };
+        assert_eq!(fixture.apply(&[Command::ReadAudits(views)]), [Outcome::Noted]);
     };
     send(7, 0, 2);
     send(7, 0, 2);
@@ -32,7 +32,7 @@ fn a_read_that_is_written_long_after_it_has_its_own_time() {
     let mut fixture = Fixture::new(1);
     let at_ms = [fixture.wall_ms - 60_000, fixture.wall_ms - 50];
     let drafts = at_ms.map(|at_ms| (at_ms, AuditDraft::new(audit::Action::RecordView))).into();
-    fixture.apply(&[Command::Views(Views { node: NodeId::new(1), boot_id: 1, first: 0, drafts })]);
+    fixture.apply(&[Command::ReadAudits(ReadAudits { node: NodeId::new(1), boot_id: 1, first: 0, drafts })]);
     let times: Vec<u64> = fixture.leaves().iter().map(|leaf| leaf.time_ms).collect();
     assert_eq!(times, [at_ms[0], fixture.wall_ms]);
 }

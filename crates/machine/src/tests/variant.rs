@@ -1,9 +1,12 @@
 //! The numbers of the variants that are stored or sent. A variant that moves changes the meaning of stored data.
 
-use crate::command::remove::{EraseCommand, Expired, Fence, ForgetCommand};
+use super::fence::erasure;
+use super::stock::{handover, write};
+use super::{NAME, TABLE, TENANT, account, transact};
+use crate::command::remove::{EraseCommand, Expired, Fence, PurgeCommand};
 use crate::command::{
     Command, Condition, CopyCommand, DedupKey, Deferral, Exact, Found, Idempotency, IndexCommand, Ingest,
-    OperationChange, Outcome, Read, Refusal, Refused, Report, Select, Views, Written,
+    OperationChange, Outcome, Read, ReadAudits, Refusal, Refused, Report, Select, Written,
 };
 use crate::compat::Edition;
 use crate::control::access::AccessOrder;
@@ -15,10 +18,7 @@ use crate::control::table::TableChange;
 use crate::control::{ControlCommand, ControlOutcome};
 use crate::derived::Phase;
 use crate::draft::AuditDraft;
-use crate::fence_tests::erasure;
 use crate::snapshot::SnapshotCommand;
-use crate::stock_tests::{handover, write};
-use crate::tests::{NAME, TABLE, TENANT, account, transact};
 use identity::Profile;
 use identity::access::{Access, AccessPolicy, AccessRequest, Act, LogKind, Stage};
 use model::codec::encode;
@@ -46,10 +46,10 @@ fn commands_keep_their_numbers() {
     let commands = [
         Command::Transact(transact(TENANT, "a", Condition::Nothing, OperationChange::Check)),
         Command::Read(Read { tenant: TENANT, table: TABLE, select, draft: draft() }),
-        Command::Note(draft()),
+        Command::Audit(draft()),
         Command::Foreign { from: RegionId::new(1), changes: Vec::new() },
         Command::Progress { region: RegionId::new(1), vectors: [].into() },
-        Command::Ingest(Ingest { events: Vec::new(), door: DedupKey::Open, draft: draft() }),
+        Command::Ingest(Ingest { events: Vec::new(), dedup: DedupKey::Off, draft: draft() }),
         Command::Assign { task: task.clone(), to: NodeId::new(1) },
         Command::Claim { task, epoch: 1, boot_id: 1 },
         Command::Report(Report::default()),
@@ -60,7 +60,7 @@ fn commands_keep_their_numbers() {
             evolved: [].into(),
             view: None,
         }),
-        Command::Views(Views { node: NodeId::new(1), boot_id: 1, first: 0, drafts: Vec::new() }),
+        Command::ReadAudits(ReadAudits { node: NodeId::new(1), boot_id: 1, first: 0, drafts: Vec::new() }),
         Command::Copy(CopyCommand {
             tenant: TENANT,
             from: TABLE,
@@ -71,7 +71,7 @@ fn commands_keep_their_numbers() {
             draft: draft(),
         }),
         Command::Snapshot(SnapshotCommand::Adopt { partition, positions: [].into() }),
-        Command::Forget(ForgetCommand::Events(0)),
+        Command::Purge(PurgeCommand::Events(0)),
         Command::Write(write("a", OperationChange::Check)),
         Command::Fence(TENANT, Fence::Tenant),
         handover(RegionId::new(1), Vec::new()),
@@ -84,17 +84,17 @@ fn commands_keep_their_numbers() {
     assert_eq!([Discarded::Tenant(TENANT), Discarded::Table(TENANT, TABLE)].map(number), [0, 1]);
     let (stable, before, records) = (VersionVector::default(), Hlc::ZERO, Vec::new());
     let commands = [
-        ForgetCommand::Changes(Vec::new()),
-        ForgetCommand::Needs { node: NodeId::new(1), event: 0 },
-        ForgetCommand::Events(0),
-        ForgetCommand::Requests(Vec::new()),
-        ForgetCommand::Conflicts(TENANT, Hlc::ZERO),
-        ForgetCommand::Versions(Vec::new()),
-        ForgetCommand::Deletions { partition, stable, before, records },
-        ForgetCommand::Records(expired()),
-        ForgetCommand::Erase(EraseCommand::Tenant(TENANT)),
-        ForgetCommand::Entries(0, draft()),
-        ForgetCommand::Expire(expired()),
+        PurgeCommand::Changes(Vec::new()),
+        PurgeCommand::Needs { node: NodeId::new(1), event: 0 },
+        PurgeCommand::Events(0),
+        PurgeCommand::Requests(Vec::new()),
+        PurgeCommand::Conflicts(TENANT, Hlc::ZERO),
+        PurgeCommand::Versions(Vec::new()),
+        PurgeCommand::Deletions { partition, stable, before, records },
+        PurgeCommand::Records(expired()),
+        PurgeCommand::Erase(EraseCommand::Tenant(TENANT)),
+        PurgeCommand::Entries(0, draft()),
+        PurgeCommand::Expire(expired()),
     ];
     assert_eq!(commands.map(number), [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10]);
     let commands = [EraseCommand::Remains(Vec::new()), EraseCommand::Rows(Vec::new()), EraseCommand::Tenant(TENANT)];
@@ -105,8 +105,8 @@ fn commands_keep_their_numbers() {
 fn parts_of_commands_keep_their_numbers() {
     let request = Idempotency { key: "a".into(), digest: [0; 32] };
     let doors = [
-        DedupKey::Open,
-        DedupKey::Places(String::new(), Vec::new()),
+        DedupKey::Off,
+        DedupKey::Positions(String::new(), Vec::new()),
         DedupKey::Identities(Vec::new()),
         DedupKey::Request(request),
     ];
@@ -207,7 +207,7 @@ fn commands_to_the_control_plane_and_their_outcomes_keep_their_numbers() {
         ControlCommand::CreateTable { tenant: TENANT, name: name.clone(), fields: Vec::new(), draft: draft() },
         ControlCommand::CreateUser { account: account(&[]), draft: draft() },
         ControlCommand::UpdateUser { account: account(&[]), draft: draft() },
-        ControlCommand::Note(draft()),
+        ControlCommand::Audit(draft()),
         ControlCommand::BeginAnew { region, described: 0, draft: draft() },
         ControlCommand::ChangeTable { tenant: TENANT, table: TABLE, version: 1, changes: Vec::new(), draft: draft() },
         ControlCommand::MakeTable { tenant: TENANT, name: name.clone(), changes: Vec::new(), draft: draft() },

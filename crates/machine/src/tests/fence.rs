@@ -1,10 +1,10 @@
 //! Tests of fences: constraints, expiry and erasure against writes that do not know of them.
 
-use crate::command::remove::{ErasedRecords, Expired, Fence, ForgetCommand};
+use super::stock::{exchange, write};
+use super::{COUNT, Fixture, NAME, TABLE, TENANT, text};
+use crate::command::remove::{ErasedRecords, Expired, Fence, PurgeCommand};
 use crate::command::{Command, Deferral, IndexCommand, OperationChange, Outcome, Refusal, Write};
 use crate::draft::AuditDraft;
-use crate::stock_tests::{exchange, write};
-use crate::tests::{COUNT, Fixture, NAME, TABLE, TENANT, text};
 use model::{FieldId, Hlc, Index, Merge, Value};
 
 pub(super) fn erasure(erasure: u64, at_ms: u64) -> Fence {
@@ -96,7 +96,7 @@ fn a_record_whose_time_is_over_takes_no_writes_and_its_key_can_be_used_again() {
     assert_eq!(beds[1].one(Command::Write(late.clone())), Outcome::Deferred(Deferral::Expiring));
     let (keys, draft) = (vec!["a".to_owned()], AuditDraft::new(audit::Action::RecordExpire));
     let expired = Expired { tenant: TENANT, table: TABLE, schema_version: 1, keys, before, draft };
-    beds[0].one(Command::Forget(ForgetCommand::Expire(expired)));
+    beds[0].one(Command::Purge(PurgeCommand::Expire(expired)));
     exchange(&mut beds);
     assert!(is_written(&mut beds[1], late));
     assert_eq!(fields(&beds[1]), [None, Some(text("late"))]);

@@ -1,7 +1,7 @@
 //! Tests of following changes: whoever moves between regions sees each change once, after those that it depends on.
 
+use super::{Fixture, NAME, TENANT, text, transact};
 use crate::command::{Command, Condition, OperationChange, Outcome};
-use crate::tests::{Fixture, NAME, TENANT, text, transact};
 use model::limit::VALUE_BYTES_MAX;
 use model::{Merge, VersionVector};
 use proptest::prelude::*;

@@ -1,9 +1,9 @@
 //! Tests of counters in several regions: values that are set, and stock that moves.
 
+use super::{COUNT, Fixture, TABLE, TENANT, transact};
 use crate::command::{Command, Condition, Deferral, KnownTable, OperationChange, Outcome, Refusal, Write};
 use crate::draft::AuditDraft;
 use crate::stock::{Handover, Want};
-use crate::tests::{COUNT, Fixture, TABLE, TENANT, transact};
 use model::evolve::Slot;
 use model::{Evolved, FieldId, FieldKind, Merge, RegionId, Value};
 use proptest::prelude::*;
@@ -19,7 +19,7 @@ pub(super) fn write(key: &str, change: OperationChange) -> Write {
 
 pub(super) fn handover(to: RegionId, wants: Vec<Want>) -> Command {
     let draft = AuditDraft::new(audit::Action::StockMove);
-    Command::Hand(Handover { tenant: TENANT, to, home: HOME, regions: 3, wants, evolved: [].into(), draft })
+    Command::Handover(Handover { tenant: TENANT, to, home: HOME, regions: 3, wants, evolved: [].into(), draft })
 }
 
 /// Gives every region the changes of all others.

@@ -1,10 +1,10 @@
 //! Tests of removing what is over.
 
-use crate::command::remove::{Expired, ForgetCommand};
+use super::{Fixture, NAME, TABLE, TENANT, text, transact};
+use crate::command::remove::{Expired, PurgeCommand};
 use crate::command::{Command, Condition, IDEMPOTENCY_KEPT_MS, Idempotency, OperationChange, Outcome};
 use crate::draft::AuditDraft;
 use crate::keys;
-use crate::tests::{Fixture, NAME, TABLE, TENANT, text, transact};
 use model::{Hlc, Merge, VersionVector};
 use std::ops::Bound;
 
@@ -31,7 +31,7 @@ fn results_of_requests_leave_after_their_time() {
     let (outdated, next) = fixture.machine.outdated_requests(b"", fixture.wall_ms, 99).unwrap();
     assert_eq!((outdated.len(), next), (1, None));
     let all = [outdated, vec![keys::idempotency(TENANT, "new")]].concat();
-    fixture.one(Command::Forget(ForgetCommand::Requests(all)));
+    fixture.one(Command::Purge(PurgeCommand::Requests(all)));
     assert_eq!(
         rows(&fixture, keys::IDEMPOTENCY),
         1,
@@ -49,7 +49,7 @@ fn expired_records_are_deleted_for_all_regions_and_their_values_are_not_recorded
     let keys = ["a", "b", "c", "d"].map(String::from).to_vec();
     let draft = AuditDraft::new(audit::Action::RecordExpire);
     let expired = Expired { tenant: TENANT, table: TABLE, schema_version: 1, keys, before, draft };
-    one.one(Command::Forget(ForgetCommand::Records(expired.clone())));
+    one.one(Command::Purge(PurgeCommand::Records(expired.clone())));
     other.one(one.exchange());
     for fixture in [&one, &other] {
         assert_eq!(["a", "b", "c"].map(|key| fixture.value(TENANT, key, NAME).is_some()), [false, true, false]);
@@ -59,7 +59,7 @@ fn expired_records_are_deleted_for_all_regions_and_their_values_are_not_recorded
     let last = leaves.last().unwrap();
     assert_eq!((last.action.as_str(), leaves.len()), ("record.expire", 5));
     let changes = one.machine.changes_after(TENANT.partition(4), one.machine.origin, 0, 99).unwrap().len();
-    one.one(Command::Forget(ForgetCommand::Records(expired)));
+    one.one(Command::Purge(PurgeCommand::Records(expired)));
     assert_eq!(one.leaves().len(), 5, "nothing is left to do");
     assert_eq!(one.machine.changes_after(TENANT.partition(4), one.machine.origin, 0, 99).unwrap().len(), changes);
 }
@@ -72,7 +72,7 @@ fn a_deletion_stays_until_all_regions_have_it() {
     let partition = TENANT.partition(4);
     let mut forget = |stable: VersionVector, before| {
         let records = vec![keys::record(TENANT, TABLE, "k")];
-        fixture.one(Command::Forget(ForgetCommand::Deletions { partition, stable, before, records }));
+        fixture.one(Command::Purge(PurgeCommand::Deletions { partition, stable, before, records }));
         rows(&fixture, keys::DATA)
     };
     let origin = model::Origin::new(model::RegionId::new(1), 0);

@@ -1,10 +1,10 @@
 //! Tests of what holds for whole tables: unique values, counters that never fall below zero, earlier versions.
 
+use super::{COUNT, Fixture, NAME, TABLE, TENANT, text, transact};
 use crate::command::{
     Command, Condition, Exact, Idempotency, IndexCommand, OperationChange, Outcome, Refusal, Transact, Written,
 };
 use crate::draft::AuditDraft;
-use crate::tests::{COUNT, Fixture, NAME, TABLE, TENANT, text, transact};
 use model::{FieldId, Hlc, Index, Merge, Record, Value};
 use proptest::prelude::*;
 

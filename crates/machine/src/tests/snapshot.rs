@@ -1,10 +1,10 @@
 //! Tests of snapshots: a region that lacks changes which are gone ends with the same records as the others.
 
-use crate::command::remove::ForgetCommand;
+use super::{COUNT, Fixture, NAME, TABLE, TENANT, text, transact};
+use crate::command::remove::PurgeCommand;
 use crate::command::{Command, Condition, OperationChange, Outcome};
 use crate::keys;
 use crate::snapshot::{Content, Cursor, Ends, Scope, SnapshotCommand, Transfer, Unsound, adoptable};
-use crate::tests::{COUNT, Fixture, NAME, TABLE, TENANT, text, transact};
 use model::{Defect, FieldId, Hlc, Merge, Origin, RegionId, Tenant, Value, VersionVector};
 use proptest::prelude::*;
 use replication::{Digest, Position};
@@ -36,7 +36,7 @@ fn truncate(fixture: &mut Fixture) {
     let all = positions.iter().flat_map(|(partition, origins)| {
         origins.iter().map(|(origin, position)| (*partition, *origin, position.sequence))
     });
-    fixture.one(Command::Forget(ForgetCommand::Changes(all.collect())));
+    fixture.one(Command::Purge(PurgeCommand::Changes(all.collect())));
 }
 
 /// Sends a snapshot. Calls `meanwhile` between the pieces. Returns the number of commands that joined them.
@@ -118,7 +118,7 @@ fn large() -> OperationChange {
 fn forget(fixture: &mut Fixture, key: &str) {
     let (partition, before) = (TENANT.partition(4), Hlc::from_bits(u64::MAX));
     let (stable, records) = (fixture.machine.vector(partition), vec![keys::record(TENANT, TABLE, key)]);
-    fixture.one(Command::Forget(ForgetCommand::Deletions { partition, stable, before, records }));
+    fixture.one(Command::Purge(PurgeCommand::Deletions { partition, stable, before, records }));
 }
 
 #[test]
@@ -236,11 +236,11 @@ fn followers_are_told_that_changes_are_gone() {
     let seen: VersionVector = [(fixture.machine.vector(partition).iter().next().unwrap().0, 4)].into_iter().collect();
     assert_eq!(fixture.machine.reader(partition).unwrap().changes_beyond(&seen, 99).unwrap().unwrap().0.len(), 5);
     let origin = seen.iter().next().unwrap().0;
-    fixture.one(Command::Forget(ForgetCommand::Changes(vec![(partition, origin, 4)])));
+    fixture.one(Command::Purge(PurgeCommand::Changes(vec![(partition, origin, 4)])));
     assert_eq!(fixture.machine.reader(partition).unwrap().changes_beyond(&seen, 99).unwrap().unwrap().0.len(), 5);
-    fixture.one(Command::Forget(ForgetCommand::Changes(vec![(partition, origin, 5)])));
+    fixture.one(Command::Purge(PurgeCommand::Changes(vec![(partition, origin, 5)])));
     assert_eq!(fixture.machine.reader(partition).unwrap().changes_beyond(&seen, 99).unwrap(), None);
-    fixture.one(Command::Forget(ForgetCommand::Changes(vec![(partition, origin, 99)])));
+    fixture.one(Command::Purge(PurgeCommand::Changes(vec![(partition, origin, 99)])));
     assert_eq!(fixture.machine.reader(partition).unwrap().changes_beyond(&seen, 99).unwrap(), None);
     put(&mut fixture, "k", "y");
     assert_eq!(

@@ -1,16 +1,16 @@
 //! Tests for deduplication: each event is in the log once, however often it is delivered and whenever the log is read.
 
-use super::dedup::{REMEMBERED_MAX, REMEMBERED_MS};
-use super::tests::Fixture;
+use super::Fixture;
 use crate::command::{Command, DedupKey, Idempotency, Identity, Ingest, Outcome, Refusal};
+use crate::dedup::{REMEMBERED_MAX, REMEMBERED_MS};
 use crate::draft::AuditDraft;
 use model::codec::{decode, encode};
 use proptest::prelude::*;
 use serde::{Deserialize, Serialize};
 
-fn ingest(events: &[&str], door: DedupKey) -> Command {
+fn ingest(events: &[&str], dedup: DedupKey) -> Command {
     let events = events.iter().map(|event| event.as_bytes().to_vec()).collect();
-    Command::Ingest(Ingest { events, door, draft: AuditDraft::new(audit::Action::Ingest) })
+    Command::Ingest(Ingest { events, dedup, draft: AuditDraft::new(audit::Action::Ingest) })
 }
 
 fn by_identity(events: &[&str]) -> Command {
@@ -44,12 +44,12 @@ fn events_that_their_source_delivers_again_are_kept_once() {
     let places = |stream: &str, places: &[u64]| {
         let events: Vec<String> = places.iter().map(u64::to_string).collect();
         let events: Vec<&str> = events.iter().map(String::as_str).collect();
-        ingest(&events, DedupKey::Places(stream.into(), places.to_vec()))
+        ingest(&events, DedupKey::Positions(stream.into(), places.to_vec()))
     };
     fixture.one(places("file/a", &[0, 17, 40]));
     assert_eq!(fixture.one(places("file/a", &[17, 40, 77])), took(1));
     fixture.one(places("file/b", &[17]));
-    fixture.one(ingest(&["17"], DedupKey::Open));
+    fixture.one(ingest(&["17"], DedupKey::Off));
     assert_eq!(fixture.events(), ["0", "17", "40", "77", "17", "17"]);
     assert_eq!(fixture.leaves().len(), 4, "what was delivered again is recorded too");
 }
@@ -111,14 +111,14 @@ fn what_earlier_versions_wrote_of_a_door_is_read() {
     #[derive(Serialize, Deserialize)]
     struct Before {
         events: Vec<Vec<u8>>,
-        door: Option<(String, Vec<u64>)>,
+        dedup: Option<(String, Vec<u64>)>,
         draft: AuditDraft,
     }
     let before =
-        |door| encode(&Before { events: vec![b"a".to_vec()], door, draft: AuditDraft::new(audit::Action::Ingest) });
-    let now = |door| Ok(Ingest { events: vec![b"a".to_vec()], door, draft: AuditDraft::new(audit::Action::Ingest) });
-    assert_eq!(decode(&before(None)), now(DedupKey::Open));
-    assert_eq!(decode(&before(Some(("s".into(), vec![3])))), now(DedupKey::Places("s".into(), vec![3])));
+        |dedup| encode(&Before { events: vec![b"a".to_vec()], dedup, draft: AuditDraft::new(audit::Action::Ingest) });
+    let now = |dedup| Ok(Ingest { events: vec![b"a".to_vec()], dedup, draft: AuditDraft::new(audit::Action::Ingest) });
+    assert_eq!(decode(&before(None)), now(DedupKey::Off));
+    assert_eq!(decode(&before(Some(("s".into(), vec![3])))), now(DedupKey::Positions("s".into(), vec![3])));
 }
 
 proptest! {

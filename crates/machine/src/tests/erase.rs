@@ -1,6 +1,7 @@
 //! Tests of erasures: what a region removes, and what the control plane remembers.
 
-use crate::command::remove::{EraseCommand, Expired, ForgetCommand};
+use super::{COUNT, Fixture, NAME, TABLE, TENANT, account, cluster, text, transact};
+use crate::command::remove::{EraseCommand, Expired, PurgeCommand};
 use crate::command::{Command, Condition, Idempotency, OperationChange, Outcome};
 use crate::compat::Edition;
 use crate::control::erasure::{Erased, ErasureChange, Subject};
@@ -11,7 +12,6 @@ use crate::entry::Entry;
 use crate::evaluate::Prepare as _;
 use crate::keys::{self, KEYSPACES};
 use crate::log_writer::AuditLogWriter;
-use crate::tests::{COUNT, Fixture, NAME, TABLE, TENANT, account, cluster, text, transact};
 use consensus::{Committed, Machine as _};
 use identity::{Account, Role};
 use model::codec::{decode, encode};
@@ -31,7 +31,7 @@ fn put(fixture: &mut Fixture, tenant: TenantId, key: &str) {
 }
 
 fn erase(fixture: &mut Fixture, command: EraseCommand) {
-    assert_eq!(fixture.one(Command::Forget(ForgetCommand::Erase(command))), Outcome::Noted);
+    assert_eq!(fixture.one(Command::Purge(PurgeCommand::Erase(command))), Outcome::Noted);
 }
 
 fn rows(fixture: &Fixture, keyspace: storage::Keyspace, tenant: TenantId) -> usize {
@@ -54,7 +54,7 @@ fn nothing_but_the_log_is_left_of_an_erased_tenant_and_others_keep_everything() 
         before: Hlc::from_bits(u64::MAX),
         draft: AuditDraft::new(audit::Action::RecordErase),
     };
-    fixture.one(Command::Forget(ForgetCommand::Records(expired)));
+    fixture.one(Command::Purge(PurgeCommand::Records(expired)));
     let hashes = fixture.machine.digests().unwrap();
     let remains = ["a", "b"].map(|key| keys::record(TENANT, TABLE, key)).to_vec();
     erase(&mut fixture, EraseCommand::Remains(remains));
@@ -84,7 +84,7 @@ fn the_change_log_tells_whether_it_still_has_erased_changes() {
     let (partition, origin) = (TENANT.partition(4), fixture.machine.origin);
     let upto = |last| [(origin, last)].into_iter().collect::<VersionVector>();
     assert!(fixture.machine.has_changes_upto(partition, &upto(1)).unwrap());
-    fixture.one(Command::Forget(ForgetCommand::Changes(vec![(partition, origin, 1)])));
+    fixture.one(Command::Purge(PurgeCommand::Changes(vec![(partition, origin, 1)])));
     assert_eq!([1, 2].map(|last| fixture.machine.has_changes_upto(partition, &upto(last)).unwrap()), [false, true]);
 }
 

@@ -1,6 +1,7 @@
 //! Tests of evaluation on the leader: its effects have the same result in every replica, or none in any.
 
-use crate::command::remove::{EraseCommand, ForgetCommand};
+use super::{COUNT, Fixture, NAME, TABLE, TENANT, cluster, text, transact};
+use crate::command::remove::{EraseCommand, PurgeCommand};
 use crate::command::{Command, Condition, OperationChange, Outcome, Read, Select};
 use crate::compat::Edition;
 use crate::control::{ControlCommand, ControlMachine, ControlOutcome};
@@ -9,7 +10,6 @@ use crate::entry::{Effects, Entry};
 use crate::evaluate::Prepare as _;
 use crate::keys::{self, KEYSPACES};
 use crate::log_writer::AuditLogWriter;
-use crate::tests::{COUNT, Fixture, NAME, TABLE, TENANT, cluster, text, transact};
 use bytes::Bytes;
 use consensus::{Committed, Machine as _};
 use model::codec::{decode, encode};
@@ -52,7 +52,7 @@ fn many_audit_log_entries_are_stored_as_chunks_and_read_like_single_ones() {
     for fixture in [&mut leader, &mut executing] {
         fixture.apply(&(0..300).map(|by| add("a", by)).collect::<Vec<_>>());
         fixture.one(add("a", 1));
-        fixture.one(Command::Forget(ForgetCommand::Erase(erased.clone())));
+        fixture.one(Command::Purge(PurgeCommand::Erase(erased.clone())));
     }
     let rows = |space: &dyn StateStore, log| space.scan(log, Unbounded, Unbounded, false, usize::MAX).unwrap();
     for (log, _) in keys::CHUNKED {

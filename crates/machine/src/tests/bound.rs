@@ -1,6 +1,7 @@
 //! Tests for the limits of one log entry, in numbers, memory and time, and for the unchanged effect of entries of the
 //! first release.
 
+use super::{COUNT, Fixture, NAME, TABLE, TENANT, transact};
 use crate::command::{
     Command, Condition, Found, OperationChange, Outcome, PAGE_BYTES, Read, RecordOperation, Refusal, Select, Transact,
 };
@@ -9,7 +10,6 @@ use crate::draft::AuditDraft;
 use crate::entry::{BATCH_BYTES, Effects};
 use crate::keys::{self, KEYSPACES};
 use crate::page::ENTRY_BYTES;
-use crate::tests::{COUNT, Fixture, NAME, TABLE, TENANT, transact};
 use model::codec::encode;
 use model::{FieldId, FieldState, Merge, Record, Stamp, Value, limit};
 use storage::{Batch, Engine as _, MemoryEngine, StateStore};

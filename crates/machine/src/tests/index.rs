@@ -1,11 +1,11 @@
 //! Tests of indexes: they hold exactly what the records hold, and queries find what a search through all records finds.
 
+use super::{COUNT, Fixture, NAME, TABLE, TENANT, text, transact};
 use crate::command::{Command, Condition as Needs, IndexCommand, IndexRange, OperationChange, Outcome, Read, Select};
 use crate::derived::{IndexState, Phase};
 use crate::draft::AuditDraft;
 use crate::index::entry;
 use crate::keys;
-use crate::tests::{COUNT, Fixture, NAME, TABLE, TENANT, text, transact};
 use model::codec::decode;
 use model::index::{Compare, Condition, after_all, append};
 use model::{FieldId, Index, Merge, Record, Value};

@@ -1,6 +1,6 @@
 //! Tests for leased tasks: an ended lease has no effect, and work that is reported twice takes effect once.
 
-use super::tests::{Fixture, text};
+use super::{Fixture, text};
 use crate::command::record;
 use crate::command::{
     Command, Condition, OperationChange, Outcome, RecordOperation, Refusal, Refused, Report, Row, Select, Transact,
@@ -202,9 +202,9 @@ fn writes_that_are_refused_are_answered_also_when_the_report_comes_again() {
 #[test]
 fn parts_that_an_earlier_version_set_aside_are_read() {
     let rows = vec![row("a", "1"), (b"b".to_vec(), None)];
-    assert_eq!(crate::compat::set_aside(&encode(&rows)).unwrap(), (rows.clone(), Vec::new()));
+    assert_eq!(crate::compat::decode_report_part(&encode(&rows)).unwrap(), (rows.clone(), Vec::new()));
     let both = (rows, vec![alert("one")]);
-    assert_eq!(crate::compat::set_aside(&encode(&both)).unwrap(), both);
+    assert_eq!(crate::compat::decode_report_part(&encode(&both)).unwrap(), both);
 }
 
 #[test]

@@ -1,12 +1,12 @@
 //! Tests of readers: an answer is of one moment and of limited size, whatever is written between its steps.
 
+use super::{Fixture, NAME, TABLE, TENANT, text, transact};
 use crate::command::{
     Command, Condition, Found, IndexCommand, IndexRange, OperationChange, Outcome, PAGE_BYTES, Select,
 };
 use crate::derived::Phase;
 use crate::keys::KEYSPACES;
 use crate::reader::Reader;
-use crate::tests::{Fixture, NAME, TABLE, TENANT, text, transact};
 use model::limit::VALUE_BYTES_MAX;
 use model::{Defect, Hlc, Index, Merge, VersionVector};
 use storage::{Engine as _, MemoryEngine};

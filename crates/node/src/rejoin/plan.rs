@@ -1,8 +1,7 @@
 //! Decides how a node that lost its disk rejoins a group, based on the states that the other nodes report.
 //!
 //! A group that lost its majority regains one with the help of empty logs, as few as possible. A majority then needs
-//! every node that has kept its log. So the most complete log wins, and no node that lacks a survivor's entries can
-//! lead.
+//! every node that has kept its log. So the most complete log wins, and no leader lacks a survivor's entries.
 
 use model::NodeId;
 use serde::{Deserialize, Serialize};
@@ -10,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The next step.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Way {
+pub(super) enum Plan {
     /// The group has a majority. It removes this node and adds it again.
     Return,
     /// The group has no majority, and this node's empty log is one of those that restore it.
@@ -20,39 +19,40 @@ pub(super) enum Way {
     /// The group has a majority that has not elected a leader yet.
     Elect,
     /// These nodes must first report whether they have kept their logs.
-    Ask(BTreeSet<NodeId>),
+    WaitFor(BTreeSet<NodeId>),
     /// No node has kept its log.
     Nothing,
 }
 
-/// Decides for the node `me`. Of the `others`, `said` contains the states of those that answer.
-pub(super) fn way(me: NodeId, others: &BTreeSet<NodeId>, said: &BTreeMap<NodeId, Standing>) -> Way {
-    let kept = || said.iter().filter(|(_, standing)| !standing.has_lost);
+/// Decides for the node `me`. Of the `others`, `reported` contains the states of those that respond.
+pub(super) fn plan(me: NodeId, others: &BTreeSet<NodeId>, reported: &BTreeMap<NodeId, Standing>) -> Plan {
+    let kept = || reported.iter().filter(|(_, standing)| !standing.has_lost);
     if kept().any(|(_, standing)| standing.is_led) {
-        return Way::Return;
+        return Plan::Return;
     }
     let silent = |of: &BTreeSet<NodeId>| -> BTreeSet<NodeId> {
-        of.iter().filter(|id| **id != me && !said.contains_key(*id)).copied().collect()
+        of.iter().filter(|id| **id != me && !reported.contains_key(*id)).copied().collect()
     };
     if kept().next().is_none() {
         let silent = silent(others);
-        return if silent.is_empty() { Way::Nothing } else { Way::Ask(silent) };
+        return if silent.is_empty() { Plan::Nothing } else { Plan::WaitFor(silent) };
     }
     // A node that has just started does not know the voters.
     let starting: BTreeSet<NodeId> =
         kept().filter(|(_, standing)| standing.voters.is_empty()).map(|(id, _)| *id).collect();
     let voters: BTreeSet<NodeId> = kept().flat_map(|(_, standing)| &standing.voters).copied().collect();
-    let unsaid: BTreeSet<NodeId> = silent(&voters).union(&starting).copied().collect();
-    if !unsaid.is_empty() {
-        return Way::Ask(unsaid);
+    let unreported: BTreeSet<NodeId> = silent(&voters).union(&starting).copied().collect();
+    if !unreported.is_empty() {
+        return Plan::WaitFor(unreported);
     }
-    let has_kept = |id: &&NodeId| said.get(*id).is_some_and(|standing| !standing.has_lost);
+    let has_kept = |id: &&NodeId| reported.get(*id).is_some_and(|standing| !standing.has_lost);
+    // The number of votes that the kept logs lack for a majority. The empty voters with the lowest ids lend theirs.
     let lacking = (voters.len() / 2 + 1).saturating_sub(voters.iter().filter(has_kept).count());
     let mut lending = voters.iter().filter(|id| !has_kept(id)).take(lacking);
     match lacking {
-        0 => Way::Elect,
-        _ if lending.any(|id| *id == me) => Way::Lend,
-        _ => Way::Spare,
+        0 => Plan::Elect,
+        _ if lending.any(|id| *id == me) => Plan::Lend,
+        _ => Plan::Spare,
     }
 }
 
@@ -79,62 +79,62 @@ mod tests {
 
     /// Returns the decisions of the nodes in `lost`. Of the voters `1..=count`, those in `kept` have kept their logs,
     /// those in `lost` have not, and the others do not respond.
-    fn ways(count: u64, kept: &[u64], lost: &[u64]) -> Vec<Way> {
+    fn plans(count: u64, kept: &[u64], lost: &[u64]) -> Vec<Plan> {
         let voters = nodes(1..=count);
         let standing = |has_lost| Standing {
             has_lost,
             voters: if has_lost { BTreeSet::new() } else { voters.clone() },
             ..Standing::default()
         };
-        let way_of = |me: &u64| {
+        let plan_of = |me: &u64| {
             let others = nodes((1..=count).filter(|id| id != me));
             let all = kept.iter().map(|id| (id, false)).chain(lost.iter().map(|id| (id, true)));
-            let said = all.filter(|(id, _)| *id != me).map(|(id, has_lost)| (NodeId::new(*id), standing(has_lost)));
-            way(NodeId::new(*me), &others, &said.collect())
+            let reported = all.filter(|(id, _)| *id != me).map(|(id, has_lost)| (NodeId::new(*id), standing(has_lost)));
+            plan(NodeId::new(*me), &others, &reported.collect())
         };
-        lost.iter().map(way_of).collect()
+        lost.iter().map(plan_of).collect()
     }
 
     #[test]
     fn a_group_with_a_leader_takes_the_node_in_again() {
         let led = Standing { is_led: true, voters: nodes(1..=3), ..Standing::default() };
-        let said = BTreeMap::from([(NodeId::new(2), led)]);
-        assert_eq!(way(NodeId::new(1), &nodes(2..=3), &said), Way::Return);
+        let reported = BTreeMap::from([(NodeId::new(2), led)]);
+        assert_eq!(plan(NodeId::new(1), &nodes(2..=3), &reported), Plan::Return);
     }
 
     #[test]
     fn half_of_a_group_that_is_lost_is_made_up_for_by_one_empty_log() {
-        assert_eq!(ways(6, &[1, 2, 3], &[4, 5, 6]), [Way::Lend, Way::Spare, Way::Spare]);
-        assert_eq!(ways(2, &[1], &[2]), [Way::Lend]);
+        assert_eq!(plans(6, &[1, 2, 3], &[4, 5, 6]), [Plan::Lend, Plan::Spare, Plan::Spare]);
+        assert_eq!(plans(2, &[1], &[2]), [Plan::Lend]);
     }
 
     #[test]
     fn a_lost_majority_is_made_up_for_by_as_many_as_it_takes() {
-        assert_eq!(ways(4, &[4], &[1, 2, 3]), [Way::Lend, Way::Lend, Way::Spare]);
-        assert_eq!(ways(5, &[1, 2], &[3, 4, 5]), [Way::Lend, Way::Spare, Way::Spare]);
+        assert_eq!(plans(4, &[4], &[1, 2, 3]), [Plan::Lend, Plan::Lend, Plan::Spare]);
+        assert_eq!(plans(5, &[1, 2], &[3, 4, 5]), [Plan::Lend, Plan::Spare, Plan::Spare]);
     }
 
     #[test]
     fn nobody_lends_while_a_voter_might_have_what_the_others_lack() {
-        assert_eq!(ways(6, &[1, 2], &[4, 5, 6]), vec![Way::Ask(nodes([3])); 3]);
-        assert_eq!(ways(3, &[], &[1, 2]), vec![Way::Ask(nodes([3])); 2]);
+        assert_eq!(plans(6, &[1, 2], &[4, 5, 6]), vec![Plan::WaitFor(nodes([3])); 3]);
+        assert_eq!(plans(3, &[], &[1, 2]), vec![Plan::WaitFor(nodes([3])); 2]);
     }
 
     #[test]
     fn a_majority_that_has_no_leader_yet_is_waited_for() {
-        assert_eq!(ways(3, &[1, 2], &[3]), [Way::Elect]);
+        assert_eq!(plans(3, &[1, 2], &[3]), [Plan::Elect]);
     }
 
     #[test]
     fn who_has_kept_its_log_and_starts_is_waited_for() {
-        let said = BTreeMap::from([(NodeId::new(2), Standing::default())]);
-        assert_eq!(way(NodeId::new(1), &nodes([2]), &said), Way::Ask(nodes([2])));
+        let reported = BTreeMap::from([(NodeId::new(2), Standing::default())]);
+        assert_eq!(plan(NodeId::new(1), &nodes([2]), &reported), Plan::WaitFor(nodes([2])));
     }
 
     #[test]
     fn without_any_log_there_is_nothing_to_come_back_to() {
-        assert_eq!(ways(3, &[], &[1, 2, 3]), vec![Way::Nothing; 3]);
-        assert_eq!(way(NodeId::new(1), &BTreeSet::new(), &BTreeMap::new()), Way::Nothing);
+        assert_eq!(plans(3, &[], &[1, 2, 3]), vec![Plan::Nothing; 3]);
+        assert_eq!(plan(NodeId::new(1), &BTreeSet::new(), &BTreeMap::new()), Plan::Nothing);
     }
 
     /// Empty logs and kept logs together are just a majority, so no leader is elected without all of them.
@@ -143,7 +143,7 @@ mod tests {
         for count in 1..=9_u64 {
             for kept in 1..=count {
                 let (kept, lost): (Vec<u64>, Vec<u64>) = (1..=count).partition(|id| *id <= kept);
-                let lent = ways(count, &kept, &lost).iter().filter(|way| **way == Way::Lend).count();
+                let lent = plans(count, &kept, &lost).iter().filter(|plan| **plan == Plan::Lend).count();
                 let majority = usize::try_from(count / 2 + 1).unwrap();
                 assert!(lent == 0 || lent + kept.len() == majority, "{count} voters, {lost:?} lost");
                 assert!(kept.len() + lent >= majority, "{count} voters, {lost:?} lost");
