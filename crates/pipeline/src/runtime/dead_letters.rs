@@ -56,7 +56,9 @@ impl DeadLetterQueue {
             match tokio::task::spawn_blocking(move || dead_letters.letters.lock().append(&batch)).await {
                 Ok(Ok(())) => return,
                 Ok(Err(error)) => tracing::error!(%error, "dead letters cannot be written"),
-                // The runtime is shutting down, or the write panicked.
+                // Returning would acknowledge the events.
+                Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+                // The runtime is shutting down.
                 Err(_) => return,
             }
             tokio::time::sleep(DISK_PAUSE).await;

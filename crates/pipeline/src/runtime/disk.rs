@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::Notify;
 
@@ -29,6 +30,8 @@ pub(super) struct Disk {
     when_full: WhenFull,
     counters: Arc<Counters>,
     dead_letters: Arc<DeadLetterQueue>,
+    /// The sequence number after the records that were last returned to the consumer.
+    taken_until: AtomicU64,
     appended: Notify,
     freed: Notify,
 }
@@ -59,7 +62,8 @@ impl Disk {
         counters.set_on_disk(buffer.waiting(), buffer.size_bytes());
         let (appended, freed) = (Notify::new(), Notify::new());
         let (name, when_full) = (Arc::clone(name), config.when_full);
-        Ok(Arc::new(Self { name, buffer: Mutex::new(buffer), when_full, counters, dead_letters, appended, freed }))
+        let (buffer, taken_until) = (Mutex::new(buffer), AtomicU64::new(0));
+        Ok(Arc::new(Self { name, buffer, when_full, counters, dead_letters, taken_until, appended, freed }))
     }
 
     fn update_gauges(&self, buffer: &Buffer) {
@@ -107,6 +111,7 @@ impl Disk {
                     let refusal = Refusal::Rejected(events::RejectReason::TooLarge {
                         limit_bytes: crate::buffer::RECORD_BYTES_MAX as u64,
                     });
+                    // The error is about the first remaining record only.
                     let index = records.len() - lines.len();
                     self.dead_letters.append_records(&self.name, &[(records[index].clone(), refusal)]).await;
                     at = 1;
@@ -124,20 +129,9 @@ impl Disk {
     pub(super) async fn take(self: &Arc<Self>) -> Taken {
         loop {
             let appended = self.appended.notified();
-            let disk = Arc::clone(self);
-            let read = tokio::task::spawn_blocking(move || disk.read()).await.map_err(stopped).and_then(|read| read);
-            match read {
-                Ok((taken, damage)) => {
-                    self.report_damage(damage).await;
-                    if !taken.records.is_empty() {
-                        return taken;
-                    }
-                    // Confirms everything read so far, so that skipped damage is freed and not reported again.
-                    if taken.until > 0 && self.has_unconfirmed_before(taken.until) {
-                        self.confirm(&taken).await;
-                    }
-                    appended.await;
-                }
+            match self.try_take().await {
+                Ok(Some(taken)) => return taken,
+                Ok(None) => appended.await,
                 Err(error) => {
                     tracing::error!(component = %self.name, %error, "a buffer cannot be read");
                     tokio::time::sleep(DISK_PAUSE).await;
@@ -146,6 +140,23 @@ impl Disk {
         }
     }
 
+    async fn try_take(self: &Arc<Self>) -> io::Result<Option<Taken>> {
+        let disk = Arc::clone(self);
+        let (taken, damage) = tokio::task::spawn_blocking(move || disk.read()).await.map_err(stopped)??;
+        self.report_damage(damage).await;
+        if !taken.records.is_empty() {
+            self.taken_until.store(taken.until, Ordering::Relaxed);
+            return Ok(Some(taken));
+        }
+        // Skipped damage is confirmed, so that it is not reported again; but not past records that a sink still collects.
+        let is_collected = self.has_unconfirmed_before(self.taken_until.load(Ordering::Relaxed));
+        if !is_collected && self.has_unconfirmed_before(taken.until) {
+            self.confirm(&taken).await;
+        }
+        Ok(None)
+    }
+
+    /// Returns whether a record with a sequence number less than `until` is unconfirmed.
     fn has_unconfirmed_before(&self, until: u64) -> bool {
         let buffer = self.buffer.lock();
         buffer.next_sequence() - buffer.waiting() < until
@@ -155,7 +166,12 @@ impl Disk {
         let mut buffer = self.buffer.lock();
         let (mut records, mut damage, mut bytes_taken) = (Vec::new(), Vec::new(), 0);
         while records.len() < TAKE_MAX && bytes_taken < TAKE_BYTES_MAX {
-            match buffer.read()? {
+            let next = match buffer.read() {
+                // The position is past what was read before the error, so that must be returned.
+                Err(_) if !records.is_empty() || !damage.is_empty() => break,
+                next => next?,
+            };
+            match next {
                 Next::Nothing => break,
                 Next::Damaged { bytes, records } => damage.push(Refusal::Damaged { bytes, records }),
                 Next::Record { bytes, .. } => {
@@ -196,5 +212,39 @@ impl Disk {
     /// Makes the next read start at the first unconfirmed record.
     pub(super) fn rewind(&self) {
         self.buffer.lock().rewind();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::dead::DeadLetters;
+    use events::{RawEvent, SourceKind};
+
+    struct Stopped;
+
+    impl model::time::Clock for Stopped {
+        fn wall_ms(&self) -> u64 {
+            0
+        }
+        fn monotonic(&self) -> Duration {
+            Duration::ZERO
+        }
+    }
+
+    #[tokio::test]
+    async fn an_empty_read_does_not_confirm_records_that_a_sink_collects() {
+        let (folder, files) = (tempfile::tempdir().unwrap(), Files::plain());
+        let letters = DeadLetters::open(&folder.path().join("dead"), &files, 1 << 20).unwrap();
+        let letters = Arc::new(DeadLetterQueue::new(letters, Default::default(), Arc::new(Stopped)));
+        let (path, config) = (folder.path().join("buffer"), toml::from_str("max_bytes = 1048576").unwrap());
+        let disk = Disk::open(&"lake".into(), (&path, &files), &config, Arc::default(), letters).unwrap();
+        let event = RawEvent { source: SourceKind::Ndjson, received_ms: 0, position: None, bytes: "{}".into() };
+        assert!(disk.append(&[event.into()]).await);
+        let taken = disk.take().await;
+        assert!(disk.try_take().await.unwrap().is_none());
+        assert_eq!(disk.buffer.lock().waiting(), 1);
+        disk.confirm(&taken).await;
+        assert_eq!(disk.buffer.lock().waiting(), 0);
     }
 }
