@@ -46,7 +46,9 @@ impl Matcher {
         if !is_of_tenant || records.contains(resource) {
             return Ok(is_of_tenant);
         }
-        let mut listed = self.listed.iter().filter(|(table, _)| resource.starts_with(table)).peekable();
+        let is_name = |c: char| c.is_alphanumeric() || matches!(c, '-' | '_' | '.');
+        let is_about = |table: &str| resource.strip_prefix(table).is_some_and(|rest| !rest.starts_with(is_name));
+        let mut listed = self.listed.iter().filter(|(table, _)| is_about(table)).peekable();
         if listed.peek().is_none() {
             return Ok(false);
         }
@@ -149,6 +151,19 @@ mod tests {
     use super::*;
     use audit::event::DetailDigest;
     use storage::{Batch, Engine as _, MemoryEngine};
+
+    #[test]
+    fn reads_of_a_table_with_a_longer_name_keep_their_values() {
+        let listed = vec![("tenants/acme/tables/calls".into(), "\"k@".into())];
+        let matcher = Matcher { tenant: "acme".into(), records: Some(BTreeSet::new()), listed, ..Matcher::default() };
+        let matches = |table: &str| {
+            let event = AuditEvent::new(1, "eu", "eu-1", 0, audit::Action::RecordQuery, audit::Outcome::Success);
+            let resource = Some(format!("tenants/acme/tables/{table}"));
+            let event = AuditEvent { tenant: Some("acme".into()), resource, ..event };
+            matcher.matches(&event, || Ok(Some(b"\"k@1".to_vec()))).unwrap()
+        };
+        assert_eq!(["calls", "calls/records", "calls2/records", "calls-old"].map(matches), [true, true, false, false]);
+    }
 
     #[test]
     fn large_values_are_found_a_few_at_a_time() {
