@@ -46,7 +46,7 @@ pub(super) async fn plan(context: &SessionContext, table: EventsTable, text: &st
     context.execute_logical_plan(plan).await.map_err(convert)
 }
 
-/// Lower-cases a literal on the right of a user, address or host column, because these are stored in lower case.
+/// Ignores the case of a literal beside a user, address or host column, because these are stored in lower case.
 fn in_lower_case(mut expr: Expr) -> Transformed<Expr> {
     let is_lower_case_column = |expr: &Expr| matches!(expr, Expr::Column(column) if BLOOM.contains(&column.name()));
     let lower = |with: &mut Expr| {
@@ -55,7 +55,13 @@ fn in_lower_case(mut expr: Expr) -> Transformed<Expr> {
         }
     };
     match &mut expr {
-        Expr::BinaryExpr(binary) if is_lower_case_column(&binary.left) => lower(&mut binary.right),
+        Expr::BinaryExpr(binary) if is_lower_case_column(&binary.left) => match binary.op {
+            // In lower case, `\S` would become `\s`.
+            Operator::RegexMatch | Operator::RegexIMatch => binary.op = Operator::RegexIMatch,
+            Operator::RegexNotMatch | Operator::RegexNotIMatch => binary.op = Operator::RegexNotIMatch,
+            _ => lower(&mut binary.right),
+        },
+        Expr::BinaryExpr(binary) if is_lower_case_column(&binary.right) => lower(&mut binary.left),
         Expr::InList(list) if is_lower_case_column(&list.expr) => list.list.iter_mut().for_each(lower),
         Expr::Like(like) if is_lower_case_column(&like.expr) => lower(&mut like.pattern),
         _ => return Transformed::no(expr),

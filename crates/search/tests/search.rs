@@ -99,7 +99,13 @@ fn sql_counts_groups_and_compares() {
     let field = "SELECT field(fields, 'unmapped.n') AS n FROM events WHERE matches(fields, 'user.name', 'U3') ORDER BY time LIMIT 1";
     assert_eq!(sql(&archive, "acme", field).unwrap().rows[0]["n"], "3");
     // Comparisons ignore case as terms do, whatever the answer's columns are called.
-    for of in ["user_name = 'U3'", "user_name IN ('U3', 'Zoe')", "user_name LIKE 'U_' AND severity_id = 3"] {
+    for of in [
+        "user_name = 'U3'",
+        "'U3' = user_name",
+        r"user_name ~ '^\S3$' AND user_name !~ 'Z'",
+        "user_name IN ('U3', 'Zoe')",
+        "user_name LIKE 'U_' AND severity_id = 3",
+    ] {
         let count = format!("SELECT count(*) AS n, max(user_name = 'U3') FROM events WHERE {of}");
         assert!(sql(&archive, "acme", &count).unwrap().rows[0]["n"].as_u64() >= Some(30), "{of}");
     }
