@@ -156,6 +156,14 @@ fn tables_and_records_need_no_other_program() {
     let entries = json("audit list --table acme/calls --key b --action record.put");
     assert_eq!(entries["entries"].as_array().unwrap().len(), 1, "{entries:#}");
 
+    fails("records put acme/calls c caller=A caller=B", "given twice");
+    fails(r#"records find acme/calls caller="M""#, "--add-index");
+    fails("tables show other/calls", "only accounts of a tenant");
+    run("tables delete acme/calls");
+    fails("records get acme/calls b", "no such table");
+    run("tables restore acme/calls");
+    assert_eq!(json("records get acme/calls b")["fields"]["caller"], "M");
+
     fails("users disable acme-nobody", "no user 'acme-nobody' in your tenant");
     fails("incidents list", "the role `soc` in the tenant `platform`");
     assert!(shell.run(&format!("service-accounts create acme-app --role agent {dev}"), 2).contains("--table"));

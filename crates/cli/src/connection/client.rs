@@ -45,7 +45,11 @@ impl Client {
 
     /// Logs in, and returns the client with the new session.
     pub async fn login(&self, login: &str, password: &str, totp: Option<&str>) -> Result<Self> {
-        let cluster = self.cluster.login(login, password, totp).await.context("the login failed")?;
+        let cluster = self.cluster.login(login, password, totp).await.map_err(|error| {
+            let error = anyhow::Error::new(error);
+            let is_untrusted = format!("{error:#}").contains("UnknownIssuer");
+            error.context(if is_untrusted { "name the cluster's ca.pem with --ca" } else { "the login failed" })
+        })?;
         Ok(Self { cluster, ..self.clone() })
     }
 
@@ -87,11 +91,23 @@ impl Client {
     async fn exchange(&self, path: &str, request: Request) -> Result<Answer> {
         use Kind::{SessionExpired, SessionInvalid, SessionIpMismatch, SessionRevoked};
         self.cluster.send(request).await.map_err(|error| {
+            let says = |text| error.to_string().contains(text);
             let context = match (error.kind(), &self.stored_login) {
                 (Some(SessionExpired | SessionInvalid | SessionIpMismatch | SessionRevoked), Some(login)) => {
                     format!("the stored login is no longer valid: run `holdfast login {login}`")
                 }
                 (Some(Kind::MustChangePassword), _) => "run `holdfast account change-password` first".to_owned(),
+                (Some(Kind::Forbidden), _) if path.contains("/records") => {
+                    "reading records needs the role `reader` or `agent` for the table, writing them `agent`".to_owned()
+                }
+                (Some(Kind::NotFound), _) if path.contains("/tables") && says("no such tenant") => {
+                    "only accounts of a tenant can use its tables: check the name, and `holdfast account show`"
+                        .to_owned()
+                }
+                (Some(_), _) if says("no index serves") => {
+                    "add an index: `holdfast tables change --add-index`".to_owned()
+                }
+                (None, Some(_)) => "the address is that of the stored login; --api names another".to_owned(),
                 _ => path.split('?').next().unwrap_or(path).to_owned(),
             };
             anyhow::Error::new(error).context(context)

@@ -81,6 +81,7 @@ impl Remote {
     pub async fn session(&self) -> Result<Client> {
         let (client, _, stored) = self.resolve()?;
         match (&self.token, &self.login, stored) {
+            (Some(token), _, _) if token.is_empty() => bail!("HOLDFAST_TOKEN or --token is empty: set it, or unset it"),
             (Some(token), _, _) => Ok(client.with(token)),
             (None, Some(login), _) => {
                 let password = self.password.as_ref().context("--login needs a password: set HOLDFAST_PASSWORD")?;

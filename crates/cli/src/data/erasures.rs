@@ -30,7 +30,7 @@ pub struct Create {
     /// Also the records of a table that match a filter. The fields need an index, and you need the role `agent`.
     #[arg(long, num_args = 2, value_names = ["TENANT/TABLE", "FILTER"], group = "chosen")]
     find: Vec<String>,
-    /// Only list the records.
+    /// Only list the keys. It checks neither that the records exist, nor legal holds.
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
@@ -55,7 +55,7 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
         }
         return remote.print(&Response(json!(erasure)), |_: Value| show::lines(&all));
     }
-    create.confirmation.ask(&format!("Erase {} records of {tenant} in all regions", all.len()))?;
+    create.confirmation.ask(&format!("Erase the records of {tenant} in all regions ({} named)", all.len()))?;
     remote.print(&client.post(&format!("/v1/tenants/{tenant}/erasures"), &erasure).await?, |begun| list(&[begun]))
 }
 

@@ -153,6 +153,10 @@ fn values(table: &TableView, given: Vec<(String, String)>) -> Result<Fields> {
         let value = literal(field.kind, text).map_err(anyhow::Error::msg).with_context(|| name.clone())?;
         Ok((name, value))
     };
+    let mut names = BTreeSet::new();
+    if let Some((name, _)) = given.iter().find(|(name, _)| !names.insert(name.clone())) {
+        bail!("the field '{name}' is given twice");
+    }
     given.into_iter().map(value).collect()
 }
 

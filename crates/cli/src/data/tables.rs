@@ -35,6 +35,10 @@ pub enum Command {
     Create(Create),
     /// Change the fields, indexes and settings of a table. Either all changes are made, or none.
     Change(Change),
+    /// Drop a table. It can be restored until the retention of dropped tables ends.
+    Delete(One),
+    /// Restore the table of this name that was dropped last.
+    Restore(One),
     /// Copy a table as it is now, with its fields, indexes and records. Writes can continue meanwhile.
     Copy {
         #[command(flatten)]
@@ -73,7 +77,7 @@ pub struct One {
 pub struct Create {
     #[command(flatten)]
     one: One,
-    /// A field. Can be repeated.
+    /// A field, such as city:text; `holdfast tables --help` has the syntax. Can be repeated.
     #[arg(long, required = true, value_parser = field)]
     field: Vec<FieldSpec>,
     /// An index on these fields. Can be repeated.
@@ -97,7 +101,7 @@ pub struct Create {
 pub struct Change {
     #[command(flatten)]
     one: One,
-    /// Add a field.
+    /// Add a field, such as city:text; `holdfast tables --help` has the syntax.
     #[arg(long, value_name = "FIELD", value_parser = field)]
     add_field: Vec<FieldSpec>,
     /// Replace the definition of a field. Constraints that it does not name are removed.
@@ -192,6 +196,11 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
             client.post(&format!("/v1/tenants/{}/tables", table.tenant), &new).await?
         }
         Command::Change(change) => change.send(&client).await?,
+        Command::Delete(One { table }) => {
+            let dropped = client.delete(&table.path()).await?;
+            return remote.print(&dropped, |()| format!("{table} is dropped; `holdfast tables restore` undoes it."));
+        }
+        Command::Restore(One { table }) => client.trigger(&format!("{}/restore", table.path())).await?,
         Command::Copy { one: One { table }, name } => {
             return copy(remote, &client, &table, &sibling(&table, &name)?).await;
         }

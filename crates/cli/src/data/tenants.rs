@@ -24,7 +24,9 @@ pub enum Command {
         #[arg(long, value_name = "CLASS", default_value_t = 0)]
         continuity_class: u8,
     },
-    /// Replace a tenant's quota. It applies on each node, to all users together; requests beyond it get 429.
+    /// Replace a tenant's quota: a limit that is not given is removed.
+    ///
+    /// It applies on each node, to all users together; requests beyond it get 429.
     #[command(group(ArgGroup::new("limit").required(true).multiple(true)))]
     Change {
         /// The tenant.
