@@ -90,6 +90,12 @@ pub enum Problem {
     /// 403: the password must be changed first.
     #[error("the password must be changed first: PUT /v1/me/password")]
     MustChangePassword,
+    /// 403: in strict mode a second person has to approve the request, which can then be repeated.
+    #[error("this needs a second person: an approver runs `holdfast proposals approve {proposal}`, then you repeat it")]
+    ApprovalRequired {
+        /// The number of the proposal.
+        proposal: u64,
+    },
     /// 404: unknown, or of another tenant.
     #[error("there is no such {what}")]
     NotFound {

@@ -82,7 +82,7 @@ impl Problem {
         match self {
             Self::Malformed { .. } => StatusCode::BAD_REQUEST,
             Self::Unauthenticated(_) => StatusCode::UNAUTHORIZED,
-            Self::Forbidden { .. } | Self::MustChangePassword => StatusCode::FORBIDDEN,
+            Self::Forbidden { .. } | Self::MustChangePassword | Self::ApprovalRequired { .. } => StatusCode::FORBIDDEN,
             Self::NotFound { .. } => StatusCode::NOT_FOUND,
             Self::MethodNotAllowed => StatusCode::METHOD_NOT_ALLOWED,
             Self::Conflict { .. } => StatusCode::CONFLICT,
@@ -107,6 +107,7 @@ impl Problem {
             Self::Unauthenticated(reason) => reason.kind(),
             Self::Forbidden { .. } => "forbidden",
             Self::MustChangePassword => "must-change-password",
+            Self::ApprovalRequired { .. } => "approval-required",
             Self::NotFound { .. } => "not-found",
             Self::MethodNotAllowed => "method-not-allowed",
             Self::Conflict { .. } => "conflict",
@@ -146,6 +147,7 @@ impl Problem {
             Self::PreconditionFailed { operation: Some(operation) } | Self::OfOperation { operation, .. } => {
                 ("operation", json!(operation))
             }
+            Self::ApprovalRequired { proposal } => ("proposal", json!(proposal)),
             Self::TooLarge { max_bytes } => ("max_bytes", json!(max_bytes)),
             _ => return,
         };

@@ -28,6 +28,7 @@ mod saved_search;
 mod scim;
 mod search;
 mod severity;
+mod strict;
 mod table;
 mod ticket;
 
@@ -56,5 +57,6 @@ pub use saved_search::*;
 pub use scim::*;
 pub use search::*;
 pub use severity::*;
+pub use strict::*;
 pub use table::*;
 pub use ticket::*;

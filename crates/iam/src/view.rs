@@ -2,9 +2,11 @@
 
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::{Grant as GrantView, UserView};
+use api::types::{Grant as GrantView, HeldRole, UserView};
+use identity::rights::Held;
 use identity::{Account, Grant, Role};
-use model::{FieldId, TableId, TenantId};
+use machine::control::Control;
+use model::{FieldId, TableId, TenantId, UserId};
 use replica::Node;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,21 +29,21 @@ pub(crate) fn parse_grants(node: &Node, tenant: TenantId, grants: &[GrantView]) 
             result.push(Grant::whole(role));
             continue;
         };
+        if !role.takes_tables() {
+            let message = format!("the role {role} cannot be limited to tables; agent, reader and auditor can");
+            return Err(Problem::invalid(format!("{at}.tables"), message));
+        }
         let mut named: BTreeMap<TableId, Option<BTreeSet<FieldId>>> = BTreeMap::new();
         for (name, fields) in narrowed {
             let table = tables.and_then(|tenant| tenant.table(name));
-            let table = table.ok_or_else(|| Problem::invalid(format!("{at}.tables.{name}"), "no such table"))?;
-            let field = |name: &String| table.field(name).map(|field| field.id);
-            let ids = match fields {
-                None => None,
-                Some(names) => Some(
-                    names
-                        .iter()
-                        .map(field)
-                        .collect::<Option<BTreeSet<_>>>()
-                        .ok_or_else(|| Problem::invalid(format!("{at}.tables.{name}"), "no such field"))?,
-                ),
+            let table = table
+                .ok_or_else(|| Problem::invalid(format!("{at}.tables.{name}"), format!("no such table: {name}")))?;
+            let field = |field: &String| {
+                let missing =
+                    || Problem::invalid(format!("{at}.tables.{name}"), format!("no such field: {name}:{field}"));
+                table.field(field).map(|field| field.id).ok_or_else(missing)
             };
+            let ids = fields.as_ref().map(|names| names.iter().map(field).collect::<ApiResult<_>>()).transpose()?;
             named.insert(table.id, ids);
         }
         result.push(Grant { role, tables: Some(named), actions: None });
@@ -52,17 +54,13 @@ pub(crate) fn parse_grants(node: &Node, tenant: TenantId, grants: &[GrantView]) 
 pub(crate) fn user_view(node: &Node, account: &Account) -> UserView {
     let control = node.control();
     let tenant = control.tenants.get(&account.tenant);
-    let table = |id: TableId| tenant.and_then(|tenant| tenant.tables.iter().find(|table| table.id == id));
-    let narrowed = |tables: &BTreeMap<TableId, Option<BTreeSet<FieldId>>>| {
-        let named = tables.iter().filter_map(|(id, fields)| {
-            let table = table(*id)?;
-            let name = |id: &FieldId| Some(table.field_by_id(*id)?.name.clone());
-            Some((table.name.clone(), fields.as_ref().map(|fields| fields.iter().filter_map(name).collect())))
-        });
-        named.collect()
-    };
     let grant =
-        |grant: &Grant| GrantView { role: grant.role.name().into(), tables: grant.tables.as_ref().map(narrowed) };
+        |grant: &Grant| GrantView { role: grant.role.name().into(), tables: names(&control, account.tenant, grant) };
+    // `account` may have the roles of its groups, or not be stored yet.
+    let stored = control.users.get(&account.id).map_or(account, |stored| &**stored);
+    let roles = control.roles(stored, node.world.clock.wall_ms());
+    let withheld =
+        roles.iter().filter_map(|role| Some(format!("{}: {}", role.name, role.withheld.as_ref()?))).collect();
     let profile = control.profile(account.id);
     UserView {
         login: account.login.as_str().into(),
@@ -75,5 +73,45 @@ pub(crate) fn user_view(node: &Node, account: &Account) -> UserView {
         email: profile.email.clone(),
         sso_name: profile.sso_name.clone(),
         left: profile.has_left,
+        withheld,
     }
+}
+
+/// Refuses roles that would violate a separation of duties once `account` is stored.
+pub(crate) fn check_separation(node: &Node, account: &Account) -> ApiResult<()> {
+    let conflict = node.control().holder(account, node.world.clock.wall_ms()).conflict();
+    conflict.map_or(Ok(()), |conflict| Err(Problem::invalid("grants", conflict.to_string())))
+}
+
+/// Returns all roles that a user was given.
+pub(crate) fn held_roles(node: &Node, user: UserId) -> Vec<HeldRole> {
+    let control = node.control();
+    let Some(account) = control.users.get(&user) else { return Vec::new() };
+    let view = |role: Held<'_>| HeldRole {
+        role: role.name.to_owned(),
+        tables: table_list(&control, account.tenant, &role.grant),
+        access: role.access.map(|access| access.id),
+        withheld: role.withheld.map(|reason| reason.to_string()),
+    };
+    control.roles(account, node.world.clock.wall_ms()).into_iter().map(view).collect()
+}
+
+/// Returns a grant's tables as an access policy writes them: `invoices`, or `contacts:name,city`.
+pub(crate) fn table_list(control: &Control, tenant: TenantId, grant: &Grant) -> Option<Vec<String>> {
+    let entry = |(table, fields): (String, Option<Vec<String>>)| match fields {
+        None => table,
+        Some(fields) => format!("{table}:{}", fields.join(",")),
+    };
+    Some(names(control, tenant, grant)?.into_iter().map(entry).collect())
+}
+
+/// Returns the present names of a grant's tables and fields, without those that are gone.
+fn names(control: &Control, tenant: TenantId, grant: &Grant) -> Option<BTreeMap<String, Option<Vec<String>>>> {
+    let tables = control.tenants.get(&tenant).map_or(&[][..], |tenant| &tenant.tables);
+    let named = grant.tables.as_ref()?.iter().filter_map(|(id, fields)| {
+        let table = tables.iter().find(|table| table.id == *id)?;
+        let name = |id: &FieldId| Some(table.field_by_id(*id)?.name.clone());
+        Some((table.name.clone(), fields.as_ref().map(|fields| fields.iter().filter_map(name).collect())))
+    });
+    Some(named.collect())
 }

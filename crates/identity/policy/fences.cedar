@@ -26,10 +26,10 @@ unless { resource in principal.tenant };
 forbid (principal, action in [Action::"cluster.read", Action::"cluster.manage"], resource)
 unless { resource.platform };
 
-// Administrators act only with a second factor; without one they can enrol it.
+// Administrators, and all people in strict mode, act only with a second factor; without one they can enrol it.
 @id("fence-second-factor")
 forbid (principal, action, resource)
-when { principal in [Role::"platform-admin", Role::"tenant-admin"] && !context.second_factor }
+when { (principal in [Role::"platform-admin", Role::"tenant-admin"] || context.factor_required) && !context.second_factor }
 unless { action == Action::"self.manage" };
 
 // A password that someone else chose opens nothing but its change.

@@ -86,8 +86,7 @@ impl Login {
     /// Checks that a login is a valid name according to the data model and is not reserved.
     pub fn parse(login: &str) -> Result<Self, LoginError> {
         model::schema::check_name(login)?;
-        let core = login.trim_end_matches(|c: char| c.is_ascii_digit() || c == '-' || c == '_');
-        if RESERVED.contains(&core) {
+        if is_reserved(login) {
             return Err(LoginError::Reserved { login: login.to_owned() });
         }
         Ok(Self(login.to_owned()))
@@ -95,6 +94,16 @@ impl Login {
     pub fn as_str(&self) -> &str {
         &self.0
     }
+
+    /// Returns whether the login names a function after the tenant's name, as `acme-admin` does. Released versions
+    /// accepted such logins, so only strict mode refuses them.
+    pub fn names_function_in(&self, tenant: &str) -> bool {
+        self.0.strip_prefix(tenant).is_some_and(|rest| is_reserved(rest.trim_start_matches(['-', '_'])))
+    }
+}
+
+fn is_reserved(login: &str) -> bool {
+    RESERVED.contains(&login.trim_end_matches(|c: char| c.is_ascii_digit() || c == '-' || c == '_'))
 }
 
 impl TryFrom<String> for Login {
@@ -144,6 +153,9 @@ pub struct Account {
     /// Increased when the password, second factor, grants or `must_change` change. Sessions of earlier epochs are void,
     /// and a cached [`Capability`](crate::Capability) is valid for one epoch only.
     pub epoch: u32,
+    /// Whether the account needs a second factor whatever its roles, as people do in strict mode. It is never stored.
+    #[serde(skip)]
+    pub is_factor_required: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -162,9 +174,9 @@ impl Account {
     pub fn roles(&self) -> BTreeSet<Role> {
         self.grants.iter().map(|grant| grant.role).collect()
     }
-    /// Whether one of its roles needs a second factor.
+    /// Whether strict mode or one of its roles needs a second factor.
     pub fn needs_second_factor(&self) -> bool {
-        self.grants.iter().any(|grant| grant.role.needs_second_factor())
+        self.is_factor_required || self.grants.iter().any(|grant| grant.role.needs_second_factor())
     }
     /// Returns what is left of the account after its tenant was erased: the login, which nobody can have again.
     #[must_use]
@@ -227,6 +239,7 @@ mod tests {
             password: serde_json::from_str("\"\"").unwrap(),
             totp: None,
             totp_last: None,
+            is_factor_required: false,
             must_change: false,
             disabled: false,
             epoch: 0,

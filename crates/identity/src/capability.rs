@@ -7,7 +7,7 @@
 
 use crate::policy::{Denied, Policy, Principal, Resource, Subject, Verdict};
 use crate::role::{Action, Cover, Grant};
-use crate::{Decision, FieldMask};
+use crate::{Account, Decision, FieldMask};
 use model::{TableId, TenantId};
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
@@ -57,14 +57,15 @@ impl Capability {
         let (own, account) = (&self.principal, subject.account);
         let roles = self.grants.iter().map(|grant| (grant.role, &grant.actions));
         let is_alike = (own.second_factor, own.must_change) == (subject.second_factor, account.must_change)
+            && own.is_factor_required == account.is_factor_required
             && (own.tenant == TenantId::PLATFORM) == (account.tenant == TenantId::PLATFORM)
             && roles.eq(account.grants.iter().map(|grant| (grant.role, &grant.actions)));
         is_alike.then(|| Self { cache: Arc::clone(&self.cache), ..Self::new(&self.policy, subject) })
     }
 
-    /// Returns whether this is the capability of an account with these grants.
-    pub fn is_of(&self, grants: &[Grant]) -> bool {
-        self.grants == grants
+    /// Returns whether the account still has the rights that this capability was made for.
+    pub fn is_of(&self, account: &Account) -> bool {
+        self.grants == account.grants && self.principal.is_factor_required == account.is_factor_required
     }
 
     /// The tenant whose data the subject can access.
@@ -80,6 +81,17 @@ impl Capability {
     /// Returns whether `action` is allowed on a tenant or on the platform.
     pub fn permits(&self, action: Action, tenant: TenantId) -> Result<(), Denied> {
         self.decide(action, Resource::Tenant(tenant)).map(|_| ())
+    }
+
+    /// Returns the grants that permit an action on a tenant. Their limits on tables and fields are the caller's to apply.
+    pub fn permitting(&self, action: Action, tenant: TenantId) -> impl Iterator<Item = &Grant> {
+        let cached =
+            &self.cache[action as usize][TenantKind::of(self.tenant(), tenant) as usize][Cover::Whole as usize];
+        let verdicts = match action.is_of_table() {
+            true => &[][..],
+            false => cached.get_or_init(|| self.evaluate_grants(action, Resource::Tenant(tenant), Cover::Whole)),
+        };
+        self.grants.iter().zip(verdicts).filter(|(_, verdict)| verdict.is_ok()).map(|(grant, _)| grant)
     }
 
     /// Returns the same decision as [`Policy::decide`].

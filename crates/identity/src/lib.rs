@@ -1,7 +1,8 @@
 //! Identity and access: passwords, second factors, accounts, roles, sessions and policy decisions.
 //!
 //! Read [`Account`] and [`Role`] first, then [`Session`], the proof of authentication, and [`Policy`], which decides
-//! what a session may do. [`access`] has the workflow by which people request and are granted roles.
+//! what a session may do. [`access`] has the workflow by which people request and are granted roles, and
+//! [`rights`] computes the roles that an account holds.
 //!
 //! The crate has no side effects: time is passed as `now_ms` (Unix milliseconds) and randomness as
 //! [`model::entropy::Entropy`]; nothing here reads a clock, generates randomness, waits or stores.
@@ -21,10 +22,12 @@ pub mod password;
 pub mod policy;
 pub mod profile;
 pub mod recovery;
+pub mod rights;
 pub mod role;
 pub mod scim;
 pub mod service_account;
 pub mod session;
+pub mod strict;
 pub mod token;
 pub mod totp;
 pub mod vector;

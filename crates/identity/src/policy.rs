@@ -85,8 +85,8 @@ impl<'a> Subject<'a> {
 
     pub(crate) fn principal(self) -> Principal {
         let Self { account, second_factor } = self;
-        let must_change = account.must_change;
-        Principal { id: account.id, tenant: account.tenant, roles: account.roles(), second_factor, must_change }
+        let Account { id, tenant, must_change, is_factor_required, .. } = *account;
+        Principal { id, tenant, roles: account.roles(), second_factor, is_factor_required, must_change }
     }
 }
 
@@ -97,6 +97,7 @@ pub(crate) struct Principal {
     pub(crate) tenant: TenantId,
     pub(crate) roles: BTreeSet<Role>,
     pub(crate) second_factor: bool,
+    pub(crate) is_factor_required: bool,
     pub(crate) must_change: bool,
 }
 
@@ -294,6 +295,7 @@ impl Policy {
         };
         let context = Context::from_pairs([
             ("second_factor".to_owned(), RestrictedExpression::new_bool(base.principal.second_factor)),
+            ("factor_required".to_owned(), RestrictedExpression::new_bool(base.principal.is_factor_required)),
             ("must_change".to_owned(), RestrictedExpression::new_bool(base.principal.must_change)),
             ("role".to_owned(), RestrictedExpression::new_entity_uid(role_uid(role))),
             ("cover".to_owned(), RestrictedExpression::new_string(cover.to_owned())),

@@ -39,7 +39,7 @@ pub struct Profile {
     pub superior: Option<UserId>,
     /// The facts about the person that are on record, such as `identity` and `nda`.
     pub attested: BTreeMap<String, Attestation>,
-    /// The time of the last review of the roles that the account has of its own, in Unix milliseconds.
+    /// The time of the last review of the service account, or of the roles that a person has directly, in Unix milliseconds.
     pub reviewed_ms: Option<u64>,
     /// The passkeys, oldest first.
     pub passkeys: Vec<Passkey>,
@@ -68,8 +68,25 @@ impl Profile {
 
     /// Returns the names of the attestations that have not expired.
     pub fn attested_at(&self, now_ms: u64) -> BTreeSet<&str> {
-        let is_valid = |attestation: &Attestation| attestation.until_ms.is_none_or(|until_ms| now_ms < until_ms);
-        self.attested.iter().filter(|(_, one)| is_valid(one)).map(|(name, _)| name.as_str()).collect()
+        self.attested.keys().map(String::as_str).filter(|name| self.is_attested(name, now_ms)).collect()
+    }
+
+    pub fn is_attested(&self, name: &str, now_ms: u64) -> bool {
+        self.attested.get(name).is_some_and(|one| one.until_ms.is_none_or(|until_ms| now_ms < until_ms))
+    }
+
+    /// Returns the `externalId` that the tenant's directory wrote last: the person's id at the identity provider.
+    pub fn external_id(&self) -> Option<String> {
+        let attributes: serde_json::Map<String, serde_json::Value> =
+            serde_json::from_str(self.scim.as_deref()?).ok()?;
+        let (_, id) = attributes.iter().find(|(name, _)| name.eq_ignore_ascii_case("externalId"))?;
+        id.as_str().map(str::to_owned)
+    }
+
+    /// Returns the time at which a service account has to be reviewed, in Unix milliseconds. It has no password, so
+    /// `password_ms` is the time of its creation.
+    pub fn review_due_ms(&self) -> u64 {
+        self.reviewed_ms.unwrap_or(self.password_ms).saturating_add(crate::access::REVIEW_MS)
     }
 
     /// Returns the time at which the password of this account expires, in Unix milliseconds.

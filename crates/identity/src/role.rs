@@ -100,7 +100,21 @@ impl Role {
     /// Whether the role needs a second factor for everything except managing one's own account. Cedar enforces this;
     /// the method lets a login ask for the code immediately.
     pub const fn needs_second_factor(self) -> bool {
+        self.is_administrator()
+    }
+
+    pub const fn is_administrator(self) -> bool {
         matches!(self, Self::PlatformAdmin | Self::TenantAdmin)
+    }
+
+    /// Whether a grant of the role can be limited to tables and fields.
+    pub const fn takes_tables(self) -> bool {
+        matches!(self, Self::Agent | Self::Reader | Self::Auditor)
+    }
+
+    /// Returns whether the role has all actions of another one.
+    pub fn includes(self, other: Self) -> bool {
+        self == other || (self, other) == (Self::Agent, Self::Reader)
     }
 }
 
@@ -156,6 +170,27 @@ impl Grant {
         action != Action::SelfManage && self.actions.as_ref().is_some_and(|actions| !actions.contains(&action))
     }
 
+    /// Returns the rights that both grants give; `None` if they have no role or no table in common.
+    pub fn intersection(&self, other: &Self) -> Option<Self> {
+        let narrower = |(wide, narrow): (Role, Role)| wide.includes(narrow).then_some(narrow);
+        let role = narrower((self.role, other.role)).or_else(|| narrower((other.role, self.role)))?;
+        let tables = match (&self.tables, &other.tables) {
+            (Some(own), Some(others)) => {
+                let shared = own
+                    .iter()
+                    .filter_map(|(id, fields)| Some((*id, common(fields.as_ref(), others.get(id)?.as_ref()))));
+                Some(Some(shared.collect::<BTreeMap<_, _>>()).filter(|tables| !tables.is_empty())?)
+            }
+            (own, others) => own.clone().or_else(|| others.clone()),
+        };
+        Some(Self { role, tables, actions: common(self.actions.as_ref(), other.actions.as_ref()) })
+    }
+
+    /// Returns whether this grant gives everything that another one gives.
+    pub fn includes(&self, other: &Self) -> bool {
+        self == other || self.intersection(other).as_ref() == Some(other)
+    }
+
     /// Returns how much of `table` the grant covers.
     pub fn cover(&self, table: TableId) -> Cover {
         match self.tables.as_ref().map(|tables| tables.get(&table)) {
@@ -172,5 +207,13 @@ impl Grant {
             Some(None) => FieldMask::only(BTreeSet::new()),
             Some(Some(Some(fields))) => FieldMask::only(fields.clone()),
         }
+    }
+}
+
+/// Intersects two limits, of which `None` permits everything.
+fn common<T: Ord + Clone>(one: Option<&BTreeSet<T>>, other: Option<&BTreeSet<T>>) -> Option<BTreeSet<T>> {
+    match (one, other) {
+        (Some(one), Some(other)) => Some(one & other),
+        _ => one.or(other).cloned(),
     }
 }

@@ -32,7 +32,7 @@ impl Role {
 
 /// Verifies the token of a service account that was received from `peer`, and returns a session for one request.
 ///
-/// `peer` is the address of the connection itself. `lookup` returns the current account of a name, with its profile.
+/// `peer` is the client's address. `lookup` returns the current account of a name, with its profile.
 /// `revoked` returns whether the secret was logged out; its session id is derived from its hash.
 pub fn verify(
     token: &str,
@@ -51,9 +51,7 @@ pub fn verify(
     let tag = key.sign(&hash);
     let secret = program.secrets.iter().find(|secret| key.verify(&secret.hash, &tag).is_ok());
     let secret = secret.ok_or(SessionError::Malformed)?;
-    let mut session = [0; 16];
-    session.copy_from_slice(&sha256(&hash)[..16]);
-    let session = SessionId::new(session);
+    let session = secret.session();
     let holder = Holder { session, user: account.id, tenant: account.tenant };
     let expires_ms = secret.expires_ms.min(program.expires_ms);
     if now_ms >= expires_ms {

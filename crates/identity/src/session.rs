@@ -162,7 +162,7 @@ impl SessionKeys {
 
     /// Verifies a token that was received from `peer`.
     ///
-    /// `peer` is the address of the connection itself, never taken from a header. `revoked` tells whether the session
+    /// `peer` is the client's address, which only a trusted proxy may report. `revoked` tells whether the session
     /// was logged out; `account` returns the current account. Both are called only after the signature was verified.
     pub fn verify(
         &self,

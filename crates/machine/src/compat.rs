@@ -54,6 +54,8 @@ pub mod since {
     pub const POSITIONS: Edition = Third;
     /// A region that starts over verifies what it fetches, and learns where its earlier incarnation ended.
     pub const INHERITANCE: Edition = Third;
+    /// Strict mode exists, grants keep their signed roles, and acts of the platform are in the tenant's audit log.
+    pub const STRICT_MODE: Edition = Third;
 }
 
 impl Edition {

@@ -5,18 +5,24 @@
 //! submodules; each changes [`Control`] in memory and writes the same change as a row, which `load` reads back.
 
 pub mod access;
+mod admission;
 mod begin;
 mod command;
+mod concern;
 mod copy;
 pub mod destroy;
 pub mod erasure;
 mod evolve;
 mod load;
+mod orphan;
 pub mod platform;
+mod proposal;
 pub mod retention;
 pub mod rotation;
 pub mod source;
+mod standing;
 mod state;
+mod strict;
 pub mod table;
 pub mod timeline;
 pub mod undo;
@@ -25,14 +31,17 @@ mod user;
 mod user_tests;
 
 use crate::compat::{Edition, edition, needs_marker, since, stored_edition};
+use crate::draft::AuditDraft;
 use crate::entry::{EFFECTS_BYTES_MAX, Effects, Entry, OUTDATED, WRITTEN};
 use crate::evaluate::{Prepare, Prepared};
 use crate::log_writer::AuditLogWriter;
 use crate::view::{View, invalid};
 use crate::{grant, keys};
+use admission::Admitted;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use consensus::Committed;
+use identity::Account;
 use model::cluster::Cluster;
 use model::codec::{decode, encode};
 use model::{Hlc, Quota, RegionId, Tenant, TenantId};
@@ -100,20 +109,55 @@ impl ControlMachine {
         self.log_writer.lock().reload(&*self.space)
     }
 
+    /// Admits a command, executes it, and records it in the audit log.
     fn execute(
         &self,
         control: &mut Control,
         view: &mut View,
         log_writer: &mut AuditLogWriter,
         (edition, hlc): (Edition, Hlc),
-        command: ControlCommand,
+        mut command: ControlCommand,
     ) -> ControlOutcome {
+        let admitted = match edition >= since::STRICT_MODE {
+            true => admission::admit(control, view, &mut command, hlc.wall_ms()),
+            false => Ok(Admitted::default()),
+        };
+        let mut more = Vec::new();
+        let ((outcome, mut draft), admitted) = match admitted {
+            Ok(admitted) => (self.dispatch(control, view, log_writer, (edition, hlc), command, &mut more), admitted),
+            Err(refusal) => (*refusal, Admitted::default()),
+        };
+        let refused = match &outcome {
+            ControlOutcome::Exists => Some("exists".into()),
+            ControlOutcome::Missing => Some("missing".into()),
+            ControlOutcome::Invalid(reason) | ControlOutcome::Forbidden(reason) => Some(reason.clone()),
+            _ => None,
+        };
+        match refused {
+            Some(_) => (draft.refused, more) = (refused, Vec::new()),
+            None => more.extend(admitted.finish(control, view)),
+        }
+        for draft in [draft].iter().chain(&more) {
+            log_writer.record(view, draft, hlc);
+        }
+        outcome
+    }
+
+    /// Executes a command, and returns its outcome and its audit draft. `more` gets the drafts of its consequences,
+    /// such as roles that are granted, which are recorded only if it succeeds.
+    fn dispatch(
+        &self,
+        control: &mut Control,
+        view: &mut View,
+        log_writer: &mut AuditLogWriter,
+        (edition, hlc): (Edition, Hlc),
+        command: ControlCommand,
+        more: &mut Vec<AuditDraft>,
+    ) -> (ControlOutcome, AuditDraft) {
         // The time for profiles of users; `None` while nodes of the first release, which has none, may be left.
         let since = (edition >= since::MANAGEMENT).then(|| hlc.wall_ms());
         user::begin_profiles(control, view, since);
-        // Extra audit drafts for roles granted or revoked. They are recorded only if the command succeeds.
-        let mut grants = Vec::new();
-        let (outcome, mut draft) = match command {
+        match command {
             // The first administrator's roles are not audited as grants, because nobody granted them.
             ControlCommand::Bootstrap { key, account, draft } => {
                 (begin::bootstrap(control, view, key, account, since), draft)
@@ -142,32 +186,46 @@ impl ControlMachine {
             ControlCommand::FinishCopy { tenant, table, draft } => (copy::finish(control, view, tenant, table), draft),
             ControlCommand::SetQuota { tenant, quota, draft } => (set_quota(control, view, tenant, quota), draft),
             ControlCommand::CreateUser { account, draft } => {
-                grants = grant::drafts(None, &account, &draft);
+                more.extend(grant::drafts(None, &account, &draft));
                 (user::create(control, view, account, since), draft)
             }
             ControlCommand::UpdateUser { account, draft } => {
-                grants = grant::drafts(control.users.get(&account.id).map(Arc::as_ref), &account, &draft);
+                more.extend(account_drafts(control, edition, &account, &draft));
                 (user::update(control, view, account, since), draft)
             }
             ControlCommand::KeepUser { account, profile, draft } => {
-                grants = grant::drafts(control.users.get(&account.id).map(Arc::as_ref), &account, &draft);
+                more.extend(account_drafts(control, edition, &account, &draft));
+                if edition >= since::STRICT_MODE {
+                    orphan::note_exposed(control, view, &account, &profile);
+                }
                 let outcome = user::upsert(control, view, account, profile, since);
                 if let ControlOutcome::User(user) = outcome
                     && control.profile(user).has_left
                 {
-                    grants.extend(access::end_all(control, view, user, hlc.wall_ms(), &draft));
+                    more.extend(access::end_all(control, view, user, hlc.wall_ms(), &draft));
                 }
                 (outcome, draft)
             }
             ControlCommand::SetConcept { tenant, concept, draft } => {
-                (access::set_concept(control, view, tenant, concept), draft)
+                let before = control.access.concept(tenant);
+                let outcome = access::set_concept(control, view, tenant, concept);
+                if outcome == ControlOutcome::Noted && edition >= since::STRICT_MODE {
+                    more.extend(access::keep_signed(control, view, (tenant, &before), hlc.wall_ms(), &draft));
+                }
+                (outcome, draft)
+            }
+            ControlCommand::Strict { tenant, change, draft } => {
+                (strict::change(control, view, tenant, change, hlc.wall_ms()), draft)
+            }
+            ControlCommand::Decide { proposal, by, is_approved, draft } => {
+                (proposal::decide(control, view, proposal, (by, is_approved), hlc.wall_ms()), draft)
             }
             ControlCommand::SignLog { tenant, kind, region, until_ms, draft } => {
                 (access::sign_log(control, view, (tenant, kind, region), until_ms), draft)
             }
             ControlCommand::Access { order, mut draft } => {
                 let outcome;
-                (outcome, grants) = access::order(control, view, &order, hlc.wall_ms(), &mut draft);
+                (outcome, *more) = access::order(control, view, &order, hlc.wall_ms(), &mut draft);
                 (outcome, draft)
             }
             ControlCommand::Audit(draft) => (ControlOutcome::Noted, draft),
@@ -194,18 +252,7 @@ impl ControlMachine {
             ControlCommand::BeginAnew { region, described, draft } => {
                 (begin::begin_anew(control, view, region, described), draft)
             }
-        };
-        match &outcome {
-            ControlOutcome::Exists => draft.refused = Some("exists".into()),
-            ControlOutcome::Missing => draft.refused = Some("missing".into()),
-            ControlOutcome::Invalid(reason) => draft.refused = Some(reason.clone()),
-            _ => {}
         }
-        log_writer.record(view, &draft, hlc);
-        if matches!(outcome, ControlOutcome::User(_) | ControlOutcome::Access(_)) {
-            grants.iter().for_each(|draft| log_writer.record(view, draft, hlc));
-        }
-        outcome
     }
 
     fn create_tenant(
@@ -238,6 +285,15 @@ impl ControlMachine {
         put_tenant(control, view, tenant.clone());
         ControlOutcome::Tenant(tenant)
     }
+}
+
+/// Returns the audit drafts for the consequences of storing an account: roles, and service accounts without an owner.
+fn account_drafts(control: &Control, edition: Edition, account: &Account, cause: &AuditDraft) -> Vec<AuditDraft> {
+    let mut drafts = grant::drafts(control.users.get(&account.id).map(Arc::as_ref), account, cause);
+    if edition >= since::STRICT_MODE {
+        drafts.extend(orphan::drafts(control, account, cause));
+    }
+    drafts
 }
 
 fn set_quota(control: &mut Control, view: &mut View, tenant: TenantId, quota: Quota) -> ControlOutcome {

@@ -205,6 +205,7 @@ pub(super) fn account(roles: &[Role]) -> Account {
         password: serde_json::from_str("\"\"").unwrap(),
         totp: None,
         totp_last: None,
+        is_factor_required: false,
         must_change: false,
         disabled: false,
         epoch: 0,

@@ -104,6 +104,7 @@ async fn start(folder: &Path) -> Result<Running> {
         password: PasswordHash::new(PASSWORD, Cost::Cheap, &SystemEntropy),
         totp: None,
         totp_last: None,
+        is_factor_required: false,
         must_change: false,
         disabled: false,
         epoch: 1,

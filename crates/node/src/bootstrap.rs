@@ -49,6 +49,7 @@ pub fn read(path: &Path) -> anyhow::Result<(SessionKey, Account)> {
         password: PasswordHash::new(&bootstrap.password, Cost::Standard, &SystemEntropy),
         totp: Some(totp),
         totp_last: None,
+        is_factor_required: false,
         must_change: false,
         disabled: false,
         epoch: 1,

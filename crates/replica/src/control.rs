@@ -17,9 +17,18 @@ impl Node {
         logins.iter().filter_map(|login| control.profile(control.user(login)?.id).email.clone()).collect()
     }
 
-    /// Proposes a control command, and converts refusals to problems.
-    pub async fn command(&self, command: &ControlCommand, what: &'static str) -> ApiResult<ControlOutcome> {
+    /// Proposes a person's control command, and converts the refusals of strict mode to problems.
+    pub async fn submit(&self, command: &ControlCommand) -> ApiResult<ControlOutcome> {
         match self.propose_control(command).await.map_err(failed_in_control)? {
+            ControlOutcome::Forbidden(reason) => Err(Problem::forbidden(reason)),
+            ControlOutcome::Proposed(proposal) => Err(Problem::ApprovalRequired { proposal: proposal.id }),
+            outcome => Ok(outcome),
+        }
+    }
+
+    /// Like [`Node::submit`], and converts the other refusals too. `what` names the object that the command creates.
+    pub async fn command(&self, command: &ControlCommand, what: &'static str) -> ApiResult<ControlOutcome> {
+        match self.submit(command).await? {
             ControlOutcome::Exists => Err(Problem::conflict(format!("a {what} with this name already exists"))),
             ControlOutcome::Missing => Err(Problem::not_found("tenant")),
             ControlOutcome::Invalid(reason) => Err(Problem::invalid(what, reason)),

@@ -10,6 +10,7 @@
 pub mod audit_log;
 pub mod auth;
 pub mod control;
+pub mod exposure;
 pub mod health;
 pub mod leases;
 pub mod node;

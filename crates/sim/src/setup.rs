@@ -145,6 +145,7 @@ pub(crate) fn account(login: &str, tenant: TenantId, roles: &[Role], entropy: &S
         password: PasswordHash::new(PASSWORD, Cost::Cheap, entropy),
         totp: None,
         totp_last: None,
+        is_factor_required: false,
         must_change: false,
         disabled: false,
         epoch: 1,

@@ -35,7 +35,12 @@ const ERRORS: [(u16, &str, Scope, &str); 15] = [
         "There is no valid session: `session-missing`, `session-invalid`, `session-expired`, `session-ip-mismatch`, \
          `session-revoked`, `credentials-refused`, `mfa-required`.",
     ),
-    (403, "Forbidden", Scope::Session, "The session lacks the permission: `forbidden`, `must-change-password`."),
+    (
+        403,
+        "Forbidden",
+        Scope::Session,
+        "The session lacks the permission: `forbidden`, `must-change-password`, `approval-required`.",
+    ),
     (404, "NotFound", Scope::Named, "The resource does not exist, or belongs to another tenant: `not-found`."),
     (409, "Conflict", Scope::Change, "The request conflicts with the current state: `conflict`."),
     (

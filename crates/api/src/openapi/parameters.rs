@@ -30,6 +30,15 @@ pub struct AccessDoc {
     number: u64,
 }
 
+/// The proposal in a path.
+#[derive(IntoParams)]
+#[into_params(parameter_in = Path)]
+pub struct ProposalDoc {
+    /// The number of the proposal.
+    #[param(minimum = 1, example = 3)]
+    number: u64,
+}
+
 /// The log in a path.
 #[derive(IntoParams)]
 #[into_params(parameter_in = Path)]

@@ -216,7 +216,7 @@ pub struct AccessView {
     pub until_ms: u64,
     /// Whether the person took it without approval, in an emergency.
     pub emergency: bool,
-    /// The roles that the group has now.
+    /// The roles that were signed; before the grant, those that the group has now.
     pub roles: Vec<AccessRole>,
     /// The number of the request: an edit makes a new one, and voids approvals.
     pub revision: u32,
@@ -235,6 +235,9 @@ pub struct AccessView {
     pub unused: bool,
     /// Everything that was done with it, oldest first.
     pub steps: Vec<AccessStep>,
+    /// The reasons why a request cannot proceed, or why a grant gives less than was signed.
+    #[serde(default)]
+    pub warnings: Vec<String>,
 }
 
 /// Something that was done with an access.
@@ -272,7 +275,7 @@ pub enum AccessOf {
     Waiting,
     /// Those that have to be reviewed now, by the session's user among others.
     Review,
-    /// All of the tenant, for its administrators and auditors.
+    /// All of the tenant for its administrators and auditors; for other approvers, those that they decide on.
     All,
 }
 

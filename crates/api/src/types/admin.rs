@@ -98,6 +98,28 @@ pub struct Me {
     /// The actions that the session may take in its own tenant, such as `event.search`; those on tables if it may take
     /// them on at least one. Clients use them to avoid requests that would be denied.
     pub permissions: Vec<String>,
+    /// All roles that the user was given, directly or by requests, also those that are withheld.
+    #[serde(default)]
+    pub roles: Vec<HeldRole>,
+    /// The number of proposals that the user can approve.
+    #[serde(default)]
+    pub proposals_waiting: u64,
+    /// Whether the session may do nothing but enrol a second factor, or log in again with one.
+    #[serde(default)]
+    pub needs_second_factor: bool,
+}
+
+/// A role that an account was given.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+pub struct HeldRole {
+    /// The name of the role or of the custom role.
+    pub role: String,
+    /// The tables, such as `invoices`, or `contacts:name,city` for some of the fields; `null` for all.
+    pub tables: Option<Vec<String>>,
+    /// The number of the access that grants it; `null` if it was assigned directly.
+    pub access: Option<u64>,
+    /// The reason why it does not count now.
+    pub withheld: Option<String>,
 }
 
 /// A role held by a user, optionally restricted to tables and, in each, to fields.
@@ -194,6 +216,9 @@ pub struct UserView {
     pub sso_name: Option<String>,
     /// Whether the person has left, so that the account has ended permanently.
     pub left: bool,
+    /// The roles that do not count now, each with the reason.
+    #[serde(default)]
+    pub withheld: Vec<String>,
 }
 
 /// A newly created user.

@@ -10,7 +10,7 @@ use std::sync::{Arc, OnceLock};
 /// The unverified caller of one request.
 #[derive(Clone)]
 pub struct Caller {
-    /// The address of the connection's peer, never taken from a header.
+    /// The client's address: that of the connection's peer, unless the peer is a trusted proxy.
     pub address: IpAddr,
     /// The id of the request.
     pub request: u128,

@@ -47,6 +47,8 @@ pub struct ProgramChanges {
     pub networks: Option<Vec<String>>,
     /// Whether the service account is disabled.
     pub disabled: Option<bool>,
+    /// Confirms in a review that the service account and its roles are still needed.
+    pub reviewed: bool,
 }
 
 /// A service account.
@@ -70,6 +72,15 @@ pub struct ProgramView {
     pub networks: Vec<String>,
     /// Whether the service account is disabled.
     pub disabled: bool,
+    /// Whether its owner has left or was replaced after leaving, and nobody has fetched a new secret since.
+    #[serde(default)]
+    pub needs_new_secret: bool,
+    /// The time at which its next review is due, in Unix milliseconds; `null` if it is disabled.
+    #[serde(default)]
+    pub review_due_ms: Option<u64>,
+    /// The roles that do not count now, each with the reason.
+    #[serde(default)]
+    pub withheld: Vec<String>,
 }
 
 /// A new secret of a service account.

@@ -58,6 +58,8 @@ actions! {
     LoginCode = "login.code",
     /// A session was ended by its user.
     Logout = "logout",
+    /// A session ended without a logout: it expired, or its account was changed.
+    SessionEnd = "session.end",
     /// A request was refused because its session is expired, revoked, forged or of another address.
     SessionRefused = "session.refused",
     /// Something other than records was read. The resource says what.
@@ -133,6 +135,8 @@ actions! {
     PasswordChange = "user.password",
     /// A person enrolled a second factor, or replaced it.
     FactorChange = "user.factor",
+    /// An administrator's credentials were replaced by somebody with access to a node's machine.
+    UserRecover = "user.recover",
     /// A service account was created.
     ProgramCreate = "program.create",
     /// The owner, roles, networks or expiry of a service account were changed, or it was disabled or enabled.
@@ -141,6 +145,8 @@ actions! {
     ProgramSecret = "program.secret",
     /// The secret of a service account expires soon.
     ProgramExpiring = "program.expiring",
+    /// The owner of a service account has left or is disabled: it needs a new owner and a new secret.
+    ProgramOrphaned = "program.orphaned",
     /// Somebody asked for access.
     AccessRequest = "access.request",
     /// Somebody took access without approval, in an emergency.
@@ -175,6 +181,24 @@ actions! {
     AccessConcept = "access.concept",
     /// The superior or other profile data of a person was changed.
     AccessPerson = "access.person",
+    /// An act was done alone that strict mode refuses, or lets a second person approve. The fields name its kinds.
+    AccessBypass = "access.bypass",
+    /// An act was done alone in strict mode, because the tenant does not have two approvers yet.
+    AccessSetup = "access.setup",
+    /// An act was put off until a second person approves it.
+    ProposalOpen = "proposal.open",
+    /// A second person approved a proposal.
+    ProposalApprove = "proposal.approve",
+    /// A proposal was refused or withdrawn.
+    ProposalRefuse = "proposal.refuse",
+    /// An approved proposal was carried out.
+    ProposalDone = "proposal.done",
+    /// Strict mode was turned on.
+    StrictEnable = "strict.enable",
+    /// Strict mode was turned off.
+    StrictDisable = "strict.disable",
+    /// A strict tenant delegated a right to the platform for a time, or ended that.
+    StrictDelegate = "strict.delegate",
     /// A role was granted.
     RoleGrant = "role.grant",
     /// A role was revoked.

@@ -1,13 +1,16 @@
 //! The access workflow: policies, requests, approvals, grants and reviews. Its rules are in `identity::access`.
 //!
-//! Start with `requests`, which has the handlers. `notifications`, `reminders` and `uses` are background tasks.
+//! Start with `requests`, which has the handlers; `strict` and `proposals` have those of strict mode.
+//! `notifications`, `reminders` and `uses` are background tasks.
 
 mod log_review;
 pub mod notifications;
 mod policy;
+mod proposals;
 pub mod reminders;
 mod requests;
 pub mod routes;
+mod strict;
 pub mod uses;
 
 use crate::audit::Auditor;

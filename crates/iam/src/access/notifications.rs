@@ -6,6 +6,7 @@
 use api::ApiResult;
 use detection::Severity;
 use identity::access::{Access, Stage};
+use identity::strict::{Proposal, ProposalStage};
 use machine::command::Condition;
 use machine::control::{Control, platform};
 use machine::draft::AuditDraft;
@@ -40,8 +41,10 @@ pub async fn run(node: Arc<Node>, sinks: Vec<Arc<dyn Sink>>) {
 async fn store(node: &Node, sinks: &[Arc<dyn Sink>]) -> ApiResult<()> {
     let (control, now_ms) = (node.control(), node.now_ms());
     let region_index = node.cluster.regions.iter().position(|region| region.id == node.region.id).unwrap_or(0) as u64;
-    let all: Vec<Notification> =
-        control.access.accesses.values().flat_map(|access| due(&control, access, now_ms)).collect();
+    let all: Vec<Notification> = {
+        let of_proposals = control.proposals.values().flat_map(|proposal| to_approve(&control, proposal, now_ms));
+        control.access.accesses.values().flat_map(|access| due(&control, access, now_ms)).chain(of_proposals).collect()
+    };
     for notice in all {
         // Skip it until it is this region's turn, and once any region has stored it.
         if now_ms < notice.at_ms + region_index * REGION_DELAY_MS
@@ -66,7 +69,7 @@ fn due(control: &Control, access: &Access, now_ms: u64) -> Vec<Notification> {
         Stage::Submitted => ("sign", "approve", last_ms),
         Stage::Signed => ("approve", "approve", last_ms),
         Stage::Approved => ("grant", "grant", last_ms),
-        _ => ("review", "review --keep", access.review_due_ms(now_ms).filter(|due_ms| *due_ms <= now_ms)),
+        _ => ("review", "reviews keep", access.review_due_ms(now_ms).filter(|due_ms| *due_ms <= now_ms)),
     };
     let (Some(at_ms), Some(requester)) = (since_ms, control.account(access.user)) else { return Vec::new() };
     let (id, login, group) = (access.id, &requester.login, &access.wish.group);
@@ -86,9 +89,30 @@ fn due(control: &Control, access: &Access, now_ms: u64) -> Vec<Notification> {
     people.filter(|account| !account.disabled).map(|account| notice(account.login.as_str())).collect()
 }
 
+/// Returns a notification for each person who can approve a proposal that is waiting.
+fn to_approve(control: &Control, proposal: &Proposal, now_ms: u64) -> Vec<Notification> {
+    let is_waiting = proposal.stage == ProposalStage::Waiting && proposal.is_open(now_ms);
+    let Some(author) = control.account(proposal.by).filter(|_| is_waiting) else { return Vec::new() };
+    let (id, login) = (proposal.id, &author.login);
+    let notice = |to: &str| Notification {
+        key: format!("proposals/{id}/approve-{}/{to}", proposal.at_ms),
+        topic: Topic::Access,
+        tenant: control.tenants.get(&proposal.tenant).map(|tenant| tenant.name.clone()).unwrap_or_default(),
+        at_ms: proposal.at_ms,
+        severity: Severity::Informational,
+        subject: format!("Please approve proposal {id} by {login}"),
+        to: vec![to.to_owned()],
+        body: serde_json::json!({"proposal": id, "login": login, "act": "approve", "waits_for": to,
+            "commands": [format!("holdfast proposals show {id}"), format!("holdfast proposals approve {id}")]})
+        .to_string(),
+    };
+    let people = control.second_people(proposal.tenant, proposal.by, now_ms).into_iter();
+    people.filter_map(|user| control.account(user)).map(|account| notice(account.login.as_str())).collect()
+}
+
 /// Returns the people who can take the next step. The candidates are holders of an office (CIO, CTO), deputies, the
 /// superior and the group's owner. Of these, a waiting request needs its next approver, any other access its reviewer.
-fn deciders(control: &Control, access: &Access, now_ms: u64) -> BTreeSet<UserId> {
+pub(super) fn deciders(control: &Control, access: &Access, now_ms: u64) -> BTreeSet<UserId> {
     let policy = control.access.concept(access.tenant);
     let superior = control.profile(access.user).superior;
     let owner = policy.groups.get(&access.wish.group).map(|group| group.owner);

@@ -2,7 +2,7 @@
 //! policy `concept`, its separation of duties `apart`, and the role that a custom role narrows `like`.
 
 use super::Workflow;
-use crate::view::parse_grants;
+use crate::view::{parse_grants, table_list};
 use api::ApiResult;
 use api::problem::{Problem, Violation};
 use api::types::{
@@ -10,7 +10,8 @@ use api::types::{
 };
 use identity::access::{AccessPolicy, Deputy, Group, GroupRole, Office, Term};
 use identity::role::GRANTS_MAX;
-use identity::{Action, Role};
+use identity::{Action, Grant, Role};
+use machine::control::Control;
 use model::{TenantId, UserId};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,10 +30,21 @@ impl Faults {
 }
 
 impl Workflow {
-    /// Returns a tenant's access policy as it was written.
+    /// Returns a tenant's access policy. Tables and fields have their present names, so that applying it again after a
+    /// rename grants the same as before.
     pub(super) fn policy_view(&self, tenant: TenantId) -> ConceptView {
-        let policy = self.node.control().access.concept(tenant);
-        let view = serde_json::from_str(&policy.document).unwrap_or_default();
+        let control = self.node.control();
+        let policy = control.access.concept(tenant);
+        let mut view: ConceptView = serde_json::from_str(&policy.document).unwrap_or_default();
+        for (name, group) in &mut view.groups {
+            let stored = policy.groups.get(name).map_or(&[][..], |group| &group.roles);
+            for (written, stored) in group.roles.iter_mut().zip(stored) {
+                // Keep the author's order while the names still mean the same.
+                if self.limited(tenant, stored.grant.role, written).ok().as_ref() != Some(&stored.grant) {
+                    *written = role_view(&control, tenant, stored);
+                }
+            }
+        }
         ConceptView { version: policy.version, ..view }
     }
 
@@ -74,11 +86,8 @@ impl Workflow {
             let of = self.find_person(&mut faults, tenant, format!("deputies[{index}].of"), of);
             deputies.extend(of.zip(term).map(|(of, term)| Deputy { of, term }));
         }
-        if !faults.0.is_empty() {
-            return Err(Problem::Invalid { violations: faults.0 });
-        }
         let before = self.node.control().access.concept(tenant);
-        Ok(AccessPolicy {
+        let policy = AccessPolicy {
             since_ms: if before.version == 0 { self.node.world.clock.wall_ms() } else { before.since_ms },
             version: view.version.saturating_add(1),
             document: serde_json::to_string(view).expect("names and numbers have a JSON form"),
@@ -87,7 +96,13 @@ impl Workflow {
             offices: BTreeMap::from([(Office::Cio, cio), (Office::Cto, cto)]),
             deputies,
             needs: view.needs.iter().cloned().collect(),
-        })
+        };
+        for (name, group) in &policy.groups {
+            if policy.conflicting_roles(&group.roles.iter().map(GroupRole::named).collect::<Vec<_>>()).is_some() {
+                faults.add(format!("groups.{name}.roles"), "the group's roles violate separation of duties");
+            }
+        }
+        if faults.0.is_empty() { Ok(policy) } else { Err(Problem::Invalid { violations: faults.0 }) }
     }
 
     fn group(
@@ -117,11 +132,6 @@ impl Workflow {
                 Err(message) => faults.add(format!("{at}.roles[{index}]"), message),
             }
         }
-        let names: BTreeSet<&str> = roles.iter().map(|role| role.name.as_str()).collect();
-        let is_clash = |apart: &&Vec<String>| apart.iter().filter(|name| names.contains(name.as_str())).count() > 1;
-        if policy.apart.iter().any(|apart| is_clash(&apart)) {
-            faults.add(format!("{at}.roles"), "the group's roles violate separation of duties");
-        }
         Some(Group {
             owner: self.find_person(faults, tenant, format!("{at}.owner"), &group.owner)?,
             roles,
@@ -139,19 +149,7 @@ impl Workflow {
         if base == Role::PlatformAdmin && tenant != TenantId::PLATFORM {
             return Err("only the platform has this role".into());
         }
-        // A table is given as `TABLE`, or as `TABLE:FIELD,FIELD` to narrow the role to these fields.
-        let split = |table: &String| match table.split_once(':') {
-            None => (table.clone(), None),
-            Some((table, fields)) => (table.to_owned(), Some(fields.split(',').map(str::to_owned).collect())),
-        };
-        let tables = role.tables.as_ref().map(|tables| tables.iter().map(split).collect());
-        let grant = parse_grants(&self.node, tenant, &[GrantView { role: base.name().into(), tables }]);
-        let grant = grant.map_err(|problem| match problem {
-            Problem::Invalid { violations } => {
-                violations.into_iter().map(|fault| fault.message).collect::<Vec<_>>().join(", ")
-            }
-            other => other.to_string(),
-        })?;
+        let grant = self.limited(tenant, base, role)?;
         let actions = custom.and_then(|custom| custom.actions.as_ref()).map(|actions| {
             let mut named: BTreeSet<Action> = actions.iter().filter_map(|action| Action::parse(action)).collect();
             // Roles that work with records have to know their table.
@@ -160,8 +158,25 @@ impl Workflow {
             }
             named
         });
-        let grant = grant.into_iter().next().ok_or("a role is needed")?;
         Ok(GroupRole { name: role.role.clone(), grant, actions })
+    }
+
+    /// Returns the grant of a built-in role for the tables of `role`, each `TABLE` or `TABLE:FIELD,FIELD`.
+    fn limited(&self, tenant: TenantId, base: Role, role: &AccessRole) -> Result<Grant, String> {
+        let split = |table: &String| match table.split_once(':') {
+            None => (table.clone(), None),
+            Some((table, fields)) => {
+                (table.to_owned(), Some(fields.split_terminator(',').map(str::to_owned).collect()))
+            }
+        };
+        let tables = role.tables.as_ref().map(|tables| tables.iter().map(split).collect());
+        match parse_grants(&self.node, tenant, &[GrantView { role: base.name().into(), tables }]) {
+            Ok(mut grants) => Ok(grants.remove(0)),
+            Err(Problem::Invalid { violations }) => {
+                Err(violations.into_iter().map(|fault| fault.message).collect::<Vec<_>>().join(", "))
+            }
+            Err(other) => Err(other.to_string()),
+        }
     }
 
     fn term(
@@ -187,6 +202,10 @@ impl Workflow {
         }
         found.map(|account| account.id)
     }
+}
+
+pub(super) fn role_view(control: &Control, tenant: TenantId, role: &GroupRole) -> AccessRole {
+    AccessRole { role: role.name.clone(), tables: table_list(control, tenant, &role.grant) }
 }
 
 fn check_role(faults: &mut Faults, name: &str, role: &CustomRole) {

@@ -1,4 +1,4 @@
-//! Reminders of overdue reviews, and of secrets of service accounts that expire soon.
+//! Reminders of overdue reviews, and of service accounts that need a new secret.
 //!
 //! The leader of the control group writes them to the audit log once a day, where rules turn them into alerts.
 
@@ -35,7 +35,7 @@ pub async fn run(node: Arc<Node>) {
         reminded.retain(|_, at_ms| now_ms < at_ms.saturating_add(REPEAT_MS));
         for draft in due(&node.control(), node.local.id, now_ms) {
             // The logs of all tenants have the same names.
-            let subject = (draft.tenant.clone(), draft.resource.clone());
+            let subject = (draft.action.clone(), draft.tenant.clone(), draft.resource.clone());
             if reminded.contains_key(&subject) {
                 continue;
             }
@@ -74,6 +74,25 @@ fn due(control: &Control, node: NodeId, now_ms: u64) -> Vec<AuditDraft> {
         is_soon.then(|| draft(audit::Action::ProgramExpiring, account.tenant, resource(), why()))
     });
     let mut drafts: Vec<AuditDraft> = overdue.chain(expiring).collect();
+    for (user, profile) in &control.profiles {
+        let is_running = profile.program.as_ref().is_some_and(|program| now_ms < program.expires_ms);
+        let Some(account) = control.account(*user).filter(|account| is_running && !account.disabled) else { continue };
+        let mut secrets = profile.program.iter().filter_map(|program| program.secrets.first());
+        if secrets.any(|secret| control.is_exposed(*user, secret.session())) {
+            let (resource, why) =
+                (format!("programs/{}", account.login), "it needs a new owner or a new secret".into());
+            drafts.push(draft(audit::Action::ProgramOrphaned, account.tenant, resource, why));
+        }
+        if profile.review_due_ms().saturating_add(GRACE_MS) <= now_ms {
+            let why = format!("the review is due since {} days", (now_ms - profile.review_due_ms()) / DAY_MS);
+            drafts.push(draft(
+                audit::Action::AccessOverdue,
+                account.tenant,
+                format!("programs/{}", account.login),
+                why,
+            ));
+        }
+    }
     // A tenant with an access policy (`concepts`) must review each kind of log in each of its regions.
     for tenant in control.access.concepts.keys().filter_map(|tenant| control.tenants.get(tenant)) {
         let regions = |kind| tenant.allowed_regions.iter().map(move |region| (kind, *region));
@@ -126,6 +145,7 @@ mod tests {
             password: identity::password::PasswordHash::none(),
             totp: None,
             totp_last: None,
+            is_factor_required: false,
             must_change: false,
             disabled: false,
             epoch: 1,

@@ -5,6 +5,8 @@
 //! policy may require. Only service accounts have an owner (`owner_of`), and `viewed` audits a read.
 
 use super::Workflow;
+use super::notifications::deciders;
+use super::policy::role_view;
 use super::uses::used_ms;
 use crate::view::user_view;
 use api::ApiResult;
@@ -20,7 +22,6 @@ use machine::control::{Control, ControlCommand, ControlOutcome};
 use model::UserId;
 use replica::audit_log::record::described;
 use replica::auth::session::owner_of;
-use replica::problems::failed_in_control;
 use std::sync::Arc;
 
 const PURPOSE_BYTES_MAX: usize = 64;
@@ -39,13 +40,19 @@ impl Workflow {
     pub async fn set_access_policy(&self, who: &Who, policy: ConceptView) -> ApiResult<ConceptView> {
         self.node.permit(who, Action::UserManage, who.session.tenant(), "access/concept").await?;
         self.node.require_upgraded()?;
+        let outdated =
+            || Problem::conflict("the access policy has changed: read it again, and send its current version");
         let compiled = self.parse_policy(who.session.tenant(), &policy)?;
+        // The state machine compares the versions too, but only after a second person has approved the change.
+        if policy.version < self.node.control().access.concept(who.session.tenant()).version {
+            return Err(outdated());
+        }
         let draft = self.node.draft(who, audit::Action::AccessConcept);
         let draft = described(draft, "access/concept".into(), &serde_json::json!(policy));
         let command = ControlCommand::SetConcept { tenant: who.session.tenant(), concept: compiled, draft };
-        match self.node.propose_control(&command).await.map_err(failed_in_control)? {
+        match self.node.submit(&command).await? {
             ControlOutcome::Noted => Ok(self.policy_view(who.session.tenant())),
-            _ => Err(Problem::conflict("the access policy has changed: read it again, and send its current version")),
+            _ => Err(outdated()),
         }
     }
 
@@ -62,16 +69,22 @@ impl Workflow {
 
     pub async fn accesses(&self, who: &Who, of: AccessOf) -> ApiResult<AccessList> {
         self.require_person(&who.session)?;
-        if of == AccessOf::All && !self.may_see_all(&who.session) {
+        let (control, now_ms) = (self.node.control(), self.node.world.clock.wall_ms());
+        let sees_all = self.may_see_all(&who.session);
+        if of == AccessOf::All
+            && !sees_all
+            && !control.approvers(who.session.tenant(), Some(now_ms)).contains(&who.session.user())
+        {
             self.node.permit(who, Action::AuditRead, who.session.tenant(), "access").await?;
         }
-        let (control, now_ms) = (self.node.control(), self.node.world.clock.wall_ms());
         let is_listed = |access: &&Arc<Access>| {
             let is_due = || access.review_due_ms(now_ms).is_some_and(|due_ms| due_ms <= now_ms);
             let is_unused = || access.is_unused(used_ms(&self.node, access), now_ms);
             match of {
                 AccessOf::Mine => access.user == who.session.user(),
-                AccessOf::All => access.stage != Stage::Draft,
+                AccessOf::All => {
+                    access.stage != Stage::Draft && (sees_all || self.is_approver(&control, access, &who.session))
+                }
                 AccessOf::Waiting => self.waits_for(&control, access, &who.session),
                 AccessOf::Review => (is_due() || is_unused()) && self.is_approver(&control, access, &who.session),
             }
@@ -174,19 +187,16 @@ impl Workflow {
         }
         let draft = self.node.draft(who, audit::Action::AccessPerson);
         let draft = described(draft, resource, &serde_json::json!(changes));
-        match self.node.propose_control(&ControlCommand::KeepUser { account, profile, draft }).await {
-            Ok(ControlOutcome::User(id)) => {
-                let control = self.node.control();
-                let account = control.users.get(&id).ok_or(Problem::not_found("user"))?;
-                Ok(self.access_person(&control, account))
-            }
-            Ok(_) => Err(Problem::conflict("the account was changed concurrently: read it again and retry")),
-            Err(failure) => Err(failed_in_control(failure)),
-        }
+        let ControlOutcome::User(id) = self.node.submit(&ControlCommand::KeepUser { account, profile, draft }).await?
+        else {
+            return Err(Problem::conflict("the account was changed concurrently: read it again and retry"));
+        };
+        let control = self.node.control();
+        Ok(self.access_person(&control, control.users.get(&id).ok_or(Problem::not_found("user"))?))
     }
 
     /// Checks that a session is that of a person who may act in the tenant.
-    fn require_person(&self, session: &Session) -> ApiResult<()> {
+    pub(super) fn require_person(&self, session: &Session) -> ApiResult<()> {
         match session.scope(session.tenant()) {
             Ok(_) if owner_of(&self.node.control(), session.account()).is_some() => {
                 Err(Problem::forbidden("access requests do not apply to service accounts"))
@@ -228,7 +238,7 @@ impl Workflow {
         }
         let values = serde_json::json!({"wish": order.wish, "act": order.act, "why": order.why});
         let draft = described(self.node.draft(who, action), String::new(), &values);
-        match self.node.propose_control(&ControlCommand::Access { order, draft }).await.map_err(failed_in_control)? {
+        match self.node.submit(&ControlCommand::Access { order, draft }).await? {
             ControlOutcome::Access(access) => Ok(self.access_view(&self.node.control(), &access, &who.session)),
             ControlOutcome::Invalid(reason) => Err(Problem::conflict(reason)),
             _ => Err(Problem::not_found("access")),
@@ -236,7 +246,7 @@ impl Workflow {
     }
 
     /// Returns whether a session may see all accesses of its tenant.
-    fn may_see_all(&self, session: &Session) -> bool {
+    pub(super) fn may_see_all(&self, session: &Session) -> bool {
         self.is_manager(session) || self.node.capability(session).permits(Action::AuditRead, session.tenant()).is_ok()
     }
 
@@ -282,8 +292,7 @@ impl Workflow {
             why: step.why.clone(),
         };
         let AccessRequest { group, purpose, why, until_ms } = access.wish.clone();
-        let policy = control.access.concept(access.tenant);
-        let roles = self.policy_view(access.tenant).groups.remove(&group).map(|group| group.roles);
+        let policy = control.access.policy_of(access);
         let used_ms = used_ms(&self.node, access);
         AccessView {
             id: access.id,
@@ -294,7 +303,12 @@ impl Workflow {
             why,
             until_ms,
             emergency: access.is_emergency,
-            roles: roles.unwrap_or_default(),
+            roles: control
+                .access
+                .signed_roles(access)
+                .iter()
+                .map(|role| role_view(control, access.tenant, role))
+                .collect(),
             revision: access.revision,
             stage: stage(access, now_ms).into(),
             hash: hex::encode(access.hash(&policy)),
@@ -303,6 +317,7 @@ impl Workflow {
             used_ms,
             unused: access.is_unused(used_ms, now_ms),
             steps: access.steps.iter().map(step).collect(),
+            warnings: warnings(control, access, now_ms),
         }
     }
 
@@ -345,6 +360,31 @@ fn parse_request(wish: AccessWish) -> ApiResult<AccessRequest> {
         return Err(Problem::invalid("why", "a reason is needed"));
     }
     Ok(AccessRequest { group: wish.group, purpose: wish.purpose, why: wish.why, until_ms: wish.until_ms })
+}
+
+/// Returns the reasons why a request waits for nobody, or why a grant gives less than was signed.
+fn warnings(control: &Control, access: &Access, now_ms: u64) -> Vec<String> {
+    let is_enabled = |user: &UserId| control.account(*user).is_some_and(|account| !account.disabled);
+    if access.is_waiting() && !deciders(control, access, now_ms).iter().any(is_enabled) {
+        let missing = match access.stage {
+            Stage::Submitted => "a superior, set with `holdfast access users change --superior`",
+            Stage::Signed => "a CIO, a CTO or a deputy in the access policy",
+            _ => "another owner of the group, or a deputy, in the access policy",
+        };
+        return vec![format!("nobody can take the next step: it needs {missing}")];
+    }
+    let Some(account) = control.users.get(&access.user).filter(|_| access.is_active(now_ms)) else { return Vec::new() };
+    let own =
+        control.roles(account, now_ms).into_iter().filter(|role| role.access.is_some_and(|of| of.id == access.id));
+    let mut warnings: Vec<_> =
+        own.filter_map(|role| Some(format!("{} is withheld: {}", role.name, role.withheld?))).collect();
+    let policy = control.access.concept(access.tenant);
+    if policy.groups.get(&access.wish.group).is_some_and(|group| group.roles != control.access.signed_roles(access)) {
+        warnings.push(
+            "the group has changed: only what was signed and is still in it counts; request it again for more".into(),
+        );
+    }
+    warnings
 }
 
 fn stage(access: &Access, now_ms: u64) -> &'static str {

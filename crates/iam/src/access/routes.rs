@@ -1,14 +1,15 @@
-//! Routes for access: requests, decisions, reviews, and the access policy.
+//! Routes for access: requests, decisions, reviews, the access policy, and strict mode.
 
 use super::Workflow;
 use api::ApiResult;
-use api::extract::{InUser, Json, NoQuery, Path, Query, State};
-use api::openapi::parameters::{AccessDoc, LogKindDoc, UserDoc};
+use api::extract::{InTenant, InUser, Json, NoQuery, Path, Query, State};
+use api::openapi::parameters::{AccessDoc, LogKindDoc, ProposalDoc, TenantDoc, UserDoc};
 use api::problem::Problem;
 use api::response::{check_reason_size, json};
 use api::types::{
     AccessAct, AccessList, AccessOf, AccessPeople, AccessPerson, AccessPersonChanges, AccessView, AccessWish,
-    ConceptView, LogKind, LogReview, SignLogReview, Who,
+    ConceptView, LogKind, LogReview, ProposalDecision, ProposalList, ProposalView, SignLogReview, StrictChanges,
+    StrictView, Who,
 };
 use axum::response::Response;
 use http::StatusCode;
@@ -26,6 +27,9 @@ pub fn router() -> OpenApiRouter<Arc<Workflow>> {
         .routes(routes!(log_review, sign_log_review))
         .routes(routes!(access_people))
         .routes(routes!(change_access_person))
+        .routes(routes!(proposals))
+        .routes(routes!(proposal, decide_proposal))
+        .routes(routes!(strict_mode, change_strict_mode))
 }
 
 /// The parameters of a list of accesses.
@@ -181,4 +185,57 @@ async fn change_access_person(
         return Err(Problem::invalid("body", "nothing to change"));
     }
     json(StatusCode::OK, &topic.change_access_person(&who, &login, request.value).await?)
+}
+
+/// List proposals, newest first
+///
+/// In strict mode, a request that needs a second person is refused with `approval-required`, and opens a proposal.
+#[utoipa::path(get, path = "/v1/access/proposals", tag = "access", responses((status = 200, body = ProposalList)))]
+async fn proposals(topic: State<Workflow>, who: Who, _: NoQuery) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.proposals(&who).await?)
+}
+
+/// Get a proposal
+#[utoipa::path(get, path = "/v1/access/proposals/{number}", tag = "access", params(ProposalDoc),
+    responses((status = 200, body = ProposalView)))]
+async fn proposal(topic: State<Workflow>, who: Who, Path(id): Path<u64>, _: NoQuery) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.proposal(&who, id).await?)
+}
+
+/// Approve or refuse a proposal
+///
+/// After the approval, its author repeats the request, which then succeeds once.
+#[utoipa::path(post, path = "/v1/access/proposals/{number}", tag = "access", request_body = ProposalDecision,
+    params(ProposalDoc), responses((status = 200, body = ProposalView)))]
+async fn decide_proposal(
+    topic: State<Workflow>,
+    who: Who,
+    Path(id): Path<u64>,
+    _: NoQuery,
+    request: Json<ProposalDecision>,
+) -> ApiResult<Response> {
+    check_reason_size(request.value.why.as_ref())?;
+    json(StatusCode::OK, &topic.decide_proposal(&who, id, request.value).await?)
+}
+
+/// Get the strict mode of a tenant, and what it refuses or would refuse
+///
+/// The tenant `platform` stands for the whole cluster.
+#[utoipa::path(get, path = "/v1/tenants/{tenant}/strict", tag = "access", params(TenantDoc),
+    responses((status = 200, body = StrictView)))]
+async fn strict_mode(topic: State<Workflow>, who: Who, InTenant(tenant): InTenant, _: NoQuery) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.strict_mode(&who, &tenant).await?)
+}
+
+/// Turn strict mode on or off, or delegate a right to the platform
+#[utoipa::path(patch, path = "/v1/tenants/{tenant}/strict", tag = "access", request_body = StrictChanges,
+    params(TenantDoc), responses((status = 200, body = StrictView)))]
+async fn change_strict_mode(
+    topic: State<Workflow>,
+    who: Who,
+    InTenant(tenant): InTenant,
+    _: NoQuery,
+    request: Json<StrictChanges>,
+) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.change_strict_mode(&who, &tenant, request.value).await?)
 }

@@ -4,7 +4,7 @@
 //! stores at most one time a day for each, which replicates to all regions.
 
 use api::ApiResult;
-use identity::access::{Access, GroupRole};
+use identity::access::Access;
 use identity::{Account, Subject};
 use machine::command::Condition;
 use machine::control::{Control, platform};
@@ -45,7 +45,7 @@ async fn store(node: &Node, used: Use) -> ApiResult<()> {
     let (control, now_ms) = (node.control(), node.now_ms());
     let needs_update = |access: &Access| {
         let is_stale = || used_ms(node, access).is_none_or(|at_ms| at_ms + PRECISION_MS <= now_ms);
-        access.is_active(now_ms) && is_stale() && permits(&control, access, used)
+        access.is_active(now_ms) && is_stale() && permits(&control, access, used, now_ms)
     };
     let accesses: Vec<Arc<Access>> = control.access.of(used.0).filter(|access| needs_update(access)).cloned().collect();
     for access in accesses {
@@ -57,14 +57,12 @@ async fn store(node: &Node, used: Use) -> ApiResult<()> {
 }
 
 /// Returns whether the roles of this access alone permit a use, assuming a session with a second factor.
-fn permits(control: &Control, access: &Access, (user, action, resource): Use) -> bool {
-    let concept = control.access.concept(access.tenant);
-    concept.groups.get(&access.wish.group).zip(control.account(user)).is_some_and(|(group, account)| {
-        let alone = Account {
-            grants: group.roles.iter().map(GroupRole::narrowed).collect(),
-            must_change: false,
-            ..Account::clone(account)
-        };
+fn permits(control: &Control, access: &Access, (user, action, resource): Use, now_ms: u64) -> bool {
+    control.account(user).is_some_and(|account| {
+        let roles = control.roles(account, now_ms).into_iter();
+        let own = roles.filter(|role| role.withheld.is_none() && role.access.is_some_and(|of| of.id == access.id));
+        let alone =
+            Account { grants: own.map(|role| role.grant).collect(), must_change: false, ..Account::clone(account) };
         POLICY.decide(Subject::new(&alone, true), action, resource).is_ok()
     })
 }

@@ -12,7 +12,7 @@ use identity::{Account, Action, Profile};
 use machine::control::{Control, ControlCommand, ControlOutcome};
 use model::{TenantId, UserId};
 use replica::audit_log::record::described;
-use replica::problems::{RETRY_AFTER, failed_in_control, internal};
+use replica::problems::{RETRY_AFTER, internal};
 use serde_json::{Value, json};
 use std::sync::Arc;
 
@@ -44,6 +44,7 @@ impl Accounts {
             password: PasswordHash::none(),
             totp: None,
             totp_last: None,
+            is_factor_required: false,
             must_change: false,
             disabled: user.is_active() == Some(false),
             epoch: 1,
@@ -113,7 +114,7 @@ impl Accounts {
     ) -> ApiResult<()> {
         let draft = described(self.node.draft(who, action), format!("users/{}", account.login), values);
         let command = ControlCommand::KeepUser { account, profile, draft };
-        match self.node.propose_control(&command).await.map_err(failed_in_control)? {
+        match self.node.submit(&command).await? {
             ControlOutcome::User(_) => Ok(()),
             ControlOutcome::Invalid(reason) => Err(Problem::conflict(reason)),
             // Another change came first. A directory would take a conflict for final, and the leaver would stay.

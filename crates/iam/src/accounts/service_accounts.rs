@@ -4,7 +4,7 @@
 //! tenant is checked as `ABSENT`, and a missing account as the platform's, so that a refusal does not reveal them.
 
 use super::Accounts;
-use crate::view::{parse_grants, user_view};
+use crate::view::{check_separation, parse_grants, user_view};
 use api::ApiResult;
 use api::problem::Problem;
 use api::types::{Grant as GrantView, NewProgram, NewSecret, ProgramChanges, ProgramList, ProgramView, UserView, Who};
@@ -17,7 +17,7 @@ use model::{TenantId, UserId};
 use replica::audit_log::record::described;
 use replica::auth::authorize::ABSENT;
 use replica::auth::session::owner_of;
-use replica::problems::{failed_in_control, starting};
+use replica::problems::starting;
 use std::sync::Arc;
 
 impl Accounts {
@@ -50,10 +50,12 @@ impl Accounts {
             password: PasswordHash::none(),
             totp: None,
             totp_last: None,
+            is_factor_required: false,
             must_change: false,
             disabled: false,
             epoch: 1,
         };
+        check_separation(&self.node, &account)?;
         let values = serde_json::json!({"owner": owner, "tenant": request.tenant, "grants": request.grants,
             "expires_ms": program.expires_ms, "networks": request.networks});
         let draft = described(self.node.draft(who, audit::Action::ProgramCreate), resource, &values);
@@ -62,11 +64,13 @@ impl Accounts {
         self.secret_view(&request.name, secret)
     }
 
-    /// Lists the service accounts that the session may manage.
+    /// Lists the service accounts that the session owns, or may manage or audit.
     pub async fn service_accounts(&self, who: &Who) -> ApiResult<ProgramList> {
         let (control, capability) = (self.node.control(), self.node.capability(&who.session));
         let is_visible = |account: &&Arc<Account>| {
-            capability.permits(Action::UserManage, account.tenant).is_ok()
+            [Action::UserManage, Action::AuditRead]
+                .iter()
+                .any(|action| capability.permits(*action, account.tenant).is_ok())
                 || owner_of(&control, account) == Some(who.session.user())
         };
         let mut programs: Vec<_> = control
@@ -104,9 +108,13 @@ impl Accounts {
         if let Some(named) = &changes.networks {
             program.networks = networks(named)?;
         }
+        if changes.reviewed {
+            profile.reviewed_ms = Some(self.node.world.clock.wall_ms());
+        }
         let mut account = Account::clone(known);
         if let Some(grants) = &changes.grants {
             account.grants = self.service_account_grants(tenant, grants)?;
+            check_separation(&self.node, &account)?;
         }
         account.disabled = changes.disabled.unwrap_or(account.disabled);
         // The epoch is the account's version. Changes of the profile alone leave it as it is.
@@ -126,9 +134,21 @@ impl Accounts {
         let is_own = found.is_some_and(|account| {
             account.id == who.session.user() || owner_of(&control, account) == Some(who.session.user())
         });
-        if !is_own || who.session.account().must_change {
+        if !is_own || who.session.scope(who.session.tenant()).is_err() {
             let tenant = found.map_or(TenantId::PLATFORM, |account| account.tenant);
             self.node.permit(who, Action::UserManage, tenant, &resource).await?;
+        }
+        // Otherwise a leaver who kept the secret could renew it for as long as the service account exists.
+        if found
+            .is_some_and(|account| account.id == who.session.user() && control.is_exposed(account.id, who.session.id()))
+        {
+            let why = "a former owner may know this secret: the service account's new owner has to fetch the next one";
+            return Err(self.node.deny(who, resource, why, Problem::forbidden(why)).await);
+        }
+        if found.is_some_and(|account| control.is_orphaned(account.id)) {
+            return Err(Problem::conflict(
+                "the service account's owner is disabled or has left: change the owner first",
+            ));
         }
         let draft = AuditDraft { resource: Some(resource), ..self.node.draft(who, audit::Action::ProgramSecret) };
         self.next_secret(name, draft).await
@@ -155,10 +175,9 @@ impl Accounts {
     }
 
     async fn store_service_account(&self, account: Account, profile: Profile, draft: AuditDraft) -> ApiResult<()> {
-        match self.node.propose_control(&ControlCommand::KeepUser { account, profile, draft }).await {
-            Ok(ControlOutcome::User(_)) => Ok(()),
-            Ok(_) => Err(Problem::conflict("the service account was changed concurrently: read it again and retry")),
-            Err(failure) => Err(failed_in_control(failure)),
+        match self.node.submit(&ControlCommand::KeepUser { account, profile, draft }).await? {
+            ControlOutcome::User(_) => Ok(()),
+            _ => Err(Problem::conflict("the service account was changed concurrently: read it again and retry")),
         }
     }
 
@@ -204,7 +223,7 @@ impl Accounts {
     fn service_account_view(&self, control: &Control, account: &Account) -> Option<ProgramView> {
         let profile = control.profile(account.id);
         let program = profile.program.as_ref()?;
-        let UserView { login, tenant, grants, disabled, .. } = user_view(&self.node, account);
+        let UserView { login, tenant, grants, disabled, withheld, .. } = user_view(&self.node, account);
         let owner = control.users.get(&program.owner);
         Some(ProgramView {
             name: login,
@@ -216,6 +235,12 @@ impl Accounts {
             secret_expires_ms: program.secrets.first().map_or(0, |secret| secret.expires_ms),
             networks: program.networks.iter().map(ToString::to_string).collect(),
             disabled,
+            needs_new_secret: program
+                .secrets
+                .first()
+                .is_some_and(|secret| control.is_exposed(account.id, secret.session())),
+            review_due_ms: (!disabled).then(|| profile.review_due_ms()),
+            withheld,
         })
     }
 }

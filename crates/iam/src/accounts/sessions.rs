@@ -4,7 +4,7 @@
 
 use super::Accounts;
 use super::credentials::NewPassword;
-use crate::view::user_view;
+use crate::view::{held_roles, user_view};
 use api::ApiResult;
 use api::problem::{Problem, Unauthenticated};
 use api::types::{
@@ -120,6 +120,9 @@ impl Accounts {
             must_change_password: who.session.account().must_change,
             access_waiting: self.workflow.waiting_for(&who.session),
             permissions: self.node.permissions(&who.session),
+            roles: held_roles(&self.node, who.session.user()),
+            proposals_waiting: self.workflow.proposals_waiting_for(&who.session),
+            needs_second_factor: who.session.account().needs_second_factor() && !who.session.second_factor(),
         })
     }
 

@@ -5,7 +5,7 @@
 
 use super::Accounts;
 use super::credentials::NewPassword;
-use crate::view::{parse_grants, user_view};
+use crate::view::{check_separation, parse_grants, user_view};
 use api::ApiResult;
 use api::problem::Problem;
 use api::types::{CreatedUser, NewUser, UserChanges, UserList, Who};
@@ -21,7 +21,6 @@ use model::{TenantId, UserId};
 use replica::audit_log::record::described;
 use replica::auth::authorize::ABSENT;
 use replica::auth::session::owner_of;
-use replica::problems::failed_in_control;
 use std::sync::Arc;
 
 /// The size limit of the name of a change request (a ticket such as `CHG-1042`), in bytes.
@@ -57,7 +56,7 @@ impl Accounts {
             "password": changes.password.as_ref().map(|_| "replaced"), "new_second_factor": changes.new_second_factor,
             "email": changes.email, "sso_name": changes.sso_name});
         let resource = match &changes.change {
-            Some(change) => format!("changes/{}/{resource}", crate::accounts::users::change_name(change)?),
+            Some(change) => format!("changes/{}/{resource}", change_name(change)?),
             None => resource,
         };
         let draft = described(self.node.draft(who, action), resource, &values);
@@ -81,7 +80,7 @@ impl Accounts {
     }
 
     async fn propose_user(&self, command: &ControlCommand) -> ApiResult<()> {
-        match self.node.propose_control(command).await.map_err(failed_in_control)? {
+        match self.node.submit(command).await? {
             ControlOutcome::User(_) => Ok(()),
             ControlOutcome::Invalid(reason) => Err(Problem::conflict(reason)),
             _ => Err(Problem::conflict("the account was changed concurrently: read it again and retry")),
@@ -103,6 +102,7 @@ impl Accounts {
         account.disabled = changes.disabled.unwrap_or(account.disabled);
         if let Some(grants) = &changes.grants {
             account.grants = parse_grants(&self.node, known.tenant, grants)?;
+            check_separation(&self.node, &account)?;
         }
         if let Some(password) = changes.password.clone() {
             account.password = self.hash_password(NewPassword::given(password, known.login.as_str())).await?;
@@ -158,6 +158,7 @@ impl Accounts {
             password,
             totp,
             totp_last: None,
+            is_factor_required: false,
             must_change: true,
             disabled: false,
             epoch: 1,
@@ -166,6 +167,7 @@ impl Accounts {
             let at = if error == AccountError::Person { "person" } else { "grants" };
             Problem::invalid(at, error.to_string())
         })?;
+        check_separation(&self.node, &account)?;
         let draft = described(self.node.draft(who, audit::Action::UserCreate), resource, &values);
         self.node.command(&ControlCommand::CreateUser { account: account.clone(), draft }, "user").await?;
         Ok(CreatedUser { user: user_view(&self.node, &account), totp_uri })
@@ -206,7 +208,7 @@ fn check(login: &str, changes: &UserChanges) -> ApiResult<()> {
         ));
     }
     if let Some(change) = &changes.change {
-        crate::accounts::users::change_name(change)?;
+        change_name(change)?;
     }
     let broken = changes.password.as_ref().and_then(|password| password::check_policy(password, login).err());
     match broken.into_iter().flatten().next() {

@@ -6,9 +6,10 @@
 //! The normal path is `Submitted`, `Signed` by the superior, `Approved` by an office (CIO or CTO), `Granted` by the
 //! group's owner. A request is open until it is granted or ends; an access is over once it has expired or is revoked.
 
-use super::{Access, AccessPolicy, AccessRequest, Act, Context, Group, Office, Refused, Stage, Step};
+use super::{Access, AccessPolicy, AccessRequest, Act, Context, Group, GroupRole, Office, Refused, Stage, Step};
 use model::UserId;
 use model::duration::{DAY_MS, HOUR_MS};
+use std::collections::BTreeSet;
 
 impl Context<'_> {
     /// Returns whether the acting person is `of`, or a deputy of `of`.
@@ -61,22 +62,23 @@ impl Access {
         self.steps.push(Step { act: name.into(), by: Some(by), position, at_ms: now_ms, hash, why });
         // An automatic group needs no approvals: the system grants an eligible request as soon as it is submitted.
         let is_automatic = concept.groups.get(&self.wish.group).is_some_and(|group| group.is_automatic);
-        if is_automatic && self.stage == Stage::Submitted && self.check_eligible(&context).is_ok() {
+        if is_automatic && !context.is_strict && self.stage == Stage::Submitted && self.check_eligible(&context).is_ok()
+        {
             self.stage = Stage::Granted(now_ms);
             self.steps.push(Step { act: "grant".into(), by: None, position: None, at_ms: now_ms, hash, why: None });
         }
         Ok(())
     }
 
-    /// Ends the access or the request of a person who has left. Returns the act, unless it had ended before.
-    pub fn end(&mut self, concept: &AccessPolicy, now_ms: u64) -> Option<Act> {
+    /// Ends the access or the request, because its person or its group is gone. Returns the act, unless it had ended before.
+    pub fn end(&mut self, concept: &AccessPolicy, why: &str, now_ms: u64) -> Option<Act> {
         let act;
         (self.stage, act) = match self.stage {
             Stage::Granted(_) | Stage::Suspended(_) if !self.is_over(now_ms) => (Stage::Revoked(now_ms), Act::Revoke),
             _ if self.is_open() => (Stage::Withdrawn, Act::Refuse),
             _ => return None,
         };
-        let (hash, why) = (self.hash(concept), Some("the person has left".to_owned()));
+        let (hash, why) = (self.hash(concept), Some(why.to_owned()));
         self.steps.push(Step { act: act.name().into(), by: None, position: None, at_ms: now_ms, hash, why });
         Some(act)
     }
@@ -97,8 +99,7 @@ impl Access {
                 format!("must be in the future, and at most {} days from now", group.days_max),
             ));
         }
-        let mut held = context.held.clone();
-        held.extend(group.roles.iter().map(|role| role.name.as_str()));
+        let held: Vec<_> = context.held.iter().copied().chain(group.roles.iter().map(GroupRole::named)).collect();
         if let Some((one, other)) = context.concept.conflicting_roles(&held) {
             return Err(refuse("group", format!("separation of duties: nobody may be {one} and {other}")));
         }
@@ -262,11 +263,30 @@ impl Access {
         Ok(Some(position))
     }
 
-    /// Checks that the group's roles have not changed since the approvals. If they have, the request must be edited.
+    /// Returns the approvals since the last edit, newest first.
+    fn approvals(&self) -> impl Iterator<Item = &Step> {
+        self.steps.iter().rev().take_while(|step| step.act == Act::Approve.name())
+    }
+
+    /// Returns whether strict mode bars the acting person, who has given an approval already.
+    fn has_had_turn(&self, context: &Context<'_>) -> bool {
+        context.is_strict && self.approvals().any(|step| step.by == Some(context.by))
+    }
+
+    /// Checks that the approvals so far allow the next one: the group's roles have not changed since, and in strict
+    /// mode each is by another person.
     fn must_be_as_approved(&self, context: &Context<'_>) -> Result<(), Refused> {
         let hash = self.hash(context.concept);
-        let mut since_edit = self.steps.iter().rev().take_while(|step| step.act == "approve");
-        if since_edit.all(|step| step.hash == hash) {
+        if self.has_had_turn(context) {
+            return Err(Refused::NotYours("in strict mode nobody gives two approvals: a deputy can give this one"));
+        }
+        let people: BTreeSet<_> = self.approvals().map(|step| step.by).collect();
+        if context.is_strict && people.len() < self.approvals().count() {
+            return Err(Refused::Stage(
+                "one person gave two approvals before strict mode: the request has to be edited",
+            ));
+        }
+        if self.approvals().all(|step| step.hash == hash) {
             return Ok(());
         }
         Err(Refused::Stage("the group has other roles than those that were approved: the request has to be edited"))
@@ -296,6 +316,7 @@ impl Access {
     /// Returns whether the acting person is the next approver.
     pub fn waits_for(&self, context: &Context<'_>) -> bool {
         context.by != self.user
+            && !self.has_had_turn(context)
             && match self.stage {
                 Stage::Submitted => context.acts_for(context.superior),
                 Stage::Signed => context.office().is_some(),

@@ -1,6 +1,6 @@
 //! The access policy of a tenant: its groups and custom roles, separation of duties, and the approvers.
 
-use crate::role::{Action, Grant};
+use crate::role::{Action, Grant, Role};
 use model::UserId;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,12 +21,15 @@ pub struct AccessPolicy {
     pub offices: BTreeMap<Office, Vec<Term>>,
     /// Those who act for others.
     pub deputies: Vec<Deputy>,
-    /// The attestations that everybody needs, such as `identity` and `nda`. Access is suspended while one is missing.
+    /// The attestations that everybody needs, such as `identity` and `nda`. Roles are withheld while one is missing.
     pub needs: BTreeSet<String>,
 }
 
 /// A separation of duties: roles that nobody may hold together, by name.
 pub type Separation = BTreeSet<String>;
+
+/// A role by its name, which may be that of a custom role, with the built-in role that it is a part of.
+pub type NamedRole<'a> = (&'a str, Role);
 
 /// An office that approves requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -108,6 +111,10 @@ impl Term {
 }
 
 impl GroupRole {
+    pub fn named(&self) -> NamedRole<'_> {
+        (&self.name, self.grant.role)
+    }
+
     /// Returns the grant with the actions of the custom role.
     pub fn narrowed(&self) -> Grant {
         Grant { actions: self.actions.clone(), ..self.grant.clone() }
@@ -121,18 +128,39 @@ impl AccessPolicy {
         by == of || self.deputies.iter().any(is_deputy)
     }
 
+    /// Returns the people whom the policy names as owners, holders of offices or deputies, at a time or else at any.
+    pub fn approvers(&self, now_ms: Option<u64>) -> impl Iterator<Item = UserId> {
+        let terms = self.offices.values().flatten().chain(self.deputies.iter().map(|deputy| &deputy.term));
+        let holders = terms.filter(move |term| now_ms.is_none_or(|now_ms| term.covers(now_ms))).map(|term| term.holder);
+        self.groups.values().map(|group| group.owner).chain(holders)
+    }
+
+    /// Returns two roles that violate a separation of duties.
+    pub fn conflicting_roles<'a>(&self, held: &[NamedRole<'a>]) -> Option<(&'a str, &'a str)> {
+        self.apart.iter().find_map(|apart| {
+            let mut members = held.iter().filter_map(|role| Some((role.0, self.member_of(apart, *role)?)));
+            let (one, member) = members.next()?;
+            members.find(|(_, other)| *other != member).map(|(other, _)| (one, other))
+        })
+    }
+
+    /// Returns the member of a separation that a role counts as: itself, else the role that it is a part of, else a
+    /// role that is a part of it. So neither a custom role nor a wider one gets around the separation.
+    fn member_of<'a>(&self, apart: &'a Separation, (name, role): NamedRole<'_>) -> Option<&'a String> {
+        let is_part = |member: &&String| match Role::parse(member) {
+            Some(other) => role.includes(other),
+            None => {
+                let mut all = self.groups.values().flat_map(|group| &group.roles);
+                name == role.name() && all.any(|custom| custom.name == **member && role.includes(custom.grant.role))
+            }
+        };
+        apart.get(name).or_else(|| apart.get(role.name())).or_else(|| apart.iter().find(is_part))
+    }
+
     /// Returns the office that somebody holds at a time, or acts for.
     pub fn office_of(&self, by: UserId, now_ms: u64) -> Option<Office> {
         let holds =
             |terms: &[Term]| terms.iter().any(|term| term.covers(now_ms) && self.acts_for(by, term.holder, now_ms));
         self.offices.iter().find(|(_, terms)| holds(terms)).map(|(office, _)| *office)
-    }
-
-    /// Returns two roles of `held` that violate a separation of duties.
-    pub fn conflicting_roles(&self, held: &BTreeSet<&str>) -> Option<(String, String)> {
-        self.apart.iter().find_map(|apart| {
-            let mut both = apart.iter().filter(|name| held.contains(name.as_str()));
-            Some((both.next()?.clone(), both.next()?.clone()))
-        })
     }
 }

@@ -1,6 +1,6 @@
 //! The state of an access request, the acts that change it, and queries on it. `decide` has the transitions.
 
-use super::policy::AccessPolicy;
+use super::policy::{AccessPolicy, NamedRole};
 use keyring::mac::sha256;
 use model::{TenantId, UserId};
 use serde::{Deserialize, Serialize};
@@ -114,8 +114,10 @@ pub struct Context<'a> {
     pub superior: Option<UserId>,
     /// The attestations of that person that are valid now.
     pub attested: &'a BTreeSet<&'a str>,
-    /// The names of the roles that the person holds now.
-    pub held: &'a BTreeSet<&'a str>,
+    /// The roles that the person holds now.
+    pub held: &'a [NamedRole<'a>],
+    /// Whether the tenant is in strict mode: nothing is granted automatically, and nobody gives two approvals.
+    pub is_strict: bool,
     /// The person who acts.
     pub by: UserId,
     /// Whether that person manages the accounts of the tenant.
@@ -187,6 +189,16 @@ impl Access {
         let roles = concept.groups.get(&self.wish.group).map(|group| &group.roles);
         let signed = (self.id, self.tenant, self.user, &self.wish, self.revision, self.is_emergency, roles);
         sha256(&model::codec::encode(&signed))
+    }
+
+    /// Returns whether the system granted it, without any approver.
+    pub fn is_automatic(&self) -> bool {
+        self.steps.iter().any(|step| step.by.is_none() && step.act == Act::Grant.name())
+    }
+
+    /// Returns whether it was granted, whether or not it has ended since.
+    pub const fn was_granted(&self) -> bool {
+        matches!(self.stage, Stage::Granted(_) | Stage::Suspended(_) | Stage::Revoked(_))
     }
 
     /// Returns whether somebody has to decide about the request.

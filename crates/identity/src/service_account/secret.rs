@@ -4,10 +4,10 @@ use crate::Login;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use keyring::mac::sha256;
-use model::UserId;
 use model::duration::DAY_MS;
 use model::entropy::Entropy;
 use model::network::Network;
+use model::{SessionId, UserId};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -48,7 +48,21 @@ impl fmt::Debug for ServiceAccountSecret {
     }
 }
 
+impl ServiceAccountSecret {
+    /// Returns the id under which the audit log has the requests that carry this secret.
+    pub fn session(&self) -> SessionId {
+        let mut id = [0; 16];
+        id.copy_from_slice(&sha256(&self.hash)[..16]);
+        SessionId::new(id)
+    }
+}
+
 impl ServiceAccount {
+    /// Returns whether its secrets work from some networks only.
+    pub fn is_bound(&self) -> bool {
+        !self.networks.is_empty() && self.networks.iter().all(|network| network.parts().1 > 0)
+    }
+
     /// Generates a secret. The previous one stays valid for [`OVERLAP_MS`], and earlier ones end. Returns the token,
     /// which is shown once and contains the service account's name.
     pub fn rotate(&mut self, name: &Login, now_ms: u64, entropy: &dyn Entropy) -> String {

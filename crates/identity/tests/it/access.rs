@@ -51,13 +51,14 @@ fn concept() -> AccessPolicy {
 struct Desk {
     concept: AccessPolicy,
     attested: BTreeSet<&'static str>,
-    held: BTreeSet<&'static str>,
+    held: Vec<(&'static str, Role)>,
+    is_strict: bool,
     now_ms: u64,
 }
 
 impl Desk {
     fn new() -> Self {
-        Self { concept: concept(), attested: ["identity"].into(), held: BTreeSet::new(), now_ms: NOW_MS }
+        Self { concept: concept(), attested: ["identity"].into(), held: Vec::new(), is_strict: false, now_ms: NOW_MS }
     }
 
     fn act(&self, access: &mut Access, by: UserId, act: Act) -> Result<(), Refused> {
@@ -67,6 +68,7 @@ impl Desk {
             superior: Some(SUPERIOR),
             attested: &self.attested,
             held: &self.held,
+            is_strict: self.is_strict,
             by,
             is_manager: false,
             now_ms: self.now_ms,
@@ -132,6 +134,7 @@ fn an_edit_voids_approvals_and_so_does_a_change_of_the_group() {
         superior: Some(SUPERIOR),
         attested: &desk.attested,
         held: &desk.held,
+        is_strict: false,
         by: SUPERIOR,
         is_manager: false,
         now_ms: NOW_MS,
@@ -160,7 +163,7 @@ fn the_concept_limits_what_can_be_asked_for() {
     assert_eq!(refusal(&desk, AccessRequest { purpose: "fun".into(), ..wish("readers") }), "purpose");
     assert_eq!(refusal(&desk, AccessRequest { until_ms: NOW_MS, ..wish("readers") }), "until_ms");
     assert_eq!(refusal(&desk, AccessRequest { until_ms: NOW_MS + 91 * DAY_MS, ..wish("readers") }), "until_ms");
-    desk.held = ["agent"].into();
+    desk.held = vec![("agent", Role::Agent)];
     assert_eq!(refusal(&desk, wish("auditors")), "group", "nobody judges their own work");
 }
 

@@ -41,6 +41,7 @@ fn account(tenant: u64, grants: Vec<Grant>) -> Account {
         password: PasswordHash::new("Tr4velling-Lamp", Cost::Cheap, &Seed(1)),
         totp: None,
         totp_last: None,
+        is_factor_required: false,
         must_change: false,
         disabled: false,
         epoch: 3,

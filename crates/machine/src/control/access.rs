@@ -10,16 +10,15 @@ use super::state::Control;
 use crate::draft::AuditDraft;
 use crate::keys;
 use crate::view::View;
-use identity::access::{Access, AccessPolicy, AccessRequest, Act, Context, LogKind, Refused};
-use identity::{Account, Grant};
+use identity::Grant;
+use identity::access::{Access, AccessPolicy, AccessRequest, Act, Context, Group, GroupRole, LogKind, Refused};
+use identity::rights::Held;
 use model::codec::encode;
 use model::{RegionId, TenantId, UserId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// The highest number of grants that an account can have with all its groups.
-const GRANTS_MAX: usize = 64;
 /// The highest number of requests of one person that are not decided.
 pub const WAITING_MAX: usize = 16;
 
@@ -46,6 +45,31 @@ impl AccessBook {
     pub fn concept(&self, tenant: TenantId) -> Arc<AccessPolicy> {
         self.concepts.get(&tenant).cloned().unwrap_or_default()
     }
+    /// Returns the roles that the approvers of an access signed, or have to sign.
+    pub fn signed_roles(&self, access: &Access) -> &[GroupRole] {
+        let current =
+            || self.concepts.get(&access.tenant)?.groups.get(&access.wish.group).map(|group| &group.roles[..]);
+        self.signed.get(&access.id).map(|roles| &roles[..]).or_else(current).unwrap_or_default()
+    }
+
+    /// Returns the access policy for decisions about an access: its group has the roles that were signed.
+    pub fn policy_of(&self, access: &Access) -> Arc<AccessPolicy> {
+        let mut policy = self.concept(access.tenant);
+        if let Some(roles) = self.signed.get(&access.id) {
+            let removed = || Group {
+                owner: access.user,
+                roles: Vec::new(),
+                purposes: BTreeSet::new(),
+                days_max: 0,
+                is_automatic: false,
+                emergency_hours: 0,
+            };
+            let group = Arc::make_mut(&mut policy).groups.entry(access.wish.group.clone()).or_insert_with(removed);
+            group.roles.clone_from(roles);
+        }
+        policy
+    }
+
     /// Returns the end of the last review of a log, or the time from which on it has to be reviewed.
     pub fn reviewed_until(&self, tenant: TenantId, kind: LogKind, region: RegionId) -> u64 {
         self.reviewed.get(&(tenant, kind, region)).copied().unwrap_or_else(|| self.concept(tenant).since_ms)
@@ -61,14 +85,6 @@ impl AccessBook {
 }
 
 impl Control {
-    /// Returns the names of the roles that a person holds at a time.
-    fn held_roles<'a>(&'a self, account: &'a Account, concept: &'a AccessPolicy, now_ms: u64) -> BTreeSet<&'a str> {
-        let active = self.access.of(account.id).filter(|access| access.is_active(now_ms));
-        let groups = active.filter_map(|access| concept.groups.get(&access.wish.group));
-        let named = groups.flat_map(|group| group.roles.iter().map(|role| role.name.as_str()));
-        named.chain(account.grants.iter().map(|grant| grant.role.name())).collect()
-    }
-
     /// Calls `work` with the context of a decision about an access. Returns `None` if its user does not exist.
     pub fn with_decision_context<T>(
         &self,
@@ -77,13 +93,22 @@ impl Control {
         now_ms: u64,
         work: impl FnOnce(Context<'_>) -> T,
     ) -> Option<T> {
-        let concept = self.access.concept(access.tenant);
+        let concept = self.access.policy_of(access);
         let account = self.users.get(&access.user)?;
         let profile = self.profile(access.user);
         let attested = profile.attested_at(now_ms);
-        let held = self.held_roles(account, &concept, now_ms);
-        let superior = profile.superior;
-        let context = Context { concept: &concept, superior, attested: &attested, held: &held, by, is_manager, now_ms };
+        let held: Vec<_> = self.roles(account, now_ms).iter().filter(|role| role.is_given()).map(Held::named).collect();
+        let (superior, is_strict) = (profile.superior, self.is_strict(access.tenant));
+        let context = Context {
+            concept: &concept,
+            superior,
+            attested: &attested,
+            held: &held,
+            is_strict,
+            by,
+            is_manager,
+            now_ms,
+        };
         Some(work(context))
     }
 
@@ -117,30 +142,6 @@ impl Control {
         }
         Ok(changed)
     }
-
-    /// Returns the account with the grants of its groups at a time. Every loss of an access increases the epoch, so
-    /// that sessions from before it end. Groups grant nothing while a required attestation is missing.
-    pub(super) fn with_groups(&self, account: &Arc<Account>, now_ms: u64) -> Arc<Account> {
-        let mut of_user = self.access.of(account.id).peekable();
-        if of_user.peek().is_none() {
-            return Arc::clone(account);
-        }
-        let mut effective = Account::clone(account);
-        let (concept, profile) = (self.access.concept(account.tenant), self.profile(account.id));
-        let attested = profile.attested_at(now_ms);
-        // `needs` are the attestations, such as a signed NDA, that the policy demands of everybody.
-        let is_suspended = concept.needs.iter().any(|name| !attested.contains(name.as_str()));
-        for access in of_user {
-            effective.epoch += access.losses(now_ms);
-            let group = concept.groups.get(&access.wish.group).filter(|_| access.is_active(now_ms) && !is_suspended);
-            let grants =
-                group.into_iter().flat_map(|group| group.roles.iter().map(identity::access::GroupRole::narrowed));
-            let new: Vec<Grant> = grants.filter(|grant| !effective.grants.contains(grant)).collect();
-            effective.grants.extend(new);
-        }
-        effective.grants.truncate(GRANTS_MAX);
-        Arc::new(effective)
-    }
 }
 
 /// Replaces the access policy of a tenant if nobody has changed it in the meantime.
@@ -161,7 +162,29 @@ pub(super) fn set_concept(
     ControlOutcome::Noted
 }
 
-/// Changes the grants of all groups of a tenant.
+/// Follows a change of the policy from `before`: stores the signed roles of the grants whose group has other roles now,
+/// and ends the accesses whose group is gone. Returns the audit drafts of those.
+pub(super) fn keep_signed(
+    control: &mut Control,
+    view: &mut View,
+    (tenant, before): (TenantId, &AccessPolicy),
+    now_ms: u64,
+    cause: &AuditDraft,
+) -> Vec<AuditDraft> {
+    let after = control.access.concept(tenant);
+    let own: Vec<_> = control.access.accesses.values().filter(|access| access.tenant == tenant).cloned().collect();
+    for access in own.iter().filter(|access| access.was_granted()) {
+        let [old, new] =
+            [before, &*after].map(|policy| policy.groups.get(&access.wish.group).map(|group| &group.roles));
+        if let Some(roles) = old.filter(|_| old != new && !control.access.signed.contains_key(&access.id)) {
+            put_signed(control, view, access.id, roles.clone());
+        }
+    }
+    let homeless = own.into_iter().filter(|access| !after.groups.contains_key(&access.wish.group)).collect();
+    end(control, view, homeless, ("the group was removed", now_ms), cause)
+}
+
+/// Changes the grants of all groups of a tenant, and those that were signed.
 pub(super) fn change_grants(control: &mut Control, view: &mut View, tenant: TenantId, change: impl Fn(&mut Grant)) {
     let before = control.access.concept(tenant);
     let mut concept = AccessPolicy { version: before.version + 1, ..AccessPolicy::clone(&before) };
@@ -169,6 +192,23 @@ pub(super) fn change_grants(control: &mut Control, view: &mut View, tenant: Tena
     if concept.groups != before.groups {
         set_concept(control, view, tenant, concept);
     }
+    for (id, signed) in signed_of(control, tenant) {
+        let mut roles = Vec::clone(&signed);
+        roles.iter_mut().for_each(|role| change(&mut role.grant));
+        if roles != *signed {
+            put_signed(control, view, id, roles);
+        }
+    }
+}
+
+fn signed_of(control: &Control, tenant: TenantId) -> Vec<(u64, Arc<Vec<GroupRole>>)> {
+    let is_own = |id: &u64| control.access.accesses.get(id).is_some_and(|access| access.tenant == tenant);
+    control.access.signed.iter().filter(|(id, _)| is_own(id)).map(|(id, roles)| (*id, Arc::clone(roles))).collect()
+}
+
+fn put_signed(control: &mut Control, view: &mut View, id: u64, roles: Vec<GroupRole>) {
+    view.put(keys::DATA, [b"y".as_slice(), &id.to_be_bytes()].concat(), encode(&(id, &roles)));
+    control.access.signed.insert(id, Arc::new(roles));
 }
 
 /// Blanks a tenant's access requests and its access policy. The ids stay, so that none is used again.
@@ -183,6 +223,9 @@ pub(super) fn clear(control: &mut Control, view: &mut View, tenant: TenantId) {
     for access in own {
         put(control, view, access);
     }
+    for (id, _) in signed_of(control, tenant) {
+        put_signed(control, view, id, Vec::new());
+    }
 }
 
 /// Ends all accesses and requests of a person who has left. Returns their audit drafts.
@@ -193,11 +236,21 @@ pub(super) fn end_all(
     now_ms: u64,
     cause: &AuditDraft,
 ) -> Vec<AuditDraft> {
-    let own: Vec<Access> = control.access.of(user).map(|access| Access::clone(access)).collect();
+    let own = control.access.of(user).cloned().collect();
+    end(control, view, own, ("the person has left", now_ms), cause)
+}
+
+fn end(
+    control: &mut Control,
+    view: &mut View,
+    accesses: Vec<Arc<Access>>,
+    (why, now_ms): (&str, u64),
+    cause: &AuditDraft,
+) -> Vec<AuditDraft> {
     let mut drafts = Vec::new();
-    for mut access in own {
-        let concept = control.access.concept(access.tenant);
-        let Some(act) = access.end(&concept, now_ms) else { continue };
+    for mut access in accesses.into_iter().map(Arc::unwrap_or_clone) {
+        let concept = control.access.policy_of(&access);
+        let Some(act) = access.end(&concept, why, now_ms) else { continue };
         drafts.push(AuditDraft {
             action: if act == Act::Revoke { audit::Action::AccessRevoke } else { audit::Action::AccessRefuse },
             tenant: control.tenants.get(&access.tenant).map(|tenant| tenant.name.clone()),
@@ -246,7 +299,7 @@ pub(super) fn order(
         Err(Some(refused)) => return (ControlOutcome::Invalid(refused.to_string()), Vec::new()),
         Err(None) => return (ControlOutcome::Missing, Vec::new()),
     };
-    let concept = control.access.concept(access.tenant);
+    let concept = control.access.policy_of(&access);
     draft.resource = Some(format!("access/{}", access.id));
     draft.fields = vec![format!("sha256:{}", hex::encode(access.hash(&concept)))];
     let was_active = order.id.and_then(|id| control.access.accesses.get(&id)).is_some_and(|it| it.is_active(now_ms));

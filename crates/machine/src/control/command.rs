@@ -8,8 +8,9 @@ use super::state::{Discarded, Source};
 use super::table::TableChange;
 use crate::draft::AuditDraft;
 use identity::access::{AccessPolicy, LogKind};
+use identity::strict::StrictChange;
 use identity::{Account, Profile, SessionKey};
-use model::{FieldKind, Merge, Quota, RegionId, TableId, TenantId};
+use model::{FieldKind, Merge, Quota, RegionId, TableId, TenantId, UserId};
 use serde::{Deserialize, Serialize};
 
 /// A command to the control plane. New variants go last.
@@ -160,4 +161,8 @@ pub enum ControlCommand {
     },
     /// Swaps the names of two tables. Since feature version 3.
     SwapTables { tenant: TenantId, tables: [TableId; 2], draft: AuditDraft },
+    /// Changes the strict mode of a tenant, or with the platform's id of the cluster. Since feature version 3.
+    Strict { tenant: TenantId, change: StrictChange, draft: AuditDraft },
+    /// Approves or refuses a proposal. Since feature version 3.
+    Decide { proposal: u64, by: UserId, is_approved: bool, draft: AuditDraft },
 }

@@ -205,6 +205,7 @@ fn clear(control: &mut Control, view: &mut View, owner: &Tenant) {
         user::put(control, view, account);
     }
     access::clear(control, view, owner.id);
+    super::proposal::clear(control, view, owner.id);
 }
 
 pub(super) fn put(control: &mut Control, view: &mut View, id: u64, erasure: Erasure) {

@@ -7,6 +7,7 @@ use crate::keys;
 use crate::view::stored;
 use identity::Profile;
 use identity::access::AccessPolicy;
+use identity::strict::{Proposal, StrictMode};
 use model::cluster::Cluster;
 use model::{RegionId, TableId, TenantId, VersionVector};
 use std::collections::{BTreeMap, BTreeSet};
@@ -57,6 +58,19 @@ impl Control {
                 self.access.reviewed.insert(key, until_ms);
             }
             Some(b'x') => self.access.insert(stored(value)?),
+            Some(b'y') => {
+                let (id, roles) = stored(value)?;
+                self.access.signed.insert(id, Arc::new(roles));
+            }
+            Some(b'h') => {
+                let (user, secrets) = stored(value)?;
+                self.access.exposed.insert(user, secrets);
+            }
+            Some(b'm') => self.strict.extend([stored::<(TenantId, StrictMode)>(value)?]),
+            Some(b'v') => {
+                let proposal: Proposal = stored(value)?;
+                self.proposals.insert(proposal.id, Arc::new(proposal));
+            }
             Some(b'k') => self.keys.push(stored(value)?),
             Some(b'r') => {
                 let (region, incarnation) = stored(value)?;

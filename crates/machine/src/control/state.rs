@@ -3,13 +3,14 @@
 use crate::compat::Edition;
 use crate::keys;
 use crate::view::View;
-use identity::access::{Access, AccessPolicy, LogKind};
+use identity::access::{Access, AccessPolicy, GroupRole, LogKind};
+use identity::strict::{Proposal, StrictMode};
 use identity::{Account, Profile, SessionKey};
 use model::cluster::Region;
 use model::codec::encode;
 use model::{
-    EvolvedFields, Field, FieldId, FieldRule, Index, NodeId, Quota, RegionId, Table, TableId, Tenant, TenantId, UserId,
-    VersionVector,
+    EvolvedFields, Field, FieldId, FieldRule, Index, NodeId, Quota, RegionId, SessionId, Table, TableId, Tenant,
+    TenantId, UserId, VersionVector,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,6 +41,10 @@ pub enum ControlOutcome {
     Access(Box<Access>),
     /// The number of the rotation that has begun.
     Rotation(u64),
+    /// Strict mode forbids the act.
+    Forbidden(String),
+    /// The act needs a second person, who has to approve this proposal.
+    Proposed(Box<Proposal>),
 }
 
 /// A version of the control plane's state, on which decisions about requests are based.
@@ -53,6 +58,10 @@ pub struct Control {
     pub profiles: BTreeMap<UserId, Arc<Profile>>,
     /// Access requests and grants, and the access policies.
     pub access: AccessBook,
+    /// The strict mode of tenants that have or had it.
+    pub strict: BTreeMap<TenantId, StrictMode>,
+    /// Every act that ever waited for a second person, by number.
+    pub proposals: BTreeMap<u64, Arc<Proposal>>,
     /// The keys that sign sessions, the newest last.
     pub keys: Vec<SessionKey>,
     /// The incarnations of regions that lost all their disks.
@@ -148,6 +157,10 @@ pub struct AccessBook {
     pub reviewed: BTreeMap<(TenantId, LogKind, RegionId), u64>,
     /// Every access that was ever asked for, by number.
     pub accesses: BTreeMap<u64, Arc<Access>>,
+    /// The roles that were signed, for the accesses whose group has had other roles since.
+    pub(super) signed: BTreeMap<u64, Arc<Vec<GroupRole>>>,
+    /// The secrets that each service account had when an owner who had left was replaced.
+    pub(super) exposed: BTreeMap<UserId, Vec<SessionId>>,
     /// The numbers of each person's accesses.
     pub(super) of_user: BTreeMap<UserId, BTreeSet<u64>>,
 }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 /// The id of the shared profile of accounts that have none, because they are unchanged since the first release. No
 /// account has this id, so in a command it also means "create".
-const FALLBACK: UserId = UserId::new(0);
+pub(super) const FALLBACK: UserId = UserId::new(0);
 
 /// The time of the command in Unix milliseconds, if profiles may be written; `None` while a node of the first release
 /// may be left, which could not read them.
@@ -136,18 +136,5 @@ impl Control {
         let can_expire =
             self.profiles.contains_key(&FALLBACK) && profile.program.is_none() && !account.password.is_none();
         can_expire.then(|| profile.password_expires_ms(account))
-    }
-
-    /// Returns the effective account at a time: with its groups' roles, and `must_change` set if its password expired.
-    pub fn standing(&self, user: UserId, now_ms: u64) -> Option<Arc<Account>> {
-        let account = self.account(user)?;
-        // Passwords of the first release, which applications may use, do not expire until their account is changed.
-        let is_bound = self.profiles.contains_key(&user);
-        let standing = self.with_groups(account, now_ms);
-        let is_expired = is_bound && self.password_expires_ms(&standing).is_some_and(|expires_ms| expires_ms <= now_ms);
-        if is_expired && !standing.must_change {
-            return Some(Arc::new(Account { must_change: true, ..Account::clone(&standing) }));
-        }
-        Some(standing)
     }
 }

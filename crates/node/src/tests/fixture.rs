@@ -248,6 +248,7 @@ pub(crate) fn account(login: &str, tenant: TenantId, roles: &[Role]) -> Account 
         password: PasswordHash::new(PASSWORD, Cost::Cheap, &Counted::default()),
         totp: None,
         totp_last: None,
+        is_factor_required: false,
         must_change: false,
         disabled: false,
         epoch: 1,

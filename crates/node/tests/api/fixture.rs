@@ -286,6 +286,7 @@ fn account(login: &str, tenant: TenantId, roles: &[Role]) -> Account {
         password: PasswordHash::new(PASSWORD, Cost::Cheap, &SystemEntropy),
         totp: None,
         totp_last: None,
+        is_factor_required: false,
         must_change: false,
         disabled: false,
         epoch: 1,

@@ -72,7 +72,7 @@ impl Node {
         let key = (account.id, account.epoch, session.second_factor(), account.must_change);
         let mut cache = self.auth.capabilities.lock();
         // The roles of groups change without a change of the account too.
-        if let Some(capability) = cache.get(&key).filter(|capability| capability.is_of(&account.grants)) {
+        if let Some(capability) = cache.get(&key).filter(|capability| capability.is_of(account)) {
             return Arc::clone(capability);
         }
         // Accounts that no policy can tell apart share their cached decisions.

@@ -12,6 +12,7 @@ use api::ApiResult;
 use api::problem::{Problem, Unauthenticated, Unavailable};
 use api::types::{Caller, Who};
 use identity::service_account::{self, PREFIX};
+use identity::session::Holder;
 use identity::{Account, Session, SessionError};
 use machine::command::Select;
 use machine::compat::since;
@@ -46,7 +47,13 @@ impl Node {
                 let id = control.user(name)?.id;
                 Some((control.standing(id, now_ms)?, control.profile(id)))
             };
-            service_account::verify(token, caller.address, now_ms, |session| !is_live(session), find)
+            let session = service_account::verify(token, caller.address, now_ms, |session| !is_live(session), find)?;
+            let (user, tenant) = (session.user(), session.tenant());
+            // Outside strict mode, a secret that a leaver may know works until it expires.
+            if control.is_strict(tenant) && control.is_exposed(user, session.id()) {
+                return Err(SessionError::Revoked(Holder { session: session.id(), user, tenant }));
+            }
+            Ok(session)
         })
     }
 

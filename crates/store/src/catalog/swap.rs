@@ -13,7 +13,7 @@ use machine::draft::AuditDraft;
 use machine::fence::Fence;
 use model::{Table, Tenant};
 use replica::control::OLD_NODES;
-use replica::problems::{failed_in_control, internal};
+use replica::problems::internal;
 use std::collections::BTreeSet;
 
 impl Catalog {
@@ -38,8 +38,7 @@ impl Catalog {
             self.refuse_erased(owner, from, to)?;
         }
         let command = ControlCommand::SwapTables { tenant: owner.id, tables: [table.id, other.id], draft };
-        let ControlOutcome::Table(swapped) = self.node.propose_control(&command).await.map_err(failed_in_control)?
-        else {
+        let ControlOutcome::Table(swapped) = self.node.submit(&command).await? else {
             return Err(Problem::not_found("table"));
         };
         // The fences stop nodes that have not applied the swap yet from writing to the table that had the name.

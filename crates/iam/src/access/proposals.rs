@@ -1,0 +1,104 @@
+//! Handlers for proposals. The state machine opens one when strict mode puts a request off.
+
+use super::Workflow;
+use api::ApiResult;
+use api::problem::Problem;
+use api::types::{ProposalDecision, ProposalList, ProposalView, Who};
+use identity::Session;
+use identity::strict::{Proposal, ProposalStage};
+use machine::control::{Control, ControlCommand, ControlOutcome};
+use machine::draft::AuditDraft;
+use model::UserId;
+use replica::audit_log::record::described;
+use std::sync::Arc;
+
+/// The number of closed proposals in a list. The audit log has all.
+const CLOSED_MAX: usize = 100;
+
+impl Workflow {
+    pub async fn proposals(&self, who: &Who) -> ApiResult<ProposalList> {
+        self.require_person(&who.session)?;
+        let (control, now_ms) = (self.node.control(), self.node.world.clock.wall_ms());
+        let mut closed = 0;
+        let is_listed = |proposal: &&Arc<Proposal>| {
+            closed += usize::from(!proposal.is_open(now_ms));
+            proposal.is_open(now_ms) || closed <= CLOSED_MAX
+        };
+        let visible = control.proposals.values().rev().filter(self.visible_to(&control, &who.session));
+        let proposals = visible.filter(is_listed).map(|one| view(&control, one, who.session.user(), now_ms)).collect();
+        self.node.viewed(who, "proposals").await?;
+        Ok(ProposalList { proposals })
+    }
+
+    pub async fn proposal(&self, who: &Who, id: u64) -> ApiResult<ProposalView> {
+        let found = self.find_proposal(who, id)?;
+        self.node.viewed(who, &format!("proposals/{id}")).await?;
+        Ok(found)
+    }
+
+    pub async fn decide_proposal(&self, who: &Who, id: u64, decision: ProposalDecision) -> ApiResult<ProposalView> {
+        let found = self.find_proposal(who, id)?;
+        let action = if decision.approve { audit::Action::ProposalApprove } else { audit::Action::ProposalRefuse };
+        let values = serde_json::json!({"author": found.author, "effects": found.effects, "why": decision.why});
+        let draft = AuditDraft { tenant: Some(found.tenant.clone()), ..self.node.draft(who, action) };
+        let draft = described(draft, format!("proposals/{id}"), &values);
+        let (by, is_approved) = (who.session.user(), decision.approve);
+        match self.node.submit(&ControlCommand::Decide { proposal: id, by, is_approved, draft }).await? {
+            ControlOutcome::Noted => {
+                let control = self.node.control();
+                let decided = control.proposals.get(&id);
+                Ok(decided.map_or(found, |decided| view(&control, decided, by, self.node.world.clock.wall_ms())))
+            }
+            ControlOutcome::Invalid(reason) => Err(Problem::conflict(reason)),
+            _ => Err(Problem::not_found("proposal")),
+        }
+    }
+
+    /// Returns the number of proposals that a person can approve.
+    pub(crate) fn proposals_waiting_for(&self, session: &Session) -> u64 {
+        let (control, now_ms) = (self.node.control(), self.node.world.clock.wall_ms());
+        control.proposals.values().filter(|proposal| control.may_approve(proposal, session.user(), now_ms)).count()
+            as u64
+    }
+
+    fn find_proposal(&self, who: &Who, id: u64) -> ApiResult<ProposalView> {
+        self.require_person(&who.session)?;
+        let control = self.node.control();
+        let found = control.proposals.get(&id).filter(self.visible_to(&control, &who.session));
+        let found = found.ok_or(Problem::not_found("proposal"))?;
+        Ok(view(&control, found, who.session.user(), self.node.world.clock.wall_ms()))
+    }
+
+    /// Returns a filter for the proposals that a person wrote or can approve, and for all those of the own tenant if
+    /// the person is one of its approvers or auditors.
+    fn visible_to<'a>(&self, control: &'a Control, session: &Session) -> impl Fn(&&Arc<Proposal>) -> bool + use<'a> {
+        let (user, tenant, now_ms) = (session.user(), session.tenant(), self.node.world.clock.wall_ms());
+        let sees_all = self.may_see_all(session) || control.approvers(tenant, Some(now_ms)).contains(&user);
+        move |proposal| {
+            proposal.by == user || sees_all && proposal.tenant == tenant || control.may_approve(proposal, user, now_ms)
+        }
+    }
+}
+
+fn view(control: &Control, proposal: &Proposal, reader: UserId, now_ms: u64) -> ProposalView {
+    let login = |id: UserId| control.users.get(&id).map(|account| account.login.as_str().to_owned());
+    let stage = match proposal.stage {
+        ProposalStage::Done => "done",
+        ProposalStage::Refused => "refused",
+        _ if !proposal.is_open(now_ms) => "expired",
+        ProposalStage::Waiting => "waiting",
+        ProposalStage::Approved => "approved",
+    };
+    ProposalView {
+        id: proposal.id,
+        tenant: control.tenants.get(&proposal.tenant).map(|tenant| tenant.name.clone()).unwrap_or_default(),
+        author: login(proposal.by).unwrap_or_default(),
+        effects: proposal.effects.clone(),
+        policy: serde_json::from_str(&proposal.document).ok(),
+        stage: stage.into(),
+        decided_by: proposal.decided_by.and_then(login),
+        at_ms: proposal.at_ms,
+        expires_ms: proposal.expires_ms(),
+        waits_for_you: control.may_approve(proposal, reader, now_ms),
+    }
+}

@@ -1,0 +1,169 @@
+//! Handlers for strict mode: its switch, delegations to the platform, and the list of what it refuses.
+
+use super::Workflow;
+use api::ApiResult;
+use api::problem::Problem;
+use api::types::{StrictChanges, StrictRefusal, StrictView, Who};
+use identity::rights::{Held, Holder, Withheld};
+use identity::strict::{DELEGATION_HOURS_MAX, Scope, StrictChange};
+use identity::{Account, Action, Role};
+use machine::compat::since;
+use machine::control::{Control, ControlCommand};
+use machine::draft::AuditDraft;
+use model::{Tenant, TenantId};
+use replica::audit_log::record::described;
+use replica::auth::authorize::ABSENT;
+use replica::control::OLD_NODES;
+use std::sync::Arc;
+
+impl Workflow {
+    pub async fn strict_mode(&self, who: &Who, tenant: &str) -> ApiResult<StrictView> {
+        let is_auditor = self.node.capability(&who.session).permits(Action::AuditRead, who.session.tenant()).is_ok();
+        let is_own = self.node.tenant_name(who.session.tenant()).is_some_and(|own| own == tenant);
+        let action = if is_auditor && is_own { Action::AuditRead } else { Action::UserManage };
+        let tenant = self.permitted_tenant(who, action, tenant).await?;
+        let draft = self.node.draft(who, audit::Action::View);
+        let draft = AuditDraft { tenant: Some(tenant.name.clone()), resource: Some(resource(&tenant.name)), ..draft };
+        self.node.record(tenant.id, draft).await?;
+        self.strict_view(&tenant)
+    }
+
+    pub async fn change_strict_mode(&self, who: &Who, tenant: &str, changes: StrictChanges) -> ApiResult<StrictView> {
+        let tenant = self.permitted_tenant(who, Action::UserManage, tenant).await?;
+        let control = self.node.control();
+        if control.edition < since::STRICT_MODE {
+            return Err(Problem::conflict(OLD_NODES));
+        }
+        let change = parse(changes)?;
+        let is_platform = tenant.id == TenantId::PLATFORM;
+        let action = match change {
+            StrictChange::Enable => audit::Action::StrictEnable,
+            StrictChange::Disable if !control.strict_mode(tenant.id).is_enabled => {
+                let why = if control.is_strict(tenant.id) {
+                    "strict mode is on for the whole cluster"
+                } else {
+                    "strict mode is off"
+                };
+                return Err(Problem::conflict(why));
+            }
+            StrictChange::Disable => audit::Action::StrictDisable,
+            StrictChange::Delegate(..) if is_platform || !control.is_strict(tenant.id) => {
+                return Err(Problem::conflict("only a tenant in strict mode delegates to the platform"));
+            }
+            StrictChange::Delegate(..) => audit::Action::StrictDelegate,
+        };
+        let draft = described(self.node.draft(who, action), resource(&tenant.name), &serde_json::json!(changes));
+        self.node.command(&ControlCommand::Strict { tenant: tenant.id, change, draft }, "tenant").await?;
+        self.strict_view(&tenant)
+    }
+
+    async fn permitted_tenant(&self, who: &Who, action: Action, name: &str) -> ApiResult<Arc<Tenant>> {
+        let found = self.node.control().tenant(name).cloned();
+        self.node.permit(who, action, found.as_ref().map_or(ABSENT, |tenant| tenant.id), &resource(name)).await?;
+        found.ok_or(Problem::not_found("tenant"))
+    }
+
+    fn strict_view(&self, tenant: &Tenant) -> ApiResult<StrictView> {
+        let (control, now_ms) = (self.node.control(), self.node.world.clock.wall_ms());
+        let mut refusals = refusals(&control, tenant.id, now_ms);
+        if tenant.id == TenantId::PLATFORM {
+            let of_node = |(subject, reason)| StrictRefusal { tenant: tenant.name.clone(), subject, reason };
+            refusals.extend(self.node.exposures()?.into_iter().map(of_node));
+        }
+        let approvers = control.approvers(tenant.id, Some(now_ms)).into_iter().filter_map(|id| control.users.get(&id));
+        let mode = control.strict_mode(tenant.id);
+        Ok(StrictView {
+            tenant: tenant.name.clone(),
+            strict: control.is_strict(tenant.id),
+            enabled: mode.is_enabled,
+            set_up: control.is_set_up(tenant.id),
+            approvers: approvers.map(|account| account.login.as_str().to_owned()).collect(),
+            accounts_delegated_until_ms: mode.delegated_until(Scope::Accounts, now_ms),
+            values_delegated_until_ms: mode.delegated_until(Scope::Values, now_ms),
+            refusals,
+        })
+    }
+}
+
+fn resource(tenant: &str) -> String {
+    format!("tenants/{tenant}/strict")
+}
+
+fn parse(changes: StrictChanges) -> ApiResult<StrictChange> {
+    let delegate = |scope: Scope, hours: u32| match hours <= DELEGATION_HOURS_MAX {
+        true => Ok(StrictChange::Delegate(scope, hours)),
+        false => {
+            Err(Problem::invalid(format!("delegate_{}_hours", scope.name()), format!("at most {DELEGATION_HOURS_MAX}")))
+        }
+    };
+    match (changes.enabled, changes.delegate_accounts_hours, changes.delegate_values_hours) {
+        (Some(true), None, None) => Ok(StrictChange::Enable),
+        (Some(false), None, None) => Ok(StrictChange::Disable),
+        (None, Some(hours), None) => delegate(Scope::Accounts, hours),
+        (None, None, Some(hours)) => delegate(Scope::Values, hours),
+        _ => Err(Problem::invalid("body", "set one of enabled, delegate_accounts_hours and delegate_values_hours")),
+    }
+}
+
+/// Returns what strict mode refuses of the accounts and groups of a tenant, or for the platform of all tenants.
+fn refusals(control: &Control, of: TenantId, now_ms: u64) -> Vec<StrictRefusal> {
+    let is_covered = |tenant: TenantId| (of == TenantId::PLATFORM || tenant == of) && !control.is_deleted(tenant);
+    let mut refusals = Vec::new();
+    let mut add = |tenant: TenantId, subject: String, reason: String| {
+        let tenant = control.tenants.get(&tenant).map(|tenant| tenant.name.clone()).unwrap_or_default();
+        refusals.push(StrictRefusal { tenant, subject, reason });
+    };
+    for account in control.users.values().filter(|account| is_covered(account.tenant) && !account.disabled) {
+        for reason in refusals_of(control, account, now_ms) {
+            add(account.tenant, account.login.to_string(), reason);
+        }
+    }
+    for (tenant, policy) in control.access.concepts.iter().filter(|(tenant, _)| is_covered(**tenant)) {
+        for (name, _) in policy.groups.iter().filter(|(_, group)| group.is_automatic) {
+            add(
+                *tenant,
+                format!("group {name}"),
+                "it is not granted automatically: people approve each request".into(),
+            );
+        }
+    }
+    refusals.sort_by(|one, other| one.tenant.cmp(&other.tenant));
+    refusals
+}
+
+/// Returns what an account loses by strict mode.
+fn refusals_of(control: &Control, account: &Account, now_ms: u64) -> Vec<String> {
+    let profile = control.profile(account.id);
+    let roles = Holder { is_strict: true, ..control.holder(account, now_ms) }.roles();
+    let is_of_strict_mode = |reason: &&Withheld| match reason {
+        Withheld::Unapproved | Withheld::Unbound | Withheld::Orphaned => true,
+        Withheld::Unattested(_) => profile.program.is_some(),
+        Withheld::Separation(..) | Withheld::Removed => false,
+    };
+    let withheld = roles.iter().filter_map(|role| Some((role.name, role.withheld.as_ref().filter(is_of_strict_mode)?)));
+    let mut reasons: Vec<String> =
+        withheld.map(|(name, reason)| format!("the role {name} is withheld: {reason}")).collect();
+    if let Some(program) = &profile.program {
+        if program.secrets.first().is_some_and(|secret| control.is_exposed(account.id, secret.session())) {
+            reasons.push("its secret is refused, because a former owner may know it".into());
+        }
+        return reasons;
+    }
+    if !profile.has_second_factor(account) {
+        let remedy = if profile.sso_name.is_some() { ", unless the identity provider reports one" } else { "" };
+        reasons.push(format!("nothing is allowed before a second factor is enrolled{remedy}"));
+    }
+    if control.has_generated_password(account) {
+        reasons.push("nothing is allowed before the generated password is changed".into());
+    }
+    let reads_others = |role: &Held<'_>| matches!(role.grant.role, Role::Soc | Role::Auditor);
+    let is_operator = account.roles().contains(&Role::PlatformAdmin);
+    if account.tenant == TenantId::PLATFORM
+        && !is_operator
+        && !control.is_strict(account.tenant)
+        && roles.iter().any(reads_others)
+    {
+        reasons.push("events and audit values of a tenant are shown only while it delegates that".into());
+    }
+    reasons
+}

@@ -1,0 +1,146 @@
+//! Admission of people's commands: puts each in the audit log of the tenant that it acts on, and applies strict mode.
+//!
+//! It runs in the state machine, so no route can skip it, and no node decides on a stale copy of the accounts.
+//! [`admit`] runs before a command, and [`Admitted::finish`] after one that has succeeded.
+
+use super::command::ControlCommand;
+use super::concern::{Concern, Demand, Review};
+use super::erasure::ErasureChange;
+use super::retention::RetentionChange;
+use super::state::{Control, ControlOutcome};
+use super::{proposal, strict};
+use crate::draft::AuditDraft;
+use crate::view::View;
+use audit::Action;
+use identity::strict::{Proposal, ProposalStage};
+use model::TenantId;
+use model::codec::encode;
+use std::collections::BTreeSet;
+
+/// A command that may be executed.
+#[derive(Default)]
+pub(super) struct Admitted {
+    /// The approval that it uses up.
+    approval: Option<Proposal>,
+    /// Further audit entries, for the case that it succeeds.
+    drafts: Vec<AuditDraft>,
+}
+
+impl Admitted {
+    /// Closes the approval that the command has used, and returns the entries to record after the command's own.
+    pub fn finish(self, control: &mut Control, view: &mut View) -> Vec<AuditDraft> {
+        if let Some(approval) = self.approval {
+            proposal::close(control, view, approval, ProposalStage::Done);
+        }
+        self.drafts
+    }
+}
+
+/// Admits a command, or returns its outcome and its audit entry if it is refused or put off.
+pub(super) fn admit(
+    control: &mut Control,
+    view: &mut View,
+    command: &mut ControlCommand,
+    now_ms: u64,
+) -> Result<Admitted, Box<(ControlOutcome, AuditDraft)>> {
+    match command {
+        ControlCommand::CreateTenant { name, draft, .. } if draft.session.is_some() => {
+            draft.tenant = Some(name.clone())
+        }
+        ControlCommand::Retain { changes, draft } => {
+            return Ok(Admitted { approval: None, drafts: retention_drafts(control, changes, draft) });
+        }
+        _ => {}
+    }
+    let Some((tenant, draft)) = subject(command) else { return Ok(Admitted::default()) };
+    // The system's own commands have no session: setting a cluster up, or recovering a login on a node's machine.
+    let actor = draft.session.and(draft.user.as_deref()).and_then(|login| control.user(login)).cloned();
+    let (Some(actor), Some(owner)) = (actor, control.tenants.get(&tenant)) else { return Ok(Admitted::default()) };
+    draft.tenant = Some(owner.name.clone());
+    let draft = draft.clone();
+    strict::note_set_up(control, view, tenant);
+
+    let Review { concerns, ids, document, .. } = Review::of(control, &actor, tenant, command, now_ms);
+    let noted = |action| {
+        let fields = concerns.iter().map(|one| one.kind.to_owned()).collect::<BTreeSet<_>>().into_iter().collect();
+        let entry = AuditDraft { action, fields, values: None, ..draft.clone() };
+        Ok(Admitted { approval: None, drafts: Vec::from_iter((!concerns.is_empty()).then_some(entry)) })
+    };
+    let forbidden = |why: &str| {
+        let entry = AuditDraft { action: Action::Denied, values: None, ..draft.clone() };
+        Err(Box::new((ControlOutcome::Forbidden(format!("strict mode: {why}")), entry)))
+    };
+    let demanded = |demand| concerns.iter().find(|one: &&Concern| one.demand == demand);
+    if concerns.is_empty() || !control.is_strict(tenant) {
+        return noted(Action::AccessBypass);
+    }
+    if let Some(concern) = demanded(Demand::Never) {
+        return forbidden(&concern.text);
+    }
+    if demanded(Demand::SecondPerson).is_none() && !control.is_set_up(tenant) {
+        return noted(Action::AccessSetup);
+    }
+    if control.second_people(tenant, actor.id, now_ms).is_empty() {
+        return forbidden("this needs a second person, and the tenant has no other approver: appoint one first");
+    }
+    let effects: Vec<String> = concerns.into_iter().map(|one| one.text).collect();
+    let digest = blake3::hash(&encode(&(&effects, ids))).into();
+    let (stage, decided_by) = (ProposalStage::Waiting, None);
+    let act = Proposal { id: 0, tenant, by: actor.id, effects, document, digest, at_ms: now_ms, stage, decided_by };
+    seek_approval(control, view, act, draft)
+}
+
+/// Admits an act whose proposal is approved. Otherwise opens that proposal, unless it is waiting already.
+fn seek_approval(
+    control: &mut Control,
+    view: &mut View,
+    act: Proposal,
+    draft: AuditDraft,
+) -> Result<Admitted, Box<(ControlOutcome, AuditDraft)>> {
+    let entry = |action, id: u64| AuditDraft { action, resource: Some(format!("proposals/{id}")), ..draft.clone() };
+    let outcome = match proposal::find(control, &act) {
+        Some(known) if known.stage == ProposalStage::Approved => {
+            let done = AuditDraft { values: None, ..entry(Action::ProposalDone, known.id) };
+            return Ok(Admitted { approval: Some(known), drafts: vec![done] });
+        }
+        Some(waiting) => ControlOutcome::Proposed(Box::new(waiting)),
+        None => proposal::open(control, view, act),
+    };
+    let entry = match &outcome {
+        ControlOutcome::Proposed(open) => {
+            let values = serde_json::json!({"effects": open.effects, "document": open.document}).to_string();
+            AuditDraft { values: Some((None, Some(values))), ..entry(Action::ProposalOpen, open.id) }
+        }
+        _ => AuditDraft { action: Action::Denied, values: None, ..draft.clone() },
+    };
+    Err(Box::new((outcome, entry)))
+}
+
+/// Returns the tenant that a command acts on, and its draft, if the platform can send it or strict mode limits it.
+fn subject(command: &mut ControlCommand) -> Option<(TenantId, &mut AuditDraft)> {
+    use ControlCommand as C;
+    match command {
+        C::CreateUser { account, draft } | C::UpdateUser { account, draft } | C::KeepUser { account, draft, .. } => {
+            Some((account.tenant, draft))
+        }
+        C::SetConcept { tenant, draft, .. }
+        | C::SwapTables { tenant, draft, .. }
+        | C::SetQuota { tenant, draft, .. }
+        | C::Strict { tenant, draft, .. }
+        | C::Erase { change: ErasureChange::Tenant(tenant) | ErasureChange::TakeBack(tenant), draft } => {
+            Some((*tenant, draft))
+        }
+        _ => None,
+    }
+}
+
+/// Returns an entry for each other tenant whose retention or legal hold is changed. The reasons stay with the author.
+fn retention_drafts(control: &Control, changes: &[RetentionChange], draft: &AuditDraft) -> Vec<AuditDraft> {
+    let tenant = |change: &RetentionChange| match change {
+        RetentionChange::Table(tenant, ..) | RetentionChange::Hold(tenant, _) => control.tenants.get(tenant),
+        RetentionChange::Time(..) => None,
+    };
+    let names: BTreeSet<&String> = changes.iter().filter_map(tenant).map(|tenant| &tenant.name).collect();
+    let others = names.into_iter().filter(|name| draft.session.is_some() && draft.tenant.as_ref() != Some(*name));
+    others.map(|name| AuditDraft { tenant: Some(name.clone()), values: None, ..draft.clone() }).collect()
+}

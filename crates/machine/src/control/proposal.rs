@@ -1,0 +1,90 @@
+//! Proposals: acts that strict mode has put off until a second person approves them.
+
+use super::state::{Control, ControlOutcome};
+use crate::keys;
+use crate::view::View;
+use identity::strict::{Proposal, ProposalStage};
+use model::codec::encode;
+use model::{TenantId, UserId};
+use std::sync::Arc;
+
+/// The highest number of open proposals of one account.
+const OPEN_MAX: usize = 64;
+
+impl Control {
+    /// Returns whether a person can approve a proposal now.
+    pub fn may_approve(&self, proposal: &Proposal, by: UserId, now_ms: u64) -> bool {
+        let is_waiting = proposal.stage == ProposalStage::Waiting && proposal.is_open(now_ms);
+        is_waiting && self.second_people(proposal.tenant, proposal.by, now_ms).contains(&by)
+    }
+}
+
+/// Returns the open proposal for the same act by the same author. An approval counts only while the person who gave it
+/// is still an approver.
+pub(super) fn find(control: &Control, act: &Proposal) -> Option<Proposal> {
+    let is_same = |known: &&Arc<Proposal>| (known.tenant, known.by, known.digest) == (act.tenant, act.by, act.digest);
+    let is_backed = |by| control.second_people(act.tenant, act.by, act.at_ms).contains(&by);
+    let mut same = control.proposals.values().rev().filter(is_same);
+    same.find(|known| known.is_open(act.at_ms) && known.decided_by.is_none_or(is_backed))
+        .map(|known| Proposal::clone(known))
+}
+
+/// Stores a new proposal under the next number.
+pub(super) fn open(control: &mut Control, view: &mut View, act: Proposal) -> ControlOutcome {
+    let own = control.proposals.values().filter(|known| known.by == act.by);
+    let (open, closed): (Vec<_>, Vec<_>) = own.cloned().partition(|known| known.is_open(act.at_ms));
+    if open.len() >= OPEN_MAX {
+        return ControlOutcome::Forbidden(format!("you have {OPEN_MAX} open proposals: withdraw some first"));
+    }
+    // Only documents are large. Those of expired proposals go here, since nothing happens at their expiry.
+    for expired in closed.into_iter().filter(|known| !known.document.is_empty()) {
+        put(control, view, Proposal { document: String::new(), ..Arc::unwrap_or_clone(expired) });
+    }
+    let proposal = Proposal { id: control.proposals.last_key_value().map_or(1, |(id, _)| id + 1), ..act };
+    put(control, view, proposal.clone());
+    ControlOutcome::Proposed(Box::new(proposal))
+}
+
+/// Approves or refuses a proposal. Its author can refuse it too, and an approval can be taken back until it is used.
+pub(super) fn decide(
+    control: &mut Control,
+    view: &mut View,
+    id: u64,
+    (by, is_approved): (UserId, bool),
+    now_ms: u64,
+) -> ControlOutcome {
+    let Some(known) = control.proposals.get(&id).map(|known| Proposal::clone(known)) else {
+        return ControlOutcome::Missing;
+    };
+    if !known.is_open(now_ms) || is_approved && known.stage == ProposalStage::Approved {
+        return ControlOutcome::Invalid("the proposal is decided already, or has expired".into());
+    }
+    let is_withdrawn = by == known.by && !is_approved;
+    if !is_withdrawn && !control.second_people(known.tenant, known.by, now_ms).contains(&by) {
+        return ControlOutcome::Forbidden("an approver of the tenant other than its author has to decide on it".into());
+    }
+    let decided = Proposal { decided_by: Some(by), ..known };
+    if is_approved {
+        put(control, view, Proposal { stage: ProposalStage::Approved, ..decided });
+    } else {
+        close(control, view, decided, ProposalStage::Refused);
+    }
+    ControlOutcome::Noted
+}
+
+pub(super) fn close(control: &mut Control, view: &mut View, proposal: Proposal, stage: ProposalStage) {
+    put(control, view, Proposal { stage, document: String::new(), ..proposal });
+}
+
+/// Blanks the proposals of an erased tenant. The numbers stay, so that none is used again.
+pub(super) fn clear(control: &mut Control, view: &mut View, tenant: TenantId) {
+    let own: Vec<_> = control.proposals.values().filter(|known| known.tenant == tenant).cloned().collect();
+    for known in own {
+        close(control, view, Proposal { effects: Vec::new(), ..Arc::unwrap_or_clone(known) }, ProposalStage::Refused);
+    }
+}
+
+fn put(control: &mut Control, view: &mut View, proposal: Proposal) {
+    view.put(keys::DATA, [b"v".as_slice(), &proposal.id.to_be_bytes()].concat(), encode(&proposal));
+    control.proposals.insert(proposal.id, Arc::new(proposal));
+}

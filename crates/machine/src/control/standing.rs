@@ -1,0 +1,88 @@
+//! The standing of an account: the account as requests see it, with the roles that [`identity::rights`] lets count.
+
+use super::state::Control;
+use super::user::FALLBACK;
+use identity::rights::{Held, Holder};
+use identity::{Account, Grant, Profile};
+use model::{SessionId, UserId};
+use std::sync::{Arc, LazyLock};
+
+/// The highest number of grants that an account can have with all its groups.
+const GRANTS_MAX: usize = 64;
+
+static NO_PROFILE: LazyLock<Profile> = LazyLock::new(Profile::default);
+static NO_POLICY: LazyLock<identity::access::AccessPolicy> = LazyLock::new(Default::default);
+
+impl Control {
+    /// Returns the effective account at a time. Every loss of an access increases its epoch, so that sessions from
+    /// before it end. `must_change` is also set if its password has expired, or in strict mode was generated.
+    pub fn standing(&self, user: UserId, now_ms: u64) -> Option<Arc<Account>> {
+        let stored = self.account(user)?;
+        let mut grants: Vec<Grant> = Vec::with_capacity(stored.grants.len());
+        for Held { grant, access, withheld, .. } in self.roles(stored, now_ms) {
+            if withheld.is_none() && (access.is_none() || !grants.contains(&grant)) && grants.len() < GRANTS_MAX {
+                grants.push(grant);
+            }
+        }
+        let losses: u32 = self.access.of(user).map(|access| access.losses(now_ms)).sum();
+        let is_factor_required = self.is_strict(stored.tenant) && self.profile_of(user).program.is_none();
+        let mut standing = Arc::clone(stored);
+        if losses > 0 || is_factor_required || grants != stored.grants {
+            let epoch = stored.epoch + losses;
+            standing = Arc::new(Account { grants, epoch, is_factor_required, ..Account::clone(stored) });
+        }
+        // Passwords of the first release, which applications may use, do not expire until their account is changed.
+        let can_expire = self.profiles.contains_key(&user);
+        let is_expired =
+            can_expire && self.password_expires_ms(&standing).is_some_and(|expires_ms| expires_ms <= now_ms);
+        if (is_expired || is_factor_required && self.has_generated_password(stored)) && !standing.must_change {
+            Arc::make_mut(&mut standing).must_change = true;
+        }
+        Some(standing)
+    }
+
+    /// Returns the roles that a stored account was given, also those that are withheld.
+    pub fn roles<'a>(&'a self, account: &'a Account, now_ms: u64) -> Vec<Held<'a>> {
+        self.holder(account, now_ms).roles()
+    }
+
+    /// Returns everything that the rights of a stored account depend on.
+    pub fn holder<'a>(&'a self, account: &'a Account, now_ms: u64) -> Holder<'a> {
+        let profile = self.profile_of(account.id);
+        let owner = profile.program.as_ref().and_then(|program| self.users.get(&program.owner));
+        let owner = owner.filter(|owner| !owner.disabled && owner.tenant == account.tenant);
+        let active = self.access.of(account.id).filter(|access| access.is_active(now_ms));
+        Holder {
+            account,
+            profile,
+            owner: owner.map(|owner| self.profile_of(owner.id)),
+            policy: self.access.concepts.get(&account.tenant).map_or(&*NO_POLICY, |policy| &**policy),
+            accesses: active.map(|access| (&**access, self.access.signed_roles(access))).collect(),
+            is_strict: self.is_strict(account.tenant),
+            now_ms,
+        }
+    }
+
+    /// Returns whether this is the cluster's first administrator, still with the password from `holdfast init`. Every
+    /// other generated password has `must_change` stored.
+    pub fn has_generated_password(&self, account: &Account) -> bool {
+        let is_first = self.users.first_key_value().is_some_and(|(id, _)| *id == account.id);
+        is_first && !account.password.is_none() && self.profile_of(account.id).earlier.is_empty()
+    }
+
+    /// Returns whether the owner of a service account is disabled or has left.
+    pub fn is_orphaned(&self, user: UserId) -> bool {
+        let program = self.profile_of(user).program.as_ref();
+        program.is_some_and(|program| self.users.get(&program.owner).is_none_or(|owner| owner.disabled))
+    }
+
+    /// Returns whether a former owner of a service account may know the secret with this session id.
+    pub fn is_exposed(&self, user: UserId, secret: SessionId) -> bool {
+        self.is_orphaned(user) || self.access.exposed.get(&user).is_some_and(|secrets| secrets.contains(&secret))
+    }
+
+    /// Like [`Control::profile`], without counting a reference: every request comes here.
+    fn profile_of(&self, user: UserId) -> &Profile {
+        self.profiles.get(&user).or_else(|| self.profiles.get(&FALLBACK)).map_or(&*NO_PROFILE, |profile| &**profile)
+    }
+}

@@ -1,0 +1,100 @@
+//! Strict mode: its switch, and the people who can be the second person. `admission` applies it to commands.
+//!
+//! An *approver* is an administrator of the tenant, or a person whom its access policy names as the owner of a group,
+//! the holder of an office or a deputy. A tenant is *set up* once it has had two.
+
+use super::state::{Control, ControlOutcome};
+use crate::keys;
+use crate::view::View;
+use identity::Account;
+use identity::strict::{Scope, StrictChange, StrictMode};
+use model::codec::encode;
+use model::duration::HOUR_MS;
+use model::{TenantId, UserId};
+use std::collections::BTreeSet;
+
+impl Control {
+    /// Returns whether a tenant is in strict mode, by its own switch or that of the cluster.
+    pub fn is_strict(&self, tenant: TenantId) -> bool {
+        self.strict_mode(tenant).is_enabled || self.strict_mode(TenantId::PLATFORM).is_enabled
+    }
+
+    pub fn strict_mode(&self, tenant: TenantId) -> StrictMode {
+        self.strict.get(&tenant).copied().unwrap_or_default()
+    }
+
+    /// Returns whether the platform's staff may use a right in a tenant: it is not strict, or has delegated the right.
+    pub fn admits_platform(&self, tenant: TenantId, scope: Scope, now_ms: u64) -> bool {
+        let is_delegated = self.strict_mode(tenant).delegated_until(scope, now_ms).is_some();
+        tenant == TenantId::PLATFORM || !self.is_strict(tenant) || is_delegated
+    }
+
+    /// Returns a tenant's enabled accounts that have an administrator's role directly.
+    pub fn administrators(&self, tenant: TenantId) -> impl Iterator<Item = UserId> {
+        let own = self.users.values().filter(move |account| account.tenant == tenant && !account.disabled);
+        own.filter(|account| is_administrator(account)).map(|account| account.id)
+    }
+
+    /// Returns a tenant's enabled approvers at a time; without one, also those whose term is over or has not begun.
+    pub fn approvers(&self, tenant: TenantId, now_ms: Option<u64>) -> BTreeSet<UserId> {
+        let policy = self.access.concept(tenant);
+        let named = policy.approvers(now_ms).filter(|id| self.users.get(id).is_some_and(|account| !account.disabled));
+        named.chain(self.administrators(tenant)).collect()
+    }
+
+    pub fn is_set_up(&self, tenant: TenantId) -> bool {
+        self.strict_mode(tenant).is_set_up || self.approvers(tenant, None).len() >= 2
+    }
+
+    /// Returns the people who can approve an act of `author` in a tenant. If a tenant that is set up has lost all its
+    /// other approvers, the platform's administrators stand in, so that it can appoint new ones.
+    pub fn second_people(&self, tenant: TenantId, author: UserId, now_ms: u64) -> BTreeSet<UserId> {
+        let mut people = self.approvers(tenant, Some(now_ms));
+        people.remove(&author);
+        if people.is_empty() && self.is_set_up(tenant) {
+            people.extend(self.administrators(TenantId::PLATFORM).filter(|id| *id != author));
+        }
+        people
+    }
+}
+
+pub(super) fn is_administrator(account: &Account) -> bool {
+    account.grants.iter().any(|grant| grant.role.is_administrator())
+}
+
+pub(super) fn change(
+    control: &mut Control,
+    view: &mut View,
+    tenant: TenantId,
+    change: StrictChange,
+    now_ms: u64,
+) -> ControlOutcome {
+    if !control.tenants.contains_key(&tenant) {
+        return ControlOutcome::Missing;
+    }
+    let mut mode = control.strict_mode(tenant);
+    let after = |hours: u32| now_ms + u64::from(hours) * HOUR_MS;
+    match change {
+        StrictChange::Enable => mode.is_enabled = true,
+        StrictChange::Disable => mode = StrictMode { is_set_up: mode.is_set_up, ..StrictMode::default() },
+        StrictChange::Delegate(Scope::Accounts, 0) => mode.accounts_until_ms = 0,
+        StrictChange::Delegate(Scope::Accounts, hours) => mode.accounts_until_ms = after(hours),
+        StrictChange::Delegate(Scope::Values, 0) => mode.values_until_ms = 0,
+        StrictChange::Delegate(Scope::Values, hours) => mode.values_until_ms = after(hours),
+    }
+    put(control, view, tenant, mode);
+    ControlOutcome::Noted
+}
+
+/// Makes it permanent that a strict tenant is set up. Call it before any act that could remove an approver.
+pub(super) fn note_set_up(control: &mut Control, view: &mut View, tenant: TenantId) {
+    let mode = control.strict_mode(tenant);
+    if !mode.is_set_up && control.is_strict(tenant) && control.is_set_up(tenant) {
+        put(control, view, tenant, StrictMode { is_set_up: true, ..mode });
+    }
+}
+
+fn put(control: &mut Control, view: &mut View, tenant: TenantId, mode: StrictMode) {
+    view.put(keys::DATA, [b"m".as_slice(), &tenant.get().to_be_bytes()].concat(), encode(&(tenant, mode)));
+    control.strict.insert(tenant, mode);
+}
