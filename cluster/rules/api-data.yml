@@ -86,7 +86,7 @@ title: Reads of a table are combined
 name: reads_combined
 references: [runbooks/reads_combined.md]
 description: A table's reads share audit log entries from now on, so the rules about single reads no longer count them.
-tags: [attack.defense-impairment, attack.t1685]
+tags: [attack.defense-impairment, attack.t1685, holdfast.shared]
 logsource: {product: holdfast, service: audit}
 detection:
   selection:

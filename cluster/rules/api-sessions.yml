@@ -51,7 +51,7 @@ title: Role granted
 name: role_granted
 references: [runbooks/role_granted.md]
 description: An account was given a role.
-tags: [attack.persistence, attack.privilege-escalation, attack.t1098]
+tags: [attack.persistence, attack.privilege-escalation, attack.t1098, holdfast.shared]
 logsource: {product: holdfast, service: audit}
 detection:
   selection:
@@ -65,7 +65,7 @@ title: Privilege granted outside a change
 name: privilege_granted_outside_change
 references: [runbooks/privilege_granted_outside_change.md]
 description: Somebody was given a role that runs, watches or judges the platform or a tenant, and no change request was named.
-tags: [attack.persistence, attack.privilege-escalation, attack.t1098]
+tags: [attack.persistence, attack.privilege-escalation, attack.t1098, holdfast.shared]
 logsource: {product: holdfast, service: audit}
 detection:
   selection:
@@ -82,7 +82,7 @@ title: Access taken in an emergency
 name: access_emergency
 references: [runbooks/access_emergency.md]
 description: Somebody gave themselves access without approval, as the access policy allows in an emergency.
-tags: [attack.privilege-escalation, attack.t1098]
+tags: [attack.privilege-escalation, attack.t1098, holdfast.shared]
 logsource: {product: holdfast, service: audit}
 detection:
   selection:
@@ -95,7 +95,7 @@ title: Review of access overdue
 name: access_review_overdue
 references: [runbooks/access_review_overdue.md]
 description: Nobody has confirmed for weeks that somebody still needs their access.
-tags: [attack.persistence, attack.t1078]
+tags: [attack.persistence, attack.t1078, holdfast.shared]
 logsource: {product: holdfast, service: audit}
 detection:
   selection:
@@ -107,7 +107,7 @@ title: Secret of a service account expires soon
 name: program_secret_ends
 references: [runbooks/program_secret_ends.md]
 description: An application service stops in less than two weeks unless it gets its next secret.
-tags: [attack.impact, attack.t1489]
+tags: [attack.impact, attack.t1489, holdfast.shared]
 logsource: {product: holdfast, service: audit}
 detection:
   selection:
@@ -119,7 +119,7 @@ title: Review found something
 name: log_review_finding
 references: [runbooks/log_review_finding.md]
 description: A review of failed logins or of access to records has a finding.
-tags: [attack.initial-access, attack.t1078]
+tags: [attack.initial-access, attack.t1078, holdfast.shared]
 logsource: {product: holdfast, service: audit}
 detection:
   selection:

@@ -58,6 +58,13 @@ pub struct RuleReference {
     pub tags: Vec<Arc<str>>,
 }
 
+impl RuleReference {
+    /// Returns whether the rule's tag lets a tenant see the platform's alerts about that tenant's own events.
+    pub fn is_shared(&self) -> bool {
+        self.tags.iter().any(|tag| &**tag == "holdfast.shared")
+    }
+}
+
 /// The finding of a rule for a set of events.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Alert {

@@ -20,7 +20,7 @@ pub struct LogReview {
     pub kind: LogKind,
     /// The region whose log it is. Each has its own.
     pub region: String,
-    /// The end of the last review, in Unix milliseconds.
+    /// The end of the last review, in Unix milliseconds. Without one, the time of the access policy or the first item.
     pub from_ms: u64,
     /// The end of this one, in Unix milliseconds.
     pub until_ms: u64,
@@ -28,10 +28,16 @@ pub struct LogReview {
     pub due_ms: u64,
     /// The items, the most frequent first: at most 500.
     pub items: Vec<LogItem>,
-    /// The number of further items. If there are some, review a shorter time.
+    /// The number of further items; a lower bound from 500 on. If there are some, see `signable_until_ms`.
     pub others: u64,
-    /// Whether the log was too long to be read to its beginning. If so, review a shorter time.
+    /// Whether the period is not read completely yet. If so, repeat the request with this `until_ms` to continue.
     pub cut: bool,
+    /// The share of the period that is read, while `cut` is true.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub read_percent: Option<u64>,
+    /// The end of the longest period that can be signed, if this one has too many items. Review that period first.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub signable_until_ms: Option<u64>,
     /// The hash of all this, which a review signs.
     pub hash: String,
 }

@@ -1,6 +1,6 @@
 //! `holdfast access logs`: reviews of failed logins and of access to records.
 
-use crate::connection::{Client, Remote, query};
+use crate::connection::{Client, Remote, Response, query};
 use crate::terminal::show::{self, cells, parse_time, text, time, when, word};
 use anyhow::{Context as _, Result};
 use api::types::{LogDecision, LogItem, LogKind, LogReview, SignLogReview};
@@ -11,7 +11,7 @@ pub struct Review {
     /// The log: failed-logins, which is reviewed every week, or access-log, every quarter.
     #[arg(value_parser = word::<LogKind>)]
     kind: LogKind,
-    /// The end of the reviewed period. Default: now.
+    /// The end of the reviewed period. Default: now, or earlier if there are too many items for one review.
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
     until: Option<u64>,
     /// Sign the review that this command printed.
@@ -26,11 +26,18 @@ impl Review {
     /// Prints the review with a value `UNTIL_MS-HASH`. Given that as `--sign`, signs it: items without a finding pass.
     pub async fn run(&self, remote: &Remote, client: &Client) -> Result<()> {
         let path = format!("/v1/access/logs/{}", text(&self.kind));
-        let until = |ms: Option<u64>| query(&path, [("until_ms", ms.map(|ms| ms.to_string()))]);
-        let Some(sign) = &self.sign else { return remote.print(&client.get(&until(self.until)).await?, describe) };
+        let Some(sign) = &self.sign else {
+            let (review, mut response) = summary(client, &path, self.until).await?;
+            if let Some(shorter_ms) = review.signable_until_ms {
+                let until = time(shorter_ms);
+                eprintln!("Too many items for one review: this one ends at {until}. Sign it, then review the rest.");
+                response = summary(client, &path, Some(shorter_ms)).await?.1;
+            }
+            return remote.print(&response, describe);
+        };
         let read = sign.split_once('-').and_then(|(until_ms, hash)| Some((until_ms.parse().ok()?, hash.to_owned())));
         let (until_ms, hash) = read.context("--sign: give the value that this command prints without it")?;
-        let review: LogReview = client.read(&until(Some(until_ms))).await?;
+        let (review, _) = summary(client, &path, Some(until_ms)).await?;
         let mut decisions = vec![LogDecision { fine: true, why: None }; review.items.len()];
         for finding in &self.finding {
             let (number, why) = finding.split_once('=').unwrap_or((finding, ""));
@@ -43,13 +50,24 @@ impl Review {
     }
 }
 
+/// Requests a review until the node has read its whole period. Returns it typed, and raw for `--json`.
+async fn summary(client: &Client, path: &str, mut until_ms: Option<u64>) -> Result<(LogReview, Response)> {
+    loop {
+        let response = client.get(&query(path, [("until_ms", until_ms.map(|ms| ms.to_string()))])).await?;
+        let review: LogReview = response.read()?;
+        let Some(percent) = review.read_percent else { return Ok((review, response)) };
+        eprintln!("{percent}% of the period is read");
+        until_ms = Some(review.until_ms);
+    }
+}
+
 fn describe(review: LogReview) -> String {
-    let LogReview { kind, region, from_ms, until_ms, due_ms, items, others, cut, hash } = review;
+    let LogReview { kind, region, from_ms, until_ms, due_ms, items, others, cut, hash, .. } = review;
     let row = |(number, item): (usize, LogItem)| {
         cells![number, item.user, item.address.or(item.table), item.count, item.changes, time(item.last_ms)]
     };
     let table = show::table(["", "user", "address or table", "times", "changes", "last"], (1..).zip(items).map(row));
-    let more = when(others > 0 || cut, "\nThe period has more items than one review takes: shorten it with --until.");
+    let more = when(others > 0 || cut, "\nThe period has more items than one review lists.");
     let ([from, until, due], kind) = ([from_ms, until_ms, due_ms].map(time), text(&kind));
     format!("{kind} of {region} from {from} to {until}, due {due}\n{table}{more}\nTo sign it: --sign {until_ms}-{hash}")
 }

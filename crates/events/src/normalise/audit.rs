@@ -172,11 +172,12 @@ pub fn class_of(action: &str) -> (u32, u32) {
     let (object, verb) = action.split_once('.').unwrap_or((action, ""));
     match (object, verb) {
         ("login", _) => (class::AUTHENTICATION, 1),
-        ("logout", _) => (class::AUTHENTICATION, 2),
+        ("logout", _) | ("session", "end") => (class::AUTHENTICATION, 2),
         ("session", _) => (class::AUTHENTICATION, OTHER),
         ("user", "create") => (class::ACCOUNT_CHANGE, 1),
         ("user", "enable") => (class::ACCOUNT_CHANGE, 2),
         ("user", "password") => (class::ACCOUNT_CHANGE, 3),
+        ("user", "recover") => (class::ACCOUNT_CHANGE, 4),
         ("user", "disable") => (class::ACCOUNT_CHANGE, 5),
         ("user", "delete") => (class::ACCOUNT_CHANGE, 6),
         ("user", "factor") => (class::ACCOUNT_CHANGE, 10),
@@ -194,6 +195,7 @@ pub fn class_of(action: &str) -> (u32, u32) {
         ("record", "query" | "list") => (class::DATASTORE, 4),
         ("record", "delete") => (class::DATASTORE, 7),
         ("record", _) => (class::DATASTORE, OTHER),
+        ("proposal", "approve" | "refuse" | "done") | ("strict", _) => (class::API_ACTIVITY, 3),
         ("transaction", _) => (class::DATASTORE, 5),
         (_, "create" | "put" | "open") => (class::API_ACTIVITY, 1),
         (_, "view" | "read" | "list" | "verify") => (class::API_ACTIVITY, 2),
@@ -218,6 +220,22 @@ mod tests {
         assert_eq!(draft.fields["user.name"], "ann");
         assert_eq!(draft.fields["src_endpoint.ip"], "203.0.113.9");
         assert_eq!(draft.fields["status_id"], 2);
+    }
+
+    #[test]
+    fn acts_on_sessions_accounts_and_safeguards_have_their_classes() {
+        for (action, expected) in [
+            ("session.end", (3002, 2)),
+            ("user.recover", (3001, 4)),
+            ("program.orphaned", (3001, OTHER)),
+            ("proposal.open", (6003, 1)),
+            ("proposal.approve", (6003, 3)),
+            ("strict.disable", (6003, 3)),
+            ("access.bypass", (6003, OTHER)),
+            ("access.setup", (6003, OTHER)),
+        ] {
+            assert_eq!(class_of(action), expected, "{action}");
+        }
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use api::ApiResult;
 use audit::checkpoint::NoteSigner;
-use audit::{Checkpoint, Hash};
+use audit::{AuditEvent, Checkpoint, Hash};
 use machine::keys;
 use replica::problems::internal;
 use std::io;
@@ -12,13 +12,13 @@ use storage::StateStore;
 
 /// Read access to one log of this region.
 pub(crate) struct LogReader {
-    pub(super) name: String,
-    pub(super) origin: String,
-    pub(super) space: Arc<dyn StateStore>,
+    pub(crate) name: String,
+    pub(crate) origin: String,
+    pub(crate) space: Arc<dyn StateStore>,
     /// The index of the first entry that is not purged.
     pub(crate) first: u64,
     pub(crate) size: u64,
-    pub(super) root: [u8; 32],
+    pub(crate) root: [u8; 32],
 }
 
 impl LogReader {
@@ -30,6 +30,11 @@ impl LogReader {
     pub(crate) fn leaves(&self, first: u64, count: usize) -> io::Result<Vec<Vec<u8>>> {
         let left = usize::try_from(self.size.saturating_sub(first)).unwrap_or(usize::MAX);
         self.rows(keys::AUDIT_LEAF, &keys::number(first), count.min(left))
+    }
+    /// Returns the time of an entry, or `None` if it is missing or damaged.
+    pub(crate) fn time_ms(&self, index: u64) -> io::Result<Option<u64>> {
+        let leaf = self.space.get(keys::AUDIT_LEAF, &keys::number(index))?;
+        Ok(leaf.and_then(|leaf| AuditEvent::decode(&leaf).ok()).map(|event| event.time_ms))
     }
     pub(super) fn hashes(&self, level: u8, first: u64, count: usize) -> io::Result<Vec<Hash>> {
         let from = audit::Node { level, index: first }.to_key();

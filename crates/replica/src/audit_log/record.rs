@@ -5,10 +5,13 @@ use crate::node::Node;
 use api::ApiResult;
 use api::problem::Problem;
 use api::types::Who;
+use futures::future::try_join_all;
 use identity::lockout::subscriber;
+use machine::control::Control;
 use machine::draft::AuditDraft;
 use model::id::Hex;
 use model::{TenantId, UserId};
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,6 +20,8 @@ use std::time::Duration;
 const COUNT_PERIOD: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 const REASON_CHARACTERS_MAX: usize = 300;
+/// The number of entries for tenants that one request writes at once.
+const ENTRIES_AT_ONCE: usize = 64;
 
 /// Returns the draft of an entry about something that the platform does by itself.
 pub fn draft(node: &Node, action: audit::Action, resource: String) -> AuditDraft {
@@ -71,8 +76,43 @@ impl Node {
 
     /// Audits a read of something other than records.
     pub async fn viewed(&self, who: &Who, resource: &str) -> ApiResult<()> {
-        let draft = AuditDraft { resource: Some(resource.to_owned()), ..self.draft(who, audit::Action::View) };
+        let draft = self.draft_about(who, audit::Action::View, who.session.tenant(), resource.to_owned());
         self.record(who.session.tenant(), draft).await
+    }
+
+    /// Audits that a response showed the platform's staff objects of these tenants, in addition to [`Node::viewed`].
+    /// Each tenant gets an entry about `tenants/NAME/{what}`, which says nothing of the others.
+    pub async fn viewed_tenants(&self, who: &Who, what: &str, tenants: BTreeSet<String>) -> ApiResult<()> {
+        if who.session.tenant() != TenantId::PLATFORM {
+            return Ok(());
+        }
+        let control = self.control();
+        let is_other = |name: &String| control.tenant(name).is_some_and(|tenant| tenant.id != TenantId::PLATFORM);
+        let others: Vec<String> = tenants.into_iter().filter(is_other).collect();
+        for some in others.chunks(ENTRIES_AT_ONCE) {
+            let mut writes = Vec::with_capacity(some.len());
+            for name in some {
+                let (tenant, resource) = (Some(name.clone()), Some(format!("tenants/{name}/{what}")));
+                let draft = AuditDraft { tenant, resource, ..self.draft(who, audit::Action::View) };
+                writes.push(self.record(TenantId::PLATFORM, draft));
+            }
+            try_join_all(writes).await?;
+        }
+        Ok(())
+    }
+
+    /// Creates the draft of an act on a resource. An act of the platform's staff belongs to the tenant that it
+    /// concerns: `target`, or else the owner of the resource. Other acts stay with the actor's tenant, so that no
+    /// tenant learns the accounts of another.
+    fn draft_about(&self, who: &Who, action: audit::Action, target: TenantId, resource: String) -> AuditDraft {
+        let mut draft = self.draft(who, action);
+        if who.session.tenant() == TenantId::PLATFORM {
+            let control = self.control();
+            let concerned = if target == TenantId::PLATFORM { tenant_of(&control, &resource) } else { Some(target) };
+            let concerned = concerned.and_then(|id| control.tenants.get(&id));
+            draft.tenant = concerned.map(|tenant| tenant.name.clone()).or(draft.tenant);
+        }
+        AuditDraft { resource: Some(resource), ..draft }
     }
 
     /// Creates an audit draft for an authenticated caller.
@@ -91,11 +131,20 @@ impl Node {
 
     /// Audits a denied request, and returns the problem to respond with.
     pub async fn deny(&self, who: &Who, resource: String, why: &str, problem: Problem) -> Problem {
-        let draft = AuditDraft {
-            resource: Some(resource),
-            refused: Some(why.into()),
-            ..self.draft(who, audit::Action::Denied)
-        };
+        self.deny_in(who, who.session.tenant(), resource, why, problem).await
+    }
+
+    /// Like [`Node::deny`], for a request on a tenant that the resource need not name, such as that of a new account.
+    pub(crate) async fn deny_in(
+        &self,
+        who: &Who,
+        target: TenantId,
+        resource: String,
+        why: &str,
+        problem: Problem,
+    ) -> Problem {
+        let draft = self.draft_about(who, audit::Action::Denied, target, resource);
+        let draft = AuditDraft { refused: Some(why.into()), ..draft };
         match self.record(who.session.tenant(), draft).await {
             Ok(()) => problem,
             // The request is denied in any case, but the response is the error of the audit log.
@@ -126,6 +175,17 @@ impl Node {
         let draft = AuditDraft { resource: Some(resource), refused, ..self.draft(who, action) };
         self.record(TenantId::PLATFORM, draft).await?;
         done
+    }
+}
+
+/// Returns the tenant that owns a resource, if the resource names an existing tenant, account or proposal.
+fn tenant_of(control: &Control, resource: &str) -> Option<TenantId> {
+    let mut parts = resource.split('/');
+    match (parts.next()?, parts.next()?) {
+        ("tenants", name) => control.tenant(name).map(|tenant| tenant.id),
+        ("users" | "programs", login) => control.user(login).map(|account| account.tenant),
+        ("proposals", number) => control.proposals.get(&number.parse::<u64>().ok()?).map(|proposal| proposal.tenant),
+        _ => None,
     }
 }
 

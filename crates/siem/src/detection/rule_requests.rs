@@ -18,7 +18,7 @@ use api::types::{
 };
 use detection::SemanticHash;
 use detection::report::{Listed, listing};
-use detection::sigma::{Audience, Rule};
+use detection::sigma::{Audience, Header, Rule};
 use machine::command::Condition;
 use machine::control::platform;
 use machine::draft::AuditDraft;
@@ -33,12 +33,17 @@ impl Detection {
         list(&loaded, &self.shard_statuses()?, tenant, filter)
     }
 
-    /// Describes a rule that this node has loaded, by its id or name.
+    /// Describes a rule that this node has loaded, by its id or name. A tenant gets those that apply to it, and those
+    /// of the platform that share their alerts.
     pub(super) fn rule_detail(&self, tenant: Option<&str>, id: &str) -> ApiResult<RuleDetail> {
         let loaded = self.rules.borrow().clone();
-        let rules = tenant.map_or(Cow::Borrowed(&*loaded.rules), |tenant| Cow::Owned(loaded.rules.for_tenant(tenant)));
-        let all = listing(&rules, tenant);
-        let one = find(&all, id).ok_or(Problem::not_found("rule"))?;
+        let own = tenant.map(|tenant| loaded.rules.for_tenant(tenant));
+        let own = own.filter(|own| find(&listing(own, tenant), id).is_some());
+        let rules = own.as_ref().unwrap_or(&*loaded.rules);
+        let all = listing(rules, tenant.filter(|_| own.is_some()));
+        let is_shared = |header: &Header| header.audience == Audience::Platform && header.reference.is_shared();
+        let one = find(&all, id).filter(|one| tenant.is_none() || own.is_some() || is_shared(one.header));
+        let one = one.ok_or(Problem::not_found("rule"))?;
         let header = one.header;
         let source = self.search.archive().and_then(|worker| worker.rules.as_ref());
         // Would-be alerts may name several tenants, so that only the platform sees them.

@@ -1,4 +1,6 @@
 //! Requests for alerts. The platform's SOC sees all alerts, and a tenant's own SOC sees those of its tenant.
+//!
+//! An alert that the platform shares with a tenant is shown to it as its own, without the platform's incident.
 
 use super::Incidents;
 use super::about::concerned;
@@ -30,8 +32,8 @@ impl Incidents {
             let alert = &stored.alert;
             let passes = |wanted: &Option<String>, actual: &str| wanted.as_ref().is_none_or(|wanted| wanted == actual);
             (filter.superseded || stored.superseded_by.is_none())
-                && passes(&tenant, &alert.tenant)
-                && passes(&filter.tenant, &alert.tenant)
+                && tenant.as_deref().is_none_or(|tenant| stored.is_for(tenant))
+                && passes(&filter.tenant, tenant.as_deref().unwrap_or(&*alert.tenant))
                 && passes(&rule, &alert.rule.id)
                 && filter.severity.is_none_or(|least| severity(alert.severity) >= least)
                 && filter.from_ms.is_none_or(|from_ms| alert.last_ms >= from_ms)
@@ -40,40 +42,51 @@ impl Incidents {
         })?;
         found.sort_by_cached_key(|stored| std::cmp::Reverse(sort_key(stored)));
         let (found, next) = paged_by(found, &filter.page, sort_key);
-        let alerts = self.views(&found).await?;
+        let tenants: BTreeSet<String> = found.iter().flat_map(Stored::tenants).collect();
+        self.node.viewed_tenants(who, "alerts", tenants).await?;
+        let alerts = self.views(&found, tenant.as_deref()).await?;
         Ok(AlertList { alerts, next })
     }
 
     pub async fn alert(&self, who: &Who, id: &str) -> ApiResult<AlertDetail> {
-        let stored = self.visible_alert(who, id).await?;
-        let view = self.views(std::slice::from_ref(&stored)).await?.pop().ok_or(Problem::Internal)?;
+        let (stored, tenant) = self.visible_alert(who, id).await?;
+        self.node.viewed_tenants(who, &resource("alerts", id), stored.tenants()).await?;
+        let view = self.views(std::slice::from_ref(&stored), tenant.as_deref()).await?.pop().ok_or(Problem::Internal)?;
         let rules = Arc::clone(&self.rules.borrow().rules);
         Ok(detail(&stored, view, rules.header(&stored.alert.rule.id)))
     }
 
     /// Explains why an event is part of an alert. The session must be allowed to find the event by a search.
     pub async fn explain_event(&self, who: &Who, id: &str, event: &str) -> ApiResult<EventExplanation> {
-        let stored = self.visible_alert(who, id).await?;
+        let (stored, _) = self.visible_alert(who, id).await?;
         self.search.explain(who, &stored.alert, event).await
     }
 
-    /// Checks and audits access to one alert, and returns it.
-    async fn visible_alert(&self, who: &Who, id: &str) -> ApiResult<Stored> {
+    /// Checks and audits access to one alert. Returns it, and the session's tenant unless that is the platform.
+    async fn visible_alert(&self, who: &Who, id: &str) -> ApiResult<(Stored, Option<String>)> {
         let tenant = may_see_alerts(&self.node, who, &resource("alerts", id)).await?;
         let id: AlertId = id.parse().map_err(|_| Problem::not_found("alert"))?;
-        let is_visible = |stored: &Stored| tenant.as_ref().is_none_or(|tenant| **tenant == *stored.alert.tenant);
-        cache::stored_alert(&self.node, id)?.filter(is_visible).ok_or(Problem::not_found("alert"))
+        let is_visible = |stored: &Stored| tenant.as_deref().is_none_or(|tenant| stored.is_for(tenant));
+        let stored = cache::stored_alert(&self.node, id)?.filter(is_visible).ok_or(Problem::not_found("alert"))?;
+        Ok((stored, tenant))
     }
 
-    /// Converts alerts to views, with the incident that each belongs to.
-    async fn views(&self, found: &[Stored]) -> ApiResult<Vec<AlertView>> {
+    /// Converts alerts to views for a tenant or the platform, with the incident that each belongs to.
+    async fn views(&self, found: &[Stored], tenant: Option<&str>) -> ApiResult<Vec<AlertView>> {
         let incidents = self.cache.look(|engine| {
             let home = |stored: &Stored| engine.incidents().home(stored.alert.id).map(|id| id.to_string());
             found.iter().map(home).collect::<Vec<Option<String>>>()
         });
         let rules = Arc::clone(&self.rules.borrow().rules);
-        let view = |(stored, incident)| crate::incidents::view::alert(stored, incident, &rules);
-        Ok(found.iter().zip(incidents.await?).map(view).collect())
+        let incidents = incidents.await?;
+        let view = |(stored, incident): (&Stored, Option<String>)| {
+            let view = crate::incidents::view::alert(stored, incident, &rules);
+            match tenant.filter(|tenant| **tenant != *stored.alert.tenant) {
+                Some(tenant) => AlertView { tenant: Some(tenant.to_owned()), incident: None, ..view },
+                None => view,
+            }
+        };
+        Ok(found.iter().zip(incidents).map(view).collect())
     }
 }
 

@@ -7,7 +7,8 @@ use super::escalation::policy::policy_document;
 use crate::detection::record::{COUNT, ENTITIES, LAST_MS, SUPERSEDED_BY, decode_entities};
 use api::ApiResult;
 use api::problem::Problem;
-use detection::{Alert, AlertId, Entity, EntityCounts, IncidentId, entity};
+use detection::rules::TENANT_FIELD;
+use detection::{Alert, AlertId, Entity, EntityCounts, EntityKind, IncidentId, entity};
 use incidents::{Change, ChangeKind, Effect, Incident, IncidentEngine, IncidentIndex, Input};
 use machine::command::{Condition, Row, Select, Transact};
 use machine::control::platform::{self, ONLY};
@@ -212,6 +213,24 @@ impl Stored {
     pub fn concerned(&self) -> BTreeSet<Entity> {
         let listed = self.alert.entities.iter().filter_map(entity::normalised);
         listed.chain(self.whom.iter().map(|(entity, _)| entity.clone())).collect()
+    }
+
+    /// Returns the names of the tenants that own the alert or its events.
+    pub fn tenants(&self) -> BTreeSet<String> {
+        let named = self.concerned().into_iter().filter(|entity| entity.kind == EntityKind::Tenant);
+        named.map(|entity| entity.name.to_string()).chain([self.alert.tenant.to_string()]).collect()
+    }
+
+    /// Returns whether a tenant's own SOC may see the alert. It sees an alert of the platform only if the rule shares
+    /// it and no event can be another tenant's: there is only one, or the rule groups by tenant.
+    pub fn is_for(&self, tenant: &str) -> bool {
+        let alert = &self.alert;
+        let is_tenant = |entity: &Entity| entity.kind == EntityKind::Tenant && *entity.name == *tenant;
+        let has_only_its_events = || match alert.group_key.get(TENANT_FIELD) {
+            Some(group) => group == tenant,
+            None => alert.group_key.is_empty() && self.events() == 1 && alert.entities.iter().any(is_tenant),
+        };
+        *alert.tenant == *tenant || (&*alert.tenant == "platform" && alert.rule.is_shared() && has_only_its_events())
     }
 
     /// Returns the time of the last event, in milliseconds since 1970.

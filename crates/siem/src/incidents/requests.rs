@@ -11,10 +11,11 @@ use api::problem::Problem;
 use api::types::{
     IncidentAction, IncidentFilter, IncidentList, IncidentView, IncidentsRevision, Precondition, Timeline, Who,
 };
-use detection::{IncidentId, VersionId};
+use detection::{EntityKind, IncidentId, VersionId};
 use identity::Action;
 use incidents::{ChangeKind, Effect, Entry, Incident, Input, Refusal, timeline};
 use model::TenantId;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 impl Incidents {
@@ -48,20 +49,34 @@ impl Incidents {
 
     /// Returns one incident with its alerts, events, entities, reporting deadlines and history.
     pub async fn incident(&self, who: &Who, id: &str) -> ApiResult<IncidentView> {
-        may_see(&self.node, who, &resource("incidents", id)).await?;
-        self.incident_view(incident_id(id)?).await
+        let id = self.visible_incident(who, id).await?;
+        self.incident_view(id).await
     }
 
     /// Returns the incident's events, alerts and actions in chronological order.
     pub async fn incident_timeline(&self, who: &Who, id: &str) -> ApiResult<Timeline> {
-        may_see(&self.node, who, &resource("incidents", id)).await?;
+        let id = self.visible_incident(who, id).await?;
         self.cache
-            .read_one(incident_id(id)?, |index, incident| {
+            .read_one(id, |index, incident| {
                 let stored = self.alerts_of(incident)?;
                 let alerts = stored.iter().map(|stored| &stored.alert);
                 Ok(view::timeline(timeline::timeline(index, incident, alerts)))
             })
             .await
+    }
+
+    /// Checks access to an incident's alerts, and audits it for the platform and for each tenant that they concern.
+    async fn visible_incident(&self, who: &Who, id: &str) -> ApiResult<IncidentId> {
+        let what = resource("incidents", id);
+        may_see(&self.node, who, &what).await?;
+        let id = incident_id(id)?;
+        let tenants = self.cache.read_one(id, |_, incident| {
+            let named = incident.entities.iter().filter(|entity| entity.kind == EntityKind::Tenant);
+            Ok(BTreeSet::from_iter(named.map(|entity| entity.name.to_string()).chain([incident.tenant.to_string()])))
+        });
+        let tenants = tenants.await?;
+        self.node.viewed_tenants(who, &what, tenants).await?;
+        Ok(id)
     }
 
     /// Performs an action on an incident. With [`Precondition::Matches`] it is performed only if the incident has one

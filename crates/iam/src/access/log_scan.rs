@@ -1,0 +1,334 @@
+//! Reads the period of a log review from the audit logs, in steps that later requests continue.
+//!
+//! A binary search finds the period in each log, so the work does not depend on the entries outside it. A node keeps
+//! its recent scans: a request that repeats one reads only the entries that were appended since.
+
+use super::log_summary::{Selection, Summary};
+use crate::audit::reader::LogReader;
+use api::types::LogItem;
+use parking_lot::Mutex;
+use std::io;
+use std::ops::Range;
+use std::sync::Arc;
+
+/// The number of entries that one step reads.
+const STEP_ENTRIES: u64 = 65_536;
+const CHUNK_ENTRIES: u64 = 1_024;
+/// The most by which the times of entries may be out of order. A scan reads this far beyond both ends of its period.
+const OUT_OF_ORDER_MS: u64 = 10 * 60 * 1000;
+/// The distances at which a search samples a log. Single runs of entries have times that are far off: reads that a node
+/// wrote after a crash, or those of a wrong clock. With several samples such a run widens a scan, and never narrows it.
+const SAMPLES: [u64; 7] = [0, 4, 32, 256, 2_048, 16_384, 131_072];
+/// The highest number of scans that a node keeps. Beyond it the least recently used one is dropped.
+const SCANS_MAX: usize = 32;
+/// The same for one tenant, so that it cannot displace the scans of all others.
+const TENANT_SCANS_MAX: usize = 4;
+
+/// The recent scans of a node, the most recently used last.
+#[derive(Default)]
+pub(super) struct Scans(Mutex<Vec<(Selection, Arc<Mutex<Scan>>)>>);
+
+pub(super) struct Scan {
+    summary: Summary,
+    /// The logs, each with the indexes that are still to be read.
+    logs: Vec<(LogReader, Range<u64>)>,
+    /// The number of entries that were read.
+    read: u64,
+}
+
+/// The result of a scan so far.
+pub(super) struct Report {
+    pub items: Vec<LogItem>,
+    pub others: u64,
+    /// The share of the period that was read, or `None` if that is all of it.
+    pub read_percent: Option<u64>,
+    /// See [`Summary::signable_until_ms`]. It is known only at the end.
+    pub signable_until_ms: Option<u64>,
+}
+
+impl Scans {
+    /// Returns the scan of a selection, which is new if the node does not have it.
+    pub fn of(&self, selection: Selection) -> Arc<Mutex<Scan>> {
+        let mut scans = self.0.lock();
+        let scan = match scans.iter().position(|(known, _)| *known == selection) {
+            Some(index) => scans.remove(index).1,
+            None => Arc::new(Mutex::new(Scan::new(selection.clone()))),
+        };
+        let own: Vec<usize> = (0..scans.len()).filter(|index| scans[*index].0.tenant == selection.tenant).collect();
+        if own.len() >= TENANT_SCANS_MAX {
+            scans.remove(own[0]);
+        } else if scans.len() >= SCANS_MAX {
+            scans.remove(0);
+        }
+        scans.push((selection, Arc::clone(&scan)));
+        scan
+    }
+}
+
+impl Scan {
+    fn new(selection: Selection) -> Self {
+        Self { summary: Summary::new(selection), logs: Vec::new(), read: 0 }
+    }
+
+    /// Finds the entries of the period that are still to be read, in the logs as they are now.
+    pub fn seek(&mut self, readers: Vec<LogReader>) -> io::Result<()> {
+        let period = self.summary.period();
+        let mut logs = Vec::with_capacity(readers.len());
+        for reader in readers {
+            let start = match self.logs.iter().find(|(known, _)| known.name == reader.name) {
+                Some((_, unread)) => unread.start.max(reader.first),
+                None => start_of(&reader, period.start)?,
+            };
+            let end = end_of(&reader, start, period.end)?;
+            logs.push((reader, start..end));
+        }
+        self.logs = logs;
+        Ok(())
+    }
+
+    /// Reads the next [`STEP_ENTRIES`] entries at most.
+    pub fn step(&mut self) -> io::Result<Report> {
+        let (until_ms, read_max) = (self.summary.period().end, self.read + STEP_ENTRIES);
+        for (reader, unread) in &mut self.logs {
+            while unread.start < unread.end && self.read < read_max {
+                let count = (unread.end - unread.start).min(CHUNK_ENTRIES).min(read_max - self.read);
+                let leaves = reader.leaves(unread.start, count as usize)?;
+                if leaves.is_empty() {
+                    return Err(io::Error::other(format!("entry {} of {} is missing", unread.start, reader.name)));
+                }
+                for leaf in &leaves {
+                    self.summary.count(leaf);
+                }
+                unread.start += leaves.len() as u64;
+                self.read += leaves.len() as u64;
+            }
+        }
+        // A summary with too many items shortens its period.
+        let shortened_ms = self.summary.period().end;
+        if shortened_ms < until_ms {
+            for (reader, unread) in &mut self.logs {
+                unread.end = end_of(reader, unread.start, shortened_ms)?;
+            }
+        }
+        Ok(self.report())
+    }
+
+    fn report(&self) -> Report {
+        let left: u64 = self.logs.iter().map(|(_, unread)| unread.end - unread.start).sum();
+        let (items, others) = self.summary.items();
+        let read_percent = (left > 0).then(|| self.read * 100 / (self.read + left));
+        let signable_until_ms = self.summary.signable_until_ms().filter(|_| left == 0);
+        Report { items, others, read_percent, signable_until_ms }
+    }
+}
+
+/// Returns the index at which a scan of the entries from a time on begins.
+fn start_of(reader: &LogReader, from_ms: u64) -> io::Result<u64> {
+    let from_ms = from_ms.saturating_sub(OUT_OF_ORDER_MS);
+    partition_point(reader.first..reader.size, |index| {
+        let earlier = SAMPLES.into_iter().filter_map(|distance| index.checked_sub(distance));
+        all_times(reader, earlier, |time_ms| time_ms < from_ms)
+    })
+}
+
+/// Returns the index at which a scan of the entries before a time ends: `start`, or a later one.
+fn end_of(reader: &LogReader, start: u64, until_ms: u64) -> io::Result<u64> {
+    let until_ms = until_ms.saturating_add(OUT_OF_ORDER_MS);
+    partition_point(start..reader.size, |index| {
+        let later = SAMPLES.into_iter().map(|distance| index + distance);
+        Ok(!all_times(reader, later, |time_ms| time_ms >= until_ms)?)
+    })
+}
+
+/// Returns the first index for which `is_before` is false, by binary search.
+fn partition_point(indexes: Range<u64>, is_before: impl Fn(u64) -> io::Result<bool>) -> io::Result<u64> {
+    let (mut low, mut high) = (indexes.start, indexes.end);
+    while low < high {
+        let middle = low + (high - low) / 2;
+        if is_before(middle)? { low = middle + 1 } else { high = middle }
+    }
+    Ok(low)
+}
+
+/// Returns whether the times of these entries all meet a condition. Ignores indexes outside the log.
+fn all_times(reader: &LogReader, indexes: impl Iterator<Item = u64>, holds: impl Fn(u64) -> bool) -> io::Result<bool> {
+    for index in indexes.filter(|index| (reader.first..reader.size).contains(index)) {
+        if !reader.time_ms(index)?.is_some_and(&holds) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use identity::access::LogKind;
+    use std::ops::Bound;
+    use std::sync::atomic::{AtomicU64, Ordering};
+    use storage::{Batch, Checkpoint, Install, Keyspace, StateStore};
+
+    const SIZE: u64 = 100_000_000;
+    /// The time between two entries. At this rate the log covers more than a quarter.
+    const EVERY_MS: u64 = 100;
+    const MARGIN: u64 = OUT_OF_ORDER_MS / EVERY_MS;
+
+    /// A log of reads that generates its entries when they are read.
+    struct Generated {
+        /// Returns the time of an entry and the number of its user.
+        entry: fn(u64) -> (u64, u64),
+        reads: AtomicU64,
+    }
+
+    impl Generated {
+        fn new(entry: fn(u64) -> (u64, u64)) -> Arc<Self> {
+            Arc::new(Self { entry, reads: AtomicU64::new(0) })
+        }
+
+        fn leaf(&self, index: u64) -> Vec<u8> {
+            const EVENT: &str = r#""region":"eu","node":"eu-1","group":0,"action":"record.view","outcome":"success""#;
+            const ID: &str = "000102030405060708090a0b0c0d0e0f";
+            self.reads.fetch_add(1, Ordering::Relaxed);
+            let (time_ms, user) = (self.entry)(index);
+            let who = format!(r#""tenant":"acme","user":"u{user}","session":"{ID}","address":"192.0.2.1""#);
+            let what = format!(r#""resource":"tenants/acme/tables/calls/records/{index}","request_id":"{ID}""#);
+            format!(r#"{{"v":1,"time_ms":{time_ms},{EVENT},{who},{what}}}"#).into_bytes()
+        }
+
+        /// Returns the number of entries that were read since the last call.
+        fn take_reads(&self) -> u64 {
+            self.reads.swap(0, Ordering::Relaxed)
+        }
+    }
+
+    fn index_of(key: &[u8]) -> u64 {
+        u64::from_be_bytes(key.try_into().unwrap())
+    }
+
+    impl StateStore for Generated {
+        fn get(&self, _: Keyspace, key: &[u8]) -> io::Result<Option<Vec<u8>>> {
+            Ok(Some(self.leaf(index_of(key))))
+        }
+        fn scan_within(
+            &self,
+            _: Keyspace,
+            from: Bound<&[u8]>,
+            _: Bound<&[u8]>,
+            _: bool,
+            limit: usize,
+            _: usize,
+        ) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
+            let Bound::Included(from) = from else { return Err(io::ErrorKind::Unsupported.into()) };
+            Ok((index_of(from)..).take(limit).map(|index| (index.to_be_bytes().to_vec(), self.leaf(index))).collect())
+        }
+        fn write(&self, _: Batch) -> io::Result<()> {
+            Err(io::ErrorKind::Unsupported.into())
+        }
+        fn flush(&self) -> io::Result<()> {
+            Ok(())
+        }
+        fn checkpoint(&self) -> io::Result<Arc<dyn Checkpoint>> {
+            Err(io::ErrorKind::Unsupported.into())
+        }
+        fn frozen(&self) -> io::Result<Arc<dyn StateStore>> {
+            Err(io::ErrorKind::Unsupported.into())
+        }
+        fn install(&self) -> io::Result<Box<dyn Install>> {
+            Err(io::ErrorKind::Unsupported.into())
+        }
+        fn size_bytes(&self) -> u64 {
+            0
+        }
+    }
+
+    fn readers(log: &Arc<Generated>, size: u64) -> Vec<LogReader> {
+        let space: Arc<dyn StateStore> = log.clone();
+        vec![LogReader { name: "eu-0".into(), origin: String::new(), space, first: 0, size, root: [0; 32] }]
+    }
+
+    /// Selects a tenant's entries by their indexes.
+    fn selection(tenant: &str, indexes: Range<u64>) -> Selection {
+        let period = indexes.start * EVERY_MS..indexes.end * EVERY_MS;
+        Selection { kind: LogKind::AccessLog, tenant: Some(tenant.into()), period }
+    }
+
+    fn finish(scan: &mut Scan, log: &Arc<Generated>, size: u64) -> Report {
+        scan.seek(readers(log, size)).unwrap();
+        std::iter::repeat_with(|| scan.step().unwrap()).find(|report| report.read_percent.is_none()).unwrap()
+    }
+
+    fn total(report: &Report) -> u64 {
+        report.items.iter().map(|item| item.count).sum()
+    }
+
+    /// `HOLDFAST_REVIEW_ENTRIES` sets the length of the period, for measuring the rate of a scan.
+    #[test]
+    fn a_period_of_a_log_of_100_million_entries_costs_only_its_own_entries() {
+        let length = std::env::var_os("HOLDFAST_REVIEW_ENTRIES");
+        let length: u64 = length.map_or(1_000, |length| length.to_str().unwrap().parse().unwrap());
+        let (log, start) = (Generated::new(|index| (index * EVERY_MS, index % 100)), (SIZE - length) / 3);
+        let report = finish(&mut Scan::new(selection("acme", start..start + length)), &log, SIZE);
+        assert_eq!((report.items.len(), total(&report), report.others), (100, length, 0));
+        assert!(log.take_reads() < length + 2 * MARGIN + 500);
+    }
+
+    #[test]
+    fn a_later_request_continues_a_scan_and_signing_reads_no_entry_again() {
+        let (log, scans) = (Generated::new(|index| (index * EVERY_MS, index % 3)), Scans::default());
+        let scan = || scans.of(selection("acme", 50_000_000..50_070_000));
+        scan().lock().seek(readers(&log, SIZE)).unwrap();
+        let report = scan().lock().step().unwrap();
+        assert_eq!(report.read_percent, Some(STEP_ENTRIES * 100 / (70_000 + 2 * MARGIN)));
+        let report = finish(&mut scan().lock(), &log, SIZE);
+        assert_eq!(total(&report), 70_000);
+        assert!(log.take_reads() < 70_000 + 2 * MARGIN + 1_000);
+        let again = finish(&mut scan().lock(), &log, SIZE);
+        assert_eq!(again.items, report.items);
+        assert!(log.take_reads() < 250, "only the end of the period is searched for");
+    }
+
+    #[test]
+    fn an_entry_that_is_appended_late_joins_a_finished_scan() {
+        let log = Generated::new(|index| (if index == 205 { 7 } else { index * EVERY_MS }, 0));
+        let mut scan = Scan::new(selection("acme", 0..190));
+        assert_eq!(total(&finish(&mut scan, &log, 200)), 190);
+        assert_eq!(total(&finish(&mut scan, &log, 210)), 191);
+    }
+
+    #[test]
+    fn a_run_of_entries_with_a_wrong_time_hides_no_others() {
+        // The search for the period samples the middle of the log first.
+        const RUN: Range<u64> = SIZE / 2 - 100..SIZE / 2 + 100;
+        let late = Generated::new(|index| (if RUN.contains(&index) { 0 } else { index * EVERY_MS }, 0));
+        let ahead = Generated::new(|index| (if RUN.contains(&index) { u64::MAX } else { index * EVERY_MS }, 0));
+        for (log, start) in [(late, SIZE / 2 - 20_000), (ahead, SIZE / 2 + 20_000)] {
+            let report = finish(&mut Scan::new(selection("acme", start..start + 1_000)), &log, SIZE);
+            assert_eq!(total(&report), 1_000);
+        }
+    }
+
+    #[test]
+    fn a_period_with_too_many_items_is_read_only_until_a_shorter_one_is_known() {
+        let log = Generated::new(|index| (index * EVERY_MS, index / 2));
+        let report = finish(&mut Scan::new(selection("acme", 0..SIZE)), &log, SIZE);
+        assert_eq!(report.signable_until_ms, Some(1_000 * EVERY_MS));
+        assert!(report.others > 0 && log.take_reads() < 2 * STEP_ENTRIES);
+        let report = finish(&mut Scan::new(selection("acme", 0..1_000)), &log, SIZE);
+        assert_eq!((report.items.len(), report.others, report.signable_until_ms), (500, 0, None));
+    }
+
+    #[test]
+    fn a_tenant_displaces_only_its_own_scans() {
+        let scans = Scans::default();
+        let kept = scans.of(selection("bolt", 0..1));
+        for end in 0..100 {
+            scans.of(selection("acme", 0..end));
+        }
+        assert_eq!(scans.0.lock().len(), 1 + TENANT_SCANS_MAX);
+        assert!(Arc::ptr_eq(&kept, &scans.of(selection("bolt", 0..1))));
+        for number in 0..100 {
+            scans.of(selection(&format!("t{number}"), 0..1));
+        }
+        assert_eq!(scans.0.lock().len(), SCANS_MAX);
+    }
+}

@@ -1,0 +1,223 @@
+//! The items of a log review: entries of the audit log, counted by user and by table or address, in bounded memory.
+
+use api::types::LogItem;
+use audit::Outcome;
+use identity::access::LogKind;
+use memchr::memmem::Finder;
+use serde::Deserialize;
+use std::borrow::Cow;
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+/// The highest number of items of a review.
+pub(super) const ITEMS_MAX: usize = 500;
+/// The highest number of items in memory. Beyond it the period is shortened to keep the earlier half, which is enough
+/// to find a period that can be signed.
+const TRACKED_MAX: usize = 4 * ITEMS_MAX;
+
+/// The entries that a review covers.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Selection {
+    pub kind: LogKind,
+    /// The tenant's name, or `None` for all tenants.
+    pub tenant: Option<String>,
+    /// The times of the entries, in Unix milliseconds.
+    pub period: Range<u64>,
+}
+
+pub(super) struct Summary {
+    selection: Selection,
+    /// Texts that every selected leaf contains. Other leaves are not parsed.
+    needles: Vec<Finder<'static>>,
+    /// The items by their user, and their address or table.
+    items: BTreeMap<Vec<u8>, LogItem>,
+    /// The buffer for the key of an entry.
+    key: Vec<u8>,
+}
+
+/// The members of a leaf that a review needs, borrowed from it.
+#[derive(Deserialize)]
+#[serde(bound = "'de: 'a")]
+struct Entry<'a> {
+    time_ms: u64,
+    action: Text<'a>,
+    outcome: Outcome,
+    tenant: Option<Text<'a>>,
+    user: Option<Text<'a>>,
+    address: Option<Text<'a>>,
+    resource: Option<Text<'a>>,
+}
+
+/// A text that is borrowed unless it has escapes. Serde would copy a plain `Cow` inside an `Option`.
+#[derive(Deserialize)]
+#[serde(transparent)]
+struct Text<'a>(#[serde(borrow)] Cow<'a, str>);
+
+impl Text<'_> {
+    fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
+impl Summary {
+    pub fn new(selection: Selection) -> Self {
+        let action = match selection.kind {
+            LogKind::FailedLogins => r#""action":"login.failed""#,
+            LogKind::AccessLog => r#""action":"record."#,
+        };
+        let tenant = selection.tenant.as_ref().map(|name| format!(r#""tenant":{}"#, serde_json::json!(name)));
+        let texts = [Some(action), tenant.as_deref()].into_iter().flatten();
+        let needles = texts.map(|text| Finder::new(text).into_owned()).collect();
+        Self { selection, needles, items: BTreeMap::new(), key: Vec::new() }
+    }
+
+    /// Returns the period in which entries still count.
+    pub fn period(&self) -> Range<u64> {
+        self.selection.period.clone()
+    }
+
+    /// Counts a leaf if it is selected. Damaged leaves are left to the verification of the log.
+    pub fn count(&mut self, leaf: &[u8]) {
+        if !self.needles.iter().all(|needle| needle.find(leaf).is_some()) {
+            return;
+        }
+        let Ok(text) = std::str::from_utf8(leaf) else { return };
+        let Ok(entry) = serde_json::from_str::<Entry<'_>>(text) else { return };
+        let Selection { kind, tenant, period } = &self.selection;
+        let is_own = tenant.is_none() || entry.tenant.as_ref().map(Text::as_str) == tenant.as_deref();
+        if !is_own || !period.contains(&entry.time_ms) {
+            return;
+        }
+        let action = entry.action.as_str();
+        let (address, table) = match kind {
+            LogKind::FailedLogins if action == "login.failed" => (entry.address.as_ref().map(Text::as_str), None),
+            LogKind::AccessLog if action.starts_with("record.") && entry.outcome == Outcome::Success => {
+                (None, entry.resource.as_ref().map(|resource| table_of(resource.as_str())))
+            }
+            _ => return,
+        };
+        let is_change = *kind == LogKind::AccessLog && !matches!(action, "record.view" | "record.query");
+        self.add([entry.user.as_ref().map(Text::as_str), address, table], entry.time_ms, u64::from(is_change));
+    }
+
+    /// Adds an entry to the item of its user, address and table.
+    fn add(&mut self, names: [Option<&str>; 3], time_ms: u64, changes: u64) {
+        self.key.clear();
+        for name in names {
+            // These two bytes never occur in UTF-8.
+            self.key.extend_from_slice(name.map_or(&[0xFE_u8][..], str::as_bytes));
+            self.key.push(0xFF);
+        }
+        if let Some(item) = self.items.get_mut(&self.key) {
+            item.count += 1;
+            item.changes += changes;
+            item.first_ms = item.first_ms.min(time_ms);
+            item.last_ms = item.last_ms.max(time_ms);
+            return;
+        }
+        let [user, address, table] = names.map(|name| name.map(str::to_owned));
+        let item = LogItem { user, address, table, count: 1, changes, first_ms: time_ms, last_ms: time_ms };
+        self.items.insert(self.key.clone(), item);
+        if self.items.len() > TRACKED_MAX {
+            self.keep_earlier_half();
+        }
+    }
+
+    fn keep_earlier_half(&mut self) {
+        let mut items: Vec<(Vec<u8>, LogItem)> = std::mem::take(&mut self.items).into_iter().collect();
+        items.sort_by_key(|(_, item)| item.first_ms);
+        items.truncate(TRACKED_MAX / 2);
+        self.selection.period.end = items[TRACKED_MAX / 2 - 1].1.first_ms + 1;
+        self.items = items.into_iter().collect();
+    }
+
+    /// Returns the most frequent items, and the number of the others. The order is part of the hash that is signed.
+    pub fn items(&self) -> (Vec<LogItem>, u64) {
+        let mut items: Vec<&LogItem> = self.items.values().collect();
+        items.sort_by_key(|&item| (Reverse(item.count), &item.user, &item.address, &item.table));
+        let others = items.len().saturating_sub(ITEMS_MAX) as u64;
+        (items.into_iter().take(ITEMS_MAX).cloned().collect(), others)
+    }
+
+    /// Returns the end of the longest period that can be signed, if there are too many items for one review. That is at
+    /// least one millisecond, which cannot be divided and is signed however many items it has.
+    pub fn signable_until_ms(&self) -> Option<u64> {
+        let mut firsts_ms: Vec<u64> = self.items.values().map(|item| item.first_ms).collect();
+        firsts_ms.sort_unstable();
+        firsts_ms.get(ITEMS_MAX).map(|first_ms| (*first_ms).max(self.selection.period.start + 1))
+    }
+}
+
+/// Returns the table in the name of a resource: `tenants/acme/tables/calls/records/7` → `tenants/acme/tables/calls`.
+fn table_of(resource: &str) -> &str {
+    resource.match_indices('/').nth(3).map_or(resource, |(end, _)| &resource[..end])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use audit::{Action, AuditEvent};
+
+    const RECORD: &str = "tenants/acme/tables/contacts/records/c/1";
+
+    fn event(action: Action, time_ms: u64, tenant: &str, resource: Option<&str>) -> AuditEvent {
+        AuditEvent {
+            tenant: Some(tenant.into()),
+            user: Some("ann".into()),
+            address: Some("192.0.2.1".into()),
+            resource: resource.map(str::to_owned),
+            ..AuditEvent::new(time_ms, "eu", "eu-1", 0, action, Outcome::Success)
+        }
+    }
+
+    fn summary(kind: LogKind, tenant: Option<&str>, period: Range<u64>, events: &[AuditEvent]) -> Summary {
+        let mut summary = Summary::new(Selection { kind, tenant: tenant.map(str::to_owned), period });
+        events.iter().for_each(|event| summary.count(&event.encode()));
+        summary
+    }
+
+    fn failed_login(user: u64, time_ms: u64) -> AuditEvent {
+        AuditEvent { user: Some(format!("user \"{user}\"")), ..event(Action::LoginFailed, time_ms, "acme", None) }
+    }
+
+    #[test]
+    fn each_user_has_an_item_for_each_table_or_address() {
+        let events = [
+            event(Action::RecordView, 10, "acme", Some(RECORD)),
+            event(Action::RecordPatch, 12, "acme", Some(RECORD)),
+            event(Action::RecordView, 50, "acme", Some(RECORD)),
+            AuditEvent { outcome: Outcome::Failure, ..event(Action::RecordView, 11, "acme", Some(RECORD)) },
+            event(Action::RecordView, 11, "bolt", Some("tenants/bolt/tables/records/records/c-1")),
+            event(Action::LoginFailed, 11, "acme", None),
+        ];
+        let items = |kind, tenant| summary(kind, tenant, 5..50, &events).items().0;
+        let own = items(LogKind::AccessLog, Some("acme"));
+        assert_eq!(own.len(), 1);
+        assert_eq!((own[0].count, own[0].changes, own[0].first_ms, own[0].last_ms), (2, 1, 10, 12));
+        let tables: Vec<_> = items(LogKind::AccessLog, None).into_iter().filter_map(|item| item.table).collect();
+        assert_eq!(tables, ["tenants/acme/tables/contacts", "tenants/bolt/tables/records"]);
+        let failed = items(LogKind::FailedLogins, Some("acme"));
+        assert_eq!((failed.len(), failed[0].address.as_deref()), (1, Some("192.0.2.1")));
+    }
+
+    #[test]
+    fn too_many_items_yield_the_longest_period_that_can_be_signed_in_any_order() {
+        // 7 is coprime to 5,000, so each user comes once, out of order.
+        let events: Vec<_> = (0..5_000).map(|n| n * 7 % 5_000).map(|user| failed_login(user, 100 + user)).collect();
+        let all = summary(LogKind::FailedLogins, None, 0..10_000, &events);
+        assert!(all.items.len() <= TRACKED_MAX && all.items().1 > 0);
+        assert_eq!(all.signable_until_ms(), Some(600));
+        let shorter = summary(LogKind::FailedLogins, None, 0..600, &events);
+        let (items, others) = shorter.items();
+        assert_eq!((items.len(), others, shorter.signable_until_ms()), (ITEMS_MAX, 0, None));
+        assert_eq!(items[0].user.as_deref(), Some("user \"0\""));
+    }
+
+    #[test]
+    fn a_crowded_millisecond_gets_a_period_of_its_own() {
+        let events: Vec<_> = (0..600).map(|user| failed_login(user, 40)).collect();
+        let offered = |period| summary(LogKind::FailedLogins, None, period, &events).signable_until_ms();
+        assert_eq!([offered(0..99), offered(0..40), offered(40..99)], [Some(40), None, Some(41)]);
+    }
+}

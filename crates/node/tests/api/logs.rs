@@ -1,0 +1,180 @@
+//! Tests for reviews of logs, for the tenant of an audit entry, and for the alerts that a tenant sees.
+
+use crate::fixture::{Client, RECORD, until};
+use detection::{Alert, Entity, EntityKind, EventId, EventSummary, RuleReference, SemanticHash, Severity};
+use identity::{Account, Grant, Login, Role};
+use machine::command::Condition;
+use machine::control::ControlCommand;
+use machine::control::platform::ALERTS;
+use machine::draft::AuditDraft;
+use model::{TenantId, UserId};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+const FAILED_LOGINS: &str = "/v1/access/logs/failed-logins";
+
+/// Creates an account with a role, and returns a client of it.
+async fn hire(client: &Client, login: &str, tenant: &str, role: Role) -> Client {
+    let control = client.node.control();
+    let account = Account {
+        id: UserId::new(0),
+        login: Login::parse(login).unwrap(),
+        tenant: control.tenant(tenant).unwrap().id,
+        grants: vec![Grant::whole(role)],
+        ..Account::clone(control.user("bob").unwrap())
+    };
+    let create = ControlCommand::CreateUser { account, draft: AuditDraft::new(audit::Action::UserCreate) };
+    client.node.propose_control(&create).await.unwrap();
+    client.of(login)
+}
+
+/// Starts a node with the second tenant `bolt`, and returns carol's client.
+async fn start() -> Client {
+    let carol = Client::start("carol").await;
+    assert_eq!(carol.post("/v1/tenants", json!({"name": "bolt"})).await.status, 201);
+    carol
+}
+
+/// Returns the resources of the entries that an auditor finds, in alphabetical order.
+async fn resources(auditor: &Client, query: &str) -> Vec<String> {
+    let list = auditor.get(&format!("/v1/audit/entries?{query}")).await.json();
+    let entries = list["entries"].as_array().unwrap().iter();
+    let mut found: Vec<String> = entries.map(|entry| entry["event"]["resource"].as_str().unwrap().into()).collect();
+    found.sort();
+    found
+}
+
+/// Stores an alert of the platform with one event of each of these tenants, and returns its id.
+async fn raise(client: &Client, tag: &str, tenants: &[&str], group: Option<(&str, &str)>) -> String {
+    let event = |(number, tenant): (u8, &&str)| EventSummary {
+        id: EventId::from_bytes([number; 16]),
+        time_ms: client.node.now_ms(),
+        class_uid: 6003,
+        activity_id: 99,
+        text: String::new(),
+        entities: [Entity { kind: EntityKind::Tenant, name: (*tenant).into() }].into(),
+    };
+    let (id, semantic_hash) = (format!("{tag}-{}", tenants.join("-")).into(), SemanticHash::from_bytes([1; 32]));
+    let rule = RuleReference { id, title: "Emergency".into(), semantic_hash, tags: vec![tag.into()] };
+    let key: BTreeMap<String, String> = group.into_iter().map(|(field, value)| (field.into(), value.into())).collect();
+    let alert = Alert::new("platform".into(), rule, Severity::High, key, (0_u8..).zip(tenants).map(event));
+    let (id, draft) = (alert.id.to_string(), AuditDraft::new(audit::Action::AlertRaised));
+    client.node.keep_json(ALERTS, id.clone(), Condition::BeAbsent, &alert, draft).await.unwrap();
+    id
+}
+
+async fn sign(auditor: &Client, review: &Value) -> crate::fixture::Answer {
+    let decisions = vec![json!({"fine": true}); review["items"].as_array().unwrap().len()];
+    let request = json!({"until_ms": review["until_ms"], "hash": review["hash"], "decisions": decisions});
+    auditor.post(FAILED_LOGINS, request).await
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_period_with_too_many_items_is_signed_in_parts_that_leave_nothing_out() {
+    let carol = Client::start("carol").await;
+    for number in 0..510 {
+        let draft = AuditDraft { user: Some(format!("u{number}")), ..AuditDraft::new(audit::Action::LoginFailed) };
+        carol.node.record(TenantId::PLATFORM, draft).await.unwrap();
+        tokio::time::advance(Duration::from_millis(2)).await;
+    }
+    let whole = until(async || Some(carol.get(FAILED_LOGINS).await.json()).filter(|whole| whole["others"] == 10)).await;
+    assert_eq!(sign(&carol, &whole).await.status, 422);
+    let first = carol.get(&format!("{FAILED_LOGINS}?until_ms={}", whole["signable_until_ms"])).await.json();
+    assert_eq!((first["items"].as_array().unwrap().len(), &first["cut"]), (500, &json!(false)));
+    assert_eq!(sign(&carol, &first).await.status, 200);
+    let rest = carol.get(FAILED_LOGINS).await.json();
+    assert_eq!((&rest["from_ms"], rest["items"].as_array().unwrap().len()), (&first["until_ms"], 10));
+    assert_eq!(sign(&carol, &rest).await.status, 200);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_review_that_is_long_overdue_begins_where_the_last_one_ended() {
+    let carol = Client::start("carol").await;
+    let last_ms = carol.node.now_ms() - 10 * 7 * 86_400_000;
+    let last = carol.get(&format!("{FAILED_LOGINS}?until_ms={last_ms}")).await.json();
+    assert_eq!(sign(&carol, &last).await.status, 200);
+    assert_eq!(carol.get(FAILED_LOGINS).await.json()["from_ms"], last_ms);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_platforms_reads_and_denied_attempts_are_in_the_tenants_log() {
+    let carol = start().await;
+    let otto = hire(&carol, "otto", "acme", Role::Auditor).await;
+    let sam = hire(&carol, "sam", "platform", Role::Soc).await;
+    for path in ["/v1/tenants/acme", "/v1/tenants/bolt", "/v1/tenants"] {
+        assert_eq!(carol.get(path).await.status, 200, "{path}");
+    }
+    assert_eq!(resources(&otto, "actor=carol&action=view").await, ["tenants/acme"]);
+
+    assert_eq!(sam.get(RECORD).await.status, 404);
+    assert_eq!(sam.json("PATCH", "/v1/users/bob", &[], json!({"disabled": true})).await.status, 403);
+    let user = json!({"login": "eve", "person": "Eve", "tenant": "acme", "password": "x", "grants": []});
+    assert_eq!(sam.post("/v1/users", user).await.status, 403);
+    assert_eq!(resources(&otto, "actor=sam&action=denied").await, ["tenants/acme", "users/bob", "users/eve"]);
+
+    assert_eq!(carol.json("PATCH", "/v1/users/bob", &[], json!({"unlock": true})).await.status, 200);
+    assert_eq!(resources(&otto, "actor=carol&action=user.unlock").await, ["users/bob"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_tenants_log_does_not_name_the_accounts_of_another() {
+    let carol = start().await;
+    let otto = hire(&carol, "otto", "acme", Role::Auditor).await;
+    let tom = hire(&carol, "tom", "bolt", Role::TenantAdmin).await;
+    assert_eq!(tom.get(RECORD).await.status, 404);
+    assert_eq!(tom.json("PATCH", "/v1/users/bob", &[], json!({"disabled": true})).await.status, 403);
+    assert!(resources(&otto, "actor=tom").await.is_empty());
+    assert_eq!(resources(&carol, "actor=tom&tenant=bolt").await, ["tenants/acme", "users/bob"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_tenant_learns_that_the_platform_read_its_alerts_and_erasures() {
+    let carol = start().await;
+    let otto = hire(&carol, "otto", "acme", Role::Auditor).await;
+    let id = raise(&carol, "other", &["acme", "bolt"], Some(("src_endpoint.ip", "192.0.2.9"))).await;
+    let erased = carol.of("alice").post("/v1/tenants/acme/erasures", json!({"records": {"calls": ["k"]}})).await;
+    assert_eq!(erased.status, 202, "{}", erased.text());
+    for path in ["/v1/alerts", &format!("/v1/alerts/{id}"), "/v1/erasures"] {
+        assert_eq!(carol.get(path).await.status, 200, "{path}");
+    }
+    let expected = ["tenants/acme/alerts", &format!("tenants/acme/alerts/{id}"), "tenants/acme/erasures"];
+    assert_eq!(resources(&otto, "actor=carol&action=view").await, expected);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_tenants_soc_sees_the_shared_alerts_that_are_about_it_alone() {
+    let carol = start().await;
+    let sue = hire(&carol, "sue", "acme", Role::Soc).await;
+    let shown = [
+        raise(&carol, "holdfast.shared", &["acme"], None).await,
+        raise(&carol, "holdfast.shared", &["acme", "acme"], Some(("metadata.tenant_uid", "acme"))).await,
+    ];
+    let hidden = [
+        raise(&carol, "other", &["acme"], None).await,
+        raise(&carol, "holdfast.shared", &["bolt"], None).await,
+        raise(&carol, "holdfast.shared", &["acme", "bolt"], None).await,
+        raise(&carol, "holdfast.shared", &["acme"], Some(("src_endpoint.ip", "192.0.2.9"))).await,
+    ];
+    let list = sue.get("/v1/alerts?tenant=acme").await.json();
+    assert_eq!(list["alerts"].as_array().unwrap().len(), shown.len(), "{list:#}");
+    for id in shown {
+        let path = format!("/v1/alerts/{id}");
+        until(async || carol.get(&path).await.json()["incident"].is_string().then_some(())).await;
+        let alert = sue.get(&path).await.json();
+        assert_eq!((&alert["tenant"], &alert["incident"]), (&json!("acme"), &Value::Null), "{alert:#}");
+    }
+    for id in hidden {
+        assert_eq!(sue.get(&format!("/v1/alerts/{id}")).await.status, 404);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_tenants_auditor_is_told_why_only_the_platform_verifies_logs() {
+    let otto = hire(&Client::start("carol").await, "otto", "acme", Role::Auditor).await;
+    for path in ["/v1/audit/logs", "/v1/audit/verification"] {
+        let refused = otto.get(path).await;
+        assert_eq!(refused.kind(), "forbidden");
+        assert!(refused.text().contains("entries of all tenants"), "{}", refused.text());
+    }
+}
