@@ -1,10 +1,10 @@
 //! Logging in and out: passwords, one-time codes, lockout, addresses.
 
-use crate::bed::{Bed, until};
+use crate::bed::{Bed, binary, said, until};
 use crate::client::Client;
 use crate::people::{self, CHOSEN, Codes, GIVEN, Tenant, login};
 use reqwest::Method;
-use serde_json::json;
+use serde_json::{Value, json};
 
 #[tokio::test]
 async fn passwords_codes_and_first_logins_follow_the_rules() {
@@ -70,7 +70,40 @@ async fn a_password_like_the_one_before_is_accepted_with_a_warning() {
     let line = format!("account password --api {api} --ca {authority} --login petra --password {third} --new {fourth}");
     let output = crate::bed::holdfast(&line.split(' ').collect::<Vec<_>>());
     assert!(output.status.success() && String::from_utf8_lossy(&output.stderr).contains(WARNING), "{output:?}");
-    assert_eq!(change(&fourth, CHOSEN, "return=representation").await.is(200).json(), json!({"warnings": []}));
+    let changed = change(&fourth, CHOSEN, "return=representation").await.is(200).json();
+    assert_eq!(changed["warnings"], json!([]));
+    anyone.with(changed["session"]["token"].as_str().unwrap()).get("/v1/audit/entries").await.is(200);
+}
+
+#[tokio::test]
+async fn a_recovered_administrator_is_back_with_one_code() {
+    let Some(bed) = Bed::start("eu", "1").await else { return };
+    let home = tempfile::tempdir().unwrap();
+    let run = |line: String, variables: &[(&str, &str)]| {
+        let mut command = std::process::Command::new(binary().unwrap());
+        command.args(line.split(' ')).env_clear().env("HOME", home.path()).envs(variables.iter().copied());
+        command.output().unwrap()
+    };
+    let done = |line: String, variables: &[(&str, &str)]| {
+        let output = run(line, variables);
+        assert!(output.status.success(), "{}", said(&output));
+        serde_json::from_slice::<Value>(&output.stdout).unwrap_or_default()
+    };
+    let (user, config, anyone) = (&bed.first.login, bed.config("eu-1"), bed.client("eu-1"));
+    let cluster = format!("--api {} --ca {}", anyone.base(), bed.path("ca.pem"));
+    let recovered = done(format!("users recover {user} --config {config} --json"), &[]);
+    let passwords = [("HOLDFAST_PASSWORD", recovered["password"].as_str().unwrap()), ("HOLDFAST_NEW_PASSWORD", CHOSEN)];
+    let code = Codes::enrolled(&recovered).next().await;
+    let me = done(format!("login {user} {cluster} --totp {code} --json"), &passwords);
+    assert_eq!(me["must_change_password"], false);
+
+    // The stored session works. A second administrator needs one code with the released spelling too.
+    let created = done("users create petra --person Petra --role platform-admin --json".into(), &[]);
+    let passwords = [("HOLDFAST_PASSWORD", created["password"].as_str().unwrap()), ("HOLDFAST_NEW_PASSWORD", CHOSEN)];
+    let code = Codes::enrolled(&created).next().await;
+    done(format!("account password {cluster} --login petra --totp {code}"), &passwords);
+    let refused = run(format!("users recover {user} --config {config}"), &[]);
+    assert!(!refused.status.success() && said(&refused).contains("another administrator"), "{}", said(&refused));
 }
 
 #[tokio::test]

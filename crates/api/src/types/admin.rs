@@ -38,6 +38,13 @@ pub struct LoggedIn {
     pub user: UserView,
 }
 
+impl fmt::Debug for LoggedIn {
+    /// Omits the token.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("LoggedIn").field("login", &self.user.login).finish_non_exhaustive()
+    }
+}
+
 /// A change of one's own password.
 #[derive(Clone, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
@@ -47,7 +54,8 @@ pub struct ChangePassword {
     /// The new password: at least 12 characters of four classes, neither known from leaks nor an earlier one.
     #[schema(min_length = 12, max_length = 256, example = "Better-Zebra-9-Stapler")]
     pub new: String,
-    /// The six-digit one-time code, for users with a second factor.
+    /// The six-digit one-time code, for users with a second factor. It is ignored if the password must be changed, and
+    /// the session began with a second factor in the last ten minutes.
     #[serde(default)]
     pub totp: Option<String>,
 }
@@ -57,6 +65,9 @@ pub struct ChangePassword {
 pub struct PasswordChanged {
     /// The weaknesses of the new password, for its user. It is in force all the same.
     pub warnings: Vec<String>,
+    /// The session that replaces the request's, and ends when that would have. If it is absent, log in again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub session: Option<LoggedIn>,
 }
 
 /// A second factor for one's own user.

@@ -1,15 +1,18 @@
 //! `holdfast login`, `logout` and `totp`.
 
-use super::sso;
+use super::{account, sso};
 use crate::connection::stored::Stored;
 use crate::connection::{Client, Remote, Response, kind, remind};
 use crate::terminal::prompt::{self, Secrets};
 use crate::terminal::show::{now_ms, time};
 use anyhow::{Context as _, Result};
+use api::types::{ChangePassword, Me, RecoveryCodes};
 use clap::Args;
 use holdfast_client::{Kind, StatusCode};
 use identity::totp::TotpSecret;
 use serde_json::{Value, json};
+
+const LOG_IN_AGAIN: &str = "your credentials are changed: run `holdfast login` again";
 
 /// The arguments of `holdfast login`.
 #[derive(Args)]
@@ -29,9 +32,12 @@ pub struct Login {
     /// The port that the browser is redirected to, for providers that require a fixed one.
     #[arg(long, requires = "sso")]
     port: Option<u16>,
-    /// Print the token, and store nothing.
+    /// Print the token, and store and change nothing.
     #[arg(long)]
     print_token: bool,
+    /// The password to set if the present one must be changed. Prefer the prompt or the environment variable.
+    #[arg(long, env = "HOLDFAST_NEW_PASSWORD", hide_env_values = true)]
+    new_password: Option<String>,
     #[command(flatten)]
     secrets: Secrets,
     #[command(flatten)]
@@ -39,42 +45,102 @@ pub struct Login {
 }
 
 impl Login {
-    /// Logs in, even if a token is given: its session may have ended.
+    /// Logs in, even if a token is given: its session may have ended. Then replaces a password that must be changed,
+    /// and enrols a second factor that is required, as far as the input for that can be had.
     pub async fn run(&self) -> Result<()> {
         let remote = &self.remote;
-        let (client, ca, stored) = remote.resolve()?;
-        let user = self.user.clone().or_else(|| remote.login.clone()).or(stored.map(|stored| stored.login));
-        let client = match &self.sso {
-            Some(provider) => sso::login(&client, provider, self.port.unwrap_or(0), remote.totp.clone()).await?,
-            None => self.with_password(&client, &user.context("no user is named: give a login, or --sso")?).await?,
-        };
-        remind(&client).await;
+        let (anonymous, ca, stored) = remote.resolve()?;
+        let (mut client, mut password) = self.authenticate(&anonymous, stored).await?;
         if self.print_token {
+            remind(&client).await;
             return remote.print(&Response(json!({"token": client.token()})), |_: Value| client.token().to_owned());
         }
-        let me = client.get("/v1/me").await?;
-        let (api, token) = (client.api().to_owned(), client.token().to_owned());
-        let api::types::Me { user, expires_ms, .. } = me.read()?;
-        let stored = Stored { api, ca: ca.map(std::path::absolute).transpose()?, login: user.login, token };
-        let path = stored.save()?;
+        let (first, ca) = (client.me().await?, ca.map(std::path::absolute).transpose()?);
+        let login = &first.user.login;
+        // Each session is stored at once, so that a failure of the next step does not cost another code.
+        let store = |client: &Client| {
+            let (api, token) = (client.api().to_owned(), client.token().to_owned());
+            Stored { api, ca: ca.clone(), login: login.clone(), token }.save()
+        };
+        let path = store(&client)?;
+        let can_replace = self.given_password().is_some() || self.secrets.can_prompt();
+        if let Some(current) = password.clone().filter(|_| first.must_change_password && can_replace) {
+            let replaced = self.replace_password(&client, &current).await;
+            let (new, session) = replaced.context("you are logged in: run `holdfast account change-password`")?;
+            client = match session {
+                Some(session) => session,
+                None => self.with_password(&anonymous, login, &new, None).await.context(LOG_IN_AGAIN)?,
+            };
+            password = Some(new);
+            store(&client)?;
+        }
+        let Me { user, needs_second_factor, must_change_password, .. } = client.me().await?;
+        if needs_second_factor && !user.mfa && !must_change_password && self.secrets.can_prompt() {
+            let code = self.enrol(&client, login, password.clone().unwrap_or_default()).await?;
+            // Unlike a login at the identity provider, one with a password is quick enough for the same code.
+            let password = password.context("the second factor is enrolled: log in again, and add --totp CODE")?;
+            client = self.with_password(&anonymous, login, &password, Some(&code)).await.context(LOG_IN_AGAIN)?;
+            store(&client)?;
+        }
+        remind(&client).await;
         if remote.token.is_some() {
             eprintln!("holdfast: HOLDFAST_TOKEN takes precedence over the stored login: unset it");
         }
-        let Stored { login, api, .. } = stored;
-        remote.print(&me, |_: Value| {
-            format!("Logged in to {api} as {login} until {}; stored in {}.", time(expires_ms), path.display())
+        remote.print(&client.get("/v1/me").await?, |me: Me| {
+            let (api, until) = (client.api(), time(me.expires_ms));
+            format!("Logged in to {api} as {login} until {until}; stored in {}.", path.display())
         })
     }
 
-    async fn with_password(&self, client: &Client, user: &str) -> Result<Client> {
-        let password = self.secrets.get(self.remote.password.as_deref(), "Password", "HOLDFAST_PASSWORD")?;
-        let totp = self.remote.totp.as_deref();
-        match client.login(user, &password, totp).await {
+    /// Returns the client with a new session, and the password unless an identity provider has checked the person.
+    async fn authenticate(&self, client: &Client, stored: Option<Stored>) -> Result<(Client, Option<String>)> {
+        let remote = &self.remote;
+        if let Some(provider) = &self.sso {
+            let session = sso::login(client, provider, self.port.unwrap_or(0), remote.totp.clone()).await?;
+            return Ok((session, None));
+        }
+        let user = self.user.clone().or_else(|| remote.login.clone()).or(stored.map(|stored| stored.login));
+        let user = user.context("no user is named: give a login, or --sso")?;
+        let password = self.secrets.get(remote.password.as_deref(), "Password", "HOLDFAST_PASSWORD")?;
+        let session = self.with_password(client, &user, &password, remote.totp.as_deref()).await?;
+        Ok((session, Some(password)))
+    }
+
+    async fn with_password(&self, client: &Client, user: &str, password: &str, totp: Option<&str>) -> Result<Client> {
+        match client.login(user, password, totp).await {
             Err(error) if kind(&error) == Some(Kind::MfaRequired) && totp.is_none() && self.secrets.can_prompt() => {
-                client.login(user, &password, Some(&prompt::line("One-time code:")?)).await
+                client.login(user, password, Some(&prompt::line("One-time code:")?)).await
             }
             done => done,
         }
+    }
+
+    fn given_password(&self) -> Option<&str> {
+        self.new_password.as_deref().filter(|password| !password.is_empty())
+    }
+
+    /// Returns the new password, and the client with the session that follows it if the node has issued one.
+    async fn replace_password(&self, client: &Client, current: &str) -> Result<(String, Option<Client>)> {
+        eprintln!("The password must be changed.");
+        let given = self.given_password();
+        let mut retries = if given.is_none() { account::RETRIES_MAX } else { 0 };
+        loop {
+            let new = account::new_password(&self.secrets, given)?;
+            let change = ChangePassword { current: current.to_owned(), new: new.clone(), totp: None };
+            match account::set_password(client, &self.secrets, change, true).await {
+                Err(error) if retries > 0 && kind(&error) == Some(Kind::Invalid) => eprintln!("holdfast: {error:#}"),
+                done => return Ok((new, done?)),
+            }
+            retries -= 1;
+        }
+    }
+
+    /// Enrols the first authenticator, shows the recovery codes, and returns the code that was entered.
+    async fn enrol(&self, client: &Client, login: &str, password: String) -> Result<String> {
+        eprintln!("This account needs a second factor.");
+        let (response, code) = account::enrol(client, &self.secrets, login, password, || Ok(None)).await?;
+        eprintln!("{}\n", account::recovery_codes(&response.read::<RecoveryCodes>()?));
+        Ok(code)
     }
 }
 

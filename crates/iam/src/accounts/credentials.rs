@@ -34,6 +34,9 @@ const STEP: FieldId = FieldId::new(1);
 /// choose both freely. Hashing them to a fixed number of rows limits the storage that they can use. Addresses that
 /// share a row are locked together, but even in a large attack only one row in hundreds is locked.
 const SHARED_ROWS: u32 = 1 << 20;
+/// The time after a login in which its session may change passkeys, or a password that must be changed, without
+/// further proof. It is short, so that a stolen token gets no lasting access.
+const RECENT_MS: u64 = 10 * 60 * 1000;
 
 /// An account, login or address whose failures are counted.
 struct LockoutKey {
@@ -170,25 +173,24 @@ impl Accounts {
         self.node.keep(platform::FAILURES, key, Condition::Nothing, set, vec![(FAILED, 1)], draft).await
     }
 
-    /// Records a login or an unlocking, and clears the account's failures in all regions. Clearing names the number of
-    /// known failures, so that concurrent ones remain.
+    /// Records an unlocking, and clears the account's failures in all regions.
     pub(super) async fn reset_lockout(&self, account: &Account, draft: AuditDraft) -> ApiResult<()> {
+        self.clear_failures(account, &draft).await?;
+        self.node.record(TenantId::PLATFORM, draft).await
+    }
+
+    /// Clears the account's failures in all regions, each region's with an entry like `cause`. Clearing names the
+    /// number of known failures, so that concurrent ones remain.
+    pub(super) async fn clear_failures(&self, account: &Account, cause: &AuditDraft) -> ApiResult<()> {
         let key = account_key(account.id);
         let known = self.failures(&key)?;
-        let mut uncleared: Vec<_> = known.counts().filter(|(_, count)| count.uncleared() > 0).collect();
-        // Each write has an audit log entry, and only the last gets the action of `draft`, so that it appears once.
-        let last = uncleared.pop();
-        let clear = |(region, count): (RegionId, Count), draft| {
+        let uncleared: Vec<_> = known.counts().filter(|(_, count)| count.uncleared() > 0).collect();
+        for (region, count) in uncleared {
             let set = vec![(CLEARED, Merge::Max, Value::Int(count.after_success().cleared.cast_signed()))];
-            self.node.keep(platform::FAILURES, row_of(&key, region), Condition::Nothing, set, Vec::new(), draft)
-        };
-        for one in uncleared {
-            clear(one, AuditDraft { action: audit::Action::LoginCounted, ..draft.clone() }).await?;
+            let draft = AuditDraft { action: audit::Action::LoginCounted, ..cause.clone() };
+            self.node.keep(platform::FAILURES, row_of(&key, region), Condition::Nothing, set, Vec::new(), draft).await?;
         }
-        match last {
-            Some(last) => clear(last, draft).await,
-            None => self.node.record(TenantId::PLATFORM, draft).await,
-        }
+        Ok(())
     }
 
     /// Returns the failures counted under a key in all regions, as far as they are known here.
@@ -236,6 +238,11 @@ impl Accounts {
             Err(Problem::Unauthenticated(cause)) => Err(self.refuse(attempt, "second factor", cause).await),
             Err(undecided) => Err(undecided),
         }
+    }
+
+    /// Returns whether a session began a moment ago.
+    pub(super) fn is_recent(&self, session: &Session) -> bool {
+        self.node.world.clock.wall_ms() < session.issued_ms().saturating_add(RECENT_MS)
     }
 
     /// Checks the second factor before a change of credentials. Without one-time codes, that of the login counts.

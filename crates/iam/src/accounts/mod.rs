@@ -1,14 +1,17 @@
 //! Accounts: users, service accounts, logins, second factors, single sign-on and provisioning.
 //!
 //! Start with `sessions` (login) and `credentials` (passwords, codes, lockout). `routes` only maps HTTP to handlers.
+//! `open_sessions` is a background task.
 
 mod credentials;
 pub mod hashing;
 pub mod leaked;
 pub mod logins;
 mod oidc;
+pub mod open_sessions;
 mod passkeys;
 mod provider;
+mod recovery;
 pub mod routes;
 mod scim;
 mod service_accounts;

@@ -21,8 +21,6 @@ use model::{FieldId, Merge, UserId, Value};
 use replica::auth::session::owner_of;
 use replica::problems::starting;
 
-/// The time after a login in which its session may change passkeys, so that a stolen token gets no lasting access.
-const RECENT_MS: u64 = 10 * 60 * 1000;
 const NAME_CHARACTERS_MAX: usize = 64;
 /// The fields of the table of used passkeys.
 const CHALLENGE_MS: FieldId = FieldId::new(1);
@@ -149,7 +147,7 @@ impl Accounts {
             return Err(Problem::MustChangePassword);
         } else if owner_of(&control, account).is_some() {
             "service accounts have no second factor"
-        } else if self.node.world.clock.wall_ms() >= who.session.issued_ms().saturating_add(RECENT_MS) {
+        } else if !self.is_recent(&who.session) {
             "a login within the last ten minutes is required: log in again"
         } else if control.profile(account.id).has_second_factor(account) && !who.session.second_factor() {
             "this needs a login with a second factor: log in again"

@@ -2,8 +2,8 @@
 //!
 //! An `attempt` counts failures towards a lockout. `standing` returns an account with the roles of its groups.
 
-use super::Accounts;
 use super::credentials::NewPassword;
+use super::{Accounts, open_sessions};
 use crate::view::{held_roles, user_view};
 use api::ApiResult;
 use api::problem::{Problem, Unauthenticated};
@@ -20,11 +20,12 @@ use model::{FieldId, Merge, TenantId, Value};
 use replica::auth::confirmation::Honoured;
 use replica::auth::session::{cut_off, owner_of};
 use replica::problems::{failed_in_control, starting};
+use std::ops::Range;
 use std::sync::Arc;
 
 /// The only field of the table of revoked sessions.
 const UNTIL_MS: FieldId = FieldId::new(1);
-/// The warning about a new password that differs little from the one before.
+/// The warning about a new password that differs little from the one before. In strict mode it is a refusal.
 const SIMILAR: &str = "the new password is too similar to the current one";
 
 fn changed_meanwhile() -> Problem {
@@ -76,13 +77,32 @@ impl Accounts {
         // Check the new password before the one-time code, which can be used only once.
         let earlier = self.node.control().profile(account.id).earlier.clone();
         let warnings = Vec::from_iter(is_similar(&request.new, &request.current).then(|| SIMILAR.to_owned()));
+        if !warnings.is_empty() && self.node.control().is_strict(account.tenant) {
+            return Err(Problem::invalid("new", format!("{SIMILAR}: change at least a third of its characters")));
+        }
         let current = Some(&*request.current);
         let new = NewPassword { given: request.new, login, at: "new", current, earlier };
         let password = self.hash_password(new).await?;
-        self.second_factor_again(&attempt, &who.session, request.totp.as_deref()).await?;
+        // A forced change completes the login, so the login's code counts for it, and another one is ignored.
+        if !(account.must_change && who.session.second_factor() && self.is_recent(&who.session)) {
+            self.second_factor_again(&attempt, &who.session, request.totp.as_deref()).await?;
+        }
         let changed = Account { password, must_change: false, ..self.next_account(&who.session)? };
         self.update_own(&ControlCommand::UpdateUser { account: changed, draft }).await?;
-        Ok(PasswordChanged { warnings })
+        Ok(PasswordChanged { warnings, session: None })
+    }
+
+    /// Replaces the session that has just changed its user's password. The new one has the same times, so that it
+    /// prolongs no proof of a second factor. Returns `None` if the user has to log in instead.
+    pub async fn session_after_password_change(&self, who: &Who) -> Option<LoggedIn> {
+        let old = &who.session;
+        let account = self.node.control().standing(old.user(), self.node.world.clock.wall_ms());
+        // Any further change of the account has ended the new session too.
+        let account = account.filter(|account| account.epoch == old.account().epoch + 1)?;
+        let draft = self.login_draft(&who.caller, Some(&*account), "password-change");
+        let lifetime_ms = old.issued_ms()..old.expires_ms();
+        let issued = self.issue(&who.caller, &account, old.second_factor(), lifetime_ms, draft).await;
+        issued.inspect_err(|error| tracing::warn!(%error, "no session was issued after a change of a password")).ok()
     }
 
     /// Enrols a second factor for the session's own user, or replaces it. Earlier sessions become void.
@@ -180,7 +200,7 @@ impl Accounts {
         }
     }
 
-    /// Issues the token after a successful authentication, unless this node is cut off and honours no sessions.
+    /// Begins a session after a successful authentication.
     pub(super) async fn begin_session(
         &self,
         caller: &Caller,
@@ -188,18 +208,29 @@ impl Accounts {
         second_factor: bool,
         draft: AuditDraft,
     ) -> ApiResult<LoggedIn> {
-        let keys = self.node.session_keys().ok_or_else(starting)?;
         let now_ms = self.node.world.clock.wall_ms();
+        self.issue(caller, account, second_factor, now_ms..now_ms.saturating_add(self.session_ms), draft).await
+    }
+
+    /// Issues a token and records the login, unless this node is cut off and honours no sessions.
+    async fn issue(
+        &self,
+        caller: &Caller,
+        account: &Account,
+        second_factor: bool,
+        lifetime_ms: Range<u64>,
+        draft: AuditDraft,
+    ) -> ApiResult<LoggedIn> {
+        let keys = self.node.session_keys().ok_or_else(starting)?;
         if self.node.honoured() == Honoured::None {
             return Err(self.node.refuse_unconfirmed(caller, account, draft, cut_off()).await);
         }
         let id = identity::session::generate_id(self.node.region.id, &*self.node.world.entropy);
-        let issued = keys.issue(account, caller.address, second_factor, now_ms, self.session_ms, id);
-        self.reset_lockout(
-            account,
-            AuditDraft { action: audit::Action::Login, session: Some(issued.session), ..draft },
-        )
-        .await?;
+        let Range { start, end } = lifetime_ms;
+        let issued = keys.issue(account, caller.address, second_factor, start, end.saturating_sub(start), id);
+        let draft = AuditDraft { action: audit::Action::Login, session: Some(id), ..draft };
+        self.clear_failures(account, &draft).await?;
+        open_sessions::begin(&self.node, account, &issued, draft).await?;
         Ok(LoggedIn {
             token: issued.token,
             expires_ms: issued.expires_ms,

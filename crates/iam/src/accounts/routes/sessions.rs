@@ -53,8 +53,8 @@ async fn me(topic: State<Accounts>, who: Who, _: NoQuery) -> ApiResult<Response>
 
 /// Change the password of the current user
 ///
-/// Ends all sessions of the user, including this one. A password that is similar to the current one is accepted with a
-/// warning.
+/// Ends all sessions of the user, including this one. With `Prefer: return=representation` the response has a new
+/// session. A password that is similar to the current one is accepted with a warning, and refused in strict mode.
 #[utoipa::path(put, path = "/v1/me/password", tag = "sessions", request_body = ChangePassword, params(PreferDoc),
     responses((status = 200, body = PasswordChanged), (status = 204, headers(("Holdfast-Warning" = String)))))]
 async fn change_password(
@@ -66,7 +66,8 @@ async fn change_password(
 ) -> ApiResult<Response> {
     let changed = topic.change_password(&who, request.value).await?;
     if wants_representation(&headers) {
-        let mut response = json(StatusCode::OK, &changed)?;
+        let session = topic.session_after_password_change(&who).await;
+        let mut response = json(StatusCode::OK, &PasswordChanged { session, ..changed })?;
         response.headers_mut().insert(PREFERENCE_APPLIED, HeaderValue::from_static("return=representation"));
         return Ok(response);
     }

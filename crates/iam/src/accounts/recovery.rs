@@ -1,0 +1,66 @@
+//! The way back for the only administrator of a tenant, or of the platform, who can no longer log in.
+//!
+//! The caller has proved access to a node's machine, and has no session. No route may lead here.
+
+use super::Accounts;
+use super::credentials::NewPassword;
+use api::ApiResult;
+use api::problem::Problem;
+use identity::Account;
+use identity::totp::TotpSecret;
+use machine::control::{Control, ControlCommand, ControlOutcome};
+use machine::draft::AuditDraft;
+use replica::auth::session::owner_of;
+
+impl Accounts {
+    /// Replaces the password and the second factor of a tenant's only enabled administrator, ends the account's
+    /// sessions and its lockout, and returns the `otpauth://` URI of the new secret. Refusals are audited too.
+    pub async fn recover_administrator(&self, login: &str, password: String) -> ApiResult<String> {
+        // A stale copy of the accounts may lack a second administrator.
+        if self.node.confirmed_now().await.is_none() {
+            return Err(Problem::conflict("no majority of all nodes can be reached; nothing was changed"));
+        }
+        let control = self.node.control();
+        let found = control.user(login).filter(|account| owner_of(&control, account).is_none()).cloned();
+        let draft = AuditDraft {
+            tenant: found.as_ref().and_then(|account| self.node.tenant_name(account.tenant)),
+            resource: Some(format!("users/{}", login.chars().take(model::limit::NAME_BYTES_MAX).collect::<String>())),
+            node: self.node.local.id,
+            ..AuditDraft::new(audit::Action::UserRecover)
+        };
+        let Some(known) = found else { return Err(self.refuse_recovery(draft, "there is no such user").await) };
+        if let Some(why) = obstacle(&control, &known) {
+            return Err(self.refuse_recovery(draft, why).await);
+        }
+        let password = self.hash_password(NewPassword::given(password, login)).await?;
+        let secret = TotpSecret::generate(&*self.node.world.entropy);
+        let uri = secret.uri(login, &format!("Holdfast {}", self.node.cluster.name));
+        // The lockout ends first: a failure after the next step would lose the new secret.
+        self.reset_lockout(&known, AuditDraft { action: audit::Action::UserUnlock, ..draft.clone() }).await?;
+        // A new secret also removes the passkeys and the recovery codes.
+        let (totp, epoch) = (Some(secret), known.epoch + 1);
+        let account = Account { password, totp, must_change: true, epoch, ..Account::clone(&known) };
+        match self.node.submit(&ControlCommand::UpdateUser { account, draft }).await? {
+            ControlOutcome::User(_) => Ok(uri),
+            _ => Err(Problem::conflict("the account was changed concurrently: run the command again")),
+        }
+    }
+
+    async fn refuse_recovery(&self, draft: AuditDraft, why: &str) -> Problem {
+        let entry = ControlCommand::Audit(AuditDraft { refused: Some(why.to_owned()), ..draft });
+        self.node.submit(&entry).await.err().unwrap_or_else(|| Problem::forbidden(why))
+    }
+}
+
+/// Returns the reason why an account cannot be recovered. Otherwise the machine's operator could take over approvers
+/// and readers, or one administrator after another.
+fn obstacle(control: &Control, account: &Account) -> Option<&'static str> {
+    let administrators: Vec<_> = control.administrators(account.tenant).collect();
+    if !administrators.contains(&account.id) {
+        Some("this is no enabled administrator: an administrator resets the account with `holdfast users change`")
+    } else if administrators.len() > 1 {
+        Some("the tenant has another administrator, who resets the account with `holdfast users change`")
+    } else {
+        None
+    }
+}
