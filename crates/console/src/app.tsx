@@ -10,6 +10,7 @@ import { useStore } from "./lib/store";
 import { Navigation } from "./navigation";
 import { PAGES } from "./pages";
 import { FirstPassword, Login } from "./pages/account/login";
+import { FirstFactor, RecoveryCodes, recoveryCodes } from "./pages/account/second-factor";
 import { Dialogs } from "./ui/dialog";
 import { Empty, Failure, Heading } from "./ui/parts";
 import { Toasts } from "./ui/toast";
@@ -20,6 +21,8 @@ const RESPONSE_MS = 5000;
 
 export function App() {
   const current = useStore(token);
+  const codes = useStore(recoveryCodes);
+  if (codes.length) return <RecoveryCodes codes={codes} />;
   return current ? <Frame key={current} /> : <Login />;
 }
 
@@ -27,7 +30,8 @@ function Frame() {
   const me = useLoad(() => body(api.GET("/v1/me", { signal: AbortSignal.timeout(RESPONSE_MS) })), [], SESSION_MS);
   const { page } = useStore(route);
   if (!me.data) return <Failure error={me.error} />;
-  if (me.data.must_change_password) return <FirstPassword hasCode={me.data.user.mfa} />;
+  if (me.data.must_change_password) return <FirstPassword />;
+  if (me.data.needs_second_factor) return <FirstFactor user={me.data.user} />;
   return (
     <SessionContext.Provider value={sessionOf(me.data, me.reload)}>
       <div class="frame">

@@ -6,5 +6,7 @@ import "./styles/parts.css";
 import "./styles/pages.css";
 import { render } from "preact";
 import { App } from "./app";
+import { finishSingleSignOn } from "./pages/account/sso";
 
+finishSingleSignOn();
 render(<App />, document.body);

@@ -17,7 +17,7 @@ export function Navigation() {
   const session = useSession();
   const { page } = useStore(route);
   const isDark = useStore(theme) === "dark";
-  const waiting = session.me.access_waiting;
+  const waiting = session.me.access_waiting + (session.me.proposals_waiting ?? 0);
   const items = PAGES.flatMap(({ name, menu, isFor }) =>
     menu && isFor(session) ? { name, label: menu[0], key: menu[1] } : [],
   );

@@ -9,6 +9,21 @@ async function logIn(page: Page, login: string, password: string, code = "") {
   await page.keyboard.press("Enter");
 }
 
+async function choosePassword(page: Page) {
+  await page.getByLabel("Current password").fill(GIVEN);
+  await page.getByLabel("New password").fill(CHOSEN);
+  await page.getByLabel("Confirm password").fill(CHOSEN);
+  await click(page, "Change password");
+}
+
+test("a new administrator's first login needs one code", async ({ open, world }) => {
+  const codes = await world.admin.create("acme-tom", "Tom Frey", [{ role: "tenant-admin" }]);
+  const page = await open(null, "account");
+  await logIn(page, "acme-tom", GIVEN, await codes?.next());
+  await choosePassword(page);
+  await expect(card(page, "Roles")).toContainText("tenant-admin assigned directly");
+});
+
 test("an administrator logs in with a code, and a logout ends the session in all tabs", async ({
   open,
   world,
@@ -49,12 +64,14 @@ test("a new user chooses a password, adds a passkey and logs in with it", async 
       isUserVerified: true,
     },
   });
+  // The credentials of some password managers behave like this.
+  await page.evaluate(() => {
+    PublicKeyCredential.prototype.toJSON = () => {
+      throw new TypeError("Illegal invocation");
+    };
+  });
   await logIn(page, "nina", GIVEN);
-  await page.getByLabel("Current password").fill(GIVEN);
-  await page.getByLabel("New password").fill(CHOSEN);
-  await page.getByLabel("Confirm password").fill(CHOSEN);
-  await click(page, "Change password");
-  await logIn(page, "nina", CHOSEN);
+  await choosePassword(page);
 
   await page.getByLabel("Name of the device").fill("laptop");
   await click(page, "Add a passkey");

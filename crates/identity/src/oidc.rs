@@ -10,6 +10,8 @@ use serde_json::Value;
 
 /// The tolerated difference between the provider's clock and ours.
 const SKEW_SECONDS: f64 = 60.0;
+/// The values of `amr` that mean several factors: that of RFC 8176, and Entra ID's equivalent.
+const SEVERAL_FACTORS: [&str; 2] = ["mfa", "ngcmfa"];
 
 /// The values of one login. Every node derives the same ones from its ticket.
 pub struct Flow {
@@ -33,6 +35,14 @@ pub struct Expected<'a> {
     pub claim: &'a str,
     /// The time, in Unix milliseconds.
     pub now_ms: u64,
+}
+
+/// A verified ID token.
+#[derive(Clone, Debug)]
+pub struct IdToken<'a> {
+    claims: Value,
+    /// The claim that names the person.
+    claim: &'a str,
 }
 
 /// A person according to a provider.
@@ -62,6 +72,37 @@ impl Flow {
     }
 }
 
+impl IdToken<'_> {
+    /// Returns whether the token says too little about the person. Providers such as Okta tell the rest at their
+    /// UserInfo endpoint.
+    pub fn needs_user_info(&self) -> bool {
+        !self.claims[self.claim].is_string() || self.claim == "email" && is_email_verified(&self.claims).is_none()
+    }
+
+    /// Returns the person, who is named by the response of the UserInfo endpoint if there is one.
+    ///
+    /// # Errors
+    /// The reason why the login is refused.
+    pub fn identify(&self, user_info: Option<&Value>) -> Result<Identified, &'static str> {
+        // That response is not signed, and only its subject ties it to this login (OpenID Connect Core, 5.3.2).
+        if user_info.is_some_and(|info| !info["sub"].is_string() || info["sub"] != self.claims["sub"]) {
+            return Err("the provider's UserInfo is about another person than the ID token");
+        }
+        let source = user_info.unwrap_or(&self.claims);
+        let name = source[self.claim].as_str().ok_or("the provider's answer lacks the claim that names the person")?;
+        // Many providers let people type in any address.
+        if self.claim == "email" && is_email_verified(source) != Some(true) {
+            return Err("the e-mail address is not verified: the provider must send email_verified or xms_edov");
+        }
+        let mut methods = self.claims["amr"].as_array().into_iter().flatten().filter_map(Value::as_str);
+        Ok(Identified {
+            name: name.to_owned(),
+            has_second_factor: methods.any(|method| SEVERAL_FACTORS.contains(&method)),
+            ignores_case: matches!(self.claim, "email" | "preferred_username" | "upn"),
+        })
+    }
+}
+
 impl Identified {
     /// Returns whether `name` is this person's name at the provider. Case is ignored for `email` and similar claims.
     pub fn is(&self, name: &str) -> bool {
@@ -73,7 +114,7 @@ impl Identified {
 ///
 /// # Errors
 /// The reason why it is refused.
-pub fn verify(token: &str, keys: &Value, expected: Expected<'_>) -> Result<Identified, &'static str> {
+pub fn verify<'a>(token: &str, keys: &Value, expected: Expected<'a>) -> Result<IdToken<'a>, &'static str> {
     let claims = signed_claims(token, keys)?;
     let now = expected.now_ms as f64 / 1000.0;
     let audiences = claims["aud"].as_array().map_or(std::slice::from_ref(&claims["aud"]), Vec::as_slice);
@@ -87,18 +128,17 @@ pub fn verify(token: &str, keys: &Value, expected: Expected<'_>) -> Result<Ident
         (is_for_us, "the ID token is for another client"),
         (is_current, "the ID token has expired, or is not valid yet"),
         (claims["nonce"] == expected.nonce, "the ID token is of another login"),
-        // Many providers let people type in any address.
-        (expected.claim != "email" || claims["email_verified"] == true, "the ID token has no verified e-mail address"),
     ];
     if let Some((_, why)) = rules.into_iter().find(|(holds, _)| !holds) {
         return Err(why);
     }
-    let name = claims[expected.claim].as_str().ok_or("the ID token lacks the claim that names the person")?;
-    Ok(Identified {
-        name: name.to_owned(),
-        has_second_factor: claims["amr"].as_array().is_some_and(|methods| methods.iter().any(|one| one == "mfa")),
-        ignores_case: matches!(expected.claim, "email" | "preferred_username" | "upn"),
-    })
+    Ok(IdToken { claims, claim: expected.claim })
+}
+
+/// Returns whether the claim `email` is verified, if the claims say so. Entra ID has `xms_edov` for this.
+fn is_email_verified(claims: &Value) -> Option<bool> {
+    let said = [&claims["email_verified"], &claims["xms_edov"]].into_iter().find(|value| !value.is_null())?;
+    Some(said.as_bool().unwrap_or_else(|| matches!(said.as_str(), Some("true" | "1"))))
 }
 
 /// Returns the claims of a token that one of the keys has signed.

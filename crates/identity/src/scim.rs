@@ -4,11 +4,13 @@
 //! sets a password.
 
 mod error;
+mod filter;
 mod path;
 mod schema;
 
 pub use error::ScimError;
-pub use path::{Filter, project};
+pub use filter::Filter;
+pub use path::project;
 pub use schema::{PAGE_MAX, discovery, list};
 
 use crate::account::PERSON_BYTES_MAX;
@@ -52,6 +54,11 @@ impl User {
     /// The name at the identity provider.
     pub fn user_name(&self) -> &str {
         self.0["userName"].as_str().unwrap_or_default()
+    }
+
+    /// The id at the identity provider.
+    pub fn external_id(&self) -> Option<&str> {
+        self.0["externalId"].as_str()
     }
 
     /// Whether the person may log in, if the directory says so.

@@ -3,6 +3,13 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+/// The identity providers that the console offers.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+pub struct OidcProviders {
+    /// The names, in alphabetical order.
+    pub providers: Vec<String>,
+}
+
 /// The beginning of a login at a provider.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
@@ -10,7 +17,8 @@ pub struct OidcStart {
     /// The provider's name in the configuration.
     #[schema(example = "acme")]
     pub provider: String,
-    /// The page to which the browser comes back: a configured one, or `http://127.0.0.1:PORT/callback`.
+    /// The page to which the browser comes back: a configured one, `http://127.0.0.1:PORT/callback` or
+    /// `http://localhost:PORT/callback`.
     pub redirect_uri: String,
 }
 

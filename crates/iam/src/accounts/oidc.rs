@@ -1,10 +1,11 @@
 //! Logins at an identity provider. A provider can log in only those accounts of its own tenant that are linked to it.
 
 use super::Accounts;
-use super::provider::Provider;
+use super::provider::{MatchBy, Provider};
+use super::scim::with_external_id;
 use api::ApiResult;
 use api::problem::{Problem, Unavailable};
-use api::types::{Caller, LoggedIn, OidcLogin, OidcOptions, OidcStart};
+use api::types::{Caller, LoggedIn, OidcLogin, OidcOptions, OidcProviders, OidcStart};
 use identity::Account;
 use identity::challenge::Purpose;
 use identity::oidc::{self, Expected, Flow, Identified};
@@ -12,14 +13,20 @@ use replica::problems::{RETRY_AFTER, starting};
 use std::sync::Arc;
 
 impl Accounts {
+    /// Lists the providers for the console. Others stay unlisted, because anybody may ask and names can reveal tenants.
+    pub fn oidc_providers(&self) -> OidcProviders {
+        let all = self.logins.get().into_iter().flat_map(|logins| &logins.providers);
+        let offered = all.filter(|(_, provider)| provider.config.serves_console());
+        OidcProviders { providers: offered.map(|(name, _)| name.clone()).collect() }
+    }
+
     /// Returns the URL of a provider's login page, and a ticket: a signed challenge that the client sends back.
     pub async fn oidc_options(&self, caller: &Caller, request: OidcStart) -> ApiResult<OidcOptions> {
         let OidcStart { provider: name, redirect_uri } = request;
         let provider = self.provider(&name)?;
-        if !provider.config.allows(&redirect_uri) {
-            let rule = "one of the provider's redirect_uris, or http://127.0.0.1:PORT/callback";
-            return Err(Problem::invalid("redirect_uri", rule));
-        }
+        let rule = "one of the provider's redirect_uris, or http://127.0.0.1:PORT/callback, also with localhost";
+        let known = provider.config.redirect_uri(&redirect_uri);
+        let redirect_uri = known.ok_or_else(|| Problem::invalid("redirect_uri", rule))?;
         let ticket = self.challenge(caller, Purpose::Oidc { provider: name, redirect_uri: redirect_uri.clone() })?;
         let flow = self.flow(&ticket)?;
         let url = provider.login_page(&flow, &redirect_uri).await.map_err(|error| provider_failed(provider, &error))?;
@@ -79,7 +86,7 @@ impl Accounts {
             return Ok(Err("the code is not one of this provider's"));
         }
         let redeemed = provider.redeem(&flow, redirect_uri, &request.code).await;
-        let Some((token, keys)) = redeemed.map_err(|error| provider_failed(provider, &error))? else {
+        let Some(redeemed) = redeemed.map_err(|error| provider_failed(provider, &error))? else {
             return Ok(Err("the provider refuses the code: it was used, has expired, or is of another login"));
         };
         let expected = Expected {
@@ -89,16 +96,34 @@ impl Accounts {
             claim: &config.claim,
             now_ms: self.node.world.clock.wall_ms(),
         };
-        Ok(oidc::verify(&token, &keys, expected))
+        let token = match oidc::verify(&redeemed.id_token, &redeemed.keys, expected) {
+            Ok(token) => token,
+            Err(why) => return Ok(Err(why)),
+        };
+        let user_info = if token.needs_user_info() {
+            provider.user_info(&redeemed).await.map_err(|error| provider_failed(provider, &error))?
+        } else {
+            None
+        };
+        Ok(token.identify(user_info.as_ref()))
     }
 
     /// Returns the account of a person in the provider's tenant.
     fn linked_account(&self, provider: &Provider, person: &Identified) -> Result<Arc<Account>, &'static str> {
         let control = self.node.control();
         let tenant = control.tenant(&provider.config.tenant).ok_or("the provider's tenant does not exist")?;
-        let found = control.linked(tenant.id).find(|(_, name)| person.is(name));
-        let account = found.and_then(|(account, _)| control.standing(account.id, self.node.world.clock.wall_ms()));
-        account.ok_or("no account has this person's sso_name: ask an administrator")
+        let found = match provider.config.match_by {
+            MatchBy::SsoName => {
+                let found = control.linked(tenant.id).find(|(_, name)| person.is(name));
+                found.ok_or("no account has this person's sso_name: ask an administrator")?.0.id
+            }
+            MatchBy::ExternalId => match with_external_id(&control, tenant.id, &person.name)[..] {
+                [only] => only,
+                [] => return Err("no account has this person's externalId: ask an administrator"),
+                _ => return Err("several accounts have this person's externalId: ask an administrator"),
+            },
+        };
+        control.standing(found, self.node.world.clock.wall_ms()).ok_or("the account does not exist")
     }
 }
 

@@ -14,12 +14,14 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-/// The time limit of a call. A login makes up to three.
-const CALL_TIMEOUT: Duration = Duration::from_secs(8);
+/// The time limit of a call. A login makes up to four.
+const CALL_TIMEOUT: Duration = Duration::from_secs(7);
 /// The size limit of a response. A larger one fails the login.
 const BODY_BYTES_MAX: usize = 512 * 1024;
 /// The highest number of simultaneous calls, which unauthenticated clients can cause. Further ones wait.
 const CALLS_MAX: usize = 16;
+/// The length limit of a provider's error in the log. The rest is cut off.
+const ERROR_CHARACTERS_MAX: usize = 1000;
 /// The time for which discovered endpoints are used.
 const DISCOVERY_TTL: Duration = Duration::from_secs(60 * 60);
 
@@ -37,15 +39,31 @@ pub struct ProviderConfig {
     pub client_secret: Option<PathBuf>,
     /// The authority of the provider's certificate; the system's authorities by default.
     pub ca: Option<PathBuf>,
-    /// The claim that has an account's `sso_name`.
+    /// The claim that names the person.
     #[serde(default = "subject")]
     pub claim: String,
+    /// The attribute of an account that the claim must match.
+    #[serde(default)]
+    pub match_by: MatchBy,
+    /// Whether the provider knows the command line's page as `localhost` instead of `127.0.0.1`.
+    #[serde(default)]
+    pub localhost: bool,
     /// The pages to which browsers may come back, beside that of the command line.
     #[serde(default)]
     pub redirect_uris: Vec<String>,
     /// Whether the provider checks a second factor at every login, even if its tokens do not say so.
     #[serde(default)]
     pub second_factor: bool,
+}
+
+/// The attribute by which a person's account is found.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum MatchBy {
+    #[default]
+    SsoName,
+    /// The `externalId` that the directory has sent by SCIM.
+    ExternalId,
 }
 
 fn subject() -> String {
@@ -60,11 +78,20 @@ pub(crate) struct Provider {
     discovered: parking_lot::Mutex<Option<(Instant, Endpoints)>>,
 }
 
+/// The provider's answer to a code.
+pub(crate) struct Redeemed {
+    pub id_token: String,
+    pub access_token: Option<String>,
+    /// The provider's JSON Web Key Set.
+    pub keys: Value,
+}
+
 #[derive(Clone)]
 struct Endpoints {
     authorization: Url,
     token: Url,
     keys: Url,
+    user_info: Option<Url>,
 }
 
 impl ProviderConfig {
@@ -75,10 +102,20 @@ impl ProviderConfig {
         }
     }
 
-    /// Returns whether browsers may come back to a page. The command line listens on any port (RFC 8252).
-    pub fn allows(&self, redirect_uri: &str) -> bool {
-        let port = redirect_uri.strip_prefix("http://127.0.0.1:").and_then(|rest| rest.strip_suffix("/callback"));
-        port.is_some_and(|port| port.parse::<u16>().is_ok()) || self.redirect_uris.iter().any(|one| one == redirect_uri)
+    /// Returns a page as the provider knows it, if browsers may come back to it. The command line listens on any port
+    /// (RFC 8252).
+    pub fn redirect_uri(&self, asked: &str) -> Option<String> {
+        if self.redirect_uris.iter().any(|one| one == asked) {
+            return Some(asked.to_owned());
+        }
+        let (host, port) = asked.strip_prefix("http://")?.strip_suffix("/callback")?.split_once(':')?;
+        let port = port.parse::<u16>().ok().filter(|_| matches!(host, "127.0.0.1" | "localhost"))?;
+        Some(format!("http://{}:{port}/callback", if self.localhost { "localhost" } else { host }))
+    }
+
+    /// Returns whether browsers may come back to a node's console.
+    pub fn serves_console(&self) -> bool {
+        self.redirect_uris.iter().any(|uri| uri.ends_with("/console"))
     }
 }
 
@@ -86,7 +123,13 @@ impl Provider {
     /// Checks the settings and reads their files. Calls nobody, so that a node starts while its provider is down.
     pub fn open(config: &ProviderConfig) -> anyhow::Result<Self> {
         secure_url(&config.issuer).context("issuer")?;
-        config.redirect_uris.iter().try_for_each(|uri| secure_url(uri).map(drop)).context("redirect_uris")?;
+        for uri in &config.redirect_uris {
+            // Only browsers open these, and they take `localhost` for their own machine.
+            let is_local = Url::parse(uri).is_ok_and(|url| url.scheme() == "http" && url.domain() == Some("localhost"));
+            if !is_local {
+                secure_url(uri).context("redirect_uris")?;
+            }
+        }
         let secret = config.client_secret.as_deref().map(pipeline::resource::secret).transpose();
         let tls = ClientTls { ca: config.ca.clone(), ..ClientTls::default() }.load().context("ca")?;
         let http = reqwest::Client::builder().tls_backend_preconfigured(tls).no_proxy().timeout(CALL_TIMEOUT);
@@ -120,7 +163,7 @@ impl Provider {
 
     /// Exchanges a code for an ID token, and returns it with the provider's keys; `None` if the code is refused. The
     /// keys are fetched each time, so that a withdrawn one never counts.
-    pub async fn redeem(&self, flow: &Flow, redirect_uri: &str, code: &str) -> anyhow::Result<Option<(String, Value)>> {
+    pub async fn redeem(&self, flow: &Flow, redirect_uri: &str, code: &str) -> anyhow::Result<Option<Redeemed>> {
         let Endpoints { token, keys, .. } = self.endpoints().await?;
         let escaped = |text: &str| form_urlencoded::byte_serialize(text.as_bytes()).collect::<String>();
         let form = form_urlencoded::Serializer::new(String::new())
@@ -137,10 +180,26 @@ impl Provider {
         };
         let (status, response) = self.call(request).await?;
         match response["id_token"].as_str() {
-            Some(token) if status.is_success() => Ok(Some((token.to_owned(), self.get(keys).await?))),
-            _ if response["error"] == "invalid_grant" => Ok(None),
-            _ => bail!("the token endpoint returned {status} without an ID token: {}", response["error"]),
+            Some(token) if status.is_success() => {
+                let access_token = response["access_token"].as_str().map(str::to_owned);
+                Ok(Some(Redeemed { id_token: token.to_owned(), access_token, keys: self.get(keys).await? }))
+            }
+            _ if response["error"] == "invalid_grant" => {
+                let error = error_of(&response);
+                tracing::info!(issuer = self.config.issuer, error, "an identity provider refused a code");
+                Ok(None)
+            }
+            _ => bail!("the token endpoint returned {status} without an ID token: {}", error_of(&response)),
         }
+    }
+
+    /// Returns the claims at the UserInfo endpoint; `None` if the provider has none, or gave no access token.
+    pub async fn user_info(&self, redeemed: &Redeemed) -> anyhow::Result<Option<Value>> {
+        let endpoint = self.endpoints().await?.user_info;
+        let (Some(url), Some(token)) = (endpoint, &redeemed.access_token) else { return Ok(None) };
+        let (status, claims) = self.call(self.http.get(url.clone()).bearer_auth(token)).await?;
+        ensure!(status.is_success(), "{url} returned {status}: {}", error_of(&claims));
+        Ok(Some(claims))
     }
 
     async fn endpoints(&self) -> anyhow::Result<Endpoints> {
@@ -159,14 +218,15 @@ impl Provider {
             Ok(url)
         };
         let (authorization, token) = (named("authorization_endpoint")?, named("token_endpoint")?);
-        let endpoints = Endpoints { authorization, token, keys: named("jwks_uri")? };
+        let (keys, user_info) = (named("jwks_uri")?, named("userinfo_endpoint").ok());
+        let endpoints = Endpoints { authorization, token, keys, user_info };
         *self.discovered.lock() = Some((Instant::now(), endpoints.clone()));
         Ok(endpoints)
     }
 
     async fn get(&self, url: Url) -> anyhow::Result<Value> {
         let (status, document) = self.call(self.http.get(url.clone())).await?;
-        ensure!(status.is_success(), "{url} returned {status}");
+        ensure!(status.is_success(), "{url} returned {status}: {}", error_of(&document));
         Ok(document)
     }
 
@@ -186,9 +246,50 @@ impl Provider {
     }
 }
 
+/// Returns the `error` and `error_description` of a response. Only the second tells what to correct.
+fn error_of(response: &Value) -> String {
+    let parts: Vec<&str> = ["error", "error_description"].iter().filter_map(|name| response[*name].as_str()).collect();
+    if parts.is_empty() {
+        return "no reason is given".to_owned();
+    }
+    parts.join(": ").chars().take(ERROR_CHARACTERS_MAX).collect()
+}
+
 /// Reads a URL whose requests are encrypted or stay on this machine.
 fn secure_url(text: &str) -> anyhow::Result<Url> {
     let is_secure =
         |url: &Url| url.scheme() == "https" || url.scheme() == "http" && url.host_str() == Some("127.0.0.1");
     Url::parse(text).ok().filter(is_secure).with_context(|| format!("'{text}': https only, or http to 127.0.0.1"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    fn config(localhost: bool) -> ProviderConfig {
+        let config = json!({"tenant": "acme", "issuer": "https://id.example", "client_id": "us",
+            "localhost": localhost, "redirect_uris": ["http://localhost:3000/back"]});
+        serde_json::from_value(config).unwrap()
+    }
+
+    #[test]
+    fn browsers_come_back_to_configured_pages_and_to_loopback_only() {
+        let (by_address, by_name) = ("http://127.0.0.1:7/callback", "http://localhost:7/callback");
+        for page in [by_address, by_name, "http://localhost:3000/back"] {
+            assert_eq!(config(false).redirect_uri(page).as_deref(), Some(page));
+        }
+        assert_eq!(config(true).redirect_uri(by_address).as_deref(), Some(by_name));
+        for page in ["http://localhost.example:7/callback", "http://localhost:7@a.example/callback", "http://localhost:7"] {
+            assert_eq!(config(true).redirect_uri(page), None, "{page}");
+        }
+        assert!(Provider::open(&config(false)).is_ok());
+    }
+
+    #[test]
+    fn an_error_keeps_its_description() {
+        let response = json!({"error": "invalid_client", "error_description": "AADSTS7000222: the secret has expired"});
+        assert_eq!(error_of(&response), "invalid_client: AADSTS7000222: the secret has expired");
+        assert_eq!(error_of(&json!({"error": "x".repeat(5000)})).len(), ERROR_CHARACTERS_MAX);
+    }
 }

@@ -35,6 +35,7 @@ impl Accounts {
     pub async fn scim_create(&self, who: &Who, user: User) -> ApiResult<ScimUser> {
         let control = self.require_provisioner(who).await?;
         let tenant = self.node.tenant_name(who.session.tenant()).unwrap_or_default();
+        self.check_external_id(&control, who.session.tenant(), &user)?;
         let account = Account {
             id: UserId::new(0),
             login: user.login(&tenant, |login| control.user_ids.contains_key(login))?,
@@ -56,18 +57,32 @@ impl Accounts {
         Ok(created)
     }
 
+    /// Changes an account. A deactivation takes effect even if a new name or id in the same request is refused.
     pub async fn scim_change(&self, who: &Who, login: &str, change: ScimChange) -> ApiResult<ScimUser> {
-        let control = self.require_provisioner(who).await?;
-        let known = self.find_or_deny(who, &control, login).await?;
+        let mut control = self.require_provisioner(who).await?;
+        let mut known = self.find_or_deny(who, &control, login).await?;
         let before = view(&known, &control.profile(known.id))?.user;
         let user = match change {
             ScimChange::Replace(user) => user,
             ScimChange::Patch(patch) => before.patched(&patch)?,
         };
         let disabled = user.is_active().map_or(known.disabled, |is_active| !is_active);
+        let has_new_id = user.external_id() != before.external_id();
+        let is_relinked = has_new_id || user.user_name() != before.user_name();
+        // The name may be taken, or wait for a second person. The leaver must not stay active meanwhile.
+        if is_relinked && disabled && !known.disabled {
+            let account = Account { disabled, epoch: known.epoch + 1, ..Account::clone(&known) };
+            let leaver = (account, next_profile(&control, known.id));
+            self.provision(who, audit::Action::UserDisable, leaver, &json!({"active": false})).await?;
+            control = self.node.control();
+            known = self.find_or_deny(who, &control, login).await?;
+        }
+        if has_new_id {
+            self.check_external_id(&control, known.tenant, &user)?;
+        }
         let mut account = Account { person: user.person(), disabled, ..Account::clone(&known) };
         // A new epoch ends all sessions, so it must not follow when a directory sends the same attributes again.
-        account.epoch += u32::from(account != *known || user.user_name() != before.user_name());
+        account.epoch += u32::from(account != *known || is_relinked);
         let mut profile = with_attributes(next_profile(&control, known.id), &user);
         // Keep a superior that an administrator has set, unless the directory changes the manager.
         if user.manager() != before.manager() || profile.superior.is_none() {
@@ -97,6 +112,16 @@ impl Accounts {
         Ok(self.node.control())
     }
 
+    /// Refuses a new `externalId` that is taken, if people log in by it. Otherwise directories may send any value.
+    fn check_external_id(&self, control: &Control, tenant: TenantId, user: &User) -> ApiResult<()> {
+        let name = self.node.tenant_name(tenant).unwrap_or_default();
+        let is_login = self.logins.get().is_some_and(|logins| logins.matches_external_ids(&name));
+        if is_login && user.external_id().is_some_and(|id| !with_external_id(control, tenant, id).is_empty()) {
+            return Err(Problem::conflict("another account has this externalId"));
+        }
+        Ok(())
+    }
+
     async fn find_or_deny(&self, who: &Who, control: &Control, login: &str) -> ApiResult<Arc<Account>> {
         if let Some(account) = find(control, who.session.tenant(), login) {
             return Ok(Arc::clone(account));
@@ -121,6 +146,17 @@ impl Accounts {
             _ => Err(Problem::TooMany { retry_after: RETRY_AFTER }),
         }
     }
+}
+
+/// Returns a tenant's linked accounts that have an `externalId`.
+pub(super) fn with_external_id(control: &Control, tenant: TenantId, id: &str) -> Vec<UserId> {
+    let quoted = Value::from(id).to_string();
+    let has_id = |user: &UserId| {
+        let profile = control.profile(*user);
+        // Searching the text first saves parsing the attributes of all others.
+        profile.scim.as_ref().is_some_and(|text| text.contains(&quoted)) && profile.external_id().as_deref() == Some(id)
+    };
+    control.linked(tenant).map(|(account, _)| account.id).filter(has_id).collect()
 }
 
 fn find<'a>(control: &'a Control, tenant: TenantId, login: &str) -> Option<&'a Arc<Account>> {

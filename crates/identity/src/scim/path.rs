@@ -1,15 +1,9 @@
-//! Paths to attributes, and their uses: filters, patches, and the choice of attributes in responses.
+//! The uses of paths to attributes: patches, and the choice of attributes in responses.
 
 use super::error::{ScimError, refuse};
-use super::schema::{Attribute, CORE, ENTERPRISE, Kind, USER, member};
-use serde_json::{Value, json};
-
-/// A filter `ATTRIBUTE eq VALUE`, with which directories look a user up.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Filter {
-    names: Vec<String>,
-    value: Value,
-}
+use super::filter::Filter;
+use super::schema::{Attribute, Kind, USER, member, names};
+use serde_json::Value;
 
 /// The change that an operation makes at its path. Removing is replacing by null.
 #[derive(Clone, Copy)]
@@ -19,46 +13,6 @@ struct Change<'a> {
     /// The filter in the path that selects items of a list, as in `emails[type eq "work"]`.
     filter: Option<&'a Filter>,
     value: &'a Value,
-}
-
-/// Splits a path into its names, in small letters. An extension is an object under its URN.
-fn names(path: &str) -> Vec<String> {
-    let (path, extension) = (path.trim().to_ascii_lowercase(), ENTERPRISE.to_ascii_lowercase());
-    let (first, rest) = match path.strip_prefix(&extension) {
-        Some(rest) => (Some(extension), rest),
-        None => (None, path.strip_prefix(&CORE.to_ascii_lowercase()).unwrap_or(&path)),
-    };
-    let rest = rest.trim_start_matches(':').split('.').filter(|name| !name.is_empty());
-    first.into_iter().chain(rest.map(str::to_owned)).collect()
-}
-
-impl Filter {
-    pub fn parse(text: &str) -> Result<Self, ScimError> {
-        let read = || {
-            let (path, rest) = text.trim().split_once(' ')?;
-            let (operator, value) = rest.trim_start().split_once(' ')?;
-            let filter = Self { names: names(path), value: serde_json::from_str(value).ok()? };
-            (operator.eq_ignore_ascii_case("eq") && !filter.names.is_empty()).then_some(filter)
-        };
-        read()
-            .ok_or_else(|| refuse("invalidFilter", "a filter is one comparison with eq, such as userName eq \"carol\""))
-    }
-
-    /// Returns whether a resource, or an item of a list, matches. Texts other than `externalId` match in any case.
-    pub fn matches(&self, object: &Value) -> bool {
-        self.matches_at(object, &self.names)
-    }
-
-    fn matches_at(&self, found: &Value, names: &[String]) -> bool {
-        match (found, names, &self.value) {
-            (Value::Array(values), ..) => values.iter().any(|value| self.matches_at(value, names)),
-            (Value::Object(_), [name, rest @ ..], _) => self.matches_at(member(found, name), rest),
-            (Value::String(found), [], Value::String(wanted)) if self.names != ["externalid"] => {
-                found.eq_ignore_ascii_case(wanted)
-            }
-            _ => names.is_empty() && *found == self.value,
-        }
-    }
 }
 
 /// Applies one operation of a patch to checked attributes.
@@ -100,8 +54,7 @@ impl Change<'_> {
                 let is_chosen = |value: &Value| self.filter.is_none_or(|filter| filter.matches(value));
                 // Directories set emails[type eq "work"].value also before there is such an address.
                 if !self.value.is_null() && !values.iter().any(is_chosen) {
-                    let new = self.filter.map(|filter| json!({filter.names.join("."): filter.value}));
-                    values.push(item.read(&new.unwrap_or_default())?);
+                    values.push(item.read(&self.filter.map(Filter::item).unwrap_or_default())?);
                 }
                 for value in values.iter_mut().filter(|value| is_chosen(value)) {
                     self.apply_to(&item, value, names)?;

@@ -60,6 +60,10 @@ impl Attribute {
                 None => expected("true or false"),
             },
             (Kind::Object(_), Value::String(_)) if self.0 == "manager" => self.read(&json!({"value": value})),
+            // Entra ID sends a list of one manager.
+            (Kind::Object(_), Value::Array(values)) if self.0 == "manager" && values.len() <= 1 => {
+                values.first().map_or(Ok(Value::Null), |one| self.read(one))
+            }
             (Kind::Object(parts), Value::Object(_)) => {
                 let read = |part: &Self| Ok((part.0.to_owned(), part.read(member(value, part.0))?));
                 let mut kept = parts.iter().map(read).collect::<Result<Map<_, _>, ScimError>>()?;
@@ -137,6 +141,19 @@ fn features() -> Value {
         "authenticationSchemes": [{"type": "oauthbearertoken", "name": "Bearer token",
             "description": "The secret of a service account with the role provisioner"}],
     })
+}
+
+/// Splits a path into its names, in small letters. An extension is an object under its URN.
+pub(super) fn names(path: &str) -> Vec<String> {
+    let (path, extension) = (path.trim().to_ascii_lowercase(), ENTERPRISE.to_ascii_lowercase());
+    let (first, rest) = match path.strip_prefix(&extension) {
+        Some(rest) => (Some(extension), rest),
+        // Entra ID leaves the URN out.
+        None if path.split('.').next() == Some("manager") => (Some(extension), path.as_str()),
+        None => (None, path.strip_prefix(&CORE.to_ascii_lowercase()).unwrap_or(&path)),
+    };
+    let rest = rest.trim_start_matches(':').split('.').filter(|name| !name.is_empty());
+    first.into_iter().chain(rest.map(str::to_owned)).collect()
 }
 
 /// Returns a member of an object, whatever the case of its name.

@@ -38,11 +38,45 @@ fn patches_work_in_the_dialects_of_directories() {
 }
 
 #[test]
+fn a_manager_is_set_with_a_list_and_without_the_urn() {
+    let patched = |user: &User, operation: Value| user.patched(&json!({"Operations": [operation]}));
+    let sue = json!({"$ref": "https://node/scim/v2/Users/acme-sue", "value": "acme-sue"});
+    for path in ["manager", MANAGER] {
+        let user = patched(&carol(), json!({"op": "Add", "path": path, "value": [sue]})).unwrap();
+        assert_eq!(user.manager(), Some("acme-sue"));
+        assert_eq!(patched(&user, json!({"op": "Remove", "path": path})), Ok(carol()));
+        let two = json!({"op": "Add", "path": path, "value": [sue, sue]});
+        assert_eq!(patched(&user, two).unwrap_err().kind, "invalidValue");
+    }
+}
+
+#[test]
 fn filters_compare_and_others_are_refused() {
-    let matches = |text| Filter::parse(text).map(|filter| filter.matches(carol().attributes())).ok();
-    assert_eq!(matches(r#"username EQ "carol.ng@ACME.example""#), Some(true));
-    assert_eq!(matches(r#"externalId eq "x7""#), Some(false));
-    assert_eq!((matches(r#"userName sw "c""#), matches(r#"externalId eq "X7" and active eq true"#)), (None, None));
+    let emails = json!([{"type": "home", "value": "c@home.example"}, {"type": "work", "value": "c@acme.example"}]);
+    let more = json!({"emails": emails, "manager": "acme-sue", "active": true, "displayName": "Ng and \"Co]"});
+    let user = carol().patched(&json!({"Operations": [{"op": "add", "value": more}]})).unwrap();
+    let resource = user.resource("acme-carol", "");
+    for (text, expected) in [
+        (r#"username EQ "carol.ng@ACME.example""#, Some(true)),
+        (r#"externalId eq "x7""#, Some(false)),
+        (r#"externalId eq "X7" AND active eq true"#, Some(true)),
+        (r#"externalId eq "X7" and active eq false"#, Some(false)),
+        (r#"emails[type eq "work"].value eq "C@acme.example""#, Some(true)),
+        (r#"emails[type eq "work"].value eq "c@home.example""#, Some(false)),
+        (r#"emails[type eq "home" and value eq "c@home.example"] and id eq "acme-carol""#, Some(true)),
+        (r#"id eq "acme-carol" and manager eq "acme-sue""#, Some(true)),
+        (r#"id eq "acme-carol" and manager eq "acme-sam""#, Some(false)),
+        ("id eq acme-carol and manager.value eq acme-sue", Some(true)),
+        (r#"displayName eq "Ng and \"Co]""#, Some(true)),
+        (r#"userName sw "c""#, None),
+        (r#"id eq "a" or id eq "acme-carol""#, None),
+        (r#"id eq "acme-carol" and"#, None),
+        (r#"emails[type eq "work""#, None),
+        (r#"emails[type[value eq "work"]]"#, None),
+        ("id eq", None),
+    ] {
+        assert_eq!(Filter::parse(text).map(|filter| filter.matches(&resource)).ok(), expected, "{text}");
+    }
 }
 
 #[test]

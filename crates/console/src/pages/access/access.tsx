@@ -1,4 +1,4 @@
-// Access: one's own, the requests that wait for a signature, and reviews.
+// Access: one's own, the requests that wait for a signature, proposals, and reviews.
 
 import { useState } from "preact/hooks";
 import { api, body } from "../../api/client";
@@ -9,11 +9,13 @@ import { go, link, type Params } from "../../lib/route";
 import { Button, Check, oneOf } from "../../ui/form";
 import { Card, Empty, Heading, Loaded, Tabs } from "../../ui/parts";
 import { forEach, toast } from "../../ui/toast";
+import { Proposals } from "./proposals";
 import { decide, nextAct, Request } from "./request";
 import { showRequestDialog } from "./request-dialog";
 import { DirectRoles, LogReviews, rolesOf } from "./reviews";
 
 const LISTS = ["mine", "waiting", "review", "all"] as const;
+const TABS = [...LISTS, "proposals"] as const;
 const NOTHING = {
   mine: "You have not requested any access.",
   waiting: "No request is waiting for your signature.",
@@ -23,13 +25,15 @@ const NOTHING = {
 
 export function Access({ params }: { params: Params }) {
   const { me, may } = useSession();
-  const [first] = useState<"waiting" | "mine">(me.access_waiting ? "waiting" : "mine");
+  const proposals = me.proposals_waiting ?? 0;
+  const [first] = useState<(typeof TABS)[number]>(me.access_waiting ? "waiting" : proposals ? "proposals" : "mine");
   const [requested, setRequested] = useState(0);
-  const of = oneOf(LISTS, params.of) ?? first;
+  const of = oneOf(TABS, params.of) ?? first;
   const seesAll = may("user.manage") || may("audit.read");
   const tabs = {
     mine: "My access",
     waiting: `To sign (${me.access_waiting})`,
+    proposals: `Proposals (${proposals})`,
     review: "Reviews",
     ...(seesAll && { all: "All requests" }),
   };
@@ -51,7 +55,7 @@ export function Access({ params }: { params: Params }) {
           <p>{rolesOf(me.user.grants) || "None."}</p>
         </Card>
       )}
-      <Requests key={of + requested} of={of} />
+      {of === "proposals" ? <Proposals /> : <Requests key={of + requested} of={of} />}
       {of === "review" && seesAll && <DirectRoles />}
       {of === "review" && may("audit.read") && <LogReviews />}
     </>

@@ -52,6 +52,11 @@ export function Request({ children, ...props }: Parent & Props) {
         </span>
         <Decisions {...props} />
       </div>
+      {access.warnings?.map((warning) => (
+        <p key={warning} class="notice">
+          {warning}
+        </p>
+      ))}
       <div class="halves">
         <Facts
           of={{

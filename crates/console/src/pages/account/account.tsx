@@ -1,8 +1,10 @@
-// One's own account: session, passkeys and password.
+// One's own account: session, roles, passkeys and password.
 
+import type { Schema } from "../../api/client";
 import { useSession } from "../../api/session";
-import { Card, Facts, Heading } from "../../ui/parts";
+import { Badge, Card, Empty, Facts, Heading } from "../../ui/parts";
 import { Time } from "../../ui/time";
+import { groupRoles } from "../access/request";
 import { Passkeys } from "./passkeys";
 import { PasswordForm } from "./password";
 
@@ -23,6 +25,7 @@ export function Account() {
             }}
           />
         </Card>
+        <Roles roles={me.roles ?? []} />
         <Passkeys />
         <Card title="Password">
           <PasswordForm hasCode={me.user.mfa} />
@@ -32,3 +35,20 @@ export function Account() {
     </>
   );
 }
+
+const Roles = ({ roles }: { roles: Schema<"HeldRole">[] }) => (
+  <Card title="Roles">
+    {!roles.length && <Empty>You have no roles.</Empty>}
+    {roles.map(({ role, tables, access, withheld }, index) => (
+      <p key={index}>
+        <b>{groupRoles([{ role, tables }])}</b>{" "}
+        <span class="muted">{access == null ? "assigned directly" : `by request ${access}`}</span>{" "}
+        {withheld && (
+          <>
+            <Badge tone="warn">withheld</Badge> {withheld}
+          </>
+        )}
+      </p>
+    ))}
+  </Card>
+);

@@ -8,6 +8,7 @@ import { Button, Form, Input, Submit } from "../../ui/form";
 import { Brand, Heading } from "../../ui/parts";
 import { logInWithPasskey } from "./passkeys";
 import { PasswordForm } from "./password";
+import { SingleSignOn } from "./sso";
 
 async function logIn({ login = "", password = "", totp }: Params) {
   setToken((await body(api.POST("/v1/sessions", { body: { login, password, totp } }))).token);
@@ -24,6 +25,7 @@ export function Login() {
           {reason}
         </p>
       )}
+      <SingleSignOn />
       <Form run={logIn}>
         <Input label="Login" name="login" autocomplete="username" autocapitalize="none" required autofocus />
         <Input label="Password" name="password" type="password" autocomplete="current-password" required />
@@ -37,12 +39,15 @@ export function Login() {
   );
 }
 
-export const FirstPassword = ({ hasCode }: { hasCode: boolean }) => (
+/** Ends a session that cannot be used yet. */
+export const abandon = () => api.DELETE("/v1/sessions/current").finally(() => setToken(null));
+
+export const FirstPassword = () => (
   <main class="card login">
     <Brand />
     <Heading title="Choose a new password" />
     <p class="muted">Your password is temporary or has expired.</p>
-    <PasswordForm hasCode={hasCode} />
-    <Button onClick={() => api.DELETE("/v1/sessions/current").finally(() => setToken(null))}>Cancel</Button>
+    <PasswordForm hasCode={false} />
+    <Button onClick={abandon}>Cancel</Button>
   </main>
 );

@@ -4,7 +4,7 @@ use crate::accounts::Accounts;
 use api::ApiResult;
 use api::extract::{AnonymousJson, Anyone, NoQuery, State};
 use api::response::json;
-use api::types::{LoggedIn, OidcLogin, OidcOptions, OidcStart};
+use api::types::{LoggedIn, OidcLogin, OidcOptions, OidcProviders, OidcStart};
 use axum::response::Response;
 use http::StatusCode;
 use std::sync::Arc;
@@ -12,7 +12,16 @@ use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 pub(super) fn router() -> OpenApiRouter<Arc<Accounts>> {
-    OpenApiRouter::new().routes(routes!(oidc_options)).routes(routes!(oidc_login))
+    OpenApiRouter::new().routes(routes!(oidc_providers)).routes(routes!(oidc_options)).routes(routes!(oidc_login))
+}
+
+/// List the identity providers that the console offers
+///
+/// A provider is listed if one of its `redirect_uris` is a console's address.
+#[utoipa::path(get, path = "/v1/sessions/oidc/providers", tag = "sessions", security(()),
+    responses((status = 200, body = OidcProviders)))]
+async fn oidc_providers(topic: State<Accounts>, _: NoQuery) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.oidc_providers())
 }
 
 /// Get the login page of an identity provider
@@ -29,7 +38,7 @@ async fn oidc_options(
 
 /// Start a session after a login at an identity provider
 ///
-/// The account is the one of the provider's tenant whose `sso_name` the provider names.
+/// The account is the one of the provider's tenant whose `sso_name` or `externalId` the provider names.
 #[utoipa::path(post, path = "/v1/sessions/oidc", tag = "sessions", request_body = OidcLogin, security(()),
     responses((status = 201, body = LoggedIn)))]
 async fn oidc_login(
