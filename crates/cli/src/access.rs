@@ -2,17 +2,21 @@
 
 mod logs;
 mod policy;
+pub mod proposals;
+pub mod strict;
 
 use crate::accounts::grants::roles;
+use crate::accounts::service_accounts;
 use crate::connection::{Client, Remote, Response};
 use crate::terminal::show::{self, cells, list, now_ms, pair, parse_span, parse_time, time, when};
 use anyhow::Result;
 use api::types::{
     AccessAct, AccessDecision, AccessList, AccessPeople, AccessPerson, AccessPersonChanges, AccessRole, AccessStep,
-    AccessView, AccessWish, Attestation,
+    AccessView, AccessWish, Attestation, ProgramChanges, ProgramList, ProgramView,
 };
 use clap::{ArgGroup, Args, Subcommand};
 use holdfast_client::encode;
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 const REQUESTS: &str = "/v1/access/requests";
@@ -53,7 +57,7 @@ pub enum Command {
         /// List the requests that wait for your decision instead.
         #[arg(long)]
         waiting: bool,
-        /// List all of the tenant, for its administrators and auditors.
+        /// List all of the tenant. Owners of groups and other approvers get those that they decide on.
         #[arg(long, conflicts_with = "waiting")]
         all: bool,
     },
@@ -71,7 +75,7 @@ pub enum Command {
     Suspend(Decision),
     /// Resume a suspended grant, as the owner of the group.
     Resume(Decision),
-    /// Review grants and direct roles.
+    /// Review grants, direct roles and service accounts.
     #[command(subcommand)]
     Reviews(Reviews),
     /// List failed logins or access to records since the last review, and sign the review.
@@ -86,17 +90,17 @@ pub enum Command {
 
 #[derive(Subcommand)]
 pub enum Reviews {
-    /// List the grants and direct roles that are due for review.
+    /// List the grants, direct roles and service accounts that are due for review.
     List,
-    /// Confirm a grant, or the direct roles of a user.
+    /// Confirm a grant, the direct roles of a user, or a service account.
     Keep(Reviewed),
-    /// Revoke a grant, or the direct roles of a user.
+    /// Revoke a grant or the direct roles of a user, or disable a service account.
     Revoke(Reviewed),
 }
 
 #[derive(Args)]
 pub struct Reviewed {
-    /// The number of the grant, or the user's login.
+    /// The number of the grant, the user's login, or the name of the service account.
     #[arg(value_name = "NUMBER|LOGIN")]
     subject: String,
 }
@@ -208,7 +212,7 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
     remote.print(&response?, describe)
 }
 
-/// Prints the grants and the direct roles that are due for review.
+/// Prints the grants, the direct roles and the service accounts that are due for review.
 async fn list_reviews(remote: &Remote, client: &Client) -> Result<()> {
     let mut due = client.get(&format!("{REQUESTS}?of=review")).await?;
     let grants = requests(due.read()?);
@@ -217,21 +221,40 @@ async fn list_reviews(remote: &Remote, client: &Client) -> Result<()> {
     let quarter_ago_ms = now_ms().saturating_sub(identity::access::REVIEW_MS);
     // A user who was never reviewed is due too: `None` sorts before any time.
     let is_due = |one: &AccessPerson| one.reviewed_ms <= Some(quarter_ago_ms) && !one.direct_roles.is_empty();
-    // Each user both typed, for the table, and as the node sent it, for `--json`.
-    let both = all.read::<AccessPeople>()?.people.into_iter().zip(all.0["people"].as_array().into_iter().flatten());
-    let (direct, raw): (Vec<_>, Vec<&Value>) = both.filter(|(one, _)| is_due(one)).unzip();
-    due.0["people"] = json!(raw);
-    remote.print(&due, |_: Value| format!("{grants}\n\nDirect roles:\n{}", users(&direct)))
+    let direct = users(&select(&all, "people", is_due, &mut due)?);
+    let is_due = |one: &ProgramView| one.review_due_ms.is_some_and(|due_ms| due_ms <= now_ms() || one.needs_new_secret);
+    let all = client.get(service_accounts::PATH).await?;
+    let services = service_accounts::list(&select(&all, "programs", is_due, &mut due)?);
+    remote.print(&due, |_: Value| format!("{grants}\n\nDirect roles:\n{direct}\n\nService accounts:\n{services}"))
 }
 
-/// Keeps or revokes a grant if `subject` is a number, and otherwise the direct roles of the user with that login.
+/// Returns the items of the list `member` that are due, and adds them to `due` as the node sent them, for `--json`.
+fn select<T: DeserializeOwned>(
+    all: &Response,
+    member: &str,
+    is_due: impl Fn(&T) -> bool,
+    due: &mut Response,
+) -> Result<Vec<T>> {
+    let items = Response(all.0[member].clone());
+    let both = items.read::<Vec<T>>()?.into_iter().zip(items.0.as_array().into_iter().flatten());
+    let (typed, raw): (Vec<T>, Vec<&Value>) = both.filter(|(one, _)| is_due(one)).unzip();
+    due.0[member] = json!(raw);
+    Ok(typed)
+}
+
+/// Keeps or revokes a grant if `subject` is a number, and otherwise the service account or the user's direct roles.
 async fn review(remote: &Remote, client: &Client, subject: &str, keep: bool) -> Result<()> {
-    let Ok(id) = subject.parse() else {
-        let changes = AccessPersonChanges { keep_direct_roles: Some(keep), ..Default::default() };
-        return change_user(remote, client, subject, changes).await;
-    };
-    let act = if keep { AccessDecision::Keep } else { AccessDecision::Revoke };
-    remote.print(&Decision { id, reason: None, hash: None }.send(client, act).await?, describe)
+    if let Ok(id) = subject.parse() {
+        let act = if keep { AccessDecision::Keep } else { AccessDecision::Revoke };
+        return remote.print(&Decision { id, reason: None, hash: None }.send(client, act).await?, describe);
+    }
+    let services: ProgramList = client.read(service_accounts::PATH).await?;
+    if services.programs.iter().any(|one| one.name == subject) {
+        let changes = ProgramChanges { reviewed: keep, disabled: (!keep).then_some(true), ..Default::default() };
+        return service_accounts::change(remote, client, subject, &changes).await;
+    }
+    let changes = AccessPersonChanges { keep_direct_roles: Some(keep), ..Default::default() };
+    change_user(remote, client, subject, changes).await
 }
 
 async fn change_user(remote: &Remote, client: &Client, login: &str, changes: AccessPersonChanges) -> Result<()> {
@@ -243,10 +266,9 @@ fn requests(found: AccessList) -> String {
         let advice = when(one.unused, "unused: revoke it");
         cells![one.id, one.login, one.group, one.purpose, one.stage, time(one.until_ms), time(one.used_ms), advice]
     };
-    show::table(
-        ["", "user", "group", "purpose", "stage", "until", "last used", "advice"],
-        found.accesses.iter().map(row),
-    )
+    let header = ["", "user", "group", "purpose", "stage", "until", "last used", "advice"];
+    let warnings = found.accesses.iter().flat_map(|one| one.warnings.iter().map(move |text| cells![one.id, text]));
+    show::table(header, found.accesses.iter().map(row)) + &show::section("Warnings:", ["", "warning"], warnings)
 }
 
 fn users(users: &[AccessPerson]) -> String {
@@ -263,15 +285,30 @@ fn describe(access: AccessView) -> String {
         None => one.role.clone(),
         Some(tables) => format!("{}({})", one.role, tables.join(" ")),
     };
-    let head = show::lines([
+    let head = [
         format!("Request {id}: {person} ({login}) to {group} for {purpose}, until {}", time(access.until_ms)),
         format!("  roles   {}", list(access.roles.iter().map(role))),
         format!("  reason  {why}"),
         format!("  stage   {stage}"),
         format!("  hash    {hash}"),
-    ]);
+    ];
+    let head = show::lines(head.into_iter().chain(access.warnings.iter().map(|text| format!("  warning {text}"))));
     let row = |step: &AccessStep| {
         cells![time(step.at_ms), step.act, step.by.as_deref().unwrap_or("the system"), step.position, step.why]
     };
     format!("{head}\n{}", show::table(["time", "action", "by", "as", "reason"], access.steps.iter().map(row)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn warnings_are_shown_with_a_request_and_below_a_list() {
+        let access: AccessView = crate::sample::of(json!({"id": 12, "warnings": ["nobody can take the next step"]}));
+        assert!(describe(access.clone()).contains("\n  warning nobody can take the next step\n"));
+        let listed = requests(AccessList { accesses: vec![access] });
+        assert!(listed.split_once("Warnings:").unwrap().1.contains("nobody can take the next step"), "{listed}");
+        assert!(!requests(AccessList { accesses: Vec::new() }).contains("Warnings"));
+    }
 }

@@ -1,5 +1,6 @@
 //! All commands of `holdfast`, and the headings under which `--help` lists them.
 
+use crate::access::{proposals, strict};
 use crate::accounts::{account, login, service_accounts, users};
 use crate::backups::{commands as backups, restore};
 use crate::connection::Connected;
@@ -69,6 +70,10 @@ enum Command {
 
     /// Request, approve and review access, and manage the access policy.
     Access(Connected<access::Command>),
+    /// Turn strict mode on and off, and delegate rights to the platform.
+    Strict(Connected<strict::Command>),
+    /// Approve or refuse commands that need a second person.
+    Proposals(Connected<proposals::Command>),
 
     /// Manage tenants and their quotas.
     Tenants(Connected<tenants::Command>),
@@ -176,6 +181,8 @@ pub fn run(line: Vec<OsString>) -> anyhow::Result<()> {
         Command::ServiceAccounts(on) => block_on(service_accounts::run(&on.remote, on.command)),
         Command::Totp { secret } => login::totp(&secret).map(|code| println!("{code}")),
         Command::Access(on) => block_on(access::run(&on.remote, on.command)),
+        Command::Strict(on) => block_on(strict::run(&on.remote, on.command)),
+        Command::Proposals(on) => block_on(proposals::run(&on.remote, on.command)),
         Command::Tenants(on) => block_on(tenants::run(&on.remote, on.command)),
         Command::Tables(on) => block_on(tables::run(&on.remote, on.command)),
         Command::Records(on) => block_on(records::run(&on.remote, on.command)),

@@ -330,6 +330,14 @@ mod tests {
     }
 
     #[test]
+    fn a_request_that_waits_for_approval_is_not_repeated() {
+        let request = Request::new(Method::POST, "/v1/programs").keyed();
+        let next = Course::default().judge(&request, 0, "node", answer(403, "approval-required"));
+        let Ok(Next::Done(refusal)) = next else { panic!("the request goes on") };
+        assert_eq!(refusal.accepted().unwrap_err().kind(), Some(Kind::ApprovalRequired));
+    }
+
+    #[test]
     fn the_end_says_whether_something_may_have_changed() {
         let record = Request::new(Method::PUT, "/v1/tenants/a/tables/t/records/k").keyed();
         let end = |results: Vec<Result<Answer, Failure>>| {

@@ -79,6 +79,8 @@ pub enum Kind {
     Starting,
     Timeout,
     Provider,
+    /// In strict mode a second person has to approve the request first; `detail` names the proposal.
+    ApprovalRequired,
     /// A kind of a later version, or an answer from something between this client and the cluster.
     #[default]
     #[serde(other)]

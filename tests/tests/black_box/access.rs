@@ -72,6 +72,7 @@ async fn a_joiner_gets_access_by_three_people_and_is_out_when_it_ends() {
     refused(sue, &["grant", &id], "the owner of the group");
     let granted = done(olga, &["grant", &id]);
     assert_eq!(granted["stage"], "active");
+    assert_eq!(done(olga, &["all"])["accesses"][0]["login"], "acme-carol", "an owner lists her group's members");
 
     let seen = carol.get(&record("acme", "k")).await.is(200).json();
     assert_eq!(seen["fields"], json!({"name": "Grace"}));
@@ -89,8 +90,10 @@ async fn a_joiner_gets_access_by_three_people_and_is_out_when_it_ends() {
     assert_eq!(done(olga, &["review"])["accesses"][0]["id"].to_string(), urgent);
     done(olga, &["review", "--keep", &urgent]);
 
-    // An auditor finds each step with the hash that it signed.
+    // An auditor finds each step with the hash that it signed. His direct role needs the policy's attestation too.
     let auditor = people::person(&runs, "acme-otto", "acme", json!([{"role": "auditor"}])).await;
+    auditor.get("/v1/audit/entries").await.problem(403, "forbidden");
+    done(&runs, &["people", "acme-otto", "--attest", passport]);
     let hash = format!("sha256:{}", granted["hash"].as_str().unwrap());
     for (action, count) in [("access.request", 1), ("access.approve", 2), ("access.grant", 1), ("access.revoke", 1)] {
         let list = auditor.get(&format!("/v1/audit/entries?action={action}")).await.is(200).json();

@@ -10,6 +10,8 @@ const SECRET: &str = "the-secret-of-acme";
 /// The operations on tenants that only the platform has.
 const OF_PLATFORM: [&str; 3] =
     ["PATCH /v1/tenants/{tenant}", "DELETE /v1/tenants/{tenant}", "POST /v1/tenants/{tenant}/restore"];
+/// The operations of those who manage a tenant's accounts, which the platform does too.
+const OF_ADMINISTRATORS: [&str; 2] = ["GET /v1/tenants/{tenant}/strict", "PATCH /v1/tenants/{tenant}/strict"];
 
 /// Returns a valid body for the operation, so that only the names can be refused.
 fn body(path: &str, method: &str) -> Option<Value> {
@@ -19,6 +21,7 @@ fn body(path: &str, method: &str) -> Option<Value> {
         ("tables", "post") => Some(json!({"name": "other", "fields": [{"name": "a", "kind": "text"}]})),
         ("copy", "post") => Some(json!({"name": "copied"})),
         ("erasures", "post") => Some(json!({"records": {"contacts": ["k"]}})),
+        ("strict", "patch") => Some(json!({"delegate_values_hours": 0})),
         ("{tenant}", "patch") => Some(json!({"quota": {"requests_per_second": 1_000}})),
         ("{table}", "patch") => Some(json!({"add_indexes": [["name"]]})),
         ("{key}", "put") => Some(json!({"fields": {"name": "stolen"}})),
@@ -75,15 +78,17 @@ async fn another_tenants_names_are_not_there() {
         assert!(theirs.len() >= 10, "{theirs:?}");
         for (one, other) in theirs.iter().zip(&nobodys) {
             assert_eq!(one, other, "{name} can tell another's names from nobody's");
-            // Only the platform changes tenants, so the name is not even looked at.
-            let status = if OF_PLATFORM.contains(&one.0.as_str()) { 403 } else { 404 };
+            // Only the platform manages other tenants, so the name is not even looked at.
+            let is_management = OF_PLATFORM.iter().chain(&OF_ADMINISTRATORS).any(|operation| one.0 == *operation);
+            let status = if is_management { 403 } else { 404 };
             assert_eq!(one.1, status, "{name}: {one:?}");
         }
     }
     // The platform's administrator sees that the tenant exists, deletes and restores it, but sees nothing in it.
     for (operation, status, _) in probe(&admin, "acme", &bolt_seen).await {
         let is_of_platform = OF_PLATFORM.contains(&operation.as_str()) || operation == "GET /v1/tenants/{tenant}";
-        assert!(status == 404 || is_of_platform, "{operation}: {status}");
+        let is_of_administrators = OF_ADMINISTRATORS.contains(&operation.as_str());
+        assert!(status == 404 || is_of_platform || is_of_administrators, "{operation}: {status}");
     }
 
     // Lists contain only the caller's own tenant.

@@ -34,6 +34,14 @@ async fn a_service_works_with_a_secret_of_its_own() {
     service.post("/v1/programs", json!({"name": "more", "grants": []})).await.problem(403, "forbidden");
     bed.client_from("eu-1", "127.0.0.2").with(&first).get(&record("acme", "k")).await.is(200);
 
+    // The tables limit every role that takes them, and a refusal names the missing role.
+    let create = "create acme-report --tenant acme --role auditor --role reader --table contacts";
+    let reads = programs(&create.split(' ').collect::<Vec<_>>());
+    assert!(programs(&["list"]).contains("auditor(contacts), reader(contacts)"));
+    let write = anyone.with(&reads).patch(&record("acme", "k"), json!({"set": {"name": "Ada"}})).await;
+    let detail = write.problem(403, "forbidden").json()["detail"].take();
+    assert_eq!(detail, "'record.write' is not allowed: it needs the role `agent` for the table");
+
     // It gets its next secret itself, and the one before goes on for a while.
     let made = service.ask(Method::POST, "/v1/programs/acme-billing/secret").send().await.is(201).json();
     let second = anyone.with(made["secret"].as_str().unwrap());

@@ -48,6 +48,8 @@ pub struct ProgramChanges {
     /// Whether the service account is disabled.
     pub disabled: Option<bool>,
     /// Confirms in a review that the service account and its roles are still needed.
+    // Nodes of the second release refuse this member, so it is sent only when it is set.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub reviewed: bool,
 }
 

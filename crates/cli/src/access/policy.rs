@@ -6,9 +6,10 @@ use crate::connection::{Client, Remote};
 use anyhow::Context as _;
 use clap::Subcommand;
 use serde_json::Value;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-const PATH: &str = "/v1/access/concept";
+pub const PATH: &str = "/v1/access/concept";
 
 #[derive(Subcommand)]
 pub enum Command {
@@ -33,19 +34,46 @@ pub async fn run(remote: &Remote, client: &Client, command: Command) -> anyhow::
     remote.print(&policy, |_: Value| text)
 }
 
-/// Writes a policy as TOML, which has no null.
-fn toml(policy: &Value) -> anyhow::Result<String> {
-    fn without_null(value: &Value) -> Value {
-        match value {
-            Value::Object(members) => {
-                let members = members.iter().filter(|(_, value)| !value.is_null());
-                members.map(|(name, value)| (name.clone(), without_null(value))).collect()
-            }
-            Value::Array(items) => items.iter().map(without_null).collect(),
-            other => other.clone(),
+/// Returns the settings that differ, as `- KEY = OLD` and `+ KEY = NEW`. Each line has the whole key, so that it needs
+/// no lines around it.
+pub fn differences(current: &Value, proposed: &Value) -> Vec<String> {
+    let [old, new] = [current, proposed].map(|policy| settings("", &without_null(policy)));
+    let keys: BTreeSet<&String> = old.keys().chain(new.keys()).collect();
+    let mut lines = Vec::new();
+    for key in keys.into_iter().filter(|key| old.get(*key) != new.get(*key)) {
+        lines.extend(old.get(key).map(|value| format!("- {key} = {value}")));
+        lines.extend(new.get(key).map(|value| format!("+ {key} = {value}")));
+    }
+    lines
+}
+
+/// Returns the values below an object by their dotted keys. A list is one value.
+fn settings(prefix: &str, object: &Value) -> BTreeMap<String, Value> {
+    let mut found = BTreeMap::new();
+    for (name, value) in object.as_object().into_iter().flatten() {
+        if value.is_object() {
+            found.extend(settings(&format!("{prefix}{name}."), value));
+        } else {
+            found.insert(format!("{prefix}{name}"), value.clone());
         }
     }
+    found
+}
+
+/// Writes a policy as TOML, which has no null.
+fn toml(policy: &Value) -> anyhow::Result<String> {
     toml::to_string_pretty(&without_null(policy)).context("the policy has no TOML form")
+}
+
+fn without_null(value: &Value) -> Value {
+    match value {
+        Value::Object(members) => {
+            let members = members.iter().filter(|(_, value)| !value.is_null());
+            members.map(|(name, value)| (name.clone(), without_null(value))).collect()
+        }
+        Value::Array(items) => items.iter().map(without_null).collect(),
+        other => other.clone(),
+    }
 }
 
 #[cfg(test)]
@@ -61,5 +89,23 @@ mod tests {
         let mut read: Value = toml::from_str(&toml(&policy).unwrap()).unwrap();
         read["roles"]["clerk"]["actions"] = Value::Null;
         assert_eq!(read, policy);
+    }
+
+    #[test]
+    fn only_changed_settings_are_shown_each_with_its_whole_key() {
+        let current = serde_json::json!({"version": 3, "roles": {"clerk": {"actions": ["record.read"]}},
+            "groups": {"support": {"owner": "olga", "roles": [{"role": "clerk", "tables": ["calls"]}]}}});
+        let proposed = serde_json::json!({"version": 3, "roles": {"clerk": {"actions": null}},
+            "groups": {"sales": {"owner": "olga"},
+                "support": {"owner": "olga", "roles": [{"role": "clerk", "tables": null}]}}});
+        let expected = [
+            r#"+ groups.sales.owner = "olga""#,
+            r#"- groups.support.roles = [{"role":"clerk","tables":["calls"]}]"#,
+            r#"+ groups.support.roles = [{"role":"clerk"}]"#,
+            r#"- roles.clerk.actions = ["record.read"]"#,
+        ];
+        assert_eq!(differences(&current, &proposed), expected);
+        assert!(differences(&current, &current).is_empty());
+        assert_eq!(differences(&Value::Null, &current).len(), 4);
     }
 }

@@ -1,15 +1,40 @@
 //! The tenant and the roles of an account, in the syntax of the command line.
 
 use crate::connection::Client;
-use crate::terminal::show::list;
+use crate::terminal::show::{self, cells, list};
+use anyhow::{Result, ensure};
 use api::types::Grant;
+use identity::Role;
 
 /// Returns the tenant of a new account: the named one, or the caller's. The platform is `None`.
-pub async fn tenant(client: &Client, named: Option<String>) -> anyhow::Result<Option<String>> {
+pub async fn tenant(client: &Client, named: Option<String>) -> Result<Option<String>> {
     match named {
         Some(name) => Ok(Some(name).filter(|name| name != "platform")),
         None => Ok(client.me().await?.user.tenant),
     }
+}
+
+/// Removes `TENANT/` from the values of `--table`, and returns the tenant that they or `--tenant` name.
+pub fn take_tenant(mut tenant: Option<String>, tables: &mut [String]) -> Result<Option<String>> {
+    for table in tables {
+        let Some((of, rest)) = table.split_once('/') else { continue };
+        let tenant = tenant.get_or_insert_with(|| of.to_owned());
+        ensure!(tenant == of, "--table {table}: the account belongs to the tenant {tenant}");
+        *table = rest.to_owned();
+    }
+    Ok(tenant)
+}
+
+/// Returns the grants of `--role` and `--table`. The tables limit every role that takes tables.
+pub fn parse(roles: Vec<String>, tables: &[String]) -> Result<Vec<Grant>> {
+    // An unknown role is left to the node, which names the known ones.
+    let takes_tables = |role: &str| Role::parse(role).is_none_or(Role::takes_tables);
+    ensure!(
+        tables.is_empty() || roles.iter().any(|role| takes_tables(role)),
+        "--table limits only the roles agent, reader and auditor: name one of them with --role, or leave it out"
+    );
+    let limited = |role: String| if takes_tables(&role) { grant(role, tables) } else { grant(role, &[]) };
+    Ok(roles.into_iter().map(limited).collect())
 }
 
 /// Returns a role for tables such as `invoices` and `contacts:name,city`; for all if none is named.
@@ -33,6 +58,12 @@ pub fn roles(grants: &[Grant]) -> String {
     }))
 }
 
+/// Formats the withheld roles of accounts, each given with its login, as a section; an empty text if there are none.
+pub fn withheld<'a>(accounts: impl Iterator<Item = (&'a String, &'a Vec<String>)>) -> String {
+    let rows = accounts.flat_map(|(login, reasons)| reasons.iter().map(move |reason| cells![login, reason]));
+    show::section("Withheld roles, which do not count now:", ["account", "role and reason"], rows)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -43,5 +74,22 @@ mod tests {
         let agent = grant("agent".into(), &["contacts:name,city".to_owned(), "invoices".to_owned()]);
         assert_eq!(json!(agent.tables), json!({"contacts": ["name", "city"], "invoices": null}));
         assert_eq!(roles(&[agent, grant("soc".into(), &[])]), "agent(contacts:name,city invoices), soc");
+    }
+
+    #[test]
+    fn tables_limit_every_role_that_takes_them_and_are_refused_if_none_does() {
+        let parsed = |named: &[&str]| parse(named.iter().map(ToString::to_string).collect(), &["calls".to_owned()]);
+        assert_eq!(roles(&parsed(&["auditor", "soc", "agent"]).unwrap()), "auditor(calls), soc, agent(calls)");
+        for named in [&["soc", "tenant-admin"][..], &[][..]] {
+            assert!(parsed(named).unwrap_err().to_string().starts_with("--table limits only"), "{named:?}");
+        }
+    }
+
+    #[test]
+    fn all_tables_are_of_one_tenant() {
+        let mut tables = ["acme/calls:who".to_owned(), "contacts".to_owned()];
+        assert_eq!(take_tenant(None, &mut tables).unwrap().as_deref(), Some("acme"));
+        assert_eq!(tables, ["calls:who", "contacts"]);
+        assert!(take_tenant(Some("bolt".into()), &mut ["acme/calls".to_owned()]).is_err());
     }
 }

@@ -1,11 +1,13 @@
 //! `holdfast service-accounts`: the accounts of applications. The API calls them programs.
 
-use super::grants::{self, grant, roles};
-use crate::connection::Remote;
-use crate::terminal::show::{self, cells, parse_time, time, when};
+use super::grants::{self, roles};
+use crate::connection::{Client, Remote};
+use crate::terminal::show::{self, cells, parse_time, plain, time, when};
 use api::types::{NewProgram, NewSecret, ProgramChanges, ProgramList, ProgramView};
 use clap::{Args, Subcommand};
 use holdfast_client::encode;
+
+pub const PATH: &str = "/v1/programs";
 
 #[derive(Subcommand)]
 #[command(
@@ -15,7 +17,7 @@ use holdfast_client::encode;
     holdfast service-accounts rotate acme-billing"
 )]
 pub enum Command {
-    /// List service accounts with their owners, and when they and their secrets expire.
+    /// List service accounts with their owners, their next review, and when they and their secrets expire.
     List,
     /// Create a service account, and print its secret.
     Create {
@@ -24,11 +26,11 @@ pub enum Command {
         /// The tenant, or `platform`. Default: that of --table, or your own.
         #[arg(long)]
         tenant: Option<String>,
-        /// The role: agent, reader, soc, auditor, or provisioner for SCIM.
-        #[arg(long)]
-        role: String,
-        /// A table that it may use, with all fields unless some are named. Required for the roles agent and reader.
-        /// Can be repeated.
+        /// A role: agent, reader, soc, auditor, or provisioner for SCIM. Can be repeated.
+        #[arg(long, required = true)]
+        role: Vec<String>,
+        /// A table to which the roles agent, reader and auditor are limited, with all fields unless some are named.
+        /// Required for agent and reader. Can be repeated.
         #[arg(long, value_name = "TENANT/TABLE[:FIELD,…]", required_if_eq_any = [("role", "agent"), ("role", "reader")])]
         table: Vec<String>,
         /// The user who is responsible for it. Default: you.
@@ -37,13 +39,14 @@ pub enum Command {
         /// The time at which it expires: by default and at most a year from now.
         #[arg(long, value_name = "TIME", value_parser = parse_time)]
         expires: Option<u64>,
-        /// A network that it may connect from, such as 10.1.0.0/16. Default: any.
+        /// A network that it may connect from, such as 10.1.0.0/16. Can be repeated. Required in strict mode;
+        /// otherwise the default is any.
         #[arg(long)]
         network: Vec<String>,
     },
     /// Generate and print a new secret. The previous one works for another day.
     Rotate(Name),
-    /// Change the expiry or the owner of a service account.
+    /// Change the expiry, the owner or the networks of a service account.
     Change {
         /// The service account.
         name: String,
@@ -51,8 +54,11 @@ pub enum Command {
         #[arg(long, value_name = "TIME", value_parser = parse_time)]
         expires: Option<u64>,
         /// The user who is responsible for it.
-        #[arg(long, required_unless_present = "expires")]
+        #[arg(long, required_unless_present_any = ["expires", "network"])]
         owner: Option<String>,
+        /// A network that it may connect from, instead of the present ones. Can be repeated.
+        #[arg(long)]
+        network: Vec<String>,
     },
     /// Disable a service account at once.
     Disable(Name),
@@ -68,44 +74,81 @@ pub struct Name {
 
 pub async fn run(remote: &Remote, command: Command) -> anyhow::Result<()> {
     let (client, none) = (remote.connect().await?, ProgramChanges::default());
-    let path = |name: &str| format!("/v1/programs/{}", encode(name));
     let (name, changes) = match command {
         Command::List => {
-            return remote.print(&client.get("/v1/programs").await?, |found: ProgramList| list(&found.programs));
+            return remote.print(&client.get(PATH).await?, |found: ProgramList| list(&found.programs));
         }
-        Command::Create { name, mut tenant, role, mut table, owner, expires, network } => {
-            for table in &mut table {
-                let Some((of, rest)) = table.split_once('/') else { continue };
-                let tenant = tenant.get_or_insert_with(|| of.to_owned());
-                anyhow::ensure!(tenant == of, "--table {table}: the service account belongs to the tenant {tenant}");
-                *table = rest.to_owned();
-            }
-            let (tenant, grants) = (grants::tenant(&client, tenant).await?, vec![grant(role, &table)]);
+        Command::Create { name, tenant, role, mut table, owner, expires, network } => {
+            let tenant = grants::take_tenant(tenant, &mut table)?;
+            let (tenant, grants) = (grants::tenant(&client, tenant).await?, grants::parse(role, &table)?);
             let new = NewProgram { name, tenant, owner, grants, expires_ms: expires, networks: network };
-            return remote.print(&client.post("/v1/programs", &new).await?, secret);
+            return remote.print(&client.post(PATH, &new).await?, secret);
         }
         Command::Rotate(Name { name }) => {
             return remote.print(&client.trigger(&format!("{}/secret", path(&name))).await?, secret);
         }
-        Command::Change { name, expires, owner } => (name, ProgramChanges { expires_ms: expires, owner, ..none }),
+        Command::Change { name, expires, owner, network } => {
+            let networks = (!network.is_empty()).then_some(network);
+            (name, ProgramChanges { expires_ms: expires, owner, networks, ..none })
+        }
         Command::Disable(Name { name }) => (name, ProgramChanges { disabled: Some(true), ..none }),
         Command::Enable(Name { name }) => (name, ProgramChanges { disabled: Some(false), ..none }),
     };
-    remote.print(&client.patch(&path(&name), &changes).await?, |changed| list(&[changed]))
+    change(remote, &client, &name, &changes).await
+}
+
+/// Changes a service account, and prints it.
+pub async fn change(remote: &Remote, client: &Client, name: &str, changes: &ProgramChanges) -> anyhow::Result<()> {
+    remote.print(&client.patch(&path(name), changes).await?, |changed| list(&[changed]))
+}
+
+fn path(name: &str) -> String {
+    format!("{PATH}/{}", encode(name))
 }
 
 /// Returns only the secret for standard output, so that scripts can capture it.
 fn secret(NewSecret { program, secret }: NewSecret) -> String {
+    for reason in &program.withheld {
+        eprintln!("holdfast: warning: a role is withheld: {}", plain(reason));
+    }
     eprintln!("The secret of {} is shown only now. It expires at {}:", program.name, time(program.secret_expires_ms));
     secret
 }
 
-fn list(accounts: &[ProgramView]) -> String {
+pub fn list(accounts: &[ProgramView]) -> String {
     let row = |one: &ProgramView| {
         let owner = format!("{}{}", one.owner, when(one.owner_disabled, " (has left)"));
-        let (tenant, state) =
-            (one.tenant.as_deref().unwrap_or("platform"), if one.disabled { "disabled" } else { "active" });
-        cells![one.name, tenant, roles(&one.grants), owner, time(one.expires_ms), time(one.secret_expires_ms), state]
+        let state = match (one.disabled, one.owner_disabled, one.needs_new_secret) {
+            (true, _, _) => "disabled",
+            (false, true, _) => "needs a new owner and secret",
+            (false, false, true) => "needs a new secret",
+            (false, false, false) => "active",
+        };
+        let tenant = one.tenant.as_deref().unwrap_or("platform");
+        let (expires, secret, review) = (time(one.expires_ms), time(one.secret_expires_ms), time(one.review_due_ms));
+        cells![one.name, tenant, roles(&one.grants), owner, expires, secret, review, state]
     };
-    show::table(["name", "tenant", "roles", "owner", "expires", "secret expires", "state"], accounts.iter().map(row))
+    let header = ["name", "tenant", "roles", "owner", "expires", "secret expires", "review due", "state"];
+    let withheld = grants::withheld(accounts.iter().map(|one| (&one.name, &one.withheld)));
+    show::table(header, accounts.iter().map(row)) + &withheld
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn a_list_says_which_accounts_need_a_secret_and_which_roles_are_withheld() {
+        let account = json!({"name": "acme-app", "needs_new_secret": true, "withheld": ["agent: it is unbound"]});
+        let listed = list(&[crate::sample::of(account)]);
+        let (table, withheld) = listed.split_once("Withheld roles").unwrap();
+        assert!(table.contains("needs a new secret") && withheld.contains("agent: it is unbound"), "{listed}");
+    }
+
+    #[test]
+    fn nodes_of_the_second_release_get_no_member_that_they_would_refuse() {
+        assert!(json!(ProgramChanges::default()).get("reviewed").is_none());
+        assert_eq!(json!(ProgramChanges { reviewed: true, ..Default::default() })["reviewed"], true);
+    }
 }

@@ -1,6 +1,6 @@
 //! `holdfast users`: the accounts of people, from joining to leaving.
 
-use super::grants::{self, grant, roles};
+use super::grants::{self, roles};
 use crate::connection::{Client, Remote, Response, kind};
 use crate::terminal::prompt::Confirmation;
 use crate::terminal::show::{self, cells};
@@ -26,12 +26,17 @@ pub enum Command {
         /// The person's name.
         #[arg(long)]
         person: String,
-        /// The tenant. Default: your own.
+        /// The tenant. Default: that of --table, or your own.
         #[arg(long)]
         tenant: Option<String>,
-        /// A role to grant without an access request, for the first users of a tenant. Can be repeated.
+        /// A role to grant without an access request, for the first users of a tenant; in strict mode only that of an
+        /// administrator. Can be repeated.
         #[arg(long)]
         role: Vec<String>,
+        /// A table to which the roles agent, reader and auditor are limited, with all fields unless some are named. Can
+        /// be repeated.
+        #[arg(long, value_name = "TENANT/TABLE[:FIELD,…]")]
+        table: Vec<String>,
     },
     /// Change a user. The user's sessions end.
     Change {
@@ -78,9 +83,10 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
     let (client, none) = (remote.connect().await?, UserChanges::default());
     let (user, changes) = match command {
         Command::List => return remote.print(&client.get("/v1/users").await?, |found: UserList| list(&found.users)),
-        Command::Create { user, person, tenant, role } => {
+        Command::Create { user, person, tenant, role, mut table } => {
+            let tenant = grants::take_tenant(tenant, &mut table)?;
             let (tenant, password) = (grants::tenant(&client, tenant).await?, initial_password(&user));
-            let grants = role.into_iter().map(|role| grant(role, &[])).collect();
+            let grants = grants::parse(role, &table)?;
             let new = NewUser { login: user, person, tenant, password, grants, change: None };
             return print(remote, client.post("/v1/users", &new).await?, Some(new.password));
         }
@@ -141,8 +147,6 @@ fn list(users: &[UserView]) -> String {
         };
         cells![one.login, one.person, one.tenant, state, roles(&one.grants), one.email, one.sso_name]
     };
-    show::table(
-        ["login", "person", "tenant", "state", "direct roles", "e-mail", "single sign-on"],
-        users.iter().map(row),
-    )
+    let header = ["login", "person", "tenant", "state", "direct roles", "e-mail", "single sign-on"];
+    show::table(header, users.iter().map(row)) + &grants::withheld(users.iter().map(|one| (&one.login, &one.withheld)))
 }

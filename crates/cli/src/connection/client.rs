@@ -97,8 +97,10 @@ impl Client {
                     format!("the stored login is no longer valid: run `holdfast login {login}`")
                 }
                 (Some(Kind::MustChangePassword), _) => "run `holdfast account change-password` first".to_owned(),
-                (Some(Kind::Forbidden), _) if path.contains("/records") => {
-                    "reading records needs the role `reader` or `agent` for the table, writing them `agent`".to_owned()
+                (Some(Kind::ApprovalRequired), _) => "nothing was changed yet".to_owned(),
+                // Logins and changes of credentials take a code themselves.
+                (Some(Kind::MfaRequired), _) if !path.starts_with("/v1/me/") && !path.starts_with("/v1/sessions") => {
+                    "log in with a one-time code; `holdfast account change-totp` enrols an authenticator".to_owned()
                 }
                 (Some(Kind::NotFound), _) if path.contains("/tables") && says("no such tenant") => {
                     "only accounts of a tenant can use its tables: check the name, and `holdfast account show`"

@@ -105,7 +105,7 @@ impl Remote {
     }
 }
 
-/// Prints on standard error that the password expires soon, and that access requests wait.
+/// Prints on standard error what the account has to do: about its credentials, access requests and proposals.
 pub async fn remind(client: &Client) {
     use model::duration::DAY_MS;
     let Ok(me) = client.me().await else { return };
@@ -114,6 +114,12 @@ pub async fn remind(client: &Client) {
         eprintln!("holdfast: the password must be changed first: holdfast account change-password");
     } else if let Some(left_ms) = left_ms.filter(|left_ms| *left_ms < PASSWORD_WARNING_MS) {
         eprintln!("holdfast: your password expires in {} days: holdfast account change-password", left_ms / DAY_MS);
+    }
+    if me.needs_second_factor && !me.user.mfa {
+        eprintln!("holdfast: you need a second factor first: holdfast account change-totp");
+    }
+    if me.proposals_waiting > 0 {
+        eprintln!("holdfast: proposals wait for you: {}; see holdfast proposals list", me.proposals_waiting);
     }
     if me.access_waiting > 0 {
         eprintln!("holdfast: access requests wait for you: {}; see holdfast access list --waiting", me.access_waiting);

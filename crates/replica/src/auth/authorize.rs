@@ -145,7 +145,13 @@ impl Node {
                 let resource = format!("tenants/{}/tables/{}", tenant.name, found.name);
                 // Without any permission on the table, the response is the same as if it did not exist.
                 let hidden = capability.allows(Action::TableRead, found.id).is_err();
-                let problem = if hidden { Problem::not_found("table") } else { Problem::forbidden(denied.to_string()) };
+                let problem = if hidden {
+                    Problem::not_found("table")
+                } else {
+                    let roles = permitting_roles(&who.session, tenant.id, action, Resource::Table(tenant.id, found.id));
+                    let hint = roles.map(|roles| format!(": it needs the role {roles} for the table"));
+                    Problem::forbidden(format!("{denied}{}", hint.unwrap_or_default()))
+                };
                 Err(self.deny(who, resource, &denied.to_string(), problem).await)
             }
         }
@@ -198,13 +204,19 @@ fn role_hint(session: &Session, capability: &Capability, action: Action, tenant:
     let is_other_tenant = action != Action::UserManage && tenant != session.tenant();
     let resource =
         Resource::Tenant(if is_other_tenant && tenant != TenantId::PLATFORM { ABSENT } else { TenantId::PLATFORM });
+    let scope = if is_other_tenant { " in the tenant `platform`" } else { "" };
+    let roles = permitting_roles(session, TenantId::PLATFORM, action, resource);
+    roles.map(|roles| format!(": it needs the role {roles}{scope}")).unwrap_or_default()
+}
+
+/// Names the roles of which each would permit an action to an account of `tenant`, if there are any.
+fn permitting_roles(session: &Session, tenant: TenantId, action: Action, resource: Resource) -> Option<String> {
     let permits = |role: &&Role| {
         let grants = vec![Grant::whole(**role)];
-        let account = Account { tenant: TenantId::PLATFORM, grants, ..Account::clone(session.account()) };
+        let account = Account { tenant, grants, ..Account::clone(session.account()) };
         // `true`: as if the session had passed a second factor.
         POLICY.decide(Subject::new(&account, true), action, resource).is_ok()
     };
     let roles: Vec<_> = Role::ALL.iter().filter(permits).map(|role| format!("`{}`", role.name())).collect();
-    let scope = if is_other_tenant { " in the tenant `platform`" } else { "" };
-    if roles.is_empty() { String::new() } else { format!(": it needs the role {}{scope}", roles.join(" or ")) }
+    (!roles.is_empty()).then(|| roles.join(" or "))
 }

@@ -46,6 +46,8 @@ class HoldfastError(Exception):
         self.kind = str(problem.get("type", "")).rsplit("/", 1)[-1]
         self.detail = str(problem.get("detail", ""))
         self.violations: list[dict[str, str]] = list(problem.get("violations") or [])
+        self.proposal: int | None = problem.get("proposal")
+        """With the kind `approval-required`: the proposal to approve, after which the request can be repeated."""
         named = "; ".join(f"{one.get('at')}: {one.get('message')}" for one in self.violations)
         super().__init__(f"{status} {self.kind}: {self.detail}{' (' + named + ')' if named else ''}")
 

@@ -1,0 +1,103 @@
+//! `holdfast proposals`: the commands that strict mode has put off until a second person approves them.
+
+use super::policy;
+use crate::connection::{Client, Remote, Response};
+use crate::terminal::prompt::Confirmation;
+use crate::terminal::show::{self, cells, plain, time, when};
+use anyhow::Result;
+use api::types::{ProposalDecision, ProposalList, ProposalView};
+use clap::{Args, Subcommand};
+use serde_json::Value;
+
+const PATH: &str = "/v1/access/proposals";
+
+#[derive(Subcommand)]
+#[command(after_help = "In strict mode, a command that needs a second person fails and opens a proposal. Once an \
+    approver has approved it, its author repeats the command.\n\nExamples:\n  \
+    holdfast proposals list\n  \
+    holdfast proposals approve 3")]
+pub enum Command {
+    /// List the open proposals, and the latest of the others.
+    List,
+    /// Show the effects of a proposal, and how it changes the access policy.
+    Show {
+        /// The number of the proposal.
+        id: u64,
+    },
+    /// Print the effects of a proposal, and approve it.
+    Approve {
+        #[command(flatten)]
+        decision: Decision,
+        #[command(flatten)]
+        confirmation: Confirmation,
+    },
+    /// Refuse a proposal, withdraw your own, or take back an approval that is not used yet.
+    Refuse(Decision),
+}
+
+#[derive(Args)]
+pub struct Decision {
+    /// The number of the proposal.
+    id: u64,
+    /// The reason.
+    #[arg(long)]
+    reason: Option<String>,
+}
+
+pub async fn run(remote: &Remote, command: Command) -> Result<()> {
+    let client = &remote.connect().await?;
+    let path = |id: u64| format!("{PATH}/{id}");
+    let (decision, approve) = match command {
+        Command::List => return remote.print(&client.get(PATH).await?, list),
+        Command::Show { id } => {
+            let proposal = client.get(&path(id)).await?;
+            let text = describe(client, &proposal).await?;
+            return remote.print(&proposal, |_: Value| text);
+        }
+        Command::Approve { decision, confirmation } => {
+            // The effects of a proposal never change, so the approval needs no hash of what was shown.
+            let proposal = client.get(&path(decision.id)).await?;
+            eprintln!("{}", describe(client, &proposal).await?);
+            confirmation.confirm(&format!("Approve proposal {}?", decision.id))?;
+            (decision, true)
+        }
+        Command::Refuse(decision) => (decision, false),
+    };
+    let decided = client.post(&path(decision.id), &ProposalDecision { approve, why: decision.reason }).await?;
+    remote.print(&decided, |ProposalView { id, author, stage, expires_ms, .. }: ProposalView| {
+        let next = format!(": {author} can repeat the command once, until {}", time(expires_ms));
+        plain(&format!("Proposal {id} is {stage}{}.", when(stage == "approved", &next)))
+    })
+}
+
+fn list(found: ProposalList) -> String {
+    let row = |one: &ProposalView| {
+        let stage = if one.waits_for_you { "waits for you" } else { one.stage.as_str() };
+        cells![one.id, one.tenant, one.author, time(one.at_ms), stage, one.effects.join("; ")]
+    };
+    let header = ["", "tenant", "author", "opened", "stage", "effects"];
+    show::table_or("No proposals.", header, found.proposals.iter().map(row))
+}
+
+async fn describe(client: &Client, response: &Response) -> Result<String> {
+    let ProposalView { id, tenant, author, effects, stage, decided_by, expires_ms, .. } = response.read()?;
+    let mut lines = vec![format!("Proposal {id} by {author} in {tenant}"), format!("  stage    {stage}")];
+    lines.extend(decided_by.map(|login| format!("  decided  by {login}")));
+    lines.push(format!("  expires  {}", time(expires_ms)));
+    lines.extend(effects.iter().map(|effect| format!("  effect   {effect}")));
+    let proposed = &response.0["policy"];
+    if !proposed.is_null() {
+        // The platform's administrators may stand in for a tenant's approvers, but cannot read its present policy.
+        let is_own = client.me().await?.user.tenant.as_deref().unwrap_or("platform") == tenant;
+        let current = if is_own { client.get(policy::PATH).await?.0 } else { Value::Null };
+        let differences = policy::differences(&current, proposed);
+        let title = match (is_own, differences.is_empty()) {
+            (false, _) => "The whole proposed access policy:",
+            (true, false) => "Changes of the access policy:",
+            (true, true) => "The proposed access policy is the same as the current one.",
+        };
+        lines.extend([String::new(), title.to_owned()]);
+        lines.extend(differences);
+    }
+    Ok(show::lines(lines))
+}
